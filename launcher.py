@@ -41,7 +41,7 @@ def use_environment(missing: ModuleNotFoundError) -> NoReturn:
 try:
     from kvorum import __version__
     from kvorum.actors.cluster_key import FILE, client_port_keys, make_key, read_key
-    from kvorum.actors.config import BASE_PORT, ConfigError, integer, seconds
+    from kvorum.actors.config import ConfigError, integer, seconds
     from kvorum.actors.encryption import NoPublicKey, encryption_of
     from kvorum.actors.log import EventLog
     from kvorum.actors.status import StatusPoller, ask_all
@@ -62,11 +62,13 @@ try:
         NoSupervisor,
         SelectedCluster,
         ask_supervisor,
+        cluster_options,
         endpoints_to_ask,
         provide_key,
         reports_about,
         reports_by_node,
         select,
+        start_options,
         view_of,
     )
     from kvorum.launch.supervisor import StartGoal, Supervisor, is_local
@@ -455,18 +457,17 @@ def _parser() -> argparse.ArgumentParser:
     )
     parser.add_argument("--version", action="version", version=f"kvorum {__version__}")
     verbs = parser.add_subparsers(required=True, metavar="VERB")
-    cluster_options, start_options = _cluster_options(), _start_options()
 
     def verb(
         name: str, text: str, run: Verb, *more: argparse.ArgumentParser
     ) -> argparse.ArgumentParser:
         added = verbs.add_parser(
-            name, help=text, description=text, parents=[cluster_options, *more]
+            name, help=text, description=text, parents=[cluster_options(), *more]
         )
         added.set_defaults(run=run, verb=name)
         return added
 
-    up_parser = verb("up", "start the cluster and show it", up, start_options)
+    up_parser = verb("up", "start the cluster and show it", up, start_options())
     up_parser.add_argument(
         "--detach", action="store_true", help="return as soon as it takes writes"
     )
@@ -506,7 +507,7 @@ def _parser() -> argparse.ArgumentParser:
     )
     text = "let etcd's clients use the cluster, from a process apart"
     _add_gateway_options(verb("etcd-gateway", text, serve_etcd))
-    node_parser = verb("node", "run one node in the foreground", node, start_options)
+    node_parser = verb("node", "run one node in the foreground", node, start_options())
     node_parser.add_argument("node", metavar="NAME")
     node_parser.add_argument("--supervisor", type=int, help=argparse.SUPPRESS)
     return parser
@@ -554,30 +555,6 @@ def _add_backup_options(parser: argparse.ArgumentParser, name: str) -> None:
     if name == "restore":
         about = "also into a cluster that has keys; keys that are in both are overwritten"
         parser.add_argument("--force", action="store_true", help=about)
-
-
-def _cluster_options() -> argparse.ArgumentParser:
-    """The options of all verbs."""
-    options = argparse.ArgumentParser(add_help=False)
-    about = "the cluster; default: config.yaml in this directory"
-    options.add_argument("--config", type=Path, metavar="FILE", help=about)
-    about = "where its data and logs lie; default: as the config says"
-    options.add_argument("--data", type=Path, metavar="DIR", help=about)
-    about = "node1 to nodeN on this machine, instead of the config's nodes"
-    options.add_argument("--nodes", type=int, metavar="N", help=about)
-    about = f"their ports: for clerks from P+1, for nodes from P+101; default: {BASE_PORT}"
-    options.add_argument("--base-port", type=int, metavar="P", help=about)
-    return options
-
-
-def _start_options() -> argparse.ArgumentParser:
-    """The options of verbs that start nodes."""
-    options = argparse.ArgumentParser(add_help=False)
-    about = "human, or json: one object a line; default: as the config says"
-    options.add_argument("--log-format", metavar="FORMAT", help=about)
-    about = "serve etcd's API too: at this port, other nodes on this machine at the next ones"
-    options.add_argument("--etcd", type=int, dest="etcd_port", metavar="PORT", help=about)
-    return options
 
 
 def _add_gateway_options(parser: argparse.ArgumentParser) -> None:

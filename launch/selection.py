@@ -1,14 +1,14 @@
 """Selects the cluster that a command line means, and sends commands to its supervisor."""
 
 import time
-from argparse import Namespace
+from argparse import ArgumentParser, Namespace
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from pathlib import Path
 from typing import NamedTuple
 
 from kvorum.actors.cluster_key import FILE, cluster_known_in, make_key, read_key
-from kvorum.actors.config import Config, ConfigError, load
+from kvorum.actors.config import BASE_PORT, Config, ConfigError, load
 from kvorum.actors.status import Answer, is_from, leadership
 from kvorum.actors.supervisor_socket import Report, send_command
 from kvorum.launch.child import RUNS, ChildState
@@ -57,6 +57,30 @@ class SelectedCluster(NamedTuple):
 
 class NoSupervisor(Exception):  # noqa: N818 - named as StorageRefused is
     """No supervisor runs for this cluster, or it does not answer."""
+
+
+def cluster_options() -> ArgumentParser:
+    """The options of all verbs."""
+    options = ArgumentParser(add_help=False)
+    about = "the cluster; default: config.yaml in this directory"
+    options.add_argument("--config", type=Path, metavar="FILE", help=about)
+    about = "where its data and logs lie; default: as the config says"
+    options.add_argument("--data", type=Path, metavar="DIR", help=about)
+    about = "node1 to nodeN on this machine, instead of the config's nodes"
+    options.add_argument("--nodes", type=int, metavar="N", help=about)
+    about = f"their ports: for clerks from P+1, for nodes from P+101; default: {BASE_PORT}"
+    options.add_argument("--base-port", type=int, metavar="P", help=about)
+    return options
+
+
+def start_options() -> ArgumentParser:
+    """The options of verbs that start nodes."""
+    options = ArgumentParser(add_help=False)
+    about = "human, or json: one object a line; default: as the config says"
+    options.add_argument("--log-format", metavar="FORMAT", help=about)
+    about = "serve etcd's API too: at this port, other nodes on this machine at the next ones"
+    options.add_argument("--etcd", type=int, dest="etcd_port", metavar="PORT", help=about)
+    return options
 
 
 def select(arguments: Namespace, *, as_recorded: bool = True) -> SelectedCluster:
