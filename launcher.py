@@ -40,7 +40,7 @@ def use_environment(missing: ModuleNotFoundError) -> NoReturn:
 
 try:
     from kvorum import __version__
-    from kvorum.actors.cluster_key import FILE, client_port_keys, make_key, read_key
+    from kvorum.actors.cluster_key import FILE, client_port_keys, make_key, read_key, renew_key
     from kvorum.actors.config import ConfigError, integer, seconds
     from kvorum.actors.encryption import NoPublicKey, encryption_of
     from kvorum.actors.log import EventLog
@@ -171,17 +171,24 @@ def up(arguments: argparse.Namespace) -> int:
 
 
 def key(arguments: argparse.Namespace) -> int:
-    """Make the key of a new cluster whose nodes run on several hosts, or print its public half."""
+    """Make the key of a new cluster on several hosts, renew it, or print its public half."""
     data = select(arguments, as_recorded=False).data
     if arguments.public:
         print(client_port_keys(read_key(data)).public.hex())
         return 0
     file = data / FILE
+    if arguments.renew:
+        if data_directory.has_supervisor(data):
+            raise ConfigError(f"the cluster in {data} runs: `down` stops it")
+        renew_key(data)
+        print(f"{file} has a new secret: copy it to every host before the nodes start again")
+        print("clients on other machines need the new public key: `kvorum key --public`")
+        return 0
     if file.exists():
         raise ConfigError(f"{file} is there already: copy it to the data directory of every host")
     data.mkdir(mode=0o700, parents=True, exist_ok=True)
     print(f"cluster {make_key(data).cluster} has its key in {file}")
-    print("copy it to the data directory of every host; with it any process can be a node")
+    print("copy it to the data directory of every host; keep it as secret as the data")
     return 0
 
 
@@ -474,9 +481,7 @@ def _parser() -> argparse.ArgumentParser:
     about = f"how many seconds --detach waits for that; default: {TIMEOUT_S:g}"
     up_parser.add_argument("--timeout", type=float, default=TIMEOUT_S, metavar="S", help=about)
     up_parser.add_argument(detach.ARGUMENT, type=int, help=argparse.SUPPRESS)
-    key_parser = verb("key", "make the key of a new cluster on several hosts", key)
-    about = "print what clients on other machines need to know of it"
-    key_parser.add_argument("--public", action="store_true", help=about)
+    _add_key_options(verb("key", "make the key of a new cluster on several hosts", key))
     verb("down", "stop the cluster", down)
     status_parser = verb("status", "show how the cluster is", status)
     status_parser.add_argument("--json", action="store_true", help="as one JSON object")
@@ -511,6 +516,14 @@ def _parser() -> argparse.ArgumentParser:
     node_parser.add_argument("node", metavar="NAME")
     node_parser.add_argument("--supervisor", type=int, help=argparse.SUPPRESS)
     return parser
+
+
+def _add_key_options(parser: argparse.ArgumentParser) -> None:
+    either = parser.add_mutually_exclusive_group()
+    about = "print what clients on other machines need to know of it"
+    either.add_argument("--public", action="store_true", help=about)
+    about = "give a stopped cluster a new secret, as the old one was stolen"
+    either.add_argument("--renew", action="store_true", help=about)
 
 
 def _add_logs_options(parser: argparse.ArgumentParser) -> None:

@@ -7,15 +7,19 @@ a batch to fill, and nothing sleeps while a message waits.
 import threading
 import time
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 import zmq
 from zmq.backend import zmq_poll
 
-from kvorum.actors.sockets import Socket, option_of, receive_frame, send_frame
+from kvorum.actors.sockets import PEER_DOMAIN, Socket, option_of, receive_frame, send_frame
 
 Handler = Callable[[list[bytes]], None]
 """Takes the frames of one message."""
+
+Drain = Callable[[], list[list[bytes]]]
+"""Receives the messages that wait at one socket."""
 
 DRAIN_BYTES_MAX = 2_097_152
 """Received from one socket in a turn; the rest waits for the next turn.
@@ -104,15 +108,12 @@ class ActorThread:
         self._on_end(self.name)
 
     def _loop(self, actor: Actor) -> None:
-        handlers, routers, polled = _listen(actor)
+        handlers, drains, polled = _listen(actor)
         tick_due = now_s() + self._tick_s
         while not (self._stopping and actor.can_stop()):
             until_tick_ms = max(0, int((tick_due - now_s()) * 1000) + 1)
             ready = zmq_poll(polled, actor.wait_ms(until_tick_ms))
-            received = [
-                (handlers[socket], drain(socket, has_address=socket in routers))
-                for socket, _ in ready
-            ]
+            received = [(handlers[socket], drains[socket]()) for socket, _ in ready]
             # Ticks come after receiving: a message that was sent while this process was paused must
             # not count as received before the pause (R2), and leases count ticks.
             now = now_s()
@@ -126,7 +127,7 @@ class ActorThread:
             actor.flush()
             if actor.has_new_sockets:
                 actor.has_new_sockets = False
-                handlers, routers, polled = _listen(actor)
+                handlers, drains, polled = _listen(actor)
 
 
 def now_s() -> float:
@@ -134,15 +135,23 @@ def now_s() -> float:
     return time.clock_gettime(_CLOCK)
 
 
-def _listen(actor: Actor) -> tuple[dict[Any, Handler], set[Any], list[tuple[Any, int]]]:
-    """The handler of each socket, the sockets that are ROUTERs, and what zmq_poll is given."""
+def _listen(actor: Actor) -> tuple[dict[Any, Handler], dict[Any, Drain], list[tuple[Any, int]]]:
+    """The handler of each socket, how to receive from it, and what zmq_poll is given."""
     handlers = actor.sockets()
-    routers = {socket for socket in handlers if socket.getsockopt(zmq.TYPE) == zmq.ROUTER}
-    return dict(handlers), routers, [(socket, _READABLE) for socket in handlers]
+    drains = {socket: _drain_of(socket) for socket in handlers}
+    return dict(handlers), drains, [(socket, _READABLE) for socket in handlers]
 
 
-def drain(socket: Socket, *, has_address: bool) -> list[list[bytes]]:
+def _drain_of(socket: Socket) -> Drain:
+    is_router = socket.getsockopt(zmq.TYPE) == zmq.ROUTER
+    is_for_peers = socket.getsockopt(zmq.ZAP_DOMAIN) == PEER_DOMAIN
+    return partial(drain, socket, has_address=is_router, tells_user=is_for_peers)
+
+
+def drain(socket: Socket, *, has_address: bool, tells_user: bool = False) -> list[list[bytes]]:
     """Receive all messages, up to DRAIN_BYTES_MAX.
+
+    With tells_user, the user id that the ZAP handler gave a connection replaces its address.
 
     Asking for EVENTS is a system call, and an exception costs twice as much. Mostly one message
     waits, so EVENTS is asked once, after the first; all others are read until there is none.
@@ -157,6 +166,7 @@ def drain(socket: Socket, *, has_address: bool) -> list[list[bytes]]:
                 frame = receive_frame(socket, _AT_ONCE, copy=False)  # knows if more follow
                 frames.append(frame.bytes)
                 is_more = frame.more
+                frames[0] = _user_of(frame) if tells_user else frames[0]
             messages.append(frames)
             if is_more or (not size and not option_of(socket, _EVENTS) & _READABLE):
                 break
@@ -164,6 +174,10 @@ def drain(socket: Socket, *, has_address: bool) -> list[list[bytes]]:
     except zmq.Again:
         pass
     return messages
+
+
+def _user_of(frame: zmq.Frame) -> bytes:
+    return str(frame.get("User-Id")).encode()
 
 
 def send_local(socket: Socket, frames: list[bytes]) -> None:

@@ -8,6 +8,7 @@ import json
 import os
 import secrets
 import tempfile
+from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
@@ -24,11 +25,12 @@ CLUSTER_BYTES = 6
 
 
 class ClusterKey(NamedTuple):
-    """The content of the file. All nodes use this CURVE key pair, as servers and as clients."""
+    """The content of the file: the keys of all ports are derived from its secret."""
 
     cluster: str
     secret: bytes
-    public: bytes
+    has_member_keys: bool
+    """False if the cluster began before members had keys: its nodes all use the secret itself."""
 
     def __repr__(self) -> str:
         return f"ClusterKey({self.cluster})"  # the secret must not appear in logs and tracebacks
@@ -63,10 +65,15 @@ def read_key(data: Path) -> ClusterKey:
 
 
 def client_port_keys(key: ClusterKey) -> CurveKeys:
-    """Those of the nodes' ports for clients: whoever has cluster.key can derive them."""
-    secret = hmac.digest(key.secret, b"ports for clients", "sha256")
-    public = z85.decode(zmq.curve_public(z85.encode(secret)))
-    return CurveKeys(public, public, secret)
+    """The keys of the nodes' ports for clients; the public one is no secret."""
+    return _key_pair(hmac.digest(key.secret, b"ports for clients", "sha256"))
+
+
+def peer_port_keys(key: ClusterKey) -> CurveKeys:
+    """The keys of the ports for nodes. Both are secret: no handshake works without the public."""
+    if not key.has_member_keys:
+        return _key_pair(z85.decode(key.secret))
+    return _key_pair(hmac.digest(key.secret, b"ports for nodes", "sha256"))
 
 
 def cluster_known_in(data: Path) -> str:
@@ -77,18 +84,17 @@ def cluster_known_in(data: Path) -> str:
         return ""
 
 
-def make_key(data: Path) -> ClusterKey:
+def make_key(data: Path, *, has_member_keys: bool = True) -> ClusterKey:
     """Make a key, durable and readable for its owner only; a key that exists is kept."""
-    cluster, (_, secret) = secrets.token_hex(CLUSTER_BYTES), zmq.curve_keypair()
-    with tempfile.NamedTemporaryFile("w", dir=data, prefix=f"{FILE}.") as file:  # mode 600
-        json.dump({"cluster": cluster, "secret": secret.decode()}, file)
-        file.write("\n")
-        file.flush()
-        os.fsync(file.fileno())
-        with suppress(FileExistsError):
-            os.link(file.name, data / FILE)  # atomic, and never replaces a key
-    sync_directory(data)
+    cluster = secrets.token_hex(CLUSTER_BYTES)
+    with suppress(FileExistsError):
+        _write(data, ClusterKey(cluster, _new_secret(), has_member_keys), os.link)
     return read_key(data)
+
+
+def renew_key(data: Path) -> None:
+    """Replace the secret; the cluster keeps its id, and its members keep their keys."""
+    _write(data, read_key(data)._replace(secret=_new_secret()), os.replace)
 
 
 def sync_directory(data: Path) -> None:
@@ -100,9 +106,37 @@ def sync_directory(data: Path) -> None:
         os.close(directory)
 
 
+def _new_secret() -> bytes:
+    _, secret = zmq.curve_keypair()
+    return secret
+
+
+def _key_pair(secret: bytes) -> CurveKeys:
+    public = z85.decode(zmq.curve_public(z85.encode(secret)))
+    return CurveKeys(public, public, secret)
+
+
+def _write(data: Path, key: ClusterKey, give_name: Callable[[str, Path], None]) -> None:
+    """The file gets its name when it is whole: os.link never replaces one, os.replace does."""
+    fields = {"cluster": key.cluster, "secret": key.secret.decode()}
+    descriptor, unfinished = tempfile.mkstemp(dir=data, prefix=f"{FILE}.")  # mode 600
+    try:
+        with os.fdopen(descriptor, "w") as file:
+            file.write(json.dumps(fields | {"member_keys": key.has_member_keys}) + "\n")
+            file.flush()
+            os.fsync(descriptor)
+        give_name(unfinished, data / FILE)
+    finally:
+        Path(unfinished).unlink(missing_ok=True)
+    sync_directory(data)
+
+
 def _parse(text: str) -> ClusterKey:
     found = json.loads(text)
     cluster, secret = bytes.fromhex(found["cluster"]), found["secret"].encode()
     if len(cluster) != CLUSTER_BYTES:
         raise ValueError("an id of another length")
-    return ClusterKey(cluster.hex(), secret, zmq.curve_public(secret))
+    zmq.curve_public(secret)  # raises an error if it is no key
+    if found.keys() - {"cluster", "secret", "member_keys"}:
+        raise ValueError("an unknown field")
+    return ClusterKey(cluster.hex(), secret, bool(found.get("member_keys")))

@@ -35,7 +35,7 @@ Births = tuple[tuple[int, int], ...]
 class Life(NamedTuple):
     """What a node's directory remembers of itself."""
 
-    birth: int  # a random number that was drawn when the directory was made
+    birth: int  # a hash of the random key that was made with the directory
     stage: LifeStage
     births: Births  # of its cluster; nothing while it waits
 

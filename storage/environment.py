@@ -1,9 +1,10 @@
 """Open a node's directory, check and lock it, and distinguish a full disk from a failed one.
 
 The directory of a node:
-    member   the node that owns it, and whether that may vote; locked while a process has it open
-    log/     the LMDB environment of storage/log.py
-    state/   the LMDB environment of storage/state.py
+    member       the node that owns it, and whether that may vote; locked while it is open
+    member.key   the node's secret key, from which its birth number follows
+    log/         the LMDB environment of storage/log.py
+    state/       the LMDB environment of storage/state.py
 """
 
 import errno
@@ -12,7 +13,7 @@ import json
 import os
 import secrets
 import shutil
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing, contextmanager, suppress
 from pathlib import Path
 from typing import Any, BinaryIO, NamedTuple
@@ -53,6 +54,8 @@ BLOCK_BYTES = 512
 
 RESERVE = "reserve"
 """The file beside the log that reserves space for a full disk (storage/reserve.py)."""
+
+MEMBER_KEY = "member.key"
 
 _MEMBER = "member"
 _CREATING = "creating"
@@ -125,6 +128,11 @@ class Opened(NamedTuple):
     log: lmdb.Environment
     state: lmdb.Environment
     member: Member
+
+    @property
+    def directory(self) -> Path:
+        """The node's directory."""
+        return Path(self.log.path()).parent
 
     def close(self) -> None:
         """Close them and unlock the directory; no transaction may be open."""
@@ -221,7 +229,16 @@ def free_bytes(path: Path | str) -> int:
     return status.f_bavail * status.f_frsize
 
 
-def open_node(directory: Path, identity: Identity) -> Opened:
+MakeBirth = Callable[[Path], int]
+"""Returns the birth number of a new directory, and may write MEMBER_KEY there."""
+
+
+def random_birth(_: Path) -> int:
+    """The birth number of a directory without a key."""
+    return secrets.randbelow(BIRTH_MAX) + 1
+
+
+def open_node(directory: Path, identity: Identity, make_birth: MakeBirth = random_birth) -> Opened:
     """Open a node's log and state; a directory that a member used never opens as empty (D12)."""
     try:
         directory.mkdir(parents=True, exist_ok=True)
@@ -241,12 +258,14 @@ def open_node(directory: Path, identity: Identity) -> Opened:
         if life is None:
             _check_unused(log)
             _check_unused(state)
-            life = _become_member(directory, lock, identity)
+            life = _become_member(directory, lock, identity, make_birth(directory))
         undo.pop_all()
     return Opened(log, state, Member(lock, identity, life))
 
 
-def set_aside(directory: Path, aside: Path, identity: Identity, life: Life) -> None:
+def set_aside(
+    directory: Path, aside: Path, identity: Identity, life: Life, make_birth: MakeBirth
+) -> None:
     """Move a node's data away, as it is older than what the node has acknowledged.
 
     The node begins anew, as one that joins: the cluster that it belongs to exists. After a crash in
@@ -260,7 +279,7 @@ def set_aside(directory: Path, aside: Path, identity: Identity, life: Life) -> N
             f"{directory} is older than what its node has acknowledged, and cannot be moved away"
             f" ({error.strerror}): remove what is in it, and start the node again"
         ) from error
-    with closing(open_node(directory, identity)) as opened:
+    with closing(open_node(directory, identity, make_birth)) as opened:
         opened.member.become(opened.member.life._replace(stage=LifeStage.NEW, births=life.births))
 
 
@@ -274,6 +293,10 @@ def copy_node(source: Opened, directory: Path, identity: Identity) -> None:
         with closing(copy), Disk(copy).transaction() as txn:
             txn.put(_IDENTITY, _encode(identity))
         sync_directory(path)
+    key = source.directory / MEMBER_KEY
+    if key.exists():
+        with Path(shutil.copy(key, directory)).open("rb") as copied:
+            os.fsync(copied.fileno())
     with _lock(directory) as member:
         _add_line(member, identity, source.member.life)
     sync_directory(directory)
@@ -346,7 +369,7 @@ def _read_member(directory: Path, lock: BinaryIO, identity: Identity) -> Life | 
     lines = _whole_lines(lock).splitlines()
     names = {path.name for path in directory.iterdir() if path.suffix not in _LAUNCHER_SUFFIXES}
     if not lines:  # a new directory, or a crash cut the first line short
-        if foreign := names - {_MEMBER, _CREATING, "log", "state"}:
+        if foreign := names - {_MEMBER, MEMBER_KEY, _CREATING, "log", "state"}:
             raise StorageRefused(f"{directory} is not empty: {min(foreign)} is not Kvorum's")
         return None
     life = _decode_member(directory, lines[-1], identity)
@@ -396,10 +419,10 @@ def _check_unused(environment: lmdb.Environment) -> None:
         )
 
 
-def _become_member(directory: Path, lock: BinaryIO, identity: Identity) -> Life:
+def _become_member(directory: Path, lock: BinaryIO, identity: Identity, birth: int) -> Life:
     """From now on this directory never opens as empty; the node may not vote yet."""
     sync_directory(directory)
-    life = Life(secrets.randbelow(BIRTH_MAX) + 1, LifeStage.WAITING, ())
+    life = Life(birth, LifeStage.WAITING, ())
     _add_line(lock, identity, life)
     sync_directory(directory.parent)
     return life

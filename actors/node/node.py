@@ -23,6 +23,7 @@ from kvorum.actors.log import EventLog
 from kvorum.actors.node.founding import ASK_S, FoundingActor, digest_of, listed
 from kvorum.actors.node.kvserver import KVServerActor
 from kvorum.actors.node.log_writer import GROUP, LogWriterActor
+from kvorum.actors.node.member_key import make_member_key, read_member_keys
 from kvorum.actors.node.peers import Peers
 from kvorum.actors.node.raft import RaftActor
 from kvorum.actors.node.state_writer import StateWriterActor
@@ -98,12 +99,12 @@ def run(config: Config, name: str, data: Path, cut_off: Event | None = None) -> 
         key = read_key(data)
         identity = Identity(key.cluster, address.node_id)
         while True:
-            opened = open_node(data / name, identity)
+            opened = open_node(data / name, identity, make_member_key)
             code = Node(config, address, key, opened, log, cut_off or Event()).run()
             if code != OLDER_DATA:
                 return code
             aside = data / f"{name}{OLDER}"
-            set_aside(data / name, aside, identity, opened.member.life)
+            set_aside(data / name, aside, identity, opened.member.life, make_member_key)
             log.event(
                 "joins_as_new", "warning", cluster=key.cluster, reason=SET_ASIDE.format(aside)
             )
@@ -142,6 +143,7 @@ class Node:
         self._config = config
         self._address = address
         self._key = key
+        self._member_keys = read_member_keys(opened.directory, opened.member.life.birth, key)
         self._opened = opened
         self._log = log
         self._cut_off = cut_off
@@ -206,7 +208,7 @@ class Node:
             "starting",
             client=self._address.client,
             peer=self._address.peer,
-            data=Path(self._opened.log.path()).parent,
+            data=self._opened.directory,
             pid=os.getpid(),
             applied=applied,
             last=base.last_included_index + len(entries),
@@ -226,7 +228,7 @@ class Node:
         if refusals:
             if isinstance(refusals[0], StateDiffers):
                 self._opened.member.give_up(str(refusals[0]))
-            directory = Path(self._opened.log.path()).parent
+            directory = self._opened.directory
             self._log.event("refused", "error", reason=_why_refused(refusals[0], directory))
             return REFUSED
         return FAILED if failures else CLEAN
@@ -316,8 +318,8 @@ class Node:
         address = self._address
         others = {node.node_id: node.peer for node in self._config.nodes if node is not address}
         bind = (address.host, address.peer_port)
-        key, node = self._key, address.node_id
-        return Peers(self._context, key, node, bind, others, founding, self._cut_off)
+        key, own, node = self._key, self._member_keys, address.node_id
+        return Peers(self._context, key, own, node, bind, others, founding, self._cut_off)
 
     def _raft(self) -> RaftActor:
         config = self._config
@@ -350,7 +352,7 @@ class Node:
             config.history_bytes,
         )
         load = partial(load_machine, Machine, self._state, self._saved.base)
-        data = Path(self._opened.log.path()).parent
+        data = self._opened.directory
         server = Server(about, limits, load(), self._saved.hard_state.commit_index)
         server.counters.measure = partial(measure, data, int(time.time()))
         server.last_minutes.measure = partial(sizes, data)

@@ -1,9 +1,7 @@
 """Connections to the other nodes: one port receives from all, and two sockets send to each.
 
-Only nodes with the cluster's key can connect (K7).
-
-A reply never goes back over the connection that its request came from. So the sender of a frame is
-the node that its envelope names, checked against the configuration, whatever the connection.
+Only a process with the cluster's key can connect, and it can speak only as the node whose own key
+it has (K7). A reply never goes back over the connection that its request came from.
 """
 
 from collections import Counter
@@ -12,7 +10,7 @@ from functools import partial
 from threading import Event
 
 from kvorum.actors.actor import send
-from kvorum.actors.cluster_key import ClusterKey, CurveKeys
+from kvorum.actors.cluster_key import ClusterKey, CurveKeys, peer_port_keys
 from kvorum.actors.node.listener import Listener
 from kvorum.actors.sockets import PEER_DOMAIN, Context, Socket, tcp_dealer
 from kvorum.messages.codec import CodecError
@@ -40,6 +38,7 @@ class Peers:
         self,
         context: Context,
         key: ClusterKey,
+        own_keys: CurveKeys,
         node: int,
         bind: tuple[str, int],
         endpoints: Mapping[int, str],
@@ -51,11 +50,12 @@ class Peers:
         While cut_off is set, everything is lost, as by a broken network.
         """
         self._cut_off = cut_off
-        keys = CurveKeys(key.public, key.public, key.secret)
+        keys = peer_port_keys(key)
         self.listener = Listener(context, *bind, ENVELOPE_BYTES_MAX, PEER_DOMAIN, keys)
         self.refused: Counter[str] = Counter()
         self.newcomers: list[int] = []  # servers that wanted to join since somebody looked
         self._cluster = key.cluster
+        self._has_member_keys = key.has_member_keys
         self._node = node
         self._founding = founding
         self._life = founding.life
@@ -63,7 +63,7 @@ class Peers:
         self.foreign: set[int] = set()  # nodes that sent messages of another founding
 
         self._connect = partial(
-            tcp_dealer, context, message_bytes_max=RECEIVED_BYTES_MAX, keys=keys
+            tcp_dealer, context, message_bytes_max=RECEIVED_BYTES_MAX, keys=own_keys
         )
         self._endpoints: dict[int, str] = {}
         self._connections: dict[int, Socket] = {}
@@ -85,6 +85,7 @@ class Peers:
     def receive(self, frames: list[bytes]) -> list[PeerMessage]:
         """Raft's messages in this frame; a frame that does not belong here is counted and dropped.
 
+        The first of `frames` is the birth number of the connection's key (actors/node/zap.py).
         A PeerHello, from a node that does not take part yet, is answered at once.
         """
         if self._cut_off.is_set():
@@ -94,6 +95,7 @@ class Peers:
             fault = self._fault(frames, envelope)
             if not fault:
                 hello = hello_in(envelope)
+                self._check_sender(frames[0], hello.birth if hello else envelope.births[0])
                 if hello is None:
                     return self._opened(envelope)
                 self.send_hellos(self._founding.on_hello(hello))
@@ -146,6 +148,11 @@ class Peers:
         if not is_here or node_of(envelope.source) not in self._connections:
             return "not from a node of ours to this one"
         return ""
+
+    def _check_sender(self, proved: bytes, claimed: int) -> None:
+        """The birth number that a frame claims must be that of its connection's key."""
+        if self._has_member_keys and int(proved) != claimed:
+            raise CodecError("not the key of its sender")
 
     def _opened(self, envelope: Envelope) -> list[PeerMessage]:
         """Its messages, if both nodes are of one founding, and know each other as such.

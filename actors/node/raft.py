@@ -87,6 +87,7 @@ class RaftActor(Actor):
             self._log.event("another_founding", "warning", peer=peer, reason=ANOTHER_FOUNDING)
             self._foreign.add(peer)
         self._log.report_growth("refused_from_peers", self._peers.refused)
+        self._log.report_growth("no_member", {"messages": self._driver.senders.refused})
         self._log.report_growth("flooded_by_peers", {"floods": self._peers.listener.floods})
 
     def flush(self) -> None:

@@ -3,9 +3,10 @@
 from contextlib import closing
 from pathlib import Path
 
-from kvorum.actors.cluster_key import make_key, read_key
+from kvorum.actors.cluster_key import ClusterKey, make_key, read_key
 from kvorum.actors.config import ConfigError
 from kvorum.actors.node.log_writer import GROUP
+from kvorum.actors.node.member_key import make_member_key
 from kvorum.kv.commands import LEVEL, encode
 from kvorum.kv.commands.compact import RaiseRevision
 from kvorum.kv.server.flush_control import load_machine
@@ -41,12 +42,14 @@ def copy_as_new_cluster(data: Path, name: str, node: int, into: Path | None) -> 
 
     Returns index and term of the last entry in its log. Without `into` that is all.
     """
+    key = read_key(data)
     try:
-        with closing(open_node(data / name, Identity(read_key(data).cluster, node))) as opened:
+        opened = open_node(data / name, Identity(key.cluster, node), make_member_key)
+        with closing(opened):
             if opened.member.life.stage is LifeStage.WAITING:
                 raise ConfigError(f"{name} has no data in {data}")
             if into is not None:
-                _copy(opened, name, node, into)
+                _copy(opened, key, name, node, into)
             return _end_of(load_saved(LogStore(opened.log), StateStore(opened.state), GROUP))
     except (StorageRefused, OutOfSpace) as error:
         raise ConfigError(str(error)) from None
@@ -59,7 +62,7 @@ def _end_of(saved: Booted) -> tuple[int, int]:
     return base.last_included_index + len(entries), term
 
 
-def _copy(opened: Opened, name: str, node: int, into: Path) -> None:
+def _copy(opened: Opened, key: ClusterKey, name: str, node: int, into: Path) -> None:
     """Copy it under another name first, so that half a copy is never started.
 
     The new name is durable at the end: else a power cut could hide what the new cluster wrote.
@@ -68,7 +71,7 @@ def _copy(opened: Opened, name: str, node: int, into: Path) -> None:
     if unfinished.exists():  # it may be anything: only its owner can tell
         raise ConfigError(f"{unfinished} is left of an interrupted rescue: remove it")
     unfinished.mkdir(mode=0o700, parents=True)
-    identity = Identity(make_key(unfinished).cluster, node)
+    identity = Identity(make_key(unfinished, has_member_keys=key.has_member_keys).cluster, node)
     copy_node(opened, unfinished / name, identity)
     with closing(open_node(unfinished / name, identity)) as copy:
         _begin_anew(copy, server_of(node, copy.member.life))

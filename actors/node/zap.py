@@ -1,7 +1,8 @@
 """Authentication of connections to this node: the handler of ZeroMQ's ZAP protocol (RFC 27).
 
-The port for nodes accepts only the cluster's own key (K7). If a connection does not know the public
-half of that key, libzmq closes it without asking this handler.
+At the port for nodes, libzmq closes each connection that does not know the port's key, which only
+cluster.key tells. This handler gives all others the birth number of their own key as user id, and
+actors/node/peers.py lets them speak only as the node with that number (K7).
 
 The port for clients accepts every ZMTP 3 peer that speaks as the port does, encrypted or in plain
 text (decision 0035). It needs the handler all the same: without one, libzmq delivers any bytes as
@@ -10,11 +11,10 @@ connections end in the handshake. Clients are refused while few descriptors are 
 nodes must always be able to connect.
 """
 
-from zmq.utils import z85
-
 from kvorum.actors.actor import Actor, Handler, send
-from kvorum.actors.cluster_key import ClusterKey
+from kvorum.actors.cluster_key import ClusterKey, peer_port_keys
 from kvorum.actors.log import EventLog
+from kvorum.actors.node.member_key import birth_of_key
 from kvorum.actors.resources import has_descriptors_for_clients
 from kvorum.actors.sockets import (
     CLIENT_DOMAIN,
@@ -33,7 +33,7 @@ class ZapActor(Actor):
     """Answers libzmq's request for each new connection."""
 
     def __init__(self, context: Context, key: ClusterKey, log: EventLog) -> None:
-        self._peer_credentials = [b"CURVE", z85.decode(key.public)]
+        self._shared_key = None if key.has_member_keys else peer_port_keys(key).public
         self._log = log
         self._strangers = 0
         self._refused_clients = 0
@@ -51,12 +51,19 @@ class ZapActor(Actor):
     def _on_request(self, frames: list[bytes]) -> None:
         """RFC 27: version, request id, domain, address, identity, mechanism, credentials."""
         source, _, version, request_id, domain, _, _, *credentials = frames
-        is_known = domain == PEER_DOMAIN and credentials == self._peer_credentials
-        is_allowed = version == VERSION and (is_known or domain == CLIENT_DOMAIN)
+        birth = self._birth_of(credentials) if domain == PEER_DOMAIN else 0
+        is_allowed = version == VERSION and (birth > 0 or domain == CLIENT_DOMAIN)
         self._strangers += not is_allowed
         if is_allowed and domain == CLIENT_DOMAIN and not has_descriptors_for_clients():
             self._refused_clients += 1
             is_allowed = False
         code = OK if is_allowed else REFUSED
-        reply = [source, b"", VERSION, request_id, code, b"", b"", b""]
+        reply = [source, b"", VERSION, request_id, code, b"", b"%d" % birth, b""]
         send(self._socket, reply)  # lost if the connection was cut during its handshake
+
+    def _birth_of(self, credentials: list[bytes]) -> int:
+        """The birth number that a connection has proved; 0 for a stranger."""
+        match credentials:
+            case [b"CURVE", public] if self._shared_key in (None, public):
+                return birth_of_key(public)
+        return 0

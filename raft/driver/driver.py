@@ -49,6 +49,7 @@ from kvorum.raft.driver.counters import RaftCounters
 from kvorum.raft.driver.delayed_sends import DelayedSends
 from kvorum.raft.driver.idle import idle_ticks
 from kvorum.raft.driver.joining import admit, dismiss
+from kvorum.raft.driver.senders import Senders
 from kvorum.raft.state.record import (
     LEADER,
     Because,
@@ -80,6 +81,7 @@ class Driver:
         self._tick_ms = tick_ms  # only to tell people how long something took
         self._handover_reason = ""
         self.counters = RaftCounters()
+        self.senders = Senders(raft)
         self._space = DiskSpace(is_left=True)
         self._log_trailing_entries = raft.config.log_trailing_entries
         self._has_ticked = False
@@ -91,7 +93,9 @@ class Driver:
 
     def on_peer(self, message: PeerMessage) -> None:
         """Receive a message of another server of this group; some are for the KVServer."""
-        if isinstance(message, ServerMessage):
+        if not self.senders.admits(message.source):
+            self.senders.refused += 1
+        elif isinstance(message, ServerMessage):
             self._turn.to_server.append(message)
         else:
             core.step(self.raft, message)
@@ -105,6 +109,7 @@ class Driver:
     def tick(self) -> None:
         """One unit of time has passed."""
         core.tick(self.raft)
+        self.senders.tick()
         self._has_ticked = True
         is_time = self._removed and self.raft.clock % DISMISS_TICKS == 0
         if is_time and self._may_change_members:

@@ -44,9 +44,9 @@ def test_ticks_that_passed_in_a_pause_come_before_the_messages(monkeypatch, pass
     """
     clock = SimpleNamespace(now_s=0.0)
 
-    def drain_slowly(socket, *, has_address):
+    def drain_slowly(socket, **options: bool):
         clock.now_s += passed * TICK_S
-        return drain(socket, has_address=has_address)
+        return drain(socket, **options)
 
     monkeypatch.setattr(actor, "drain", drain_slowly)
     monkeypatch.setattr(actor, "now_s", lambda: clock.now_s)

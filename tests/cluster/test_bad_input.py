@@ -14,6 +14,7 @@ import msgpack
 import pytest
 
 from kvorum import Clerk, TooLarge
+from kvorum.actors.cluster_key import peer_port_keys
 from kvorum.messages.client import (
     LINEARIZABLE,
     AskStatus,
@@ -210,7 +211,7 @@ def test_broken_and_foreign_envelopes_are_dropped(cluster):
     """No node adopts their terms, and the log says what was wrong."""
     chance = Random(3)
     for at, node in cluster.nodes.items():
-        with RawClerk(f"{HOST}:{node.peer_port}", key=cluster.key) as stranger:
+        with RawClerk(f"{HOST}:{node.peer_port}", key=peer_port_keys(cluster.key)) as stranger:
             for _ in range(50):
                 for envelope in envelopes(chance, cluster.key.cluster, at):
                     stranger.send_bytes(envelope)
@@ -221,7 +222,7 @@ def test_broken_and_foreign_envelopes_are_dropped(cluster):
 def test_oversized_frames_end_their_connection(cluster):
     """A node never receives such a frame; a clerk refuses keys and values that are too long."""
     for node in cluster.nodes.values():
-        for port, key in ((node.client_port, None), (node.peer_port, cluster.key)):
+        for port, key in ((node.client_port, None), (node.peer_port, peer_port_keys(cluster.key))):
             with RawClerk(f"{HOST}:{port}", key=key) as clerk:
                 clerk.send_bytes(bytes(64 << 20))
                 assert clerk.hear(timeout_s=0.2) is None

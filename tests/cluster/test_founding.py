@@ -1,38 +1,24 @@
 """How a cluster begins, and that nodes without their data, and strangers, cannot take part.
 
 K1: only nodes that were there from the beginning vote. K2: a random id identifies each cluster.
-K7: nodes accept only connections with the cluster's key. D12: data belongs to one node.
+D12: data belongs to one node.
 """
 
-import json
 import shutil
-from contextlib import ExitStack, suppress
+from contextlib import suppress
 from functools import partial
 
 import pytest
 import yaml
-import zmq
 
 from kvorum.actors.cluster_key import FILE, make_key
 from kvorum.kv.server.about import JOINING
-from kvorum.messages.envelope import seal
-from kvorum.messages.peer import (
-    COMMAND,
-    AppendEntries,
-    Entry,
-    Heartbeat,
-    Message,
-    RequestVote,
-    TimeoutNow,
-)
 from tests.cluster.harness.clients import ACKNOWLEDGED, assert_agreed, get, put
 from tests.cluster.harness.cluster import HOST, SLOW_ELECTIONS, stays, until
 
 REFUSED_CODE = 2
 A_WHILE_S = 2.0
 """Several election timeouts."""
-
-ABSURD_TERM = 1 << 40
 
 
 def reason(cluster, at):
@@ -279,51 +265,3 @@ def test_two_foundings_with_one_key_do_not_mix(make_cluster, tmp_path):
     until(
         lambda: cluster.has_logged(1, "another founding peer="), what="node1 says why it is alone"
     )
-
-
-def test_a_stranger_at_the_port_for_nodes_changes_nothing(make_cluster):
-    """K7: without authentication, one forged message ended all elections."""
-    cluster = make_cluster(3, **SLOW_ELECTIONS)
-    assert put(cluster, b"key", b"value") == ACKNOWLEDGED
-    leader, term = cluster.leader(), cluster.term()
-    index = cluster.caught_up()
-    own_public, own_secret = zmq.curve_keypair()
-    keys = {
-        "none": None,
-        "another cluster's": (own_public, own_public, own_secret),
-        "its own, and it knows the node's": (cluster.key.public, own_public, own_secret),
-    }
-    with zmq.Context() as context, ExitStack() as strangers:
-        for at, node in cluster.nodes.items():
-            for key in keys.values():
-                stranger = strangers.enter_context(context.socket(zmq.DEALER))
-                stranger.linger = 0
-                if key:
-                    server, public, secret = key
-                    stranger.curve_serverkey = server
-                    stranger.curve_publickey, stranger.curve_secretkey = public, secret
-                stranger.connect(f"tcp://{HOST}:{node.peer_port}")
-                for frame in forged(cluster, at, index):
-                    stranger.send(frame)
-        for at in cluster.ids:
-            until(partial(cluster.has_logged, at, "strangers refused"))
-        stays(lambda: cluster.term() == term, A_WHILE_S, "the term is what it was")
-    assert cluster.leader() == leader
-    assert put(cluster, b"key", b"later") == ACKNOWLEDGED
-    assert_agreed(cluster, b"key", b"later")
-
-
-def forged(cluster, target, index):
-    """Messages that would harm the cluster if a node accepted them."""
-    source = target % 3 + 1
-    head = (0, source, target, ABSURD_TERM)
-    written = Entry(ABSURD_TERM, COMMAND, b"forged")
-    messages: list[Message] = [
-        RequestVote(*head, index + 9, ABSURD_TERM, leadership_transfer=True),
-        Heartbeat(*head, index, 0),
-        TimeoutNow(*head),
-        AppendEntries(*head, 0, 0, index + 9, (written,) * (index + 9)),
-    ]
-    member = (cluster.data(target) / "member").read_text().splitlines()[-1]
-    births = dict(json.loads(member)["births"])
-    return seal(cluster.key.cluster, source, target, (births[source], births[target]), messages)

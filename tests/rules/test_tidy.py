@@ -36,6 +36,7 @@ LAYERS = [
     "driver.driver",
     "driver.delayed_sends",
     "driver.joining",
+    "driver.senders",
     "driver.idle",
     "driver.counters",
     "driver.trace",

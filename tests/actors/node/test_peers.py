@@ -7,10 +7,10 @@ from threading import Event
 import pytest
 import zmq
 
-from kvorum.actors.cluster_key import make_key
+from kvorum.actors.cluster_key import make_key, peer_port_keys
 from kvorum.actors.node.peers import Peers
-from kvorum.messages.envelope import opened, seal, unseal
-from kvorum.messages.hello import Life, LifeStage
+from kvorum.messages.envelope import opened, seal, seal_hello, unseal
+from kvorum.messages.hello import NODE_IDS, Life, LifeStage, PeerHello
 from kvorum.messages.peer import Heartbeat, InstallSnapshot, Membership, PeerMessage
 from kvorum.raft.driver.founding import Founding
 
@@ -22,13 +22,14 @@ DEADLINE_S = 30.0
 def test_a_snapshot_has_a_connection_of_its_own(tmp_path):
     """O4: so a heartbeat does not wait behind chunks."""
     key = make_key(tmp_path)
+    keys = peer_port_keys(key)
     founding = Founding(1, {2}, 0, Life(1, LifeStage.FOUNDER, ((1, 1), (2, 2))), Random(1))
     with zmq.Context() as context, context.socket(zmq.ROUTER) as other:
         other.setsockopt(zmq.CURVE_SERVER, 1)
-        other.setsockopt(zmq.CURVE_SECRETKEY, key.secret)
+        other.setsockopt(zmq.CURVE_SECRETKEY, keys.secret)
         port = other.bind_to_random_port("tcp://127.0.0.1")
         endpoints = {2: f"127.0.0.1:{port}"}
-        peers = Peers(context, key, 1, ("127.0.0.1", 0), endpoints, founding, Event())
+        peers = Peers(context, key, keys, 1, ("127.0.0.1", 0), endpoints, founding, Event())
         connections: dict[bytes, list[PeerMessage]] = {}
         deadline = time.monotonic() + DEADLINE_S
         while len(connections) < 2 and time.monotonic() < deadline:
@@ -45,13 +46,14 @@ def test_a_snapshot_has_a_connection_of_its_own(tmp_path):
 def peers_of(tmp_path):
     """Makes the Peers of node 1 with this life; node 2 is the only other one."""
     key = make_key(tmp_path)
+    keys = peer_port_keys(key)
     with zmq.Context() as context:
         made = []
 
         def make(life: Life, cut_off: Event | None = None) -> Peers:
             founding, endpoints = Founding(1, {2}, 0, life, Random(1)), {2: "127.0.0.1:1"}
             bind, cut_off = ("127.0.0.1", 0), cut_off or Event()
-            made.append(Peers(context, key, 1, bind, endpoints, founding, cut_off))
+            made.append(Peers(context, key, keys, 1, bind, endpoints, founding, cut_off))
             return made[-1]
 
         yield key.cluster, make
@@ -69,9 +71,22 @@ def test_only_founders_that_know_each_other_are_heard(peers_of, births, is_heard
     message = HEARTBEAT._replace(source=2, target=1)
     (frame,) = seal(cluster, 2, 1, births, [message])
 
-    assert peers.receive([b"connection", frame]) == ([message] if is_heard else [])
+    assert peers.receive([b"%d" % births[0], frame]) == ([message] if is_heard else [])
     assert peers.refused == ({} if is_heard else {"another founding": 1})
     assert peers.foreign == (set() if is_heard else {2})
+
+
+def test_a_node_asks_to_join_only_with_its_own_key(peers_of):
+    """K7: the leader adds the server whose birth number a hello names."""
+    cluster, make = peers_of
+    births = ((1, 11), (2, 22))
+    peers = make(Life(11, LifeStage.FOUNDER, births))
+    frame = seal_hello(cluster, PeerHello(0, 2, 1, 7, False, 33, LifeStage.NEW, births))
+
+    peers.receive([b"44", frame])
+    assert (peers.newcomers, peers.refused) == ([], {"not the key of its sender": 1})
+    peers.receive([b"33", frame])
+    assert peers.newcomers == [2 + 33 * NODE_IDS]
 
 
 def test_a_node_that_is_cut_off_hears_and_says_nothing(peers_of):
@@ -84,10 +99,10 @@ def test_a_node_that_is_cut_off_hears_and_says_nothing(peers_of):
     assert peers.send([HEARTBEAT]) == {2}  # nobody listens there
 
     cut_off.set()
-    assert peers.receive([b"connection", frame]) == []
+    assert peers.receive([b"22", frame]) == []
     assert peers.send([HEARTBEAT]) == set()
     cut_off.clear()
-    assert peers.receive([b"connection", frame]) == [message]
+    assert peers.receive([b"22", frame]) == [message]
 
 
 def test_a_node_that_waits_ignores_raft(peers_of):
@@ -96,5 +111,5 @@ def test_a_node_that_waits_ignores_raft(peers_of):
     peers = make(Life(11, LifeStage.WAITING, ()))
     (frame,) = seal(cluster, 2, 1, (22, 11), [HEARTBEAT._replace(source=2, target=1)])
 
-    assert peers.receive([b"connection", frame]) == []
+    assert peers.receive([b"22", frame]) == []
     assert not peers.refused

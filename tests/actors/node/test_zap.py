@@ -10,7 +10,7 @@ import zmq
 from zmq.utils import z85
 
 from kvorum.actors.actor import send
-from kvorum.actors.cluster_key import make_key
+from kvorum.actors.cluster_key import make_key, peer_port_keys
 from kvorum.actors.log import EventLog
 from kvorum.actors.node.zap import OK, REFUSED, ZapActor
 from kvorum.actors.resources import DESCRIPTORS_RESERVED
@@ -28,8 +28,8 @@ def context():
 
 @pytest.fixture
 def key(tmp_path):
-    """The key of the cluster."""
-    return make_key(tmp_path)
+    """The key of a cluster whose members share it."""
+    return make_key(tmp_path, has_member_keys=False)
 
 
 @pytest.fixture
@@ -69,7 +69,7 @@ def test_clients_leave_descriptors_for_the_other_nodes(context, zap, key, monkey
         limit = lowest.fileno() + DESCRIPTORS_RESERVED
     monkeypatch.setattr(resource, "getrlimit", lambda _: (limit, limit))
     assert ask(context, zap, CLIENT_DOMAIN) == REFUSED
-    assert ask(context, zap, PEER_DOMAIN, [b"CURVE", z85.decode(key.public)]) == OK
+    assert ask(context, zap, PEER_DOMAIN, [b"CURVE", peer_port_keys(key).public]) == OK
     zap.tick()
     assert "too many clients new=1" in capsys.readouterr().err
 
@@ -77,10 +77,10 @@ def test_clients_leave_descriptors_for_the_other_nodes(context, zap, key, monkey
     assert ask(context, zap, CLIENT_DOMAIN) == OK
 
 
-def test_only_the_clusters_own_key_opens_the_port_for_nodes(context, zap, key, capsys):
+def test_where_members_share_a_key_no_other_one_is_admitted(context, zap, key, capsys):
     """K7: otherwise a stranger could vote; the node logs refused connections."""
     other_key, _ = zmq.curve_keypair()
-    assert ask(context, zap, PEER_DOMAIN, [b"CURVE", z85.decode(key.public)]) == OK
+    assert ask(context, zap, PEER_DOMAIN, [b"CURVE", peer_port_keys(key).public]) == OK
     zap.tick()
     assert capsys.readouterr().err == ""
 

@@ -9,7 +9,7 @@ from typing import Any, Self
 
 import zmq
 
-from kvorum.actors.cluster_key import ClusterKey, CurveKeys
+from kvorum.actors.cluster_key import CurveKeys
 from kvorum.messages.client import (
     STALE,
     VERSION,
@@ -39,9 +39,9 @@ class RawClerk:
         timeout_s: float = 5.0,
         *,
         deaf: bool = False,
-        key: ClusterKey | CurveKeys | None = None,
+        key: CurveKeys | None = None,
     ) -> None:
-        """Connect; with the cluster's key to a port for nodes, or with the keys of another port.
+        """Connect; with keys, the connection is encrypted.
 
         A deaf clerk receives almost nothing until hear() is called.
         """
@@ -52,7 +52,7 @@ class RawClerk:
             self._socket.setsockopt(zmq.RCVHWM, 1)
             self._socket.setsockopt(zmq.RCVBUF, 65_536)
         if key:
-            self._socket.setsockopt(zmq.CURVE_SERVERKEY, key.public)
+            self._socket.setsockopt(zmq.CURVE_SERVERKEY, key.server)
             self._socket.setsockopt(zmq.CURVE_PUBLICKEY, key.public)
             self._socket.setsockopt(zmq.CURVE_SECRETKEY, key.secret)
         self._socket.connect(f"tcp://{endpoint}")

@@ -1,0 +1,125 @@
+"""K7: at the port for nodes only members are believed, and each one only as itself."""
+
+import json
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from functools import partial
+
+from kvorum import launcher
+from kvorum.actors.cluster_key import FILE, CurveKeys, make_key
+from kvorum.actors.node.member_key import make_member_key, read_member_keys
+from kvorum.messages.envelope import seal
+from kvorum.messages.hello import NODE_IDS, birth_of
+from kvorum.messages.peer import (
+    COMMAND,
+    AppendEntries,
+    Entry,
+    Heartbeat,
+    Message,
+    RequestVote,
+    TimeoutNow,
+)
+from kvorum.storage.environment import MEMBER_KEY
+from tests.cluster.harness.clients import ACKNOWLEDGED, assert_agreed, put
+from tests.cluster.harness.cluster import HOST, SLOW_ELECTIONS, Cluster, stays, until
+from tests.cluster.harness.raw_clerk import RawClerk
+
+ABSURD_TERM = 2**63 - 1
+A_WHILE_S = 1.0
+
+
+def test_a_stranger_at_the_port_for_nodes_changes_nothing(make_cluster, tmp_path):
+    """K7: without authentication, one forged message ended all elections."""
+    cluster = make_cluster(3, **SLOW_ELECTIONS)
+    (home := tmp_path / "stranger").mkdir()
+    birth = make_member_key(home)
+    of_another_cluster = read_member_keys(home, birth, make_key(home))
+    with_cluster_key = read_member_keys(home, birth, cluster.key)
+
+    with unharmed(cluster) as connections:
+        for keys in (None, of_another_cluster, with_cluster_key):
+            for target in cluster.ids:
+                member = target % 3 + 1
+                forge(connections, cluster, keys, member, target)
+                forge(connections, cluster, keys, member + birth * NODE_IDS, target)
+        for at in cluster.ids:
+            until(partial(cluster.has_logged, at, "not the key of its sender"))
+            until(partial(cluster.has_logged, at, "no member"))
+
+
+def test_a_member_cannot_speak_as_another_one(make_cluster):
+    """The key of node1 is stolen, and the thief speaks as node2."""
+    cluster = make_cluster(3, **SLOW_ELECTIONS)
+    with unharmed(cluster) as connections:
+        forge(connections, cluster, keys_of(cluster, 1), 2, 3)
+        until(partial(cluster.has_logged, 3, "not the key of its sender"))
+
+
+def test_a_renewed_key_locks_out_the_old_one(make_cluster):
+    """A whole disk is stolen; the cluster keeps its data and its members."""
+    cluster = make_cluster(3, **SLOW_ELECTIONS)
+    assert put(cluster, b"old", b"value") == ACKNOWLEDGED
+    stolen = keys_of(cluster, 1)
+    cluster.stop()
+    assert launcher.main(["key", "--renew", "--data", str(cluster.directory)]) == 0
+    cluster.start()
+
+    with unharmed(cluster) as connections:
+        forge(connections, cluster, stolen, 1, 2)
+    assert_agreed(cluster, b"old", b"value")
+
+
+def test_a_cluster_from_before_member_keys_goes_on(make_cluster):
+    """Its cluster.key does not mention them, and its directories have none."""
+    cluster = make_cluster(3)
+    assert put(cluster, b"key", b"value") == ACKNOWLEDGED
+    cluster.stop()
+    earlier = {"cluster": cluster.key.cluster, "secret": cluster.key.secret.decode()}
+    (cluster.directory / FILE).write_text(json.dumps(earlier))
+    for at in cluster.ids:
+        (cluster.data(at) / MEMBER_KEY).unlink()
+
+    cluster.start()
+    assert put(cluster, b"key", b"later") == ACKNOWLEDGED
+    assert_agreed(cluster, b"key", b"later")
+
+
+@contextmanager
+def unharmed(cluster: Cluster) -> Iterator[ExitStack]:
+    """The cluster keeps its leader and its term, and takes writes afterwards."""
+    assert put(cluster, b"key", b"value") == ACKNOWLEDGED
+    leader, term = cluster.leader(), cluster.term()
+    cluster.caught_up()
+    with ExitStack() as connections:
+        yield connections
+        stays(lambda: cluster.term() == term, A_WHILE_S, "the term is what it was")
+    assert cluster.leader() == leader
+    assert put(cluster, b"key", b"later") == ACKNOWLEDGED
+    assert_agreed(cluster, b"key", b"later")
+
+
+def forge(
+    connections: ExitStack, cluster: Cluster, keys: CurveKeys | None, source: int, target: int
+) -> None:
+    """Send messages that would harm the cluster if the target believed them."""
+    head = (0, source, target, ABSURD_TERM)
+    messages: list[Message] = [
+        RequestVote(*head, 99, ABSURD_TERM, leadership_transfer=True),
+        Heartbeat(*head, 0, 0),
+        TimeoutNow(*head),
+        AppendEntries(*head, 0, 0, 99, (Entry(ABSURD_TERM, COMMAND, b"forged"),) * 99),
+    ]
+    births = birth_of(source, ()) or birth_in(cluster, source), birth_in(cluster, target)
+    port = f"{HOST}:{cluster.nodes[target].peer_port}"
+    connection = connections.enter_context(RawClerk(port, key=keys))
+    connection.send_bytes(*seal(cluster.key.cluster, source, target, births, messages))
+
+
+def birth_in(cluster: Cluster, at: int) -> int:
+    """The birth number of this node's directory."""
+    return int(json.loads((cluster.data(at) / "member").read_text().splitlines()[0])["birth"])
+
+
+def keys_of(cluster: Cluster, at: int) -> CurveKeys:
+    """The keys with which this node connects."""
+    return read_member_keys(cluster.data(at), birth_in(cluster, at), cluster.key)

@@ -1,0 +1,75 @@
+"""raft/driver/senders.py: a node listens to members, and to others only if it may be behind."""
+
+from random import Random
+
+from kvorum.messages.codec import encode_membership
+from kvorum.messages.peer import (
+    MEMBERSHIP,
+    AppendEntries,
+    Entry,
+    HardState,
+    Heartbeat,
+    Membership,
+    Snapshot,
+)
+from kvorum.raft.core import start
+from kvorum.raft.driver.driver import Driver
+from kvorum.raft.driver.senders import LEADERLESS_TIMEOUTS
+from kvorum.raft.state.record import RaftConfig, Saved
+
+LEARNER, REMOVED, UNKNOWN = 4, 5, 6
+MEMBERS = Membership((1, 2, 3), learners=(LEARNER,), removed=(REMOVED,))
+
+
+def started(membership: Membership) -> Driver:
+    """Server 1."""
+    saved = Saved(HardState(0, 0, 0), Snapshot(0, 0, membership), (), 0)
+    return Driver(start(0, 1, RaftConfig(), Random(1), saved))
+
+
+def follows(driver: Driver, server: int) -> bool:
+    """Whether it believes a heartbeat of that server, in a later term."""
+    term = driver.raft.current_term + 1
+    driver.on_peer(Heartbeat(0, server, 1, term, 0, 0))
+    return driver.raft.current_term == term
+
+
+def test_only_members_are_heard():
+    """K7: the cluster's key alone does not let a process raise terms, or lead."""
+    follower = started(MEMBERS)
+
+    assert [server for server in (UNKNOWN, 2, REMOVED, UNKNOWN) if follows(follower, server)] == [2]
+    assert follower.senders.refused == 3
+    assert follows(follower, LEARNER)  # it may have been promoted
+
+
+def test_a_node_without_a_leader_hears_unknown_servers():
+    """Thesis §4.1: the leader may have been added while this node was away."""
+    follower = started(MEMBERS)
+    for _ in range(LEADERLESS_TIMEOUTS * follower.raft.config.election_ticks_max):
+        follower.tick()
+
+    assert not follows(follower, REMOVED)
+    assert follows(follower, UNKNOWN)
+    follower.tick()
+    assert follows(follower, UNKNOWN)
+    assert not follows(follower, UNKNOWN + 1)
+
+
+def test_a_node_that_joins_hears_the_first_leader():
+    """It knows no member yet."""
+    newcomer = started(Membership())
+
+    assert follows(newcomer, 2)
+    assert not follows(newcomer, UNKNOWN)
+
+
+def test_a_server_is_heard_until_its_removal_is_committed():
+    """A later leader may undo the removal, and that leader may be this server."""
+    follower = started(Membership((1, 2, 3)))
+    removal = Entry(1, MEMBERSHIP, encode_membership(Membership((1, 2), removed=(3,))))
+    follower.on_peer(AppendEntries(0, 2, 1, 1, 0, 0, 0, (removal,)))
+    assert follower.senders.admits(3)
+
+    follower.on_peer(Heartbeat(0, 2, 1, 1, 1, 0))
+    assert not follower.senders.admits(3)
