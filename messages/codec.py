@@ -24,6 +24,7 @@ from kvorum.messages.peer import (
     InstallSnapshot,
     InstallSnapshotReply,
     KnownLevel,
+    ListensAt,
     Membership,
     PeerMessage,
     PreVote,
@@ -77,6 +78,7 @@ TAGS: dict[type, int] = {  # on wire: append, never renumber
     AskStateHash: 16,  # 15 is the PeerHello's (messages/hello.py)
     StateHash: 17,
     KnownLevel: 18,
+    ListensAt: 19,
 }
 
 

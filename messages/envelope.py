@@ -17,7 +17,7 @@ import msgpack
 
 from kvorum.messages.codec import ENTRIES_MAX, FRAME_BYTES_MAX, CodecError, decode, encode
 from kvorum.messages.hello import PeerHello, decode_hello, encode_hello, is_hello
-from kvorum.messages.peer import KnownLevel, PeerMessage
+from kvorum.messages.peer import KnownLevel, ListensAt, PeerMessage
 
 VERSION = 1
 """The version of the protocol between nodes; a frame of another version is refused."""
@@ -59,7 +59,7 @@ def seal(
     gathered: list[bytes] = []
     size = 0
     for message in messages:
-        is_alone = type(message) is KnownLevel
+        is_alone = type(message) in (KnownLevel, ListensAt)
         if gathered and is_alone:
             frames.append(_pack((VERSION, cluster, source, target, births, gathered)))
             gathered, size = [], 0

@@ -1,5 +1,6 @@
 """What the state machine keeps beside the keys, as it lies on disk and travels in a snapshot."""
 
+import re
 from typing import Any, NamedTuple
 from zlib import crc32
 
@@ -7,6 +8,9 @@ import msgpack
 
 from kvorum.messages.client import VALUE_BYTES_LIMIT
 from kvorum.messages.codec import INTEGER_MAX
+
+ENDPOINT = re.compile(r"[A-Za-z0-9][A-Za-z0-9.-]*:[0-9]{1,5}")
+"""A host and its port; a socket refuses to connect to anything else."""
 
 SPACES_MAX = 64
 """Each takes two databases of every node, which LMDB looks at with each transaction."""

@@ -251,6 +251,16 @@ class KnownLevel(NamedTuple):
     level: int
 
 
+class ListensAt(NamedTuple):
+    """Where other nodes find the sender, as its state says; it too has a frame of its own."""
+
+    group: int
+    source: int
+    target: int
+    applied_index: int
+    endpoint: bytes
+
+
 Message = (
     RequestVote
     | RequestVoteReply
@@ -272,5 +282,5 @@ Message = (
 ServerMessage = AskStateHash | StateHash | KnownLevel
 """What KVServers say to each other."""
 
-PeerMessage = Message | ServerMessage
+PeerMessage = Message | ServerMessage | ListensAt
 """All that nodes which take part send each other."""

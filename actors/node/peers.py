@@ -98,10 +98,7 @@ class Peers:
                 self._check_sender(frames[0], hello.birth if hello else envelope.births[0])
                 if hello is None:
                     return self._opened(envelope)
-                self.send_hellos(self._founding.on_hello(hello))
-                if self._founding.newcomer:
-                    self.newcomers.append(self._founding.newcomer)
-                    self._founding.newcomer = NOBODY
+                self._on_hello(hello)
                 return []
         except CodecError as error:
             fault = str(error)
@@ -144,15 +141,22 @@ class Peers:
             return "not one frame"
         if envelope.cluster != self._cluster:
             return "another cluster"
-        is_here = node_of(envelope.target) == self._node
-        if not is_here or node_of(envelope.source) not in self._connections:
-            return "not from a node of ours to this one"
+        if node_of(envelope.target) != self._node or node_of(envelope.source) == self._node:
+            return "not from another node to this one"
         return ""
 
     def _check_sender(self, proved: bytes, claimed: int) -> None:
         """The birth number that a frame claims must be that of its connection's key."""
         if self._has_member_keys and int(proved) != claimed:
             raise CodecError("not the key of its sender")
+
+    def _on_hello(self, hello: PeerHello) -> None:
+        if hello.source not in self._connections:
+            raise CodecError("not from a node of ours")
+        self.send_hellos(self._founding.on_hello(hello))
+        if self._founding.newcomer:
+            self.newcomers.append(self._founding.newcomer)
+            self._founding.newcomer = NOBODY
 
     def _opened(self, envelope: Envelope) -> list[PeerMessage]:
         """Its messages, if both nodes are of one founding, and know each other as such.
@@ -165,7 +169,7 @@ class Peers:
             return []
         births = birth_of(envelope.source, self._life.births), self._life.birth
         if envelope.births != births:
-            self.foreign.add(node_of(envelope.source))
+            self.foreign |= {node_of(envelope.source)} & self._connections.keys()
             raise CodecError("another founding")
         return opened(envelope)
 

@@ -33,6 +33,9 @@ ANOTHER_FOUNDING = (
 ASK_TICKS = 20
 """A node that would like to join says so each time so many ticks have passed."""
 
+ANNOUNCE_TICKS = 50
+"""How often a node that was added or moved tells its address."""
+
 MEMORY_TICKS = 100
 """How often to look whether the connections of peers take too much memory."""
 
@@ -83,6 +86,9 @@ class RaftActor(Actor):
             self.has_new_sockets = True
         if self._ticks % ASK_TICKS == 0 and not self._is_member:
             self._peers.ask_to_join()
+        if self._ticks % ANNOUNCE_TICKS == 0:
+            self._peers.find(self._driver.addresses.endpoints.items())
+            self._peers.send(self._driver.addresses.announcements())
         for peer in sorted(self._peers.foreign - self._foreign):
             self._log.event("another_founding", "warning", peer=peer, reason=ANOTHER_FOUNDING)
             self._foreign.add(peer)

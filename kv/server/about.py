@@ -1,6 +1,5 @@
 """What a node tells clerks about itself: its name, its limits, how far its log is, what it has."""
 
-import re
 from typing import NamedTuple
 
 from kvorum.kv.server.disk_room import DiskRoom
@@ -17,7 +16,7 @@ from kvorum.messages.client import (
 )
 from kvorum.messages.hello import node_of
 from kvorum.messages.local import Marks, RoleIs
-from kvorum.messages.meta import MemberAddress
+from kvorum.messages.meta import ENDPOINT, MemberAddress
 from kvorum.messages.peer import Membership
 
 JOINING = "it has no data yet, and takes it over from the others before it takes part"
@@ -27,8 +26,6 @@ REMOVED = "it was removed from the cluster: stop it, and take its data away"
 
 FOUNDER = MemberAddress("", "", "")
 """Only the configurations tell where a node is that is no replicated member."""
-
-ENDPOINT = re.compile(r"[A-Za-z0-9][A-Za-z0-9.-]*:[0-9]{1,5}")
 
 
 SESSIONS_LISTED = 100

@@ -40,11 +40,13 @@ from kvorum.messages.peer import (
     NOBODY,
     AskStateHash,
     KnownLevel,
+    ListensAt,
     PeerMessage,
     ServerMessage,
     StateHash,
 )
 from kvorum.raft import core, transfer
+from kvorum.raft.driver.addresses import Addresses
 from kvorum.raft.driver.counters import RaftCounters
 from kvorum.raft.driver.delayed_sends import DelayedSends
 from kvorum.raft.driver.idle import idle_ticks
@@ -82,6 +84,7 @@ class Driver:
         self._handover_reason = ""
         self.counters = RaftCounters()
         self.senders = Senders(raft)
+        self.addresses = Addresses(raft)
         self._space = DiskSpace(is_left=True)
         self._log_trailing_entries = raft.config.log_trailing_entries
         self._has_ticked = False
@@ -97,6 +100,8 @@ class Driver:
             self.senders.refused += 1
         elif isinstance(message, ServerMessage):
             self._turn.to_server.append(message)
+        elif isinstance(message, ListensAt):
+            self.addresses.on_announcement(message)
         else:
             core.step(self.raft, message)
 
@@ -219,6 +224,7 @@ class Driver:
 
     def on_wanted(self, message: Wanted) -> None:
         """The members that an operator wants."""
+        self.addresses.on_wanted(message)
         self._added = {node for node, _ in message.endpoints}
         self._learners = set(message.learners)
         self._removed = set(message.removed)

@@ -95,6 +95,22 @@ def test_a_cluster_grows_and_shrinks_under_load(own):
     assert load.written > 0
 
 
+def test_a_node_that_missed_an_addition_follows_the_new_leader(own):
+    """The leader's address is in entries that only this leader can send it."""
+    own.configure(1, 2, 3)
+    own.run("up", "--detach")
+    own.run("cut", "node3")
+    own.run("add", "node4", "--force")
+    own.run("transfer", "node4")
+    own.run("heal", "node3")
+
+    def has_caught_up() -> bool:
+        nodes = {node["name"]: node for node in json.loads(own.run("status", "--json"))["nodes"]}
+        return bool(nodes["node3"]["applied"] == nodes["node4"]["applied"])
+
+    until(has_caught_up, what="node3 has caught up")
+
+
 def test_reject_unhealthy_add(own):
     """As etcd: one more voter would leave nobody to spare, while another one is away."""
     own.configure(1, 2, 3)

@@ -40,6 +40,7 @@ from kvorum.messages.peer import (
     InstallSnapshot,
     InstallSnapshotReply,
     KnownLevel,
+    ListensAt,
     Membership,
     PeerMessage,
     PreVote,
@@ -81,6 +82,7 @@ GOLDEN: list[tuple[PeerMessage, str]] = [
     (AskStateHash(0, 1, 2, 9), "951000010209"),
     (StateHash(0, 1, 2, 9, 256), "961100010209cd0100"),
     (KnownLevel(0, 1, 2, 3), "951200010203"),
+    (ListensAt(0, 1, 2, 3, b"a:1"), "961300010203 c403613a31"),
 ]
 MESSAGES = [message for message, _ in GOLDEN]
 

@@ -37,6 +37,7 @@ LAYERS = [
     "driver.delayed_sends",
     "driver.joining",
     "driver.senders",
+    "driver.addresses",
     "driver.idle",
     "driver.counters",
     "driver.trace",

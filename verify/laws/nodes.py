@@ -18,6 +18,7 @@ from kvorum.messages.peer import (
     AppendEntriesReply,
     Entry,
     Membership,
+    ListensAt,
     PeerMessage,
     PreVote,
     PreVoteReply,
@@ -59,7 +60,7 @@ class NodeLaws:
     def on_send(self, log: LogDisk, messages: Sequence[PeerMessage]) -> None:
         """D1, D2: what a message tells of its sender is on the sender's disk."""
         for message in messages:
-            if isinstance(message, PreVote | PreVoteReply | ServerMessage):
+            if isinstance(message, PreVote | PreVoteReply | ServerMessage | ListensAt):
                 continue  # they tell of wishes, or of what is committed
             term, voted_for, _ = log.hard_state
             assert message.term <= term, f"D1: told a term too early: {message}"
