@@ -16,7 +16,6 @@ import yaml
 from kvorum import Clerk, DiskFull, OutcomeUnknown
 from kvorum.kv.client.outcomes import Why
 from kvorum.messages.client import LINEARIZABLE
-from kvorum.storage.environment import free_bytes
 from tests.cluster.harness.clients import (
     ACKNOWLEDGED,
     Crowd,
@@ -255,13 +254,19 @@ def test_deletions_make_room_on_a_full_disk(make_cluster):
                 with suppress(DiskFull):
                     clerk.put(f"old/{keys}", value)
                     keys += 1
-            free = free_bytes(disk)
+            free = room_on(disk)
 
             assert clerk.delete_range("old/") == keys
             until(lambda: not is_refused_for_space(clerk), what="writes work again")
             assert clerk.count("") == 1
-            assert free_bytes(disk) <= free
+            assert room_on(disk) <= free
         cluster.stop()
+
+
+def room_on(disk: Path) -> int:
+    """The bytes that a node's data leaves; its reserve may be given up at any time."""
+    taken = sum(file.stat().st_blocks * 512 for file in disk.glob("*/data.mdb"))
+    return shutil.disk_usage(disk).total - taken
 
 
 def is_refused_for_space(clerk: Clerk) -> bool:

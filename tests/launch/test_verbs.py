@@ -527,7 +527,7 @@ def test_an_unusable_data_directory_is_refused(sandbox, capsys):
     """Such as a path where there is a file already."""
     sandbox.data.write_text("in the way")
     assert sandbox.up() == 2
-    assert "launcher.lock: Not a directory" in capsys.readouterr().err
+    assert "members.json: Not a directory" in capsys.readouterr().err
     sandbox.data.unlink()
 
 

@@ -7,9 +7,10 @@ from typing import Any, cast, get_args, get_type_hints
 import pytest
 
 from kvorum.messages.codec import CodecError, decode, encode, encode_membership
-from kvorum.messages.peer import COMMAND, MEMBERSHIP, Entry, Membership, Message
+from kvorum.messages.peer import COMMAND, MEMBERSHIP, Entry, Heartbeat, Membership, Message
 from kvorum.raft import core
 from kvorum.raft.election import campaign
+from kvorum.raft.replication import LogIsOlder
 from kvorum.raft.state.record import Raft, RaftConfig
 from tests.network import Server
 
@@ -69,7 +70,11 @@ def hear(server: Server, message: Message) -> None:
         decoded = cast("Message", decode(encode(message)))
     except CodecError:
         return
-    server.do(core.step, decoded)
+    try:
+        server.do(core.step, decoded)
+    except LogIsOlder:  # no assertion: a real node joins as new (decision 0030)
+        assert isinstance(decoded, Heartbeat) and decoded.leader_commit > server.raft.log.last_index
+        server.restart()
 
 
 def catch_up(server: Server) -> None:

@@ -201,7 +201,7 @@ def test_files_are_short():
     """At most 600 lines; a longer file answers more than one question."""
     long = [
         f"{where(file)} has {lines} lines"
-        for file in python_files(*PRODUCT)
+        for file in (*python_files(*PRODUCT), *ROOT.glob("*.py"))
         if (lines := len(file.read_text().splitlines())) > FILE_LINES_MAX
     ]
     assert long == []

@@ -416,3 +416,14 @@ def test_state_hashes_pass_through_in_both_directions(follower):
     said = follower.turn()
 
     assert (said.to_peers, said.to_server) == ([question], [answer])
+
+
+def test_a_driver_knows_which_tick_begins_an_election(follower, leader):
+    """Its actor holds that tick back until the messages that wait were handled."""
+    while not follower.would_campaign:
+        follower.tick()
+    assert follower.raft.leader_id == 2
+
+    follower.tick()
+    assert follower.raft.leader_id != 2
+    assert not leader.would_campaign
