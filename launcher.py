@@ -178,8 +178,7 @@ def key(arguments: argparse.Namespace) -> int:
         return 0
     file = data / FILE
     if arguments.renew:
-        if data_directory.has_supervisor(data):
-            raise ConfigError(f"the cluster in {data} runs: `down` stops it")
+        _check_stopped(select(arguments))
         renew_key(data)
         print(f"{file} has a new secret: copy it to every host before the nodes start again")
         print("clients on other machines need the new public key: `kvorum key --public`")
@@ -294,8 +293,7 @@ def logs(arguments: argparse.Namespace) -> int:
 def wipe_data(arguments: argparse.Namespace) -> int:
     """Remove all data of a cluster that is not running."""
     cluster = select(arguments)
-    if data_directory.has_supervisor(cluster.data):
-        raise ConfigError(f"the cluster in {cluster.data} runs: `down` stops it")
+    _check_stopped(cluster)
     nodes = (*cluster.config.nodes, *read_known(cluster.data).removed)
     names = dict.fromkeys(node.name for node in nodes)
     found = data_directory.files_of_cluster(cluster.data, names)
@@ -305,10 +303,6 @@ def wipe_data(arguments: argparse.Namespace) -> int:
     if not arguments.yes:
         listed = ", ".join(str(path) for path in found)
         raise ConfigError(f"this would remove {listed}: say --yes if you mean it")
-    endpoints, encryption = endpoints_to_ask(cluster, {}), encryption_of(cluster.config)
-    with suppress(NoPublicKey):  # then cluster.key is missing, and no node can run
-        if answering := ask_all(endpoints, STATUS_TIMEOUT_S / 2, encryption):
-            raise ConfigError(f"{', '.join(answering)} of it run: stop them first")
     data_directory.remove(cluster.data, found)
     print(f"wiped {cluster.data}")
     return 0
@@ -361,6 +355,15 @@ def serve_etcd(arguments: argparse.Namespace) -> int:
     module = importlib.import_module("kvorum.gateways.etcd.command_line")  # it loads gRPC
     code: int = module.run(arguments, select(arguments, as_recorded=False).config)
     return code
+
+
+def _check_stopped(cluster: SelectedCluster) -> None:
+    if data_directory.has_supervisor(cluster.data):
+        raise ConfigError(f"the cluster in {cluster.data} runs: `down` stops it")
+    endpoints, encryption = endpoints_to_ask(cluster, {}), encryption_of(cluster.config)
+    with suppress(NoPublicKey):  # then cluster.key is missing, and no node can run
+        if answering := ask_all(endpoints, STATUS_TIMEOUT_S / 2, encryption):
+            raise ConfigError(f"{', '.join(answering)} of it run: stop them first")
 
 
 def _up_detached(cluster: SelectedCluster, timeout_s: float) -> int:

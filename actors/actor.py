@@ -161,12 +161,14 @@ def drain(socket: Socket, *, has_address: bool, tells_user: bool = False) -> lis
     try:
         while size < DRAIN_BYTES_MAX:
             frames = [receive_frame(socket, _AT_ONCE)] if has_address else []
-            is_more = True  # an address never comes alone
-            while is_more and len(frames) < PARTS_MAX:
+            while True:  # an address never comes alone
                 frame = receive_frame(socket, _AT_ONCE, copy=False)  # knows if more follow
                 frames.append(frame.bytes)
                 is_more = frame.more
-                frames[0] = _user_of(frame) if tells_user else frames[0]
+                if not is_more or len(frames) >= PARTS_MAX:
+                    break
+            if tells_user:
+                frames[0] = str(frame.get("User-Id")).encode()
             messages.append(frames)
             if is_more or (not size and not option_of(socket, _EVENTS) & _READABLE):
                 break
@@ -174,10 +176,6 @@ def drain(socket: Socket, *, has_address: bool, tells_user: bool = False) -> lis
     except zmq.Again:
         pass
     return messages
-
-
-def _user_of(frame: zmq.Frame) -> bytes:
-    return str(frame.get("User-Id")).encode()
 
 
 def send_local(socket: Socket, frames: list[bytes]) -> None:

@@ -84,17 +84,19 @@ def cluster_known_in(data: Path) -> str:
         return ""
 
 
-def make_key(data: Path, *, has_member_keys: bool = True) -> ClusterKey:
+def make_key(data: Path) -> ClusterKey:
     """Make a key, durable and readable for its owner only; a key that exists is kept."""
     cluster = secrets.token_hex(CLUSTER_BYTES)
     with suppress(FileExistsError):
-        _write(data, ClusterKey(cluster, _new_secret(), has_member_keys), os.link)
+        _write(data, ClusterKey(cluster, _new_secret(), has_member_keys=True), os.link)
     return read_key(data)
 
 
 def renew_key(data: Path) -> None:
     """Replace the secret; the cluster keeps its id, and its members keep their keys."""
-    _write(data, read_key(data)._replace(secret=_new_secret()), os.replace)
+    key, before = read_key(data), (data / FILE).stat()
+    _write(data, key._replace(secret=_new_secret()), os.replace)
+    os.chown(data / FILE, before.st_uid, -1)  # root may renew the key of a service
 
 
 def sync_directory(data: Path) -> None:

@@ -283,8 +283,8 @@ def set_aside(
         opened.member.become(opened.member.life._replace(stage=LifeStage.NEW, births=life.births))
 
 
-def copy_node(source: Opened, directory: Path, identity: Identity) -> None:
-    """Copy a node's data into a new directory, where it belongs to another cluster."""
+def copy_node(source: Opened, directory: Path, identity: Identity, make_birth: MakeBirth) -> None:
+    """Copy a node's data into a new directory, as a new member of another cluster."""
     for name, environment in (("log", source.log), ("state", source.state)):
         path = directory / name
         path.mkdir(parents=True)
@@ -293,12 +293,9 @@ def copy_node(source: Opened, directory: Path, identity: Identity) -> None:
         with closing(copy), Disk(copy).transaction() as txn:
             txn.put(_IDENTITY, _encode(identity))
         sync_directory(path)
-    key = source.directory / MEMBER_KEY
-    if key.exists():
-        with Path(shutil.copy(key, directory)).open("rb") as copied:
-            os.fsync(copied.fileno())
+    life = Life(make_birth(directory), LifeStage.NEW, source.member.life.births)
     with _lock(directory) as member:
-        _add_line(member, identity, source.member.life)
+        _add_line(member, identity, life)
     sync_directory(directory)
 
 

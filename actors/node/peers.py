@@ -69,18 +69,19 @@ class Peers:
         self._connections: dict[int, Socket] = {}
         # Chunks of snapshots have their own connection: heartbeats must not wait behind them (O4).
         self._snapshot_connections: dict[int, Socket] = {}
-        self.find(endpoints.items())
+        self._configured = dict(endpoints)
+        self.find({})
 
-    def find(self, endpoints: Iterable[tuple[int, str]]) -> None:
-        """Other nodes are found there from now on; one without an endpoint is where it was."""
-        for peer, endpoint in endpoints:
-            if not endpoint or peer == self._node or self._endpoints.get(peer) == endpoint:
-                continue
-            self._endpoints[peer] = endpoint
-            for connections in (self._connections, self._snapshot_connections):
-                if peer in connections:
-                    connections[peer].close()
+    def find(self, endpoints: Mapping[int, str]) -> None:
+        """These nodes are found there from now on, and all others where the configuration says."""
+        wanted = {**self._configured, **endpoints}
+        wanted.pop(self._node, None)
+        for connections in (self._connections, self._snapshot_connections):
+            for peer, _ in self._endpoints.items() - wanted.items():
+                connections.pop(peer).close()
+            for peer, endpoint in wanted.items() - self._endpoints.items():
                 connections[peer] = self._connect(endpoint)
+        self._endpoints = wanted
 
     def receive(self, frames: list[bytes]) -> list[PeerMessage]:
         """Raft's messages in this frame; a frame that does not belong here is counted and dropped.

@@ -19,6 +19,7 @@ from kvorum.messages.hello import node_of
 from kvorum.messages.local import ToServer, Wanted, Written
 from kvorum.messages.peer import PeerMessage
 from kvorum.raft.core import unreachable
+from kvorum.raft.driver.addresses import ANNOUNCE_TICKS
 from kvorum.raft.driver.driver import Driver
 from kvorum.raft.driver.trace import ServerTrace
 from kvorum.raft.state.record import Role
@@ -32,9 +33,6 @@ ANOTHER_FOUNDING = (
 
 ASK_TICKS = 20
 """A node that would like to join says so each time so many ticks have passed."""
-
-ANNOUNCE_TICKS = 50
-"""How often a node that was added or moved tells its address."""
 
 MEMORY_TICKS = 100
 """How often to look whether the connections of peers take too much memory."""
@@ -87,7 +85,7 @@ class RaftActor(Actor):
         if self._ticks % ASK_TICKS == 0 and not self._is_member:
             self._peers.ask_to_join()
         if self._ticks % ANNOUNCE_TICKS == 0:
-            self._peers.find(self._driver.addresses.endpoints.items())
+            self._peers.find(self._driver.addresses.endpoints())
             self._peers.send(self._driver.addresses.announcements())
         for peer in sorted(self._peers.foreign - self._foreign):
             self._log.event("another_founding", "warning", peer=peer, reason=ANOTHER_FOUNDING)
@@ -141,9 +139,9 @@ class RaftActor(Actor):
             if isinstance(message, AskLive):
                 self._to_kvserver.append(self._trace.answer(message, self._driver.raft))
                 continue
-            if isinstance(message, Wanted):
-                self._peers.find(message.endpoints)
             self._driver.on_local(message)
+            if isinstance(message, Wanted):
+                self._peers.find(self._driver.addresses.endpoints())
 
     def _on_peers(self, frames: list[bytes]) -> None:
         self._counters.on_message(time.monotonic_ns())

@@ -3,7 +3,7 @@
 from contextlib import closing
 from pathlib import Path
 
-from kvorum.actors.cluster_key import ClusterKey, make_key, read_key
+from kvorum.actors.cluster_key import make_key, read_key
 from kvorum.actors.config import ConfigError
 from kvorum.actors.node.log_writer import GROUP
 from kvorum.actors.node.member_key import make_member_key
@@ -13,7 +13,7 @@ from kvorum.kv.server.flush_control import load_machine
 from kvorum.kv.state.machine import Machine
 from kvorum.kv.state.sessions import SESSION_IDLE_MS
 from kvorum.messages.codec import INTEGER_MAX, encode_membership
-from kvorum.messages.hello import LifeStage, server_of
+from kvorum.messages.hello import LifeStage, node_of, server_of
 from kvorum.messages.payload import Execution, Opening, Payload, encode_payload
 from kvorum.messages.peer import COMMAND, MEMBERSHIP, Entry, Membership
 from kvorum.raft.membership import found_in
@@ -49,7 +49,7 @@ def copy_as_new_cluster(data: Path, name: str, node: int, into: Path | None) -> 
             if opened.member.life.stage is LifeStage.WAITING:
                 raise ConfigError(f"{name} has no data in {data}")
             if into is not None:
-                _copy(opened, key, name, node, into)
+                _copy(opened, name, node, into)
             return _end_of(load_saved(LogStore(opened.log), StateStore(opened.state), GROUP))
     except (StorageRefused, OutOfSpace) as error:
         raise ConfigError(str(error)) from None
@@ -62,7 +62,7 @@ def _end_of(saved: Booted) -> tuple[int, int]:
     return base.last_included_index + len(entries), term
 
 
-def _copy(opened: Opened, key: ClusterKey, name: str, node: int, into: Path) -> None:
+def _copy(opened: Opened, name: str, node: int, into: Path) -> None:
     """Copy it under another name first, so that half a copy is never started.
 
     The new name is durable at the end: else a power cut could hide what the new cluster wrote.
@@ -71,8 +71,8 @@ def _copy(opened: Opened, key: ClusterKey, name: str, node: int, into: Path) -> 
     if unfinished.exists():  # it may be anything: only its owner can tell
         raise ConfigError(f"{unfinished} is left of an interrupted rescue: remove it")
     unfinished.mkdir(mode=0o700, parents=True)
-    identity = Identity(make_key(unfinished, has_member_keys=key.has_member_keys).cluster, node)
-    copy_node(opened, unfinished / name, identity)
+    identity = Identity(make_key(unfinished).cluster, node)
+    copy_node(opened, unfinished / name, identity, make_member_key)
     with closing(open_node(unfinished / name, identity)) as copy:
         _begin_anew(copy, server_of(node, copy.member.life))
     sync_directory(unfinished)
@@ -90,9 +90,8 @@ def _begin_anew(copy: Opened, server: int) -> None:
     saved = load_saved(log, state, GROUP)
     hard_state, base, entries, _ = saved
     _, members = found_in(base, entries)[-1]
-    learners = tuple(sorted(members.servers() - {server}))
-    removed = tuple(other for other in members.removed if other != server)
-    alone = Membership((server,), learners=learners, removed=removed)
+    learners = tuple(sorted(at for at in members.servers() if node_of(at) != node_of(server)))
+    alone = Membership((server,), learners=learners)
     revision = load_machine(Machine, state, base).revision + REVISIONS_SKIPPED
     write = Execution(SESSION, 1, 1, (encode(RaiseRevision(revision)),))
     payload = Payload(LEVEL, SESSION_IDLE_MS + 1, 0, (Opening(SESSION, INTEGER_MAX), write))

@@ -1,4 +1,4 @@
-"""A node that was added or moved tells the others where it is, as they may have missed it.
+"""Where the nodes are that were added or moved; each tells the others, which may have missed it.
 
 Addresses are a part of the replicated state. A follower that was away when its leader was added
 could never answer that leader, and so would never get the entry with the leader's address.
@@ -9,33 +9,51 @@ from kvorum.messages.hello import node_of
 from kvorum.messages.local import Wanted
 from kvorum.messages.meta import ENDPOINT
 from kvorum.messages.peer import ListensAt
+from kvorum.raft.membership import membership_at
 from kvorum.raft.state.record import Raft
+
+ANNOUNCE_TICKS = 50
+"""How often such a node tells its address."""
+
+BELIEVED_TICKS = 4 * ANNOUNCE_TICKS
+"""Then an address that was not told again is forgotten: a wrong one does no lasting harm."""
 
 
 class Addresses:
-    """What one node tells of its own address, and what it believes of the others'."""
+    """What one node tells of its own address, and what it knows of the others'."""
 
     def __init__(self, raft: Raft) -> None:
-        self.endpoints: dict[int, str] = {}  # of the nodes that were added or moved
         self._raft = raft
-        self._own = ""  # empty while only the configurations tell it
+        self._replicated: dict[int, str] = {}
+        self._removed: set[int] = set()
+        self._announced: dict[int, tuple[str, int]] = {}  # by node: the endpoint, and until when
 
     def on_wanted(self, wanted: Wanted) -> None:
         """The replicated state has these addresses."""
-        self.endpoints = dict(wanted.endpoints)
-        self._own = self.endpoints.get(node_of(self._raft.server_id), "")
-
-    def announcements(self) -> list[ListensAt]:
-        """What to tell the other members, again and again."""
-        raft = self._raft
-        others = sorted(raft.membership.servers() - {raft.server_id}) if self._own else []
-        told = raft.last_applied, self._own.encode()
-        return [ListensAt(raft.group, raft.server_id, other, *told) for other in others]
+        self._replicated.update(wanted.endpoints)
+        self._removed = set(wanted.removed)
+        self._announced.clear()
 
     def on_announcement(self, message: ListensAt) -> None:
         """Believe only a sender that is ahead of this node: a late message must not undo a move."""
         node, endpoint = node_of(message.source), message.endpoint.decode(errors="replace")
         is_news = message.applied_index > self._raft.commit_index
-        has_room = node in self.endpoints or len(self.endpoints) < MEMBERS_MAX
+        has_room = node in self._announced or len(self._announced) < MEMBERS_MAX
         if is_news and has_room and ENDPOINT.fullmatch(endpoint):
-            self.endpoints[node] = endpoint
+            self._announced[node] = endpoint, self._raft.clock + BELIEVED_TICKS
+
+    def announcements(self) -> list[ListensAt]:
+        """What to tell the other members; nothing if only the configurations have this node."""
+        raft = self._raft
+        own = self._replicated.get(node_of(raft.server_id), "").encode()
+        others = sorted(raft.membership.servers() - {raft.server_id}) if own else []
+        return [ListensAt(raft.group, raft.server_id, to, raft.last_applied, own) for to in others]
+
+    def endpoints(self) -> dict[int, str]:
+        """Where to connect now, by node; a removed node is needed until Raft has removed it too."""
+        raft = self._raft
+        servers = raft.membership.servers() | membership_at(raft, raft.commit_index).servers()
+        gone = self._removed - set(map(node_of, servers))
+        self._announced = {node: it for node, it in self._announced.items() if raft.clock < it[1]}
+        found = {node: at for node, at in self._replicated.items() if at and node not in gone}
+        return found | {node: at for node, (at, _) in self._announced.items()}

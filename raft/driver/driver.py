@@ -96,9 +96,9 @@ class Driver:
 
     def on_peer(self, message: PeerMessage) -> None:
         """Receive a message of another server of this group; some are for the KVServer."""
-        if not self.senders.admits(message.source):
-            self.senders.refused += 1
-        elif isinstance(message, ServerMessage):
+        if not self.senders.hear(message.source):
+            return
+        if isinstance(message, ServerMessage):
             self._turn.to_server.append(message)
         elif isinstance(message, ListensAt):
             self.addresses.on_announcement(message)
@@ -109,7 +109,8 @@ class Driver:
         """A server that is no member would like to be one; only a leader can do anything."""
         node = node_of(server)
         if self._may_change_members and node not in self._removed:
-            admit(self.raft, server, is_added=node in self._added, votes=node not in self._learners)
+            is_added, votes = node in self._added, node not in self._learners
+            admit(self.raft, server, self.senders.silent(), is_added=is_added, votes=votes)
 
     def tick(self) -> None:
         """One unit of time has passed."""

@@ -32,18 +32,18 @@ def can_go_on(raft: Raft, without: int) -> bool:
     return 2 * len(active) > len(rest)
 
 
-def admit(raft: Raft, newcomer: int, *, is_added: bool, votes: bool) -> None:
+def admit(raft: Raft, newcomer: int, silent: set[int], *, is_added: bool, votes: bool) -> None:
     """Take the next step for a server that wants to join: a new node's, or a later life of one.
 
     An operator may want it to stay a learner.
     """
-    changes = next_changes(raft, newcomer, is_added=is_added, votes=votes)
+    changes = next_changes(raft, newcomer, silent, is_added=is_added, votes=votes)
     if changes:
         propose_membership(raft, changes)  # refused while it lags: it will ask again
 
 
 def next_changes(
-    raft: Raft, newcomer: int, *, is_added: bool = False, votes: bool = True
+    raft: Raft, newcomer: int, silent: set[int], *, is_added: bool = False, votes: bool = True
 ) -> list[Change]:
     """What the membership needs; nothing while an earlier life still answers, or for a stranger."""
     membership = raft.membership
@@ -52,7 +52,7 @@ def next_changes(
         for server in membership.servers() - {newcomer}
         if node_of(server) == node_of(newcomer)
     }
-    is_alive = any(raft.progress[server].recent_active for server in earlier & raft.progress.keys())
+    is_alive = not earlier <= silent
     if (
         newcomer in {*membership.voters, *membership.removed}
         or is_alive

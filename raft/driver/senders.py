@@ -7,27 +7,43 @@ lead now, or need its vote (thesis §4.1). So after a while it also listens to u
 
 from kvorum.messages.peer import NOBODY
 from kvorum.raft.membership import membership_at
-from kvorum.raft.state.record import Raft
+from kvorum.raft.state.quorum import VoteResult, joint_vote_result
+from kvorum.raft.state.record import LEADER, Raft
 
-LEADERLESS_TIMEOUTS = 3
-"""Election timeouts without a leader until unknown servers are heard; elections end sooner."""
+SILENT_TIMEOUTS = 3
+"""After so many election timeouts a silence means something; elections end sooner."""
 
 
 class Senders:
-    """Decides for one server whose messages reach its Raft."""
+    """Decides for one server whose messages reach its Raft, and knows which servers are silent."""
 
     def __init__(self, raft: Raft) -> None:
         self.refused = 0  # messages of servers that were not admitted
         self._raft = raft
+        self._silent_ticks_max = SILENT_TIMEOUTS * raft.config.election_ticks_max
         self._leaderless_ticks = 0
+        self._silent_ticks: dict[int, int] = {}  # of each follower, while this server leads
 
     def tick(self) -> None:
         """One unit of time has passed."""
-        has_leader = self._raft.leader_id != NOBODY
-        self._leaderless_ticks = 0 if has_leader else self._leaderless_ticks + 1
+        raft, before = self._raft, self._silent_ticks
+        self._leaderless_ticks = self._leaderless_ticks + 1 if raft.leader_id == NOBODY else 0
+        self._silent_ticks = {server: before.get(server, 0) + 1 for server in raft.progress}
 
-    def admits(self, server: int) -> bool:
-        """Whether to believe what this server says."""
+    def hear(self, server: int) -> bool:
+        """A message of this server has come; returns whether to believe it."""
+        self._silent_ticks.pop(server, None)
+        is_admitted = self._admits(server)
+        self.refused += not is_admitted
+        return is_admitted
+
+    def silent(self) -> set[int]:
+        """The followers that have not answered this leader for a long time."""
+        limit = self._silent_ticks_max
+        found = {server for server, ticks in self._silent_ticks.items() if ticks >= limit}
+        return found - {self._raft.server_id}
+
+    def _admits(self, server: int) -> bool:
         raft = self._raft
         if server == raft.leader_id or server in raft.membership.voters:
             return True
@@ -38,6 +54,10 @@ class Senders:
 
     def _may_have_missed_members(self) -> bool:
         raft = self._raft
-        if not raft.membership.voters:
-            return raft.leader_id == NOBODY  # this node joins, and knows no member yet
-        return self._leaderless_ticks >= LEADERLESS_TIMEOUTS * raft.config.election_ticks_max
+        voters, outgoing, *_ = raft.membership
+        if raft.role is LEADER:  # without check_quorum it leads on, though it was replaced
+            answers = dict.fromkeys(self.silent(), False)
+            return joint_vote_result(voters, outgoing, answers) is VoteResult.LOST
+        if not voters:  # this node joins, and knows no member yet
+            return raft.leader_id == NOBODY
+        return self._leaderless_ticks >= self._silent_ticks_max

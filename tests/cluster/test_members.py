@@ -146,6 +146,7 @@ def test_one_of_three_nodes_is_left_and_rescued(own):
         own.run("down")
         for lost in ("node2", "node3"):
             shutil.rmtree(own.directory / "data" / lost)
+        (own.directory / "data/node1/member.key").unlink()  # the new cluster needs no old key
 
         assert "ends at index" in own.run("rescue", "node1", code=2)
         assert "all that node1 had" in own.run("rescue", "node1", "--yes")

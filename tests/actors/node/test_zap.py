@@ -29,7 +29,7 @@ def context():
 @pytest.fixture
 def key(tmp_path):
     """The key of a cluster whose members share it."""
-    return make_key(tmp_path, has_member_keys=False)
+    return make_key(tmp_path)._replace(has_member_keys=False)
 
 
 @pytest.fixture

@@ -60,8 +60,10 @@ def test_a_renewed_key_locks_out_the_old_one(make_cluster):
     cluster = make_cluster(3, **SLOW_ELECTIONS)
     assert put(cluster, b"old", b"value") == ACKNOWLEDGED
     stolen = keys_of(cluster, 1)
+    options = ["--config", str(cluster.config_file(1)), "--data", str(cluster.directory)]
+    assert launcher.main(["key", "--renew", *options]) == 2  # the nodes would keep the old one
     cluster.stop()
-    assert launcher.main(["key", "--renew", "--data", str(cluster.directory)]) == 0
+    assert launcher.main(["key", "--renew", *options]) == 0
     cluster.start()
 
     with unharmed(cluster) as connections:

@@ -6,6 +6,7 @@ from kvorum.messages.codec import MEMBERS_MAX
 from kvorum.messages.local import Wanted
 from kvorum.messages.peer import HardState, ListensAt, Membership, Snapshot
 from kvorum.raft.core import start
+from kvorum.raft.driver.addresses import BELIEVED_TICKS
 from kvorum.raft.driver.driver import Driver
 from kvorum.raft.state.record import RaftConfig, Saved
 
@@ -31,7 +32,19 @@ def test_an_address_is_believed_only_if_it_is_newer_than_the_own_log():
     for index, endpoint in ((6, b"there:2"), (5, b"earlier:2"), (7, b"\xff nowhere")):
         driver.on_peer(ListensAt(0, 2, 1, index, endpoint))
 
-    assert driver.addresses.endpoints == {2: "there:2"}
+    assert driver.addresses.endpoints() == {2: "there:2"}
+    for _ in range(BELIEVED_TICKS):
+        driver.tick()
+    assert driver.addresses.endpoints() == {}
+
+
+def test_a_removed_node_is_forgotten_when_raft_has_removed_it():
+    """Until then it may be needed for a majority; afterwards its sockets would only reconnect."""
+    driver = driver_at(5)
+    driver.on_local(Wanted(((2, "member:2"), (3, "no-member:3")), (), ()))
+    driver.on_local(Wanted((), (2, 3), ()))
+
+    assert driver.addresses.endpoints() == {2: "member:2"}
 
 
 def test_no_more_addresses_are_believed_than_a_cluster_has_members():
@@ -40,4 +53,4 @@ def test_no_more_addresses_are_believed_than_a_cluster_has_members():
     for node in range(2, 99):
         addresses.on_announcement(ListensAt(0, node, 1, 6, b"there:2"))
 
-    assert len(addresses.endpoints) == MEMBERS_MAX
+    assert len(addresses.endpoints()) == MEMBERS_MAX

@@ -41,14 +41,15 @@ class Leader:
 def test_the_leader_takes_the_next_step(membership, active, changes):
     """A majority never counts a server that has forgotten what it promised."""
     assert node_of(NEWER) == 3
-    assert next_changes(Leader(membership, *active), NEWER) == changes  # type: ignore[arg-type]
+    silent = membership.servers() - set(active)
+    assert next_changes(Leader(membership), NEWER, silent) == changes  # type: ignore[arg-type]
 
 
 def test_a_disk_may_be_lost_again_meanwhile():
     """The latest life takes the place of all earlier ones."""
     leader = Leader(Membership((1, 2, 3), (), (NEWER, NEWEST)), 1, 2, NEWEST)
 
-    changes = next_changes(leader, NEWEST)  # type: ignore[arg-type]
+    changes = next_changes(leader, NEWEST, {3, NEWER})  # type: ignore[arg-type]
 
     assert changes == [
         Change(Action.PROMOTE, NEWEST),
@@ -62,8 +63,8 @@ def test_an_operator_may_add_a_node_that_never_was_there():
     stranger = 4 + 9 * NODE_IDS
     leader = Leader(Membership((1, 2, 3)), 1, 2, 3)
 
-    assert next_changes(leader, stranger) == []  # type: ignore[arg-type]
-    added = next_changes(leader, stranger, is_added=True)  # type: ignore[arg-type]
+    assert next_changes(leader, stranger, set()) == []  # type: ignore[arg-type]
+    added = next_changes(leader, stranger, set(), is_added=True)  # type: ignore[arg-type]
 
     assert added == [Change(Action.ADD_LEARNER, stranger)]
 
@@ -72,7 +73,7 @@ def test_an_operator_may_want_a_server_that_does_not_vote():
     """It has all data; its earlier lives go as those of any other."""
     leader = Leader(Membership((1, 2), (), (3, NEWER)), 1, 2, NEWER)
 
-    changes = next_changes(leader, NEWER, votes=False)  # type: ignore[arg-type]
+    changes = next_changes(leader, NEWER, {3}, votes=False)  # type: ignore[arg-type]
 
     assert changes == [Change(Action.REMOVE, 3)]
 

@@ -9,14 +9,19 @@ from kvorum.messages.peer import (
     Entry,
     HardState,
     Heartbeat,
+    HeartbeatReply,
     Membership,
+    RequestVoteReply,
     Snapshot,
 )
 from kvorum.raft.core import start
 from kvorum.raft.driver.driver import Driver
-from kvorum.raft.driver.senders import LEADERLESS_TIMEOUTS
-from kvorum.raft.state.record import RaftConfig, Saved
+from kvorum.raft.driver.senders import SILENT_TIMEOUTS
+from kvorum.raft.state.record import LEADER, RaftConfig, Saved
+from tests.raft.driver.test_driver import written
 
+CONFIG = RaftConfig(check_quorum=False, pre_vote=False)
+LONG_TICKS = SILENT_TIMEOUTS * CONFIG.election_ticks_max
 LEARNER, REMOVED, UNKNOWN = 4, 5, 6
 MEMBERS = Membership((1, 2, 3), learners=(LEARNER,), removed=(REMOVED,))
 
@@ -24,7 +29,7 @@ MEMBERS = Membership((1, 2, 3), learners=(LEARNER,), removed=(REMOVED,))
 def started(membership: Membership) -> Driver:
     """Server 1."""
     saved = Saved(HardState(0, 0, 0), Snapshot(0, 0, membership), (), 0)
-    return Driver(start(0, 1, RaftConfig(), Random(1), saved))
+    return Driver(start(0, 1, CONFIG, Random(1), saved))
 
 
 def follows(driver: Driver, server: int) -> bool:
@@ -46,7 +51,7 @@ def test_only_members_are_heard():
 def test_a_node_without_a_leader_hears_unknown_servers():
     """Thesis §4.1: the leader may have been added while this node was away."""
     follower = started(MEMBERS)
-    for _ in range(LEADERLESS_TIMEOUTS * follower.raft.config.election_ticks_max):
+    for _ in range(LONG_TICKS):
         follower.tick()
 
     assert not follows(follower, REMOVED)
@@ -69,7 +74,41 @@ def test_a_server_is_heard_until_its_removal_is_committed():
     follower = started(Membership((1, 2, 3)))
     removal = Entry(1, MEMBERSHIP, encode_membership(Membership((1, 2), removed=(3,))))
     follower.on_peer(AppendEntries(0, 2, 1, 1, 0, 0, 0, (removal,)))
-    assert follower.senders.admits(3)
+    assert follower.senders.hear(3)
 
     follower.on_peer(Heartbeat(0, 2, 1, 1, 1, 0))
-    assert not follower.senders.admits(3)
+    assert not follower.senders.hear(3)
+
+
+def elected() -> Driver:
+    """Server 1 as the leader."""
+    driver = started(MEMBERS)
+    while driver.raft.role is not LEADER:
+        driver.tick()
+        written(driver)
+        driver.on_peer(RequestVoteReply(0, 2, 1, driver.raft.current_term, vote_granted=True))
+    written(driver)
+    return driver
+
+
+def test_a_follower_that_answers_is_never_silent():
+    """Else a second process could take its place, in the moment after a check of the quorum."""
+    leader = elected()
+    for tick in range(2 * LONG_TICKS):
+        leader.tick()
+        assert 2 not in leader.senders.silent()
+        if tick % CONFIG.election_ticks_max == 0:
+            leader.on_peer(HeartbeatReply(0, 2, 1, leader.raft.current_term, 0))
+
+    assert leader.senders.silent() == {3, LEARNER}
+    assert not follows(leader, UNKNOWN)
+
+
+def test_a_leader_without_a_majority_hears_unknown_servers():
+    """Its successor may have been added while it was cut off."""
+    leader = elected()
+    for _ in range(LONG_TICKS):
+        leader.tick()
+
+    assert leader.raft.role is LEADER
+    assert follows(leader, UNKNOWN)
