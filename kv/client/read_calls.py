@@ -11,6 +11,9 @@ from kvorum.kv.commands.definition import HEAVY
 from kvorum.messages.client import STALE, WAIT, Operation, Reads, Reason, Values
 from kvorum.messages.client_codec import OPERATIONS_MAX
 
+LOST_CHECK_S = 1.0
+"""The least time between two searches for lost requests: each looks at all of them."""
+
 
 @dataclass(slots=True)
 class ReadCall:
@@ -27,6 +30,7 @@ class Asked:
 
     level: int
     calls: list[ReadCall]
+    lost_at: float = NEVER  # without an answer by then, it is asked again
     pieces: dict[int, Any] | None = None  # by place, of an answer that comes in several
 
     def join(self, message: Values) -> Sequence[Any]:
@@ -43,6 +47,7 @@ class ReadCalls:
 
     def __init__(self, calls_max: int) -> None:
         self.due = NEVER  # no deadline passes before
+        self.lost_at = NEVER  # no request counts as lost before
         self.live = 0  # so many reads are waited for
         self.on_way = 0  # so many are in requests whose answers are due
         self._calls_max = calls_max
@@ -65,9 +70,15 @@ class ReadCalls:
             self.due = call.deadline
         return True
 
-    def requests(self, first_id: int, calls_max: int) -> list[Reads]:
+    @property
+    def are_stale(self) -> bool:
+        """Whether there are reads, and any node can answer all of them alone."""
+        levels = {level for level, calls in self._waiting.items() if calls}
+        return levels | {asked.level for asked in self._asked.values()} == {STALE}
+
+    def requests(self, first_id: int, calls_max: int, lost_at: float = NEVER) -> list[Reads]:
         """What may be asked now, so many reads on their way; an id is never used again (R1)."""
-        found = self._ask_for_news(first_id)
+        found = self._ask_for_news(first_id, lost_at)
         for level, waiting in self._waiting.items():
             while waiting and self.on_way < calls_max:
                 calls = _together(waiting[: calls_max - self.on_way][:OPERATIONS_MAX])
@@ -79,14 +90,15 @@ class ReadCalls:
                 found.append(Reads(request_id, level, operations))
         return found
 
-    def _ask_for_news(self, first_id: int) -> list[Reads]:
+    def _ask_for_news(self, first_id: int, lost_at: float) -> list[Reads]:
         """Watches of the same range that have heard as much share a request, also later ones."""
         found: list[Reads] = []
         for call in self._waiting.pop(WAIT, ()):
             operation = call.operation
             if operation not in self._shared:
                 request_id = self._shared[operation] = first_id + len(found)
-                self._asked[request_id] = Asked(WAIT, [])
+                self._asked[request_id] = Asked(WAIT, [], lost_at)
+                self.lost_at = min(self.lost_at, lost_at)
                 found.append(Reads(request_id, WAIT, (operation,)))
             self._asked[self._shared[operation]].calls.append(call)
             self.on_way += 1
@@ -132,6 +144,14 @@ class ReadCalls:
         """The server that is asked next gets all reads."""
         for request_id in list(self._asked):
             self.ask_again(request_id)
+
+    def ask_lost_again(self, now: float) -> None:
+        """Reads that wait for news, and that a server would have answered by now, wait again."""
+        for request_id, asked in list(self._asked.items()):
+            if asked.lost_at <= now:
+                self.ask_again(request_id)
+        first = min((asked.lost_at for asked in self._asked.values()), default=NEVER)
+        self.lost_at = max(first, now + LOST_CHECK_S)
 
     def expire(self, now: float, why: Why) -> list[Settled]:
         """Settle the reads whose deadline has passed."""

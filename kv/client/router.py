@@ -17,6 +17,7 @@ from kvorum.kv.client.writing import Writing
 from kvorum.kv.commands import OPERATIONS
 from kvorum.kv.commands.definition import READ, Inspector, SizeLimits
 from kvorum.messages.client import (
+    STALE,
     VERSION,
     WAIT,
     AskMembers,
@@ -27,6 +28,7 @@ from kvorum.messages.client import (
     LoggedIn,
     MemberList,
     Operation,
+    Reads,
     Reason,
     Refused,
     SessionOpened,
@@ -48,6 +50,10 @@ BOUNDS = Bounds(
 
 PROBE_S = 5.0
 """Where only reads wait that may take long, the server is asked so often whether it is there."""
+
+WATCH_LOST_S = 65.0
+"""A server answers a waiting read within a minute. Without an answer the read is lost, for example
+with a connection that broke and came back while this process was busy."""
 
 MEMBERS_S = 5.0
 """A clerk with work asks so often which members there are: all that it knows may be replaced."""
@@ -75,6 +81,7 @@ class Router:
         self.limits = SizeLimits()  # until a server says less
         self.revision = 0  # of the latest state that an answer was of
         self.older_answers = 0  # R5; each would be a bug of a server
+        self.watch_lost_s = WATCH_LOST_S
         self._choice = ServerChoice(endpoints, random, now)
         self._login = LoginSteps(credentials)
         self._writes = Inspector(OPERATIONS, self.limits)
@@ -87,6 +94,7 @@ class Router:
         self._probe_at = now
         self._members_at = now + MEMBERS_S
         self._is_probing = False
+        self._has_stayed = False  # at a follower, which is enough for stale reads
         self._read_flow_control = FlowControl(random)
         self._now = now
         self._request_id = random.getrandbits(40)  # so that no answer to another clerk fits
@@ -127,6 +135,8 @@ class Router:
 
     def read(self, level: int, call: ReadCall) -> None:
         """Take a read; it may be answered before writes that were taken before."""
+        if self._has_stayed and level != STALE:
+            self._has_stayed = self._choice.is_greeted = False  # the next Welcome names the leader
         token = call.token
         refused = _refused(self._queries, call.operation)
         if refused is not None:
@@ -167,6 +177,8 @@ class Router:
         for waiting in (reads, self._watches):
             if now >= waiting.due:
                 self._settled += waiting.expire(now, self._read_flow_control.why)
+        if now >= self._watches.lost_at:
+            self._watches.ask_lost_again(now)
         requests: list[Request] = []
         if self.has_work and now >= self._choice.not_before:
             requests = self._requests()
@@ -185,7 +197,7 @@ class Router:
         due = self._writing.acknowledges_at
         if not self.has_work:
             return due
-        due = min(due, self._queue.due, self._reads.due, self._watches.due)
+        due = min(due, self._queue.due, self._reads.due, self._watches.due, self._watches.lost_at)
         if self._queue.live or self._reads.live or self._is_probing or self._watches.is_left:
             due = min(due, self._choice.due(now))
         else:
@@ -222,17 +234,22 @@ class Router:
         if self._queue.live:
             found += self._writing.requests(choice.endpoint, self._next_id, self._now)
         if self._now >= self._read_flow_control.not_before:
-            window = self._read_flow_control.window
-            for waiting, calls_max in ((self._reads, window), (self._watches, CALLS_MAX)):
-                reads = waiting.requests(self._request_id + 1, calls_max) if waiting.live else []
-                self._request_id += len(reads)
-                found += reads
+            found += self._read_requests()
         if self._now >= self._members_at:
             self._members_at = self._now + MEMBERS_S
             found.append(AskMembers(self._next_id()))
         for request in found:
             requests.append((choice.endpoint, request))
         return requests
+
+    def _read_requests(self) -> list[Reads]:
+        found: list[Reads] = []
+        window, lost_at = self._read_flow_control.window, self._now + self.watch_lost_s
+        for waiting, calls_max in ((self._reads, window), (self._watches, CALLS_MAX)):
+            if waiting.live:
+                found += waiting.requests(self._request_id + 1 + len(found), calls_max, lost_at)
+        self._request_id += len(found)
+        return found
 
     def _answer_alarm(self, alarm: Alarm) -> list[Request]:
         choice, now = self._choice, self._now
@@ -263,9 +280,13 @@ class Router:
             self._queries = Inspector(OPERATIONS, limits, READ)
         choice = self._choice
         in_use = endpoint == choice.endpoint and reply.request_id >= self._first_id
-        knows_more = in_use or choice.is_overdue(self._now)
-        if knows_more and reply.leader not in ("", choice.endpoint):
+        if reply.leader in ("", choice.endpoint):
+            return
+        needs_leader = self._queue.live or self._watches.live or not self._reads.are_stale
+        if (in_use and needs_leader) or choice.is_overdue(self._now):
             self._move(lambda now: choice.follow(reply.leader, now))
+        elif in_use:
+            self._has_stayed = True
 
     def on_logged_in(self, endpoint: str, reply: LoggedIn) -> None:
         """All else that waited may be sent; or the login itself, now that there is a salt."""

@@ -6,15 +6,18 @@ import pytest
 
 from kvorum.kv.client.outcomes import NEVER, Failed, Ok, Settled, Unknown, Why
 from kvorum.kv.client.read_calls import ReadCall
-from kvorum.kv.client.router import MEMBERS_S, Router
+from kvorum.kv.client.router import MEMBERS_S, WATCH_LOST_S, Router
 from kvorum.kv.client.writing import ACKNOWLEDGE_S, SESSION_BITS
 from kvorum.kv.commands import encode
 from kvorum.kv.commands.definition import Key, Value
 from kvorum.kv.commands.get import Get
 from kvorum.kv.commands.put import Put
+from kvorum.kv.commands.watch import changes
 from kvorum.kv.state import sessions
 from kvorum.messages.client import (
     LINEARIZABLE,
+    STALE,
+    WAIT,
     AskMembers,
     ClientReply,
     ClientRequest,
@@ -654,3 +657,33 @@ def test_a_clerk_that_has_done_nothing_says_nothing():
 
     assert talk.asks() == []
     assert talk.router.due(0.0) == NEVER
+
+
+def test_a_lost_question_of_a_watch_is_asked_again():
+    """The server answers every Hello, and knows nothing of the read."""
+    talk, asked_at = Talk(("a",)), []
+    talk.router.read(WAIT, ReadCall("news", encode(changes(after=1).command), NEVER))
+
+    while talk.now < 100:
+        for _, request in talk.asks():
+            if isinstance(request, Hello):
+                talk.hears("a", welcome(request.request_id, "a"))
+            elif isinstance(request, Reads):
+                asked_at.append(talk.now)
+        talk.now = talk.router.due(talk.now)
+
+    assert asked_at == [0, WATCH_LOST_S]
+
+
+def test_stale_reads_stay_at_a_follower():
+    """A backup relies on it to spare the leader."""
+    talk = Talk(("follower",))
+    talk.get("key", STALE)
+    (_, hello), _ = talk.asks()
+    assert isinstance(hello, Hello)
+
+    talk.hears("follower", welcome(hello.request_id, "leader"))
+
+    assert talk.asks() == []
+    talk.get("fresh")
+    assert ("follower", Hello) in talk.asks_whom(), "other reads look for the leader again"
