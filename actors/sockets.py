@@ -143,10 +143,11 @@ def tcp_dealer(
     keys: CurveKeys | None,
     *,
     is_repeated: bool = True,
+    frames_max: int = _OPTIONS[zmq.SNDHWM],
 ) -> Socket:
     """Connects to host:port, again and again, and resolves it each time; with keys, encrypted."""
     socket = context.socket(zmq.DEALER)
-    _set(socket, _TCP_OPTIONS | {zmq.MAXMSGSIZE: message_bytes_max})
+    _set(socket, _TCP_OPTIONS | {zmq.MAXMSGSIZE: message_bytes_max, zmq.SNDHWM: frames_max})
     if not is_repeated:
         socket.setsockopt(zmq.RECONNECT_IVL, -1)
     if keys:

@@ -23,12 +23,16 @@ from kvorum.actors.sockets import (
     tcp_dealer,
 )
 from kvorum.kv.client.outcomes import Settled
-from kvorum.kv.client.router import Router
+from kvorum.kv.client.router import CALLS_MAX, Router
 from kvorum.messages.client_codec import REPLY_BYTES_MAX, decode_reply, encode
 from kvorum.messages.codec import CodecError
 
 DRAIN_MAX = 1_024
 """Frames received from one connection in a turn; the rest waits for the next turn."""
+
+UNSENT_FRAMES_MAX = CALLS_MAX
+"""With more frames in its queue a server counts as unreachable. Each watched range is a frame, and
+all of them leave in one turn when the clerk changes its server."""
 
 CONNECT_S = 0.1
 """How long frames wait for the first connection to a server; then it counts as unreachable."""
@@ -43,7 +47,9 @@ class Connection:
 
     def __init__(self, context: Context, endpoint: str, keys: CurveKeys | None, now: float) -> None:
         self.endpoint = endpoint
-        self.socket = tcp_dealer(context, endpoint, REPLY_BYTES_MAX, keys)
+        self.socket = tcp_dealer(
+            context, endpoint, REPLY_BYTES_MAX, keys, frames_max=UNSENT_FRAMES_MAX
+        )
         self.descriptor = option_of(self.socket, zmq.FD)
         self.made_at = now
         self.is_up = False
