@@ -30,6 +30,7 @@ if TYPE_CHECKING:
         WrongVersion,
     )
     from kvorum.actors.clerk.leases import Lease
+    from kvorum.actors.clerk.watches import AsyncWatch, Watch
     from kvorum.actors.config import ConfigError
     from kvorum.kv.client import op
     from kvorum.kv.commands.get import Item
@@ -44,6 +45,7 @@ __version__ = "0.1.0"
 
 __all__ = [
     "AsyncClerk",
+    "AsyncWatch",
     "BatchFailed",
     "Cache",
     "Clerk",
@@ -73,12 +75,14 @@ __all__ = [
     "Queue",
     "TooLarge",
     "Unavailable",
+    "Watch",
     "WrongVersion",
     "op",
 ]
 
 _ELSEWHERE = {
     "AsyncClerk": "kvorum.actors.clerk.async_clerk",
+    "AsyncWatch": "kvorum.actors.clerk.watches",
     "Cache": "kvorum.recipes.cache",
     "Clerk": "kvorum.actors.clerk.clerk",
     "Cluster": "kvorum.launch.throwaway",
@@ -92,6 +96,7 @@ _ELSEWHERE = {
     "Lock": "kvorum.recipes.lock",
     "Pipeline": "kvorum.actors.clerk.clerk",
     "Queue": "kvorum.recipes.queue",
+    "Watch": "kvorum.actors.clerk.watches",
     "op": "kvorum.actors.clerk.verbs",
 }
 """The modules of names that are not errors of a clerk."""

@@ -40,6 +40,7 @@ from kvorum.actors.clerk.transactions import (
     impossible,
 )
 from kvorum.actors.clerk.verbs import Verbs
+from kvorum.actors.clerk.watches import AsyncWatch
 from kvorum.actors.status import ask_all
 from kvorum.kv.client.dialogues import Dialogue, Pages, count
 from kvorum.kv.client.draft import Draft
@@ -50,7 +51,6 @@ from kvorum.kv.commands import encode
 from kvorum.kv.commands.definition import Rejected, Request, Text
 from kvorum.kv.commands.get import Item
 from kvorum.kv.commands.spaces import in_space, name_of
-from kvorum.kv.commands.watch import Event, News
 from kvorum.messages.client import Operation, Status
 
 T = TypeVar("T")
@@ -114,13 +114,12 @@ class AsyncClerk(Verbs):
         calls = [self.call(request) for request in requests_of(requests)]
         return all_done(await asyncio.gather(*calls, return_exceptions=True))
 
-    def watch(self, *given: Any, **named: Any) -> AsyncIterator[Event]:  # noqa: ANN401
+    def watch(self, *given: Any, **named: Any) -> AsyncWatch:  # noqa: ANN401
         """What is changed in a range from now on, or after a revision: in order, none twice.
 
         It waits for the next event, and goes on wherever servers are left to answer.
         """
-        watching = Watching(*given, **named)
-        return self._events(watching, self.call(watching.next()))  # now, not when somebody looks
+        return AsyncWatch(Watching(*given, **named), self.call)
 
     async def lease(self, ttl: float) -> AsyncLease:
         """A lease that is kept alive in the background, for `async with`: its keys end with it.
@@ -185,12 +184,6 @@ class AsyncClerk(Verbs):
 
     async def __aexit__(self, *_: object) -> None:
         self.close()
-
-    async def _events(self, watching: Watching, asked: Future[News]) -> AsyncIterator[Event]:
-        while True:
-            for event in watching.take(await asked):
-                yield event
-            asked = self.call(watching.next())
 
     async def _ask(self, dialogue: Dialogue[T]) -> T:
         """Answer all that it asks."""

@@ -12,7 +12,6 @@ from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import Future
 from contextlib import suppress
-from itertools import chain
 from typing import Any, Self, TypeVar, cast
 
 from kvorum.actors.clerk.arguments import (
@@ -33,6 +32,7 @@ from kvorum.actors.clerk.transactions import (
 )
 from kvorum.actors.clerk.turns import ClerkLoop, Promise, SpaceLoop, Waiter
 from kvorum.actors.clerk.verbs import Verbs
+from kvorum.actors.clerk.watches import Watch
 from kvorum.actors.status import ask_all
 from kvorum.kv.client.dialogues import Dialogue, Pages, count
 from kvorum.kv.client.draft import Draft
@@ -40,7 +40,7 @@ from kvorum.kv.client.watching import Watching
 from kvorum.kv.commands.definition import Rejected, Request, Text
 from kvorum.kv.commands.get import Item
 from kvorum.kv.commands.spaces import name_of
-from kvorum.kv.commands.watch import Event
+from kvorum.kv.commands.watch import News
 from kvorum.messages.client import Status
 
 T = TypeVar("T")
@@ -107,7 +107,7 @@ class Clerk(Verbs):
             ]
         return all_done(results)
 
-    def watch(self, *given: Any, **named: Any) -> Iterator[Event]:  # noqa: ANN401 - as Watching
+    def watch(self, *given: Any, **named: Any) -> Watch:  # noqa: ANN401 - as Watching
         """What is changed in a range from now on, or after a revision: in order, none twice.
 
         It waits for the next event, and goes on wherever servers are left to answer.
@@ -115,9 +115,7 @@ class Clerk(Verbs):
         watching = Watching(*given, **named)
         if not watching.is_begun:
             watching.take(self.call(watching.next()))  # now, and not when somebody looks
-        return chain.from_iterable(
-            watching.take(self.call(request)) for request in iter(watching.next, None)
-        )
+        return Watch(watching, self._call_for_watch)
 
     def lease(self, ttl: float) -> Lease:
         """A lease that is kept alive in the background, for `with`: its keys end with it.
@@ -174,6 +172,10 @@ class Clerk(Verbs):
             return None
         waiter: Waiter[T] = self._loop.leave(self._loop.submit(Waiter(request)))
         return waiter
+
+    def _call_for_watch(self, request: Request[News]) -> Future[News]:
+        self._loop.check_may_wait()
+        return self.futures.call(request)
 
     def _ask(self, dialogue: Dialogue[T]) -> T:
         """Answer all that it asks."""

@@ -5,6 +5,7 @@ from typing import Any, TypeVar
 
 from kvorum.kv.client.outcomes import Failed, Unknown, Why
 from kvorum.kv.commands.definition import PARTS_MAX, SizeLimits
+from kvorum.kv.commands.leases import Renew
 from kvorum.kv.commands.spaces import InSpace
 from kvorum.kv.commands.transaction import BYTES_MAX, RESULT_BYTES_MAX, Transaction
 
@@ -59,6 +60,8 @@ class TooLarge(NotApplied):
 
 class Compacted(NotApplied):
     """The revision is forgotten; the sentence names the oldest one that can be read."""
+
+    revision = 0  # if it ends a watch: the program has got all events up to this one
 
 
 class FutureRevision(NotApplied):
@@ -167,6 +170,8 @@ def _too_large(operation: Iterable[Any], limit: int, limits: SizeLimits) -> tupl
     if limit:
         return "result" if limit == RESULT_BYTES_MAX else "value", f"{limit} bytes"
     operation = _without_space(operation)
+    if isinstance(operation, Renew):
+        return "list of leases", str(PARTS_MAX)
     parts = list(_parts(operation))
     if any(len(key_in(part)) > limits.key_bytes_max for part in parts):
         return "key", f"{limits.key_bytes_max} bytes"

@@ -60,7 +60,7 @@ class Changes(NamedTuple):
 
 
 class Event(NamedTuple):
-    """One change of a key."""
+    """One change of a key, or a progress mark, which has only a revision."""
 
     key: bytes
     value: bytes | None  # None: it was deleted
@@ -71,7 +71,12 @@ class Event(NamedTuple):
     @property
     def is_delete(self) -> bool:
         """Whether the key has no value any more."""
-        return self.value is None
+        return self.value is None and not self.is_progress
+
+    @property
+    def is_progress(self) -> bool:
+        """Whether it only says that all events up to its revision have come."""
+        return not self.key
 
     @property
     def is_create(self) -> bool:

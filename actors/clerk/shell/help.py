@@ -55,6 +55,7 @@ EXAMPLES = {
         "clerk watch config/",
         "clerk watch config/ --exec 'echo \"$KVORUM_KEY is $KVORUM_VALUE\"'",
         "clerk watch users/ --after 1000 --previous --json",
+        "clerk watch --key config/colour --progress 10",
     ),
     "lease": (
         "clerk lease grant 60",
@@ -96,7 +97,7 @@ def about_operation(name: str) -> str:
 
 def group_of(name: str) -> str:
     """Where an operation stands among the verbs: what reads can choose how fresh."""
-    if name == "compact":
+    if name in {"compact", "set_member", "set_learner", "remove_member", "lead"}:
         return CLUSTER
     return READ if "level" in signature((OPERATIONS | RANGES)[name]).parameters else CHANGE
 

@@ -81,6 +81,7 @@ HINTS = {
     "keys_only": "without their values",
     "after": "what was changed after that revision; default: from now on",
     "previous": "the values before, too",
+    "progress": "print the revision after so many seconds without a change; SIGUSR1 asks at once",
     "puts": "only what is deleted",
     "deletes": "only what is set",
     "created_min": "only keys that were created at that revision or later",

@@ -3,10 +3,10 @@
 import argparse
 import os
 import select
+import signal
 import subprocess
 import sys
 from collections.abc import Iterator
-from concurrent.futures import wait
 from typing import Any
 
 from kvorum.actors.clerk.clerk import Clerk
@@ -21,6 +21,7 @@ from kvorum.actors.clerk.shell.output import (
     say_bytes,
     say_row,
 )
+from kvorum.actors.clerk.watches import Watch
 from kvorum.kv.client.watching import Watching
 from kvorum.kv.commands.watch import Event
 
@@ -33,7 +34,8 @@ VARIABLE_BYTES_MAX = 100_000
 
 def add_watch(parser: argparse.ArgumentParser) -> None:
     """Its arguments."""
-    add_arguments(parser.add_argument, Watching)
+    add_arguments(parser.add_argument, Watching, without={"key"})
+    parser.add_argument("--key", type=os.fsencode, help="only this key")
     about = "run this for each change, with KVORUM_KEY, KVORUM_VALUE, ... in its environment"
     parser.add_argument("--exec", metavar="COMMAND", help=about)
     parser.set_defaults(run=watch)
@@ -41,8 +43,13 @@ def add_watch(parser: argparse.ArgumentParser) -> None:
 
 def watch(clerk: Clerk, arguments: argparse.Namespace) -> int:
     """Until Ctrl-C, until nobody reads any more, or until a command fails."""
-    for event in _events(clerk, Watching(**given_to(Watching, arguments))):
-        if arguments.exec is None:
+    clerk.changes()  # a cluster that does not answer is an error; later it is waited for
+    events = clerk.watch(**given_to(Watching, arguments))
+    signal.signal(signal.SIGUSR1, lambda *_: events.request_progress())
+    for event in _while_read(events):
+        if event.is_progress:
+            _tell_mark(event.revision, arguments)
+        elif arguments.exec is None:
             _tell(event, arguments)
         elif code := _execute(arguments.exec, event):
             about = f"the command ended with {code} at revision {event.revision}"
@@ -50,17 +57,22 @@ def watch(clerk: Clerk, arguments: argparse.Namespace) -> int:
     return DONE
 
 
-def _events(clerk: Clerk, watching: Watching) -> Iterator[Event]:
-    """As those of Clerk.watch, but a pipe that nobody reads ends them, too."""
-    clerk.changes()  # a cluster that does not answer is an error; later it is waited for
+def _while_read(events: Watch) -> Iterator[Event]:
+    """A pipe that nobody reads ends them."""
     reader = select.poll()
     reader.register(sys.stdout, 0)  # only for errors: the other end is closed
     while True:
-        asked = clerk.futures.call(watching.next())
-        while not wait([asked], READER_CHECK_S).done:
-            if reader.poll(0):
-                raise BrokenPipeError
-        yield from watching.take(asked.result())
+        if event := events.poll(READER_CHECK_S):
+            yield event
+        elif reader.poll(0):
+            raise BrokenPipeError
+
+
+def _tell_mark(revision: int, arguments: argparse.Namespace) -> None:
+    if arguments.json:
+        say(encode_json({"event": "progress", "revision": revision}))
+    else:
+        _tell_cells([b"%d" % revision, b"progress"])
 
 
 def _tell(event: Event, arguments: argparse.Namespace) -> None:
@@ -75,6 +87,10 @@ def _tell(event: Event, arguments: argparse.Namespace) -> None:
     cells = [b"%d" % event.revision, what.encode(), event.key, event.value or b""]
     if arguments.previous:
         cells.append(event.previous or b"")
+    _tell_cells(cells)
+
+
+def _tell_cells(cells: list[bytes]) -> None:
     if sys.stdout.isatty():
         say_row(*cells)
     else:

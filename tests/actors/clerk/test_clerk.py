@@ -544,3 +544,9 @@ def test_a_watch_from_the_past_begins_with_what_was_there(clerk):
     past = clerk.watch("watched", after=before)
 
     assert [next(past).value, next(past).value, next(now).value] == [b"2", b"3", b"3"]
+
+
+def test_too_many_renewals_name_their_limit(clerk):
+    """Not that of a value."""
+    with pytest.raises(TooLarge, match=r"list of leases .* at most 1024"):
+        clerk.keep_alive(*range(1, 1_026))

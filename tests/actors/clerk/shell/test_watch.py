@@ -44,6 +44,22 @@ def test_each_change_is_a_line_until_ctrl_c(start, clerk):
     assert (watch.wait(DEADLINE_S), watch.stderr.read()) == (INTERRUPTED, b"")
 
 
+def test_progress_marks_come_by_time_and_by_signal(start, clerk):
+    """They name revisions of other keys, too."""
+    first = clerk.put("watch-f", "red")
+    last = clerk.put("watch-f2", "")
+    timed = start("--key", "watch-f", "--progress", "0.05", "--json")
+    asked = start("--key", "watch-f", "--after", str(first - 1))
+    assert asked.stdout.readline() == b"%d\tput\twatch-f\tred\n" % first
+
+    asked.send_signal(signal.SIGUSR1)
+
+    revision, what = asked.stdout.readline().split()
+    assert what == b"progress" and int(revision) >= last
+    mark = json.loads(timed.stdout.readline())
+    assert mark["event"] == "progress" and mark["revision"] >= last
+
+
 def test_a_pipe_that_nobody_reads_ends_it(start, clerk):
     """Also where nothing changes any more."""
     revision = clerk.put("watch-b", "\udcff".encode(errors="surrogateescape"))
