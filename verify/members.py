@@ -1,5 +1,7 @@
 """An operator who removes nodes from a simulated cluster, and adds them again with empty disks."""
 
+from collections.abc import Callable
+
 from kvorum.kv.commands.definition import Value
 from kvorum.kv.commands.members import RemoveMember, SetLearner, SetMember
 from kvorum.kv.state.machine import FIRST_LEVEL
@@ -29,6 +31,22 @@ class Operator:
         if self._nodes.waiting.may_lose(number):
             self._nodes.waiting.leaving.add(number)
             self._nodes.timeline.note(number, "shall be removed")
+
+    def replace_and_wipe(self, wait: Callable[[str, Callable[[], object]], None]) -> None:
+        """Remove a node and add it anew, and wipe one, unless that has happened in this world."""
+        nodes = self._nodes
+        for fact, strike in (("nodes removed", self.remove), ("nodes wiped", self.wipe)):
+            if len(nodes.disks) > 1 and not nodes.facts[fact]:
+                self._clerks.begin_anew()
+                strike(nodes.pick().number)
+                wait("return of a node", lambda: not any(map(nodes.waiting.is_absent, nodes.disks)))
+
+    def wipe(self, number: int) -> None:
+        """A node crashes and loses its data; at most a minority may have lost theirs."""
+        if self._nodes.waiting.may_lose(number):
+            self._nodes.servers[number].crash()
+            self._nodes.waiting.lose_disk(number)
+            self._nodes.facts["nodes wiped"] += 1
 
     def stop(self) -> None:
         """Remove no more: all nodes shall belong to the cluster."""

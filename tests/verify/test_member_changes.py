@@ -10,6 +10,7 @@ import pytest
 
 from kvorum.kv.commands.definition import Command
 from kvorum.kv.commands.members import Lead, RemoveMember, SetMember
+from kvorum.kv.state.machine import FIRST_LEVEL
 from kvorum.messages.hello import server_of
 from kvorum.verify.members import Operator, place_of
 from kvorum.verify.nodes import world
@@ -65,10 +66,11 @@ class Changes:
         self.until(lambda: not self.members & set(nodes), *removals)
 
     def add(self, node: int) -> None:
-        """Add it with an empty disk."""
+        """Add it with an empty disk, and with the latest program: the others may need that."""
         if node in self.nodes.servers:
             self.nodes.servers[node].crash()
         self.nodes.waiting.lose_disk(node)
+        self.nodes.laws.levels[node] = FIRST_LEVEL + 1
         self.until(lambda: node in self.members, SetMember(*place_of(node)))
 
     def end(self) -> None:

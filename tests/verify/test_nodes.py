@@ -8,6 +8,7 @@ from collections import Counter
 import pytest
 
 from kvorum.kv.client.outcomes import Failed, Ok, Why
+from kvorum.kv.client.watching import Watching
 from kvorum.kv.commands.definition import Key, Value
 from kvorum.kv.commands.put import Append, Put
 from kvorum.kv.server.reading import ReadQueue
@@ -142,6 +143,14 @@ def test_a_world_sees_a_right_node_that_gives_up(monkeypatch):
     assert first_failure("though its state is right")
 
 
+def test_a_world_sees_a_watch_that_repeats_events(monkeypatch):
+    """W1: the answer for a progress mark may hold the same events as that of the waiting read."""
+    take = Watching.take
+    monkeypatch.setattr(Watching, "take", lambda self, news: take(self, news) or news.events)
+
+    assert "breaks a law: watch" in first_failure()
+
+
 def test_the_world_holds_as_it_is(capsys):
     """The command, and its words when all is well."""
     code = simulate.main(["--nodes", "--seeds", "2", "--jobs", "1"])
@@ -149,7 +158,8 @@ def test_the_world_holds_as_it_is(capsys):
     words = capsys.readouterr().out
     assert code == 0
     assert "2 seeds held every law" in words
-    assert "calls: ok" in words
+    for fact in "calls: ok", "watch marks", "nodes removed", "nodes wiped":
+        assert fact in words
 
 
 def test_a_seed_is_one_world_of_nodes():

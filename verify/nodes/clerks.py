@@ -4,16 +4,18 @@ A clerk that restarts forgets everything, as a user's process does; its calls ma
 """
 
 from collections import deque
+from collections.abc import Callable
 from functools import cache
 from math import ceil
 from random import Random
 from typing import Any, get_type_hints
 
 from kvorum.kv.client.op import previous
-from kvorum.kv.client.outcomes import NEVER, REJECTED, Ok, Settled
+from kvorum.kv.client.outcomes import NEVER, REJECTED, Ok, Outcome, Settled
 from kvorum.kv.client.read_calls import ReadCall
 from kvorum.kv.client.router import Router
 from kvorum.kv.commands import OPERATIONS, READS, WRITES
+from kvorum.kv.commands import encode as encode_operation
 from kvorum.kv.commands.compact import Compact
 from kvorum.kv.commands.definition import (
     Amount,
@@ -169,6 +171,12 @@ class SimulatedClerk:
         self._wake()
         return call
 
+    def read(self, request: Request[Any], tell: Callable[[Outcome], None]) -> None:
+        """Ask a question of a watch, which has no deadline."""
+        level = WAIT if request.level == "wait" else LINEARIZABLE
+        self._router.read(level, ReadCall(tell, encode_operation(request.command), NEVER))
+        self._wake()
+
     def _drawn(self, command_type: type[Command], key: bytes) -> Command:
         """With that key, and with values that are written once in a world."""
         return make(command_type, [self._field(kind, key) for kind in _fields(command_type)])
@@ -244,6 +252,7 @@ class SimulatedClerk:
         self.name = f"C{self.number}.{self._life}"
         random = Random(self._timeline.random.getrandbits(32))
         self._router = Router(self._nodes.values(), random, self._now())
+        self._router.watch_lost_s = 1.0  # no world lasts for a minute
         self._opened_at.clear()
 
     def _now(self) -> float:
@@ -312,7 +321,9 @@ class SimulatedClerk:
 
     def _settle(self, settled: list[Settled]) -> None:
         for call, outcome in settled:
-            assert isinstance(call, ClientCall)
+            if not isinstance(call, ClientCall):
+                call(outcome)
+                continue
             self._calls.settle(call, outcome)
             self._timeline.note(0, f"{call} ends:", outcome)
 
@@ -330,7 +341,8 @@ class SimulatedClerks:
         self._random = shared.timeline.random
         self._left = shared.plan.calls_max
         self._stopped = False
-        for clerk in self.all:
+        self.of_watchers = SimulatedClerk(shared, calls, keys, len(self.all) + 1)
+        for clerk in (*self.all, self.of_watchers):
             shared.client_network.clerks[clerk.number] = clerk
 
     def start(self) -> None:

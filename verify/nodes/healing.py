@@ -12,10 +12,12 @@ from kvorum.messages.client_codec import decode_reply, encode
 from kvorum.messages.meta import HOME
 from kvorum.storage.keyspace import RECORD
 from kvorum.verify.laws.calls import ClientCall
+from kvorum.verify.members import Operator
 from kvorum.verify.nodes.clerks import SimulatedClerks, is_done
 from kvorum.verify.nodes.node import SimulatedNode
 from kvorum.verify.nodes.nodes import Nodes
 from kvorum.verify.transcript import TICK
+from kvorum.verify.watchers import SimulatedWatcher
 
 TICKS_MAX = 4_000
 """40 s: a clerk doubles its wait after each refusal, so it may take long to ask again."""
@@ -65,22 +67,30 @@ class NodeHealing:
     """The last phase of a world; what does not happen in time is a broken law."""
 
     def __init__(
-        self, nodes: Nodes, clerks: SimulatedClerks, keys: list[bytes], settling_units: int
+        self,
+        nodes: Nodes,
+        clerks: SimulatedClerks,
+        watchers: list[SimulatedWatcher],
+        keys: list[bytes],
+        settling_units: int,
     ) -> None:
         self._settling = settling_units
         self._nodes = nodes
         self._clerks = clerks
+        self._watchers = watchers
         self._keys = keys
         self._timeline = nodes.timeline
 
-    def run(self) -> None:
-        """Check everything that nodes promise."""
+    def run(self, operator: Operator | None = None) -> None:
+        """Check everything that nodes promise; an operator changes the members first."""
         for clerk in self._clerks.all:
             clerk.resume()
         self._timeline.run(self._settling)
         self._wait("end of the founding", self._nodes.waiting.is_settled)
         self._wait("end of all calls", lambda: not self._nodes.calls.pending)
         self._wait("return of every node", self._are_all_there)
+        if operator is not None:
+            operator.replace_and_wipe(self._wait)
         self._clerks.begin_anew()
         asked = self._clerks.ask_everything()
         self._wait("end of the last calls", lambda: not self._nodes.calls.pending)
@@ -89,6 +99,7 @@ class NodeHealing:
         self._wait("rise of the feature level", self._have_new_level)
         self._wait("equal logs and states", self._are_equal)
         self._read_everywhere()
+        self._end_watches()
         self._wait("answer to all requests that wait", self._no_request_waits)
         self._wait("end of all results that are kept", self._keep_no_results)
         self._nodes.calls.check()
@@ -100,6 +111,12 @@ class NodeHealing:
                 return
             self._timeline.run(TICK)
         raise AssertionError(f"liveness: no {what} within {TICKS_MAX} ticks")
+
+    def _end_watches(self) -> None:
+        for watcher in self._watchers:
+            watcher.end()
+        self._wait("last mark of a watch", lambda: all(each.is_done for each in self._watchers))
+        self._clerks.of_watchers.restart(in_order=True)
 
     def _are_all_there(self) -> bool:
         return not any(map(self._nodes.waiting.is_absent, self._nodes.disks))

@@ -51,11 +51,7 @@ class NodeNemesis(Nemesis):
         self._timeline.after(self._some_time(), self._empty, disk)
 
     def _lose_disk(self) -> None:
-        """A node crashes and loses its data; at most a minority may have lost theirs."""
-        victim = self._nodes.pick(leader=self._random.random() < 0.4)
-        if self._nodes.waiting.may_lose(victim.number):
-            victim.crash()
-            self._nodes.waiting.lose_disk(victim.number)
+        self._operator.wipe(self._nodes.pick(leader=self._random.random() < 0.4).number)
 
     def _old_copy(self) -> None:
         """Copy a node's disk, or put back the copy that was made last time."""

@@ -12,6 +12,7 @@ from kvorum.verify.nodes.nodes import Nodes
 from kvorum.verify.nodes.swarm import draw_nodes
 from kvorum.verify.timeline import Timeline
 from kvorum.verify.transcript import TICK, Transcript
+from kvorum.verify.watchers import SimulatedWatcher
 
 FOUNDING_TICKS_MAX = 300
 """The usual time of faults starts when the founding has ended, or after this many ticks."""
@@ -33,7 +34,8 @@ class NodeWorld:
         self.operator = Operator(self.cluster, self.clerks)
         self.nemesis = NodeNemesis(self.cluster, self.clerks, self.operator)
         settling_units = settling(self.swarm)
-        self.healing = NodeHealing(self.cluster, self.clerks, keys, settling_units)
+        watchers = [SimulatedWatcher(self.cluster, self.clerks.of_watchers, keys) for _ in range(2)]
+        self.healing = NodeHealing(self.cluster, self.clerks, watchers, keys, settling_units)
 
     def run(self) -> Counter[str]:
         """Run with faults, then without, and count what happened; a broken law raises."""
@@ -48,6 +50,6 @@ class NodeWorld:
         self.operator.stop()
         self.clerks.stop()
         self.cluster.heal()
-        self.healing.run()
+        self.healing.run(self.operator)
         self.timeline.facts["ticks"] += self.timeline.now // TICK
         return self.timeline.facts

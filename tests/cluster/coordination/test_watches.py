@@ -3,6 +3,7 @@
 from contextlib import ExitStack
 
 from kvorum import Clerk
+from kvorum.verify.laws.watches import check_watch
 from tests.cluster.coordination.watchers import Watcher, Writer, asking_clerk, asking_nodes
 from tests.cluster.harness.cluster import until
 from tests.cluster.harness.generic import SNAPSHOTS
@@ -14,7 +15,7 @@ WRITES = 100
 
 
 def test_watchers_hear_every_event_once_and_in_order(make_cluster):
-    """Each node has one, and one uses a clerk; a slow one is told what it has missed."""
+    """The nine laws hold at each node and through a clerk; a slow watcher is told of its gap."""
     cluster = make_cluster(NODES, **SNAPSHOTS)
     with ExitStack() as stack:
         clerk = stack.enter_context(Clerk(cluster.endpoints(), timeout=60))
@@ -22,13 +23,14 @@ def test_watchers_hear_every_event_once_and_in_order(make_cluster):
         asks = [
             stack.enter_context(asking_nodes(cluster.endpoints(), node)) for node in range(NODES)
         ]
-        watchers = [stack.enter_context(Watcher(ask)) for ask in [*asks, asking_clerk(clerk)]]
+        watchers = [stack.enter_context(Watcher(ask)) for ask in asks]
+        watchers.append(stack.enter_context(Watcher(asking_clerk(clerk), deletes=False)))
         writer = stack.enter_context(Writer(cluster.endpoints()))
 
         def go_on(*, without: Watcher | None = None) -> None:
             """Wait for some writes, and until they are heard."""
-            goal = len(writer.acknowledged) + WRITES
-            until(lambda: len(writer.acknowledged) >= goal, what=f"{WRITES} writes")
+            goal = writer.revision + WRITES
+            until(lambda: writer.revision >= goal, what=f"{WRITES} writes")
             revision = writer.revision
             until(
                 lambda: all(
@@ -59,15 +61,8 @@ def test_watchers_hear_every_event_once_and_in_order(make_cluster):
         slow.is_reading.set()
         go_on()
 
-    assert slow.gaps, "it was too slow, and knows it"
+    assert slow.reports[1:], "it was too slow, and knows it"
     assert any(cluster.has_logged(node, INSTALLED) for node in cluster.ids)
-    written = writer.acknowledged.copy()
     for watcher in watchers:
-        written |= watcher.heard
-    for watcher in watchers:
-        missed = {revision for gap in watcher.gaps for revision in gap}
-        assert watcher.heard == {
-            revision: keys
-            for revision, keys in written.items()
-            if revision <= watcher.revision and revision not in missed
-        }
+        for report in watcher.reports:
+            check_watch(report, writer.written, report.after)

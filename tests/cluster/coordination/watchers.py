@@ -1,27 +1,25 @@
 """Watchers of a cluster under test, what they hear, and a writer that tells what they should."""
 
-import re
 import threading
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from itertools import count, cycle, islice
-from typing import Self
+from typing import Any, Self
 
 from kvorum import Clerk, Compacted, Event, KvorumError, op
 from kvorum.kv.client.watching import Watching
 from kvorum.kv.commands import encode
 from kvorum.kv.commands.definition import Request
+from kvorum.kv.commands.scan import range_of
 from kvorum.kv.commands.watch import News
 from kvorum.messages.client import WAIT, Reads, Reason, Values
+from kvorum.verify.laws.watches import WatchReport
 from tests.cluster.harness.raw_clerk import RawClerk
 
 PREFIX = "watched/"
 
 PATIENCE_S = 1.0
 """After so long without an answer a watcher asks again, and one of a single node asks the next."""
-
-Revisions = dict[int, dict[bytes, bytes | None]]
-"""What each revision has made of which keys."""
 
 Ask = Callable[[Request[News]], News | int | None]
 """Returns the oldest revision left, if the one asked about is forgotten; None without an answer."""
@@ -58,55 +56,43 @@ class Repeated:
 
 
 class Watcher(Repeated):
-    """Hears all changes from revision 1 on; where some are forgotten, it goes on behind them."""
+    """Hears all changes from revision 1 on; where some are forgotten, it begins another watch."""
 
-    def __init__(self, ask: Ask) -> None:
-        self.heard: Revisions = {}
-        self.gaps: list[range] = []  # revisions that were forgotten before they were heard
+    def __init__(self, ask: Ask, **options: bool) -> None:
+        self.reports: list[WatchReport] = []
         self.revision = 1  # all is heard up to here
         self.is_reading = threading.Event()
         self.is_reading.set()
         self._ask = ask
-        self._values: dict[bytes, bytes | None] = {}
-        self._watching = Watching(PREFIX, after=1, previous=True)
+        self._options: dict[str, Any] = {"previous": True} | options
+        self._begin(1)
         super().__init__()
 
     def work(self) -> None:
-        """One question."""
+        """One question; the revision of an answer is a progress mark."""
         self.is_reading.wait()
         answer = self._ask(self._watching.next())
         if isinstance(answer, int):
             assert answer > self.revision, "what is left was refused"
-            self.gaps.append(range(self.revision + 1, answer + 1))
-            self._values.clear()
-            self._watching = Watching(PREFIX, after=answer, previous=True)
-            self.revision = answer
+            self._begin(answer)
         elif answer is not None:
-            for event in self._watching.take(answer):
-                self._hear(event)
-            assert answer.revision >= self.revision, "a watch never goes back (W5)"
+            mark = Event(b"", None, answer.revision, 0, None)
+            self.reports[-1].answers.append([*answer.events, mark])
+            self._watching.take(answer)
             self.revision = answer.revision
 
-    def _hear(self, event: Event) -> None:
-        """In order, once, whole, only what was asked for, and with the value before."""
-        key = event.key
-        assert key.startswith(PREFIX.encode())
-        assert event.revision > self.revision, "heard before, or in an earlier answer"
-        assert event.revision >= max(self.heard, default=0), "out of order"
-        found = self.heard.setdefault(event.revision, {})
-        assert key not in found, "heard twice"
-        if key in self._values:
-            assert event.previous == self._values[key]
-        if not event.is_delete:
-            assert event.is_create == (event.previous is None)
-        found[key] = self._values[key] = event.value
+    def _begin(self, after: int) -> None:
+        self.reports.append(WatchReport(*range_of(PREFIX), after, **self._options))
+        self._watching = Watching(PREFIX, after=after, **self._options)
+        self.revision = after
 
 
 class Writer(Repeated):
     """Puts and deletes some keys, one or several in a revision."""
 
     def __init__(self, endpoints: Sequence[str]) -> None:
-        self.acknowledged: Revisions = {}
+        self.written: list[Event] = []
+        self._last: dict[bytes, Event] = {}
         self._clerk = Clerk(endpoints, timeout=30)
         self._numbers = count()
         super().__init__()
@@ -114,21 +100,21 @@ class Writer(Repeated):
     @property
     def revision(self) -> int:
         """That of the last acknowledged write."""
-        return max(self.acknowledged, default=1)
+        return self.written[-1].revision if self.written else 1
 
     def work(self) -> None:
-        """One write; not recorded, if its outcome is unknown."""
+        """One write, and the events that it makes."""
         number = next(self._numbers)
         keys = [b"%s%d" % (PREFIX.encode(), (number + step) % 7) for step in range(number % 3 + 1)]
         value = None if number % 5 == 0 else b"%d" % number
         write = [op.delete(key) if value is None else op.put(key, value) for key in keys]
-        try:
-            results = self._clerk.txn(then=[*write, op.put("elsewhere", "")]).results
-        except KvorumError:
-            return
-        changed = [key for key, result in zip(keys, results, strict=False) if result is not False]
-        if changed:
-            self.acknowledged[self._clerk.revision] = dict.fromkeys(changed, value)
+        self._clerk.txn(then=[*write, op.put("elsewhere", "")])
+        for key in sorted(keys):
+            before = self._last.get(key, Event(key, None, 0, 0, None))
+            if value or before.value:
+                version = before.version + 1 if value else 0
+                self._last[key] = Event(key, value, self._clerk.revision, version, before.value)
+                self.written.append(self._last[key])
 
     def __exit__(self, *given: object) -> None:
         super().__exit__(*given)
@@ -142,7 +128,7 @@ def asking_clerk(clerk: Clerk) -> Ask:
         try:
             return clerk.call(request._replace(timeout=PATIENCE_S))
         except Compacted as error:
-            return int(re.findall(r"\d+", error.reason)[-1])
+            return error.limit
         except KvorumError:
             return None
 
