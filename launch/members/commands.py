@@ -12,6 +12,7 @@ from kvorum.actors.clerk.clerk import Clerk
 from kvorum.actors.clerk.errors import KvorumError
 from kvorum.actors.config import DAMAGED, ConfigError, NodeAddress, read_node
 from kvorum.actors.supervisor_socket import Report
+from kvorum.launch.child import REFUSED_CODE
 from kvorum.launch.members import risks
 from kvorum.launch.members.catching_up import CatchingUp
 from kvorum.launch.members.present import MembersPoller, PresentMembers
@@ -278,9 +279,11 @@ def run(arguments: argparse.Namespace) -> int:
         with MembersPoller(cluster) as poller:
             change = MemberChange(cluster, poller, force=getattr(arguments, "force", False))
             is_done, sentence, node = VERBS[arguments.verb][1](change, arguments)
-    except KvorumError as error:
+    except (KvorumError, ConfigError) as error:
+        if arguments.json:
+            say(str(error), None, is_done=False, as_json=True)
         print(f"kvorum: {error}", file=sys.stderr)
-        return 1
+        return REFUSED_CODE if isinstance(error, ConfigError) else 1
     say(sentence, node, is_done=is_done, as_json=arguments.json)
     return 0 if is_done else 1
 

@@ -46,7 +46,7 @@ class OwnCluster:
         with chdir(self.directory), redirect_stdout(out), redirect_stderr(error):
             found = launcher.main(words)
         assert found == code, f"{words}: {out.getvalue()}{error.getvalue()}"
-        return error.getvalue() if code else out.getvalue()
+        return error.getvalue() if code and "--json" not in words else out.getvalue()
 
     def members(self, *options: str) -> dict[str, str]:
         """The role of each."""
@@ -125,7 +125,8 @@ def test_reject_unhealthy_remove(own):
     own.configure(1, 2, 3)
     own.run("up", "--detach")
     own.run("stop", "node3")
-    assert "which is no majority" in own.run("remove", "node2", code=2)
+    refusal = json.loads(own.run("remove", "node2", "--json", code=2))
+    assert not refusal["done"] and "which is no majority" in refusal["message"]
     assert own.run("remove", "node3") == "node3 is removed\n"
     assert sorted(own.members()) == ["node1", "node2"]
 
