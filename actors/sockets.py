@@ -133,6 +133,7 @@ def tcp_router(
         socket.setsockopt(zmq.CURVE_SECRETKEY, keys.secret)
     host, number = port.getsockname()
     socket.bind(f"tcp://{host}:{number}")
+    _ignore_chosen_names(socket)
     return socket
 
 
@@ -156,6 +157,19 @@ def tcp_dealer(
         socket.setsockopt(zmq.CURVE_SECRETKEY, keys.secret)
     socket.connect(f"tcp://{endpoint}")
     return socket
+
+
+def _ignore_chosen_names(router: Socket) -> None:
+    """Let libzmq name every connection itself, whatever routing id the peer asks for.
+
+    Its names can be guessed. A stranger that took a closed connection's name would have its login;
+    one that took the next name would abort this process inside libzmq.
+
+    ROUTER_RAW switches the peers' names off for good, and 0 takes back all else that it does. It
+    must come after bind: the port keeps the options that it had then, and so still speaks ZMTP.
+    """
+    router.setsockopt(zmq.ROUTER_RAW, 1)
+    router.setsockopt(zmq.ROUTER_RAW, 0)
 
 
 def _set(socket: Socket, options: dict[zmq.SocketOption, int]) -> None:

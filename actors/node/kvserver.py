@@ -83,6 +83,8 @@ class KVServerActor(Actor):
 
     def flush(self) -> None:
         """Send what this turn has led to; replies first, so that clients can go on."""
+        if self.has_new_sockets:
+            self._server.on_disconnected()
         self._long_replies.check()
         now = time.monotonic_ns()
         if self._counters.heard or self._counters.waiting:

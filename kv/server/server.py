@@ -243,6 +243,10 @@ class Server:
             self.bad_frames += 1
             self.refuse(client, 0, 0, Reason.BAD_REQUEST)
 
+    def on_disconnected(self) -> None:
+        """All connections were closed; other clients may get their names."""
+        self._logins.forget_all()
+
     def on_local(self, message: ToServer) -> None:
         """Raft said something."""
         HANDLERS[type(message)](self, message)

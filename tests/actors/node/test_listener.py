@@ -24,9 +24,20 @@ class Connection:
         self.context = zmq.Context()
         self.zap = ZapActor(self.context, make_key(directory), EventLog("node1", "info", "human"))
         self.listener = Listener(self.context, "127.0.0.1", 0, 100, CLIENT_DOMAIN, None)
+        self.name = b""  # of the connection that has delivered last
+        self.connect()
+
+    def connect(self, name=b""):
+        """Open a connection that asks for that name."""
         self._client = self.context.socket(zmq.DEALER)
+        if name:
+            self._client.setsockopt(zmq.ROUTING_ID, name)
         self._client.setsockopt(zmq.RECONNECT_IVL, 10)
         self._client.connect(self.listener.router.getsockopt_string(zmq.LAST_ENDPOINT))
+
+    def disconnect(self):
+        """Close the client's connection."""
+        self._client.close(linger=0)
 
     def deliver(self, message):
         """Send a message until the node receives one; returns that one."""
@@ -41,7 +52,8 @@ class Connection:
             if requests in ready:
                 answer(requests.recv_multipart())
             if self.listener.router in ready:
-                return self.listener.router.recv_multipart()[-1]
+                self.name, received = self.listener.router.recv_multipart()
+                return received
         raise AssertionError("nothing arrived")
 
     def close(self):
@@ -82,3 +94,16 @@ def test_clients_can_reconnect_after_the_node_has_disconnected_all(connection):
     assert first.closed and connection.listener.floods == 1
     while connection.deliver(b"again") != b"again":
         pass  # a first message that was sent twice
+
+
+def test_a_client_cannot_choose_the_name_of_its_connection(connection):
+    """K3: libzmq counts names up. An earlier one may be logged in; a later one aborts libzmq."""
+    connection.deliver(b"first")
+    chosen = (int.from_bytes(connection.name) + 100).to_bytes(len(connection.name))
+    connection.disconnect()
+
+    connection.connect(chosen)
+    while connection.deliver(b"second") != b"second":
+        pass  # a first message that was sent twice
+
+    assert connection.name != chosen

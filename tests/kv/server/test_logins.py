@@ -115,11 +115,13 @@ def test_guesses_are_slowed_down(node):
     assert node.says(ANN, Login(1, "ann", SECRET.hex())) == [(ANN, LoggedIn(1, "ann", ""))]
 
 
-def test_who_chooses_the_name_of_its_connection_cannot_log_in(node):
-    """Another client could take that name as soon as the connection is closed."""
-    ((_, answer),) = node.says(b"chosen", Login(1, "ann", SECRET.hex()))
+def test_logins_end_when_the_node_disconnects_all(node):
+    """Its next socket may give the same names to other clients."""
+    node.says(ANN, Login(1, "ann", SECRET.hex()))
 
-    assert answer.reason == Reason.WRONG_LOGIN
+    node.server.on_disconnected()
+
+    assert node.says(ANN, get(2, b"k"))[0][1].reason == Reason.NOT_LOGGED_IN
 
 
 def test_a_connection_ends_with_the_secret_that_it_has_used(node):
