@@ -18,6 +18,7 @@ from kvorum.kv.commands.spaces import CreateSpace, DropSpace, InSpace, ListSpace
 from kvorum.kv.commands.transaction import Transaction, are_light
 from kvorum.kv.commands.watch import Changes
 from kvorum.messages.client import Operation
+from kvorum.messages.payload import TooNew
 
 LEVEL = 1
 """The feature level that this program knows; a replicated operation that is new raises it."""
@@ -95,6 +96,13 @@ ON_FULL_DISK = {
 _NUMBERS = {command: number for number, command in OPERATIONS.items()}
 _OF_ONE_KEY = of_one_key(OPERATIONS)
 _LIGHT_WRITES = _OF_ONE_KEY & WRITES.keys()
+
+
+def command_of(known: dict[int, type[Command]], number: int) -> type[Command]:
+    """The operation of that number; TooNew if only a later version knows it."""
+    if number not in known:
+        raise TooNew(f"the log holds operation {number}, which this program does not know")
+    return known[number]
 
 
 def level_of(operation: Operation) -> int:

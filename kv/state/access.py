@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from typing import Any, NoReturn
 
-from kvorum.kv.commands import OPERATIONS
+from kvorum.kv.commands import OPERATIONS, command_of
 from kvorum.kv.commands.definition import Keys, Rejected, make
 from kvorum.messages.access import (
     ADMIN,
@@ -187,7 +187,7 @@ class GuardedKeys:
 
     def execute(self, operation: Operation) -> Any:  # noqa: ANN401 - as it is defined
         """Do another operation, with the same limits."""
-        return make(OPERATIONS[operation[0]], operation[1:]).apply(self)
+        return make(command_of(OPERATIONS, operation[0]), operation[1:]).apply(self)
 
     @property
     def wanted_leader(self) -> int | None:

@@ -10,11 +10,10 @@ from contextlib import contextmanager
 from operator import itemgetter
 from typing import Any, Protocol
 
-from kvorum.kv.commands import LEVEL, OPERATIONS, WRITES
+from kvorum.kv.commands import LEVEL, OPERATIONS, WRITES, command_of
 from kvorum.kv.commands.compact import REVISION_MAX
 from kvorum.kv.commands.definition import (
     PAST_STEPS,
-    Command,
     Keys,
     Rejected,
     make,
@@ -393,7 +392,7 @@ class Machine:
     def execute(self, operation: Operation) -> Any:  # noqa: ANN401 - as it is defined
         """Do an operation that is a part of another one, or a read."""
         number, *fields = operation
-        return make(_command(OPERATIONS, number), fields).apply(self)
+        return make(command_of(OPERATIONS, number), fields).apply(self)
 
     def apply(self, index: int, entry: Entry) -> list[Answer]:
         """Execute the next entry; one answer for each of its requests.
@@ -544,7 +543,7 @@ class Machine:
 
     def _execute_one(self, operation: Operation, keys: Keys) -> Any:  # noqa: ANN401 - as defined
         """What it returns, or the Rejected that it raises."""
-        command = _command(WRITES, operation[0])
+        command = command_of(WRITES, operation[0])
         self.steps = self._changes = 0
         compacted, spaces, members = self.compacted, self.spaces, self.members
         try:
@@ -572,12 +571,6 @@ class Machine:
             self.revision = self.compacted = max(self.revision, self._raised)
             self._raised = 0
         return value
-
-
-def _command(known: Mapping[int, type[Command]], number: int) -> type[Command]:
-    if number not in known:
-        raise TooNew(f"the log holds operation {number}, which this program does not know")
-    return known[number]
 
 
 def _result(revision: int, value: Any) -> Result:  # noqa: ANN401 - whatever was returned

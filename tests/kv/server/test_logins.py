@@ -23,6 +23,7 @@ from kvorum.messages.client import (
     AskStatus,
     LoggedIn,
     Login,
+    Reads,
     Reason,
     Refused,
     Values,
@@ -133,3 +134,12 @@ def test_a_connection_ends_with_the_secret_that_it_has_used(node):
     change(node, 1, 5, op.in_space(USERS, op.put(USER + b"ann", other)), OTHER)
 
     assert node.says(ANN, get(2, b"k"))[0][1].reason == Reason.NOT_LOGGED_IN
+
+
+def test_a_user_may_ask_for_a_read_of_a_later_version(node):
+    """It is told so, as everybody is, and the node goes on."""
+    node.says(ANN, Login(1, "ann", SECRET.hex()))
+
+    ((_, answer),) = node.says(ANN, Reads(2, STALE, ((90,),)))
+
+    assert answer.values == ((Reason.NOT_YET, 0),)
