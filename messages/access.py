@@ -27,6 +27,9 @@ OPERATOR = b""
 
 SALT_DIGITS = 32
 
+PASSWORD_BYTES = 32
+"""Of the secret that a password stands for. Keys are longer, so that nodes tell them apart."""
+
 SECRETS_MAX = 4
 """Of one user: a new one is handed out before the old one is taken away."""
 
@@ -85,7 +88,9 @@ def decode_role(value: bytes) -> tuple[Permission, ...]:
 
 def secret_of(password: str, salt: str) -> bytes:
     """The secret that a password stands for. It takes a client 50 ms, and so does each guess."""
-    return hashlib.scrypt(password.encode(), salt=salt.encode(), n=2**14, r=8, p=1, dklen=32)
+    return hashlib.scrypt(
+        password.encode(), salt=salt.encode(), n=2**14, r=8, p=1, dklen=PASSWORD_BYTES
+    )
 
 
 def operator_secret(cluster_secret: bytes) -> bytes:

@@ -14,6 +14,7 @@ from kvorum.kv.commands.scan import range_of
 from kvorum.messages.access import (
     ADMIN,
     LIMITED,
+    PASSWORD_BYTES,
     READ,
     ROLE,
     SALT_DIGITS,
@@ -32,7 +33,7 @@ from kvorum.messages.access import (
 )
 from kvorum.recipes.both_clerks import AnyClerk, Recipe, Steps, for_both_clerks
 
-SECRET_BYTES = 32
+SECRET_BYTES = PASSWORD_BYTES + 8
 FINGERPRINT_DIGITS = 12
 
 May = Literal["read", "write", "admin"]

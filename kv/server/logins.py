@@ -1,14 +1,17 @@
 """Which user speaks over which connection, where a cluster serves only known users."""
 
+from collections import Counter
+
 from kvorum.kv.state.machine import Machine
-from kvorum.messages.access import OPERATOR, SALT_DIGITS, digest_of, is_known
+from kvorum.messages.access import OPERATOR, PASSWORD_BYTES, SALT_DIGITS, digest_of, is_known
 from kvorum.messages.client import LoggedIn, Login, Reason, Refused
 
 LOGINS_MAX = 65_536
 """Connections that are known; beyond it the oldest one has to log in again."""
 
 FAILURES_MAX = 10
-"""Wrong secrets of one user in a second; until it is over, further logins are OVERLOADED."""
+"""Wrong secrets of one name in a second; until it is over, logins by password are OVERLOADED.
+Keys and the operator are not slowed down: else any stranger could lock them out."""
 
 SECOND_MS = 1_000
 
@@ -20,7 +23,7 @@ class Logins:
         """Whoever has the secret of that digest may do everything."""
         self._operator = (operator_digest,)
         self._users: dict[bytes, tuple[bytes, bytes]] = {}  # connection -> user and secret
-        self._failures: dict[bytes, int] = {}  # in this second, by user
+        self._failures: Counter[bytes] = Counter()  # in this second, by the digest of the name
         self._second = 0
 
     def user_of(self, client: bytes, machine: Machine) -> bytes | None:
@@ -48,16 +51,15 @@ class Logins:
         if now_ms // SECOND_MS != self._second:
             self._failures.clear()
             self._second = now_ms // SECOND_MS
-        if self._failures.get(name, 0) >= FAILURES_MAX:
-            return Refused(0, number, Reason.OVERLOADED, "")
-        digests = self._digests(name, machine)
         try:
             secret = bytes.fromhex(request.secret)
         except ValueError:
             secret = b""
-        if not is_known(secret, digests):
-            if digests:
-                self._failures[name] = self._failures.get(name, 0) + 1
+        is_password = len(secret) == PASSWORD_BYTES and not is_known(secret, self._operator)
+        if is_password and self._failures[digest_of(name)] >= FAILURES_MAX:
+            return Refused(0, number, Reason.OVERLOADED, "")
+        if not is_known(secret, self._digests(name, machine)):
+            self._failures[digest_of(name)] += 1
             return Refused(0, number, Reason.WRONG_LOGIN, "")
         if len(self._users) >= LOGINS_MAX:
             del self._users[next(iter(self._users))]

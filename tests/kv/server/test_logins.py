@@ -28,10 +28,12 @@ from kvorum.messages.client import (
     Refused,
     Values,
 )
+from kvorum.recipes.users import SECRET_BYTES
 from tests.kv.conftest import ABOUT, Node, get, opening, put
 
 ANN, OTHER = b"\0ann", b"\0eve"
-SECRET, OPERATOR_SECRET = b"secret", b"the cluster's key"
+SECRET, OPERATOR_SECRET = b"s" * 32, b"o" * 32
+KEY, GUESS = b"k" * SECRET_BYTES, "00" * 32
 
 
 @pytest.fixture
@@ -41,7 +43,7 @@ def node(monkeypatch):
     monkeypatch.setattr("tests.kv.conftest.ABOUT", about)
     made = Node()
     session = made.session()
-    ann = User("salt", (digest_of(SECRET),), (b"reader",))
+    ann = User("salt", (digest_of(SECRET), digest_of(KEY)), (b"reader",))
     change(made, session, 1, op.create_space(USERS))
     change(made, session, 2, op.in_space(USERS, op.put(USER + b"ann", encode_user(ann))))
     role = encode_role((Permission(READ, None),))
@@ -107,7 +109,7 @@ def test_a_wrong_secret_logs_nobody_in(node, user, secret):
 
 def test_guesses_are_slowed_down(node):
     """Also the right one would not be recognised among them."""
-    guesses = [Login(number, "ann", "00") for number in range(FAILURES_MAX)]
+    guesses = [Login(number, "ann", GUESS) for number in range(FAILURES_MAX)]
     node.says(OTHER, *guesses)
 
     assert node.says(ANN, Login(1, "ann", SECRET.hex()))[0][1].reason == Reason.OVERLOADED
@@ -143,3 +145,18 @@ def test_a_user_may_ask_for_a_read_of_a_later_version(node):
     ((_, answer),) = node.says(ANN, Reads(2, STALE, ((90,),)))
 
     assert answer.values == ((Reason.NOT_YET, 0),)
+
+
+@pytest.mark.parametrize(("user", "secret"), [("", OPERATOR_SECRET), ("ann", KEY)])
+def test_guesses_lock_out_neither_the_operator_nor_keys(node, user, secret):
+    """Nobody can guess these, so nothing has to slow them down."""
+    node.says(OTHER, *[Login(1, user, GUESS)] * FAILURES_MAX)
+
+    assert node.says(ANN, Login(1, user, secret.hex())) == [(ANN, LoggedIn(1, user, ""))]
+
+
+def test_guesses_do_not_tell_who_is_a_user(node):
+    """They are slowed down for every name."""
+    known, unknown = ([Login(1, name, GUESS)] * (FAILURES_MAX + 1) for name in ("ann", "nobody"))
+
+    assert node.says(OTHER, *known) == node.says(OTHER, *unknown)
