@@ -9,7 +9,8 @@ from collections.abc import Callable, Mapping
 from typing import NamedTuple, Protocol
 
 from kvorum.kv.server.server import Server
-from kvorum.kv.state.machine import Machine, Stores
+from kvorum.kv.state.machine import Machine
+from kvorum.kv.state.stores import Stores
 from kvorum.messages.client import ClientReply
 from kvorum.messages.local import (
     ChunkRead,

@@ -34,6 +34,9 @@ from kvorum.messages.meta import HOME, MemberAddress, Space
 Find = Callable[[bytes], bytes | None]
 """The value of a key in the space of the users, None where there is none."""
 
+FirstKey = Callable[[int], tuple[bytes, bytes] | None]
+"""The space and the key that were attached to a lease first, None where that is not known."""
+
 Ranges = list[tuple[bytes, bytes]]
 """From a key up to another one, without it, in order and apart; an empty end: there is none."""
 
@@ -64,9 +67,10 @@ class GuardedKeys:
     Whoever may write a key may know whether it is there.
     """
 
-    def __init__(self, keys: Keys, guard: Guard) -> None:
+    def __init__(self, keys: Keys, guard: Guard, first_key: FirstKey) -> None:
         self._keys = keys
         self._guard = guard
+        self._first_key = first_key
         self._space = HOME.name
 
     @property
@@ -138,6 +142,8 @@ class GuardedKeys:
     def put(self, key: bytes, value: bytes, lease: int = 0) -> None:
         """Set the value."""
         self._check_key(WRITE, key)
+        if lease:
+            self._check_attaching(key, lease)
         self._keys.put(key, value, lease)
 
     def append(self, key: bytes, value: bytes) -> None:
@@ -225,19 +231,34 @@ class GuardedKeys:
         if not self._guard.allows(may, self._space, first, last):
             _refuse()
 
+    def _check_attaching(self, key: bytes, lease: int) -> None:
+        """A stranger's key would keep the holder of a lease from ending it.
+
+        The first key mostly decides: to look at thousands with each put would take too long.
+        """
+        first = self._first_key(lease)
+        if first is not None and self._allows_key(WRITE, *first):
+            return
+        record = self._keys.record(key)
+        if record is None or record.lease != lease:
+            self._check_lease(WRITE, lease)
+
+    def _allows_key(self, may: int, space: bytes, key: bytes) -> bool:
+        return space != USERS and self._guard.allows(may, space, key, key + b"\0")
+
     def _check_lease(self, may: int, lease: int) -> None:
         found = self._keys.time_to_live(lease)
         for space, key in found[2] if found else ():
-            if space == USERS or not self._guard.allows(may, space, key, key + b"\0"):
+            if not self._allows_key(may, space, key):
                 _refuse()
 
 
-def keys_of(user: bytes | None, keys: Keys, find: Find) -> Keys:
+def keys_of(user: bytes | None, keys: Keys, find: Find, first_key: FirstKey) -> Keys:
     """What operations of that user see; None: of somebody who has not said who it is."""
     if user == OPERATOR or find(LIMITED) is None:
         return keys
     guard = Guard(()) if user is None else guard_of(user, find)
-    return keys if guard.is_admin else GuardedKeys(keys, guard)
+    return keys if guard.is_admin else GuardedKeys(keys, guard, first_key)
 
 
 def user_of(name: bytes, find: Find) -> User | None:

@@ -88,6 +88,9 @@ class Leases:
     def next_number(self) -> int:
         """One that was never given out, and that no client has chosen."""
         number: int = self._last + 1
+        while number in self._ttls:  # only beyond CHOSEN_MAX
+            number += 1
+        self._last = number
         return number
 
     def get(self, number: int) -> LeaseRow | None:

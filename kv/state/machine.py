@@ -8,7 +8,7 @@ from bisect import bisect_right
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from operator import itemgetter
-from typing import Any, Protocol
+from typing import Any
 
 from kvorum.kv.commands import LEVEL, OPERATIONS, WRITES, command_of
 from kvorum.kv.commands.compact import REVISION_MAX
@@ -23,6 +23,7 @@ from kvorum.kv.state.access import keys_of, user_of
 from kvorum.kv.state.hash_chain import SCRUB_MS, HashChain
 from kvorum.kv.state.leases import ENDED_KEYS_MAX, KEYS_MAX, LEASES_MAX, LeaseRow, Leases, Place
 from kvorum.kv.state.sessions import SESSION_IDLE_MS, Session, Sessions
+from kvorum.kv.state.stores import Store, Stores
 from kvorum.messages.access import USERS, User
 from kvorum.messages.client import (
     Executed,
@@ -58,56 +59,6 @@ FIRST_LEVEL = 1
 
 FIRST_REVISION = 1
 """That of an empty store, as in etcd; each change makes the next one."""
-
-
-class Store(Protocol):
-    """Where the keys of a space are kept (storage/keyspace.py)."""
-
-    @property
-    def changes(self) -> Sequence[Any]:
-        """All changes in their order, since the store was last asked to make them durable."""
-
-    def get(self, key: bytes) -> bytes | None:
-        """The value, None where there is none."""
-
-    def size(self, key: bytes) -> int:
-        """How long it is."""
-
-    def record(self, key: bytes) -> Record | None:
-        """The value and when it changed; None where there is none."""
-
-    def scan(
-        self, first: bytes, last: bytes | None, revision: int, *, reverse: bool = False
-    ) -> Iterator[tuple[bytes, Record]]:
-        """Keys from first up to last, without it (None: no end), as of that revision."""
-
-    def transitions(self, first: bytes, last: bytes | None, after: int) -> Iterator[Transition]:
-        """What was changed in a range after that revision, in order."""
-
-    def keys_after(self, revision: int) -> Iterator[bytes] | None:
-        """The keys that were changed after it, None where that is long ago."""
-
-    def is_changed(self, first: bytes, last: bytes | None, since: int) -> bool:
-        """Whether any key of the range was set or deleted after that revision."""
-
-    def put(self, revision: int, key: bytes, value: bytes | None, lease: int = 0) -> None:
-        """Set the value, attached to a lease or to none; None: delete the key."""
-
-    def append(self, revision: int, key: bytes, value: bytes) -> None:
-        """Add to the end of the value."""
-
-    def undo(self, changes: int) -> None:
-        """Take back so many of the last changes."""
-
-
-class Stores(Protocol):
-    """Those of all spaces, by place (storage/keyspaces.py)."""
-
-    def __getitem__(self, place: int) -> Store:
-        """What is at that place."""
-
-    def empty(self, place: int) -> None:
-        """Let nothing be there."""
 
 
 class Machine:
@@ -214,7 +165,8 @@ class Machine:
             return self
         keys = self._keys_of.get(user)
         if keys is None:
-            keys = self._keys_of[user] = keys_of(user, self, self.stores[space.place].get)
+            find = self.stores[space.place].get
+            keys = self._keys_of[user] = keys_of(user, self, find, self._first_key)
         return keys
 
     def user(self, name: bytes) -> User | None:
@@ -469,6 +421,14 @@ class Machine:
             return
         if not self.leases.add_key(lease, (self._space.place, key)):
             raise Rejected(Reason.TOO_MANY_KEYS, KEYS_MAX)
+
+    def _first_key(self, lease: int) -> tuple[bytes, bytes] | None:
+        """The key that was attached to it first, after its space."""
+        found = self.leases.get(lease)
+        if found is None or not found.keys:
+            return None
+        place, key = found.keys[0]
+        return next(((name, key) for name, at in self.spaces.items() if at.place == place), None)
 
     def _attached(self, number: int, lease: LeaseRow) -> list[Place]:
         """The keys that are attached to it now: another put may have taken them away."""

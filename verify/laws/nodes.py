@@ -8,8 +8,9 @@ a driver could break is looked at again.
 from collections import Counter
 from collections.abc import Sequence
 
-from kvorum.kv.state.machine import Answer, Machine, Stores
+from kvorum.kv.state.machine import Answer, Machine
 from kvorum.kv.state.sessions import Session
+from kvorum.kv.state.stores import Stores
 from kvorum.messages.client import Operation, Reason, Result
 from kvorum.messages.codec import decode_membership
 from kvorum.messages.peer import (

@@ -20,8 +20,9 @@ from kvorum.kv.commands.put import Append
 from kvorum.kv.commands.scan import Scan
 from kvorum.kv.server.about import About, Limits
 from kvorum.kv.server.server import Server
-from kvorum.kv.state.machine import Machine, Stores
+from kvorum.kv.state.machine import Machine
 from kvorum.kv.state.sessions import SESSION_IDLE_MS
+from kvorum.kv.state.stores import Stores
 from kvorum.messages.client import LINEARIZABLE, ClientReply
 from kvorum.messages.client_codec import decode_reply, encode
 from kvorum.messages.local import (

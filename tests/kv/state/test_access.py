@@ -10,6 +10,7 @@ from kvorum.kv.client import op
 from kvorum.kv.commands import encode
 from kvorum.kv.commands.definition import Request
 from kvorum.kv.state.access import Guard
+from kvorum.kv.state.leases import CHOSEN_MAX
 from kvorum.messages.access import (
     ADMIN,
     LIMITED,
@@ -143,6 +144,24 @@ def test_a_lease_ends_only_with_all_of_its_keys(cluster):
     cluster.does(OPERATOR, op.put("c/l", "", lease=5))
     assert cluster.does(b"both", op.revoke(5)) == [NO]
     assert cluster.does(b"both", op.keep_alive(5)) == [Reason.NONE]
+
+
+def test_no_user_attaches_a_key_to_the_lease_of_others(cluster):
+    """They could not end it any more, or would find it full."""
+    cluster.does(OPERATOR, op.grant(60, 5), op.put("c/l", "", lease=5))
+    assert cluster.does(b"walt", op.put("a/l", "", lease=5)) == [NO]
+
+    cluster.does(OPERATOR, op.delete("c/l"))
+    assert cluster.does(b"walt", op.put("a/l", "", lease=5)) == [Reason.NONE]
+
+
+def test_no_user_makes_others_share_a_lease(cluster):
+    """Whichever numbers it chooses for its own."""
+    cluster.does(b"rita", op.grant(60, CHOSEN_MAX - 1), op.grant(60, CHOSEN_MAX + 1))
+
+    cluster.does(b"walt", op.grant(60), op.revoke(CHOSEN_MAX), op.grant(60), op.grant(60))
+
+    assert sorted(lease - CHOSEN_MAX for lease in cluster.machine.leases) == [-1, 1, 2, 3]
 
 
 @pytest.mark.parametrize("damaged", [USER + b"ada", ROLE + b"admin"])
