@@ -37,8 +37,8 @@ RESULT_BYTES_MAX = 1_048_576
 may add as much as LONG_MAX transactions return."""
 
 RESULT_BYTES_MAX_OF_ALL = 16_777_216
-"""Of all sessions; beyond it, those that were unused for the longest time are forgotten. Each flush
-writes them all, and packing them holds up every thread: 10 ms for a megabyte."""
+"""Of all sessions; beyond it, those that keep the most are forgotten. Each flush writes them all,
+and packing them holds up every thread: 10 ms for a megabyte."""
 
 Table = tuple[Any, ...]
 """The replicated clock, when sessions were last forgotten early, and a row for each session."""
@@ -124,8 +124,8 @@ class Sessions:
         session.last_sequence = executed.last_sequence
         session.result_bytes += size
         self.result_bytes += size
-        while self.result_bytes > RESULT_BYTES_MAX_OF_ALL and len(self._sessions) > 1:
-            self._forget_first(1)
+        if self.result_bytes > RESULT_BYTES_MAX_OF_ALL:
+            self._forget_largest(session)
 
     def acknowledge(self, session: Session, below: int) -> None:
         """The clerk has the results of all operations below this number."""
@@ -145,6 +145,15 @@ class Sessions:
         idle = self.clock_ms - self._idle_ms
         while self._sessions and next(iter(self._sessions.values())).used_at < idle:
             self._drop_first()
+
+    def _forget_largest(self, used: Session) -> None:
+        """Make an eighth of the room free, as sorting takes a while; the session in use stays."""
+        for session in sorted(self._sessions.values(), key=lambda found: -found.result_bytes):
+            if self.result_bytes <= RESULT_BYTES_MAX_OF_ALL * 7 // 8:
+                return
+            if session is not used:
+                self.result_bytes -= self._sessions.pop(session.number).result_bytes
+                self._forgot_at_ms = self.clock_ms
 
     def _forget_first(self, count: int) -> None:
         """Make room before their time."""

@@ -2,6 +2,7 @@
 
 import pytest
 
+from kvorum.kv.client import op
 from kvorum.kv.state import sessions
 from kvorum.kv.state.sessions import CLOCK_STEPS, RESULT_BYTES, SESSION_IDLE_MS
 from kvorum.messages.client import Reason, Refused, SessionOpened, Wrote
@@ -63,6 +64,18 @@ def test_results_of_all_make_room_as_well(machine, monkeypatch):
     apply(machine, write(3, put(b"z"), session=8))
     (gone,) = apply(machine, write(2, put(b"v")))
     assert gone == Refused(7, 2, Reason.SESSION_EXPIRED, "")
+
+
+def test_a_client_that_hoards_results_loses_its_own_sessions(machine, monkeypatch):
+    """Those of others were used earlier, but to forget them would make no room."""
+    monkeypatch.setattr(sessions, "RESULT_BYTES_MAX_OF_ALL", 2_500)
+    apply(machine, write(1, put(bytes(1_000))))
+    long = op.txn(then=[op.get("k")]).command
+
+    for hoarder in (8, 9, 10):
+        apply(machine, Opening(hoarder, EARLY), write(1, long, session=hoarder))
+
+    assert [session.number for session in machine.sessions.latest(9)] == [10, 9, 7]
 
 
 def test_an_idle_session_expires_by_replicated_time_alone(machine):
