@@ -45,16 +45,16 @@ class Alarms:
         await self._look("linearizable")
         return self._active
 
-    async def change(self, alarm: AlarmMember, *, is_active: bool) -> bool:
-        """Raise an alarm or end it; returns when all gateways have heard of it.
+    async def change(self, clerk: AsyncClerk, alarm: AlarmMember, *, is_active: bool) -> bool:
+        """Raise an alarm or end it, with that clerk's rights; returns when all gateways know it.
 
         False: it was so before.
         """
         name = f"{PREFIX}-{AlarmType.Name(alarm.alarm)}-{alarm.memberID}"
         if is_active:
-            has_changed = await self._clerk.create_space(name, 0)
+            has_changed = await clerk.create_space(name, 0)
         else:
-            has_changed = await self._clerk.drop_space(name)
+            has_changed = await clerk.drop_space(name)
         await self._look("linearizable")
         if has_changed:
             await asyncio.sleep(2 * LOOK_S)

@@ -20,7 +20,8 @@ from kvorum.kv.commands.definition import Request
 T = TypeVar("T")
 
 CALLERS_MAX = 100
-"""Users with connections of their own; the one that was quiet for longest loses them."""
+"""Users with connections of their own. A token that no node has served loses them first, as anybody
+can invent tokens; else the one that was quiet for longest."""
 
 TOKEN: ContextVar[str] = ContextVar("token", default="")
 """That of the present call; empty: it came without one."""
@@ -94,7 +95,8 @@ class CallerClerk(AsyncClerk):
             return self._nobody
         clerk = self._users.pop(self.token, None) or self.another()
         if len(self._users) >= CALLERS_MAX:
-            self._users.pop(next(iter(self._users))).close()
+            unproven = (token for token, found in self._users.items() if not found.revision)
+            self._users.pop(next(unproven, next(iter(self._users)))).close()
         self._users[self.token] = clerk
         return clerk
 

@@ -69,7 +69,7 @@ class MaintenanceService:
         if request.action != AlarmRequest.GET:
             alarm = AlarmMember(memberID=request.memberID, alarm=request.alarm)
             is_active = request.action == AlarmRequest.ACTIVATE
-            has_changed = await self._alarms.change(alarm, is_active=is_active)
+            has_changed = await self._alarms.change(self._clerk, alarm, is_active=is_active)
             changed = [alarm] if is_active or has_changed else []
         else:
             changed = [

@@ -32,5 +32,5 @@ class Quota:
         async for item in self._clerk.scan():
             self._bytes += len(item.key) + len(item.value)
         if self._bytes > self._bytes_max:
-            await self._alarms.change(AlarmMember(alarm=NOSPACE), is_active=True)
+            await self._alarms.change(self._clerk, AlarmMember(alarm=NOSPACE), is_active=True)
             raise failed(NO_SPACE)

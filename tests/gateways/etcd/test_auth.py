@@ -14,6 +14,7 @@ from kvorum.actors.config import nodes_at
 from kvorum.gateways.etcd.calls import CallFailed, Context
 from kvorum.gateways.etcd.protobuf import authpb_pb2
 from kvorum.gateways.etcd.protobuf import etcdserverpb_pb2 as pb
+from kvorum.gateways.etcd.services import callers
 from kvorum.gateways.etcd.services.table import serving
 from kvorum.kv.client.server_choice import Credentials
 from kvorum.messages.access import operator_secret
@@ -81,6 +82,8 @@ async def limit(call: Ask, refusal: Ask) -> None:
     assert await refusal(pb.PutRequest(key=b"b1"), ann) == "permission denied"
     assert await refusal(pb.AuthUserListRequest(), ann) == "permission denied"
 
+    await disturb(call, refusal, ann)
+
     token = (await call(root)).token
     assert (await call(pb.RangeRequest(key=b"a1"), token)).kvs[0].value == b"v"
     assert (await call(pb.AuthStatusRequest(), token)).enabled
@@ -94,6 +97,17 @@ async def limit(call: Ask, refusal: Ask) -> None:
     assert await refusal(put, ann) == "invalid auth token"
     await call(pb.AuthDisableRequest(), token)
     await call(put)
+
+
+async def disturb(call: Ask, refusal: Ask, user: str) -> None:
+    """Neither an alarm nor invented tokens keep a user from writing."""
+    alarm = pb.AlarmRequest(action=pb.AlarmRequest.ACTIVATE, alarm=pb.NOSPACE)
+    put = pb.PutRequest(key=b"a1", value=b"v")
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(callers, "CALLERS_MAX", 3)
+        await asyncio.gather(call(put, user), *(refusal(put, f"eve.0{at}") for at in range(4)))
+    assert await refusal(alarm) == "user name is empty"
+    assert await refusal(alarm, user) == "permission denied"
 
 
 async def ask_about_oneself(call: Ask, refusal: Ask) -> None:

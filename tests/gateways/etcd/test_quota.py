@@ -23,7 +23,7 @@ class Keys:
         for key, value in self.values.items():
             yield Item(key, value, 1, 1, 1)
 
-    async def change(self, _, *, is_active):
+    async def change(self, _clerk: object, _, *, is_active):
         self.has_alarm = is_active
 
     def check_space(self):
