@@ -24,6 +24,9 @@ BUTTONS = {
     "heal": Button("heal", "{} reaches the others again"),
 }
 
+HARMLESS = {"start", "resume", "heal"}
+"""These work also while no node says whether everybody is served."""
+
 
 async def press(supervisor: str, node: str, action: str) -> tuple[bool, str]:
     """Whether it was done, and a sentence."""

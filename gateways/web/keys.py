@@ -93,15 +93,13 @@ class KeyBrowser:
                 items.append({"lease": str(number)} | times | keys)
         return {"items": items}
 
-    async def is_open(self) -> bool:
-        """Whether this cluster serves everybody. The page has no user, and so no rights."""
+    async def check_open(self, *, needs_answer: bool) -> None:
+        """NotAllowed unless this cluster serves everybody: the page has no user."""
         try:
             await self._clerk.changes(level=LEVEL)
-        except NotAllowed:
-            return False
-        except KvorumError:  # nobody answers: that is no reason to keep a node from being started
-            pass
-        return True
+        except KvorumError as error:
+            if needs_answer or isinstance(error, NotAllowed):
+                raise
 
     def close(self) -> None:
         """Ask nothing more."""

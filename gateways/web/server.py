@@ -12,7 +12,7 @@ from kvorum.actors.clerk.arguments import operator_of
 from kvorum.actors.clerk.errors import KvorumError, NotAllowed
 from kvorum.actors.cluster_key import read_key
 from kvorum.gateways.http import HttpRequest, HttpResponse, serve_until
-from kvorum.gateways.web.controls import press
+from kvorum.gateways.web.controls import HARMLESS, press
 from kvorum.gateways.web.guard import SECURITY_HEADERS, fault_of, has_token, hosts_of, token_of
 from kvorum.gateways.web.keys import KeyBrowser
 from kvorum.gateways.web.live import LiveCluster, now_us
@@ -118,8 +118,8 @@ class PageServer:
     async def _route(self, request: HttpRequest) -> HttpResponse:
         match request.method, request.path.split("/")[2:]:
             case "POST", ["nodes", node, action]:
-                if self._supervisor and not await self._browser.is_open():
-                    return refusal(403, ONLY_USERS)
+                if self._supervisor:
+                    await self._browser.check_open(needs_answer=action not in HARMLESS)
                 is_done, sentence = await press(self._supervisor, node, action)
                 return refusal(200 if is_done else 409, sentence)
             case "GET" | "HEAD", [name] if name in self._routes:

@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from kvorum.actors.clerk.async_clerk import AsyncClerk
-from kvorum.actors.clerk.errors import NotAllowed
+from kvorum.actors.clerk.errors import KvorumError, NotAllowed
 from kvorum.actors.cluster_key import make_key
 from kvorum.actors.config import load
 from kvorum.gateways.http import HttpRequest, HttpResponse
@@ -76,6 +76,17 @@ def test_a_cluster_of_known_users_shows_no_keys_and_obeys_no_button(settings, pa
     supervised = settings._replace(supervisor="ipc:///nowhere")
     assert answer(supervised, "/api/leases", page).status == 403
     assert answer(supervised, "/api/nodes/node1/kill", page, "POST").status == 403
+
+
+def test_no_button_harms_a_cluster_that_does_not_answer(settings, page, monkeypatch):
+    """It may serve only users, and be busy."""
+
+    async def fail(*_: object) -> None:
+        raise KvorumError(b"", "nobody answers")
+
+    monkeypatch.setattr(AsyncClerk, "call", fail)
+    supervised = settings._replace(supervisor="ipc:///nowhere")
+    assert answer(supervised, "/api/nodes/node1/kill", page, "POST").status == 503
 
 
 def test_a_page_cannot_be_framed_or_given_a_script(settings):
