@@ -158,6 +158,10 @@ class Users(Recipe[AnyClerk]):
         space: Text | None = None,
     ) -> Steps[None]:
         """Let a role do this with a range of keys, all keys by default; the role may be new."""
+        if may == "admin" and (prefix or first or last or space is not None):
+            raise ValueError(
+                "admin allows everything, everywhere: for some keys allow read and write"
+            )
         where = None if space is None else value_of(space)
         permission = Permission(KINDS[may], where, *range_of(prefix, first, last))
         yield self.clerk.create_space(USERS)

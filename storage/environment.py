@@ -443,6 +443,7 @@ def _open(path: Path, readers_max: int, *, metasync: bool) -> lmdb.Environment:
                 str(path),
                 map_size=map_bytes,
                 subdir=True,
+                mode=0o700,  # by default every user of the machine could read all values
                 max_readers=readers_max,
                 max_dbs=DATABASES_MAX,
                 metasync=metasync,  # if false, a power cut may undo the last commit

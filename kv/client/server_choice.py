@@ -166,6 +166,9 @@ class Credentials(NamedTuple):
     password: str = ""
     secret: bytes = b""
 
+    def __repr__(self) -> str:
+        return f"Credentials(user={self.user!r})"  # logs and tracebacks must not show the rest
+
 
 class LoginSteps:
     """What to send first over a new connection, once a server has asked who this is."""

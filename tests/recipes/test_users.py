@@ -9,7 +9,9 @@ import sys
 import pytest
 
 from kvorum import Clerk, Cluster, NotAllowed
+from kvorum.actors.clerk.shell.transfer import replaced_by
 from kvorum.launch.throwaway import LAUNCHER
+from kvorum.recipes.users import Users
 
 
 @pytest.fixture(scope="module")
@@ -73,3 +75,25 @@ def test_only_users_are_served_once_access_is_limited(cluster, tmp_path):
     assert json.loads(kvorum(cluster, "access", "open", "--json")) == {
         "told": ["everybody is served"]
     }
+
+
+def test_there_is_no_administrator_of_a_prefix(cluster):
+    """It would administrate everything."""
+    with cluster.clerk() as clerk, pytest.raises(ValueError, match="everything"):
+        Users(clerk).allow("shop", "admin", prefix="shop/")
+
+
+def test_other_users_of_the_machine_read_no_values(cluster, tmp_path):
+    """Neither in a data directory that they may enter, nor in a backup."""
+    with replaced_by(tmp_path / "backup") as output:
+        output.write(b"all keys")
+
+    files = [tmp_path / "backup", *cluster.directory.rglob("data.mdb")]
+
+    assert [file.stat().st_mode & 0o077 for file in files] == [0, 0, 0]
+
+
+def test_a_printed_target_shows_no_password(cluster):
+    """Programs log what they connect to."""
+    with Clerk(cluster.endpoints, login=("bob", "sesame")) as bob:
+        assert "sesame" not in repr(bob.target)

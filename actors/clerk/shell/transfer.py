@@ -183,7 +183,8 @@ def replaced_by(file: Path | None) -> Iterator[BinaryIO]:
     file = file.resolve()
     part = file.with_name(file.name + ".part")
     try:
-        with part.open("wb") as output:
+        part.unlink(missing_ok=True)
+        with os.fdopen(os.open(part, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as output:
             yield output
             output.flush()
             os.fsync(output.fileno())
