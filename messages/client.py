@@ -35,7 +35,8 @@ ROLES = ("follower", "pre-candidate", "candidate", "leader")
 class Reason:
     """Why a server refuses, on wire: append, never renumber.
 
-    A refused request was not executed and never will be; only after UNSEATED it may be.
+    A refused request was not executed and never will be; only after UNSEATED it may be, and after
+    OUT_OF_ORDER a part of it.
     """
 
     NONE = 0  # in a Result: it was executed
@@ -43,7 +44,7 @@ class Reason:
     OVERLOADED = 2  # back off, then ask again
     DISK_FULL = 3  # reads go on; ask again later
     SESSION_EXPIRED = 4  # open another one; the outcome of writes in flight stays unknown
-    OUT_OF_ORDER = 5  # resend from `number` on: an earlier frame did not arrive
+    OUT_OF_ORDER = 5  # resend from `number` on: all below it is executed, and nothing else
     TOO_LARGE = 6  # `number` passes a limit that Welcome names; of Reads: ask for fewer keys
     BAD_REQUEST = 7  # not a request of this protocol
     BAD_VERSION = 8  # this server speaks another version
@@ -335,7 +336,7 @@ class ClientList(NamedTuple):
 
 
 class Refused(NamedTuple):
-    """No operation of that frame was or will be executed, unless the reason is UNSEATED.
+    """No operation of that frame was or will be executed, but for UNSEATED and OUT_OF_ORDER.
 
     For Writes, session is set and number is a sequence; else session is 0, number a request_id.
     """

@@ -24,7 +24,7 @@ class Increment(NamedTuple):
         record = keys.record(self.key)
         value, lease = (b"0", 0) if record is None else (record.value, record.lease)
         digits = value.removeprefix(b"-")
-        if not digits.isdigit() or len(digits) > DIGITS_MAX:
+        if len(digits) > DIGITS_MAX or not digits.isdigit():
             raise Rejected(Reason.NOT_A_NUMBER, 0)
         total = int(value) + self.amount
         if abs(total) > INTEGER_MAX:

@@ -24,6 +24,9 @@ PAGE_LEASES = 1_000
 LEASES_A_STEP = 10
 """To look at a lease is quicker than to look at a key."""
 
+KEPT_BYTES_A_STEP = 256
+"""A value that is kept is written once more, though the request does not hold it."""
+
 TTL_S_MAX = 10**9
 """Thirty years."""
 
@@ -46,6 +49,7 @@ class Renew(NamedTuple):
 
     def apply(self, keys: Keys) -> bytes:
         """Renew them; a byte for each, 0 if it has ended."""
+        keys.steps += len(self.leases)
         return bytes([keys.renew(lease) for lease in self.leases])
 
     def inspect(self, _: Inspector, __: int, ___: int) -> bool:
@@ -85,6 +89,7 @@ class PutLeased(NamedTuple):
             lease = keys.grant(lease, ttl_ms)
         if record is not None:
             value = Value(record.value) if options & KEEP_VALUE else value
+            keys.steps += len(value) // KEPT_BYTES_A_STEP if options & KEEP_VALUE else 0
             lease = record.lease if options & KEEP_LEASE else lease
         keys.put(key, value, lease)
 
@@ -106,8 +111,9 @@ class ListLeases(NamedTuple):
 
     def apply(self, keys: Keys) -> tuple[int, ...]:
         """The first of those with greater numbers."""
-        found = sorted(lease for lease in keys.leases if lease > self.after)
-        keys.steps += 1 + len(found) // LEASES_A_STEP
+        numbers = list(keys.leases)
+        found = sorted(lease for lease in numbers if lease > self.after)
+        keys.steps += 1 + len(numbers) // LEASES_A_STEP
         return tuple(found[:PAGE_LEASES])
 
 

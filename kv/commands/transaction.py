@@ -83,6 +83,7 @@ class Compare(NamedTuple):
             return not keys.is_changed(first, last, operand)
         compare = RELATIONS[relation]
         if last == first + b"\0":
+            _count(keys, 1)
             return _compares(what, compare, keys.record(first), operand)
         is_empty = True
         for _, record in keys.scan(first, last):
@@ -90,6 +91,7 @@ class Compare(NamedTuple):
             if not _compares(what, compare, record, operand):
                 return False
             is_empty = False
+        _count(keys, int(is_empty))
         return not is_empty or _compares(what, compare, None, operand)
 
 

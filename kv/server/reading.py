@@ -8,11 +8,11 @@ and does not read would fill this node's memory with answers.
 """
 
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Any, NamedTuple, Protocol
 
 from kvorum.kv.commands import OPERATIONS
-from kvorum.kv.commands.definition import READ, Inspector, Keys, Rejected, SizeLimits, weight
+from kvorum.kv.commands.definition import HEAVY, READ, Inspector, Keys, Rejected, SizeLimits, weight
 from kvorum.kv.commands.transaction import STEPS_MAX
 from kvorum.kv.server.counters import ServerCounters
 from kvorum.kv.server.logins import Logins
@@ -30,7 +30,14 @@ ANSWER_BYTES_MAX = 16_777_216
 """Of the values of one Reads; beyond it is TOO_LARGE, and the clerk asks for fewer keys."""
 
 TURN_READS_MAX = 4_096
-"""Operations that one turn looks up, beside one more request: others wait meanwhile."""
+"""Operations that one turn looks up, beside one more request: others wait meanwhile. A turn also
+ends when they have taken STEPS_MAX."""
+
+HEAVY_COST = 100
+"""Where clients take turns, a read of a range counts as so many reads of a key."""
+
+LATE_OF_CLIENT_MAX = 8_192
+"""Requests of one client that wait for a later turn; its further ones are OVERLOADED."""
 
 LONG_BYTES = 65_536
 """What is shorter is bounded by the number of messages that may wait on a connection."""
@@ -114,15 +121,16 @@ class ReadQueue:
         self._asked: dict[int, list[WaitingRead]] = {}
         self._answerable: deque[tuple[int, list[WaitingRead]]] = deque()
         self._late: FairQueue[WaitingRead] = FairQueue()  # answerable, and too many for one turn
+        self._late_of: dict[bytes, int] = {}  # by client
 
     @property
     def are_late(self) -> bool:
         """Whether some can be answered in the next turn."""
         return bool(self._late)
 
-    def has_room(self) -> bool:
+    def has_room(self, client: bytes) -> bool:
         """Whether one more may wait; beyond the bound the clerk is told to back off."""
-        return self.waiting < self._reads_max
+        return self.waiting < self._reads_max and self._late_of.get(client, 0) < LATE_OF_CLIENT_MAX
 
     def gather(self, reader: WaitingRead, *, lease: bool) -> None:
         """It is in the next batch."""
@@ -158,17 +166,33 @@ class ReadQueue:
         self.waiting -= len(readers)
         return readers
 
-    def answerable(self, applied_index: int) -> list[WaitingRead]:
-        """Those to be answered in this turn: all that may be, or of each client the same share."""
-        found: list[WaitingRead] = []
+    def answer(self, applied_index: int, look_up: Callable[[bytes, Reads], int]) -> None:
+        """Answer all that may be, or of each client the same share; look_up returns its steps."""
+        found: deque[WaitingRead] = deque()
         while self._answerable and self._answerable[0][0] <= applied_index:
             found += self._answerable.popleft()[1]
         if self._late or sum([len(request.operations) for _, request in found]) > TURN_READS_MAX:
-            for reader in found:
-                self._late.add(reader.client, len(reader.request.operations), reader)
-            found = self._late.take(TURN_READS_MAX)
-        self.waiting -= len(found)
-        return found
+            self._postpone(found)
+        operations = steps = 0
+        while (found or self._late) and operations < TURN_READS_MAX and steps <= STEPS_MAX:
+            client, request = found.popleft() if found else self._next_late()
+            self.waiting -= 1
+            operations += len(request.operations)
+            steps += look_up(client, request)
+        self._postpone(found)
+
+    def _postpone(self, readers: deque[WaitingRead]) -> None:
+        while readers:
+            client, (_, _, operations) = reader = readers.popleft()
+            is_heavy = operations and operations[0][0] & HEAVY
+            self._late.add(client, HEAVY_COST if is_heavy else len(operations) or 1, reader)
+            self._late_of[client] = self._late_of.get(client, 0) + 1
+
+    def _next_late(self) -> WaitingRead:
+        (reader,) = self._late.take(1)
+        if left := self._late_of.pop(reader.client) - 1:
+            self._late_of[reader.client] = left
+        return reader
 
 
 class Serving(Protocol):
@@ -249,7 +273,7 @@ class Reading:
                 self.watches.take(client, request, self._now_ms)
             else:
                 self._server.refuse(client, 0, request.request_id, Reason.OVERLOADED)
-        elif not self._queue.has_room():
+        elif not self._queue.has_room(client):
             self._server.refuse(client, 0, request.request_id, Reason.OVERLOADED)
         elif request.level == STALE:
             self._queue.wait(WaitingRead(client, request), self._committed_before)
@@ -274,8 +298,7 @@ class Reading:
             self._number += 1
             self._queue.ask(self._number, self._now_ms, lease=lease)
             questions.append(AskRead(self._number, lease))
-        for client, request in self._queue.answerable(self._machine.applied_index):
-            self._look_up(client, request)
+        self._queue.answer(self._machine.applied_index, self._look_up)
 
     def _turn_watches(self) -> None:
         """Many may ask the same: it is looked up once. R3: not before the state is what it was.
@@ -314,10 +337,10 @@ class Reading:
             else:
                 self._answer_read(client, number, (value,), weight(value))
 
-    def _look_up(self, client: bytes, request: Reads) -> None:
+    def _look_up(self, client: bytes, request: Reads) -> int:
         """Answer all of them from one moment, if that is no more than one answer may be.
 
-        Else the clerk asks for fewer at a time.
+        Else the clerk asks for fewer at a time. Returns the steps that it took.
         """
         found: list[Any] = []
         size = 0
@@ -329,10 +352,11 @@ class Reading:
             size += len(value) if type(value) is bytes else weight(value)
             if size > ANSWER_BYTES_MAX or (self._machine.steps > STEPS_MAX and found):
                 self._server.refuse(client, 0, request.request_id, Reason.TOO_LARGE)
-                return
+                return self._machine.steps
             found.append(value)
         self._server.counters.reads += len(found)
         self._answer_read(client, request.request_id, tuple(found), size)
+        return self._machine.steps
 
     def _answer_read(self, client: bytes, request_id: int, found: Found, size: int) -> None:
         if size < LONG_BYTES:

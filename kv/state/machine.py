@@ -14,6 +14,7 @@ from kvorum.kv.commands import LEVEL, OPERATIONS, WRITES, command_of
 from kvorum.kv.commands.compact import REVISION_MAX
 from kvorum.kv.commands.definition import (
     PAST_STEPS,
+    STEP_BYTES,
     Keys,
     Rejected,
     make,
@@ -24,6 +25,7 @@ from kvorum.kv.state.hash_chain import SCRUB_MS, HashChain
 from kvorum.kv.state.leases import ENDED_KEYS_MAX, KEYS_MAX, LEASES_MAX, LeaseRow, Leases, Place
 from kvorum.kv.state.sessions import SESSION_IDLE_MS, Session, Sessions
 from kvorum.kv.state.stores import Store, Stores
+from kvorum.kv.state.work import EntryWork
 from kvorum.messages.access import USERS, User
 from kvorum.messages.client import (
     Executed,
@@ -87,7 +89,9 @@ class Machine:
         self.compacted = 0  # what was before this revision is forgotten
         self.operations_executed = 0
         self.applied_index, self._term, self._membership = applied  # lastApplied of Figure 2
+        self._work = EntryWork()
         self.steps = 0  # of the operation that is being executed, as is what follows
+        self._measured = 0  # bytes of the values whose size it has asked for
         self._changes = 0  # in the space that it is about now,
         self._elsewhere: list[tuple[Store, int]] = []  # and in those that it has left
         self._dropped: list[int] = []  # places of spaces
@@ -180,19 +184,27 @@ class Machine:
 
     def get(self, key: bytes) -> bytes | None:
         """What operations see of the keys: the value, None where there is none."""
-        return self.store.get(key)
+        value = self.store.get(key)
+        if value:
+            self.steps += len(value) // STEP_BYTES
+        return value
 
     def has(self, key: bytes) -> bool:
         """Whether there is a value."""
-        return self.store.get(key) is not None
+        return self.get(key) is not None
 
     def size(self, key: bytes) -> int:
         """How long the value is."""
-        return self.store.size(key)
+        size = self.store.size(key)
+        self._measured += size
+        return size
 
     def record(self, key: bytes) -> Record | None:
         """The value and when it changed."""
-        return self.store.record(key)
+        record = self.store.record(key)
+        if record:
+            self.steps += len(record.value) // STEP_BYTES
+        return record
 
     def scan(
         self, first: bytes, last: bytes, revision: int = 0, *, reverse: bool = False
@@ -368,6 +380,7 @@ class Machine:
         self.pass_time(elapsed_ms)
         self.compacted = max(self.compacted, compact)
         self._keys_of.clear()
+        self._work = EntryWork()
         answers = [
             self._open(request) if isinstance(request, Opening) else self._write(request)
             for request in requests
@@ -417,6 +430,7 @@ class Machine:
         if found is None:
             raise Rejected(Reason.NO_LEASE, 0)
         record = self.store.record(key)
+        self._measured += len(record.value) if record else 0
         if record is not None and record.lease == lease:
             return
         if not self.leases.add_key(lease, (self._space.place, key)):
@@ -437,6 +451,7 @@ class Machine:
         found = []
         for place, key in sorted(set(lease.keys)):
             record = self.stores[place].record(key) if place in places else None
+            self.steps += len(record.value) // STEP_BYTES if record else 0
             if record is not None and record.lease == number:
                 found.append((place, key))
         return found
@@ -480,20 +495,30 @@ class Machine:
         if fresh:
             if not self.sessions.has_room(session, len(fresh)):
                 return Refused(number, expected, Reason.UNACKNOWLEDGED, "")
+            if self._work.left(number) <= 0:
+                return Refused(number, expected, Reason.OVERLOADED, "")
             self._execute(session, fresh, user)
+            if session.last_sequence + 1 < expected + len(fresh):
+                # OVERLOADED would promise that nothing of the request was executed.
+                return Refused(number, session.last_sequence + 1, Reason.OUT_OF_ORDER, "")
         executed = tuple(session.executed) if operations else ()  # else it only acknowledges
         return Wrote(number, session.last_sequence, self.revision, executed)
 
     def _execute(
         self, session: Session, operations: tuple[Operation, ...], user: bytes | None
     ) -> None:
-        """One after the other; each that changed something makes a revision."""
-        before, count = self.revision, len(operations)
+        """As many as the entry has steps for; each that changed something makes a revision."""
+        before = self.revision
         values: list[Any] = []
         revisions: list[int] = []
         for operation in operations:
             values.append(self._execute_one(operation, self.keys_of(user)))
             revisions.append(self.revision)
+            if self.steps:
+                self._work.add(session.number, self.steps)
+                if self._work.left(session.number) <= 0:
+                    break
+        count = len(values)
         self.operations_executed += count
         results: tuple[Result, ...] = ()
         if self.revision != before + count or values.count(None) != count:
@@ -504,11 +529,12 @@ class Machine:
     def _execute_one(self, operation: Operation, keys: Keys) -> Any:  # noqa: ANN401 - as defined
         """What it returns, or the Rejected that it raises."""
         command = command_of(WRITES, operation[0])
-        self.steps = self._changes = 0
+        self.steps = self._changes = self._measured = 0
         compacted, spaces, members = self.compacted, self.spaces, self.members
         try:
             value = make(command, operation[1:]).apply(keys)
         except Rejected as rejected:
+            self.steps += self._measured // STEP_BYTES  # the next try reads the disk again
             self.store.undo(self._changes)
             for store, changes in reversed(self._elsewhere):
                 store.undo(changes)

@@ -71,8 +71,8 @@ def test_a_world_sees_reads_that_do_not_wait(monkeypatch):
     Clerks that only read stay with followers; where there are few of them this is hardly ever seen.
     """
     monkeypatch.setattr(world, "draw_nodes", many_readers)
-    answerable = ReadQueue.answerable
-    monkeypatch.setattr(ReadQueue, "answerable", lambda reads, _: answerable(reads, 2**63))
+    answer = ReadQueue.answer
+    monkeypatch.setattr(ReadQueue, "answer", lambda reads, _, find: answer(reads, 2**63, find))
 
     failure = first_failure()
     assert any(law in failure for law in ("was acknowledged", "linearizab", "R3: answers as of"))

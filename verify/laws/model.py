@@ -7,7 +7,7 @@ from typing import Any
 
 from kvorum.kv.commands import OPERATIONS
 from kvorum.kv.commands.compact import REVISION_MAX
-from kvorum.kv.commands.definition import PAST_STEPS, Rejected, make, steps_of
+from kvorum.kv.commands.definition import PAST_STEPS, STEP_BYTES, Rejected, make, steps_of
 from kvorum.kv.state.leases import CLEANING_MS, ENDED_KEYS_MAX, KEYS_MAX, LEASES_MAX
 from kvorum.messages.client import Operation, Reason, Result
 from kvorum.messages.history import Record, Transition
@@ -95,7 +95,7 @@ class Model:
                 changed = self._changed
                 self._changed = dict(changed)
                 self.states = {created: dict(state) for created, state in self.states.items()}
-                ended += 1 + len(self.leases[lease][2])
+                ended += 1 + self._steps_of_lease(lease)
                 self.revoke(lease)
                 self._end(changed, is_changed=False)
 
@@ -155,18 +155,20 @@ class Model:
 
     def get(self, key: bytes) -> bytes | None:
         """The value, None where there is none."""
-        return self.state[key].value if key in self.state else None
+        record = self.record(key)
+        return record.value if record else None
 
     def has(self, key: bytes) -> bool:
         """Whether there is a value."""
-        return key in self.state
+        return self.record(key) is not None
 
     def size(self, key: bytes) -> int:
         """How long it is."""
-        return len(self.get(key) or b"")
+        return len(self.state[key].value) if key in self.state else 0
 
     def record(self, key: bytes) -> Record | None:
         """The value and when it changed."""
+        self.steps += self.size(key) // STEP_BYTES
         return self.state.get(key)
 
     def scan(
@@ -239,7 +241,7 @@ class Model:
         """Let it end, and its keys with it; False if it has ended."""
         if lease not in self.leases:
             return False
-        self.steps += len(self.leases[lease][2])
+        self.steps += self._steps_of_lease(lease)
         for created, key in self._attached(lease):
             del self.states[created][key]
             self._changed[created, key] = self.revision + 1
@@ -250,7 +252,7 @@ class Model:
         """For how long it was granted, how much is left, and its keys, each after its space."""
         if lease not in self.leases:
             return None
-        self.steps += len(self.leases[lease][2])
+        self.steps += self._steps_of_lease(lease)
         names = {space.created: name for name, space in self.spaces.items()}
         keys = [(names[created], key) for created, key in self._attached(lease)]
         left_ms = max(0, self._end_of(lease) - self.clock_ms)
@@ -263,6 +265,11 @@ class Model:
             for key, record in self.states[space.created].items()
             if record.lease == lease
         ]
+
+    def _steps_of_lease(self, lease: int) -> int:
+        keys = self.leases[lease][2]
+        records = [self.states.get(created, {}).get(key) for created, key in set(keys)]
+        return len(keys) + sum(len(record.value) // STEP_BYTES for record in records if record)
 
     def _end_of(self, lease: int) -> int:
         ttl_ms, renewed_ms, _ = self.leases[lease]

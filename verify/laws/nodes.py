@@ -188,6 +188,7 @@ class Witnessed(Machine):
         super()._execute(session, operations, user)
         if not self._is_news:
             return
+        operations = operations[: session.last_sequence + 1 - first]
         results = session.executed[-1].results or [
             Result(before + place + 1, Reason.NONE, None) for place in range(len(operations))
         ]

@@ -1,5 +1,7 @@
 """kv/server/reading.py: reads share a question to Raft, and wait for the index that it gives."""
 
+from kvorum.kv.commands.definition import STEP_BYTES
+from kvorum.kv.server import reading
 from kvorum.kv.server.proposals import BATCH_MS_MAX
 from kvorum.kv.server.reading import TURN_READS_MAX
 from kvorum.messages.client import LEASE, STALE, Reason, Refused, Values
@@ -62,6 +64,18 @@ def test_a_greedy_reader_leaves_the_others_their_part_of_a_turn():
 
     assert answered == [[9, 0, 1], [2, 3]]
     assert follower.server.reading.waiting == 0
+
+
+def test_a_turn_ends_after_long_reads_and_their_client_is_refused_first(monkeypatch):
+    """K6: few operations may take long, and then wait in such numbers that no others could."""
+    monkeypatch.setattr(reading, "STEPS_MAX", 1)
+    monkeypatch.setattr(reading, "LATE_OF_CLIENT_MAX", 2)
+    follower = Node(FOLLOWER, LIMITS._replace(reads_max=9))
+    follower.store.put(1, b"long", bytes(2 * STEP_BYTES))
+    long = get(1, b"long", level=STALE)
+
+    assert len(follower.says(b"greedy", long, long, long)) == 1
+    assert follower.says(b"greedy", long)[0][1].reason == Reason.OVERLOADED
 
 
 def test_a_restarted_node_answers_nothing_older_than_what_it_knew():

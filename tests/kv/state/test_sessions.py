@@ -3,7 +3,7 @@
 import pytest
 
 from kvorum.kv.client import op
-from kvorum.kv.state import sessions
+from kvorum.kv.state import sessions, work
 from kvorum.kv.state.sessions import CLOCK_STEPS, RESULT_BYTES, SESSION_IDLE_MS
 from kvorum.messages.client import Reason, Refused, SessionOpened, Wrote
 from kvorum.messages.meta import decode_meta
@@ -163,3 +163,15 @@ def test_a_clerk_may_acknowledge_without_writing(machine):
 
     assert apply(machine, write(2, below=2)) == [Wrote(7, 1, 2, ())]
     assert machine.sessions.result_bytes == 0
+
+
+def test_sessions_share_the_work_of_an_entry(machine, monkeypatch):
+    """K6: one that has had its share leaves the rest to others; the next entry begins anew."""
+    monkeypatch.setattr(work, "SESSION_STEPS_MAX", 2)
+    monkeypatch.setattr(work, "ENTRY_STEPS_MAX", 4)
+    apply(machine, Opening(8, EARLY), Opening(9, EARLY))
+    two_steps = op.keep_alive(1, 2).command
+    asked = [write(at, two_steps, session=of) for of, at in ((7, 1), (7, 2), (8, 1), (9, 1))]
+
+    assert list(map(type, apply(machine, *asked))) == [Wrote, Refused, Wrote, Refused]
+    assert list(map(type, apply(machine, *asked))) == [Wrote] * 4

@@ -1,0 +1,31 @@
+"""How much work one entry of the log may be (K6).
+
+The size of a request does not tell: a few bytes may ask to read thousands of keys. So every server
+counts the same steps while it applies an entry. Operations beyond the bounds are not executed, and
+their clerks send them again.
+"""
+
+SESSION_STEPS_MAX = 20_000
+"""Of one session in one entry, beside one more operation."""
+
+ENTRY_STEPS_MAX = 100_000
+"""And of all sessions."""
+
+
+class EntryWork:
+    """The steps that the operations of one entry have taken so far; a plain put takes none."""
+
+    def __init__(self) -> None:
+        self._of_all = 0
+        self._of: dict[int, int] = {}
+
+    def left(self, session: int) -> int:
+        """How many more this session may take."""
+        if not self._of_all:
+            return SESSION_STEPS_MAX
+        return min(SESSION_STEPS_MAX - self._of.get(session, 0), ENTRY_STEPS_MAX - self._of_all)
+
+    def add(self, session: int, steps: int) -> None:
+        """It has taken these."""
+        self._of_all += steps
+        self._of[session] = self._of.get(session, 0) + steps
