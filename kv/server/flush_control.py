@@ -47,6 +47,9 @@ FOR_STATE_WRITER = (ReadChunk, StageChunk, InstallState)
 FULL_DISK_S = 1.0
 """The age of a flush while the disk is full: deletions make room only when they are flushed."""
 
+UNFLUSHED_BYTES_MAX = 134_217_728
+"""Beyond this, and twice the size of a flush, a leader's writes wait for the next flush."""
+
 SHARED_BY = 4
 """A flush is due when the disk could take what is in memory only so many times: several nodes may
 share it, and what was accepted must fit."""
@@ -201,6 +204,10 @@ class FlushControl:
 
     def turn(self, now_ms: int) -> ServerTurn:
         """Everything to be sent now; call it after all that waited was handed in."""
+        bytes_max = max(UNFLUSHED_BYTES_MAX, 2 * self._flush_at.bytes_max)
+        is_behind = self._store.keyspaces.memtable_bytes > bytes_max
+        # On a full disk no flush may come, and deletions must go on.
+        self.server.waits_for_flush = is_behind and not self._found_no_room
         replies, to_raft = self.server.turn(now_ms)
         turn = ServerTurn(to_raft + self._to_raft, self._to_state_writer, replies)
         self._to_raft, self._to_state_writer = [], []

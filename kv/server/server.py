@@ -166,6 +166,7 @@ class Server:
         self.room = DiskRoom()
         self.feature_level = FeatureLevel(about.server)
         self.bad_frames = 0
+        self.waits_for_flush = False
         self._about = about
         self._limits = limits
         sizes = SizeLimits(limits.key_bytes_max, limits.value_bytes_max)
@@ -261,7 +262,11 @@ class Server:
         self._applied_bytes = 0
         if now_ms >= self.last_minutes.due_ms:
             self._take_sample()
-        if self._proposals.may_leave(now_ms) and self._proposals.gathered:
+        if (
+            self._proposals.may_leave(now_ms)
+            and self._proposals.gathered
+            and not self.waits_for_flush
+        ):
             for entry in self._proposals.next_batch(now_ms):
                 self._propose(entry)
         elif self._must_write():

@@ -49,6 +49,10 @@ class Store(Protocol):
 class Stores(Protocol):
     """Those of all spaces, by place (storage/keyspaces.py)."""
 
+    @property
+    def memtable_bytes(self) -> int:
+        """What the changes weigh that no flush has taken."""
+
     def __getitem__(self, place: int) -> Store:
         """What is at that place."""
 

@@ -4,15 +4,18 @@ from functools import partial
 
 import pytest
 
+from kvorum.kv.server import flush_control
 from kvorum.kv.server.flush_control import FULL_DISK_S, FlushAt, FlushControl, load_machine
 from kvorum.kv.server.server import Server
 from kvorum.kv.state.machine import Machine
+from kvorum.messages.client_codec import encode
 from kvorum.messages.local import (
     Applied,
     Committed,
     FlushState,
     Handover,
     InstallState,
+    Propose,
     ReadChunk,
     RoleIs,
     Staged,
@@ -23,7 +26,7 @@ from kvorum.messages.local import (
 )
 from kvorum.messages.peer import NOOP, Entry, InstallSnapshot, Membership, Snapshot
 from kvorum.verify.nodes.store import Durable, SimulatedStore, StateDisk
-from tests.kv.conftest import ABOUT, LEADER, LIMITS, values_of
+from tests.kv.conftest import ABOUT, LEADER, LIMITS, fill, opening, values_of
 
 MEMBERS = Membership((1, 2, 3))
 FLUSH_AT = FlushAt(bytes_max=1_000, keys_max=3, age_s_max=5.0)
@@ -208,3 +211,16 @@ def test_a_node_that_stops_hands_over_leadership_and_flushes_its_state(shop):
     assert not shop.keeper.is_safe, "it still leads"
     shop.keeper.on_raft(RoleIs("follower", 2, 4))
     assert shop.keeper.is_safe
+
+
+def test_writes_wait_while_too_much_is_not_flushed(shop, monkeypatch):
+    """O3: a short request may write a long value again, faster than any disk."""
+    monkeypatch.setattr(flush_control, "UNFLUSHED_BYTES_MAX", 0)
+    server = shop.keeper.server
+    server.on_local(LEADER)
+    shop.applies(through=1)
+    fill(server.machine.store, {b"k": bytes(2 * FLUSH_AT.bytes_max)})
+    server.on_frame(b"clerk", encode(opening(1, 1)))
+
+    assert Propose not in map(type, shop.turn()[0])
+    assert Propose in map(type, shop.ages()[0])
