@@ -307,9 +307,10 @@ class Server:
             if level_of(operation) > self.machine.level:
                 self.refuse(client, session, first + place, Reason.NOT_YET)
                 return
+        user = self._logins.user_of(client, self.machine)
+        size += len(user or b"")  # the log has it, and the frame has not
         cost = size + OPERATION_COST * len(operations)
         size += OPERATION_OVERHEAD_BYTES * len(operations)
-        user = self._logins.user_of(client, self.machine)
         writing = Execution(*request) if user is None else UserExecution(user, *request)
         self._let_in(Waiting(client, session, first, size, cost), writing)
 

@@ -27,9 +27,11 @@ from kvorum.messages.client import (
     Reason,
     Refused,
     Values,
+    Writes,
 )
+from kvorum.messages.payload import REQUESTS_MAX
 from kvorum.recipes.users import SECRET_BYTES
-from tests.kv.conftest import ABOUT, Node, get, opening, put
+from tests.kv.conftest import ABOUT, LIMITS, Node, get, opening, put
 
 ANN, OTHER = b"\0ann", b"\0eve"
 SECRET, OPERATOR_SECRET = b"s" * 32, b"o" * 32
@@ -41,7 +43,11 @@ def node(monkeypatch):
     """A node that serves Ann, who may read, and the operator."""
     about = ABOUT._replace(operator_digest=digest_of(OPERATOR_SECRET))
     monkeypatch.setattr("tests.kv.conftest.ABOUT", about)
-    made = Node()
+    made = Node(
+        limits=LIMITS._replace(
+            key_bytes_max=500, pending_bytes_max=2**24, client_frames_max=REQUESTS_MAX
+        )
+    )
     session = made.session()
     ann = User("salt", (digest_of(SECRET), digest_of(KEY)), (b"reader",))
     change(made, session, 1, op.create_space(USERS))
@@ -160,3 +166,15 @@ def test_guesses_do_not_tell_who_is_a_user(node):
     known, unknown = ([Login(1, name, GUESS)] * (FAILURES_MAX + 1) for name in ("ann", "nobody"))
 
     assert node.says(OTHER, *known) == node.says(OTHER, *unknown)
+
+
+def test_the_name_of_a_user_counts_in_the_size_of_an_entry(node):
+    """The log repeats it with each request, and an entry that is too long would end the leader."""
+    name, user = "n" * 490, encode_user(User("", (digest_of(KEY),), ()))
+    node.says(OTHER, Login(1, "", OPERATOR_SECRET.hex()))
+    change(node, 1, 5, op.in_space(USERS, op.put(USER + name.encode(), user)), OTHER)
+    node.says(ANN, Login(1, name, KEY.hex()))
+
+    node.says(ANN, *[Writes(2**62, 2**62, 2**62, ())] * REQUESTS_MAX)
+
+    assert len(node.log) > 1
