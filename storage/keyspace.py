@@ -54,6 +54,9 @@ CHUNK_BYTES = 1_048_576
 BLOCK_KEYS, BLOCK_BYTES = 32, 65_536
 """A row of history is closed here: more keys would be read in vain, fewer cost more rows."""
 
+NEIGHBOURS_MAX = 1_024
+"""Long rows that are known to be whole; at the bound all are forgotten."""
+
 Row = tuple[bytes, bytes]
 Source = Callable[..., Iterator[KeyHistory]]
 """Of a range from first up to last, in order or backward."""
@@ -94,6 +97,7 @@ class Keyspace:
         self.revision = revision
         self.memtable = Memtable()
         self.frozen: Memtable | None = None  # complete, and on its way to disk
+        self._neighbours: dict[bytes, bytes] = {}  # their checksums by key
         # The last flush that was read in the order of revisions, and what it has changed.
         self._in_order: tuple[object, list[tuple[int, bytes, KeyHistory]]] = (None, [])
 
@@ -307,9 +311,19 @@ class Keyspace:
                 yield key[len(RECORD) :], raw
                 continue
             if not key.startswith(HISTORY):
-                check(key, raw)
+                self._check_neighbour(key, raw)
             if key < low if reverse else key >= high:
                 return
+
+    def _check_neighbour(self, key: bytes, raw: bytes) -> None:
+        """Only its key matters, so a long row is checked once while key and checksum stay."""
+        if len(raw) < BLOCK_BYTES:
+            check(key, raw)
+        elif self._neighbours.get(key) != raw[:CRC_BYTES]:
+            check(key, raw)
+            if len(self._neighbours) >= NEIGHBOURS_MAX:
+                self._neighbours.clear()
+            self._neighbours[key] = raw[:CRC_BYTES]
 
     def _chunk(
         self, first: bytes, last: bytes | None, revision: int, keys_max: int, *, reverse: bool

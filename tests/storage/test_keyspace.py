@@ -298,6 +298,16 @@ def test_a_flipped_bit_hides_no_key(bit, directory, state):
     assert dict(pairs(state)) == values
 
 
+def test_a_long_neighbour_is_checked_once(state, monkeypatch):
+    """K6: no step counts it, and 4,096 reads of a missing key took seconds."""
+    fill(state, 1, {b"a": bytes(2**20)})
+    checked = []
+    monkeypatch.setattr("kvorum.storage.keyspace.check", lambda key, _: checked.append(key))
+
+    assert [state.keyspaces[0].get(key) for key in (b"b", b"c")] == [None, None]
+    assert checked == [RECORD + b"a"]
+
+
 def test_a_damaged_state_is_sent_to_nobody(state):
     """K8: the digest of the stream would vouch for it, and the followers would have the damage."""
     fill(state, 1, {b"a": b"12345678"})
