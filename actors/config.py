@@ -267,6 +267,8 @@ def _read(path: Path) -> Config:
         raise ConfigError(f"{path} is not UTF-8 text") from None
     except yaml.YAMLError as error:
         raise ConfigError(f"{path} is not YAML: {_in_one_line(error)}") from None
+    except ValueError as error:  # of what looks like a date or a number
+        raise ConfigError(f"{path} is not YAML: {error}") from None
     except RecursionError:
         raise ConfigError(f"{path} is nested too deeply") from None
     except ConfigError as error:

@@ -185,8 +185,11 @@ class BackupReader:
         return _Part(kind, crc, data)
 
     def _unpacked(self, part: _Part) -> bytes:
-        if 0 < zstandard.frame_content_size(part.data) <= PART_BYTES_MAX:
-            return zstandard.ZstdDecompressor().decompress(part.data)
+        try:
+            if 0 < zstandard.frame_content_size(part.data) <= PART_BYTES_MAX:
+                return zstandard.ZstdDecompressor().decompress(part.data)
+        except zstandard.ZstdError:
+            raise self._damaged("a part of it cannot be decompressed") from None
         raise self._damaged("a part of it is too long")
 
     def _damaged(self, why: str) -> BackupFailed:

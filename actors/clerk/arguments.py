@@ -77,7 +77,7 @@ def read_login(file: Path) -> KeyFile:
         return KeyFile(credentials, found.get("public_key"))
     except OSError as error:
         raise ConfigError(f"{file} cannot be read: {error.strerror}") from None
-    except (ValueError, TypeError, KeyError):
+    except (ValueError, TypeError, KeyError, RecursionError):
         raise ConfigError(f"{file} is not the key of a user") from None
 
 

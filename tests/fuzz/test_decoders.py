@@ -1,6 +1,7 @@
 """Every decoder against bytes that were whole once, or never: it knows one kind of error."""
 
 import io
+import lzma
 import struct
 from collections.abc import Callable
 from contextlib import suppress
@@ -15,15 +16,32 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from kvorum.actors.clerk.arguments import target_of
+from kvorum.actors.clerk.shell.transfer import _chunks
 from kvorum.actors.cluster_key import make_key, read_key
-from kvorum.actors.config import ConfigError, nodes_at
-from kvorum.backup.file import BackupBlock, BackupFailed, BackupHeader, BackupReader, BackupWriter
+from kvorum.actors.config import ConfigError, load, nodes_at
+from kvorum.backup.file import (
+    _HEAD,
+    FAMILY,
+    FORMAT,
+    HEADER,
+    BackupBlock,
+    BackupFailed,
+    BackupHeader,
+    BackupReader,
+    BackupWriter,
+    _crc,
+)
+from kvorum.gateways.authority import with_plain_authority
 from kvorum.gateways.etcd.calls import CallFailed
 from kvorum.gateways.etcd.protobuf.etcdserverpb_pb2 import RangeRequest, RequestOp, TxnRequest
-from kvorum.gateways.etcd.transport.grpc import MessageBuffer, framed
+from kvorum.gateways.etcd.transport.grpc import MessageBuffer, framed, read_headers
 from kvorum.gateways.etcd.transport.json_api import _messages
 from kvorum.gateways.http2 import PREFACE, Http2Broken, Http2Connection
+from kvorum.kv import commands
+from kvorum.kv.client import op
 from kvorum.launch.members.known import KnownMembers, read_known, write_known
+from kvorum.messages import client_codec
 from kvorum.messages.access import (
     Permission,
     User,
@@ -32,6 +50,7 @@ from kvorum.messages.access import (
     encode_role,
     encode_user,
 )
+from kvorum.messages.client import Executed, Result, Writes, Wrote
 from kvorum.messages.codec import CodecError, decode, decode_membership, encode, encode_membership
 from kvorum.messages.envelope import hello_in, opened, seal, unseal
 from kvorum.messages.hello import LifeStage, PeerHello, decode_hello, encode_hello
@@ -40,8 +59,12 @@ from kvorum.messages.payload import Execution, Payload, TooNew, decode_payload, 
 from kvorum.messages.peer import COMMAND, AppendEntries, Entry, Heartbeat, Membership
 from kvorum.storage.saved import decode_place, encode_place
 from kvorum.storage.snapshot import SnapshotCorrupt, _split
+from tests.fuzz.operations import EVE, SET_UP, LimitedNode, execute
 from tests.storage.fakes import place
 
+CORPUS = Path(__file__).with_name("corpus.msgpack.xz")
+
+WRITE = commands.encode(op.txn([op.exists("a")], [op.in_space("x", op.put("a", "1"))]).command)
 APPEND = AppendEntries(0, 1, 2, 3, 4, 1, 0, (Entry(2, COMMAND, b"a"), Entry(3, COMMAND, b"b")))
 HELLO = PeerHello(1, 1, 2, 3, True, 4, LifeStage.FOUNDER, ((1, 4), (2, 5)))
 TXN = TxnRequest(success=[RequestOp(request_range=RangeRequest(key=b"a"))])
@@ -54,6 +77,16 @@ class Decoder(NamedTuple):
     decode: Callable[[bytes], Any]
     errors: tuple[type[Exception], ...]
     whole: bytes
+
+    def take(self, data: bytes) -> None:
+        """Read it, or refuse it as it may."""
+        with suppress(*self.errors):
+            self.decode(data)
+
+
+def corpus() -> dict[str, list[bytes]]:
+    """What `python -m tests.fuzz` has kept for each decoder."""
+    return dict(msgpack.unpackb(lzma.decompress(CORPUS.read_bytes())))
 
 
 def envelope(body: bytes) -> None:
@@ -99,9 +132,47 @@ def messages_of_grpc(data: bytes) -> None:
         pass
 
 
+def headers_of_grpc(data: bytes) -> None:
+    """Those of a call, one in a line."""
+    read_headers([line.partition(b" ")[::2] for line in data.splitlines()])
+
+
 MEMBERS = KnownMembers("id", nodes_at(7100, 2))
+REQUEST = client_codec.encode(Writes(1, len(SET_UP) + 1, 1, (WRITE,)))
 REFUSED = (CodecError,)
 DECODERS = {
+    "a request": Decoder(client_codec.decode_request, REFUSED, REQUEST),
+    "a request that is served": Decoder(
+        lambda frame: LimitedNode().answers(EVE, frame), (), REQUEST
+    ),
+    "operations": Decoder(execute, (), bytes([1, 1, 0, 1, 8, 3, 0])),
+    "a reply": Decoder(
+        client_codec.decode_reply,
+        REFUSED,
+        client_codec.encode(Wrote(1, 2, 3, (Executed(2, 3, (Result(3, 0, b"v"),)),))),
+    ),
+    "an export": Decoder(
+        lambda data: list(_chunks(io.BytesIO(data))),
+        (ValueError,),
+        b'{"key": "a", "value_base64": "YQ=="}',
+    ),
+    "config.yaml": Decoder(
+        partial(in_file, "c", lambda at: load(at / "c")),
+        (ConfigError,),
+        b"tick_ms: 10\nlog_format: json\ndata_directory: data\nnodes:\n"
+        b"- {name: a, id: 1, host: localhost, client_port: 7101, peer_port: 7201}\n",
+    ),
+    "the key of a user": Decoder(
+        partial(in_file, "k", lambda at: target_of("127.0.0.1:1", at / "k")),
+        (ConfigError, ValueError),
+        b'{"user": "a", "secret": "00", "public_key": "none"}',
+    ),
+    "headers of gRPC": Decoder(
+        headers_of_grpc,
+        (CallFailed,),
+        b":method POST\n:path /a/b\ncontent-type application/grpc\ngrpc-timeout 5S\ntoken a.00",
+    ),
+    "an authority": Decoder(with_plain_authority, (), b"\x83\x86\x84\x41\x81h"),
     "a message between nodes": Decoder(decode, REFUSED, encode(APPEND)),
     "a membership": Decoder(decode_membership, REFUSED, encode_membership(Membership((1, 2)))),
     "an envelope": Decoder(
@@ -160,10 +231,30 @@ PIECES = st.one_of(
 def test_what_is_none_is_refused_in_one_way(name, changes):
     """C5: whoever reads it catches that error; any other one would end a node or a command."""
     decoder = DECODERS[name]
-    decoder.decode(decoder.whole)
     data = decoder.whole
     for near, length, piece in changes:
         begin = near % (len(data) + 1)
         data = data[:begin] + piece + data[begin + length :]
-    with suppress(*decoder.errors):
-        decoder.decode(data)
+    decoder.take(data)
+
+
+@pytest.mark.parametrize("name", DECODERS)
+def test_what_atheris_has_kept_is_read_or_refused(name):
+    """These reach code that random changes seldom do; the suite needs no atheris for it."""
+    DECODERS[name].decode(DECODERS[name].whole)
+    for data in corpus()[name]:
+        DECODERS[name].take(data)
+
+
+ONCE_RAISED = {
+    "a backup": FAMILY + FORMAT + _HEAD.pack(HEADER, 0, _crc(HEADER, b"")),
+    "a call in JSON": b"5",
+    "the key of a user": b"[" * 5_000,
+    "headers of gRPC": b"content-type application/grpc",
+}
+
+
+@pytest.mark.parametrize("name", ONCE_RAISED)
+def test_what_a_fuzzer_has_found_stays_mended(name):
+    """The corpus is thinned out with each run, and may lose these."""
+    DECODERS[name].take(ONCE_RAISED[name])

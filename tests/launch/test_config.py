@@ -15,6 +15,7 @@ NODE = "{name: a, id: 1, host: h, client_port: 1, peer_port: 2}"
 
 REFUSED = {
     "a: [": "is not YAML: line 1: expected the node content, but found '<stream end>'",
+    "tick_ms: 2020-13-45": "is not YAML: month must be in 1..12",
     "hello": ": it must be a table of `key: value` lines",
     "heartbeat: 5": ": heartbeat is not a key here: did you mean heartbeat_ms",
     "tick_ms: 1\ntick_ms: 2": ": tick_ms is written twice: one of the two must go",

@@ -41,7 +41,7 @@ def read_headers(headers: Headers) -> CallHeaders | None:
     metadata = {name.decode("latin-1"): value.decode("latin-1") for name, value in headers}
     if not metadata.get("content-type", "").startswith("application/grpc"):
         return None
-    return CallHeaders(metadata[":path"], metadata, _seconds(metadata.get("grpc-timeout")))
+    return CallHeaders(metadata.get(":path", ""), metadata, _seconds(metadata.get("grpc-timeout")))
 
 
 def failure_trailers(failed: CallFailed) -> Headers:

@@ -133,7 +133,7 @@ def _messages(body: bytes, kind: type[Message]) -> Iterator[Message]:
             yield ParseDict(fields, kind(), ignore_unknown_fields=True)
             while text[end : end + 1].isspace():
                 end += 1
-    except (ValueError, ParseError, RecursionError) as error:
+    except (ValueError, TypeError, ParseError, RecursionError) as error:
         raise CallFailed(StatusCode.INVALID_ARGUMENT, str(error)) from None
 
 

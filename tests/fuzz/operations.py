@@ -1,0 +1,156 @@
+"""Bytes choose well-formed operations of the operator and of a user, and two nodes execute them.
+
+One node flushes and restarts now and then. Neither may raise, both must answer alike, and the user
+must neither see nor change what is not hers.
+"""
+
+from collections.abc import Iterator, Sequence
+from typing import Any, TypeVar, get_type_hints
+
+from kvorum.kv.commands import IN_SPACE, OPERATIONS
+from kvorum.kv.commands.definition import HEAVY, LONG, READ, Amount, Bound, Key, Name, Value
+from kvorum.kv.commands.leases import Renew
+from kvorum.kv.commands.spaces import InSpace
+from kvorum.kv.commands.transaction import Transaction
+from kvorum.kv.server.flush_control import load_machine
+from kvorum.kv.server.server import Server
+from kvorum.kv.state.machine import Machine
+from kvorum.messages import access
+from kvorum.messages.access import LIMITED, ROLE, USER, USERS, Permission, User, digest_of
+from kvorum.messages.client import STALE, WAIT, Login, Operation, Reads, Writes, Wrote
+from kvorum.messages.client_codec import decode_reply, encode
+from kvorum.messages.history import LATEST
+from kvorum.verify.nodes.store import SimulatedStore, StateDisk
+from tests.kv.conftest import ABOUT, LEADER, LIMITS, Node
+
+T = TypeVar("T")
+
+OPERATOR, EVE = b"operator", b"eve"
+SECRET = b"secret"
+"""A key and its value; Eve may use only the keys before "c"."""
+
+NUMBERS = (0, 0, 0, 1, 1, 2, 3, 4, 7, 8, 9, 10, 12, 65, 2**62 - 1, 2**62, 2**63 - 1)
+KEYS = (b"a", b"a\0", b"b", b"c", SECRET)
+SPACES = (b"", b"x", b"y")
+CHOICES: dict[Any, Sequence[Any]] = {
+    int: NUMBERS,
+    Amount: (1, -1, 2**63 - 1),
+    Key: KEYS,
+    Bound: (b"", *KEYS),
+    Value: (b"", b"1", b"\xff", b"host:1"),
+    Name: SPACES,
+}
+FIELDS: dict[int, list[Sequence[Any]]] = {
+    number: [CHOICES.get(kind, ()) for kind in get_type_hints(command).values()]
+    for number, command in OPERATIONS.items()
+} | {READ + 30: []}  # a read of a later version
+DEPTH_MAX, REQUESTS_MAX = 4, 30
+
+PUT, CREATE_SPACE = 1, 6
+RECORDS = {
+    USER + EVE: access.encode_user(User("", (digest_of(EVE),), (EVE,))),
+    ROLE + EVE: access.encode_role((Permission(access.READ | access.WRITE, None, b"", b"c"),)),
+    LIMITED: b"",
+}
+SET_UP = (
+    (PUT, SECRET, SECRET),
+    *((CREATE_SPACE, name, 3, 999) for name in (USERS, b"x")),
+    *((IN_SPACE, USERS, (PUT, *record)) for record in RECORDS.items()),
+)
+
+
+class LimitedNode(Node):
+    """A leader that serves the operator and Eve, in one session."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._durable = SimulatedStore(StateDisk())
+        self.machine = load_machine(Machine, self._durable, self.machine.applied)
+        about = ABOUT._replace(operator_digest=digest_of(OPERATOR))
+        self.server = Server(about, LIMITS, self.machine, 0)
+        self.server.on_local(LEADER)
+        self.run(OPERATOR, Writes(self.session(OPERATOR), 1, 1, SET_UP))
+        self.says(OPERATOR, Login(1, "", OPERATOR.hex()))
+        self.says(EVE, Login(1, EVE.decode(), EVE.hex()))
+
+    def restart(self) -> None:
+        """Flush, and go on from what is on the disk."""
+        machine, durable = self.machine, self._durable
+        if machine.applied_index > durable.applied_index:
+            oldest = machine.oldest_by_place()
+            durable.freeze(machine.meta(), machine.applied, machine.revision, oldest)
+            durable.flush()
+            durable.release()
+            self.machine = self.server.machine = load_machine(Machine, durable, machine.applied)
+
+    def answers(self, client: bytes, frame: bytes) -> list[Any]:
+        """What clients hear after this frame."""
+        self.now_ms += 5
+        replies = self._settle(client, encode(Writes(1, 1, 1, ())))  # leases end here
+        replies = [(to, reply) for to, reply in replies if type(reply) is not Wrote]
+        before = self._not_hers()
+        heard = [(to, encode(reply)) for to, reply in replies + self._settle(client, frame)]
+        assert client != EVE or self._not_hers() == before
+        assert all(SECRET not in reply for to, reply in heard if to == EVE)
+        return [decode_reply(reply) for _, reply in heard]
+
+    def _settle(self, client: bytes, frame: bytes) -> list[Any]:
+        """Commit until nothing more is proposed."""
+        self.server.on_frame(client, frame)
+        replies: list[Any] = self.run(client)
+        while self.log:
+            replies += self.run(client)
+        return replies
+
+    def _not_hers(self) -> object:
+        machine = self.machine
+        keys = [
+            list(machine.stores[at.place].scan(b"c", None, LATEST))
+            for at in machine.spaces.values()
+        ]
+        return keys, machine.spaces, machine.members, machine.compacted
+
+
+def execute(data: bytes) -> None:
+    """All operations that these bytes choose."""
+    steady, restarted, choices = LimitedNode(), LimitedNode(), iter(data)
+    sequence = len(SET_UP) + 1
+    for _, flags in zip(range(REQUESTS_MAX), choices, strict=False):
+        client, operation = EVE if flags & 1 else OPERATOR, _operation(choices, 0)
+        level = WAIT if flags & 6 == 6 else STALE
+        if operation[0] & READ:
+            frame = encode(Reads(1, level, (operation,)))
+        else:
+            frame = encode(Writes(1, sequence, sequence, (operation,)))
+        if flags & 8:
+            restarted.restart()
+        answers = steady.answers(client, frame)
+        assert sorted(map(repr, restarted.answers(client, frame))) == sorted(map(repr, answers))
+        assert steady.machine.meta() == restarted.machine.meta()
+        sequence += Wrote in map(type, answers)
+
+
+def _choose(choices: Iterator[int], among: Sequence[T]) -> T:
+    return among[next(choices, 0) % len(among)]
+
+
+def _operation(choices: Iterator[int], depth: int) -> Operation:
+    number = _choose(choices, list(FIELDS)) if depth < DEPTH_MAX else 0
+    command = OPERATIONS.get(number)
+    if command is InSpace:
+        inner = _operation(choices, depth + 1)
+        return inner[0] & (HEAVY | LONG | READ) | IN_SPACE, _choose(choices, SPACES), inner
+    if command is Transaction:
+        compares = tuple(_compare(choices) for _ in range(_choose(choices, (0, 0, 1, 2))))
+        parts = tuple(_operation(choices, depth + 1) for _ in range(_choose(choices, range(6))))
+        return _choose(choices, (HEAVY + 1, number)), compares, parts, parts[:1]
+    if command is Renew:
+        return number, (_choose(choices, NUMBERS),)
+    return number, *(_choose(choices, among) for among in FIELDS[number])
+
+
+def _compare(choices: Iterator[int]) -> tuple[Any, ...]:
+    what = _choose(choices, range(6))
+    operands = CHOICES[int if what else Value]
+    fields = (range(4), CHOICES[Bound], CHOICES[Bound], operands, (None, *SPACES))
+    return what, *(_choose(choices, among) for among in fields)
