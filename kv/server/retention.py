@@ -32,7 +32,8 @@ class Retention:
         while marks and (
             now_ms - marks[0].at_ms > self._ms or self._size - marks[0].size > self._bytes
         ):
-            self.oldest = marks.popleft().revision
+            # A watch may begin with the events of that revision, and they need the state before it.
+            self.oldest = max(0, marks.popleft().revision - 1)
         if (
             not marks
             or now_ms - marks[-1].at_ms >= self._ms // MARKS_MAX

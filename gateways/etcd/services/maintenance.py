@@ -39,7 +39,8 @@ from kvorum.gateways.etcd.services.errors import (
     TIMED_OUT,
     failed,
 )
-from kvorum.gateways.etcd.services.kv import ranges
+from kvorum.gateways.etcd.services.kv import compaction, ranges
+from kvorum.gateways.etcd.services.kv.reader import RangeReader
 from kvorum.gateways.etcd.services.view import ClusterView
 from kvorum.gateways.etcd.snapshot import write_snapshot
 
@@ -116,9 +117,9 @@ class MaintenanceService:
         revision, digest = await self._digest(max(0, request.revision))
         oldest = 0
         try:
-            await self._clerk.lookup(b"\0", revision=1)
+            await self._clerk.changes(*compaction.ANY_RANGE, after=0)
         except Compacted as error:
-            oldest = error.limit
+            oldest = compaction.revision_in(error)
         return HashKVResponse(
             header=self._view.header(self._clerk.revision),
             hash=digest,
@@ -143,7 +144,7 @@ class MaintenanceService:
     async def _write_snapshot(self, file: BinaryIO) -> int:
         """How many bytes it has."""
         everything = RangeRequest(key=ranges.NO_END, range_end=ranges.NO_END)
-        found = await ranges.read(self._clerk, everything, "linearizable", ranges.AnswerMemory())
+        found = await RangeReader(self._clerk).read(everything, "linearizable")
         revision, keys = found.revision, found.result.kvs
         leases = {}
         for lease in {item.lease for item in keys} - {0}:

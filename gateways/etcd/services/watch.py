@@ -15,7 +15,7 @@ from kvorum.gateways.etcd.protobuf.etcdserverpb_pb2 import (
 from kvorum.gateways.etcd.protobuf.mvccpb_pb2 import Event, KeyValue
 from kvorum.gateways.etcd.services.callers import CallerClerk
 from kvorum.gateways.etcd.services.errors import PERMISSION_DENIED, failure_of
-from kvorum.gateways.etcd.services.kv import ranges
+from kvorum.gateways.etcd.services.kv import compaction, ranges
 from kvorum.gateways.etcd.services.view import ClusterView
 from kvorum.kv.client import op
 from kvorum.kv.commands.definition import Dated, Request
@@ -204,7 +204,7 @@ class WatchStream:
             return
         response.watch_id = request.watch_id or self._free_id()
         await self.responses.put(response)
-        after = request.start_revision - 1 if request.start_revision > 0 else now
+        after = max(0, request.start_revision - 1) if request.start_revision else now
         watch = OneWatch(self, response.watch_id, request, after)
         self._watches[watch.watch_id] = watch
         watch.begin()
@@ -370,8 +370,7 @@ class OneWatch:
             canceled=True,
         )
         if isinstance(error, Compacted):
-            # The oldest state is known, and so are the changes after it.
-            response.compact_revision = error.limit + 1
+            response.compact_revision = compaction.revision_in(error)
         else:
             response.cancel_reason = str(error)
         await self._stream.responses.put(response)

@@ -5,6 +5,7 @@ import shutil
 import subprocess
 from collections.abc import Iterator
 from contextlib import closing
+from typing import NamedTuple
 
 import pytest
 
@@ -42,6 +43,22 @@ def etcd(tmp_path_factory) -> Iterator[str]:
             yield endpoint
         finally:
             process.terminate()
+
+
+class Pair(NamedTuple):
+    """A connection to each."""
+
+    etcd: EtcdConnection
+    kvorum: EtcdConnection
+
+
+@pytest.fixture(scope="module")
+def pair(etcd: str, gateway: str) -> Iterator[Pair]:
+    """Both, as long as the module runs."""
+    both = Pair(EtcdConnection(etcd), EtcdConnection(gateway))
+    yield both
+    for connection in both:
+        connection.close()
 
 
 def _answers(endpoint: str) -> bool:

@@ -6,7 +6,7 @@ from kvorum.gateways.etcd.protobuf import etcdserverpb_pb2 as pb
 from kvorum.gateways.etcd.protobuf import v3electionpb_pb2 as election
 from kvorum.gateways.etcd.protobuf import v3lockpb_pb2 as lock
 from tests.etcd.same_answers.client import Call, EtcdConnection, shifted, told
-from tests.etcd.same_answers.test_same_answers import EVERYTHING, assert_same, begin
+from tests.etcd.same_answers.plays import EVERYTHING, assert_same, begin
 
 SEVEN = election.LeaderKey(name=b"boss", key=b"boss/7", rev=4, lease=7)
 EIGHT = election.LeaderKey(name=b"boss", key=b"boss/8", rev=7, lease=8)

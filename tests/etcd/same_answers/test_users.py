@@ -7,7 +7,7 @@ from google.protobuf.message import Message
 from kvorum.gateways.etcd.protobuf import etcdserverpb_pb2 as pb
 from kvorum.gateways.etcd.protobuf.authpb_pb2 import Permission, UserAddOptions
 from tests.etcd.same_answers.client import EtcdConnection, told
-from tests.etcd.same_answers.test_same_answers import assert_same, begin
+from tests.etcd.same_answers.plays import assert_same, begin
 
 READ, WRITE, BOTH = Permission.READ, Permission.WRITE, Permission.READWRITE
 

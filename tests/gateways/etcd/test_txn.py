@@ -59,7 +59,7 @@ def answered(keys, asked, *, reads=True):
     """What a store makes of it."""
     plan = Plan(asked, ops_max=128)
     done = do(keys, plan.request(reads=reads))
-    return plan.answer(Dated(keys.revision, done), ResponseHeader(), reads=reads)
+    return plan.answer(Dated(keys.revision, done), ResponseHeader())
 
 
 def test_all_compares_come_before_the_first_change(keys):
@@ -93,11 +93,15 @@ def test_what_is_too_long_for_a_transaction_is_read_later(keys):
     """It reads the state that it would have seen."""
     fill(keys, {"a": "1"})
 
-    asked = request(get(b"a"), put(b"a", b"2", prev_kv=True), get(b"a", b"c"))
+    asked = request(get(b"a"), put(b"a", b"2", prev_kv=True), get(b"a", b"c"), put(b"b"))
     found = answered(keys, asked, reads=False)
 
     assert found.has_changed
-    assert [read.is_before for read in found.later] == [True, True, False]
+    assert [read.spans(3, has_changed=True) for read in found.later] == [
+        [(b"a", b"a\0", 2)],
+        [(b"a", b"a\0", 2)],
+        [(b"a", b"a\0", 3), (b"a\0", b"c", 2)],
+    ]
 
 
 def test_no_key_is_written_twice():

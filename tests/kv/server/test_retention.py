@@ -33,13 +33,13 @@ def test_of_much_that_is_written_less_is_kept():
 
 
 def test_what_was_the_present_during_a_pause_is_kept():
-    """A reader that began before the first write after a day still finds its revision."""
+    """A reader that began before the first write after a day finds its revision, and its events."""
     retention = Retention(HOUR_MS, 1_000)
     retention.note(0, revision=5, size=1)
 
     retention.note(24 * HOUR_MS, revision=6, size=1)
 
-    assert retention.oldest == 5
+    assert retention.oldest == 4
 
 
 @pytest.mark.parametrize("step_ms", [0, 1, 1_000])
@@ -63,8 +63,8 @@ def test_a_leader_writes_into_the_log_what_is_forgotten():
         node.place()
         node.commit()
 
-    assert told == [0, 1, 0, 2, 3]
-    assert node.machine.compacted == 3
+    assert told == [0, 0, 0, 1, 2]
+    assert node.machine.compacted == 2
 
 
 def test_what_a_node_applies_at_its_start_is_not_taken_for_old():

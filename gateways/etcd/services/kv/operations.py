@@ -11,6 +11,7 @@ from kvorum.gateways.etcd.protobuf.etcdserverpb_pb2 import (
     RangeRequest,
     RangeResponse,
     RequestOp,
+    ResponseHeader,
     ResponseOp,
 )
 from kvorum.gateways.etcd.services.errors import (
@@ -98,36 +99,49 @@ def _written_by_one(operation: RequestOp) -> WrittenKeys:
 
 
 def requests_of(operation: RequestOp, *, reads: bool) -> list[Request[Any]]:
-    """What does it; without `reads` only what changes something."""
+    """What does it; without `reads` the nodes check each read, and return no keys."""
     kind = operation.WhichOneof("request")
     if kind == "request_put":
         put = operation.request_put
-        before = [op.lookup(put.key)] if put.prev_kv and reads else []
+        before = [_read(RangeRequest(key=put.key), reads=reads)] if put.prev_kv else []
         return [*before, *_put(put)]
     if kind == "request_delete_range":
         delete = operation.request_delete_range
-        before = [_read(_range_of(delete))] if delete.prev_kv and reads else []
+        before = [_read(_range_of(delete), reads=reads)] if delete.prev_kv else []
         return [*before, _delete(delete)]
-    return [_read(operation.request_range)] if reads else []
+    return [_read(operation.request_range, reads=reads)]
 
 
 class Later(NamedTuple):
     """A read that is too long for its transaction, and is done after it."""
 
     request: RangeRequest
-    is_before: bool  # it reads the state before the transaction, else the one after it
+    written: tuple[tuple[bytes, bytes], ...]  # the ranges that were changed before this read
     take: Callable[[RangeResponse], None]
+
+    def spans(self, revision: int, *, has_changed: bool) -> list[ranges.Span]:
+        """What it would have seen; revision: that of the store after the transaction."""
+        whole = ranges.span_of(self.request)
+        if whole.revision:
+            return [whole]
+        whole = whole._replace(revision=revision)
+        return list(ranges.spans_within(whole, self.written)) if has_changed else [whole]
 
 
 class Answers:
     """Makes etcd's answers from the results of requests_of, in the same order."""
 
-    def __init__(self, results: Sequence[Any], revision: int, *, reads: bool) -> None:
-        self.has_changed = False
+    def __init__(self, results: Sequence[Any], revision: int) -> None:
         self.later: list[Later] = []
         self._results = iter(results)
         self._revision = revision
-        self._reads = reads
+        self._written: list[tuple[bytes, bytes]] = []
+        self._headers: list[ResponseHeader] = []
+
+    @property
+    def has_changed(self) -> bool:
+        """Whether an operation has changed a key so far."""
+        return bool(self._written)
 
     def answer(self, operation: RequestOp, response: ResponseOp) -> None:
         """Fill in the response to the next operation."""
@@ -138,11 +152,10 @@ class Answers:
             self._answer_delete(operation.request_delete_range, response.response_delete_range)
         else:
             found = response.response_range
-            self._read(operation.request_range, found.MergeFrom, is_before=not self.has_changed)
-            found.header.revision = self._revision
+            self._read(operation.request_range, found.MergeFrom)
+            self._date(found.header)
 
     def _answer_put(self, request: PutRequest, response: PutResponse) -> None:
-        response.header.revision = self._revision
         if request.prev_kv:
             self._read(
                 RangeRequest(key=request.key),
@@ -150,38 +163,45 @@ class Answers:
             )
         for _ in _put(request):
             next(self._results)  # the revision
-        self.has_changed = True
+        self._note_change(request.key, b"")
+        self._date(response.header)
 
     def _answer_delete(self, request: DeleteRangeRequest, response: DeleteRangeResponse) -> None:
-        response.header.revision = self._revision
         if request.prev_kv:
             self._read(_range_of(request), lambda found: response.prev_kvs.extend(found.kvs))
         response.deleted = int(next(self._results))
-        self.has_changed |= response.deleted > 0
+        if response.deleted:
+            self._note_change(request.key, request.range_end)
+        self._date(response.header)
 
-    def _read(
-        self,
-        request: RangeRequest,
-        take: Callable[[RangeResponse], None],
-        *,
-        is_before: bool = True,
-    ) -> None:
-        """A transaction writes no key twice: what it replaces was there before all of it."""
-        found = next(self._results) if self._reads else None
-        if not self._reads or (isinstance(found, Page) and found.rest is not None):
-            self.later.append(Later(request, is_before, take))
+    def _date(self, header: ResponseHeader) -> None:
+        header.revision = self._revision
+        self._headers.append(header)
+
+    def _note_change(self, key: bytes, range_end: bytes) -> None:
+        """The answers before the first change are true of the revision before."""
+        if not self._written:
+            for header in self._headers:
+                header.revision -= 1
+        self._written.append(ranges.bounds(key, range_end))
+
+    def _read(self, request: RangeRequest, take: Callable[[RangeResponse], None]) -> None:
+        found = next(self._results)
+        if isinstance(found, Page) and found.rest is not None:
+            self.later.append(Later(request, tuple(self._written), take))
         elif isinstance(found, Page):
             take(ranges.answer(request, found.items))
         else:
             take(ranges.answer(request, [found] if found else []))
 
 
-def _read(request: RangeRequest) -> Request[Any]:
-    revision = max(0, request.revision)
+def _read(request: RangeRequest, *, reads: bool) -> Request[Any]:
+    span = ranges.span_of(request)
+    if not reads:
+        return op.page(*span, limit=0)
     if ranges.is_one_key(request):
-        return op.lookup(request.key, revision)
-    first, last = ranges.bounds(request.key, request.range_end)
-    return op.page(first, last, revision, keys_only=request.keys_only)
+        return op.lookup(request.key, span.revision)
+    return op.page(*span, keys_only=not ranges.needs_values(request))
 
 
 def _put(request: PutRequest) -> list[Request[Any]]:

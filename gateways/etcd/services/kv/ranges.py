@@ -1,19 +1,17 @@
-"""Reads of a range: etcd's options, and what a clerk does for them."""
+"""Reads of a range: etcd's options, and the answer that they make of its keys."""
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from operator import attrgetter
+from typing import NamedTuple
 
-from kvorum.actors.clerk.async_clerk import AsyncClerk
 from kvorum.gateways.etcd.calls import CallFailed, StatusCode
 from kvorum.gateways.etcd.protobuf.etcdserverpb_pb2 import RangeRequest, RangeResponse
 from kvorum.gateways.etcd.protobuf.mvccpb_pb2 import KeyValue
 from kvorum.gateways.etcd.services.errors import EMPTY_KEY, INVALID_SORT, failed
-from kvorum.kv.client import op
-from kvorum.kv.commands.definition import Dated
 from kvorum.kv.commands.get import Item
-from kvorum.kv.commands.scan import PAGE_KEYS, count_page
 from kvorum.messages.client import KEY_BYTES_LIMIT
+from kvorum.messages.codec import INTEGER_MAX
 
 NO_END = b"\0"
 """As the end of a range: there is none."""
@@ -23,6 +21,7 @@ BYTES_MAX = 268_435_456
 
 ITEM_OVERHEAD_BYTES = 64
 
+_BEHIND_KEYS = b"\xff" * (KEY_BYTES_LIMIT + 1)
 _ORDERS = frozenset(RangeRequest.SortOrder.values())
 _FIELDS = {
     RangeRequest.KEY: attrgetter("key"),
@@ -31,6 +30,14 @@ _FIELDS = {
     RangeRequest.MOD: attrgetter("modified"),
     RangeRequest.VALUE: attrgetter("value"),
 }
+
+
+class Span(NamedTuple):
+    """The keys from first up to last, at a revision."""
+
+    first: bytes
+    last: bytes  # empty: there is no end
+    revision: int  # 0: the present
 
 
 def bounds(key: bytes, range_end: bytes) -> tuple[bytes, bytes]:
@@ -42,10 +49,33 @@ def bounds(key: bytes, range_end: bytes) -> tuple[bytes, bytes]:
         raise failed(EMPTY_KEY)
     first = key[: KEY_BYTES_LIMIT + 1]
     if not range_end:
-        return first, first + b"\0"
+        return first, (first + b"\0")[: KEY_BYTES_LIMIT + 1]
     if range_end == NO_END:
         return first, b""
     return first, max(first, range_end[: KEY_BYTES_LIMIT + 1])
+
+
+def span_of(request: RangeRequest) -> Span:
+    """What a request reads."""
+    return Span(*bounds(request.key, request.range_end), max(0, request.revision))
+
+
+def spans_within(whole: Span, written: Iterable[tuple[bytes, bytes]]) -> Iterator[Span]:
+    """A range in the middle of the transaction that made its revision, in the order of keys.
+
+    No transaction changes a key twice. So the ranges that it has written by then are as after it,
+    and all other keys are as before it.
+    """
+    at, end, revision = whole.first, whole.last or _BEHIND_KEYS, whole.revision
+    for first, last in sorted(written):
+        low, high = max(at, first), min(end, last or _BEHIND_KEYS)
+        if low < high:
+            if at < low:
+                yield Span(at, low, revision - 1)
+            yield Span(low, high, revision)
+            at = high
+    if at < end:
+        yield Span(at, end, revision - 1)
 
 
 def check(request: RangeRequest) -> None:
@@ -87,44 +117,6 @@ class AnswerMemory:
             self._held_bytes -= own_bytes
 
 
-async def read(
-    clerk: AsyncClerk, request: RangeRequest, level: str, memory: AnswerMemory
-) -> Dated[RangeResponse]:
-    """The answer but for its header, and the revision of the store at that moment."""
-    with memory.share() as hold:
-        return await _read(clerk, request, level, hold)
-
-
-async def _read(
-    clerk: AsyncClerk, request: RangeRequest, level: str, hold: Callable[[list[Item]], None]
-) -> Dated[RangeResponse]:
-    if is_one_key(request):
-        lookup = op.lookup(request.key, max(0, request.revision), level)
-        found = await clerk.call(op.dated(lookup))
-        return Dated(found.revision, answer(request, [found.result] if found.result else []))
-    rest: tuple[bytes, bytes] | None = bounds(request.key, request.range_end)
-    revision, now = max(0, request.revision), 0
-    wanted = _wanted(request)
-    items: list[Item] = []
-    while rest is not None and (wanted is None or len(items) < wanted):
-        limit = PAGE_KEYS if wanted is None else min(PAGE_KEYS, wanted - len(items))
-        page = op.page(*rest, revision, limit, keys_only=request.keys_only, level=level)
-        at, (revision, some, rest) = await clerk.call(op.dated(page))
-        now = now or at
-        items += some
-        hold(some)
-    count = len(items)
-    while rest is not None:
-        at, (revision, some_more, rest) = await clerk.call(
-            op.dated(count_page(*rest, revision, level))
-        )
-        now = now or at
-        count += some_more
-        if not request.count_only:
-            break  # a page of a long range must not take as long as to count all of it
-    return Dated(now, answer(request, items, count))
-
-
 def answer(request: RangeRequest, items: list[Item], count: int | None = None) -> RangeResponse:
     """Choose, sort and cut as asked for; count: of the whole range, if it has more than these."""
     chosen = items
@@ -156,13 +148,19 @@ def key_value(item: Item, *, keys_only: bool = False) -> KeyValue:
     )
 
 
-def _wanted(request: RangeRequest) -> int | None:
-    """How many of the first keys decide the answer: one more than the limit; None: all."""
+def needs_values(request: RangeRequest) -> bool:
+    """Whether the answer shows values, or is sorted by them."""
+    is_by_value = request.sort_target == RangeRequest.VALUE
+    return not request.count_only and (is_by_value or not request.keys_only)
+
+
+def keys_wanted(request: RangeRequest) -> int:
+    """How many of the first keys decide the answer: one more than the limit, or all."""
     if request.count_only:
         return 0
     if request.limit > 0 and _is_in_order(request) and not _is_filtered(request):
         return request.limit + 1
-    return None
+    return INTEGER_MAX
 
 
 def _is_in_order(request: RangeRequest) -> bool:

@@ -4,7 +4,7 @@ from contextlib import suppress
 
 from kvorum.actors.clerk.async_clerk import AsyncClerk
 from kvorum.actors.clerk.errors import KvorumError, TooLarge
-from kvorum.gateways.etcd.calls import Context
+from kvorum.gateways.etcd.calls import CallFailed, Context
 from kvorum.gateways.etcd.protobuf.etcdserverpb_pb2 import (
     CompactionRequest,
     CompactionResponse,
@@ -19,14 +19,13 @@ from kvorum.gateways.etcd.protobuf.etcdserverpb_pb2 import (
     TxnResponse,
 )
 from kvorum.gateways.etcd.services.errors import COMPACTED, REQUEST_TOO_LARGE, TIMED_OUT, failed
-from kvorum.gateways.etcd.services.kv import ranges
+from kvorum.gateways.etcd.services.kv import compaction, ranges
 from kvorum.gateways.etcd.services.kv.operations import LONG_VALUE_BYTES, Later
+from kvorum.gateways.etcd.services.kv.reader import RangeReader
 from kvorum.gateways.etcd.services.kv.txn import Plan
 from kvorum.gateways.etcd.services.quota import Quota
 from kvorum.gateways.etcd.services.view import ClusterView
 from kvorum.kv.client import op
-
-ANY_KEY = b"\0"
 
 REQUEST_BYTES_MAX = 1_572_864
 """Of a change: etcd's default."""
@@ -42,19 +41,17 @@ class KeyValueService:
         self._view = view
         self._quota = quota
         self._txn_ops_max = txn_ops_max
-        self._memory = ranges.AnswerMemory()
+        self._reader = RangeReader(clerk)
 
     async def range(self, request: RangeRequest, _: Context) -> RangeResponse:
         """Read a key or a range, now or as it was."""
         ranges.check(request)
         level = "stale" if request.serializable else "linearizable"
-        revision, response = await ranges.read(self._clerk, request, level, self._memory)
+        revision, response = await self._reader.read(request, level)
         if request.serializable and revision < self._clerk.revision:
             # A member of etcd shows what it has acknowledged, also in reads that may be stale.
             with suppress(KvorumError):  # without a majority an old answer is better than none
-                revision, response = await ranges.read(
-                    self._clerk, request, "linearizable", self._memory
-                )
+                revision, response = await self._reader.read(request, "linearizable")
         response.header.CopyFrom(self._view.header(revision))
         return response
 
@@ -90,18 +87,16 @@ class KeyValueService:
         plan = Plan(request, self._txn_ops_max)
         if plan.sets_keys:
             await self._quota.take(request.ByteSize())
-        reads = True
         try:
             found = await self._clerk.call(op.dated(plan.request(reads=True)))
         except TooLarge:  # perhaps because of what it reads: that can be read later
-            reads = False
             found = await self._clerk.call(op.dated(plan.request(reads=False)))
         header = self._view.header(found.revision)
-        response, has_changed, later = plan.answer(found, header, reads=reads)
+        response, has_changed, later = plan.answer(found, header)
         try:
             for read in later:
                 await self._read_later(read, found.revision, has_changed=has_changed)
-        except KvorumError:
+        except (KvorumError, CallFailed):
             if has_changed:
                 raise failed(TIMED_OUT) from None  # any other error would mean that nothing was
             raise
@@ -111,17 +106,11 @@ class KeyValueService:
         """Forget what was before a revision; an error, if it is forgotten already."""
         if request.revision <= 0:
             raise failed(COMPACTED)
-        # The revision before is readable, unless this one or a later one was compacted already.
-        before = [op.lookup(ANY_KEY, request.revision - 1)] if request.revision > 1 else []
-        forget = op.txn(then=[*before, op.compact(request.revision)])
-        found = await self._clerk.call(op.dated(forget))
+        found = await self._clerk.call(op.dated(compaction.compact(request.revision)))
         return CompactionResponse(header=self._view.header(found.revision))
 
     async def _read_later(self, read: Later, revision: int, *, has_changed: bool) -> None:
         """Read what was too long for a transaction; revision: that of the store after it."""
-        as_of = revision - 1 if has_changed and read.is_before else revision
-        request = type(read.request)()
-        request.CopyFrom(read.request)
-        request.revision = read.request.revision or as_of
-        _, response = await ranges.read(self._clerk, request, "linearizable", self._memory)
+        spans = read.spans(revision, has_changed=has_changed)
+        _, response = await self._reader.read_spans(read.request, spans, "linearizable")
         read.take(response)

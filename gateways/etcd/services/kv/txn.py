@@ -17,7 +17,7 @@ from kvorum.gateways.etcd.protobuf.etcdserverpb_pb2 import (
     TxnResponse,
 )
 from kvorum.gateways.etcd.services.errors import TOO_MANY_OPS, failed
-from kvorum.gateways.etcd.services.kv import ranges
+from kvorum.gateways.etcd.services.kv import compaction, ranges
 from kvorum.gateways.etcd.services.kv.operations import (
     Answers,
     Later,
@@ -68,11 +68,11 @@ class Plan:
         self._parts = 0
 
     def request(self, *, reads: bool) -> Request[Done]:
-        """Execute it; without `reads` only what changes something, and everything is read later."""
+        """Execute it; without `reads` it returns no keys, and they are read later."""
         self._parts = 0
         return self._decide((), self._txn, {}, reads=reads)
 
-    def answer(self, found: Dated[Done], header: ResponseHeader, *, reads: bool) -> Answered:
+    def answer(self, found: Dated[Done], header: ResponseHeader) -> Answered:
         """What the results of that request say."""
         (revision, done), chosen = found, dict[Path, bool]()
         undecided: tuple[Path, TxnRequest] | None = ((), self._txn)
@@ -81,7 +81,7 @@ class Plan:
             undecided = _undecided(self._txn, chosen)
             if undecided is not None:
                 (done,) = done.results
-        answers = Answers(done.results, revision, reads=reads)
+        answers = Answers(done.results, revision)
         response = TxnResponse(header=header)
         _answer(self._txn, (), chosen, answers, response)
         return Answered(response, answers.has_changed, answers.later)
@@ -97,11 +97,9 @@ class Plan:
         undecided = _undecided(self._txn, chosen)
         if undecided is not None:
             return [self._decide(*undecided, chosen, reads=reads)]
-        found = [
-            request
-            for operation in _operations(self._txn, (), chosen)
-            for request in requests_of(operation, reads=reads)
-        ]
+        operations = list(_operations(self._txn, (), chosen))
+        found = [request for each in operations for request in requests_of(each, reads=reads)]
+        found += compaction.probes(operations)
         self._parts += 1 + len(found)
         if self._parts > PARTS_MAX:
             raise failed(TOO_MANY_OPS)  # each transaction beside another one doubles the leaves

@@ -1,0 +1,112 @@
+"""Calls that random plays seldom reach: long ranges, long keys, the revision of a compaction."""
+
+from typing import Any
+
+import pytest
+
+from kvorum.gateways.etcd.protobuf import etcdserverpb_pb2 as pb
+from tests.etcd.same_answers.plays import Watching, assert_same, said
+from tests.etcd.same_answers.requests import Step
+from tests.gateways.etcd.test_txn import IS_MISSING, delete, get, put, request
+
+LONG_KEY = b"k" * 600
+
+
+def txn(*operations: pb.RequestOp) -> Step:
+    """A call that executes them."""
+    return "KV/Txn", request(*operations)
+
+
+def read(key=b"0", range_end=b"z", **options: Any) -> Step:  # noqa: ANN401 - as the message has them
+    """A call that reads a range."""
+    return "KV/Range", pb.RangeRequest(key=key, range_end=range_end, **options)
+
+
+def compact(revision: int) -> Step:
+    """A call that forgets the past."""
+    return "KV/Compact", pb.CompactionRequest(revision=revision)
+
+
+def hundreds(count: int) -> list[Step]:
+    """Each call sets a hundred keys."""
+    return [txn(*(put(b"%03d%02d" % (high, low)) for low in range(100))) for high in range(count)]
+
+
+LONG_VALUES = txn(*(put(key, key * 150_000) for key in (b"a", b"b", b"c", b"d")))
+SHORT_VALUES = txn(put(b"a", b"3"), put(b"b", b"1"), put(b"c", b"2"))
+BY_VALUE: dict[str, Any] = {"keys_only": True, "sort_target": pb.RangeRequest.VALUE}
+
+PLAYS = {
+    "many keys between changes": [
+        *hundreds(11),
+        txn(
+            put(b"00001", b"early"),
+            delete(b"00002", b"00004"),
+            get(b"0", b"\0"),
+            get(b"0", b"z", limit=4),
+            get(b"0", b"z", count_only=True),
+            put(b"00000", b"late"),
+            delete(b"005", b"007"),
+        ),
+    ],
+    "long values between changes": [
+        LONG_VALUES,
+        txn(put(b"a", b"early"), get(b"a", b"z"), get(b"b"), put(b"b", b"late", prev_kv=True)),
+    ],
+    "long values in two deletions": [
+        LONG_VALUES,
+        txn(delete(b"a", b"c", prev_kv=True), delete(b"b", b"z", prev_kv=True)),
+    ],
+    "long values before a future revision": [
+        LONG_VALUES,
+        txn(get(b"a", b"z"), put(b"e"), get(b"a", revision=2)),
+    ],
+    "headers around the first change": [
+        txn(get(b"a"), delete(b"b"), put(b"a"), get(b"a"), delete(b"c")),
+    ],
+    "keys in the order of their values": [
+        SHORT_VALUES,
+        read(**BY_VALUE),
+        txn(get(b"a", b"z", **BY_VALUE)),
+    ],
+    "the count of each page": [
+        *hundreds(102),
+        read(limit=2),
+        txn(delete(b"001", b"020")),
+        read(b"00001\0", limit=2, revision=102),
+        read(b"00001\0", limit=2),
+        read(b"00003\0", b"050", limit=2, revision=102),
+        txn(delete(b"0", b"z")),
+    ],
+    "a key that is too long to exist": [
+        read(LONG_KEY, b""),
+        ("KV/Txn", request(get(LONG_KEY), delete(LONG_KEY), when=[(LONG_KEY, IS_MISSING)])),
+    ],
+    "reads around a compaction": [
+        *[SHORT_VALUES] * 3,
+        *map(compact, (4, 2, 2, 1)),
+        *(read(revision=revision) for revision in (1, 2, 3, 4)),
+        *(txn(get(b"a", revision=revision)) for revision in (1, 2, 3, 4)),
+        compact(3),
+    ],
+}
+
+
+@pytest.mark.parametrize("name", PLAYS)
+def test_rare_calls_have_the_answers_of_etcd(pair, name):
+    """The gateway answers most of these with several calls to the nodes."""
+    assert_same(said(pair.kvorum, PLAYS[name]), said(pair.etcd, PLAYS[name]))
+
+
+@pytest.mark.parametrize("start", [-1, 1, 2])
+def test_a_watch_can_begin_at_a_compaction_and_not_before(pair, start):
+    """Elections and queues watch from the revision of their last read on."""
+    create = pb.WatchCreateRequest(key=b"a", start_revision=start)
+    etcd, kvorum = both = [Watching(connection) for connection in pair]
+
+    for one in both:
+        one.play([SHORT_VALUES, SHORT_VALUES, compact(2), pb.WatchRequest(create_request=create)])
+
+    assert etcd.call.until(lambda: len(etcd.call.messages) == 2)
+    assert kvorum.call.until(lambda: len(kvorum.call.messages) == 2)
+    assert kvorum.told() == etcd.told()
