@@ -5,7 +5,7 @@ import math
 from collections.abc import AsyncGenerator, AsyncIterator, Iterator
 from typing import Any
 
-from kvorum.actors.clerk.errors import Compacted, KvorumError, NotAllowed
+from kvorum.actors.clerk.errors import Compacted, KvorumError, NotAllowed, TooLarge
 from kvorum.gateways.etcd.calls import CallFailed, Context
 from kvorum.gateways.etcd.protobuf.etcdserverpb_pb2 import (
     WatchCreateRequest,
@@ -14,7 +14,7 @@ from kvorum.gateways.etcd.protobuf.etcdserverpb_pb2 import (
 )
 from kvorum.gateways.etcd.protobuf.mvccpb_pb2 import Event, KeyValue
 from kvorum.gateways.etcd.services.callers import CallerClerk
-from kvorum.gateways.etcd.services.errors import PERMISSION_DENIED, failure_of
+from kvorum.gateways.etcd.services.errors import PERMISSION_DENIED, TIMED_OUT, failed, failure_of
 from kvorum.gateways.etcd.services.kv import compaction, ranges
 from kvorum.gateways.etcd.services.view import ClusterView
 from kvorum.kv.client import op
@@ -362,6 +362,10 @@ class OneWatch:
     async def _fail(self, error: KvorumError) -> None:
         """Say why the watch has ended, once."""
         if not self._stream.forget(self):
+            return
+        if not isinstance(error, Compacted | NotAllowed | TooLarge):
+            # Clients resume the watches of a stream that has failed, but never a cancelled watch.
+            self._stream.fail(failed(TIMED_OUT))
             return
         service = self._stream.service
         response = WatchResponse(

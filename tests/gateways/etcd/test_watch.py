@@ -5,9 +5,9 @@ from typing import Any
 
 import pytest
 
-from kvorum.actors.clerk.errors import Compacted
+from kvorum.actors.clerk.errors import Compacted, Unavailable
 from kvorum.actors.config import NodeAddress
-from kvorum.gateways.etcd.calls import Context
+from kvorum.gateways.etcd.calls import CallFailed, Context, StatusCode
 from kvorum.gateways.etcd.protobuf.etcdserverpb_pb2 import (
     ResponseHeader,
     WatchCancelRequest,
@@ -160,3 +160,17 @@ def test_a_cancelled_watch_is_silent(keys, told):
     assert (refused.watch_id, refused.canceled) == (ALL_WATCHES, True)
     assert (end.watch_id, end.canceled, created.watch_id, created.created) == (7, True, 7, True)
     assert len(events.events) == 1
+
+
+def test_a_cluster_without_a_leader_cancels_no_watch(keys, told, monkeypatch):
+    """The stream fails instead: a client resumes its watches then, but never a cancelled one."""
+
+    def fail(*_: object):
+        raise Unavailable(b"", "no leader answered in time")
+
+    fill(keys, {"a": "1"})
+    monkeypatch.setattr(keys, "transitions", fail)
+
+    with pytest.raises(CallFailed) as failure:
+        told([create(start_revision=1), PROGRESS], 2)
+    assert failure.value.code == StatusCode.UNAVAILABLE
