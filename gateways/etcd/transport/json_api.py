@@ -61,7 +61,7 @@ class JsonApi:
             return await self._version()
         if request.path == "/health":
             return await self._health()
-        method = self._methods.get(request.path)
+        method = self._methods.get(_present_path(request.path))
         if method is None:
             return _text(404, "Not Found")
         if request.method != "POST":
@@ -83,18 +83,24 @@ class JsonApi:
         return _json(200, {"etcdserver": version, "etcdcluster": cluster})
 
     async def _health(self) -> HttpResponse:
-        """Whether a linearizable read succeeds."""
+        """Whether a linearizable read succeeds; if only users may read, whether a node leads."""
         try:
-            await self._ask(RANGE_PATH, {"key": "aGVhbHRo", "keys_only": True})
-        except CallFailed:
-            return _json(503, {"health": "false"})
+            await self._ask(RANGE_PATH, {"key": "aGVhbHRo", "keys_only": True}, hasleader="true")
+        except CallFailed as failed:
+            if failed.code != StatusCode.INVALID_ARGUMENT:  # "user name is empty"
+                return _json(503, {"health": "false"})
         return _json(200, {"health": "true"})
 
-    async def _ask(self, path: str, fields: dict[str, Any]) -> dict[str, Any]:
+    async def _ask(self, path: str, fields: dict[str, Any], **metadata: str) -> dict[str, Any]:
         method = self._methods[path]
         assert isinstance(method, UnaryMethod)
         request = ParseDict(fields, method.request())
-        return _as_json(await method.answer(request, Context({}, "")))
+        return _as_json(await method.answer(request, Context(metadata, "")))
+
+
+def _present_path(path: str) -> str:
+    """Clients also use the paths of etcd's earlier versions."""
+    return path.replace("/v3beta/", "/v3/", 1).replace("/v3/kv/lease/", "/v3/lease/", 1)
 
 
 async def _answer(method: Method, requests: list[Message], context: Context) -> HttpResponse:

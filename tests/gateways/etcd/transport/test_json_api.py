@@ -9,6 +9,8 @@ from google.protobuf.descriptor_pb2 import UninterpretedOption as Letter
 from google.protobuf.message import Message
 
 from kvorum.gateways.etcd.calls import CallFailed, Context, StatusCode, StreamMethod, UnaryMethod
+from kvorum.gateways.etcd.protobuf.etcdserverpb_pb2 import RangeRequest
+from kvorum.gateways.etcd.services.errors import NO_LEADER, USER_EMPTY, failed
 from kvorum.gateways.etcd.transport.json_api import JsonApi
 from kvorum.gateways.http import HttpRequest, HttpResponse
 
@@ -33,6 +35,7 @@ async def watch(
 API = JsonApi(
     [
         UnaryMethod("/test.KV/Put", "/v3/kv/put", Letter, put),
+        UnaryMethod("/test.Lease/LeaseRevoke", "/v3/lease/revoke", Letter, put),
         StreamMethod("/test.Watch/Watch", "/v3/watch", Letter, watch),
     ]
 )
@@ -111,3 +114,22 @@ def test_methods(path: str, body: str, status: int, answer: object):
 def test_refusals(method: str, path: str, headers: dict[str, str], body: bytes, status: int):
     """By HTTP's own codes, before any method is called."""
     assert asyncio.run(answer_to(HttpRequest(method, path, {}, headers, body)))[0] == status
+
+
+@pytest.mark.parametrize("path", ["/v3beta/kv/put", "/v3/kv/lease/revoke"])
+def test_older_paths_are_served(path: str):
+    """Clients still use them, as etcd still serves them."""
+    request = HttpRequest("POST", path, {}, {}, b'{"string_value": "YQ=="}')
+    assert asyncio.run(answer_to(request))[0] == 200
+
+
+@pytest.mark.parametrize(("fault", "status"), [(USER_EMPTY, 200), (NO_LEADER, 503)])
+def test_a_cluster_that_serves_only_users_is_healthy(fault, status: int):
+    """A load balancer has no password."""
+
+    async def refuse(_: Message, __: Context) -> Message:
+        raise failed(fault)
+
+    api = JsonApi([UnaryMethod("/test.KV/Range", "/v3/kv/range", RangeRequest, refuse)])
+
+    assert asyncio.run(api.answer(HttpRequest("GET", "/health", {}, {}, b""))).status == status
