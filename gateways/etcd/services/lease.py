@@ -1,10 +1,10 @@
 """etcd's Lease service: keys that end with their client."""
 
+import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator
 
 from kvorum.actors.clerk.async_clerk import AsyncClerk
-from kvorum.actors.clerk.errors import KvorumError
-from kvorum.gateways.etcd.calls import Context
+from kvorum.gateways.etcd.calls import CallFailed, Context, StatusCode
 from kvorum.gateways.etcd.protobuf.etcdserverpb_pb2 import (
     LeaseGrantRequest,
     LeaseGrantResponse,
@@ -23,7 +23,6 @@ from kvorum.gateways.etcd.services.errors import (
     LEASE_NOT_FOUND,
     LEASE_TTL_TOO_LARGE,
     failed,
-    failure_of,
 )
 from kvorum.gateways.etcd.services.view import ClusterView
 from kvorum.kv.client import op
@@ -32,14 +31,13 @@ from kvorum.kv.commands.leases import PAGE_LEASES, TTL_S_MAX
 TTL_S_MIN = 2
 """A shorter one is made longer, as by etcd with its defaults."""
 
-REMEMBERED_MAX = 10_000
-"""Leases of one stream whose time to live is remembered."""
-
 
 class LeaseService:
     """LeaseGrant, LeaseRevoke, LeaseKeepAlive, LeaseTimeToLive and LeaseLeases."""
 
-    def __init__(self, clerk: AsyncClerk, view: ClusterView) -> None:
+    def __init__(self, clerk: AsyncClerk, view: ClusterView, operator: AsyncClerk) -> None:
+        """The operator asks how long a renewed lease lives: its user may not read all its keys."""
+        self._operator = operator
         self._clerk = clerk
         self._view = view
 
@@ -49,7 +47,7 @@ class LeaseService:
         if ttl > TTL_S_MAX:
             raise failed(LEASE_TTL_TOO_LARGE)
         if request.ID < 0:
-            raise failed(LEASE_EXISTS)
+            raise CallFailed(StatusCode.INVALID_ARGUMENT, "the id of a lease may not be negative")
         dated = await self._clerk.call(op.dated(op.grant(ttl, request.ID)))
         revision, lease = dated
         if not lease:
@@ -68,25 +66,13 @@ class LeaseService:
         self, requests: AsyncIterator[LeaseKeepAliveRequest], context: Context
     ) -> AsyncGenerator[LeaseKeepAliveResponse, None]:
         """Renew each lease that is named; one that has ended gets the time to live 0."""
-        ttls: dict[int, int] = {}  # that of a lease never changes, so it is asked for once
         async for request in self._view.unless_leaderless(requests, context):
-            try:
-                yield await self._renew(request.ID, ttls)
-            except KvorumError as error:
-                raise failure_of(error) from None
-
-    async def _renew(self, lease: int, ttls: dict[int, int]) -> LeaseKeepAliveResponse:
-        dated = await self._clerk.call(op.dated(op.keep_alive(max(0, lease))))
-        revision, (is_alive,) = dated
-        if not is_alive:
-            ttls.pop(lease, None)
-        elif lease not in ttls:
-            remaining = await self._clerk.time_to_live(lease)
-            if len(ttls) >= REMEMBERED_MAX:
-                ttls.clear()
-            ttls[lease] = int(remaining.ttl) if remaining else 0
-        header = self._view.header(revision)
-        return LeaseKeepAliveResponse(header=header, ID=lease, TTL=ttls.get(lease, 0))
+            lease = max(0, request.ID)
+            (revision, (is_alive,)), found = await asyncio.gather(
+                self._clerk.call(op.dated(op.keep_alive(lease))), self._operator.time_to_live(lease)
+            )
+            ttl = int(found.ttl) if is_alive and found else 0
+            yield LeaseKeepAliveResponse(header=self._view.header(revision), ID=request.ID, TTL=ttl)
 
     async def time_to_live(
         self, request: LeaseTimeToLiveRequest, _: Context

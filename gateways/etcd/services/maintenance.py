@@ -3,13 +3,14 @@
 import asyncio
 import os
 from collections.abc import AsyncGenerator, AsyncIterator
+from contextlib import suppress
 from hashlib import sha256
 from tempfile import TemporaryFile
 from typing import BinaryIO
 from zlib import crc32
 
 from kvorum.actors.clerk.async_clerk import AsyncClerk
-from kvorum.actors.clerk.errors import Compacted
+from kvorum.actors.clerk.errors import Compacted, KvorumError
 from kvorum.actors.status import ask_counters
 from kvorum.gateways.etcd.calls import Context
 from kvorum.gateways.etcd.protobuf.etcdserverpb_pb2 import (
@@ -90,6 +91,8 @@ class MaintenanceService:
         encryption = self._view.encryption
         counters = await asyncio.to_thread(ask_counters, endpoint, ANSWER_S, encryption)
         size = (counters or {}).get("disk_bytes", 0)
+        with suppress(KvorumError):  # a member tells its status also if it cannot be read
+            await self._clerk.changes(level="stale", timeout=ANSWER_S)  # for the revision
         return StatusResponse(
             header=self._view.header(self._clerk.revision),
             version=VERSION,

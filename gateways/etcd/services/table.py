@@ -62,7 +62,8 @@ async def serving(
     own_first = sorted(nodes, key=lambda node: node.node_id != own)
     callers = CallerClerk(clerk.target._replace(endpoints=[node.client for node in own_first]))
     watches = WatchService(callers, view, progress_s)
-    kv, leases = KeyValueService(callers, view, quota, txn_ops_max), LeaseService(callers, view)
+    kv = KeyValueService(callers, view, quota, txn_ops_max)
+    leases = LeaseService(callers, view, clerk if clerk.target.credentials else callers)
     candidates = Candidates(kv, leases, watches)
     handlers = {
         **_of_keys(kv),
@@ -174,15 +175,18 @@ def _method(
 def _streaming(
     handler: Callable[..., AsyncGenerator[Message, None]], callers: CallerClerk
 ) -> Stream:
-    """The handler, as the user who calls."""
+    """The handler, as the user who calls, and with etcd's words for what goes wrong."""
 
     async def answer(
         requests: AsyncIterator[Message], context: Context
     ) -> AsyncGenerator[Message, None]:
         callers.enter(context)
-        async with aclosing(handler(requests, context)) as responses:
-            async for response in responses:
-                yield response
+        try:
+            async with aclosing(handler(requests, context)) as responses:
+                async for response in responses:
+                    yield response
+        except KvorumError as error:
+            raise failure_of(error) from None
 
     return answer
 

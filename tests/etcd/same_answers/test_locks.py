@@ -5,11 +5,14 @@ from google.protobuf.message import Message
 from kvorum.gateways.etcd.protobuf import etcdserverpb_pb2 as pb
 from kvorum.gateways.etcd.protobuf import v3electionpb_pb2 as election
 from kvorum.gateways.etcd.protobuf import v3lockpb_pb2 as lock
+from tests.cluster.harness.cluster import until
 from tests.etcd.same_answers.client import Call, EtcdConnection, shifted, told
 from tests.etcd.same_answers.plays import EVERYTHING, assert_same, begin
 
 SEVEN = election.LeaderKey(name=b"boss", key=b"boss/7", rev=4, lease=7)
 EIGHT = election.LeaderKey(name=b"boss", key=b"boss/8", rev=7, lease=8)
+
+PROCLAIMED = 5
 
 PLAY: list[tuple[str, Message]] = [
     ("Lock/Lock", lock.LockRequest(name=b"door", lease=7)),
@@ -41,12 +44,20 @@ def said(connection: EtcdConnection) -> list[str]:
         answers.append(f"{name} {request} -> {answer}")
     observing = connection.begin("Election/Observe")
     observing.send(election.LeaderRequest(name=b"next"))
-    first, second = (_campaign(connection, lease) for lease in (7, 8))
-    assert first.until(lambda: first.ended)
+    first = _campaign(connection, 7)
+    assert first.until(lambda: first.ended and observing.messages)
+    for _ in range(PROCLAIMED):  # all at once: the observer hears of each one
+        call = connection.begin("Election/Proclaim")
+        call.send(election.ProclaimRequest(leader=first.messages[0].leader, value=b"news"))
+        connection.finish(call)
+    assert observing.until(lambda: len(observing.messages) == 1 + PROCLAIMED)
+    second = _campaign(connection, 8)
+    waiting = pb.RangeRequest(key=b"next/8")
+    until(lambda: connection.ask("KV/Range", waiting).kvs, what="the second one waits")
     assert not second.until(lambda: second.ended, 0.2)
     connection.ask("KV/DeleteRange", pb.DeleteRangeRequest(key=b"next/7"))
     assert second.until(lambda: second.ended)
-    assert observing.until(lambda: len(observing.messages) == 2)
+    assert observing.until(lambda: len(observing.messages) == 2 + PROCLAIMED)
     return [*answers, *(str(told(answer.kv, base)) for answer in observing.messages)]
 
 

@@ -110,3 +110,16 @@ def test_a_watch_can_begin_at_a_compaction_and_not_before(pair, start):
     assert etcd.call.until(lambda: len(etcd.call.messages) == 2)
     assert kvorum.call.until(lambda: len(kvorum.call.messages) == 2)
     assert kvorum.told() == etcd.told()
+
+
+def test_a_lease_that_is_granted_again_has_its_new_time(pair):
+    """A client that heard the old one would renew too late."""
+    for connection in pair:
+        call = connection.begin("Lease/LeaseKeepAlive")
+        for ttl in (90, 30):
+            connection.ask("Lease/LeaseGrant", pb.LeaseGrantRequest(ID=3, TTL=ttl))
+            call.send(pb.LeaseKeepAliveRequest(ID=3))
+            call.until(call.messages.__len__)
+            connection.ask("Lease/LeaseRevoke", pb.LeaseRevokeRequest(ID=3))
+
+            assert ttl == call.messages.pop().TTL

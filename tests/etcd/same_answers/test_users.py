@@ -49,7 +49,6 @@ PUT_Z = pb.RequestOp(request_put=pb.PutRequest(key=b"z"))
 
 PLAY: list[tuple[str, Message]] = [
     # Nobody is known yet.
-    ("", pb.AuthStatusRequest()),
     ("", pb.AuthEnableRequest()),
     ("", pb.AuthDisableRequest()),
     ("", log_in("root", "p")),
@@ -100,7 +99,6 @@ PLAY: list[tuple[str, Message]] = [
     ("", pb.AuthEnableRequest()),
     ("", get(b"a")),
     ("", pb.PutRequest(key=b"a")),
-    ("", pb.AuthStatusRequest()),
     ("", pb.AuthUserListRequest()),
     ("", pb.AuthDisableRequest()),
     ("", pb.MemberListRequest()),
@@ -151,11 +149,9 @@ PLAY: list[tuple[str, Message]] = [
     ("ann", pb.PutRequest(key=b"c")),
     ("root", pb.AuthDisableRequest()),
     ("", pb.RangeRequest(key=b"a", keys_only=True, count_only=True)),
-    ("", pb.AuthStatusRequest()),
 ]
 
 NAMES = {
-    "AuthStatus": "Auth/AuthStatus",
     "AuthEnable": "Auth/AuthEnable",
     "AuthDisable": "Auth/AuthDisable",
     "Authenticate": "Auth/Authenticate",
@@ -193,7 +189,7 @@ def said(connection: EtcdConnection) -> list[str]:
     return answers
 
 
-OWN = {"header", "authRevision", "members"}
+OWN = {"header", "members"}
 
 
 def test_users_may_do_what_they_may_do_in_etcd(pair):

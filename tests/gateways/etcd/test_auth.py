@@ -53,6 +53,7 @@ async def gateway(cluster: Cluster) -> AsyncIterator[tuple[Ask, Ask]]:
 
 async def limit(call: Ask, refusal: Ask) -> None:
     """From a cluster without users to one that serves nobody else, and back."""
+    assert (await call(pb.StatusRequest())).header.revision == 1, "also in a gateway's first answer"
     enable, root = pb.AuthEnableRequest(), pb.AuthenticateRequest(name="root", password="r")
     assert await refusal(enable) == "root user does not exist"
     await call(pb.AuthUserAddRequest(name="root", password="r"))

@@ -4,7 +4,6 @@ The keys are those of etcd's Go client, so that both kinds of clients wait for e
 """
 
 import math
-from contextlib import suppress
 from typing import NamedTuple
 
 from kvorum.actors.clerk.errors import Compacted
@@ -89,34 +88,40 @@ class Candidates:
         delete = pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(key=key))
         return (await self.change_if_created(key, created, delete)).header
 
-    async def first(self, name: bytes) -> Found:
-        """Who has it."""
-        return await self._one(name, pb.RangeRequest.ASCEND)
+    async def first(self, name: bytes, revision: int = 0) -> Found:
+        """Who has it, or had it at that revision."""
+        return await self._one(name, pb.RangeRequest.ASCEND, revision=revision)
 
-    async def until_changed(self, key: bytes, revision: int, *, is_prefix: bool = False) -> None:
-        """Return when a key, or one that begins so, may have changed since that revision."""
+    async def until_changed(self, key: bytes, revision: int, *, is_prefix: bool = False) -> int:
+        """Wait until a key, or one that begins so, may have changed since that revision.
+
+        Returns the revision of the first change, or up to which there was none; 0: it is forgotten.
+        """
         if self._watches.watches >= WATCHES_MAX:
             raise failed(TOO_MANY_REQUESTS)
         last = _behind(key) if is_prefix else key + b"\0"
         waiting = self._watches.begin()
         try:
-            with suppress(Compacted):  # then it may have
-                changes = op.changes(key, last, revision, level="wait", timeout=math.inf)
-                await waiting.clerk.call(changes)
+            changes = op.changes(key, last, revision, level="wait", timeout=math.inf)
+            news = await waiting.clerk.call(changes)
+        except Compacted:
+            return 0
         finally:
             self._watches.end(waiting)
+        return news.events[0].revision if news.events else news.revision
 
     async def _last(self, name: bytes, created_max: int) -> Found:
         return await self._one(name, pb.RangeRequest.DESCEND, created_max)
 
     async def _one(
-        self, name: bytes, order: pb.RangeRequest.SortOrder, created_max: int = 0
+        self, name: bytes, order: pb.RangeRequest.SortOrder, created_max: int = 0, revision: int = 0
     ) -> Found:
         prefix = name + b"/"
         request = pb.RangeRequest(
             key=prefix,
             range_end=_behind(prefix),
             limit=1,
+            revision=revision,
             sort_target=pb.RangeRequest.CREATE,
             sort_order=order,
             max_create_revision=created_max,

@@ -2,12 +2,10 @@
 
 from collections.abc import AsyncGenerator, AsyncIterator
 
-from kvorum.actors.clerk.errors import KvorumError
 from kvorum.gateways.etcd.calls import CallFailed, Context, StatusCode
 from kvorum.gateways.etcd.protobuf import v3electionpb_pb2 as pb
 from kvorum.gateways.etcd.protobuf.etcdserverpb_pb2 import PutRequest, RequestOp
 from kvorum.gateways.etcd.services.coordination.candidates import Candidates
-from kvorum.gateways.etcd.services.errors import failure_of
 
 NOT_LEADER = CallFailed(StatusCode.UNKNOWN, "election: not leader")
 NO_LEADER = CallFailed(StatusCode.UNKNOWN, "election: no leader")
@@ -46,19 +44,16 @@ class ElectionService:
     ) -> AsyncGenerator[pb.LeaderResponse, None]:
         """Tell who leads, and each change of it."""
         async for request in requests:
-            told = 0
-            try:
-                while True:
-                    header, item = await self._candidates.first(request.name)
-                    if item is not None and item.mod_revision != told:
-                        told = item.mod_revision
-                        yield pb.LeaderResponse(header=header, kv=item)
-                    key = item.key if item else request.name + b"/"
-                    await self._candidates.until_changed(
-                        key, header.revision, is_prefix=item is None
-                    )
-            except KvorumError as error:
-                raise failure_of(error) from None
+            told = revision = 0
+            while True:
+                header, item = await self._candidates.first(request.name, revision)
+                if item is not None and item.mod_revision != told:
+                    told = item.mod_revision
+                    yield pb.LeaderResponse(header=header, kv=item)
+                key = item.key if item else request.name + b"/"
+                revision = await self._candidates.until_changed(
+                    key, revision or header.revision, is_prefix=item is None
+                )
 
     async def resign(self, request: pb.ResignRequest, _: Context) -> pb.ResignResponse:
         """Let the next client lead."""
