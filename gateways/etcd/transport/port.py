@@ -110,6 +110,8 @@ class FirstBytes(asyncio.Protocol):
 
 
 def _set_options(connection: socket.socket) -> None:
+    # asyncio sets this only for some listeners; without it an answer may wait 40 ms for an ACK.
+    connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     connection.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
     for name, value in TCP_OPTIONS.items():
         if option := getattr(socket, name, None):  # not every system has them all

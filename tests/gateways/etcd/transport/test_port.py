@@ -18,7 +18,7 @@ from kvorum.gateways.etcd.calls import (
     StreamMethod,
     UnaryMethod,
 )
-from kvorum.gateways.etcd.transport.connection import UNSENT_BYTES_MAX
+from kvorum.gateways.etcd.transport.connection import UNSENT_BYTES_MAX, GrpcConnection
 from kvorum.gateways.etcd.transport.grpc import framed
 from kvorum.gateways.etcd.transport.port import Port
 
@@ -291,3 +291,17 @@ async def ended(service: Service) -> None:
     async with asyncio.timeout(WITHIN_S):
         await service.ended.wait()
     service.ended.clear()
+
+
+def test_an_answer_does_not_wait_for_the_ack_of_the_last_one():
+    """Else a client that begins watches one after the other needs 40 ms for each."""
+
+    async def scene(_: Service, port: Port, client: GrpcClient) -> None:
+        await client.result(client.ask("Call", BytesValue()))
+
+        (connection,) = port.bounds
+        assert isinstance(connection, GrpcConnection)
+        accepted = connection._transport.get_extra_info("socket")
+        assert accepted.getsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY)
+
+    play(scene)
