@@ -23,6 +23,9 @@ ASK_S = 0.2
 
 TURN_S = 0.1
 
+LEADERLESS_TURNS = 10
+"""Streams that want a leader end after so many turns without one: they outlast an election."""
+
 FIRST_ANSWER_S = 2.0
 """So long the gateway waits for a first answer before it serves anyway."""
 
@@ -54,6 +57,7 @@ class ClusterView:
         self._cluster_id = 0
         self._term = 0
         self._leader = 0
+        self._leaderless_turns = 0
 
     @asynccontextmanager
     async def following(self) -> AsyncIterator[None]:
@@ -192,8 +196,9 @@ class ClusterView:
         if latest is not None:
             self._cluster_id = int(latest.cluster_id[:CLUSTER_ID_DIGITS] or "0", 16)
             self._term = max(self._term, latest.term)
-        led, self._leader = self._leader, leader_of(statuses, self.own)
-        if led and not self._leader:
+        self._leader = leader_of(statuses, self.own)
+        self._leaderless_turns = 0 if self._leader else self._leaderless_turns + 1
+        if self._leaderless_turns >= LEADERLESS_TURNS:
             for lost in self._waiting:
                 lost.set_result(None)
             self._waiting.clear()

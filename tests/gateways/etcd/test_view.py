@@ -1,8 +1,12 @@
 """gateways/etcd/services/view.py: whom a gateway takes for the leader."""
 
+import asyncio
+
 import pytest
 
-from kvorum.gateways.etcd.services.view import leader_of
+from kvorum.actors.encryption import Encryption
+from kvorum.gateways.etcd.calls import CallFailed, Context
+from kvorum.gateways.etcd.services.view import ClusterView, leader_of
 from kvorum.messages.client import Status
 
 
@@ -27,3 +31,26 @@ def test_the_leader(own: int | None, leader: int):
         status(3, leader=2, term=2),
     ]
     assert leader_of({answer.node: answer for answer in answers}, own) == leader
+
+
+def test_a_stream_outlasts_an_election_and_not_a_lost_majority(monkeypatch):
+    """Kubernetes lists everything again when its watches end."""
+    monkeypatch.setattr("kvorum.gateways.etcd.services.view.TURN_S", 0)
+
+    async def silence():
+        yield await asyncio.Event().wait()
+
+    async def run() -> None:
+        view = ClusterView([], lambda _: "", 1, Encryption())
+        seen = [2] * 5 + [0] * 4 + [3] * 20
+
+        def statuses():
+            return {1: status(1, seen.pop(0) if seen else 0, term=1)}
+
+        monkeypatch.setattr(view, "statuses", statuses)
+        async with asyncio.timeout(10), view.following():
+            with pytest.raises(CallFailed, match="no leader"):
+                await anext(view.unless_leaderless(silence(), Context({"hasleader": "true"}, "")))
+        assert not seen
+
+    asyncio.run(run())
