@@ -35,11 +35,16 @@ CERTAIN = {
     Reason.NOT_YET,
     Reason.UNACKNOWLEDGED,
     Reason.NOT_LOGGED_IN,
+    Reason.NOT_ALLOWED,
 }
 """Refusals of what is in no log, was overwritten there, or changed nothing. UNSEATED is none: the
 next leader may yet commit what that one has proposed (C1)."""
 
-GIVEN_UP = {Reason.TOO_LARGE: Why.TOO_LARGE, Reason.NOT_YET: Why.NOT_YET}
+GIVEN_UP = {
+    Reason.TOO_LARGE: Why.TOO_LARGE,
+    Reason.NOT_YET: Why.NOT_YET,
+    Reason.NOT_ALLOWED: Why.NOT_ALLOWED,
+}
 """Refusals of one operation, which would be refused again."""
 
 

@@ -18,6 +18,7 @@ from kvorum.kv.commands.spaces import CreateSpace, DropSpace, InSpace, ListSpace
 from kvorum.kv.commands.transaction import Transaction, are_light
 from kvorum.kv.commands.watch import Changes
 from kvorum.messages.client import Operation
+from kvorum.messages.meta import HOME
 from kvorum.messages.payload import TooNew
 
 LEVEL = 1
@@ -110,6 +111,14 @@ def level_of(operation: Operation) -> int:
     number, *fields = operation
     parts = getattr(make(OPERATIONS[number], fields), "parts", ())
     return max([SINCE.get(number, 1), *map(level_of, parts)])
+
+
+def written_key(operation: Operation, space: bytes = HOME.name) -> tuple[bytes, bytes] | None:
+    """The space and the key, if this is a write of one key; else only its execution can tell."""
+    command: Any = make(OPERATIONS[operation[0]], operation[1:])
+    if type(command) is InSpace:
+        return written_key(command.operation, command.name)
+    return (space, command.key) if operation[0] in _LIGHT_WRITES else None
 
 
 def fits_reserve(operation: Operation) -> bool:

@@ -33,6 +33,7 @@ from kvorum.kv.server.logins import SECOND_MS, Logins
 from kvorum.kv.server.proposals import OPERATION_COST, Gathered, Proposals, Waiting
 from kvorum.kv.server.reading import Reading
 from kvorum.kv.server.retention import Retention
+from kvorum.kv.state.access import GuardedKeys
 from kvorum.kv.state.feature_level import FeatureLevel
 from kvorum.kv.state.machine import FIRST_REVISION, Answer, Machine
 from kvorum.messages.client import (
@@ -308,11 +309,22 @@ class Server:
                 self.refuse(client, session, first + place, Reason.NOT_YET)
                 return
         user = self._logins.user_of(client, self.machine)
+        if user and (forbidden := self._first_forbidden(user, request)) is not None:
+            self.refuse(client, session, first + forbidden, Reason.NOT_ALLOWED)
+            return
         size += len(user or b"")  # the log has it, and the frame has not
         cost = size + OPERATION_COST * len(operations)
         size += OPERATION_OVERHEAD_BYTES * len(operations)
         writing = Execution(*request) if user is None else UserExecution(user, *request)
         self._let_in(Waiting(client, session, first, size, cost), writing)
+
+    def _first_forbidden(self, user: bytes, request: Writes) -> int | None:
+        """Only a leader that has applied an entry of its own term knows the latest roles."""
+        keys, applied = self.machine.keys_of(user), self.machine.applied
+        is_current = self.is_leader and applied.last_included_term == self._role.term
+        if is_current and isinstance(keys, GuardedKeys):
+            return keys.first_forbidden(request.operations)
+        return None
 
     def _on_opening(self, client: bytes, request: OpenSession, size: int) -> None:
         """A client that opens many sessions would end those that others use."""

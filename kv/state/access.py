@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from typing import Any, NoReturn
 
-from kvorum.kv.commands import OPERATIONS, command_of
+from kvorum.kv.commands import OPERATIONS, command_of, written_key
 from kvorum.kv.commands.definition import Keys, Rejected, make
 from kvorum.messages.access import (
     ADMIN,
@@ -223,6 +223,14 @@ class GuardedKeys:
     def drop_space(self, _: bytes) -> bool:
         """Forget a space."""
         _refuse()
+
+    def first_forbidden(self, operations: Iterable[Operation]) -> int | None:
+        """The place of the first write that names a key which this user may not write."""
+        for place, operation in enumerate(operations):
+            written = written_key(operation)
+            if written is not None and not self._allows_key(WRITE, *written):
+                return place
+        return None
 
     def _check_key(self, may: int, key: bytes) -> None:
         self._check(may, key, key + b"\0")

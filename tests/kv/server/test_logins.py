@@ -178,3 +178,13 @@ def test_the_name_of_a_user_counts_in_the_size_of_an_entry(node):
     node.says(ANN, *[Writes(2**62, 2**62, 2**62, ())] * REQUESTS_MAX)
 
     assert len(node.log) > 1
+
+
+@pytest.mark.parametrize("write", [op.put("k", "v"), op.in_space(USERS, op.delete(LIMITED))])
+def test_a_forbidden_write_does_not_enter_the_log(node, write):
+    """Ann may only read."""
+    node.says(ANN, Login(1, "ann", SECRET.hex()))
+    ((_, answer),) = node.says(ANN, Writes(9, 5, 5, ((0,), encode(write.command))))
+
+    assert isinstance(answer, Refused)
+    assert (answer.reason, answer.number, node.log) == (Reason.NOT_ALLOWED, 6, [])
