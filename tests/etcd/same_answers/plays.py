@@ -19,6 +19,7 @@ def begin(connection: EtcdConnection) -> int:
     for lease in LEASES:
         connection.ask("Lease/LeaseRevoke", pb.LeaseRevokeRequest(ID=lease))
         connection.ask("Lease/LeaseGrant", pb.LeaseGrantRequest(ID=lease, TTL=80))
+    connection.ask("KV/Put", pb.PutRequest(key=b"past"))  # so the first play has a past, as all
     found = connection.ask("KV/DeleteRange", NOTHING_LEFT)
     connection.ask("KV/Compact", pb.CompactionRequest(revision=found.header.revision))
     return int(found.header.revision)
