@@ -12,13 +12,13 @@ HEAD_BYTES = 9
 HEADERS, END_HEADERS, PADDED, PRIORITY = 1, 0x4, 0x8, 0x20
 
 AUTHORITY = 1
-"""Its place in HPACK's table."""
+"""The index of :authority in HPACK's static table."""
 
 CODES = {5: 10, 6: 26, 7: 32, 8: 6, 10: 5, 11: 3, 12: 2, 13: 6, 14: 2, 15: 3}
 """How many characters have a Huffman code of so many bits; codes are given out in order."""
 
 LENGTH_MAX = 126
-"""Of a value, so that its length is one byte: a longer one stays as it is."""
+"""The longest value whose length fits into one byte; a longer one is not replaced."""
 
 FRAME_BYTES_MAX = 16_384
 """The server takes no longer frames; nghttp2 refuses them."""
@@ -29,7 +29,7 @@ class FirstRequest:
 
     def __init__(self) -> None:
         self._received = b""
-        self._head = PREFACE_BYTES  # of what comes next
+        self._head = PREFACE_BYTES  # bytes of the next preface or frame header
         self._is_over = False
 
     def feed(self, data: bytes) -> bytes:

@@ -17,7 +17,7 @@ from kvorum.actors.log import EventLog
 from kvorum.actors.sockets import PortRefused, listen
 
 AGAIN_S = 1.0
-"""Before a port that was taken is tried again: an earlier gateway may be about to leave it."""
+"""The delay before a busy port is tried again: an earlier gateway may be about to release it."""
 
 STOP_S = 1.0
 """How long to wait for a gateway to stop; its thread ends with the process in any case."""

@@ -11,10 +11,10 @@ from urllib.parse import parse_qsl, urlsplit
 import h11
 
 HEAD_BYTES_MAX = 16_384
-"""Of a request's first line and headers: 431 beyond."""
+"""The most bytes of a request's first line and headers: 431 beyond."""
 
 CONNECTIONS_MAX = 256
-"""Of one server; for one more, the one whose last request is the oldest is closed."""
+"""The most connections of a server; a new one closes the one whose last request is the oldest."""
 
 IDLE_S = 75.0
 """A connection that sends no whole request for so long, or reads no answer, is closed."""

@@ -29,7 +29,7 @@ BUCKETS = range(14, 35)
 """The powers of two of nanoseconds at which a bucket of a histogram ends: 16 us to 17 s."""
 
 ANY = "*"
-"""At the end of a name: all counts that begin so, and the rest of their names is the label."""
+"""A wildcard at the end of a count's name; the part that it matches becomes the label."""
 
 
 class Definition(NamedTuple):
@@ -219,7 +219,7 @@ class NodeMetrics(Collector):
             yield [], counts
 
     def _buckets(self, name: str) -> list[tuple[str, float]]:
-        """How often it took at most so many seconds."""
+        """The buckets of a histogram: how many durations were at most so many seconds."""
         so_far = sum(self._counts.get(f"{name}_ns_{n}", 0) for n in range(BUCKETS.start))
         found: list[tuple[str, float]] = []
         for n in BUCKETS:

@@ -3,13 +3,13 @@
 from kvorum.messages.client import Status
 
 UNAPPLIED_MAX = 1_000
-"""Committed entries: a node that has more to apply has just started, and would let reads wait."""
+"""A node with more committed entries left to apply is not ready: reads would have to wait."""
 
 
 def why_not_healthy(status: Status | None) -> str:
     """Why the node should be restarted, or nothing; `status` is its answer, if there was one.
 
-    The answer comes from the KVServer, which has asked Raft: both actors turn.
+    The answer comes from the KVServer, which has asked Raft: so both actors are alive.
     """
     return "" if status else "the node does not answer at its client port"
 

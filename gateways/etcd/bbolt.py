@@ -1,6 +1,6 @@
 """Writes a file as etcd's store has it, for `etcdctl snapshot`: buckets of sorted keys.
 
-It is a B+ tree of pages, which bbolt writes: two copies of its head, a list of free pages, and
+It is a B+ tree of pages, which bbolt writes: two copies of its meta page, a list of free pages, and
 then leaves and branches. All numbers are little-endian.
 """
 
@@ -11,25 +11,25 @@ from typing import BinaryIO, NamedTuple
 PAGE_BYTES = 4_096
 
 HEAD = struct.Struct("<QHHI")
-"""Of a page: its number, its kind, how many elements it has, and how many more pages it takes."""
+"""A page's header: its number, its kind, the count of its elements and of its overflow pages."""
 
 BRANCH, LEAF, META, FREE = 1, 2, 4, 16
 
 LEAF_ELEMENT = struct.Struct("<IIII")
-"""Whether it is a bucket, how far away its key is, and how long its key and its value are."""
+"""An element of a leaf: whether it is a bucket, the key's offset, the lengths of key and value."""
 
 BRANCH_ELEMENT = struct.Struct("<IIQ")
-"""How far away its key is, how long that is, and the page below."""
+"""An element of a branch: the key's offset, the key's length, and the child page."""
 
 BUCKET = struct.Struct("<QQ")
-"""The page where its tree begins, and a number that etcd does not use."""
+"""A bucket: its root page, and a sequence number that etcd does not use."""
 
 STORE = struct.Struct("<IIIIQQQQQ")
-"""A mark, the version, the page size, nothing, the bucket of buckets, the page with the free ones,
-how many pages there are, and which transaction wrote this."""
+"""A meta page: magic number, version, page size, flags, root bucket, page of the free list,
+count of pages, and the id of the transaction that wrote it."""
 
 MARK, VERSION = 0xED0CDAED, 2
-FIRST_PAGES = 3  # two heads, and the free pages
+FIRST_PAGES = 3  # two meta pages and the free list
 
 Pairs = Iterable[tuple[bytes, bytes]]
 
@@ -119,12 +119,12 @@ class PageWriter:
 
 
 def _filled(data: bytes) -> bytes:
-    """With zeros up to the end of its last page."""
+    """Pad with zeros to a whole number of pages."""
     return data + bytes(-len(data) % PAGE_BYTES)
 
 
 def _fnv(data: bytes) -> int:
-    """The checksum of a head: FNV-1a with 64 bits."""
+    """The checksum of a meta page: FNV-1a with 64 bits."""
     found = 0xCBF29CE484222325
     for byte in data:
         found = (found ^ byte) * 0x100000001B3 % 2**64

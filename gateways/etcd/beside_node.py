@@ -11,10 +11,10 @@ from kvorum.actors.config import Config
 from kvorum.gateways.beside import Gateway
 
 AGAIN_S = 1.0
-"""Before a gateway that has ended is started again."""
+"""The delay before a gateway that has ended is started again."""
 
 REFUSED = 2
-"""Its exit code if the configuration is wrong: it has said why."""
+"""A gateway's exit code if its configuration is wrong; it has printed the reason."""
 
 
 def etcd_gateway(config: Config, name: str, command: Sequence[str]) -> list[Gateway]:

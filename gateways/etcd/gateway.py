@@ -16,7 +16,7 @@ from kvorum.gateways.etcd.services.table import serving
 from kvorum.gateways.etcd.transport.port import Port
 
 ASK_S = 2.0
-"""How long nodes have to say who they are."""
+"""How long the gateway waits for the nodes to identify themselves."""
 
 
 class ServedCluster(NamedTuple):

@@ -25,7 +25,7 @@ from kvorum.kv.commands.transaction import put_long
 from kvorum.launch.selection import select
 
 PAGE_KEYS = 200
-"""Of one answer of etcd, whose values may have 1.5 MiB each."""
+"""The keys in one answer of etcd; each value may have 1.5 MiB."""
 
 TIMEOUT_S = 30.0
 
@@ -57,7 +57,7 @@ class EtcdReader:
         self.count = int(found.get("count", 0))
 
     def pages(self) -> Iterator[list[EtcdKey]]:
-        """All of them, some at a time."""
+        """All keys, a page at a time."""
         first, is_more = b"\0", True
         while is_more:
             asked = _range(first, limit=PAGE_KEYS, revision=self.revision)
@@ -71,7 +71,7 @@ class EtcdReader:
             first = page[-1].key + b"\0" if page else first
 
     def ttl(self, lease: int) -> int:
-        """For how many seconds it was granted; 0: it has ended."""
+        """The seconds for which the lease was granted; 0 if it has expired."""
         found = self._call("lease/timetolive", {"ID": str(lease)})
         return int(found.get("grantedTTL", 0)) if int(found.get("TTL", 0)) >= 0 else 0
 
@@ -123,7 +123,7 @@ def _put(clerk: Clerk, etcd: EtcdReader, page: list[EtcdKey], leases: dict[int, 
     for lease in {key.lease for key in page} - leases.keys():
         ttl = etcd.ttl(lease)
         if ttl:
-            clerk.grant(ttl, lease)  # if it is there already, it stays as it is
+            clerk.grant(ttl, lease)  # an existing lease stays as it is
         leases[lease] = ttl > 0
     alive = [key for key in page if leases[key.lease]]
     clerk.batch(_put_one(*key) for key in alive)

@@ -14,7 +14,7 @@ EMPTY_BUCKETS = (
     *(b"alarm", b"auth", b"authRoles", b"authUsers"),
     *(b"cluster", b"members", b"members_removed"),
 )
-"""A new cluster fills them."""
+"""The buckets that stay empty: a new cluster fills them."""
 
 NUMBER = struct.Struct(">Q")
 
@@ -47,7 +47,7 @@ def _place(revision: int, place: int) -> bytes:
 
 
 def _lease(lease: int, ttl: int) -> bytes:
-    """Two numbers, as protobuf has them."""
+    """A lease's id and time to live, encoded as protobuf."""
     return b"\x08" + _varint(lease) + b"\x10" + _varint(ttl)
 
 

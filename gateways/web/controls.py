@@ -25,11 +25,11 @@ BUTTONS = {
 }
 
 HARMLESS = {"start", "resume", "heal"}
-"""These work also while no node says whether everybody is served."""
+"""These buttons also work while no node can say whether access is limited."""
 
 
 async def press(supervisor: str, node: str, action: str) -> tuple[bool, str]:
-    """Whether it was done, and a sentence."""
+    """Press a button; returns whether it worked, and a sentence for the user."""
     button = BUTTONS.get(action)
     if not supervisor:
         return False, "this node was not started by the launcher"

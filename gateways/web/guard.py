@@ -1,4 +1,4 @@
-"""Who may read keys and press buttons: the page that this node has served, and nobody else.
+"""Only the page that this node has served may read keys and press buttons.
 
 Any website can send requests to a port of its visitor's machine. It cannot read the answer of `/`,
 so it does not know the token. After DNS rebinding it could, but then the Host is another one.
@@ -23,7 +23,7 @@ SECURITY_HEADERS = (
     ("Cross-Origin-Resource-Policy", "same-origin"),
     ("Cache-Control", "no-store"),
 )
-"""Of every answer."""
+"""The headers of every answer."""
 
 
 def token_of(secret: bytes, node: str) -> str:
@@ -32,7 +32,7 @@ def token_of(secret: bytes, node: str) -> str:
 
 
 def hosts_of(host: str, port: int) -> frozenset[str]:
-    """What a browser may call this port."""
+    """The values of the header Host that this port accepts."""
     names = {host, "localhost", "127.0.0.1"}
     return frozenset(f"{name}:{port}" for name in names) | (names if port == 80 else frozenset())
 

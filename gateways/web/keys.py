@@ -19,23 +19,23 @@ LEVEL = "stale"
 TIMEOUT_S = 3.0
 LIMIT_MAX = 1_000
 LIST_PAGES_MAX = 10
-"""Of half a megabyte or one value: so much is read at most to show some lines."""
+"""The most pages that are read for one list; each has half a megabyte, or one value."""
 
 SAMPLE_BYTES = 96
-"""Of each value in a list."""
+"""How much of each value a list shows."""
 
 VALUE_BYTES = 65_536
-"""Of a value, if not all of it is asked for."""
+"""How much of a value is sent, unless the page asks for all of it."""
 
 COUNTED_MAX = 10 * COUNTED_KEYS
-"""Of many keys it is only told that there are at least so many: counting costs the node time."""
+"""Counting keys stops here, as it costs the node time; the page then shows a lower bound."""
 
 PAGES_MAX = 20
 REVISIONS_MAX = 100
-"""The latest ones of a key."""
+"""How many of a key's latest revisions are listed."""
 
 LEASES_MAX, KEYS_TOLD = 100, 3
-"""In a list of leases, and of the keys of each."""
+"""How many leases are listed, and how many keys of each."""
 
 Query = Mapping[str, str]
 
@@ -158,7 +158,7 @@ def _facts(item: Item) -> dict[str, Any]:
 
 
 def _bytes_in(query: Query, name: str) -> bytes:
-    """A text, or with 64 behind its name any bytes as base64."""
+    """A parameter's bytes: given as text, or as base64 if its name ends with 64."""
     if f"{name}64" in query:
         return b64decode(query[f"{name}64"])
     return query.get(name, "").encode()

@@ -38,7 +38,7 @@ COUNTERS_S = 1.0
 UNANSWERED_S = 1.0
 
 FRAMES_MAX = 50
-"""That wait for a viewer who does not read; then its stream ends, and its page connects again."""
+"""The most frames that wait for a slow viewer; then its stream ends, and its page reconnects."""
 
 
 class LiveCluster:
@@ -58,7 +58,7 @@ class LiveCluster:
         self.picture = ClusterPicture(config, node, time_ms)
         self._viewers: dict[Queue[bytes | None], int] = {}  # with the last event that each knows
         self._tasks: list[Task[None]] = []
-        self._asked: dict[str, int] = {}  # when, of nodes whose answer is due
+        self._asked: dict[str, int] = {}  # by node: when its unanswered question was sent
         self._answers: list[tuple[str, ClientReply, int, int]] = []  # asked and answered when
 
     async def frames(self) -> AsyncGenerator[bytes, None]:

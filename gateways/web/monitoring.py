@@ -12,13 +12,13 @@ from kvorum.gateways.readiness import why_not_healthy, why_not_ready
 from kvorum.messages.client import AskCounters, AskStatus, Counters, Status
 
 ANSWER_S = 0.8
-"""For the node's answer: a probe of Kubernetes waits for a second."""
+"""How long to wait for the node's answer: a probe of Kubernetes waits for a second."""
 
 PLAIN = "text/plain; charset=utf-8"
 
 
 class Monitoring:
-    """Asks the node beside it when it is asked itself."""
+    """Answers each request of monitoring by asking the gateway's own node."""
 
     def __init__(self, node: NodeAddress, encryption: Encryption) -> None:
         self._name = node.name

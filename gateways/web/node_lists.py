@@ -28,7 +28,7 @@ class NodeLists:
         return {"rows": history(samples, self._picture.names, self._picture.time(now_us()))}
 
     async def sessions(self) -> dict[str, Any]:
-        """Those that were used last. Every node knows all; the leader has the time of now."""
+        """The sessions used last. Every node knows all, but only the leader knows the time."""
         found = await self._clients()
         told = max(found, key=lambda name: self._picture.role(name) == LEADER, default="")
         return {

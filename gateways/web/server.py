@@ -26,7 +26,7 @@ BODY_BYTES_MAX = 65_536
 PAGE = Path(__file__).with_name("page")
 INDEX = "index.html"
 TOKEN_PLACE = b"{{token}}"
-"""In index.html; the page's scripts read it there."""
+"""The placeholder for the token in index.html; the page's scripts read the token there."""
 
 KINDS = {
     ".html": "text/html; charset=utf-8",
@@ -34,7 +34,7 @@ KINDS = {
     ".js": "text/javascript; charset=utf-8",
     ".svg": "image/svg+xml",
 }
-"""Of files; reading the system's table would take longer than the first answer may."""
+"""The content types of files; reading the system's table would delay the first answer."""
 
 JSON, STREAM = "application/json", "text/event-stream"
 NOTHING_HERE = "there is nothing here"

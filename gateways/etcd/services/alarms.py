@@ -1,7 +1,7 @@
 """Alarms of etcd: while one says that there is no space, nobody may set keys.
 
 Kvorum's nodes refuse changes by themselves when a disk is full: these alarms are raised by clients.
-Each is an empty space of that name, so it is replicated, and no key of a client.
+An alarm is stored as an empty space with its name: so it is replicated, and clients see no key.
 """
 
 import asyncio
@@ -20,7 +20,7 @@ LOOK_S = 0.5
 
 
 class Alarms:
-    """Those that are active, as far as this gateway has heard."""
+    """The active alarms, as far as this gateway knows them."""
 
     def __init__(self, clerk: AsyncClerk) -> None:
         self._clerk = clerk
@@ -28,7 +28,7 @@ class Alarms:
 
     @asynccontextmanager
     async def following(self) -> AsyncIterator[None]:
-        """Look for them again and again while the block runs."""
+        """Poll the alarms while the block runs."""
         following = asyncio.ensure_future(self._follow())
         try:
             yield
@@ -41,14 +41,14 @@ class Alarms:
             raise failed(NO_SPACE)
 
     async def active(self) -> list[AlarmMember]:
-        """All of them, now."""
+        """Read the active alarms from the cluster."""
         await self._look("linearizable")
         return self._active
 
     async def change(self, clerk: AsyncClerk, alarm: AlarmMember, *, is_active: bool) -> bool:
         """Raise an alarm or end it, with that clerk's rights; returns when all gateways know it.
 
-        False: it was so before.
+        Returns False if the alarm was in that state already.
         """
         name = f"{PREFIX}-{AlarmType.Name(alarm.alarm)}-{alarm.memberID}"
         if is_active:

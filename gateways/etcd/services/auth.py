@@ -67,7 +67,7 @@ class AuthService:
         return pb.AuthStatusResponse(header=self._header(), enabled=enabled, authRevision=1)
 
     async def add_user(self, request: pb.AuthUserAddRequest, _: Context) -> pb.AuthUserAddResponse:
-        """One without a password can log in only with a key of `kvorum keys`."""
+        """Add a user; without a password it can log in only with a key of `kvorum keys`."""
         if not request.name:
             raise failed(errors.USER_EMPTY)
         async with _saying(errors.USER_EXISTS):
@@ -77,7 +77,7 @@ class AuthService:
     async def delete_user(
         self, request: pb.AuthUserDeleteRequest, _: Context
     ) -> pb.AuthUserDeleteResponse:
-        """But not the last resort."""
+        """Delete a user, but not root while access is limited."""
         await self._keep_root(is_root=request.name == ROOT)
         async with _saying(errors.USER_NOT_FOUND):
             await self._users.remove(request.name)
@@ -86,13 +86,13 @@ class AuthService:
     async def change_password(
         self, request: pb.AuthUserChangePasswordRequest, _: Context
     ) -> pb.AuthUserChangePasswordResponse:
-        """The tokens of the old one end."""
+        """Change a password; the tokens of the old password become invalid."""
         async with _saying(errors.USER_NOT_FOUND):
             await self._users.set_password(request.name, request.password)
         return pb.AuthUserChangePasswordResponse(header=self._header())
 
     async def users(self, _: pb.AuthUserListRequest, __: Context) -> pb.AuthUserListResponse:
-        """All of them."""
+        """List all users."""
         names = [user.name for user in await self._users.users()]
         return pb.AuthUserListResponse(header=self._header(), users=names)
 
@@ -107,7 +107,7 @@ class AuthService:
     async def grant_role(
         self, request: pb.AuthUserGrantRoleRequest, _: Context
     ) -> pb.AuthUserGrantRoleResponse:
-        """Give a role to a user; that of root is always there."""
+        """Give a role to a user; the role root always exists."""
         await self._roles_of(request.user, errors.USER_NOT_FOUND)
         if request.role == ROOT:
             everything = (Permission(ADMIN, None),)
@@ -129,7 +129,7 @@ class AuthService:
         return pb.AuthUserRevokeRoleResponse(header=self._header())
 
     async def add_role(self, request: pb.AuthRoleAddRequest, _: Context) -> pb.AuthRoleAddResponse:
-        """One that allows nothing yet."""
+        """Add a role that allows nothing yet."""
         if not request.name:
             raise failed(errors.ROLE_EMPTY)
         async with _saying(errors.ROLE_EXISTS):
@@ -139,14 +139,14 @@ class AuthService:
     async def delete_role(
         self, request: pb.AuthRoleDeleteRequest, _: Context
     ) -> pb.AuthRoleDeleteResponse:
-        """Take it from all users, too."""
+        """Delete a role, and take it from all users."""
         await self._keep_root(is_root=request.role == ROOT)
         async with _saying(errors.ROLE_NOT_FOUND):
             await self._users.remove_role(request.role)
         return pb.AuthRoleDeleteResponse(header=self._header())
 
     async def roles(self, _: pb.AuthRoleListRequest, __: Context) -> pb.AuthRoleListResponse:
-        """All of them."""
+        """List all roles."""
         return pb.AuthRoleListResponse(header=self._header(), roles=await self._users.roles())
 
     async def role(self, request: pb.AuthRoleGetRequest, _: Context) -> pb.AuthRoleGetResponse:
@@ -204,7 +204,7 @@ class AuthService:
         raise failed(missing)
 
     async def _own_roles(self) -> list[str]:
-        """Those of the user who calls."""
+        """The roles of the calling user."""
         name = await self._clerk.user()
         return next((user.roles for user in await self._all_users.users() if user.name == name), [])
 
@@ -213,14 +213,14 @@ class AuthService:
             raise failed(errors.ROLE_NOT_FOUND)
 
     async def _keep_root(self, *, is_root: bool) -> None:
-        """While only users are served, root stays what it is."""
+        """Refuse to remove root or its role while access is limited."""
         if is_root and await self._is_enabled():
             raise failed(errors.INVALID_MANAGEMENT)
 
 
 @asynccontextmanager
 async def _saying(fault: Fault) -> AsyncIterator[None]:
-    """What etcd says where Kvorum finds nothing, or something that should not be there."""
+    """Turn a LookupError or ValueError of the block into this error of etcd."""
     try:
         yield
     except (LookupError, ValueError):

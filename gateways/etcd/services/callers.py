@@ -1,4 +1,4 @@
-"""Who calls: each call of etcd's API is made with the rights of the user whose token comes with it.
+"""Each call of etcd's API is made with the rights of the user whose token it carries.
 
 A token is the user's name and the secret that its password stands for. So every gateway knows it,
 also one that has just started, and it is worth nothing once the password is changed.
@@ -20,15 +20,15 @@ from kvorum.kv.commands.definition import Request
 T = TypeVar("T")
 
 CALLERS_MAX = 100
-"""Users with connections of their own. A token that no node has served loses them first, as anybody
-can invent tokens; else the one that was quiet for longest."""
+"""The most users with connections of their own. Beyond it, a token that no node has accepted is
+dropped first, as anybody can invent tokens; else the one that was idle longest."""
 
 TOKEN: ContextVar[str] = ContextVar("token", default="")
-"""That of the present call; empty: it came without one."""
+"""The token of the current call; empty if it has none."""
 
 
 class CallerClerk(AsyncClerk):
-    """In each call the clerk of its user, and of nobody without a token."""
+    """Passes each call to the clerk of its user; a call without a token is anonymous."""
 
     def __init__(self, target: Target) -> None:
         """The operator of the target speaks for users that a certificate names."""
@@ -41,12 +41,12 @@ class CallerClerk(AsyncClerk):
 
     @property
     def token(self) -> str:
-        """Who calls."""
+        """The token of the current call."""
         return TOKEN.get()
 
     @property
     def revision(self) -> int:
-        """The latest that any answer has told of."""
+        """The latest revision that any answer has reported."""
         return max(self._nobody.revision, self._present().revision)
 
     def enter(self, context: Context) -> None:
@@ -58,7 +58,7 @@ class CallerClerk(AsyncClerk):
         TOKEN.set(token)
 
     def call(self, request: Request[T]) -> Future[T]:
-        """As the present user."""
+        """Make a call as the current user."""
         return self._present().call(request)
 
     def another(self) -> AsyncClerk:
@@ -66,14 +66,14 @@ class CallerClerk(AsyncClerk):
         return AsyncClerk(self.target, login=_credentials(self.token))
 
     async def user(self) -> str:
-        """Who calls, as the nodes have confirmed; empty: nobody that they know."""
+        """The caller's name, as the nodes have confirmed it; empty for an unknown caller."""
         await self.spaces()  # any question that every user may ask
         return self.token.rpartition(".")[0]
 
     async def log_in(self, name: str, password: str) -> str:
         """The token of a user.
 
-        It has a thread and a loop of its own: a password takes 50 ms of a core.
+        The login has a thread and a loop of its own: hashing a password takes 50 ms of a core.
         """
         return await asyncio.to_thread(asyncio.run, self._log_in(name, password))
 

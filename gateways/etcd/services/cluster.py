@@ -1,4 +1,4 @@
-"""etcd's Cluster service: who belongs to the cluster."""
+"""etcd's Cluster service: lists and changes the members."""
 
 from collections.abc import Sequence
 from contextlib import suppress
@@ -35,10 +35,10 @@ from kvorum.gateways.etcd.services.view import ClusterView
 from kvorum.messages.client import ListedMember
 
 CHANGE_S = 5.0
-"""So long a change may take until the nodes tell of it."""
+"""How long to wait until the nodes report a change."""
 
 LAG_MAX = 1_000
-"""A learner that lacks no more entries has caught up, and may vote."""
+"""A learner that lacks at most this many entries has caught up, and may vote."""
 
 
 async def introduce(clerk: AsyncClerk, view: ClusterView, own: NodeAddress) -> None:
@@ -66,7 +66,7 @@ class ClusterService:
         self._view = view
 
     async def members(self, request: MemberListRequest, _: Context) -> MemberListResponse:
-        """The nodes, and where their gateways are found: clients go on there."""
+        """List the nodes with the URLs of their gateways, to which clients may then connect."""
         revision = self._clerk.revision
         if request.linearizable:
             revision = (await self._clerk.changes()).revision
@@ -75,7 +75,7 @@ class ClusterService:
     async def add(self, request: MemberAddRequest, _: Context) -> MemberAddResponse:
         """Expect a node at that address, under the id in the answer.
 
-        It may be started then, and has no name before.
+        The node may be started afterwards; until then it has no name.
         """
         peer = self._free_address(request.peerURLs)
         node = self._view.free_id()
@@ -113,7 +113,7 @@ class ClusterService:
         return MemberUpdateResponse(header=header, members=self._members())
 
     async def promote(self, request: MemberPromoteRequest, _: Context) -> MemberPromoteResponse:
-        """Let a learner vote, if it has caught up; all others do so by themselves."""
+        """Let a learner vote if it has caught up; other new members need no promotion."""
         member, statuses = self._member(request.ID), self._view.statuses()
         if member.kind != "learner":
             raise failed(MEMBER_NOT_LEARNER)
@@ -128,7 +128,7 @@ class ClusterService:
         return MemberPromoteResponse(header=header, members=self._members())
 
     def _free_address(self, urls: Sequence[str], node: int = 0) -> str:
-        """The host and the port in the only URL, at which no node but this one is."""
+        """The host and port of the only URL; no other node may have that address."""
         (peer,) = map(_address_in, urls) if len(urls) == 1 else ("",)
         if not peer:
             raise failed(MEMBER_BAD_URLS)
@@ -146,7 +146,7 @@ class ClusterService:
         raise failed(MEMBER_NOT_FOUND)
 
     def _members(self) -> list[Member]:
-        """Also those that do not answer, or were not started yet."""
+        """All members, including those that do not answer or were not started yet."""
         return [
             Member(
                 ID=node,
@@ -165,7 +165,7 @@ class ClusterService:
 
 
 def _address_in(url: str) -> str:
-    """The host and the port of a URL; nothing, if it is none, or has more than these."""
+    """The host and port of a URL; empty if the URL is invalid or has further parts."""
     try:
         scheme, address, *rest = urlsplit(url)
         port = urlsplit(url).port

@@ -107,14 +107,14 @@ _BY_ERROR: dict[type[KvorumError], Fault] = {
 
 
 def failed(fault: Fault) -> CallFailed:
-    """To be raised."""
+    """The exception for this fault."""
     return CallFailed(*fault)
 
 
 def failure_of(error: KvorumError) -> CallFailed:
-    """What etcd says of this.
+    """The error that etcd would report for this error of Kvorum.
 
-    All others have timed out. That also stands for an unknown outcome: etcd's clients do not repeat
-    a write after it, and do not take it for undone.
+    Any error without a counterpart becomes a timeout. That also stands for an unknown outcome:
+    etcd's clients neither repeat such a write nor assume that it failed.
     """
     return failed(_BY_REASON.get(error.reason) or _BY_ERROR.get(type(error), TIMED_OUT))

@@ -29,7 +29,7 @@ from kvorum.kv.client import op
 from kvorum.kv.commands.leases import PAGE_LEASES, TTL_S_MAX
 
 TTL_S_MIN = 2
-"""A shorter one is made longer, as by etcd with its defaults."""
+"""A shorter time to live is raised to this, as etcd does by default."""
 
 
 class LeaseService:

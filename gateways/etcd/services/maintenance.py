@@ -46,16 +46,16 @@ from kvorum.gateways.etcd.services.view import ClusterView
 from kvorum.gateways.etcd.snapshot import write_snapshot
 
 VERSION = "3.5.21"
-"""That of etcd: from 3.5.13 on, Kubernetes asks for the progress of watches."""
+"""The version of etcd to report: from 3.5.13 on, Kubernetes asks for the progress of watches."""
 
 ANSWER_S = 1.0
 """How long to wait for a node's counters."""
 
 MOVE_S = 5.0
-"""So long the new leader may take."""
+"""How long MoveLeader waits for the new leader."""
 
 BLOB_BYTES = 65_536
-"""Of a snapshot, in one message."""
+"""The bytes of a snapshot in one message."""
 
 
 class MaintenanceService:
@@ -145,7 +145,7 @@ class MaintenanceService:
             yield SnapshotResponse(blob=digest.digest())
 
     async def _write_snapshot(self, file: BinaryIO) -> int:
-        """How many bytes it has."""
+        """Write the snapshot; returns its size in bytes."""
         everything = RangeRequest(key=ranges.NO_END, range_end=ranges.NO_END)
         found = await RangeReader(self._clerk).read(everything, "linearizable")
         revision, keys = found.revision, found.result.kvs

@@ -14,7 +14,7 @@ class Quota:
     """
 
     def __init__(self, clerk: AsyncClerk, alarms: Alarms, bytes_max: int) -> None:
-        """With bytes_max 0 only alarms and full disks end the space."""
+        """With bytes_max 0 there is no quota: only alarms and full disks refuse writes."""
         self._clerk = clerk
         self._alarms = alarms
         self._bytes_max = bytes_max

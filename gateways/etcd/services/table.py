@@ -175,7 +175,7 @@ def _method(
 def _streaming(
     handler: Callable[..., AsyncGenerator[Message, None]], callers: CallerClerk
 ) -> Stream:
-    """The handler, as the user who calls, and with etcd's words for what goes wrong."""
+    """Wrap a handler: it runs as the calling user, and its errors become etcd's."""
 
     async def answer(
         requests: AsyncIterator[Message], context: Context
@@ -194,7 +194,7 @@ def _streaming(
 def _answering(
     handler: Callable[..., Awaitable[Message]], view: ClusterView, callers: CallerClerk
 ) -> Unary:
-    """The handler, with etcd's words for what goes wrong."""
+    """Wrap a handler: its errors become etcd's."""
 
     async def answer(request: Message, context: Context) -> Message:
         view.check(context)

@@ -16,7 +16,7 @@ from kvorum.messages.client import ListedMember, Status
 Message = TypeVar("Message")
 
 REQUIRE_LEADER = "hasleader"
-"""The metadata of a client that wants an error where it could only wait."""
+"""With this metadata a client asks for an error instead of waiting for a leader."""
 
 ASK_S = 0.2
 """Each node is asked for its status so often."""
@@ -27,7 +27,7 @@ LEADERLESS_TURNS = 10
 """Streams that want a leader end after so many turns without one: they outlast an election."""
 
 FIRST_ANSWER_S = 2.0
-"""So long the gateway waits for a first answer before it serves anyway."""
+"""How long the gateway waits for a first answer before it serves anyway."""
 
 CLUSTER_ID_DIGITS = 16
 """etcd's cluster ids have 64 bits: the first half of a Kvorum cluster's."""
@@ -43,7 +43,7 @@ class ClusterView:
         own: int | None,
         encryption: Encryption,
     ) -> None:
-        """Where clients of etcd's API find a node, empty: nowhere; own: the node that this is.
+        """`url_of` gives the URL of a node's gateway, if any; `own` is this gateway's node.
 
         A gateway that stands apart from the nodes is none of them, and answers for the leader.
         """
@@ -86,7 +86,7 @@ class ClusterView:
         return self.own or self._leader
 
     def header(self, revision: int) -> ResponseHeader:
-        """That of an answer which is true of this revision."""
+        """The header of an answer at this revision."""
         return ResponseHeader(
             cluster_id=self._cluster_id,
             member_id=self.own or self._leader,
@@ -126,7 +126,7 @@ class ClusterView:
             self._waiting.discard(lost)
 
     async def until(self, is_so: Callable[[], object], timeout_s: float | None = None) -> bool:
-        """Wait until the nodes tell that it is so; False if they do not in time."""
+        """Wait until the nodes' answers meet the condition; False after the timeout."""
         with suppress(TimeoutError):
             async with asyncio.timeout(timeout_s):
                 while not is_so():
@@ -134,7 +134,7 @@ class ClusterView:
         return bool(is_so())
 
     def members(self) -> list[ListedMember]:
-        """Who belongs to the cluster."""
+        """The members of the cluster."""
         listed = self._listed()
         if not listed:
             return [
@@ -153,13 +153,13 @@ class ClusterView:
         return next((member for member in self._listed() if member.node == node), None)
 
     def _listed(self) -> Sequence[ListedMember]:
-        """All that are or were members, by the node that knows most."""
+        """All present and former members, from the most up-to-date node."""
         answers = self._poller.answers().values()
         latest = max(answers, key=lambda answer: answer.status.applied_index, default=None)
         return latest.members if latest else ()
 
     def _named(self, member: ListedMember) -> ListedMember:
-        """What only the configuration tells of it, too."""
+        """The member, with a missing name or address filled in from the configuration."""
         node = self.nodes.get(member.node)
         if node is None:
             return member
@@ -208,9 +208,9 @@ class ClusterView:
 
 
 def leader_of(statuses: Mapping[int, Status], own: int | None) -> int:
-    """The node that leads: as the own node has it, since clients of one that is cut off must leave.
+    """The leader as the gateway's own node knows it: clients must leave a node that is cut off.
 
-    Apart from the nodes, that of the latest term; it may be a node that nobody has listed.
+    A gateway without a node takes the leader of the latest term, which may not be listed yet.
     """
     if own is not None:
         return statuses[own].leader if own in statuses else 0
@@ -219,5 +219,5 @@ def leader_of(statuses: Mapping[int, Status], own: int | None) -> int:
 
 
 async def _next(messages: AsyncIterator[Message]) -> Message | None:
-    """None behind the last."""
+    """The next message; None after the last one."""
     return await anext(messages, None)

@@ -26,17 +26,17 @@ PROGRESS_S = 60.0
 are too long: no more history is kept, and a client goes on from what it has heard."""
 
 WATCHES_MAX = 50_000
-"""Of a gateway: a node lets no more reads wait."""
+"""The most watches of a gateway, since a node limits its waiting reads."""
 
 OF_CLERK_MAX = 8_000
-"""A node lets no more reads of one clerk wait, and each of them up to a minute after its watch has
-ended. So a clerk serves so many watches, and the next ones get another clerk."""
+"""The watches that one clerk serves; further ones get another clerk. A node limits the waiting
+reads of a clerk, and a read may wait for a minute after its watch has ended."""
 
 RESPONSES_MAX = 16
-"""Of one connection, until its client takes them; then its watches wait."""
+"""The most responses that wait for the client of one connection; then its watches pause."""
 
 RECENT_S = 0.02
-"""So old may be what a new watch takes for the present."""
+"""A new watch may take a revision of this age for the current one."""
 
 TOGETHER_BYTES_MAX = 16_777_216
 """A watch that is behind gets events of several revisions in one response, up to so much."""
@@ -45,10 +45,10 @@ FRAGMENT_BYTES_MAX = 1_572_864
 """Where a client allows to split a response, no part is longer."""
 
 FRAGMENT_OVERHEAD_BYTES, EVENT_OVERHEAD_BYTES = 128, 8
-"""Of a response, and of each event in it."""
+"""The bytes that a response, and each event in it, add to the keys and values."""
 
 ALL_WATCHES = -1
-"""In the place of a watch's id."""
+"""The watch id of a response that concerns all watches of a stream."""
 
 EMPTY_RANGE = "mvcc: watcher range is empty"
 DUPLICATE_ID = "mvcc: duplicate watch ID provided on the WatchStream"
@@ -61,8 +61,8 @@ class WaitingClerk:
     def __init__(self, clerk: CallerClerk) -> None:
         self.token = clerk.token
         self.clerk = clerk.another()
-        self.begun = 0  # watches
-        self.left = 0  # of these
+        self.begun = 0  # watches that this clerk has begun
+        self.left = 0  # watches that have not ended yet
 
 
 class WatchService:
@@ -113,7 +113,7 @@ class WatchService:
         waiting.left -= 1
         self.watches -= 1
         if waiting.token and not waiting.left and self._waiting.get(waiting.token) is waiting:
-            del self._waiting[waiting.token]  # that of nobody stays, as most have no token
+            del self._waiting[waiting.token]  # the anonymous clerk stays: most calls use it
         if self._waiting.get(waiting.token) is not waiting:
             self._close_unless_used(waiting)
 
@@ -127,7 +127,7 @@ class WatchService:
             waiting.clerk.close()
 
     async def recent_revision(self) -> int:
-        """That of the store, or of a moment ago, but none before the last answer of this gateway.
+        """A recent revision of the store, never older than this gateway's last answer.
 
         Clients begin thousands of watches one after the other, and a member of etcd lags as well.
         """
@@ -179,7 +179,7 @@ class WatchStream:
         self.responses.put_nowait(failure)
 
     def forget(self, watch: "OneWatch") -> bool:
-        """It has ended; False if that was known."""
+        """Forget a watch that has ended; False if it was forgotten already."""
         if self._watches.get(watch.watch_id) is not watch:
             return False
         del self._watches[watch.watch_id]
@@ -193,7 +193,7 @@ class WatchStream:
             self.forget(watch)
 
     async def _create(self, request: WatchCreateRequest) -> None:
-        """All that is changed after the revision of the first response will be told."""
+        """Create a watch: it reports all changes after the revision of its first response."""
         now = await self.service.recent_revision()
         response = WatchResponse(header=self.service.view.header(now), created=True)
         reason = self._reason_against(request) or await self.service.refusal(request, now)
@@ -241,7 +241,7 @@ class WatchStream:
 
 
 class OneWatch:
-    """One of them: it asks for the next events when its client has taken the last ones."""
+    """A watch asks for the next events when its client has taken the last ones."""
 
     def __init__(
         self, stream: WatchStream, watch_id: int, request: WatchCreateRequest, after: int
@@ -298,7 +298,7 @@ class OneWatch:
             news.cancel()
 
     async def _tell_progress(self) -> None:
-        """Nothing was to be told for a while: say until when."""
+        """Tell the client of a quiet watch up to which revision nothing has changed."""
         has_sent, self._has_sent = self._has_sent, False
         if has_sent:
             return
@@ -309,7 +309,7 @@ class OneWatch:
             await self._stream.responses.put(WatchResponse(header=header, watch_id=self.watch_id))
 
     def _ask(self, level: str, after: int | None = None) -> Request[Any]:
-        """What was changed since; with the level "wait" as soon as there is something."""
+        """The request for the next changes; with the level "wait" it waits until there is one."""
         filters = self._request.filters
         request: Request[Any] = op.changes(
             *self._range,

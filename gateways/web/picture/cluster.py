@@ -30,10 +30,10 @@ LATE_US = 2_000_000
 """Messages that are older when they become known are only kept for a replay."""
 
 SAMPLES_PER_S = 16
-"""Of appends, and of rounds of reads."""
+"""How many appends, and rounds of reads, are sampled in a second."""
 
 STARTED_MS = 600_000
-"""A start that was longer ago is no news to somebody who begins to look."""
+"""A new viewer is not told of a node's start that is older than this."""
 
 DRIFT_US = 10
 """Two clocks may drift apart by so much between two answers."""
@@ -48,7 +48,7 @@ MEMBERS = {
     "learner": "{} learns; it does not vote",
     "removed": "{} was removed",
 }
-"""What has happened when a member is of another kind than before."""
+"""The sentence for each change of a member's kind."""
 
 STATES = {
     "stopped": "stopped",
@@ -59,7 +59,7 @@ STATES = {
     "paused": "paused",
     "cut off": "cut off",
 }
-"""What the supervisor's word for a node's process means here; of one that runs the node tells."""
+"""A node's state for each state of its process; a running node reports its own."""
 
 
 @dataclass(slots=True)
@@ -85,7 +85,7 @@ class ClusterPicture:
     """What the page shows."""
 
     def __init__(self, config: Config, node: NodeAddress, time_ms: float) -> None:
-        """`time_ms` leads from the gateway's clock to the time of day."""
+        """`time_ms` converts the gateway's clock to the time of day."""
         self.news = {other.name: NodeNews() for other in config.nodes}
         self.events = ClusterEvents()
         self.votes: deque[Message] = deque(maxlen=VOTES_MAX)
@@ -99,12 +99,12 @@ class ClusterPicture:
         self._node = node
         self._dialogue = Dialogue()
         self._lag = Lag()
-        self._progress = (0, 0)  # when `every` was chosen, and of how much
+        self._progress = (0, 0)  # when `every` was chosen, and the progress at that time
         self._since = 0
         self._kinds: dict[int, str] = {}  # what each member is, as the leader knows
 
     def resume(self, now: int) -> None:
-        """Nobody has asked the nodes for a while: that they were not heard says nothing."""
+        """Go on after a time without viewers: no node was asked, so none counts as silent."""
         self._since = now
 
     def on_live(self, name: str, live: Live, asked_at: int, now: int) -> None:
@@ -128,7 +128,7 @@ class ClusterPicture:
             self._choose_sample(now, news.live["last"] + news.live["rounds"])
 
     def on_status(self, name: str, status: Status, now: int) -> None:
-        """A node's answer to AskStatus; one that waits for others has no other."""
+        """A node's answer to AskStatus, the only question that it answers during the founding."""
         news = self.news[name]
         news.status, news.heard_at = status, now
 
@@ -242,14 +242,14 @@ class ClusterPicture:
         }
 
     def _on_snapshot(self, name: str, at: float) -> None:
-        """Whom this node sends a snapshot, if anybody."""
+        """Note to which nodes this node sends a snapshot."""
         sending = self._snapshot(self.news[name]) or {}
         target = sending.get("to")
         sentence = f"{target} gets a snapshot; {name}'s log does not go back so far"
         self.events.on_fact(at, name, "snapshot", target, sentence if target else "")
 
     def _on_started(self, name: str, at: int, now: float) -> None:
-        """Of a start that somebody sees, on_state tells."""
+        """Report a recent start that no viewer saw; on_state reports all others."""
         if now - STARTED_MS < at < self.time(self._since):
             self.events.on_started(at, name)
 
@@ -265,7 +265,7 @@ class ClusterPicture:
         return None
 
     def _is_gone(self, node: NodeAddress, now: int) -> bool:
-        """Whether it was removed, and has stopped since."""
+        """Whether the node was removed, and has stopped since."""
         is_removed = self._kinds.get(node.node_id) == "removed"
         return is_removed and self.state(node.name, now) != "answers"
 
@@ -291,7 +291,7 @@ class ClusterPicture:
         )
 
     def _choose_sample(self, now: int, progress: int) -> None:
-        """Powers of two: nodes that are asked through several pages mostly hear the same."""
+        """Choose the sampling rate: a power of two, so that several pages mostly agree on it."""
         at, before = self._progress
         if now - at >= 1_000_000:
             per_s = max(0, progress - before) * 1_000_000 // (now - at) if at else 0
@@ -300,9 +300,9 @@ class ClusterPicture:
 
 
 def _offset(news: NodeNews, clock: int, asked_at: int, now: int) -> int:
-    """What leads from the node's clock to ours.
+    """The offset from the node's clock to the gateway's.
 
-    It has looked at its clock between our question and its answer; the quickest answer tells most.
+    The node read its clock between question and answer, so the quickest answer is the most precise.
     On one machine both clocks are the same.
     """
     offset, error = (asked_at + now) // 2 - clock, (now - asked_at) // 2 + 1

@@ -15,7 +15,7 @@ ALONE_US = 300_000
 """After this time the other half will not come."""
 
 HALVES_MAX = 20_000
-"""That wait for the other one; beyond, the oldest count as alone."""
+"""The most halves that wait for their other half; beyond it, the oldest count as alone."""
 
 
 class Message(NamedTuple):
@@ -50,7 +50,7 @@ class Dialogue:
         self._waiting: deque[_Half] = deque()  # in the order in which they came
 
     def add(self, node: int, row: TraceRow, now: int, offset: int) -> None:
-        """One half; `offset` leads from that node's clock to the gateway's."""
+        """Add one half; `offset` converts that node's clock to the gateway's."""
         at, way, peer, *rest = row
         ends = (node, node_of(peer)) if way == SAID else (node_of(peer), node)
         half = _Half(at + offset, now, way, (*ends, *rest))
@@ -65,7 +65,7 @@ class Dialogue:
             self._waiting.append(half)
 
     def take(self, now: int) -> list[Message]:
-        """All that are known as well as they ever will be, in the order in which they left."""
+        """The messages that are complete or will stay incomplete, in the order they were sent."""
         while self._waiting:
             half = self._waiting[0]
             if now - half.came < ALONE_US and len(self._waiting) <= HALVES_MAX:
@@ -79,7 +79,7 @@ class Dialogue:
         return found
 
     def _pop(self, halves: deque[_Half]) -> _Half:
-        """The oldest of these equal halves, which is alone no more."""
+        """Remove the oldest of these equal halves: its other half has come."""
         half = halves.popleft()
         half.is_alone = False
         if not halves:

@@ -13,7 +13,7 @@ BACK = {
     "paused": "{} goes on",
     "cut off": "{} reaches the others again",
 }
-"""How an event is called after which a node answers again; in all other cases it is back."""
+"""The event when a node answers again, by its previous state; by default it is "back"."""
 
 GONE = {
     "silent": ("died", "{} is down"),
@@ -44,10 +44,10 @@ class ClusterEvents:
         self.number = 0
         self._states: dict[str, str] = {}  # of the nodes
         self._facts: dict[tuple[str, str], Any] = {}
-        self._leads: dict[str, int] = {}  # who leads which term
+        self._leads: dict[str, int] = {}  # by node: the term that it leads
 
     def after(self, number: int) -> list[ClusterEvent]:
-        """Those that came since the event with that id."""
+        """The events after the one with that id."""
         return sorted(event for event in self.latest if event.id > number)
 
     def on_role(
@@ -72,7 +72,7 @@ class ClusterEvents:
         """A node is in this state; it lacks so many entries that are committed."""
         before = self._states.get(node, state)
         if state == "starting":
-            return  # it is news when it answers
+            return  # the event comes when the node answers
         self._states[node] = state
         if state == before:
             return
@@ -88,12 +88,12 @@ class ClusterEvents:
             self._add(at, node, "back", sentence.format(node), more)
 
     def on_member(self, at: float, node: str, sentence: str) -> None:
-        """A node belongs to the cluster in another way than before; nothing is told at first."""
+        """Add an event for a change of a node's membership, unless the sentence is empty."""
         if sentence:
             self._add(at, node, "member", sentence)
 
     def on_fact(self, at: float, node: str, kind: str, value: object, sentence: str) -> None:
-        """Something that is told as soon as it is another than before; `sentence` may be empty."""
+        """Add an event if the value has changed, unless the sentence is empty."""
         before = self._facts.get((node, kind), value)
         self._facts[node, kind] = value
         if value != before and sentence:

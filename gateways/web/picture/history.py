@@ -9,7 +9,7 @@ from kvorum.gateways.web.picture.rates import Lag
 from kvorum.messages.client import TraceRow
 
 STEP_MS = 1000
-"""Nodes look at themselves so often, those on one machine at the same time."""
+"""The time between two samples of a node; nodes on one machine take theirs together."""
 
 
 class Sample(NamedTuple):
@@ -60,7 +60,7 @@ def history(
 
 
 def _second(name: str, before: Sample, now: Sample, lag_ms: int) -> Second:
-    """Counts that have fallen are of another state: the node has taken over that of the leader."""
+    """The rates between two samples; the count of writes may fall when a snapshot is installed."""
     seconds = (before.ago_ms - now.ago_ms) / 1000
     answers = now.answers - before.answers
     write_ms = (now.answers_ns - before.answers_ns) / answers / 1e6 if answers else None
@@ -69,7 +69,7 @@ def _second(name: str, before: Sample, now: Sample, lag_ms: int) -> Second:
 
 
 def _row(at: float, nodes: list[Second], names: Mapping[int, str]) -> dict[str, Any]:
-    """All nodes execute all writes; if the leader of then is silent now, another one tells them."""
+    """One second of the cluster; all nodes apply all writes, so any of them can report these."""
     latest = max(nodes, key=lambda node: (node.sample.term, node.sample.leader))
     leader = names.get(latest.sample.leader)
     told = max(nodes, key=lambda node: (node.name == leader, node.sample.applied))

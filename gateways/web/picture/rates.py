@@ -1,4 +1,4 @@
-"""What follows from counters that only grow, and from how far several logs are."""
+"""Computes rates from the nodes' counters, and lag from the indexes of their logs."""
 
 from bisect import bisect_right
 from collections import deque
@@ -6,11 +6,11 @@ from operator import itemgetter
 from typing import NamedTuple
 
 COMMITS_MAX = 600
-"""Of the leader's commit index, ten a second: what lags by more is said to lag by a minute."""
+"""Samples of the leader's commit index, ten a second: a longer lag is shown as one minute."""
 
 
 class Rates(NamedTuple):
-    """Of one node, over the time between its last two counters; None: unknown."""
+    """A node's rates between its last two counters; None: unknown."""
 
     writes_per_s: float | None = None
     reads_per_s: float | None = None
@@ -21,7 +21,7 @@ NO_RATES = Rates()
 
 
 def rates_between(before: dict[str, int], now: dict[str, int], seconds: float) -> Rates:
-    """Counters that have fallen are those of another process; at first there are none before."""
+    """The rates between two counters of a node; counters that have fallen mean a restart."""
 
     def grown(name: str) -> int:
         return now.get(name, 0) - before.get(name, 0)

@@ -6,10 +6,10 @@ from kvorum.gateways.web.picture.cluster import ClusterPicture
 from kvorum.gateways.web.picture.wording import worded
 
 BEFORE_MS, AFTER_MS = 2_000, 1_000
-"""Around an event; an election takes less."""
+"""The time that a replay shows around an event; an election takes less."""
 
 LATEST_MS = 5_000
-"""Without an event: the last seconds."""
+"""The time that a replay shows if no event is chosen."""
 
 
 def replay(picture: ClusterPicture, event_id: int | None, now: int) -> dict[str, Any] | None:

@@ -46,7 +46,7 @@ TRUTHS = {"voteGranted", "success", "done"}
 
 
 def worded(message: Message, names: dict[int, str], clock_ms: float) -> dict[str, Any]:
-    """A message as the page gets it; `clock_ms` leads from the gateway's clock to the time."""
+    """A message as the page gets it; `clock_ms` converts the gateway's clock to the time."""
     what, is_reply, fields = BY_TAG[message.tag]
     term, *values = message.fields
     told = {

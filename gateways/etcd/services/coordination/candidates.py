@@ -1,4 +1,4 @@
-"""Who wants a lock, or to lead: one key each, and the one that was created first has it.
+"""The candidates for a lock or an election: each has a key, and the oldest key wins.
 
 The keys are those of etcd's Go client, so that both kinds of clients wait for each other.
 """
@@ -19,11 +19,11 @@ from kvorum.kv.client import op
 NO_CONTEXT = Context({}, "")
 
 LEASE_S = 60
-"""Of a client that names no lease: etcd's default."""
+"""The time to live for a client that names no lease: etcd's default."""
 
 
 class Candidate(NamedTuple):
-    """A key that waits, or has waited."""
+    """The key of a client that waits for a lock or an election, or has won it."""
 
     key: bytes
     created: int
@@ -32,20 +32,20 @@ class Candidate(NamedTuple):
 
 
 class Found(NamedTuple):
-    """The key that has it, if there is one, and the revision at which this is true."""
+    """The winning key, if there is one, and the revision at which it was read."""
 
     header: pb.ResponseHeader
     item: KeyValue | None
 
 
 class Candidates:
-    """All of them, under any name."""
+    """The queues of candidates of all locks and elections."""
 
     def __init__(self, kv: KeyValueService, leases: LeaseService, watches: WatchService) -> None:
         self._kv, self._leases, self._watches = kv, leases, watches
 
     async def join(self, name: bytes, lease: int, value: bytes = b"") -> Candidate:
-        """Stand behind all others; a lease that stands there already keeps its place."""
+        """Join the end of the queue; a lease that is in it already keeps its place."""
         if not lease:
             granted = await self._leases.grant(pb.LeaseGrantRequest(TTL=LEASE_S), NO_CONTEXT)
             lease = granted.ID
@@ -61,14 +61,14 @@ class Candidates:
     async def change_if_created(
         self, key: bytes, revision: int, change: pb.RequestOp, otherwise: pb.RequestOp | None = None
     ) -> pb.TxnResponse:
-        """Do this if the key was created at that revision; 0: it is not there."""
+        """Make the change if the key was created at that revision; 0: if the key is missing."""
         compare = pb.Compare(key=key, target=pb.Compare.CREATE, create_revision=revision)
         failure = [otherwise] if otherwise else []
         txn = pb.TxnRequest(compare=[compare], success=[change], failure=failure)
         return await self._kv.txn(txn, NO_CONTEXT)
 
     async def wait(self, name: bytes, candidate: Candidate) -> pb.ResponseHeader:
-        """Return when nobody stands before this one; it leaves if its client does."""
+        """Wait until the candidate is first; it leaves the queue if its client disconnects."""
         try:
             while True:
                 header, before = await self._last(name, candidate.created - 1)
@@ -80,20 +80,20 @@ class Candidates:
             await self.leave(candidate.key, candidate.created)
             raise
         if not own.kvs:
-            raise failed(LEASE_NOT_FOUND)  # it has ended meanwhile
+            raise failed(LEASE_NOT_FOUND)  # the lease has ended meanwhile
         return own.header
 
     async def leave(self, key: bytes, created: int) -> pb.ResponseHeader:
-        """Let the next one have it."""
+        """Take the candidate out of its queue."""
         delete = pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(key=key))
         return (await self.change_if_created(key, created, delete)).header
 
     async def first(self, name: bytes, revision: int = 0) -> Found:
-        """Who has it, or had it at that revision."""
+        """The first candidate of the queue, now or at that revision."""
         return await self._one(name, pb.RangeRequest.ASCEND, revision=revision)
 
     async def until_changed(self, key: bytes, revision: int, *, is_prefix: bool = False) -> int:
-        """Wait until a key, or one that begins so, may have changed since that revision.
+        """Wait until a key, or a key with that prefix, may have changed since that revision.
 
         Returns the revision of the first change, or up to which there was none; 0: it is forgotten.
         """
@@ -131,5 +131,5 @@ class Candidates:
 
 
 def _behind(prefix: bytes) -> bytes:
-    """The first key behind all that begin with this, whose last byte is a slash."""
+    """The first key after all keys with this prefix, which ends with a slash."""
     return prefix[:-1] + bytes([prefix[-1] + 1])

@@ -33,7 +33,7 @@ class ElectionService:
         return await self._proclaim(request.leader, request.value)
 
     async def leader(self, request: pb.LeaderRequest, _: Context) -> pb.LeaderResponse:
-        """Who leads now."""
+        """The client that leads now."""
         header, item = await self._candidates.first(request.name)
         if item is None:
             raise NO_LEADER
@@ -42,7 +42,7 @@ class ElectionService:
     async def observe(
         self, requests: AsyncIterator[pb.LeaderRequest], _: Context
     ) -> AsyncGenerator[pb.LeaderResponse, None]:
-        """Tell who leads, and each change of it."""
+        """Report the client that leads, and each change."""
         async for request in requests:
             told = revision = 0
             while True:

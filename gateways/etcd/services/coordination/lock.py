@@ -21,6 +21,6 @@ class LockService:
         return pb.LockResponse(header=header, key=candidate.key)
 
     async def unlock(self, request: pb.UnlockRequest, context: Context) -> pb.UnlockResponse:
-        """Let the next client have it."""
+        """Release the lock to the next client."""
         deleted = await self._kv.delete_range(DeleteRangeRequest(key=request.key), context)
         return pb.UnlockResponse(header=deleted.header)

@@ -42,14 +42,14 @@ class WrittenKeys(NamedTuple):
 
 
 def check(operation: RequestOp) -> None:
-    """CallFailed, if it is none that reads or changes keys."""
+    """Raise CallFailed unless this is a valid operation on keys."""
     kind = operation.WhichOneof("request")
     if kind == "request_put":
         _check_put(operation.request_put)
     elif kind == "request_range":
         ranges.check(operation.request_range)
     elif kind != "request_delete_range":
-        raise failed(KEY_NOT_FOUND)  # so etcd says it
+        raise failed(KEY_NOT_FOUND)  # etcd reports the same error
     elif not operation.request_delete_range.key:
         raise failed(EMPTY_KEY)
 
@@ -66,7 +66,7 @@ def _check_put(request: PutRequest) -> None:
 
 
 def written_by(operations: Iterable[RequestOp]) -> WrittenKeys:
-    """All that they may write; CallFailed, if one of them sets what another one sets or deletes."""
+    """The keys that the operations may write; CallFailed if a put overlaps another write."""
     keys: set[bytes] = set()
     deleted: list[tuple[bytes, bytes]] = []
     for operation in operations:
@@ -99,7 +99,7 @@ def _written_by_one(operation: RequestOp) -> WrittenKeys:
 
 
 def requests_of(operation: RequestOp, *, reads: bool) -> list[Request[Any]]:
-    """What does it; without `reads` the nodes check each read, and return no keys."""
+    """Kvorum's requests for an operation; without `reads`, reads are checked but return no keys."""
     kind = operation.WhichOneof("request")
     if kind == "request_put":
         put = operation.request_put
@@ -120,7 +120,7 @@ class Later(NamedTuple):
     take: Callable[[RangeResponse], None]
 
     def spans(self, revision: int, *, has_changed: bool) -> list[ranges.Span]:
-        """What it would have seen; revision: that of the store after the transaction."""
+        """The spans to read instead; `revision` is the store's after the transaction."""
         whole = ranges.span_of(self.request)
         if whole.revision:
             return [whole]

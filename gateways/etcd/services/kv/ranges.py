@@ -14,10 +14,10 @@ from kvorum.messages.client import KEY_BYTES_LIMIT
 from kvorum.messages.codec import INTEGER_MAX
 
 NO_END = b"\0"
-"""As the end of a range: there is none."""
+"""A range_end that means: up to the last key."""
 
 BYTES_MAX = 268_435_456
-"""Of all answers that are being read: the gateway holds each as a whole."""
+"""The most bytes of all answers that are being read: the gateway holds each as a whole."""
 
 ITEM_OVERHEAD_BYTES = 64
 
@@ -79,7 +79,7 @@ def spans_within(whole: Span, written: Iterable[tuple[bytes, bytes]]) -> Iterato
 
 
 def check(request: RangeRequest) -> None:
-    """CallFailed, if this is no range."""
+    """Raise CallFailed if the request is invalid."""
     if not request.key:
         raise failed(EMPTY_KEY)
     if request.sort_order not in _ORDERS or request.sort_target not in _FIELDS:
@@ -87,7 +87,7 @@ def check(request: RangeRequest) -> None:
 
 
 def is_one_key(request: RangeRequest) -> bool:
-    """Whether a lookup finds all that is to be known; a longer key does not exist."""
+    """Whether one lookup can answer the request; a key that is too long cannot exist."""
     return not (request.range_end or request.count_only) and len(request.key) <= KEY_BYTES_LIMIT
 
 
@@ -118,7 +118,7 @@ class AnswerMemory:
 
 
 def answer(request: RangeRequest, items: list[Item], count: int | None = None) -> RangeResponse:
-    """Choose, sort and cut as asked for; count: of the whole range, if it has more than these."""
+    """Filter, sort and limit the items; `count` is the whole range's, if that has more keys."""
     chosen = items
     if _is_filtered(request):
         chosen = [item for item in items if _passes(request, item)]

@@ -42,7 +42,7 @@ class RangeReader:
     async def read_spans(
         self, request: RangeRequest, spans: Sequence[Span], level: str
     ) -> Dated[RangeResponse]:
-        """The same for a range whose parts have revisions of their own."""
+        """Read a range whose parts have revisions of their own."""
         items: list[Item] = []
         now = count = 0
         with self._memory.share() as hold:

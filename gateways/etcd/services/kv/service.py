@@ -28,7 +28,7 @@ from kvorum.gateways.etcd.services.view import ClusterView
 from kvorum.kv.client import op
 
 REQUEST_BYTES_MAX = 1_572_864
-"""Of a change: etcd's default."""
+"""The longest request that writes: etcd's default."""
 
 
 class KeyValueService:
@@ -98,7 +98,7 @@ class KeyValueService:
                 await self._read_later(read, found.revision, has_changed=has_changed)
         except (KvorumError, CallFailed):
             if has_changed:
-                raise failed(TIMED_OUT) from None  # any other error would mean that nothing was
+                raise failed(TIMED_OUT) from None  # other errors mean that nothing changed
             raise
         return response
 

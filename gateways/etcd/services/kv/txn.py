@@ -32,7 +32,7 @@ from kvorum.kv.commands.transaction import Done
 from kvorum.messages.codec import INTEGER_MAX
 
 Path = tuple[int, ...]
-"""Where a transaction stands: the places of the operations that lead to it."""
+"""The position of a nested transaction: the indexes of the operations that lead to it."""
 
 Chosen = dict[Path, bool]
 """Whether the compares of transactions hold."""
@@ -46,7 +46,7 @@ _TARGETS = {
 }
 
 _RELATIONS = {Compare.EQUAL: 0, Compare.NOT_EQUAL: 1, Compare.LESS: 2, Compare.GREATER: 3}
-"""The places of Kvorum's RELATIONS."""
+"""For each of etcd's relations, its index in Kvorum's RELATIONS."""
 
 
 class Answered(NamedTuple):
@@ -61,14 +61,14 @@ class Plan:
     """How a transaction is executed, and what its results say."""
 
     def __init__(self, txn: TxnRequest, ops_max: int) -> None:
-        """CallFailed, if it is none; ops_max: of compares, and of operations of a branch."""
+        """CallFailed if the transaction is invalid; ops_max limits compares and each branch."""
         _check(txn, ops_max)
         self.sets_keys = bool(written_by(txn.success).keys | written_by(txn.failure).keys)
         self._txn = txn
         self._parts = 0
 
     def request(self, *, reads: bool) -> Request[Done]:
-        """Execute it; without `reads` it returns no keys, and they are read later."""
+        """The request that executes the plan; without `reads`, keys are read later."""
         self._parts = 0
         return self._decide((), self._txn, {}, reads=reads)
 
@@ -87,7 +87,7 @@ class Plan:
         return Answered(response, answers.has_changed, answers.later)
 
     def _decide(self, path: Path, txn: TxnRequest, chosen: Chosen, *, reads: bool) -> Request[Done]:
-        """Whatever its compares say, go on with what is not decided yet."""
+        """Branch on a transaction's compares; both branches go on with the undecided ones."""
         then = self._go_on({**chosen, path: True}, reads=reads)
         otherwise = self._go_on({**chosen, path: False}, reads=reads)
         return op.txn([_compare(compare) for compare in txn.compare], then, otherwise)
@@ -141,7 +141,7 @@ def _undecided(txn: TxnRequest, chosen: Chosen, path: Path = ()) -> tuple[Path, 
 
 
 def _operations(txn: TxnRequest, path: Path, chosen: Chosen) -> Iterator[RequestOp]:
-    """All that change or read something, in order."""
+    """The operations that change or read keys, in order."""
     for inner, operation in _branch(txn, path, chosen):
         if operation.HasField("request_txn"):
             yield from _operations(operation.request_txn, inner, chosen)

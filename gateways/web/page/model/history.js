@@ -1,15 +1,15 @@
-/* The last minutes: who led when, and the figures of each half second. Pure. */
+/* The last minutes: which node led when, and the figures of each half second. Pure. */
 
 import { leaderOf } from "./sentence.js";
 
 const STEP_MS = 500;
 const KEPT_MS = 600_000;
-const UNSEEN_MS = 2500; // without a point for so long, nobody knows who led
+const UNSEEN_MS = 2500; // without a point for so long, the leader is unknown
 
 export class History {
   /** {at, term, leader, writes, reads, latency, nodes: {name: figures}}, oldest first. */
   points = [];
-  /** {node, term, from, to}: who led from when to when. */
+  /** {node, term, from, to}: which node led from when to when. */
   reigns = [];
   /** {node, state, from, to}: when a node did not answer, and why. */
   absences = [];

@@ -85,7 +85,7 @@ export class LiveScene {
   }
 }
 
-/** Who is connected with whom: the leader with all; without one, each candidate with all. */
+/** Which nodes are connected: the leader with all; without one, each candidate with all. */
 function wiresOf(rows) {
   const asking = rows.filter((row) => ["candidate", "pre-candidate"].includes(row.role));
   const leaders = rows.filter((row) => row.role === "leader" && row.state === "answers");

@@ -1,4 +1,4 @@
-/* Draws the last minutes on one axis of time: who led, then each figure, so that a dip and its
+/* Draws the last minutes on one axis of time: the leaders, then each figure, so that a dip and its
    cause stand below one another. A line has the colour of the term in which it was measured. */
 
 import { duration, timeOfDay } from "../model/numbers.js";
@@ -62,7 +62,7 @@ function drawLane(context, view, name, y) {
   }
 }
 
-/** The newest frame is a little old: who led in it leads until now. */
+/** The newest frame is a little old: its leader leads until now. */
 const endOf = (view, reign) => (view.now - reign.to < 1000 ? view.width : view.x(reign.to));
 
 function drawAbsence(context, view, absence, y) {
