@@ -150,7 +150,7 @@ def up(arguments: argparse.Namespace) -> int:
     provide_key(cluster)
     if not _has_node_here(cluster):
         with MembersPoller(cluster) as poller:
-            poller.first()  # one may have been added since a supervisor last ran here
+            poller.first()  # a node may have been added since a supervisor last ran here
             poller.remember()
         cluster = select(arguments, as_recorded=False)
         if not _has_node_here(cluster):

@@ -22,19 +22,22 @@ Drain = Callable[[], list[list[bytes]]]
 """Receives the messages that wait at one socket."""
 
 DRAIN_BYTES_MAX = 2_097_152
-"""Received from one socket in a turn; the rest waits for the next turn.
+"""The most that a turn receives from one socket.
 
-It waits in libzmq, which hands over the messages of its connections in turn.
+The rest waits in libzmq, which hands over the messages of its connections in turn.
 """
 
 MESSAGE_BYTES = 1_024
 """Counted for each message beside its last frame, so that the bound holds for small ones too."""
 
 PARTS_MAX = 50_000
-"""Received of one message; the actor must then close the socket, which is in the middle of it."""
+"""The most parts of one message; the actor must then close the socket, which holds the rest."""
 
 LATE_TICKS_MAX = 10_000
-"""More than any lease or timeout lasts. All ticks of a night would hold up the node for minutes."""
+"""The most ticks to make up for after a pause: more than any lease or timeout lasts.
+
+All ticks of a night would hold up the node for minutes.
+"""
 
 _CLOCK = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
 

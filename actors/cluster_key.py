@@ -100,7 +100,7 @@ def renew_key(data: Path) -> None:
 
 
 def sync_directory(data: Path) -> None:
-    """Make the names in it durable."""
+    """Make the names of the directory's files durable."""
     directory = os.open(data, os.O_RDONLY | os.O_DIRECTORY)
     try:
         os.fsync(directory)

@@ -33,8 +33,7 @@ PORT_MAX = 65_535
 
 
 OLDER, DAMAGED = ".older", ".damaged"
-"""Added to the name of a directory whose data is older than what its node has acknowledged, or that
-its node had before it was rebuilt."""
+"""Suffixes of a directory that was set aside: its data was outdated, or its node was rebuilt."""
 
 
 class ConfigError(Exception):
@@ -267,7 +266,7 @@ def _read(path: Path) -> Config:
         raise ConfigError(f"{path} is not UTF-8 text") from None
     except yaml.YAMLError as error:
         raise ConfigError(f"{path} is not YAML: {_in_one_line(error)}") from None
-    except ValueError as error:  # of what looks like a date or a number
+    except ValueError as error:  # a malformed date or number
         raise ConfigError(f"{path} is not YAML: {error}") from None
     except RecursionError:
         raise ConfigError(f"{path} is nested too deeply") from None

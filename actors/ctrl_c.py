@@ -9,11 +9,11 @@ _BEFORE = signal.getsignal(signal.SIGINT)  # a shell may let its background jobs
 
 
 def ends_the_program() -> None:
-    """From now on."""
+    """Let Ctrl-C end the program at once, without a traceback."""
     if _BEFORE is signal.default_int_handler:
         signal.signal(signal.SIGINT, signal.SIG_DFL)
 
 
 def raises() -> None:
-    """From now on it is a KeyboardInterrupt again."""
+    """Let Ctrl-C raise KeyboardInterrupt again."""
     signal.signal(signal.SIGINT, _BEFORE)

@@ -1,8 +1,8 @@
 """Which connections between clients and nodes are encrypted, and the key that clients need for it.
 
 All nodes have the same CURVE key pair at their ports for clients; docs/decisions/0035-encryption.md
-says why. Who knows its public half can tell a node from somebody who poses as one. Who a client is,
-it says by its login.
+says why. With the public key, a client can tell a node from an impostor. The client identifies
+itself by its login.
 """
 
 from collections.abc import Iterable
@@ -31,7 +31,7 @@ class NoPublicKey(ConfigError):  # noqa: N818 - named as StorageRefused is
 
 
 class Encryption(NamedTuple):
-    """What a client or a node knows about it."""
+    """Which connections a client or a node encrypts, and with which public key."""
 
     mode: str = AUTO
     public_key: bytes = b""  # empty: unknown
@@ -50,13 +50,13 @@ class Encryption(NamedTuple):
             )
 
     def told_to_users(self, endpoints: Iterable[str]) -> str | None:
-        """What others need to connect to these: the public key or NONE; None: nothing."""
+        """What a client needs for these endpoints: the public key or NONE; None: nothing."""
         if self.mode == NEVER:
             return NONE
         return self.public_key.hex() if any(map(self.covers, endpoints)) else None
 
     def keys_for(self, endpoint: str) -> CurveKeys | None:
-        """For a new connection; None: it is in plain text."""
+        """The keys for a new connection; None if it is not encrypted."""
         self.check(endpoint)
         if not self.covers(endpoint):
             return None
@@ -64,18 +64,18 @@ class Encryption(NamedTuple):
 
 
 WITHOUT_KEY = Encryption()
-"""Of somebody who was told nothing: it can connect within this machine."""
+"""A client without a public key can connect only within its machine."""
 
 
 def port_keys(config: Config, node: NodeAddress, key: ClusterKey) -> CurveKeys | None:
-    """Those of a node's port for clients; None: it speaks plain text."""
+    """The keys of a node's port for clients; None if the port is not encrypted."""
     keys = client_port_keys(key)
     encryption = Encryption(config.client_encryption, keys.public)
     return keys if encryption.covers(node.client) else None
 
 
 def encryption_of(config: Config) -> Encryption:
-    """As the configuration says; the key is in the data directory, or else in the configuration."""
+    """The configured encryption; the key comes from the data directory, or the configuration."""
     try:
         public_key = client_port_keys(read_key(config.data_directory)).public
     except ConfigError:
@@ -84,7 +84,7 @@ def encryption_of(config: Config) -> Encryption:
 
 
 def encryption_by(public_key: str) -> Encryption:
-    """Of somebody who was given only the public key, or NONE: for all addresses."""
+    """The encryption of a client that has only the public key, or NONE; for all addresses."""
     if public_key == NONE:
         return Encryption(NEVER)
     return Encryption(ALWAYS, bytes.fromhex(public_key_of(public_key)))

@@ -1,4 +1,4 @@
-"""Why a server lets nobody connect: it may have another key, or only one side encrypts."""
+"""Finds out why handshakes fail: the server may have another key, or only one side encrypts."""
 
 from collections.abc import Sequence
 
@@ -29,7 +29,7 @@ class Handshake:
         self._monitor = self._socket.get_monitor_socket(MISMATCH | HUNG_UP)
 
     def fault(self) -> Why | None:
-        """None: there is none, or it is not known yet."""
+        """Why the handshake failed; None if it has not failed so far."""
         if not self._monitor.poll(0):
             return None
         event = parse_monitor_message(self._monitor.recv_multipart())["event"]
@@ -38,7 +38,7 @@ class Handshake:
         return Why.NOT_ENCRYPTED if self._is_encrypted else Why.ENCRYPTED
 
     def close(self) -> None:
-        """Ask no more."""
+        """End the attempt."""
         self._socket.disable_monitor()
         self._monitor.close()
         self._socket.close()
@@ -73,7 +73,7 @@ class FirstContact:
         self._handshake = Handshake(self._context, self._endpoint, self._encryption)
 
     def explain(self, settled: list[Settled]) -> list[Settled]:
-        """The same calls; those that found no server now tell why."""
+        """Return these calls, with the reason added to each one that reached no server."""
         silent = Failed(Why.UNAVAILABLE)
         explained = Failed(next(iter(self.faults.values()), Why.UNAVAILABLE))
         return [(token, explained if how == silent else how) for token, how in settled]

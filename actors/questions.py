@@ -50,7 +50,7 @@ class Questions:
         return await self._nodes[node].ask(question, timeout_s)
 
     def post(self, node: str, question: MakeQuestion, on_answer: OnAnswer) -> None:
-        """The same for many questions a second: nothing waits, and a late answer is nobody's."""
+        """Ask without a timeout, for many questions a second; `on_answer` gets the answer."""
         self._nodes[node].post(question, on_answer)
 
     def reconnect(self, node: str) -> None:

@@ -14,7 +14,7 @@ BLOCK_BYTES = 512
 """The unit of st_blocks, on every file system."""
 
 DESCRIPTORS_RESERVED = 256
-"""Kept back from clients, for the other nodes and the disk."""
+"""Clients may not use the last descriptors: the node needs them for its peers and its disk."""
 
 
 class _Mallinfo(ctypes.Structure):
@@ -46,13 +46,13 @@ def allocated_bytes() -> int:
 
 
 def allow_descriptors() -> None:
-    """Take as many as this process may have without asking anybody; mostly 1,024 before."""
+    """Raise the soft limit on open files, usually 1,024, as far as this process may."""
     _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
 
 
 def has_descriptors_for_clients(reserved: int = DESCRIPTORS_RESERVED) -> bool:
-    """Whether more than these are left: a file that is opened gets the lowest free one."""
+    """Whether enough descriptors are free: a newly opened file gets the lowest free number."""
     try:
         lowest = os.open(os.devnull, os.O_RDONLY)
     except OSError:
@@ -64,7 +64,7 @@ def has_descriptors_for_clients(reserved: int = DESCRIPTORS_RESERVED) -> bool:
 def measure(data: Path, started_s: int) -> Counted:
     """Look at this process, which started at that time and keeps its data in that directory.
 
-    Nothing while no descriptor is left: that is no reason to end.
+    Returns nothing while no descriptor is free: the node must not fail because of that.
     """
     with suppress(OSError):
         return _measure(data, started_s)
@@ -101,7 +101,7 @@ def _memory_bytes() -> int:
 
 
 def _disk_bytes(data: Path) -> int:
-    """The space that its files really take: those of LMDB have holes."""
+    """The space that the directory's files really take: LMDB's files are sparse."""
     used = 0
     for folder in (data, data / "log", data / "state"):
         for file in os.scandir(folder):

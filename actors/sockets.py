@@ -30,11 +30,12 @@ CLIENT_DOMAIN, PEER_DOMAIN = b"clients", b"peers"
 
 
 IO_THREADS = 2
-"""Of a node's context. The second one serves only encrypted clients: a handshake takes it about a
-millisecond, and while 900 clients connected at once, other nodes waited up to 7 s behind them."""
+"""libzmq's I/O threads in a node. The second one serves only encrypted clients: a handshake
+takes it about a millisecond, and while 900 clients connected at once, other nodes waited up to
+7 s behind them."""
 
 FIRST_THREAD, SECOND_THREAD = 1, 2
-"""As bit masks for AFFINITY."""
+"""The I/O threads as bit masks for AFFINITY."""
 
 
 class PortRefused(Exception):  # noqa: N818 - named as StorageRefused is
@@ -92,7 +93,7 @@ def local_dealer(context: Context, endpoint: str, name: bytes) -> Socket:
 
 def listen(host: str, port: int) -> tcp.socket:
     """Open a port; PortRefused if it cannot be opened."""
-    # asyncio sends at once only where the protocol is named: else an answer took 40 ms.
+    # asyncio sets TCP_NODELAY only if the protocol is named: without it an answer took 40 ms.
     opened = tcp.socket(proto=tcp.IPPROTO_TCP)
     try:
         opened.setsockopt(tcp.SOL_SOCKET, tcp.SO_REUSEADDR, 1)

@@ -79,7 +79,7 @@ class StatusPoller:
     ) -> None:
         """Endpoints are host:port of the nodes' client ports, by the nodes' names.
 
-        Only has_majority() needs the secret, and only where a cluster serves nobody else.
+        Only has_majority() needs the secret, and only if access to the cluster is limited.
         """
         self._context: Context = zmq.Context()
         self._interval_s = interval_s

@@ -58,7 +58,7 @@ def send_command(endpoint: str, verb: str, node: str, timeout_s: float) -> Repor
 
 
 class SupervisorConnection:
-    """For commands one after the other."""
+    """A connection to the supervisor, for one command at a time."""
 
     def __init__(self, endpoint: str) -> None:
         self._context: Context = zmq.Context()
@@ -76,7 +76,7 @@ class SupervisorConnection:
         return report
 
     def close(self) -> None:
-        """Send no more."""
+        """Close the connection."""
         self._context.destroy(linger=0)
 
     def _connect(self) -> None:

@@ -48,7 +48,7 @@ WATCHED = b"watched/"
 """The prefix that clients watch."""
 
 ROUND_PUTS_MAX, ROUND_EVENTS = 16, 10_000
-"""So many keys are put together, fewer where that makes more events; again when all have heard."""
+"""The puts of a round, fewer if they cause more events; a round ends when all clients have them."""
 
 STAMP = Struct(">Id")
 """At the start of a watched value: the process that has put it, and when."""
@@ -336,7 +336,7 @@ class WatchRounds:
         async for event in clerk.watch(WATCHED, after=after):
             assert event.value, "nobody deletes"
             process, began = STAMP.unpack_from(event.value)
-            if began >= self._tally.began > 0:  # else it is of the first round
+            if began >= self._tally.began > 0:  # else the event belongs to the first round
                 _count(self._tally, began)
             if process == os.getpid():
                 self._missing -= 1
@@ -345,7 +345,7 @@ class WatchRounds:
 
 
 def _count(tally: Tally, began: float) -> None:
-    """A success that began then, and has ended now."""
+    """Count a successful operation that ends now."""
     now = time.perf_counter()
     tally.minute[int((now - began) * 1e6)] += 1
     if now - tally.ended > tally.longest_pause_s:

@@ -117,21 +117,21 @@ class Child:
         return ""  # turn() describes how it ended
 
     def crash(self) -> str:
-        """Kill it; it stays dead until a command starts it."""
+        """Kill the node; it stays dead until a command starts it."""
         self._start_again = False
         self._signal(signal.SIGKILL)
         self.state = ChildState.KILLED
         return ""  # as above
 
     def cut(self) -> str:
-        """Cut it off from the other nodes; its clients still reach it."""
+        """Cut the node off from the other nodes; its clients still reach it."""
         self._tell("cut")
         self._is_cut = True
         self.state = ChildState.CUT_OFF
         return f"{self.name} is cut off from the other nodes"
 
     def heal(self) -> str:
-        """Let it reach the other nodes again; one that is started anew does so anyway."""
+        """Let the node reach the other nodes again; a restart does that too."""
         self._tell("heal")
         self._is_cut = False
         self.state = ChildState.RUNNING
@@ -209,11 +209,11 @@ class Child:
 
     def _close_input(self) -> None:
         if self._process and self._process.stdin:
-            with suppress(OSError):  # of what it has not read
+            with suppress(OSError):  # closing flushes lines that the node can no longer read
                 self._process.stdin.close()
 
     def _tell(self, order: str) -> None:
-        """Send a line to its standard input; one that has just ended reads nothing more."""
+        """Send a line to the node's standard input; the node may just have ended."""
         if self._process and self._process.stdin:
             with suppress(OSError):
                 self._process.stdin.write(f"{order}\n".encode())

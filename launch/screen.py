@@ -24,10 +24,10 @@ from kvorum.messages.client import ListedMember
 FRAME_S = 0.25
 
 LINES_BELOW = 3
-"""Of a picture, after the events: a gap, the hint, and the line that the cursor is in."""
+"""The lines below the events: a gap, the hint, and the line that the cursor is in."""
 
 EVENTS_MAX = 8
-"""Of the latest events; a low terminal shows fewer."""
+"""How many of the latest events are shown; a low terminal shows fewer."""
 
 ROLE_STYLES = {
     "leader": "bold green",

@@ -97,7 +97,7 @@ def sparkline(values: Iterable[float | None], top: float) -> str:
 
 
 def short(value: float, measure: str) -> str:
-    """In at most VALUE_WIDTH characters."""
+    """Format a value in at most VALUE_WIDTH characters."""
     if measure not in {"memory", "disk"}:
         return f"{value:,.0f}"
     for unit in ("B", "kB", "MB", "GB"):

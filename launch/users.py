@@ -1,4 +1,4 @@
-"""Verbs for users, their keys and their roles, and the switch that makes them count."""
+"""Verbs for users, their keys and their roles, and the switch that limits access to users."""
 
 import argparse
 import json
@@ -183,7 +183,7 @@ def add_actions(parser: argparse.ArgumentParser, family: str) -> None:
 
 
 def _new_password(name: str) -> str:
-    """It is typed twice, and never an argument, which others could read."""
+    """Ask for a password twice; it is never an argument, which other users could read."""
     password = getpass(f"new password of {name}: ")
     if not password or getpass("again: ") != password:
         raise ConfigError("these were not twice the same password")
@@ -191,7 +191,7 @@ def _new_password(name: str) -> str:
 
 
 def _write_key(file: Path, name: str, secret: bytes, cluster: Target) -> None:
-    """For its owner's eyes only, with all that it takes to connect; no file is replaced."""
+    """Write a new key file with all that a client needs to connect; only its owner can read it."""
     try:
         descriptor = os.open(file, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
     except FileExistsError:

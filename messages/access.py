@@ -1,7 +1,7 @@
-"""Users and roles, as they lie in a space of their own, and the secrets that prove who somebody is.
+"""Users and roles as they are stored in a space of their own, and the secrets of logins.
 
-Only administrators see that space. It is limited like any other: what is written there holds from
-that revision on, and goes into snapshots and backups with all else.
+Only administrators see that space. It works like any other: what is written there holds from that
+revision on, and goes into snapshots and backups with all else.
 """
 
 import hashlib
@@ -13,29 +13,29 @@ import msgpack
 from kvorum.messages.codec import CodecError
 
 USERS = b"kvorum.users"
-"""The space. As long as it has the key LIMITED, nobody is served without being known."""
+"""The space of users and roles. While it has the key LIMITED, clients must log in."""
 
 LIMITED = b"limited"
 USER, ROLE = b"user/", b"role/"
-"""Before the names of users and roles, in the keys of that space."""
+"""The prefixes of the keys of users and of roles in that space."""
 
 READ, WRITE, ADMIN = 1, 2, 4
-"""What a permission allows, added up; an administrator may do everything, everywhere."""
+"""The bits of a permission; an administrator may do everything, everywhere."""
 
 OPERATOR = b""
-"""Who has the cluster's key, and so may do everything: nobody can be locked out of a cluster."""
+"""The user name of a client with cluster.key. It may do everything, and cannot be locked out."""
 
 SALT_DIGITS = 32
 
 PASSWORD_BYTES = 32
-"""Of the secret that a password stands for. Keys are longer, so that nodes tell them apart."""
+"""The length of a secret derived from a password. Keys are longer, so nodes tell them apart."""
 
 SECRETS_MAX = 4
-"""Of one user: a new one is handed out before the old one is taken away."""
+"""The most secrets of one user: a new one is handed out before the old one is revoked."""
 
 
 class User(NamedTuple):
-    """How a user proves who it is, and its roles."""
+    """A user's credentials and roles."""
 
     salt: str  # of its password
     digests: tuple[bytes, ...]  # of its secrets
@@ -52,7 +52,7 @@ class Permission(NamedTuple):
 
 
 def encode_user(user: User) -> bytes:
-    """The value of its key."""
+    """The bytes that are stored for a user."""
     packed: bytes = msgpack.packb(user)
     return packed
 
@@ -67,7 +67,7 @@ def decode_user(value: bytes) -> User:
 
 
 def encode_role(permissions: tuple[Permission, ...]) -> bytes:
-    """The value of its key."""
+    """The bytes that are stored for a role."""
     packed: bytes = msgpack.packb(permissions)
     return packed
 
@@ -94,17 +94,17 @@ def secret_of(password: str, salt: str) -> bytes:
 
 
 def operator_secret(cluster_secret: bytes) -> bytes:
-    """The secret of whoever can read the cluster's key."""
+    """The operator's secret, derived from the cluster's key."""
     return hmac.digest(cluster_secret, b"operator", "sha256")
 
 
 def digest_of(secret: bytes) -> bytes:
-    """What servers keep of a secret: who reads it learns nothing that lets them in."""
+    """The digest that servers keep of a secret; it is of no use for logging in."""
     return hashlib.sha256(secret).digest()
 
 
 def is_known(secret: bytes, digests: tuple[bytes, ...]) -> bool:
-    """Whether it is one of these; how long that takes tells nothing."""
+    """Whether the secret matches one of these digests, compared in constant time."""
     digest = digest_of(secret)
     found = [hmac.compare_digest(digest, known) for known in digests]
     return True in found

@@ -29,7 +29,7 @@ SAID, HEARD, BECAME = 0, 1, 2
 append, never renumber."""
 
 ROLES = ("follower", "pre-candidate", "candidate", "leader")
-"""A role is the number of its place here, on wire."""
+"""On wire, a role is its index in this tuple."""
 
 
 class Reason:
@@ -230,7 +230,7 @@ class ListedMember(NamedTuple):
     kind: str  # voter; joining: a voter soon; learner: it stays one; removed
     name: str  # empty where only the configurations of the nodes tell it,
     client: str  # host:port for clients; empty if this node does not know it
-    peer: str  # and for other nodes, as the name
+    peer: str  # host:port for other nodes; empty where the name is
 
 
 class MemberList(NamedTuple):
@@ -245,7 +245,7 @@ LENGTHS = 64
 
 
 class Durations:
-    """How often something, such as a commit, took how long: some of the names in Counters."""
+    """A histogram of how long something took, such as a commit; it is reported in Counters."""
 
     __slots__ = ("_counts", "_total_ns")
 
@@ -254,14 +254,14 @@ class Durations:
         self._total_ns = 0
 
     def add(self, took_ns: int) -> None:
-        """It has happened once more."""
+        """Count one more duration."""
         self._total_ns += took_ns
         self._counts[took_ns.bit_length()] += 1
 
     def counted(self, name: str) -> Counted:
-        """Their number, their sum, and for each n how many took less than 2^n ns, but not 2^(n-1).
+        """The count, the sum, and for each n how many durations were from 2^(n-1) to 2^n ns.
 
-        Of the last ones only those that happened.
+        Empty buckets are left out.
         """
         by_length = ((f"{name}_ns_{n}", count) for n, count in enumerate(self._counts) if count)
         return ((name, sum(self._counts)), (f"{name}_ns", self._total_ns), *by_length)

@@ -114,7 +114,7 @@ class Wanted(NamedTuple):
 
     endpoints: tuple[tuple[int, str], ...]  # host:port for other nodes, by node
     removed: tuple[int, ...]
-    learners: tuple[int, ...] = ()  # those of them that shall not vote
+    learners: tuple[int, ...] = ()  # the members that shall not vote
 
 
 class ReadChunk(NamedTuple):

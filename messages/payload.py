@@ -36,7 +36,7 @@ class Execution(NamedTuple):
 
 
 class UserExecution(NamedTuple):
-    """The same for a user who is known, empty: the operator; only what it may do is executed."""
+    """An execution by a logged-in user (empty: the operator), limited to what that user may do."""
 
     user: bytes
     session: int

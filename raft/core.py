@@ -215,7 +215,7 @@ def _is_disruptive(raft: Raft, message: RequestVote | PreVote) -> bool:
 
 
 def _why_unseated(raft: Raft, message: Message) -> Because:
-    """A leader may have asked for it, also because its disk stands still."""
+    """Why a leader steps down for a later term: its disk stalled, it handed over, or neither."""
     if raft.write_elapsed >= raft.config.disk_stall_ticks_max:
         return Because(Cause.DISK, raft.write_elapsed)
     if raft.transferee != NOBODY:

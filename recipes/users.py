@@ -1,4 +1,4 @@
-"""Users and roles: who may use a cluster, and what for.
+"""Manages the users of a cluster, and the roles that say what they may do.
 
 They lie in a space of their own, so they are changed by the same calls as all else, hold on every
 node from the same revision on, and are in each backup.
@@ -51,7 +51,7 @@ class UserInfo(NamedTuple):
 class Users(Recipe[AnyClerk]):
     """All users of a cluster, for its administrators.
 
-    Whoever can read the cluster's key is one, so that nobody can be locked out.
+    A client that can read cluster.key is an administrator, so the operator is never locked out.
     """
 
     def __init__(self, clerk: AnyClerk) -> None:
@@ -95,7 +95,7 @@ class Users(Recipe[AnyClerk]):
 
     @for_both_clerks
     def set_password(self, name: str, password: str) -> Steps[None]:
-        """Let only this password be right; all of the user's keys are revoked."""
+        """Set a user's password, and revoke all of its keys."""
 
         def change(user: User) -> User:
             return user._replace(digests=(digest_of(secret_of(password, user.salt)),))
@@ -104,7 +104,7 @@ class Users(Recipe[AnyClerk]):
 
     @for_both_clerks
     def add_key(self, name: str) -> Steps[bytes]:
-        """Another secret of a user; those before stay right until they are revoked."""
+        """Add a secret to a user; the earlier ones stay valid until they are revoked."""
         secret = secrets.token_bytes(SECRET_BYTES)
 
         def change(user: User) -> User:
@@ -117,7 +117,7 @@ class Users(Recipe[AnyClerk]):
 
     @for_both_clerks
     def revoke_key(self, name: str, fingerprint: str) -> Steps[None]:
-        """Take a secret away; who has used it is served no more."""
+        """Revoke a secret; connections that logged in with it are served no more."""
 
         def change(user: User) -> User:
             rest = tuple(found for found in user.digests if _fingerprint(found) != fingerprint)
@@ -199,7 +199,7 @@ class Users(Recipe[AnyClerk]):
     def change_role(
         self, role: str, change: Callable[[tuple[Permission, ...]], tuple[Permission, ...]]
     ) -> Steps[None]:
-        """Let a role, which may be new, allow what is made of what it allows."""
+        """Replace a role's permissions by a function of them; the role may be new."""
         yield self.clerk.create_space(USERS)
         yield from self._change_role(role, change)
 
@@ -257,7 +257,7 @@ class Users(Recipe[AnyClerk]):
         yield from self._change(_key(ROLE, role), replace)
 
     def _change(self, key: bytes, replace: Callable[[bytes | None], bytes | None]) -> Steps[None]:
-        """Replace a record by what is made of it; again, if somebody else was faster."""
+        """Replace a record by a function of it; retry if another client changed it first."""
         while True:
             item = yield self._space.lookup(key)
             value = replace(item.value if item else None)

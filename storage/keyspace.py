@@ -55,7 +55,7 @@ BLOCK_KEYS, BLOCK_BYTES = 32, 65_536
 """A row of history is closed here: more keys would be read in vain, fewer cost more rows."""
 
 NEIGHBOURS_MAX = 1_024
-"""Long rows that are known to be whole; at the bound all are forgotten."""
+"""How many long rows are remembered as verified; at the bound all are forgotten."""
 
 Row = tuple[bytes, bytes]
 Source = Callable[..., Iterator[KeyHistory]]
@@ -126,7 +126,7 @@ class Keyspace:
         self.memtable.undo(len(self.memtable.changes) - changes)
 
     def thaw(self) -> None:
-        """Let the frozen memtable grow again, by all that came since."""
+        """Unfreeze the frozen memtable, and merge the later changes into it."""
         if self.frozen is not None:
             for change in self.memtable.changes:
                 self.frozen.put(*change)

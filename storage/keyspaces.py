@@ -76,7 +76,7 @@ class Keyspaces:
         return changes
 
     def thaw(self, frozen: Unflushed) -> None:
-        """Take back what was frozen, as if it had never been."""
+        """Unfreeze the memtables of all spaces."""
         self._emptied |= frozen.emptied
         for known in self._known.values():
             known.thaw()

@@ -38,7 +38,7 @@ class Reserve:
         return free + unused >= 5 * eighth
 
     def is_left_for_deletions(self, unused: int = 0) -> bool:
-        """Whether a quarter is there: requests that make room may use the rest."""
+        """Whether a quarter of the reserve is left: requests that make room may use the rest."""
         return self._free_bytes + unused >= self._size // 4
 
     def refill(self) -> None:

@@ -20,12 +20,12 @@ TIMEOUT_S = 5.0
 LEVELS = {"linearizable": LINEARIZABLE, "lease": LEASE, "stale": STALE, "wait": WAIT}
 
 GivenLogin = tuple[str, str] | str | Path | Credentials | None
-"""Who a clerk is, for clusters that ask: a user and its password, or the file of a key. With None
-it is the operator, where this process may read the cluster's key beside its config.yaml."""
+"""A clerk's login: a user and its password, or the file of a key. With None it is the operator,
+where this process may read the cluster's key beside its config.yaml."""
 
 
 class Target(NamedTuple):
-    """Some servers of a cluster, who to be there, and how connections are encrypted."""
+    """Some servers of a cluster, the login for them, and how connections are encrypted."""
 
     endpoints: list[str]
     credentials: Credentials | None = None
@@ -44,7 +44,7 @@ class KeyFile(NamedTuple):
 
 
 def target_of(servers: Servers, login: GivenLogin = None, public_key: str | None = None) -> Target:
-    """Where to connect to, as whom, and how; NoPublicKey if that would need a key."""
+    """The servers, login and encryption to use; NoPublicKey if a needed key is missing."""
     target = _found(servers)
     if isinstance(login, str | Path):
         login, in_file = read_login(Path(login))
@@ -62,7 +62,7 @@ def target_of(servers: Servers, login: GivenLogin = None, public_key: str | None
 
 
 def operator_of(config: Config) -> Target:
-    """All nodes of a configuration; whoever may read the cluster's key may do everything there."""
+    """All nodes of a configuration, with the operator's login if cluster.key can be read."""
     credentials = None
     with suppress(ConfigError):
         credentials = Credentials(secret=operator_secret(read_key(config.data_directory).secret))

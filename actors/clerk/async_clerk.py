@@ -75,7 +75,7 @@ class AsyncClerk(Verbs):
         self._process = os.getpid()
         self._loop: asyncio.AbstractEventLoop | None = None  # that of the first call
         self._descriptors: list[int] = []
-        self.target = target_of(servers, login, public_key)  # makes another clerk the same
+        self.target = target_of(servers, login, public_key)  # enough to make an equal clerk
         self._connections = Connections(self.target, self._on_connection)
         self._router = self._connections.router
         self._batched: BatchedClerk | None = None
@@ -157,7 +157,7 @@ class AsyncClerk(Verbs):
 
     @property
     def secret(self) -> bytes:
-        """What the password stands for that this clerk was given, once a server has asked."""
+        """The secret derived from this clerk's password, once a server has sent the salt."""
         return self._router.secret
 
     async def status(self, timeout: float = 1.0) -> dict[str, Status | None]:  # noqa: ASYNC109

@@ -65,7 +65,7 @@ class Clerk(Verbs):
         login: a user and its password, or the file of a key, where the cluster asks for one.
         public_key: of the cluster, for nodes on other machines, unless a file here has it.
         """
-        self.target = target_of(servers, login, public_key)  # makes another clerk the same
+        self.target = target_of(servers, login, public_key)  # enough to make an equal clerk
         self._loop = ClerkLoop(self.target, timeout)
         self._end = weakref.finalize(self, self._loop.close)
         self._renewals = Renewals(self)

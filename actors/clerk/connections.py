@@ -110,7 +110,7 @@ class Connections:
     def decide(self) -> list[Settled]:
         """Choose the requests to send; returns the calls that ended.
 
-        Once it is closed there are none: the batch that it was called for leaves without it.
+        A closed clerk sends nothing: the loop's batch leaves without its frames.
         """
         if self._is_closed:
             return []

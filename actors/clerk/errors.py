@@ -16,7 +16,7 @@ T = TypeVar("T")
 class KvorumError(Exception):
     """A call failed or may have failed; `key` and `reason` say which and why."""
 
-    limit = 0  # the one that the reason names, if there is one
+    limit = 0  # the limit that the reason names, if any
 
     def __init__(self, key: bytes, reason: str) -> None:
         super().__init__(f"{reason} (key {_shown(key)})" if key else reason)

@@ -24,7 +24,7 @@ OnError = Callable[[Exception], object]
 
 
 class AnyWatch:
-    """What both kinds share. Only the thread or task that takes events steps the brain."""
+    """The base of both watches. Only the thread or task that takes events steps the brain."""
 
     def __init__(
         self, watching: Watching, call: Callable[[Request[News]], Coming], wake: Callable[[], None]
@@ -148,7 +148,7 @@ class AsyncWatch(AnyWatch):
         self._loop = asyncio.get_running_loop()
         self._woken: asyncio.Future[Any] = self._loop.create_future()
         self._timer: asyncio.TimerHandle | None = None
-        self._turn()  # now, and not when somebody looks
+        self._turn()  # start now, not when the program asks for the first event
 
     def each(self, callback: OnEvent, on_error: OnError = traceback.print_exception) -> Self:
         """Call a function or await a coroutine with each event, in a task; an error ends that."""
@@ -198,7 +198,7 @@ class AsyncWatch(AnyWatch):
         self.close()
 
     def _sleep(self) -> asyncio.Future[None]:
-        """Ends when there is something to do."""
+        """A future that completes when the watch has something to do."""
         if self._woken.done():
             self._woken = self._loop.create_future()
         if self._timer is not None:

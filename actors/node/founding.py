@@ -90,7 +90,7 @@ class FoundingActor(Actor):
             if listener.end_flood():
                 self.has_new_sockets = True
         self._status_poller.turn()
-        if self._others:  # whose ports are encrypted: with another key they do not even answer
+        if self._others:  # their ports are encrypted: a wrong key gets no answer at all
             self._first_contact.look(tuple(self._others), time.monotonic())
         told = {name: at.status for name, at in self._status_poller.answers().items()}
         strangers = {name for name, at in told.items() if at.cluster_id != self._key.cluster}

@@ -135,7 +135,7 @@ class KVServerActor(Actor):
             self._server.on_frame(frames[0], frames[1])
         else:
             self._server.bad_frames += 1
-            if len(frames) >= PARTS_MAX:  # to receive the others would take seconds
+            if len(frames) >= PARTS_MAX:  # receiving the remaining parts would take seconds
                 self._listener.disconnect_all()
                 self.has_new_sockets = True
 

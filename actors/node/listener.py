@@ -23,19 +23,19 @@ from kvorum.actors.resources import (
 from kvorum.actors.sockets import PEER_DOMAIN, Context, Socket, listen, tcp_router
 
 GROWTH_BYTES_MAX = 536_870_912
-"""By which a node's memory may grow before it disconnects its clients, and then once more."""
+"""A node disconnects its clients each time that its memory has grown by this much."""
 
 PEERS_GROWTH_BYTES_MAX = 2 * GROWTH_BYTES_MAX
-"""Its peers come second: only if it did not help to disconnect the clients."""
+"""A node disconnects its peers only if disconnecting the clients did not help."""
 
 
 DESCRIPTORS_LEFT_MIN = DESCRIPTORS_RESERVED // 2
-"""With fewer, all clients are disconnected: strangers hold them for 2 s without a word."""
+"""With fewer free descriptors all clients are disconnected: a silent one holds its own for 2 s."""
 
 PEERS_DESCRIPTORS_LEFT_MIN = DESCRIPTORS_LEFT_MIN // 4
 
 OPEN_S_MAX = 5.0
-"""libzmq closes connections in the background, and only then there are descriptors again."""
+"""How long to try reopening: libzmq frees the descriptors of connections in the background."""
 
 
 class Listener:

@@ -1,4 +1,4 @@
-"""member.key: the key by which one node proves to the others who it is (K7).
+"""member.key: the key by which a node proves its identity to the other nodes (K7).
 
 The birth number of a node's directory is a hash of this key, and Raft's membership tells the birth
 number of each member. So the nodes need no table of keys (decision 0036).

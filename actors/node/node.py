@@ -66,7 +66,7 @@ CLEAN, FAILED, REFUSED = 0, 1, 2
 """Exit codes: stopped when asked to; an actor or the disk failed; could not start."""
 
 OLDER_DATA = -1
-"""No exit code: the node begins anew, without its data."""
+"""Not a real exit code: the node starts over without its data."""
 
 DAMAGES = (RecordDamaged, ReadFailed)
 REFUSALS = (PortRefused, TooNew, StateDiffers, StorageRefused, *DAMAGES)

@@ -73,7 +73,7 @@ class Peers:
         self.find({})
 
     def find(self, endpoints: Mapping[int, str]) -> None:
-        """These nodes are found there from now on, and all others where the configuration says."""
+        """Use these addresses from now on, and the configured ones for all other nodes."""
         wanted = {**self._configured, **endpoints}
         wanted.pop(self._node, None)
         for connections in (self._connections, self._snapshot_connections):

@@ -8,7 +8,7 @@ from kvorum.bench.peers.ours import Kvorum
 from kvorum.bench.peers.systems import Command, Load, cpu_seconds
 
 PORT_OFFSET = 300
-"""From a node's client port to that of its gateway."""
+"""Added to a node's client port to get the port of its gateway."""
 
 
 class GatewayForEtcd(Kvorum):
@@ -28,7 +28,7 @@ class GatewayForEtcd(Kvorum):
 
     @staticmethod
     def version() -> str:
-        """Its clients."""
+        """The name of the system and of its client."""
         return "gateway: Kvorum, by etcd's client in Go"
 
     def command(self, node: NodeAddress) -> Command:

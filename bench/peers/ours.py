@@ -64,7 +64,7 @@ class Kvorum(System):
 
 
 class EncryptedKvorum(Kvorum):
-    """The same, but what clients say is encrypted, as it is between machines."""
+    """Kvorum with encrypted client connections, as between machines."""
 
     def __init__(self) -> None:
         super().__init__(name="encrypted")
@@ -77,7 +77,7 @@ class EncryptedKvorum(Kvorum):
         return [*super().command(node), "--config", str(self._config)]
 
     def load_command(self, load: Load, *, nodes_fail: bool = False) -> Command:
-        """Clients that do."""
+        """The command of a load whose clients encrypt."""
         command = super().load_command(load, nodes_fail=nodes_fail)
         return [*command, "--public-key", self.encryption.public_key.hex()]
 

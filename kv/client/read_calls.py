@@ -146,7 +146,7 @@ class ReadCalls:
             self.ask_again(request_id)
 
     def ask_lost_again(self, now: float) -> None:
-        """Reads that wait for news, and that a server would have answered by now, wait again."""
+        """Send waiting reads again if a server should have answered them by now."""
         for request_id, asked in list(self._asked.items()):
             if asked.lost_at <= now:
                 self.ask_again(request_id)

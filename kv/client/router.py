@@ -56,7 +56,7 @@ WATCH_LOST_S = 65.0
 with a connection that broke and came back while this process was busy."""
 
 MEMBERS_S = 5.0
-"""A clerk with work asks so often which members there are: all that it knows may be replaced."""
+"""How often a busy clerk asks for the members: all nodes that it knows may be replaced."""
 
 ELSEWHERE = {Reason.NOT_LEADER, Reason.UNSEATED, Reason.STOPPING}
 """Refusals that mean: ask another server. After any other, the same one is asked again later."""
@@ -117,7 +117,7 @@ class Router:
 
     @property
     def secret(self) -> bytes:
-        """What proves who this is; nothing, before a server has told the password's salt."""
+        """The secret of the login; empty until a server has sent the password's salt."""
         return self._login.secret
 
     @property
@@ -289,7 +289,7 @@ class Router:
             self._has_stayed = True
 
     def on_logged_in(self, endpoint: str, reply: LoggedIn) -> None:
-        """All else that waited may be sent; or the login itself, now that there is a salt."""
+        """Send the requests that waited, or the login itself if this answer brought the salt."""
         if endpoint == self._choice.endpoint and not self._login.on_logged_in(reply.salt):
             self._log_in(endpoint)
 
@@ -327,7 +327,7 @@ class Router:
             self._choice.on_answer(self._now)  # a part of a long answer is no sign to ask for more
 
     def on_members(self, _: str, reply: MemberList) -> None:
-        """Nodes have come and gone since."""
+        """Learn the current members of the cluster."""
         present = [member for member in reply.members if member.kind != "removed"]
         self._choice.learn(member.client for member in present if member.client)
 
@@ -377,7 +377,7 @@ class Router:
         return False
 
     def _log_in(self, endpoint: str) -> None:
-        """Begin anew with that server, and say who this is."""
+        """Start over with that server, and log in first."""
         if self._login.begin():
             self._move(lambda now: self._choice.follow(endpoint, now))
         else:

@@ -1,4 +1,4 @@
-"""Which server a clerk asks, when it asks another, and how it says who it is.
+"""Which server a clerk asks, when it asks another, and how it logs in.
 
 A clerk leaves a server that says nothing for a while, but not one that only answers slowly: asked
 twice, it would be slower still. Meanwhile it asks the other servers which one leads.
@@ -109,7 +109,7 @@ class ServerChoice:
         return list(dict.fromkeys([self.endpoint, self.endpoints[self._next]]))
 
     def learn(self, members: Iterable[str]) -> None:
-        """These belong to the cluster now; what the caller gave may lead there by other names."""
+        """Learn the current members; keep the caller's addresses, which may be aliases of them."""
         known = dict.fromkeys([*self._given, self.endpoint, *members])
         self.endpoints = list(known)[:ENDPOINTS_MAX]
         self._next %= len(self.endpoints)
@@ -171,7 +171,7 @@ class Credentials(NamedTuple):
 
 
 class LoginSteps:
-    """What to send first over a new connection, once a server has asked who this is."""
+    """What to send first over a new connection, once a server has asked for a login."""
 
     def __init__(self, credentials: Credentials | None) -> None:
         self._is_possible = credentials is not None
@@ -185,7 +185,7 @@ class LoginSteps:
         return self._is_possible
 
     def on_logged_in(self, salt: str) -> bool:
-        """Whether it is done; else the password is a secret now, and can be sent."""
+        """Whether the login is done; if not, the salt has come, and the secret can be sent."""
         if not self.secret:
             self.secret = secret_of(self._password, salt)
             return False
@@ -197,7 +197,7 @@ class LoginSteps:
         self._is_wanted = self.is_pending = False
 
     def requests(self, next_id: Callable[[], int]) -> list[Login]:
-        """The login, or the question for the salt; nothing, where nobody has asked."""
+        """The login, or the question for the salt; nothing if no server has asked for a login."""
         if not self._is_wanted:
             return []
         self.is_pending = True

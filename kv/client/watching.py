@@ -107,7 +107,7 @@ class Watching:
         return found
 
     def on_answer(self, question: Request[News], news: News) -> None:
-        """Its events, and a mark if one is complete, go to `events`."""
+        """Add the answer's events to `events`, and a progress mark if one is complete."""
         if question is self._waiting:
             self._waiting, self._is_forgotten = None, False
             self.events += self.take(news)

@@ -170,7 +170,7 @@ class Writing:
             self.give_up_all(Why.DISK_FULL)
         self.flow_control.back_off(now, Why.DISK_FULL if is_full else Why.OVERLOADED)
         if reply.session:
-            # What fills a session may be results of earlier calls whose answer was lost.
+            # The session may be full of results of earlier calls whose answers were lost.
             has_results = reply.reason == Reason.UNACKNOWLEDGED
             self.queue.resend(0 if has_results else reply.number)
 

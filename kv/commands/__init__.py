@@ -28,7 +28,7 @@ LIGHT = 16
 """The number of a light transaction; LONG is added if it may return values."""
 
 IN_SPACE = 31
-"""Added to HEAVY, LONG and READ as the operation inside has them."""
+"""The number of InSpace; HEAVY, LONG and READ are added if the operation inside has them."""
 
 CHANGES = READ + HEAVY + 2
 """The read that may wait for its answer."""
@@ -92,7 +92,7 @@ ON_FULL_DISK = {
     RemoveMember,
     Lead,
 }
-"""What a full disk still takes: it makes room, or an operator needs it to make room."""
+"""The operations that a full disk accepts: they make room, or an operator needs them for that."""
 
 _NUMBERS = {command: number for number, command in OPERATIONS.items()}
 _OF_ONE_KEY = of_one_key(OPERATIONS)
@@ -145,7 +145,7 @@ def encode(command: Any) -> tuple[Any, ...]:  # noqa: ANN401 - an instance of on
 
 
 def _transaction(*fields: tuple[Any, ...]) -> Operation:
-    """It is light if it can be, and long only if it reads."""
+    """Build a transaction: a light one if possible, and a long one only if it reads."""
     compares, then, otherwise = fields
     numbers = {number for number, *_ in then + otherwise}
     if not (numbers <= _OF_ONE_KEY and are_light(compares, len(then) + len(otherwise))):

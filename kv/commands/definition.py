@@ -23,7 +23,8 @@ of its own, so that the work of a request has a bound (K6). A read changes nothi
 write that returns values: a request has at most LONG_MAX of them."""
 
 LONG_MAX = 16
-"""Each may return 256 KiB (RESULT_BYTES_MAX), which its session keeps until the client has it."""
+"""The most long writes of a request. Each may return 256 KiB (RESULT_BYTES_MAX), which its
+session keeps until the client has it."""
 
 Key = NewType("Key", bytes)
 """A field that names a key: 1 to key_bytes_max bytes."""
@@ -187,7 +188,7 @@ class Request(NamedTuple, Generic[T]):
     is_dated: bool = False  # see dated()
 
     def returns(self, told: Any, revision: int = 0) -> Any:  # noqa: ANN401 - a T, not known here
-        """What its caller gets; revision: that of the store when it was found."""
+        """The result for the caller; `revision` is the store's at the time of the result."""
         found = self.missing
         if told is not None:
             found = told if self.result is None else self.result(told)
@@ -291,7 +292,7 @@ class Inspector:
     def parts_fit(self, operations: tuple[Operation, ...], depth: int, known: Known) -> bool:
         """Whether operations within another one are within the limits.
 
-        `known` is one of all, parts and light_parts: those that belong there.
+        `known` has the operations that are allowed there: `all`, `parts` or `light_parts`.
         """
         for operation in operations:
             if type(operation) is not tuple or not operation or type(operation[0]) is not int:

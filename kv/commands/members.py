@@ -29,7 +29,7 @@ class SetMember(NamedTuple):
 
 
 class SetLearner(NamedTuple):
-    """The same for a node that has all data, and does not vote until a SetMember says so."""
+    """A node belongs to the cluster as a learner: it does not vote until a SetMember says so."""
 
     node: int
     name: Value
@@ -37,7 +37,7 @@ class SetLearner(NamedTuple):
     peer: Value
 
     def apply(self, keys: Keys) -> bool:
-        """Remember it."""
+        """Record the node as a learner."""
         keys.set_member(self.node, _address(*self, votes=False))
         return True
 

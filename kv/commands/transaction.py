@@ -28,8 +28,8 @@ from kvorum.messages.codec import INTEGER_MAX, CodecError
 from kvorum.messages.history import Record
 
 LIGHT_PARTS_MAX = 8
-"""A light transaction has no more compares and operations, each about one key. It shares a request
-with others: thousands of them, or LONG_MAX if they return values."""
+"""A light transaction has at most this many compares and operations, each about one key. It
+shares a request with others: thousands of them, or LONG_MAX if they return values."""
 
 RESULT_BYTES_MAX = 262_144
 """Of all results of a transaction: its session keeps them until the client has them."""

@@ -25,7 +25,7 @@ REMOVED = "it was removed from the cluster: stop it, and take its data away"
 
 
 FOUNDER = MemberAddress("", "", "")
-"""Only the configurations tell where a node is that is no replicated member."""
+"""Stands for a founder that has never moved: only the configuration has its address."""
 
 
 SESSIONS_LISTED = 100
@@ -62,7 +62,7 @@ class About(NamedTuple):
     endpoints: dict[int, str]  # node id -> client endpoint
     cluster_id: str = ""
     server: int = 0  # its id in Raft, which is another one after it has lost its disk
-    operator_digest: bytes = b""  # of the secret of whoever has the cluster's key
+    operator_digest: bytes = b""  # of the operator's secret, which is derived from cluster.key
 
 
 def welcome(
@@ -104,7 +104,7 @@ def status(about: About, role: RoleIs, machine: Machine, marks: Marks, request_i
 
 
 def replicated(endpoint: str) -> str:
-    """Where a member is, or nothing if only the configurations tell it.
+    """An endpoint from the replicated state; empty if it is missing or malformed.
 
     Any client may have written it, and a socket that is told to connect to nonsense ends the node.
     """
@@ -134,7 +134,7 @@ def member_list(about: About, machine: Machine, request_id: int) -> MemberList:
 def client_list(machine: Machine, watches: Watches, ahead_ms: int, request_id: int) -> ClientList:
     """The answer to an AskClients.
 
-    Whoever knows a session's number can write in its name, so only its end is told.
+    A client that knows a session's number can write in it, so only the number's end is listed.
     """
     now_ms = machine.sessions.clock_ms + ahead_ms
     sessions = [

@@ -21,7 +21,7 @@ ALERTING = Reason.NOT_LEADER, Reason.OVERLOADED, Reason.DISK_FULL
 
 SAMPLE_MS = 1_000
 SAMPLES_MAX = 600
-"""What a node remembers of itself, for somebody who comes after an incident: ten minutes."""
+"""A node keeps ten minutes of samples, so that an operator can look back after an incident."""
 
 
 class ServerCounters:
@@ -108,7 +108,7 @@ class ServerCounters:
             self.left_at = now
             self._left_with = self._ready
             self._left_oldest_at = self._oldest_at
-        self._oldest_at = now  # of what had no room in it
+        self._oldest_at = now  # for the requests that did not fit into the batch
 
     def on_applied(self, began: int, now: int) -> None:
         """The batch that is timed was heard of at `began`, and is applied."""
@@ -142,7 +142,7 @@ class ServerCounters:
 
 
 class LastMinutes:
-    """A row each second; docs/wire.md has its values, and the caller all but the time."""
+    """A row of figures each second (docs/wire.md); the caller supplies all but the time."""
 
     def __init__(self) -> None:
         self.measure: Callable[[], tuple[int, int]] = lambda: (0, 0)  # bytes in memory, on disk
@@ -150,10 +150,10 @@ class LastMinutes:
         self._rows: deque[TraceRow] = deque(maxlen=SAMPLES_MAX)
 
     def add(self, now_ms: int, *values: int) -> None:
-        """Remember these, and be due again at the next whole second, as other nodes are."""
+        """Add a row; the next one is due at the next whole second, as on the other nodes."""
         self.due_ms = now_ms - now_ms % SAMPLE_MS + SAMPLE_MS
         self._rows.append((now_ms, *values))
 
     def rows(self, now_ms: int) -> tuple[TraceRow, ...]:
-        """All of them, oldest first; each opens with how long ago it was."""
+        """All rows, oldest first; each begins with its age."""
         return tuple([(now_ms - at, *values) for at, *values in self._rows])

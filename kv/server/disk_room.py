@@ -28,7 +28,7 @@ class DiskRoom:
         return self.log.is_left_for_deletions
 
     def takes(self, request: LogRequest) -> bool:
-        """Whether it may enter the log: nobody can delete without a session, so that may always."""
+        """Whether a request may enter the log; opening a session may, as deletions need one."""
         if self.is_left:
             return True
         is_small = isinstance(request, Opening) or all(map(fits_reserve, request.operations))

@@ -45,7 +45,7 @@ ToStateWriter = FlushState | InstallState | ReadChunk | StageChunk
 FOR_STATE_WRITER = (ReadChunk, StageChunk, InstallState)
 
 FULL_DISK_S = 1.0
-"""The age of a flush while the disk is full: deletions make room only when they are flushed."""
+"""The time between flushes on a full disk: deletions make room only when they are flushed."""
 
 UNFLUSHED_BYTES_MAX = 134_217_728
 """Beyond this, and twice the size of a flush, a leader's writes wait for the next flush."""
@@ -102,7 +102,7 @@ class DurableStore(Protocol):
         """Whether the disk takes so many times what is in memory, and has some space left then."""
 
     def thaw(self) -> None:
-        """Take back what was frozen and found no room."""
+        """Unfreeze the memtable after its flush found no room."""
 
     def release(self) -> None:
         """Read from the disk what was flushed, if it was."""

@@ -17,10 +17,10 @@ SECOND_MS = 1_000
 
 
 class Logins:
-    """The connections that have proven whose they are."""
+    """The connections that have logged in, and their users."""
 
     def __init__(self, operator_digest: bytes) -> None:
-        """Whoever has the secret of that digest may do everything."""
+        """A client with the secret of that digest is the operator, and may do everything."""
         self._operator = (operator_digest,)
         self._users: dict[bytes, tuple[bytes, bytes]] = {}  # connection -> user and secret
         self._failures: Counter[bytes] = Counter()  # in this second, by the digest of the name
@@ -67,7 +67,7 @@ class Logins:
         return LoggedIn(number, request.user, "")
 
     def _salt(self, name: bytes, machine: Machine) -> str:
-        """Also for a user that there is not, and always the same: nobody learns who is one."""
+        """A user's salt; an unknown name gets a stable fake one, to hide which users exist."""
         user = machine.user(name)
         return user.salt if user else digest_of(self._operator[0] + name).hex()[:SALT_DIGITS]
 

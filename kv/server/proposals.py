@@ -22,7 +22,7 @@ BATCH_MS_MAX = 50
 """A batch holds up the next one for no longer: the majority may be distant, or a disk slow."""
 
 BATCH_COST_MAX = 1024 * 1024
-"""On their way at a time, beside one more request; the rest waits for its turn.
+"""The most that writes in flight may cost, plus one request; the rest waits for its turn.
 
 An actor handles what waits in one turn and hears nobody meanwhile: 64 MiB at once kept leaders from
 sending heartbeats for longer than an election timeout, again and again.
@@ -57,7 +57,7 @@ Item = TypeVar("Item")
 
 
 class FairQueue(Generic[Item]):
-    """What there was no room for at once; each client gets the same share of what there is next.
+    """Queues the items that found no room at once, and gives each client an equal share.
 
     An item's rank is what its client will have been served by then, and the lowest rank leaves
     first (weighted fair queueing). So small items pass large ones of other clients. A client that
@@ -65,7 +65,7 @@ class FairQueue(Generic[Item]):
     """
 
     def __init__(self) -> None:
-        self.cost = 0  # of all
+        self.cost = 0  # of all items
         self._heap: list[tuple[int, int, int, bytes, Item]] = []  # rank, number, cost, client
         self._ranks: dict[bytes, int] = {}  # of each client's last item
         self._begin = 0  # the rank from which a client begins
@@ -75,14 +75,14 @@ class FairQueue(Generic[Item]):
         return len(self._heap)
 
     def add(self, client: bytes, cost: int, item: Item) -> None:
-        """Let it wait behind the others of its client."""
+        """Queue an item behind the other items of its client."""
         self._number += 1
         self.cost += cost
         rank = self._ranks[client] = max(self._begin, self._ranks.get(client, 0)) + cost
         heappush(self._heap, (rank, self._number, cost, client, item))
 
     def take(self, cost_max: int) -> list[Item]:
-        """The next ones: the last of them may pass that bound, so that a large one finds room."""
+        """Take the next items; the last may exceed the bound, so that a large one is served too."""
         taken: list[Item] = []
         while self._heap and cost_max > 0:
             rank, _, cost, _, item = heappop(self._heap)

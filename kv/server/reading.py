@@ -1,6 +1,6 @@
 """The reads of a KVServer: which index each waits for, and what it is answered.
 
-Those of a batch share one question to Raft; those that watch wait for something to tell.
+The reads of a batch share one question to Raft; the reads of watches wait for a change.
 
 Long answers leave in parts that a clerk takes, with a bound on the bytes that wait for a client.
 The queue of a connection is bounded in messages only: without a bound in bytes, a client that asks
@@ -27,29 +27,29 @@ UNLED_MS_MAX = 1_000
 """A node that has known no leader for so long sends its watchers away."""
 
 ANSWER_BYTES_MAX = 16_777_216
-"""Of the values of one Reads; beyond it is TOO_LARGE, and the clerk asks for fewer keys."""
+"""The most bytes that one Reads returns; beyond it is TOO_LARGE, and the clerk asks for less."""
 
 TURN_READS_MAX = 4_096
 """Operations that one turn looks up, beside one more request: others wait meanwhile. A turn also
 ends when they have taken STEPS_MAX."""
 
 HEAVY_COST = 100
-"""Where clients take turns, a read of a range counts as so many reads of a key."""
+"""In the fair queue, a read of a range costs as much as this many reads of a key."""
 
 LATE_OF_CLIENT_MAX = 8_192
 """Requests of one client that wait for a later turn; its further ones are OVERLOADED."""
 
 LONG_BYTES = 65_536
-"""What is shorter is bounded by the number of messages that may wait on a connection."""
+"""Shorter answers are not counted: a connection's limit on queued messages bounds them."""
 
 PART_BYTES_MAX = 2_097_152
-"""A part with several values is no longer; it must fit into a reply, as a watched revision does."""
+"""The longest part with several values; it must fit into a reply, as a watched revision does."""
 
 UNSENT_BYTES_MAX = 33_554_432
 """Long answers on their way to one client; what would be more is OVERLOADED."""
 
 UNSENT_BYTES_MAX_OF_ALL = 268_435_456
-"""And to all clients."""
+"""Long answers on their way to all clients together."""
 
 Found = tuple[Any, ...]
 """What reads return."""
@@ -68,12 +68,12 @@ class Unsent:
         return theirs <= UNSENT_BYTES_MAX and self._of_all + size <= UNSENT_BYTES_MAX_OF_ALL
 
     def add(self, client: bytes, size: int) -> None:
-        """It was handed out."""
+        """Count an answer that was handed to the socket."""
         self._of_all += size
         self._of[client] = self._of.get(client, 0) + size
 
     def left(self, client: bytes, size: int) -> None:
-        """It is with the operating system, or will never be."""
+        """Stop counting an answer: the operating system has it, or it was dropped."""
         self._of_all -= size
         self._of[client] -= size
         if not self._of[client]:
@@ -86,9 +86,9 @@ def bytes_of(values: Found) -> int:
 
 
 def parts(values: Found, size: int) -> Iterator[tuple[int, Found, int]]:
-    """The values in as few parts as a reply's bound allows: the place of its first, and its size.
+    """Split the values into as few parts as fit into replies: each part's first index and size.
 
-    `size` is that of all.
+    `size` is the size of all values.
     """
     if size <= PART_BYTES_MAX:
         yield 0, values, size
@@ -125,7 +125,7 @@ class ReadQueue:
 
     @property
     def are_late(self) -> bool:
-        """Whether some can be answered in the next turn."""
+        """Whether answerable reads are left for the next turn."""
         return bool(self._late)
 
     def has_room(self, client: bytes) -> bool:
@@ -133,12 +133,12 @@ class ReadQueue:
         return self.waiting < self._reads_max and self._late_of.get(client, 0) < LATE_OF_CLIENT_MAX
 
     def gather(self, reader: WaitingRead, *, lease: bool) -> None:
-        """It is in the next batch."""
+        """Add a read to the next batch."""
         self.waiting += 1
         self._gathered.setdefault(lease, []).append(reader)
 
     def wait(self, reader: WaitingRead, read_index: int) -> None:
-        """It needs no question: its index is known."""
+        """Queue a read whose index is known without a question to Raft."""
         self.waiting += 1
         self._answerable.append((read_index, [reader]))
 
@@ -167,7 +167,7 @@ class ReadQueue:
         return readers
 
     def answer(self, applied_index: int, look_up: Callable[[bytes, Reads], int]) -> None:
-        """Answer all that may be, or of each client the same share; look_up returns its steps."""
+        """Answer the ready reads, or an equal share for each client; look_up returns its steps."""
         found: deque[WaitingRead] = deque()
         while self._answerable and self._answerable[0][0] <= applied_index:
             found += self._answerable.popleft()[1]
@@ -217,10 +217,10 @@ class Serving(Protocol):
         """Answer a client."""
 
     def refuse(self, client: bytes, session: int, number: int, reason: int) -> None:
-        """Say why not."""
+        """Refuse a request, with the reason."""
 
     def refuse_or_park(self, client: bytes, session: int, number: int) -> None:
-        """Name the leader, if not now then soon."""
+        """Redirect the client to the leader, or park its request until a leader is known."""
 
 
 class Reading:
@@ -265,7 +265,7 @@ class Reading:
         return questions
 
     def on_reads(self, client: bytes, request: Reads) -> None:
-        """A stale read is answered from what is here, once that is what was here before (R3)."""
+        """Queue reads by level; a stale one waits for the commit index found at startup (R3)."""
         if self._inspector.first_too_large(request.operations) is not None:
             self._server.refuse(client, 0, request.request_id, Reason.TOO_LARGE)
         elif request.level == WAIT:
@@ -301,7 +301,7 @@ class Reading:
         self._queue.answer(self._machine.applied_index, self._look_up)
 
     def _turn_watches(self) -> None:
-        """Many may ask the same: it is looked up once. R3: not before the state is what it was.
+        """Answer watches, with one lookup for equal ones, once the state has caught up (R3).
 
         A node that knows no leader may be cut off, and would have nothing to tell for ever: after a
         while its clients ask another one.
@@ -338,7 +338,7 @@ class Reading:
                 self._answer_read(client, number, (value,), weight(value))
 
     def _look_up(self, client: bytes, request: Reads) -> int:
-        """Answer all of them from one moment, if that is no more than one answer may be.
+        """Answer all reads of a request from the same state, if they fit into one answer.
 
         Else the clerk asks for fewer at a time. Returns the steps that it took.
         """

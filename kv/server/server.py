@@ -98,20 +98,20 @@ REASONS = {
 """What a refused proposal means to a clerk; anything else is NOT_LEADER."""
 
 FOR_USERS = (Writes, Reads, OpenSession)
-"""Where only known users are served, strangers may ask for all else."""
+"""These requests need a login where access is limited."""
 
 PublicRequest = Hello | AskStatus | AskCounters | AskMembers | AskLive | AskSamples | AskClients
 """What anybody may send."""
 
 OPENINGS_MAX = 20
-"""Sessions that a client may open in a second: fewer in an hour, when they expire, than there can
-be (kv/state/sessions.py)."""
+"""Sessions that a client may open in a second. At this rate it cannot fill the table of sessions
+in the hour after which they expire (kv/state/sessions.py)."""
 
 LongQuestion = AskLive | AskMembers | AskSamples | AskClients
 """What a node is asked about itself, and takes a while to answer."""
 
 QUESTIONS_MAX = 64
-"""That wait for a long answer; as many may wait for Raft's."""
+"""The most questions that wait for a long answer; as many may wait for Raft's."""
 
 ANSWERED_MAX, LIVE_MS = 4, 10
 """Long answers of a turn, and the time between two questions to Raft: each takes it 2 ms, and 2,000
@@ -209,7 +209,7 @@ class Server:
 
     @property
     def is_delayed(self) -> bool:
-        """Whether a batch waits, or something that is due, but not as long as until a tick."""
+        """Whether a batch or other due work waits, and needs a turn before the next tick."""
         return self._proposals.is_delayed or self.reading.are_due or bool(self._asked)
 
     @property
@@ -312,7 +312,7 @@ class Server:
         if user and (forbidden := self._first_forbidden(user, request)) is not None:
             self.refuse(client, session, first + forbidden, Reason.NOT_ALLOWED)
             return
-        size += len(user or b"")  # the log has it, and the frame has not
+        size += len(user or b"")  # the log entry holds the user's name, the frame does not
         cost = size + OPERATION_COST * len(operations)
         size += OPERATION_OVERHEAD_BYTES * len(operations)
         writing = Execution(*request) if user is None else UserExecution(user, *request)
@@ -350,7 +350,7 @@ class Server:
             self._proposals.gather(waiting, request)
 
     def _is_stranger(self, client: bytes) -> bool:
-        """Whether this client has to say who it is."""
+        """Whether this client has to log in first."""
         machine = self.machine
         is_limited = machine.keys_of(None) is not machine
         return is_limited and self._logins.user_of(client, machine) is None
@@ -380,7 +380,7 @@ class Server:
             self.reply(client, answer)
 
     def _answer_questions(self) -> None:
-        """A few of those that have long answers; the next turn goes on."""
+        """Answer a few of the questions with long answers; the next turn goes on."""
         for _ in range(min(ANSWERED_MAX, len(self._asked))):
             client, request = self._asked.popleft()
             if isinstance(request, AskMembers):
@@ -392,7 +392,7 @@ class Server:
                 self._list_clients(client, request)
 
     def _list_clients(self, client: bytes, request: AskClients) -> None:
-        """What is watched are names of keys: only for those who may read them all."""
+        """List sessions and watches; they name keys, so a user with limited access is refused."""
         machine = self.machine
         if machine.keys_of(self._logins.user_of(client, machine)) is machine:
             watches, ahead_ms = self.reading.watches, self.ahead_ms
@@ -557,7 +557,7 @@ class Server:
             self.refuse(client, session, number, reason)
 
     def refuse(self, client: bytes, session: int, number: int, reason: int) -> None:
-        """Say why not, and who leads."""
+        """Refuse a request, with the reason and the leader's address."""
         self.counters.refused[reason] += 1
         self.reply(client, Refused(session, number, reason, self.leader_endpoint))
 

@@ -1,4 +1,4 @@
-"""What users may do: what operations see of the keys where somebody's roles limit that.
+"""Enforces what users may do: an operation sees only the keys that its user's roles allow.
 
 Each operation of such a user gets GuardedKeys instead of the state machine. So it is checked where
 it touches the keys, with all of its parts, alike on every server, and at the revision where it
@@ -38,7 +38,7 @@ FirstKey = Callable[[int], tuple[bytes, bytes] | None]
 """The space and the key that were attached to a lease first, None where that is not known."""
 
 Ranges = list[tuple[bytes, bytes]]
-"""From a key up to another one, without it, in order and apart; an empty end: there is none."""
+"""Sorted, disjoint ranges of keys; each excludes its end, and an empty end means no end."""
 
 
 class Guard:
@@ -64,7 +64,7 @@ class Guard:
 class GuardedKeys:
     """The keys as one user may see and change them; all else is NOT_ALLOWED.
 
-    Whoever may write a key may know whether it is there.
+    A user that may write a key may know whether it is there.
     """
 
     def __init__(self, keys: Keys, guard: Guard, first_key: FirstKey) -> None:
@@ -75,7 +75,7 @@ class GuardedKeys:
 
     @property
     def steps(self) -> int:
-        """As counted for the operation as a whole."""
+        """The steps that the whole operation has taken."""
         return self._keys.steps
 
     @steps.setter
@@ -84,17 +84,17 @@ class GuardedKeys:
 
     @property
     def revision(self) -> int:
-        """That of the store."""
+        """The revision of the store."""
         return self._keys.revision
 
     @property
     def value_bytes_max(self) -> int:
-        """As for everybody."""
+        """The limit on values, which is the same for all users."""
         return self._keys.value_bytes_max
 
     @property
     def spaces(self) -> Mapping[bytes, Space]:
-        """All but that of the users."""
+        """All spaces except the one that holds the users."""
         return {name: space for name, space in self._keys.spaces.items() if name != USERS}
 
     def get(self, key: bytes) -> bytes | None:
@@ -108,7 +108,7 @@ class GuardedKeys:
         return self._keys.has(key)
 
     def size(self, key: bytes) -> int:
-        """How long it is."""
+        """The length of the value."""
         self._check_key(WRITE, key)
         return self._keys.size(key)
 
@@ -147,18 +147,18 @@ class GuardedKeys:
         self._keys.put(key, value, lease)
 
     def append(self, key: bytes, value: bytes) -> None:
-        """Add to it."""
+        """Append to the value."""
         self._check_key(WRITE, key)
         self._keys.append(key, value)
 
     def delete(self, key: bytes) -> None:
-        """Let there be no value."""
+        """Delete the key."""
         self._check_key(WRITE, key)
         self._keys.delete(key)
 
     @property
     def leases(self) -> Iterable[int]:
-        """All, as they have no owner."""
+        """All leases: a lease has no owner."""
         return self._keys.leases
 
     def grant(self, lease: int, ttl_ms: int) -> int:
@@ -166,16 +166,16 @@ class GuardedKeys:
         return self._keys.grant(lease, ttl_ms)
 
     def renew(self, lease: int) -> bool:
-        """Whoever knows its number may renew it."""
+        """Renew a lease; any user that knows its number may."""
         return self._keys.renew(lease)
 
     def revoke(self, lease: int) -> bool:
-        """End it, for whoever may write all of its keys."""
+        """End a lease, if the user may write all of its keys."""
         self._check_lease(WRITE, lease)
         return self._keys.revoke(lease)
 
     def time_to_live(self, lease: int) -> tuple[int, int, tuple[Any, ...]] | None:
-        """What is left of it, for whoever may read all of its keys."""
+        """The time that a lease has left, if the user may read all of its keys."""
         self._check_lease(READ, lease)
         return self._keys.time_to_live(lease)
 
@@ -205,7 +205,7 @@ class GuardedKeys:
         _refuse()
 
     def set_member(self, _: int, __: MemberAddress | None) -> None:
-        """For administrators, as is what follows."""
+        """Change a member; only administrators may call this and the methods below."""
         _refuse()
 
     def compact(self, _: int) -> None:
@@ -217,7 +217,7 @@ class GuardedKeys:
         _refuse()
 
     def create_space(self, _: bytes, __: int, ___: int) -> bool:
-        """Let there be a space."""
+        """Create a space."""
         _refuse()
 
     def drop_space(self, _: bytes) -> bool:
@@ -262,7 +262,7 @@ class GuardedKeys:
 
 
 def keys_of(user: bytes | None, keys: Keys, find: Find, first_key: FirstKey) -> Keys:
-    """What operations of that user see; None: of somebody who has not said who it is."""
+    """The keys as that user sees them; None stands for a client that has not logged in."""
     if user == OPERATOR or find(LIMITED) is None:
         return keys
     guard = Guard(()) if user is None else guard_of(user, find)
@@ -292,7 +292,7 @@ def guard_of(name: bytes, find: Find) -> Guard:
 
 
 def _joined(permissions: Iterable[Permission], may: int, space: bytes) -> Ranges:
-    """The ranges that allow this there, joined where they touch."""
+    """The ranges in which this action is allowed in that space, merged where they touch."""
     found = sorted(
         (permission.first, permission.last)
         for permission in permissions

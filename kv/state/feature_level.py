@@ -9,7 +9,7 @@ from kvorum.kv.state.machine import Machine
 from kvorum.messages.peer import NOBODY, KnownLevel
 
 TELL_MS = 1_000
-"""Between two times that a node tells the leader."""
+"""How often a node tells the leader its level."""
 
 VALID_MS = 3 * TELL_MS
 """What a node has told counts for so long: it may have gone back to the older program since."""
@@ -21,7 +21,7 @@ class FeatureLevel:
     def __init__(self, server: int) -> None:
         self._server = server
         self._told: dict[int, tuple[int, int]] = {}  # by server: its level, and when it told
-        self._leader = NOBODY  # that was told last, and when
+        self._leader = NOBODY  # the leader that was told last, and when
         self._told_ms = 0
 
     def on_told(self, message: KnownLevel, now_ms: int) -> None:

@@ -60,7 +60,7 @@ FIRST_LEVEL = 1
 
 
 FIRST_REVISION = 1
-"""That of an empty store, as in etcd; each change makes the next one."""
+"""The revision of an empty store, as in etcd; each change makes the next one."""
 
 
 class Machine:
@@ -163,7 +163,7 @@ class Machine:
         return {space.place: self.oldest(space) for space in self.spaces.values()}
 
     def keys_of(self, user: bytes | None) -> Keys:
-        """What operations of that user see; None: of somebody who has not said who it is."""
+        """The keys as that user sees them; None stands for a client that has not logged in."""
         space = self.spaces.get(USERS)
         if space is None:
             return self
@@ -437,7 +437,7 @@ class Machine:
             raise Rejected(Reason.TOO_MANY_KEYS, KEYS_MAX)
 
     def _first_key(self, lease: int) -> tuple[bytes, bytes] | None:
-        """The key that was attached to it first, after its space."""
+        """The space and the name of the first key that was attached to a lease."""
         found = self.leases.get(lease)
         if found is None or not found.keys:
             return None
@@ -507,7 +507,7 @@ class Machine:
     def _execute(
         self, session: Session, operations: tuple[Operation, ...], user: bytes | None
     ) -> None:
-        """As many as the entry has steps for; each that changed something makes a revision."""
+        """Execute operations while the entry has steps left; each change makes a revision."""
         before = self.revision
         values: list[Any] = []
         revisions: list[int] = []

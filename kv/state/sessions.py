@@ -33,12 +33,12 @@ RESULT_BYTES = 16
 """What a result counts at least; most are a number or a truth value, or nothing."""
 
 RESULT_BYTES_MAX = 1_048_576
-"""Of one session's results that are not acknowledged, before another request is executed; that one
-may add as much as LONG_MAX transactions return."""
+"""The most bytes of unacknowledged results that a session may hold before another request is
+executed; that one may add as much as LONG_MAX transactions return."""
 
 RESULT_BYTES_MAX_OF_ALL = 16_777_216
-"""Of all sessions; beyond it, those that keep the most are forgotten. Each flush writes them all,
-and packing them holds up every thread: 10 ms for a megabyte."""
+"""The bound for all sessions together; beyond it, the sessions that keep the most are forgotten.
+Each flush writes them all, and packing them holds up every thread: 10 ms for a megabyte."""
 
 Table = tuple[Any, ...]
 """The replicated clock, when sessions were last forgotten early, and a row for each session."""
@@ -73,7 +73,7 @@ class Sessions:
         return len(self._sessions)
 
     def latest(self, count: int) -> list[Session]:
-        """Those that were used last, the latest first."""
+        """The sessions that were used last, the latest first."""
         return list(islice(reversed(self._sessions.values()), count))
 
     @property

@@ -17,7 +17,7 @@ class Store(Protocol):
         """The value, None where there is none."""
 
     def size(self, key: bytes) -> int:
-        """How long it is."""
+        """The length of the value."""
 
     def record(self, key: bytes) -> Record | None:
         """The value and when it changed; None where there is none."""
@@ -47,14 +47,14 @@ class Store(Protocol):
 
 
 class Stores(Protocol):
-    """Those of all spaces, by place (storage/keyspaces.py)."""
+    """The stores of all spaces, by place (storage/keyspaces.py)."""
 
     @property
     def memtable_bytes(self) -> int:
-        """What the changes weigh that no flush has taken."""
+        """The bytes of the changes that no flush has taken."""
 
     def __getitem__(self, place: int) -> Store:
-        """What is at that place."""
+        """The store at that place."""
 
     def empty(self, place: int) -> None:
-        """Let nothing be there."""
+        """Delete all keys of the store at that place."""

@@ -6,10 +6,10 @@ their clerks send them again.
 """
 
 SESSION_STEPS_MAX = 20_000
-"""Of one session in one entry, beside one more operation."""
+"""The most steps of one session in one entry, plus one more operation."""
 
 ENTRY_STEPS_MAX = 100_000
-"""And of all sessions."""
+"""The most steps of all sessions in one entry."""
 
 
 class EntryWork:
@@ -20,12 +20,12 @@ class EntryWork:
         self._of: dict[int, int] = {}
 
     def left(self, session: int) -> int:
-        """How many more this session may take."""
+        """How many more steps this session may take."""
         if not self._of_all:
             return SESSION_STEPS_MAX
         return min(SESSION_STEPS_MAX - self._of.get(session, 0), ENTRY_STEPS_MAX - self._of_all)
 
     def add(self, session: int, steps: int) -> None:
-        """It has taken these."""
+        """Count steps that a session has taken."""
         self._of_all += steps
         self._of[session] = self._of.get(session, 0) + steps

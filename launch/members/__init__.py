@@ -1,1 +1,1 @@
-"""Who belongs to a cluster, and the commands that change it."""
+"""The members of a cluster, and the commands that change them."""

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from rich.progress import Progress
 
 STANDSTILL_S = 60.0
-"""A command waits as long as the node makes progress, and then so long."""
+"""A command stops waiting when the node has made no progress for this long."""
 
 CHECK_S = 1.0
 COUNTERS_S = 0.3
@@ -33,7 +33,7 @@ class CatchingUp:
         self._moved_at = self._checked_at = time.monotonic()
 
     def until(self, is_done: Callable[[PresentMembers], bool]) -> bool:
-        """Whether it gets there; False if the node stands still for too long."""
+        """Wait until the node gets that far; False if it stands still for too long."""
         with _bar() as bar:
             task = bar.add_task("", total=None)
             while time.monotonic() - self._moved_at < STANDSTILL_S:

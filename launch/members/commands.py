@@ -27,7 +27,7 @@ from kvorum.launch.supervisor import is_local
 from kvorum.launch.throwaway import is_free
 
 LAG_MAX = 1_000
-"""A learner that lacks no more entries has caught up, and may vote."""
+"""A learner that lacks at most this many entries has caught up, and may vote."""
 
 VOTERS_NEEDED = 2
 """A cluster of no more voters than this needs each of them."""
@@ -125,7 +125,7 @@ class MemberChange:
         return Clerk(operator_of(self.cluster.config)._replace(endpoints=nodes))
 
     def belongs(self, node: NodeAddress, *, votes: bool) -> None:
-        """Say to the cluster that this node belongs to it, and where it is."""
+        """Tell the cluster that this node is a member, and its address."""
         others = self.present.statuses.keys() - {node.node_id}
         with self.clerk(without=node.node_id if others else 0) as clerk:
             address = node.node_id, node.name, node.client, node.peer
@@ -135,7 +135,7 @@ class MemberChange:
                 clerk.set_learner(*address)
 
     def wait(self, node: NodeAddress, is_done: Callable[[PresentMembers], bool]) -> bool:
-        """Whether the node comes that far; how far it is can be seen meanwhile."""
+        """Wait until the node gets that far, showing its progress; returns whether it did."""
         is_there = CatchingUp(self.cluster, self.poller, node).until(is_done)
         self.present = self.poller.turn()
         return is_there
@@ -189,7 +189,7 @@ def replace(change: MemberChange, arguments: argparse.Namespace) -> Outcome:
 def rebuild(change: MemberChange, arguments: argparse.Namespace) -> Outcome:
     """Let a node begin with an empty directory, and take all data over from the others.
 
-    What it had stays beside it: the damage may be worth a look.
+    The old directory is kept: the damage may be worth a look.
     """
     cluster, node = change.cluster, change.node(arguments.node)
     kind, data = change.present.kind(node.node_id), cluster.data / node.name
@@ -247,7 +247,7 @@ def move(change: MemberChange, arguments: argparse.Namespace) -> Outcome:
 def in_restart_order(cluster: SelectedCluster, names: list[str], *, force: bool) -> list[str]:
     """In which order to restart these nodes: the leader last, so that it changes only once.
 
-    Refused if clients would have to wait, and need not if all nodes ran.
+    Refused if a restart would cost the majority only because other nodes are down.
     """
     with MembersPoller(cluster) as poller:
         present = poller.first()
@@ -269,7 +269,7 @@ VERBS: dict[str, tuple[str, Callable[[MemberChange, argparse.Namespace], Outcome
     "move": ("give a node another address", move),
     "transfer": ("let another node lead", transfer),
 }
-"""Those that change something, with their help."""
+"""The verbs that change something, with their help."""
 
 
 def run(arguments: argparse.Namespace) -> int:
@@ -301,13 +301,13 @@ def say(sentence: str, node: NodeAddress | None, *, is_done: bool, as_json: bool
 def _has_done(
     cluster: SelectedCluster, verb: str, name: str, is_done: Callable[[Report], bool]
 ) -> bool:
-    """Ask the supervisor for it, and wait."""
+    """Send a command to the supervisor, and wait until it is done."""
     ask_supervisor(cluster, verb, name)
     return any(is_done(report) for report in reports_about(cluster, name, ACTION_S))
 
 
 def _take_in(change: MemberChange, node: NodeAddress) -> Outcome:
-    """Wait until it is a learner that has caught up."""
+    """Wait until the node is a learner that has caught up."""
     change.belongs(node, votes=False)
 
     def has_caught_up(present: PresentMembers) -> bool:
@@ -321,14 +321,14 @@ def _take_in(change: MemberChange, node: NodeAddress) -> Outcome:
 
 
 def _let_vote(change: MemberChange, node: NodeAddress) -> Outcome:
-    """Wait until it votes."""
+    """Wait until the node votes."""
     number = node.node_id
     if change.present.kind(number) != "voter":
         change.check(partial(risks.of_another_voter, node=node))
         change.belongs(node, votes=True)
 
     def takes_part(present: PresentMembers) -> bool:
-        """One that has lost its disk counts as a voter, but is none until it has caught up."""
+        """Whether the node really votes: after losing its disk it is still listed as a voter."""
         status = present.statuses.get(number)
         return present.kind(number) == "voter" and not (status and status.reason)
 

@@ -1,7 +1,7 @@
 """members.json: how the members of a cluster differ from its configuration, as last heard here.
 
-Who belongs to a cluster is a part of its replicated state. The configuration has the nodes that it
-began with, and tells a node whom to ask first. This file has those that were added, moved or
+The members of a cluster are a part of its replicated state. The configuration has the nodes that it
+began with, and tells a node which nodes to ask first. This file has those that were added, moved or
 removed since. So `up` starts the members that there are, and every command finds them.
 """
 
@@ -63,7 +63,7 @@ class KnownMembers(NamedTuple):
 
 
 def latest_members(answers: Iterable[Answer]) -> tuple[int, tuple[ListedMember, ...]]:
-    """The members as the node has them that has applied most, and how much that is."""
+    """The members according to the node that has applied most, and that node's applied index."""
     told = [(answer.status.applied_index, answer.members) for answer in answers if answer.members]
     return max(told, key=itemgetter(0), default=(0, ()))
 
@@ -92,7 +92,7 @@ def read_known(data: Path) -> KnownMembers:
 
 
 def write_known(data: Path, known: KnownMembers) -> None:
-    """Write it, whole and durable: see read_known()."""
+    """Write the file atomically and durably; read_known() says why."""
     new = data / f"{FILE}.new"
     with new.open("w") as file:
         file.write(json.dumps([*known, _crc(known)], indent=1) + "\n")

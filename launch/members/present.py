@@ -17,7 +17,7 @@ ANSWER_S = 1.0
 """How long to wait for nodes that do not answer, the first time."""
 
 LATE_S = 3.0
-"""Nodes of a busy machine answer late: none is taken for lost before."""
+"""A node counts as lost only after this time: nodes on a busy machine answer late."""
 
 
 class PresentMembers(NamedTuple):
@@ -44,7 +44,7 @@ class PresentMembers(NamedTuple):
         return max((status.commit_index for status in self.statuses.values()), default=0)
 
     def kind(self, node: int) -> str:
-        """What it is in the cluster; empty if nothing."""
+        """The node's kind of membership; empty if it has none."""
         return self.listed[node].kind if node in self.listed else ""
 
     def behind(self, node: int) -> int | None:
@@ -72,7 +72,7 @@ class MembersPoller:
         self._poller.close()
 
     def first(self) -> PresentMembers:
-        """What is, once all have answered or had the time for it."""
+        """The members, once all nodes have answered or timed out."""
         for present in self.until(ANSWER_S):
             members = {node for node, member in present.listed.items() if member.kind != "removed"}
             if members and members <= present.statuses.keys():
@@ -84,7 +84,7 @@ class MembersPoller:
         write_known(self._cluster.data, self._known)
 
     def lasting(self, risk: Callable[[PresentMembers], str]) -> str:
-        """What is a risk now, and still after a while; empty if nothing is."""
+        """The risk, if it still holds after LATE_S; else empty."""
         found = ""
         for present in self.until(LATE_S):
             found = risk(present)
@@ -93,13 +93,13 @@ class MembersPoller:
         return found
 
     def until(self, wait_s: float) -> Iterator[PresentMembers]:
-        """What is, again and again."""
+        """Yield the current members again and again, until the time is over."""
         deadline = time.monotonic() + wait_s
         while time.monotonic() < deadline:
             yield self.turn()
 
     def turn(self) -> PresentMembers:
-        """What is, after waiting for news for a moment."""
+        """The current members, after a short wait for answers."""
         self._poller.turn(wait_s=TURN_S)
         _, listed = latest_members(filter(None, map(self._answer, self._nodes)))
         self._known = self._known.learn(listed, self._nodes)

@@ -21,7 +21,7 @@ def of_another_voter(present: PresentMembers, node: NodeAddress) -> str:
 
 
 def of_removal(present: PresentMembers, number: int, name: str) -> str:
-    """Those that stay must be a majority of themselves."""
+    """The risk of a removal: a majority of the remaining voters must answer."""
     rest = present.voters - {number}
     answering = rest & present.statuses.keys()
     if number not in present.voters or 2 * len(answering) > len(rest):

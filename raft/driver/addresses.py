@@ -1,4 +1,4 @@
-"""Where the nodes are that were added or moved; each tells the others, which may have missed it.
+"""Nodes that were added or moved announce their addresses, which other nodes may have missed.
 
 Addresses are a part of the replicated state. A follower that was away when its leader was added
 could never answer that leader, and so would never get the entry with the leader's address.
@@ -16,7 +16,7 @@ ANNOUNCE_TICKS = 50
 """How often such a node tells its address."""
 
 BELIEVED_TICKS = 4 * ANNOUNCE_TICKS
-"""Then an address that was not told again is forgotten: a wrong one does no lasting harm."""
+"""An address is forgotten after this long without an announcement: a wrong one does not last."""
 
 
 class Addresses:

@@ -175,7 +175,7 @@ class Driver:
         to_server += [ReadAt(context, read_index) for context, read_index in reads]
 
     def _why(self, because: Because | None) -> str:
-        """A sentence for people; empty if another server changed, and this one follows it."""
+        """Why the role changed, as a sentence; empty if this server only followed another one."""
         if because is None:
             return ""
         cause, ticks, server = because
@@ -254,7 +254,7 @@ class Driver:
         core.persisted(self.raft, write)
 
     def on_server_message(self, message: ServerMessage) -> None:
-        """The KVServer has something to say to that of another node."""
+        """Pass a message of the KVServer on to the KVServer of another node."""
         self._turn.to_peers.append(message._replace(group=self.raft.group))
 
     def on_space(self, message: DiskSpace) -> None:

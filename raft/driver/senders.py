@@ -11,7 +11,7 @@ from kvorum.raft.state.quorum import VoteResult, joint_vote_result
 from kvorum.raft.state.record import LEADER, Raft
 
 SILENT_TIMEOUTS = 3
-"""After so many election timeouts a silence means something; elections end sooner."""
+"""A server counts as silent after this many election timeouts; elections end sooner."""
 
 
 class Senders:

@@ -39,10 +39,10 @@ RARE_MAX, SAMPLED_MAX = 4_096, 1_024
 """Rows that are kept; older ones are forgotten."""
 
 ROWS_MAX = 2_048
-"""Of one answer; the rest comes with the next one."""
+"""The most rows of one answer; the rest comes with the next one."""
 
 WATCHED_TICKS = 300
-"""After a question, somebody watches for so long."""
+"""How long after a question the trace counts as watched."""
 
 TERMS_MAX = 8
 """The latest terms of the log in an answer."""
@@ -71,7 +71,7 @@ class ServerTrace:
             self._is_watched = raft.clock < self._watched_until
 
     def on_messages(self, way: int, messages: Iterable[PeerMessage]) -> None:
-        """These were SAID or HEARD."""
+        """Record messages that this server sent (SAID) or received (HEARD)."""
         for message in messages:
             kind = type(message)
             if kind in RARE:
@@ -135,7 +135,7 @@ class ServerTrace:
         return self._latest
 
     def _is_in_sample(self, way: int, message: Any) -> bool:  # noqa: ANN401 - any of SAMPLED
-        """Both ends must come to the same answer."""
+        """Whether to keep this message; sender and receiver must decide alike."""
         kind = type(message)
         if kind is Heartbeat or kind is HeartbeatReply:
             read_round: int = message.read_round

@@ -20,7 +20,7 @@ class LogDisk:
 
     @property
     def last_term(self) -> int:
-        """Its term."""
+        """The term of the last entry."""
         return self.entries[-1].term if self.entries else self.base.last_included_term
 
     def load(self, _group: int) -> Loaded:

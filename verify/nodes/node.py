@@ -266,8 +266,8 @@ class SimulatedNode(Process):
     def _give_up_copy(self) -> None:
         """The node will join as a new one.
 
-        Nothing is promised if it votes before it hears the leader that has counted what it forgot;
-        so in this world an operator is quicker.
+        Kvorum promises nothing if the node votes before it hears from a leader that knows what it
+        has forgotten. So the simulated operator steps in first.
         """
         self.disk.is_older = True
         self.crash()

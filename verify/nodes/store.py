@@ -150,7 +150,7 @@ class SimulatedStore:
         return self._disk.has_room
 
     def thaw(self) -> None:
-        """Take back what was frozen and found no room."""
+        """Unfreeze the memtable after its flush found no room."""
         if self._frozen is not None:
             self.keyspaces.thaw(self._frozen.changes)
             self._frozen = None

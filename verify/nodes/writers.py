@@ -56,7 +56,7 @@ class NodeDisk:
         )
 
     def put_back(self, older: "NodeDisk") -> None:
-        """Let it hold what it held when that copy was made."""
+        """Reset the disk to that copy."""
         self.forgotten = self.log.hard_state._replace(commit_index=self.log.last_index)
         self.log, self.state = older.log, older.state
 

@@ -37,7 +37,7 @@ SPACE = "honest"
 """Where the honest keys are: on an open cluster, strangers may delete all that they can name."""
 
 PAUSE_S_MAX = 10.0
-"""For which nobody has an answer."""
+"""The longest time that honest clients may go without an answer."""
 
 PATIENCE_S = 0.5
 """A port that takes no more, or says nothing, is left after so long."""
@@ -75,7 +75,7 @@ def attack(port: AttackedPort, random: Random) -> int:
 
 
 def _is_heard(connection: socket.socket, expected: bytes) -> bool:
-    """Whether that comes, before the connection is closed."""
+    """Whether the expected bytes arrive before the connection is closed."""
     heard = b""
     while expected not in heard:
         more = connection.recv(READ_BYTES)

@@ -41,7 +41,7 @@ ABSURD: tuple[Any, ...] = (
 
 NESTED_MAX = 3
 FRAMES = 200
-"""Of one connection, about."""
+"""About how many frames one connection sends."""
 
 HARMFUL: set[type[Any]] = {Lead, RemoveMember}
 """An operator's commands, which an open cluster obeys."""
@@ -59,7 +59,7 @@ SERVICES = {
     "Cluster": ("MemberList", "Nothing"),
     "Maintenance": ("Status", "Hash", "HashKV", "Alarm", "Defragment"),
 }
-"""Of etcd's API, but what an administrator calls."""
+"""The methods of etcd's API, except those for administrators."""
 
 PATHS = (
     *("/", "/index.html", "/metrics", "/health", "/ready", "/api/live", "/api/keys", "/api/key"),
@@ -77,7 +77,7 @@ PATHS = (
 
 
 def handshakes(random: Random) -> Iterator[bytes]:
-    """For any port of ZeroMQ: what is no handshake, or breaks off in one."""
+    """For any port of ZeroMQ: invalid or unfinished handshakes."""
     greeting = bytearray(ZMTP_GREETING)
     for _ in range(random.randrange(4)):
         greeting[random.randrange(64)] = random.randrange(256)
@@ -151,7 +151,7 @@ def _field(random: Random, hint: object) -> Any:  # noqa: ANN401 - whatever can 
 
 
 def operation(random: Random, kind: int, depth: int) -> Operation:
-    """One of a kind, with parts of its own where it may have some."""
+    """An operation of that kind, with nested operations where it may have some."""
     number, command = random.choice([*OPERATIONS.items()])
     if command in HARMFUL or (number & READ != kind and random.random() < 0.95):
         return operation(random, kind, depth)
@@ -186,7 +186,7 @@ def _compare(random: Random) -> tuple[Any, ...]:
 
 
 def browsers(random: Random) -> Iterator[bytes]:
-    """For a port that speaks HTTP/1.1: paths, headers and bodies that are none, many at a time."""
+    """For a port that speaks HTTP/1.1: malformed paths, headers and bodies, many at a time."""
     for _ in range(random.randrange(20)):
         method = random.choice(("GET", "GET", "HEAD", "POST", "PUT", "CONNECT", "G\0T"))
         head = f"{method} {random.choice(PATHS)} HTTP/1.{random.choice('1110')}\r\n"
@@ -208,7 +208,7 @@ def browsers(random: Random) -> Iterator[bytes]:
 
 
 def _json(random: Random) -> str:
-    """Objects as etcd's clients send them, and what is none."""
+    """JSON objects as etcd's clients send them, and malformed ones."""
     if random.random() < 0.2:
         texts = ("null", "1", '"x"', "[[1]]", "[" * 50_000, '{"key":' * 5000, "1e999", "-" * 99)
         return random.choice((*texts, '{"key": "\\ud800"}', "9" * 5000, "NaN", "{} {} {}"))
@@ -243,7 +243,7 @@ def _json(random: Random) -> str:
 
 
 def etcd_clients(random: Random) -> Iterator[bytes]:
-    """For a port that speaks gRPC: floods of frames, and calls whose messages are none."""
+    """For a port that speaks gRPC: floods of frames, and calls with malformed messages."""
     yield HTTP2_PREFACE + http2_frame(4, 0, 0)
     yield http2_frame(4, 1, 0)
     stream = 1

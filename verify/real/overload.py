@@ -24,7 +24,7 @@ from kvorum.verify.real.witness import Witness
 NODES = 3
 TIMES = 10
 TIMEOUT_S = 60.0
-"""Of each put; one that is refused again and again ends so."""
+"""The timeout of each put; it ends a put that is refused again and again."""
 
 LARGE, SMALL = bytes(1 << 20), bytes(100)
 OPERATION_BYTES = 512
@@ -34,10 +34,10 @@ KEPT = 0.8
 """The part of its work that an overloaded cluster still does."""
 
 PAUSE_S = 0.02
-"""Between two puts of the modest client."""
+"""The pause between two puts of the modest client."""
 
 WAIT_S_MAX = 1.0
-"""For 99 of 100 answers to the modest client."""
+"""The bound on the 99th percentile of the modest client's latency."""
 
 
 class Served(NamedTuple):
@@ -67,7 +67,7 @@ class Served(NamedTuple):
 
 
 class GreedyClients:
-    """Each has connections of its own, and always something to put."""
+    """Clients that put without a pause, each over connections of its own."""
 
     def __init__(self, endpoints: list[str], clients: int) -> None:
         self._clerks = [AsyncClerk(endpoints, TIMEOUT_S) for _ in range(clients)]

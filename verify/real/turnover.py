@@ -24,10 +24,10 @@ from kvorum.launch.throwaway import free_base_port
 LAUNCHER = Path(__file__).parents[2] / "launcher.py"
 
 TIMEOUT_S = 30.0
-"""Of each request; a busy machine must not fail one."""
+"""The timeout of each request; a busy machine must not fail one."""
 
 SETTLE_S = 0.2
-"""Between two steps, so that clients are served in between as well."""
+"""The pause between two steps, so that clients are served in between as well."""
 
 
 class TurnoverLoad:
@@ -77,7 +77,7 @@ class Turnover:
     """A cluster on this machine, and what is done to its nodes."""
 
     def __init__(self, directory: Path, nodes: int) -> None:
-        """Start it."""
+        """Start the cluster."""
         self.data = directory / "data"
         self.base_port = free_base_port(nodes)
         self.names = [f"node{number}" for number in range(1, nodes + 1)]
@@ -104,7 +104,7 @@ class Turnover:
                 yield "all nodes restart", partial(self.do, "restart")
 
     def _kill(self, name: str) -> None:
-        """Its supervisor starts it again."""
+        """Kill a node; its supervisor starts it again."""
         self.do("kill", name)
         self.do("start", name)
 

@@ -1,4 +1,4 @@
-"""Looks whether nodes are what they were: none has ended, been elected, or grown much."""
+"""Checks that no node has ended, been elected, or grown much."""
 
 from contextlib import suppress
 from pathlib import Path
@@ -17,7 +17,7 @@ class Witness:
     """What is known of the nodes before, and must hold afterwards."""
 
     def __init__(self, cluster: Cluster, *, may_elect: bool = False) -> None:
-        """On a busy machine, a node may get no time for longer than an election timeout."""
+        """`may_elect` allows elections: a busy machine may stall a node beyond its timeout."""
         self._may_elect = may_elect
         self._cluster = cluster
         self._endpoints = dict(zip(cluster.names, cluster.endpoints, strict=True))

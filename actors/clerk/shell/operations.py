@@ -43,7 +43,7 @@ def _takes_words(request: Callable[..., Any]) -> bool:
 
 
 ELSEWHERE = {"lookup", "page", "changes", "spaces", "leases", "keep_alive", "time_to_live"}
-"""What other verbs do, with names that people who come from etcdctl look for."""
+"""Operations that other verbs offer, under the names that users of etcdctl look for."""
 
 OPERATIONS: dict[str, Callable[..., Any]] = {
     name: verb.request

@@ -58,7 +58,7 @@ def watch(clerk: Clerk, arguments: argparse.Namespace) -> int:
 
 
 def _while_read(events: Watch) -> Iterator[Event]:
-    """A pipe that nobody reads ends them."""
+    """Yield events until the reader of standard output closes its pipe."""
     reader = select.poll()
     reader.register(sys.stdout, 0)  # only for errors: the other end is closed
     while True:
