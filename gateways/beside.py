@@ -16,7 +16,7 @@ from typing import Any, NamedTuple
 from kvorum.actors.log import EventLog
 from kvorum.actors.sockets import PortRefused, listen
 
-AGAIN_S = 1.0
+RETRY_S = 1.0
 """The delay before a busy port is tried again: an earlier gateway may be about to release it."""
 
 STOP_S = 1.0
@@ -64,7 +64,7 @@ def _run(
     gateway: Gateway, listener: socket.socket | None, stopping: socket.socket, log: EventLog
 ) -> None:
     while listener is None:
-        if select.select([stopping], [], [], AGAIN_S)[0]:
+        if select.select([stopping], [], [], RETRY_S)[0]:
             return
         with suppress(PortRefused):
             listener = listen(gateway.host, gateway.port)

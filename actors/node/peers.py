@@ -70,9 +70,9 @@ class Peers:
         # Chunks of snapshots have their own connection: heartbeats must not wait behind them (O4).
         self._snapshot_connections: dict[int, Socket] = {}
         self._configured = dict(endpoints)
-        self.find({})
+        self.set_endpoints({})
 
-    def find(self, endpoints: Mapping[int, str]) -> None:
+    def set_endpoints(self, endpoints: Mapping[int, str]) -> None:
         """Use these addresses from now on, and the configured ones for all other nodes."""
         wanted = {**self._configured, **endpoints}
         wanted.pop(self._node, None)

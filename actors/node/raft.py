@@ -85,7 +85,7 @@ class RaftActor(Actor):
         if self._ticks % ASK_TICKS == 0 and not self._is_member:
             self._peers.ask_to_join()
         if self._ticks % ANNOUNCE_TICKS == 0:
-            self._peers.find(self._driver.addresses.endpoints())
+            self._peers.set_endpoints(self._driver.addresses.endpoints())
             self._peers.send(self._driver.addresses.announcements())
         for peer in sorted(self._peers.foreign - self._foreign):
             self._log.event("another_founding", "warning", peer=peer, reason=ANOTHER_FOUNDING)
@@ -141,7 +141,7 @@ class RaftActor(Actor):
                 continue
             self._driver.on_local(message)
             if isinstance(message, Wanted):
-                self._peers.find(self._driver.addresses.endpoints())
+                self._peers.set_endpoints(self._driver.addresses.endpoints())
 
     def _on_peers(self, frames: list[bytes]) -> None:
         self._counters.on_message(time.monotonic_ns())

@@ -10,7 +10,7 @@ from urllib.parse import urlsplit
 from kvorum.actors.config import Config
 from kvorum.gateways.beside import Gateway
 
-AGAIN_S = 1.0
+RETRY_S = 1.0
 """The delay before a gateway that has ended is started again."""
 
 REFUSED = 2
@@ -38,5 +38,5 @@ def serve(listener: socket.socket, stopping: socket.socket, command: Sequence[st
         if cores:  # the node binds its threads to one core, and a process inherits that
             os.sched_setaffinity(0, cores)
         done = subprocess.run(command, pass_fds=inherited, check=False)  # noqa: S603 - ours
-        if done.returncode == REFUSED or select.select([stopping], [], [], AGAIN_S)[0]:
+        if done.returncode == REFUSED or select.select([stopping], [], [], RETRY_S)[0]:
             return

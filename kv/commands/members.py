@@ -82,7 +82,7 @@ def set_member(
 def set_learner(
     node: int, name: str, client: str, peer: str, timeout: float | None = None
 ) -> Request[bool]:
-    """The same for a node that does not vote, until set_member says that it shall."""
+    """Let a node belong to the cluster without a vote, until set_member gives it one."""
     found = (Value(part.encode()) for part in (name, client, peer))
     return Request(SetLearner(node, *found), timeout)
 

@@ -103,7 +103,7 @@ def status(about: About, role: RoleIs, machine: Machine, marks: Marks, request_i
     )
 
 
-def replicated(endpoint: str) -> str:
+def valid_endpoint(endpoint: str) -> str:
     """An endpoint from the replicated state; empty if it is missing or malformed.
 
     Any client may have written it, and a socket that is told to connect to nonsense ends the node.
@@ -126,7 +126,7 @@ def member_list(about: About, machine: Machine, request_id: int) -> MemberList:
         else:
             kind = "joining" if wanted.votes else "learner"
         name, client, peer, _ = wanted or FOUNDER
-        client = replicated(client) or about.endpoints.get(node, "")
+        client = valid_endpoint(client) or about.endpoints.get(node, "")
         listed.append(ListedMember(node, kind, name, client, peer))
     return MemberList(request_id, tuple(listed))
 

@@ -23,7 +23,7 @@ from kvorum.messages.client import LEASE, STALE, WAIT, ClientReply, Operation, R
 from kvorum.messages.local import AskRead, ReadAt
 from kvorum.messages.payload import TooNew
 
-UNLED_MS_MAX = 1_000
+LEADERLESS_MS_MAX = 1_000
 """A node that has known no leader for so long sends its watchers away."""
 
 ANSWER_BYTES_MAX = 16_777_216
@@ -36,7 +36,7 @@ ends when they have taken STEPS_MAX."""
 HEAVY_COST = 100
 """In the fair queue, a read of a range costs as much as this many reads of a key."""
 
-LATE_OF_CLIENT_MAX = 8_192
+DEFERRED_OF_CLIENT_MAX = 8_192
 """Requests of one client that wait for a later turn; its further ones are OVERLOADED."""
 
 LONG_BYTES = 65_536
@@ -130,7 +130,9 @@ class ReadQueue:
 
     def has_room(self, client: bytes) -> bool:
         """Whether one more may wait; beyond the bound the clerk is told to back off."""
-        return self.waiting < self._reads_max and self._late_of.get(client, 0) < LATE_OF_CLIENT_MAX
+        return (
+            self.waiting < self._reads_max and self._late_of.get(client, 0) < DEFERRED_OF_CLIENT_MAX
+        )
 
     def gather(self, reader: WaitingRead, *, lease: bool) -> None:
         """Add a read to the next batch."""
@@ -308,7 +310,7 @@ class Reading:
         """
         if self._server.leader_endpoint:
             self._led_ms = self._now_ms
-        if self._now_ms - self._led_ms >= UNLED_MS_MAX:
+        if self._now_ms - self._led_ms >= LEADERLESS_MS_MAX:
             for held in self.watches.leave():
                 self.watches.answered(held)
                 self._server.refuse(held.client, 0, held.request.request_id, Reason.NOT_LEADER)

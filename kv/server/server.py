@@ -22,8 +22,8 @@ from kvorum.kv.server.about import (
     client_list,
     gauges,
     member_list,
-    replicated,
     status,
+    valid_endpoint,
     welcome,
 )
 from kvorum.kv.server.counters import LastMinutes, ServerCounters
@@ -495,11 +495,13 @@ class Server:
             return
         self._members = machine.members
         found = {node: member for node, member in self._members.items() if member}
-        peers = tuple((node, replicated(member.peer)) for node, member in found.items())
+        peers = tuple((node, valid_endpoint(member.peer)) for node, member in found.items())
         removed = tuple(self._members.keys() - found.keys())
         learners = tuple(node for node, member in found.items() if not member.votes)
         self._outgoing.to_raft.append(Wanted(peers, removed, learners))
-        clients = {node: at for node, member in found.items() if (at := replicated(member.client))}
+        clients = {
+            node: at for node, member in found.items() if (at := valid_endpoint(member.client))
+        }
         self._about = self._about._replace(endpoints=self._about.endpoints | clients)
 
     def _tell_applied(self) -> None:

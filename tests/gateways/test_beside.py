@@ -46,7 +46,7 @@ def test_a_gateway_is_loaded_for_its_first_visitor(port, monkeypatch, capsys):
 
 def test_a_port_that_is_taken_is_told(port, monkeypatch, capsys):
     """The node runs without that gateway until the port is free."""
-    monkeypatch.setattr("kvorum.gateways.beside.AGAIN_S", 0.01)
+    monkeypatch.setattr("kvorum.gateways.beside.RETRY_S", 0.01)
     module = ModuleType("a_gateway")
     module.serve = answer_once  # type: ignore[attr-defined]
     monkeypatch.setitem(sys.modules, "a_gateway", module)

@@ -70,7 +70,7 @@ class AuthService:
         """Add a user; without a password it can log in only with a key of `kvorum keys`."""
         if not request.name:
             raise failed(errors.USER_EMPTY)
-        async with _saying(errors.USER_EXISTS):
+        async with _translating_errors(errors.USER_EXISTS):
             await self._users.add(request.name, request.password)
         return pb.AuthUserAddResponse(header=self._header())
 
@@ -79,7 +79,7 @@ class AuthService:
     ) -> pb.AuthUserDeleteResponse:
         """Delete a user, but not root while access is limited."""
         await self._keep_root(is_root=request.name == ROOT)
-        async with _saying(errors.USER_NOT_FOUND):
+        async with _translating_errors(errors.USER_NOT_FOUND):
             await self._users.remove(request.name)
         return pb.AuthUserDeleteResponse(header=self._header())
 
@@ -87,7 +87,7 @@ class AuthService:
         self, request: pb.AuthUserChangePasswordRequest, _: Context
     ) -> pb.AuthUserChangePasswordResponse:
         """Change a password; the tokens of the old password become invalid."""
-        async with _saying(errors.USER_NOT_FOUND):
+        async with _translating_errors(errors.USER_NOT_FOUND):
             await self._users.set_password(request.name, request.password)
         return pb.AuthUserChangePasswordResponse(header=self._header())
 
@@ -114,7 +114,7 @@ class AuthService:
             await self._users.change_role(ROOT, lambda _: everything)
         elif request.role not in await self._users.roles():
             raise failed(errors.ROLE_NOT_FOUND)
-        async with _saying(errors.USER_NOT_FOUND):
+        async with _translating_errors(errors.USER_NOT_FOUND):
             await self._users.give(request.user, request.role)
         return pb.AuthUserGrantRoleResponse(header=self._header())
 
@@ -132,7 +132,7 @@ class AuthService:
         """Add a role that allows nothing yet."""
         if not request.name:
             raise failed(errors.ROLE_EMPTY)
-        async with _saying(errors.ROLE_EXISTS):
+        async with _translating_errors(errors.ROLE_EXISTS):
             await self._users.add_role(request.name)
         return pb.AuthRoleAddResponse(header=self._header())
 
@@ -141,7 +141,7 @@ class AuthService:
     ) -> pb.AuthRoleDeleteResponse:
         """Delete a role, and take it from all users."""
         await self._keep_root(is_root=request.role == ROOT)
-        async with _saying(errors.ROLE_NOT_FOUND):
+        async with _translating_errors(errors.ROLE_NOT_FOUND):
             await self._users.remove_role(request.role)
         return pb.AuthRoleDeleteResponse(header=self._header())
 
@@ -219,7 +219,7 @@ class AuthService:
 
 
 @asynccontextmanager
-async def _saying(fault: Fault) -> AsyncIterator[None]:
+async def _translating_errors(fault: Fault) -> AsyncIterator[None]:
     """Turn a LookupError or ValueError of the block into this error of etcd."""
     try:
         yield

@@ -34,7 +34,7 @@ TCP_OPTIONS = {
 
 
 class Port:
-    """Serves these methods to all who connect."""
+    """Serves these methods to every client that connects."""
 
     def __init__(self, methods: Iterable[Method]) -> None:
         methods = list(methods)
@@ -64,7 +64,7 @@ class Port:
             connection.abort()
 
     def protocol_for(self, first: bytes) -> asyncio.Protocol:
-        """Who goes on with a connection that begins like this."""
+        """The protocol that serves a connection that begins like this."""
         if first.startswith(PREFACE):
             return GrpcConnection(self._methods, self.bounds)
         return StreamReaderProtocol(StreamReader(), self._http.serve)

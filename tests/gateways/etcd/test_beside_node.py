@@ -23,7 +23,7 @@ sys.exit({code})
 @pytest.mark.parametrize(("code", "answers"), [(1, 2), (beside_node.REFUSED, 1)])
 def test_a_gateway_that_ends_is_started_again(code: int, answers: int, monkeypatch):
     """Unless it refuses its configuration; all that time clients find the port."""
-    monkeypatch.setattr(beside_node, "AGAIN_S", 0.01)
+    monkeypatch.setattr(beside_node, "RETRY_S", 0.01)
     command = [sys.executable, "-c", ANSWER_AND_END.format(code=code)]
     stopping, stop = socket.socketpair()
     with socket.create_server(("127.0.0.1", 0)) as listener, stopping:

@@ -69,7 +69,7 @@ def test_a_greedy_reader_leaves_the_others_their_part_of_a_turn():
 def test_a_turn_ends_after_long_reads_and_their_client_is_refused_first(monkeypatch):
     """K6: few operations may take long, and then wait in such numbers that no others could."""
     monkeypatch.setattr(reading, "STEPS_MAX", 1)
-    monkeypatch.setattr(reading, "LATE_OF_CLIENT_MAX", 2)
+    monkeypatch.setattr(reading, "DEFERRED_OF_CLIENT_MAX", 2)
     follower = Node(FOLLOWER, LIMITS._replace(reads_max=9))
     follower.store.put(1, b"long", bytes(2 * STEP_BYTES))
     long = get(1, b"long", level=STALE)

@@ -112,7 +112,7 @@ def requests_of(operation: RequestOp, *, reads: bool) -> list[Request[Any]]:
     return [_read(operation.request_range, reads=reads)]
 
 
-class Later(NamedTuple):
+class DeferredRead(NamedTuple):
     """A read that is too long for its transaction, and is done after it."""
 
     request: RangeRequest
@@ -132,7 +132,7 @@ class Answers:
     """Makes etcd's answers from the results of requests_of, in the same order."""
 
     def __init__(self, results: Sequence[Any], revision: int) -> None:
-        self.later: list[Later] = []
+        self.later: list[DeferredRead] = []
         self._results = iter(results)
         self._revision = revision
         self._written: list[tuple[bytes, bytes]] = []
@@ -188,7 +188,7 @@ class Answers:
     def _read(self, request: RangeRequest, take: Callable[[RangeResponse], None]) -> None:
         found = next(self._results)
         if isinstance(found, Page) and found.rest is not None:
-            self.later.append(Later(request, tuple(self._written), take))
+            self.later.append(DeferredRead(request, tuple(self._written), take))
         elif isinstance(found, Page):
             take(ranges.answer(request, found.items))
         else:

@@ -20,7 +20,7 @@ from kvorum.gateways.etcd.protobuf.etcdserverpb_pb2 import (
 )
 from kvorum.gateways.etcd.services.errors import COMPACTED, REQUEST_TOO_LARGE, TIMED_OUT, failed
 from kvorum.gateways.etcd.services.kv import compaction, ranges
-from kvorum.gateways.etcd.services.kv.operations import LONG_VALUE_BYTES, Later
+from kvorum.gateways.etcd.services.kv.operations import LONG_VALUE_BYTES, DeferredRead
 from kvorum.gateways.etcd.services.kv.reader import RangeReader
 from kvorum.gateways.etcd.services.kv.txn import Plan
 from kvorum.gateways.etcd.services.quota import Quota
@@ -109,7 +109,7 @@ class KeyValueService:
         found = await self._clerk.call(op.dated(compaction.compact(request.revision)))
         return CompactionResponse(header=self._view.header(found.revision))
 
-    async def _read_later(self, read: Later, revision: int, *, has_changed: bool) -> None:
+    async def _read_later(self, read: DeferredRead, revision: int, *, has_changed: bool) -> None:
         """Read what was too long for a transaction; revision: that of the store after it."""
         spans = read.spans(revision, has_changed=has_changed)
         _, response = await self._reader.read_spans(read.request, spans, "linearizable")

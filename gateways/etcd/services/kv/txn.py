@@ -20,7 +20,7 @@ from kvorum.gateways.etcd.services.errors import TOO_MANY_OPS, failed
 from kvorum.gateways.etcd.services.kv import compaction, ranges
 from kvorum.gateways.etcd.services.kv.operations import (
     Answers,
-    Later,
+    DeferredRead,
     check,
     requests_of,
     written_by,
@@ -54,7 +54,7 @@ class Answered(NamedTuple):
 
     response: TxnResponse
     has_changed: bool
-    later: list[Later]
+    later: list[DeferredRead]
 
 
 class Plan:
