@@ -1,5 +1,6 @@
 """etcd's KV service: read and change keys."""
 
+import asyncio
 from contextlib import suppress
 
 from kvorum.actors.clerk.async_clerk import AsyncClerk
@@ -27,6 +28,9 @@ from kvorum.gateways.etcd.services.quota import Quota
 from kvorum.gateways.etcd.services.view import ClusterView
 from kvorum.kv.client import op
 
+CATCH_UP_S = 1.0
+"""A serializable read waits so long for the last write; then an old answer is better than none."""
+
 REQUEST_BYTES_MAX = 1_572_864
 """The longest request that writes: etcd's default."""
 
@@ -50,8 +54,9 @@ class KeyValueService:
         revision, response = await self._reader.read(request, level)
         if request.serializable and revision < self._clerk.revision:
             # A member of etcd shows what it has acknowledged, also in reads that may be stale.
-            with suppress(KvorumError):  # without a majority an old answer is better than none
-                revision, response = await self._reader.read(request, "linearizable")
+            with suppress(KvorumError, TimeoutError):
+                async with asyncio.timeout(CATCH_UP_S):
+                    revision, response = await self._reader.read(request, "linearizable")
         response.header.CopyFrom(self._view.header(revision))
         return response
 
