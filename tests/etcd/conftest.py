@@ -1,4 +1,4 @@
-"""A cluster with a gateway for all tests that leave it intact."""
+"""A cluster with a gateway for each file of tests: they leave users and revisions behind."""
 
 import subprocess
 from pathlib import Path
@@ -8,7 +8,7 @@ import pytest
 CLUSTER = Path(__file__).parent / "cluster"
 
 
-@pytest.fixture(scope="package")
+@pytest.fixture(scope="module")
 def gateway():
     """Where etcd's clients reach a cluster of one node."""
     command = [str(CLUSTER), "1"]

@@ -61,6 +61,7 @@ class EtcdConnection:
     def __init__(self, endpoint: str) -> None:
         host, _, port = endpoint.rpartition(":")
         self._socket = socket.create_connection((host, int(port)), WITHIN_S)
+        self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self._http2 = ngh2.Connection(ngh2.Role.CLIENT)
         self._http2.initiate_connection()
         self._calls: dict[int, Call] = {}
@@ -149,6 +150,9 @@ REVISIONS = {
 }
 """Fields that count from the first change of a store."""
 
+UNORDERED = {"leases", "keys"}
+"""etcd 3.4 lists these in a random order."""
+
 OWN = {"cluster_id", "member_id", "raft_term", "TTL"}
 """What may differ between two clusters; leases have a grantedTTL, too."""
 
@@ -180,6 +184,8 @@ def told(answer: Message | Failure, base: int) -> Failure | dict[str, Any]:
             found[field.name] = [told(each, base) for each in value]
         else:
             found[field.name] = told(value, base)
+    for name in UNORDERED & found.keys():
+        found[name].sort(key=str)
     return found
 
 

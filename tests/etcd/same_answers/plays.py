@@ -19,7 +19,7 @@ def begin(connection: EtcdConnection) -> int:
     for lease in LEASES:
         connection.ask("Lease/LeaseRevoke", pb.LeaseRevokeRequest(ID=lease))
         connection.ask("Lease/LeaseGrant", pb.LeaseGrantRequest(ID=lease, TTL=80))
-    connection.ask("KV/Put", pb.PutRequest(key=b"past"))  # so the first play has a past, as all
+    connection.ask("KV/Put", pb.PutRequest(key=b"a"))  # so a new store has a past to forget, too
     found = connection.ask("KV/DeleteRange", NOTHING_LEFT)
     connection.ask("KV/Compact", pb.CompactionRequest(revision=found.header.revision))
     return int(found.header.revision)
@@ -81,6 +81,8 @@ class Watching:
             fields.pop("fragment", None)
             events = fields.pop("events", [])
             of_watch = found.setdefault(fields.pop("watch_id", 0), [])
+            while answer.canceled and of_watch and isinstance(of_watch[-1], dict):
+                of_watch.pop()  # a cancel may overtake events, also in etcd
             if fields:
                 of_watch.append((header if answer.created else None, fields))
             of_watch += events

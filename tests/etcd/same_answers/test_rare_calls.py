@@ -17,7 +17,7 @@ def txn(*operations: pb.RequestOp) -> Step:
     return "KV/Txn", request(*operations)
 
 
-def read(key=b"0", range_end=b"z", **options: Any) -> Step:  # noqa: ANN401 - as the message has them
+def read(key=b"0", range_end=b"z", **options: Any) -> Step:  # noqa: ANN401 - its fields
     """A call that reads a range."""
     return "KV/Range", pb.RangeRequest(key=key, range_end=range_end, **options)
 
