@@ -31,6 +31,11 @@ def test_no_seed_breaks_a_law_of_whole_nodes(request: pytest.FixtureRequest, pie
         run("kvorum.verify.simulate", "--nodes", f"--seeds={last - first}", f"--from={first}")
 
 
+def test_a_disk_may_be_full_until_the_faults_end() -> None:
+    """In this world the last flush fails, and the node takes writes again after its next one."""
+    run("kvorum.verify.simulate", "--nodes", "--seed=901510")
+
+
 def test_every_planted_bug_is_caught(request: pytest.FixtureRequest) -> None:
     """A proof that cannot fail proves nothing."""
     if not request.config.getoption("--mutants"):

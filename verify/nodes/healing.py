@@ -91,6 +91,7 @@ class NodeHealing:
         self._wait("return of every node", self._are_all_there)
         if operator is not None:
             operator.replace_and_wipe(self._wait)
+        self._wait("room on every disk", self._have_room)
         self._clerks.begin_anew()
         asked = self._clerks.ask_everything()
         self._wait("end of the last calls", lambda: not self._nodes.calls.pending)
@@ -120,6 +121,10 @@ class NodeHealing:
 
     def _are_all_there(self) -> bool:
         return not any(map(self._nodes.waiting.is_absent, self._nodes.disks))
+
+    def _have_room(self) -> bool:
+        """A node whose flush found the disk full refuses writes until the next one succeeds."""
+        return all(node.server.room.is_left for node in self._nodes.servers.values())
 
     def _check_done(self, asked: list[ClientCall]) -> None:
         for call in asked:
