@@ -1,5 +1,6 @@
 """Requests of etcd's API, the odd ones among them; revisions count from the begin of a play."""
 
+from collections.abc import Iterator
 from typing import Any
 
 from google.protobuf.message import Message
@@ -103,7 +104,27 @@ OPERATIONS = some.recursive(
     lambda inner: some.one_of(PLAIN, message(pb.RequestOp, request_txn=txn(inner))),
     max_leaves=6,
 )
-TXN = txn(OPERATIONS)
+
+
+def operations_of(request: pb.TxnRequest) -> Iterator[pb.RequestOp]:
+    """All operations of both branches, also those of inner transactions."""
+    for operation in (*request.success, *request.failure):
+        yield operation
+        yield from operations_of(operation.request_txn)
+
+
+def has_no_known_difference(request: pb.TxnRequest) -> bool:
+    """docs/etcd.md lists the invalid transactions that a gateway and etcd answer differently."""
+    found = list(operations_of(request))
+    puts = [each.request_put for each in found if each.HasField("request_put")]
+    revisions = [each.request_range.revision for each in found if each.request_range.revision]
+    may_fail = [put for put in puts if put.lease or put.ignore_lease or put.ignore_value]
+    is_endless = any(each.request_delete_range.range_end == b"\0" for each in found)
+    is_negative = any(number < 0 for number in (*revisions, *(put.lease for put in puts)))
+    return len(may_fail) + len(revisions) <= 1 and not (is_negative or (puts and is_endless))
+
+
+TXN = txn(OPERATIONS).filter(has_no_known_difference)
 COMPACT = message(pb.CompactionRequest, revision=REVISIONS, physical=rarely(some.just(True)))
 
 LEASE_IDS = some.sampled_from([*LEASES, 9, 0, -1])

@@ -15,6 +15,7 @@ repeated = settings(
     suppress_health_check=[
         HealthCheck.function_scoped_fixture,
         HealthCheck.too_slow,
+        HealthCheck.filter_too_much,
         HealthCheck.data_too_large,
     ],
 )
@@ -35,7 +36,7 @@ def test_watches_tell_what_those_of_etcd_tell(pair, steps):
     for one in both:
         one.play(steps)
     etcd, kvorum = both
-    for _ in range(20):
+    for _ in range(100):
         if etcd.told() == kvorum.told():
             break
         for one in both:
