@@ -59,9 +59,9 @@ class NoSupervisor(Exception):  # noqa: N818 - named as StorageRefused is
     """No supervisor runs for this cluster, or it does not answer."""
 
 
-def cluster_options() -> ArgumentParser:
+def cluster_options(default: str | None = None) -> ArgumentParser:
     """The options of all verbs."""
-    options = ArgumentParser(add_help=False)
+    options = ArgumentParser(add_help=False, argument_default=default)
     about = "the cluster; default: config.yaml in this directory"
     options.add_argument("--config", type=Path, metavar="FILE", help=about)
     about = "where its data and logs lie; default: as the config says"

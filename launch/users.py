@@ -12,7 +12,7 @@ from kvorum.actors.clerk.arguments import Target, operator_of
 from kvorum.actors.clerk.clerk import Clerk
 from kvorum.actors.clerk.errors import KvorumError
 from kvorum.actors.config import ConfigError
-from kvorum.launch.selection import select
+from kvorum.launch.selection import cluster_options, select
 from kvorum.messages.access import ADMIN, READ, WRITE, Permission
 from kvorum.recipes.users import KINDS, Users
 
@@ -175,8 +175,9 @@ def run(arguments: argparse.Namespace) -> int:
 def add_actions(parser: argparse.ArgumentParser, family: str) -> None:
     """The actions of a verb, and their options."""
     actions = parser.add_subparsers(dest="action", required=True, metavar="ACTION")
+    cluster = cluster_options(argparse.SUPPRESS)  # a default would undo one before the action
     for name, (text, _, options) in FAMILIES[family][1].items():
-        added = actions.add_parser(name, help=text, description=text)
+        added = actions.add_parser(name, help=text, description=text, parents=[cluster])
         added.add_argument("--json", action="store_true", help="as one JSON object")
         for flags, settings in options:
             added.add_argument(flags, **settings)

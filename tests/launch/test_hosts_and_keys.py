@@ -126,3 +126,10 @@ def test_a_machine_learns_the_members_without_a_supervisor(sandbox, tmp_path):
         poller.remember()
 
     assert [node.name for node in select(there).config.nodes] == ["node1", "node2"]
+
+
+def test_verbs_about_users_take_the_cluster_before_or_after_their_action():
+    """Every verb takes the same four options."""
+    given = launcher._parser().parse_args(["access", "--nodes", "5", "limit", "--data", "here"])
+
+    assert (given.nodes, given.data.name, given.config) == (5, "here", None)
