@@ -48,9 +48,16 @@ with open(sys.argv[1], "wb", buffering=0) as file:
 
 
 FIND = """
-import sys, urllib.request
+import sys, time, urllib.request
 url, wanted, *body = sys.argv[1:]
-answer = urllib.request.urlopen(url, *map(str.encode, body))
+while True:
+    try:
+        answer = urllib.request.urlopen(url, *map(str.encode, body))
+        break
+    except urllib.error.HTTPError as error:
+        if not (url.endswith("/ready") and error.code == 503):  # `up` waits only for a majority
+            raise
+        time.sleep(0.05)
 sys.exit(not any(wanted in line.decode() for line in answer))
 """
 """Reads what a web server answers, to a POST if there is a body, until a line has that text."""
@@ -191,8 +198,9 @@ def test_operators_need_no_key_but_the_clusters_own(tmp_path, machines):
 def test_gateways_serve_what_encrypted_nodes_have(tmp_path, machines):
     """They stand beside the nodes, and have other clients."""
     with ServedCluster(tmp_path, machines) as cluster:
+        for port in (7301, 7302, 7303):
+            cluster.find(f"http://{SERVERS}:{port}/ready", "ok")
         cluster.find(f"http://{SERVERS}:7301/metrics", "kvorum_")
-        cluster.find(f"http://{SERVERS}:7302/ready", "ok")
         etcd = f"http://{SERVERS}:2379/v3"
         cluster.find(f"{etcd}/kv/put", "revision", '{"key": "YQ==", "value": "Yg=="}')
         cluster.find(f"{etcd}/kv/range", '"Yg=="', '{"key": "YQ=="}')
