@@ -1,4 +1,4 @@
-"""The quick loop: format, lint, types, then every test but the long simulations."""
+"""The quick loop: format, lint, types, then the tests that need no socket and no disk."""
 
 import subprocess
 import sys
@@ -7,11 +7,16 @@ from importlib.util import find_spec
 
 from tests import ROOT
 
+PURE = [f"tests/{name}" for name in ("messages", "raft", "paper", "scenarios", "kv", "rules")]
+"""`make test` runs all others too, and the clerk's long simulations."""
+
+LONG = "--ignore=tests/kv/client/test_router.py"
+
 STEPS = (
     ("format", ("ruff", "format", "--check", "--quiet", ".")),
     ("lint", ("ruff", "check", "--quiet", ".")),
     ("types", ("mypy", "--no-error-summary")),
-    ("tests", ("pytest", "--quiet", "--numprocesses=auto", "--dist=worksteal", "--seeds=60")),
+    ("tests", ("pytest", "--quiet", "--numprocesses=auto", "--dist=worksteal", LONG, *PURE)),
 )
 
 
