@@ -73,6 +73,7 @@ class LoadPlan(NamedTuple):
     endpoints: list[str]
     round_puts: int = 0  # of watched keys
     public_key: str | None = None  # of a cluster that encrypts
+    login: str | None = None  # the file of a user's key
 
 
 def main() -> int:
@@ -111,6 +112,7 @@ def _arguments() -> argparse.Namespace:
     parser.add_argument("--endpoints", type=lambda text: text.split(","), metavar="HOST:PORT,...")
     about = "of the cluster: all connections are encrypted"
     parser.add_argument("--public-key", metavar="HEX", help=about)
+    parser.add_argument("--login", metavar="FILE", help="the key of a user")
     parser.add_argument("--json", action="store_true", help="print the result as JSON")
     parser.add_argument(
         "--announce", action="store_true", help="print a line when the clock starts"
@@ -167,6 +169,7 @@ def _plan(arguments: argparse.Namespace, place: int) -> LoadPlan:
         timeout_s=arguments.timeout,
         endpoints=arguments.endpoints,
         public_key=arguments.public_key,
+        login=arguments.login,
         round_puts=share(max(1, min(ROUND_PUTS_MAX, ROUND_EVENTS // arguments.clients))),
     )
 
@@ -232,7 +235,7 @@ async def _load(
 ) -> Measurement:
     keys = [b"key/%09d" % number for number in plan.keys]
     Random(0).shuffle(keys)
-    cluster = target_of(plan.endpoints, public_key=plan.public_key)
+    cluster = target_of(plan.endpoints, plan.login, plan.public_key)
     clerks = [AsyncClerk(cluster, plan.timeout_s) for _ in range(plan.conns)]
     calls = [_operation(plan, clerk) for clerk in clerks]
     tally = Tally()

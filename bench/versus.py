@@ -20,7 +20,7 @@ from kvorum.bench.goals import Results, goals_table, medians, results_table
 from kvorum.bench.machine import facts
 from kvorum.bench.peers.etcd import Etcd
 from kvorum.bench.peers.gateway import GatewayForEtcd
-from kvorum.bench.peers.ours import HERE, EncryptedKvorum, Kvorum, commit_of
+from kvorum.bench.peers.ours import HERE, Kvorum, SecuredKvorum, commit_of
 from kvorum.bench.peers.pysync import PySyncObj
 from kvorum.bench.peers.redis import Redis
 from kvorum.bench.peers.systems import Load, System, SystemFailed
@@ -91,8 +91,8 @@ def _rows(text: str) -> list[str]:
 def _stores(arguments: argparse.Namespace) -> Stores:
     """All stores that are installed; for each other one a hint is printed."""
     stores: Stores = {"kvorum": Kvorum}
-    if "encrypted" in (arguments.only or ()):
-        stores["encrypted"] = EncryptedKvorum
+    if "secured" in (arguments.only or ()):
+        stores["secured"] = SecuredKvorum
     for option in arguments.tree:
         name, _, tree = option.partition("=")
         stores[name] = partial(Kvorum, tree=Path(tree).absolute(), name=name)

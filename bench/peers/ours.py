@@ -11,6 +11,7 @@ from kvorum.actors.config import NodeAddress
 from kvorum.actors.encryption import WITHOUT_KEY, Encryption
 from kvorum.actors.status import ask_all, leadership
 from kvorum.bench.peers.systems import ALL_OPS, ENVIRONMENT, Command, Load, System, output_of, until
+from kvorum.bench.tally import LoadResult
 
 HERE = Path(__file__).parents[2]
 
@@ -40,10 +41,12 @@ class Kvorum(System):
 
     def command(self, node: NodeAddress) -> Command:
         """A node that ends with this process."""
-        command = [sys.executable, str(self._tree / "launcher.py"), "node", node.name]
+        return [*self._launcher("node", node.name), "--supervisor", str(os.getpid())]
+
+    def _launcher(self, *words: str) -> Command:
+        command = [sys.executable, str(self._tree / "launcher.py"), *words]
         command += ["--nodes", str(len(self.nodes)), "--data", str(self.directory)]
-        command += ["--base-port", str(self.nodes[0].client_port - 1)]
-        return [*command, "--supervisor", str(os.getpid())]
+        return [*command, "--base-port", str(self.nodes[0].client_port - 1)]
 
     def load_command(self, load: Load, *, nodes_fail: bool = False) -> Command:  # noqa: ARG002
         """Clerks find the leader by themselves, also after a failure."""
@@ -63,23 +66,36 @@ class Kvorum(System):
         return until(look, "Kvorum elects a leader")
 
 
-class EncryptedKvorum(Kvorum):
-    """Kvorum with encrypted client connections, as between machines."""
+class SecuredKvorum(Kvorum):
+    """Kvorum whose clients encrypt, as between machines, and log in as a user with a role."""
 
     def __init__(self) -> None:
-        super().__init__(name="encrypted")
-        self._config = self.directory / "encrypted.yaml"
+        super().__init__(name="secured")
+        self._config = self.directory / "secured.yaml"
+        self._login = self.directory / "load.key"
         self._config.write_text("client_encryption: always\n")
         self.encryption = Encryption("always", client_port_keys(read_key(self.directory)).public)
+
+    def run(self, load: Load) -> LoadResult:
+        """Before the first load, add its user and limit access."""
+        if not self._login.exists():
+            for words in (
+                ("role", "allow", "load", "read"),
+                ("role", "allow", "load", "write"),
+                ("user", "add", "load", "--role", "load", "--key", str(self._login)),
+                ("access", "limit"),
+            ):
+                output_of(*self._launcher(*words), "--config", str(self._config))
+        return super().run(load)
 
     def command(self, node: NodeAddress) -> Command:
         """A node that serves only clients that encrypt."""
         return [*super().command(node), "--config", str(self._config)]
 
     def load_command(self, load: Load, *, nodes_fail: bool = False) -> Command:
-        """The command of a load whose clients encrypt."""
+        """The command of a load whose clients encrypt and log in."""
         command = super().load_command(load, nodes_fail=nodes_fail)
-        return [*command, "--public-key", self.encryption.public_key.hex()]
+        return [*command, "--login", str(self._login)]
 
 
 def commit_of(tree: Path) -> str:
