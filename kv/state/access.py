@@ -8,6 +8,7 @@ takes effect. An operation that is not allowed changes nothing.
 from bisect import bisect_right
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager
+from operator import itemgetter
 from typing import Any, NoReturn
 
 from kvorum.kv.commands import OPERATIONS, command_of, written_key
@@ -41,6 +42,9 @@ Ranges = list[tuple[bytes, bytes]]
 """Sorted, disjoint ranges of keys; each excludes its end, and an empty end means no end."""
 
 
+_FIRST = itemgetter(0)
+
+
 class Guard:
     """What all roles of a user allow together."""
 
@@ -54,7 +58,7 @@ class Guard:
         ranges = self._ranges.get((may, space))
         if ranges is None:
             ranges = self._ranges[may, space] = _joined(self._permissions, may, space)
-        place = bisect_right(ranges, first, key=lambda found: found[0]) - 1
+        place = bisect_right(ranges, first, key=_FIRST) - 1
         if place < 0:
             return False
         end = ranges[place][1]
@@ -233,7 +237,8 @@ class GuardedKeys:
         return None
 
     def _check_key(self, may: int, key: bytes) -> None:
-        self._check(may, key, key + b"\0")
+        if not self._guard.allows(may, self._space, key, key + b"\0"):
+            _refuse()
 
     def _check(self, may: int, first: bytes, last: bytes) -> None:
         if not self._guard.allows(may, self._space, first, last):
