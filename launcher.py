@@ -477,30 +477,18 @@ def _parser() -> argparse.ArgumentParser:
         added.set_defaults(run=run, verb=name)
         return added
 
-    up_parser = verb("up", "start the cluster and show it", up, start_options())
-    up_parser.add_argument(
-        "--detach", action="store_true", help="return as soon as it takes writes"
-    )
-    about = f"how many seconds --detach waits for that; default: {TIMEOUT_S:g}"
-    up_parser.add_argument("--timeout", type=float, default=TIMEOUT_S, metavar="S", help=about)
-    up_parser.add_argument(detach.ARGUMENT, type=int, help=argparse.SUPPRESS)
+    _add_up_options(verb("up", "start the cluster and show it", up, start_options()))
     _add_key_options(verb("key", "make the key of a new cluster on several hosts", key))
     verb("down", "stop the cluster", down)
     status_parser = verb("status", "show how the cluster is", status)
     status_parser.add_argument("--json", action="store_true", help="as one JSON object")
     status_parser.add_argument("--watch", action="store_true", help="again and again, until Ctrl-C")
     for name, (text, _) in NODE_VERBS.items():
-        nargs = "?" if name == "restart" else None
-        node_verb = verb(name, text, act)
-        node_verb.add_argument("node", metavar="NODE", nargs=nargs)
-        node_verb.add_argument("--json", action="store_true", help="as one JSON object a node")
-        if name == "restart":
-            about = "all of them, also if clients must wait meanwhile"
-            node_verb.add_argument("--force", action="store_true", help=about)
+        _add_node_options(verb(name, text, act), name)
     members_parser = verb("members", "show who belongs to the cluster", members.members)
     members_parser.add_argument("--json", action="store_true", help="as one JSON object")
     for name, (text, _) in members.VERBS.items():
-        _add_member_options(verb(name, text, members.run), name)
+        members.add_options(verb(name, text, members.run), name)
     for name, (text, _) in users.FAMILIES.items():
         users.add_actions(verb(name, text, users.run), name)
     _add_logs_options(verb("logs", "print the logs", logs))
@@ -521,6 +509,22 @@ def _parser() -> argparse.ArgumentParser:
     return parser
 
 
+def _add_up_options(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("--detach", action="store_true", help="return as soon as it takes writes")
+    about = f"how many seconds --detach waits for that; default: {TIMEOUT_S:g}"
+    parser.add_argument("--timeout", type=float, default=TIMEOUT_S, metavar="S", help=about)
+    parser.add_argument(detach.ARGUMENT, type=int, help=argparse.SUPPRESS)
+
+
+def _add_node_options(parser: argparse.ArgumentParser, name: str) -> None:
+    nargs = "?" if name == "restart" else None
+    parser.add_argument("node", metavar="NODE", nargs=nargs)
+    parser.add_argument("--json", action="store_true", help="as one JSON object a node")
+    if name == "restart":
+        about = "all of them, also if clients must wait meanwhile"
+        parser.add_argument("--force", action="store_true", help=about)
+
+
 def _add_key_options(parser: argparse.ArgumentParser) -> None:
     either = parser.add_mutually_exclusive_group()
     about = "print what clients on other machines need to know of it"
@@ -534,22 +538,6 @@ def _add_logs_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("-f", "--follow", action="store_true", help="go on until Ctrl-C")
     about = f"how many of each log's end; default: {LOG_LINES}"
     parser.add_argument("-n", "--lines", type=int, default=LOG_LINES, metavar="N", help=about)
-
-
-def _add_member_options(parser: argparse.ArgumentParser, name: str) -> None:
-    parser.add_argument("node", metavar="NODE")
-    if name == "replace":
-        parser.add_argument("new", metavar="NEW")
-    if name == "move":
-        about = "where clients shall find it; its port for nodes keeps its distance"
-        parser.add_argument("address", metavar="HOST:PORT", help=about)
-    if name == "add":
-        about = "it has all data and does not vote, until `promote`"
-        parser.add_argument("--learner", action="store_true", help=about)
-    if name != "transfer":
-        about = "also if the cluster could be without a majority for a while"
-        parser.add_argument("--force", action="store_true", help=about)
-    parser.add_argument("--json", action="store_true", help="as one JSON object")
 
 
 def _add_rescue_options(parser: argparse.ArgumentParser) -> None:

@@ -272,6 +272,23 @@ VERBS: dict[str, tuple[str, Callable[[MemberChange, argparse.Namespace], Outcome
 """The verbs that change something, with their help."""
 
 
+def add_options(parser: argparse.ArgumentParser, name: str) -> None:
+    """The options of one of VERBS."""
+    parser.add_argument("node", metavar="NODE")
+    if name == "replace":
+        parser.add_argument("new", metavar="NEW")
+    if name == "move":
+        about = "where clients shall find it; its port for nodes keeps its distance"
+        parser.add_argument("address", metavar="HOST:PORT", help=about)
+    if name == "add":
+        about = "it has all data and does not vote, until `promote`"
+        parser.add_argument("--learner", action="store_true", help=about)
+    if name != "transfer":
+        about = "also if the cluster could be without a majority for a while"
+        parser.add_argument("--force", action="store_true", help=about)
+    parser.add_argument("--json", action="store_true", help="as one JSON object")
+
+
 def run(arguments: argparse.Namespace) -> int:
     """Run one of VERBS; returns 0 if it is done, 1 if not, or not yet."""
     cluster = select(arguments)

@@ -87,7 +87,7 @@ class FirstBytes(asyncio.Protocol):
         self._port.bounds.enter(self)
 
     def data_received(self, data: bytes) -> None:
-        """Hand the connection over, as soon as it is clear to whom."""
+        """Hand the connection over, as soon as its protocol is clear."""
         self._received += data
         if len(self._received) < len(PREFACE) and PREFACE.startswith(self._received):
             return
