@@ -19,7 +19,7 @@ from time import perf_counter
 
 from kvorum.messages.peer import COMMAND, Entry, HardState, Membership, Snapshot
 from kvorum.storage.environment import Identity, Opened, open_node
-from kvorum.storage.keyspace import BEHIND_RECORDS, HISTORY
+from kvorum.storage.keys.rows import BEHIND_RECORDS, ORDER
 from kvorum.storage.log import LogStore
 from kvorum.storage.snapshot import SnapshotReader, SnapshotWriter
 from kvorum.storage.state import StateStore
@@ -121,7 +121,7 @@ def _snapshot(directory: Path) -> None:
         reading += read - started
         staging += perf_counter() - read
         offset += len(data)
-    rows = sending.keyspaces[0].rows.between(HISTORY, BEHIND_RECORDS)  # all there are
+    rows = sending.keyspaces[0].rows.between(ORDER, BEHIND_RECORDS)  # all there are
     raw = sum(len(key) + len(value) for key, value in rows) / 1e6
     _print(f"read a snapshot of {raw:,.0f} MB", f"{raw / reading:,.0f} MB/s")
     _print("stage it", f"{raw / staging:,.0f} MB/s")

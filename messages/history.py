@@ -77,9 +77,32 @@ def encode_histories(histories: Sequence[KeyHistory]) -> bytes:
     return packed
 
 
-def decode_histories(data: bytes) -> list[KeyHistory]:
-    """What encode_histories was given; the row's checksum vouches for the bytes."""
-    return [KeyHistory(*found) for found in msgpack.unpackb(data, use_list=False)]
+def decode_histories(data: bytes, first: bytes, last: bytes | None) -> list[KeyHistory]:
+    """The histories of the keys from first up to last; the row's checksum vouches for the bytes."""
+    return [
+        KeyHistory(*found)
+        for found in msgpack.unpackb(data, use_list=False)
+        if first <= found[0] and (last is None or found[0] < last)
+    ]
+
+
+class ChangedKeys(NamedTuple):
+    """Which keys a flush changed after one revision, through another one."""
+
+    after: int
+    through: int
+    changes: Sequence[tuple[int, bytes]]  # revisions and keys
+
+
+def encode_changed_keys(keys: ChangedKeys) -> bytes:
+    """The bytes of one row."""
+    packed: bytes = msgpack.packb(keys)
+    return packed
+
+
+def decode_changed_keys(data: bytes) -> ChangedKeys:
+    """What encode_changed_keys was given."""
+    return ChangedKeys(*msgpack.unpackb(data, use_list=False))
 
 
 class RecordDamaged(Exception):  # noqa: N818 - named as it is said

@@ -23,7 +23,7 @@ import zstandard
 
 from kvorum.messages.meta import SPACES_MAX
 from kvorum.messages.peer import Snapshot
-from kvorum.storage.keyspace import check
+from kvorum.storage.keys.rows import check
 from kvorum.storage.saved import (
     META_BYTES_MAX,
     Slot,

@@ -14,9 +14,9 @@ import lmdb
 from kvorum.messages.history import RecordDamaged
 from kvorum.messages.peer import Snapshot
 from kvorum.storage.environment import RESERVE_BYTES, Disk, OutOfSpace
-from kvorum.storage.keyspace import Row, flushed, forgotten
-from kvorum.storage.keyspaces import Keyspaces, Unflushed
-from kvorum.storage.memtable import Memtable
+from kvorum.storage.keys.keyspaces import Keyspaces, Unflushed
+from kvorum.storage.keys.memtable import Memtable
+from kvorum.storage.keys.rows import Row, flushed, forgotten, order_rows
 from kvorum.storage.saved import Slot, open_slots, read_saved, write_saved
 
 CHUNK_KEYS_MAX = 1_000
@@ -45,7 +45,7 @@ class Frozen(NamedTuple):
 
 
 class LmdbRows:
-    """One database in one transaction, as storage/keyspace.py wants it."""
+    """One database in one transaction, as storage/keys/rows.py wants it."""
 
     def __init__(self, txn: "lmdb.Transaction[bytes]", database: "lmdb._Database") -> None:
         self._txn = txn
@@ -289,3 +289,5 @@ class StateStore:
                 size = sum(len(value) for _, value in chain(written, histories))
                 keys_max = min(CHUNK_KEYS_MAX, len(keys) * CHUNK_BYTES // (size + 1) + 1)
             self.disk.let_pages_go()  # else all of the file would be mapped at the end
+        for row in order_rows(memtable, revision, compacted):
+            cursor.put(*row)

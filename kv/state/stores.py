@@ -7,7 +7,7 @@ from kvorum.messages.history import Record, Transition
 
 
 class Store(Protocol):
-    """Where the keys of a space are kept (storage/keyspace.py)."""
+    """Where the keys of a space are kept (storage/keys/keyspace.py)."""
 
     @property
     def changes(self) -> Sequence[Any]:
@@ -47,7 +47,7 @@ class Store(Protocol):
 
 
 class Stores(Protocol):
-    """The stores of all spaces, by place (storage/keyspaces.py)."""
+    """The stores of all spaces, by place (storage/keys/keyspaces.py)."""
 
     @property
     def memtable_bytes(self) -> int:

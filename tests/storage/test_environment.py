@@ -26,7 +26,7 @@ from kvorum.storage.environment import (
     open_environment,
     open_node,
 )
-from kvorum.storage.keyspace import RECORD
+from kvorum.storage.keys.rows import RECORD
 from kvorum.storage.log import LogStore
 from kvorum.storage.state import StateStore
 from tests import ROOT

@@ -10,7 +10,7 @@ from kvorum.kv.state.machine import FIRST_LEVEL
 from kvorum.messages.client import LINEARIZABLE, Reads, Values
 from kvorum.messages.client_codec import decode_reply, encode
 from kvorum.messages.meta import HOME
-from kvorum.storage.keyspace import RECORD
+from kvorum.storage.keys.rows import RECORD
 from kvorum.verify.laws.calls import ClientCall
 from kvorum.verify.members import Operator
 from kvorum.verify.nodes.clerks import SimulatedClerks, is_done

@@ -13,8 +13,8 @@ from zlib import crc32
 from kvorum.messages.history import Record, decode_record, encode_record
 from kvorum.messages.meta import HOME
 from kvorum.messages.peer import InstallSnapshot, Membership, Snapshot
-from kvorum.storage.keyspace import RECORD, Row, flushed, forgotten
-from kvorum.storage.keyspaces import Keyspaces
+from kvorum.storage.keys.keyspaces import Keyspaces
+from kvorum.storage.keys.rows import RECORD, Row, flushed, forgotten, order_rows
 from kvorum.storage.state import Frozen
 
 PART_KEYS = 2
@@ -42,7 +42,7 @@ class Durable(NamedTuple):
 
 
 class DictRows:
-    """An ordered database that never changes, as storage/keyspace.py wants it."""
+    """An ordered database that never changes, as storage/keys/rows.py wants it."""
 
     def __init__(self, rows: Mapping[bytes, bytes]) -> None:
         self._rows = rows
@@ -194,6 +194,7 @@ def _written(durable: Durable, frozen: Frozen, place: int) -> dict[bytes, bytes]
             rows.update((*written, *histories))
             for key in deleted:
                 del rows[key]
+        rows.update(order_rows(memtable, frozen.revision, compacted))
     for key in forgotten(DictRows(rows), compacted, FORGOTTEN_ROWS):
         del rows[key]
     return rows

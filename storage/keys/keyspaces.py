@@ -3,8 +3,10 @@
 from collections.abc import Callable, Iterator, Sequence
 from typing import NamedTuple
 
-from kvorum.storage.keyspace import Keyspace, Row, Rows
-from kvorum.storage.memtable import Memtable
+from kvorum.storage.keys.gaps import Gaps
+from kvorum.storage.keys.keyspace import Keyspace
+from kvorum.storage.keys.memtable import Memtable
+from kvorum.storage.keys.rows import Row, Rows
 
 
 class NoRows:
@@ -87,3 +89,4 @@ class Keyspaces:
         for place, known in self._known.items():
             if place not in self._emptied:
                 known.rows, known.revision, known.frozen = rows(place), revision, None
+                known.gaps = Gaps()

@@ -5,7 +5,7 @@ from random import Random
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kvorum.storage.memtable import SAMPLE_STEP, Memtable
+from kvorum.storage.keys.memtable import SAMPLE_STEP, Memtable
 
 
 @given(st.dictionaries(st.binary(min_size=1, max_size=3), st.none() | st.binary(max_size=2)))

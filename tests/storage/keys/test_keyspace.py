@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from itertools import islice, pairwise, product
 from pathlib import Path
 from tempfile import TemporaryDirectory
+from unittest.mock import patch
 
 import pytest
 from hypothesis import settings
@@ -13,11 +14,13 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
 from kvorum.messages.history import KeyHistory, Record, RecordDamaged, decode_histories
-from kvorum.storage import keyspace as keyspace_file
-from kvorum.storage import memtable as memtable_file
 from kvorum.storage import state as state_file
 from kvorum.storage.environment import StorageRefused, open_environment
-from kvorum.storage.keyspace import CHUNK_BYTES, HISTORY, KEY_BYTES_MAX, RECORD
+from kvorum.storage.keys import keyspace as keyspace_file
+from kvorum.storage.keys import memtable as memtable_file
+from kvorum.storage.keys import rows as rows_file
+from kvorum.storage.keys.keyspace import CHUNK_BYTES
+from kvorum.storage.keys.rows import HISTORY, KEY_BYTES_MAX, ORDER, RECORD
 from kvorum.storage.snapshot import SnapshotWriter
 from kvorum.storage.state import StateStore
 from tests.storage.conftest import fast_place
@@ -25,7 +28,8 @@ from tests.storage.fakes import IDENTITY, fill, pairs, place
 from tests.storage.test_snapshot import read, stage
 
 SMALL = {
-    keyspace_file: {"FIRST_CHUNK_KEYS": 1, "CHUNK_KEYS": 2, "BLOCK_KEYS": 2},
+    keyspace_file: {"FIRST_CHUNK_KEYS": 1, "CHUNK_KEYS": 2, "NARROW_KEYS": 3, "GAP_KEYS_MIN": 1},
+    rows_file: {"BLOCK_KEYS": 2, "ORDER_CHANGES": 3},
     memtable_file: {"SHORT_MAX": 10, "SAMPLE_STEP": 2},
     state_file: {"CHUNK_KEYS_MAX": 3, "FIRST_CHUNK_KEYS": 1, "CHUNK_BYTES": 99, "FORGOTTEN_MAX": 2},
 }
@@ -182,6 +186,12 @@ class AgainstDicts(RuleBasedStateMachine):
         expected = [pair for pair in sorted(self.revisions[revision].items()) if is_inside(pair[0])]
         found = list(keyspace.scan(first, last, revision, reverse=reverse))
         assert found == (expected[::-1] if reverse else expected)
+        now = [
+            pair
+            for pair in sorted(self.revisions[-1].items(), reverse=reverse)
+            if is_inside(pair[0])
+        ]
+        assert list(keyspace.scan(first, last, reverse=reverse)) == now
         changed = any(is_inside(key) for keys in self.changed[revision + 1 :] for key in keys)
         assert keyspace.is_changed(first, last, revision) == changed
         transitions = [
@@ -206,6 +216,7 @@ class AgainstDicts(RuleBasedStateMachine):
 
     def reads_now(self, keys: Keys) -> None:
         keyspace = self.state.keyspaces[0]
+        assert dict(keyspace.scan(b"", None, reverse=self.steps % 2 == 0)) == keys
         for key in (*KEYS[self.steps % 2 :: 2], LONGEST):
             record = keys.get(key)
             value = record.value if record else None
@@ -302,7 +313,7 @@ def test_a_long_neighbour_is_checked_once(state, monkeypatch):
     """K6: no step counts it, and 4,096 reads of a missing key took seconds."""
     fill(state, 1, {b"a": bytes(2**20)})
     checked = []
-    monkeypatch.setattr("kvorum.storage.keyspace.check", lambda key, _: checked.append(key))
+    monkeypatch.setattr("kvorum.storage.keys.keyspace.check", lambda key, _: checked.append(key))
 
     assert [state.keyspaces[0].get(key) for key in (b"b", b"c")] == [None, None]
     assert checked == [RECORD + b"a"]
@@ -393,14 +404,67 @@ def test_a_scan_of_the_past_reads_its_history_once(state, monkeypatch):
         fill(state, revision, {b"%05d" % number: b"2" for number in range(revision, 10_000, 10)})
     decoded: list[bytes] = []
 
-    def decode(raw: bytes) -> list[KeyHistory]:
+    def decode(raw: bytes, *bounds: bytes) -> list[KeyHistory]:
         decoded.append(raw)
-        return decode_histories(raw)
+        return decode_histories(raw, *bounds)
 
-    monkeypatch.setattr(keyspace_file, "decode_histories", decode)
+    monkeypatch.setattr(rows_file, "decode_histories", decode)
 
     assert {value for _, value in pairs(state, 1)} == {b"1"}
 
     rows = len(set(decoded))
-    assert rows >= 10_000 / keyspace_file.BLOCK_KEYS
+    assert rows >= 10_000 / rows_file.BLOCK_KEYS
     assert len(decoded) < 2 * rows
+
+
+@pytest.mark.parametrize("reverse", [False, True])
+def test_a_queue_passes_its_deleted_keys_only_a_few_times(state, reverse):
+    """K6: each read of its head passed all keys that were deleted since the last flush."""
+    jobs = {b"%04d" % number: b"job" for number in range(1_000)}
+    fill(state, 1, jobs)
+    keyspace = state.keyspaces[0]
+
+    with patch.object(keyspace, "record", wraps=keyspace.record) as looked_at:
+        for revision, job in enumerate(sorted(jobs, reverse=reverse), 2):
+            head, _ = next(keyspace.scan(b"", None, reverse=reverse))
+            assert head == job
+            keyspace.put(revision, job, None)
+
+    assert looked_at.call_count < 10 * len(jobs)
+
+
+def flush_shuffled(state: StateStore) -> list[bytes]:
+    """One flush of 5,000 keys, each with a revision of its own; returns them in that order."""
+    keys = [b"%04d" % (number * 7 % 5_000) for number in range(5_000)]
+    for revision, key in enumerate(keys, 1):
+        state.keyspaces[0].put(revision, key, b"")
+    state.freeze(b"", place(1), len(keys), {0: 0})
+    state.flush()
+    state.release()
+    return keys
+
+
+def test_a_watch_that_lags_reads_only_its_part_of_a_flush(state):
+    """K6: two such watches made a node decode 100,000 keys for each of their pages."""
+    keys = flush_shuffled(state)
+
+    with patch.object(rows_file, "decode_histories", wraps=decode_histories) as decode:
+        page = list(islice(state.keyspaces[0].transitions(b"", None, 2_995), 10))
+
+    assert [found.key for found in page] == keys[2_995:3_005]
+    assert decode.call_count < 20
+
+
+@pytest.mark.parametrize("lost", [slice(None), slice(2, 3), slice(4, 5)])
+def test_a_watch_misses_nothing_without_rows_of_the_order(environment, state, lost):
+    """Earlier versions wrote none, and a flipped bit may hide one."""
+    keys = flush_shuffled(state)
+    rows = list(state.keyspaces[0].rows.keys(ORDER, HISTORY))
+    assert len(rows) == 5
+    with environment.begin(write=True) as txn:
+        for row in rows[lost]:
+            txn.delete(row, db=state.slots[0][0])
+    again = opened_again(state)
+
+    assert [found.key for found in again.keyspaces[0].transitions(b"", None, 0)] == keys
+    again.close()

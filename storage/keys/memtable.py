@@ -25,6 +25,7 @@ class Memtable:
     """All changes of some revisions."""
 
     __slots__ = (
+        "_copied",
         "_earlier",
         "_known",
         "_long",
@@ -42,7 +43,8 @@ class Memtable:
         self.bytes = 0
         self._earlier: dict[int, int] = {}  # the place of the same key's change before
         self._known: dict[bytes, tuple[int, Record | None]] = {}  # records that were asked for
-        self._told: dict[bytes, tuple[int, Record | None]] = {}  # those that transitions led to
+        self._told: dict[int, Record | None] = {}  # by place: what transitions led to
+        self._copied: dict[bytes, int] = {}  # the place in _told that has a copy of a value
         self._long: list[bytes] = []  # keys in order, as _short
         self._short: list[bytes] = []
         self._unsorted: list[bytes] = []  # keys that came since somebody looked at the order
@@ -66,7 +68,7 @@ class Memtable:
             before = self._earlier.pop(len(self.changes), None)
             self.bytes -= _size_of(key, what, is_first=before is None)
             self._known.pop(key, None)
-            self._told.pop(key, None)
+            self._told.pop(len(self.changes), None)
             if before is None:
                 del self.newest[key]
                 self._forget_order(key)
@@ -124,9 +126,20 @@ class Memtable:
             for key, of_key in sorted(places.items()):
                 before = self._before(of_key[0], key, base)
                 record = changed(before, [(revision, self.changes[place][2]) for place in of_key])
-                self._told[key] = of_key[-1], record
+                self._keep_told(of_key[-1], record)
                 if record or before:
                     yield Transition(revision, key, record, before)
+
+    def _keep_told(self, place: int, record: Record | None) -> None:
+        """Keep the record after that change, for watches that are at other revisions.
+
+        A record shares its value with a put. An append makes a copy, and a key keeps only one.
+        """
+        _, key, what = self.changes[place]
+        if record is not None and record.value is not bytes_of(what):
+            self._told.pop(self._copied.get(key, -1), None)
+            self._copied[key] = place
+        self._told[place] = record
 
     def _before(
         self, place: int, key: bytes, base: Callable[[bytes], Record | None]
@@ -139,10 +152,11 @@ class Memtable:
         earlier = self._earlier.get(place)
         if earlier is None:
             return base(key)
-        for known in (self._told, self._known):
-            at, record = known.get(key, (-1, None))
-            if at == earlier:
-                return record
+        if earlier in self._told:
+            return self._told[earlier]
+        at, record = self._known.get(key, (-1, None))
+        if at == earlier:
+            return record
         until = self.changes[earlier][0]
         return changed(base(key), self.changes_of(key), until)
 

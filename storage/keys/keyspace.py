@@ -1,24 +1,14 @@
 """The keys of a state, now and at earlier revisions: rows on disk, and changes in memory over them.
 
-Two kinds of rows lie in one ordered database:
-
-    k key                     the key's record as of the last flush
-    h revision first-key      what some keys were before a flush, and became; its last revision
-
-A past revision is read from the present: each flush behind it tells what its keys were before. So
-a deleted key leaves nothing among the records, and forgetting the past deletes whole rows.
-
-Nothing here knows LMDB: a simulated node runs the same over a dict.
+A past revision is read from the present: each later flush tells what its keys were before.
 """
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from heapq import merge
-from itertools import chain, groupby, islice
+from itertools import chain, groupby
 from operator import itemgetter
-from typing import NamedTuple, Protocol
-from zlib import crc32
 
 from kvorum.messages.history import (
     LATEST,
@@ -27,23 +17,28 @@ from kvorum.messages.history import (
     RecordDamaged,
     Transition,
     What,
-    bytes_of,
     changed,
-    decode_histories,
     decode_record,
-    encode_histories,
-    encode_record,
     length_of,
 )
-from kvorum.storage.memtable import Memtable
-
-RECORD, BEHIND_RECORDS = b"k", b"l"
-HISTORY, BEHIND_HISTORY = b"h", b"i"
-REVISION_BYTES = 8
-CRC_BYTES = 4
-
-KEY_BYTES_MAX = 511 - len(HISTORY) - REVISION_BYTES
-"""LMDB's own bound, less what is ours; the KVServer refuses longer keys of clients."""
+from kvorum.storage.keys.gaps import GAP_KEYS_MIN, Gaps
+from kvorum.storage.keys.memtable import Memtable
+from kvorum.storage.keys.rows import (
+    BEHIND_RECORDS,
+    BLOCK_BYTES,
+    CRC_BYTES,
+    HISTORY,
+    KEY_BYTES_MAX,
+    RECORD,
+    Row,
+    Rows,
+    check,
+    flushes_after,
+    histories_of,
+    history_of,
+    order_after,
+    weight_of,
+)
 
 FIRST_CHUNK_KEYS, CHUNK_KEYS = 16, 1_000
 """A scan looks at so many keys of each layer at a time: few at first, as few may be wanted."""
@@ -51,42 +46,19 @@ FIRST_CHUNK_KEYS, CHUNK_KEYS = 16, 1_000
 CHUNK_BYTES = 1_048_576
 """And at no more values than fill this; else a thousand long ones would fill the memory."""
 
-BLOCK_KEYS, BLOCK_BYTES = 32, 65_536
-"""A row of history is closed here: more keys would be read in vain, fewer cost more rows."""
-
 NEIGHBOURS_MAX = 1_024
 """How many long rows are remembered as verified; at the bound all are forgotten."""
 
-Row = tuple[bytes, bytes]
+NARROW_KEYS = 64
+"""A watch sorts the changes of fewer keys itself; for more it reads the order of their flush."""
+
+BEHIND_KEYS = b"\xff" * (KEY_BYTES_MAX + 1)
+
+Found = tuple[bytes, Record | None]
+"""A key that a scan has looked at, and its record if it has a value."""
+
 Source = Callable[..., Iterator[KeyHistory]]
 """Of a range from first up to last, in order or backward."""
-
-
-class Rows(Protocol):
-    """An ordered database as it was at some moment."""
-
-    def get(self, key: bytes) -> bytes | None:
-        """The value, None where there is none."""
-
-    def get_many(self, keys: Sequence[bytes]) -> dict[bytes, bytes]:
-        """Those that are there."""
-
-    def between(self, first: bytes, last: bytes, *, reverse: bool = False) -> Iterator[Row]:
-        """Rows from first up to last, without it, in order or backward."""
-
-    def around(self, place: bytes, *, reverse: bool = False) -> Iterator[Row]:
-        """All rows from the one before a place on; backward from the one at it, or behind it."""
-
-    def keys(self, first: bytes, last: bytes, *, reverse: bool = False) -> Iterator[bytes]:
-        """The same without their values, which may be long, and need not be read."""
-
-
-class Flushed(NamedTuple):
-    """What a flush writes for some keys, in order."""
-
-    rows: list[Row]
-    deleted: list[bytes]
-    histories: list[Row]
 
 
 class Keyspace:
@@ -98,8 +70,7 @@ class Keyspace:
         self.memtable = Memtable()
         self.frozen: Memtable | None = None  # complete, and on its way to disk
         self._neighbours: dict[bytes, bytes] = {}  # their checksums by key
-        # The last flush that was read in the order of revisions, and what it has changed.
-        self._in_order: tuple[object, list[tuple[int, bytes, KeyHistory]]] = (None, [])
+        self.gaps = Gaps()
 
     @property
     def _layers(self) -> list[Memtable]:
@@ -114,16 +85,22 @@ class Keyspace:
     def put(self, revision: int, key: bytes, value: bytes | None, lease: int = 0) -> None:
         """Set the value, attached to a lease or to none; None: delete the key."""
         assert 0 < len(key) <= KEY_BYTES_MAX
+        if self.gaps.edges:
+            self.gaps.remove(key)
         self.memtable.put(revision, key, (lease, value) if lease and value is not None else value)
 
     def append(self, revision: int, key: bytes, value: bytes) -> None:
         """Add to the end of the value; where there is none, set it."""
         assert 0 < len(key) <= KEY_BYTES_MAX
+        self.gaps.remove(key)
         self.memtable.put(revision, key, (value, self.size(key) + len(value)))
 
     def undo(self, changes: int) -> None:
         """Take back so many of the last changes."""
-        self.memtable.undo(len(self.memtable.changes) - changes)
+        kept = len(self.changes) - changes
+        for _, key, _ in self.changes[kept:]:
+            self.gaps.remove(key)
+        self.memtable.undo(kept)
 
     def thaw(self) -> None:
         """Unfreeze the frozen memtable, and merge the later changes into it."""
@@ -166,20 +143,19 @@ class Keyspace:
         For use within one turn: a later change must not come between two steps.
         """
         if revision >= LATEST:
-            return self._present(first, last, reverse=reverse)
-        return self._past(first, last, revision, reverse=reverse)
+            return self._present(first, BEHIND_KEYS if last is None else last, reverse=reverse)
+        found = self.scan_past(first, last, revision, reverse=reverse)
+        return ((key, record) for key, record in found if record is not None)
 
-    def _past(
+    def scan_past(
         self, first: bytes, last: bytes | None, revision: int, *, reverse: bool
-    ) -> Iterator[tuple[bytes, Record]]:
-        """The keys as they were: a flush behind that revision tells what it has changed."""
+    ) -> Iterator[Found]:
+        """The keys as they were, and with None those that the scan passes: they had no value."""
         keys_max = FIRST_CHUNK_KEYS
         while True:
             found, low, high = self._chunk(first, last, revision, keys_max, reverse=reverse)
             for key in sorted(found, reverse=reverse):
-                record = found[key]
-                if record is not None:
-                    yield key, record
+                yield key, found[key]
             if (low, high) == (first, last):
                 return
             if reverse:
@@ -190,29 +166,40 @@ class Keyspace:
             keys_max = min(2 * keys_max, CHUNK_KEYS)
 
     def _present(
-        self, first: bytes, last: bytes | None, *, reverse: bool
+        self, first: bytes, last: bytes, *, reverse: bool
     ) -> Iterator[tuple[bytes, Record]]:
-        """The keys as they are now: those on disk, and what lies over them."""
+        """The keys as they are now; many deleted keys in a row become a gap."""
+        edge, passed = last if reverse else first, 0  # where the present run of deleted keys began
+        while part := self.gaps.next_part(first, last, reverse=reverse):
+            passed += 1  # so that small gaps grow together
+            for key, record in self._merged(*part, reverse=reverse):
+                if record is None:
+                    passed += 1
+                    continue
+                if passed > GAP_KEYS_MIN:
+                    self.gaps.add(*((key + b"\0", edge) if reverse else (edge, key)))
+                edge, passed = key if reverse else key + b"\0", 0
+                yield key, record
+            first, last = (first, part[0]) if reverse else (part[1], last)
+        if passed > GAP_KEYS_MIN:
+            self.gaps.add(*((first, edge) if reverse else (edge, last)))
+
+    def _merged(self, first: bytes, last: bytes, *, reverse: bool) -> Iterator[Found]:
+        """The keys on disk and those in memory, in one order."""
         above = self._changed_keys(first, last, reverse=reverse)
         over = next(above, None)
         for key, raw in self._on_disk(first, last, reverse=reverse):
             while over is not None and over != key and (over > key) is reverse:
-                yield from self._found(over)
+                yield over, self.record(over)
                 over = next(above, None)
             if key == over:
-                yield from self._found(key)
+                yield key, self.record(key)
                 over = next(above, None)
             else:
                 yield key, decode_record(key, raw)
         while over is not None:
-            yield from self._found(over)
+            yield over, self.record(over)
             over = next(above, None)
-
-    def _found(self, key: bytes) -> Iterator[tuple[bytes, Record]]:
-        """The key, if it has a value."""
-        record = self.record(key)
-        if record is not None:
-            yield key, record
 
     def _changed_keys(self, first: bytes, last: bytes | None, *, reverse: bool) -> Iterator[bytes]:
         """The keys of a range that lie over the rows, each once."""
@@ -227,14 +214,14 @@ class Keyspace:
             return True
         return self.revision > since and any(
             history.changes[-1][0] > since
-            for end in self._flushes_after(since)
-            for history in self._histories(end, first, last)
+            for end in flushes_after(self.rows, since)
+            for history in histories_of(self.rows, end, first, last)
         )
 
     def transitions(self, first: bytes, last: bytes | None, after: int) -> Iterator[Transition]:
         """What was changed in a range after that revision, in the order of revisions."""
         if after < self.revision:
-            for flush in self._flushes_after(after):
+            for flush in flushes_after(self.rows, after):
                 yield from self._flushed_transitions(flush, first, last, after)
         frozen, base = self.frozen, self._record_on_disk
         if frozen is not None:
@@ -251,39 +238,44 @@ class Keyspace:
     def _flushed_transitions(
         self, flush: int, first: bytes, last: bytes | None, after: int
     ) -> Iterator[Transition]:
-        """Those of one flush, whose rows are in the order of keys.
-
-        A reader takes them page by page, so their order is kept for the next one.
-        """
-        asked = (flush, first, last)
-        if self._in_order[0] != asked:
-            found = [
-                (revision, history.key, history)
-                for history in self._histories(flush, first, last)
-                for revision in dict.fromkeys(at for at, _ in history.changes)
-            ]
-            found.sort(key=itemgetter(0, 1))
-            self._in_order = asked, found
-        _, in_order = self._in_order
+        """Those of one flush; the work grows with what the caller takes, not with the flush."""
+        some, is_narrow = _some(histories_of(self.rows, flush, first, last), NARROW_KEYS)
+        order = _sorted(some, after) if is_narrow else self._order(flush, first, last, after)
+        histories = {history.key: history for history in some}
         known: dict[bytes, tuple[int, Record | None]] = {}  # how far the changes of a key are told
-        begin = bisect_right(in_order, after, key=itemgetter(0))
-        for revision, key, history in islice(in_order, begin, None):
+        for revision, key in order:
+            history = histories.get(key) or history_of(self.rows, flush, key)
+            if history is None:
+                raise RecordDamaged(f"the history of revision {flush} lacks the key {key!r}")
             place, before = known.get(key) or _until(history, revision)
             changes = history.changes
             behind = bisect_right(changes, revision, key=itemgetter(0))
             is_last = behind == len(changes)
             record = self._at(key, flush) if is_last else changed(before, changes[place:behind])
-            known[key] = behind, record
+            histories[key], known[key] = history, (behind, record)
             if record or before:
                 yield Transition(revision, key, record, before)
+
+    def _order(
+        self, flush: int, first: bytes, last: bytes | None, after: int
+    ) -> Iterator[tuple[int, bytes]]:
+        """The revisions and keys of a flush's changes in a range, sorted."""
+        end = BEHIND_KEYS if last is None else last
+        while row := order_after(self.rows, flush, after):
+            yield from sorted(
+                {(at, key) for at, key in row.changes if first <= key < end and at > after}
+            )
+            after = row.through
+        if after < flush:  # an earlier version wrote this flush, without its order
+            yield from _sorted(histories_of(self.rows, flush, first, last), after)
 
     def _at(self, key: bytes, flush: int) -> Record | None:
         """A key's record after that flush: what it is now, or what the next change has found."""
         record = self._record_on_disk(key)
         if record is None or record.modified > flush:
-            for later in self._flushes_after(flush):
-                for _, raw, _ in self._histories(later, key, key + b"\0"):
-                    return None if raw is None else decode_record(key, raw)
+            for later in flushes_after(self.rows, flush):
+                if history := history_of(self.rows, later, key):
+                    return None if history.before is None else decode_record(key, history.before)
         return record
 
     def _record_on_disk(self, key: bytes) -> Record | None:
@@ -357,8 +349,8 @@ class Keyspace:
     def _sources(self, revision: int) -> list[Source]:
         """What has to be looked at to know the keys at that revision, the records first."""
         if revision < self.revision:
-            flushes = self._flushes_after(revision)
-            return [self._records, *(partial(self._histories, end) for end in flushes)]
+            flushes = flushes_after(self.rows, revision)
+            return [self._records, *(partial(histories_of, self.rows, end) for end in flushes)]
         return [self._records, *(partial(_changes, layer) for layer in self._layers)]
 
     def _records(
@@ -368,76 +360,10 @@ class Keyspace:
         for key, raw in self._on_disk(first, last, reverse=reverse):
             yield KeyHistory(key, raw, ())
 
-    def _flushes_after(self, revision: int) -> Iterator[int]:
-        """The last revisions of flushes that changed something after that one, in order."""
-        while True:
-            place = HISTORY + (revision + 1).to_bytes(REVISION_BYTES, "big")
-            key = next(self.rows.keys(place, BEHIND_HISTORY), None)
-            if key is None:
-                return
-            revision = int.from_bytes(key[1 : 1 + REVISION_BYTES], "big")
-            yield revision
 
-    def _histories(
-        self, flush: int, first: bytes, last: bytes | None, *, reverse: bool = False
-    ) -> Iterator[KeyHistory]:
-        """What that flush tells of the keys of a range."""
-        head = HISTORY + flush.to_bytes(REVISION_BYTES, "big")
-        # The row before may begin with a smaller key and reach into the range.
-        begin = next(self.rows.keys(head, head + first + b"\0", reverse=True), head + first)
-        next_flush = HISTORY + (flush + 1).to_bytes(REVISION_BYTES, "big")
-        end = next_flush if last is None else head + last
-        for key, raw in self.rows.between(begin, end, reverse=reverse):
-            check(key, raw)
-            histories = decode_histories(raw[CRC_BYTES:])
-            for history in reversed(histories) if reverse else histories:
-                if history.key >= first and (last is None or history.key < last):
-                    yield history
-
-
-def check(key: bytes, raw: bytes) -> None:
-    """RecordDamaged unless this row is what was written."""
-    if key.startswith(RECORD):
-        decode_record(key[len(RECORD) :], raw)
-    elif crc32(raw[CRC_BYTES:], crc32(key)) != int.from_bytes(raw[:CRC_BYTES], "big"):
-        revision = int.from_bytes(key[1 : 1 + REVISION_BYTES], "big")
-        raise RecordDamaged(f"the history of revision {revision} does not match its checksum")
-
-
-def flushed(
-    memtable: Memtable, revision: int, compacted: int, rows: Rows, part: Sequence[bytes]
-) -> Flushed:
-    """What these keys of a memtable become on disk; revision is the memtable's last.
-
-    No history is written of what is compacted already.
-    """
-    on_disk = rows.get_many([RECORD + key for key in part])
-    written: list[Row] = []
-    deleted: list[bytes] = []
-    histories: list[KeyHistory] = []
-    for key in part:
-        raw = on_disk.get(RECORD + key)
-        record = None if raw is None else decode_record(key, raw)
-        changes = memtable.changes_of(key)
-        before, readable = raw, [change for change in changes if change[0] > compacted]
-        if readable and len(readable) < len(changes):
-            record = changed(record, changes[: -len(readable)])
-            before = None if record is None else encode_record(key, record)
-        record = changed(record, readable or changes)
-        if record is not None:
-            written.append((RECORD + key, encode_record(key, record)))
-        elif raw is not None:
-            deleted.append(RECORD + key)
-        if readable:
-            last, _ = readable[-1]  # what it led to lies in the record, or in the next history
-            histories.append(KeyHistory(key, before, (*readable[:-1], (last, None))))
-    return Flushed(written, deleted, list(_history_rows(histories, revision)))
-
-
-def forgotten(rows: Rows, compacted: int, count: int) -> list[bytes]:
-    """Rows of history that no read from that revision on needs, at most so many."""
-    end = HISTORY + (compacted + 1).to_bytes(REVISION_BYTES, "big")
-    return list(islice(rows.keys(HISTORY, end), count))
+def _sorted(histories: Iterable[KeyHistory], after: int) -> list[tuple[int, bytes]]:
+    """The revisions and keys of their changes after a revision."""
+    return sorted({(at, key) for key, _, changes in histories for at, _ in changes if at > after})
 
 
 def _until(history: KeyHistory, revision: int) -> tuple[int, Record | None]:
@@ -461,35 +387,7 @@ def _some(histories: Iterator[KeyHistory], keys_max: int) -> tuple[list[KeyHisto
     size = 0
     for history in histories:
         some.append(history)
-        size += _weight(history)
+        size += weight_of(history)
         if len(some) == keys_max or size >= CHUNK_BYTES:
             return some, False
     return some, True
-
-
-def _history_rows(histories: list[KeyHistory], revision: int) -> Iterator[Row]:
-    """Some keys to a row, under the first of them."""
-    head = HISTORY + revision.to_bytes(REVISION_BYTES, "big")
-    block: list[KeyHistory] = []
-    size = 0
-    for history in histories:
-        if block and (len(block) == BLOCK_KEYS or size >= BLOCK_BYTES):
-            yield _history_row(head, block)
-            block, size = [], 0
-        block.append(history)
-        size += _weight(history)
-    if block:
-        yield _history_row(head, block)
-
-
-def _weight(history: KeyHistory) -> int:
-    """The bytes of all its values."""
-    weight = len(history.before or b"")
-    for _, what in history.changes:
-        weight += len(bytes_of(what))
-    return weight
-
-
-def _history_row(head: bytes, block: list[KeyHistory]) -> Row:
-    key, raw = head + block[0].key, encode_histories(block)
-    return key, crc32(raw, crc32(key)).to_bytes(CRC_BYTES, "big") + raw

@@ -1,0 +1,1 @@
+"""Keys and their history, as rows and as changes in memory. Nothing here knows LMDB."""

@@ -1,0 +1,49 @@
+"""Ranges in which scans have found only deleted keys, so that later scans skip them.
+
+A deleted key stays in the memtable until the next flush. Without gaps, each read of the head of a
+queue would pass all jobs that were taken since then (K6).
+"""
+
+from bisect import bisect_left, bisect_right
+
+GAP_KEYS_MIN = 8
+"""Fewer deleted keys in a row are quicker to pass than to skip."""
+
+GAPS_MAX = 10_000
+"""At this bound all gaps are forgotten, and scans find them again."""
+
+
+class Gaps:
+    """Disjoint ranges without a key that has a value; each range excludes its end."""
+
+    def __init__(self) -> None:
+        self.edges: list[bytes] = []  # sorted: the start of a gap, its end, the next start, ...
+
+    def add(self, first: bytes, last: bytes) -> None:
+        """No key of this range has a value."""
+        self._mark(first, last, is_gap=True)
+
+    def remove(self, key: bytes) -> None:
+        """This key may have a value now."""
+        if bisect_right(self.edges, key) % 2:
+            self._mark(key, key + b"\0", is_gap=False)
+
+    def next_part(self, first: bytes, last: bytes, *, reverse: bool) -> tuple[bytes, bytes] | None:
+        """The first part of a range that is in no gap, or its last one; None if there is none."""
+        edges = self.edges
+        place = bisect_left(edges, last) if reverse else bisect_right(edges, first)
+        if place % 2:
+            place += -1 if reverse else 1
+        if place > 0:
+            first = max(first, edges[place - 1])
+        if place < len(edges):
+            last = min(last, edges[place])
+        return (first, last) if first < last else None
+
+    def _mark(self, first: bytes, last: bytes, *, is_gap: bool) -> None:
+        """Replace the edges within a range; it needs an edge where its neighbour differs."""
+        low, high = bisect_left(self.edges, first), bisect_right(self.edges, last)
+        sides = (first, low), (last, high)
+        self.edges[low:high] = [edge for edge, place in sides if place % 2 != is_gap]
+        if len(self.edges) > 2 * GAPS_MAX:
+            self.edges.clear()
