@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager
 from typing import Any, Generic, NamedTuple, NewType, Protocol, TypeVar, get_type_hints
 
-from kvorum.messages.client import KEY_BYTES_LIMIT, VALUE_BYTES_LIMIT, Operation
+from kvorum.messages.client import KEY_BYTES_LIMIT, VALUE_BYTES_LIMIT, Operation, Reason
 from kvorum.messages.codec import INTEGER_MAX, CodecError
 from kvorum.messages.history import Record, Transition
 from kvorum.messages.meta import MemberAddress, Space
@@ -175,6 +175,14 @@ class Rejected(Exception):  # noqa: N818 - named as Refused is
         super().__init__(reason, limit)
         self.reason = reason
         self.limit = limit
+
+
+class ScanCut(Rejected):
+    """A read has passed too many keys without a value; another one can go on at `key`."""
+
+    def __init__(self, key: bytes, passed: int) -> None:
+        super().__init__(Reason.TOO_MANY_KEYS, passed)
+        self.key = key
 
 
 class Request(NamedTuple, Generic[T]):

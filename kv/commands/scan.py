@@ -5,7 +5,7 @@ from heapq import nlargest, nsmallest
 from operator import itemgetter
 from typing import Any, Literal, NamedTuple
 
-from kvorum.kv.commands.definition import Bound, Keys, Rejected, Request, Text, value_of
+from kvorum.kv.commands.definition import Bound, Keys, Rejected, Request, ScanCut, Text, value_of
 from kvorum.kv.commands.get import Item
 from kvorum.messages.client import Reason
 from kvorum.messages.history import Record
@@ -30,7 +30,7 @@ class Page(NamedTuple):
     """Some keys of a range, in order, all as they were at one revision."""
 
     revision: int
-    items: list[Item]  # with filters there may be none, and still more to come
+    items: list[Item]  # with filters, or in the past, there may be none and still more to come
     rest: tuple[bytes, bytes] | None  # the range that is left; None: this was the last page
 
 
@@ -52,16 +52,25 @@ class Scan(NamedTuple):
 
     def apply(self, keys: Keys) -> tuple[Any, ...]:
         """The revision that they are of, the first key that is not among them, and they."""
-        first, last, revision, limit, options, *filters = self
-        if options >= SORTS["key"]:
-            return revision or keys.revision, b"", tuple(self._sorted(keys))
+        revision = self.revision or keys.revision
+        if self.options >= SORTS["key"]:
+            return revision, b"", tuple(self._sorted(keys))
         rows: list[tuple[Any, ...]] = []
+        try:
+            behind = self._fill(rows, keys)
+        except ScanCut as cut:
+            behind = cut.key
+        return revision, behind, tuple(rows)
+
+    def _fill(self, rows: list[tuple[Any, ...]], keys: Keys) -> bytes:
+        """Add the rows of one page; returns where the next page begins, or nothing."""
+        first, last, revision, limit, options, *filters = self
         size, begun, looked_at = 0, keys.steps, 0
         limit, is_filtered = min(limit, PAGE_KEYS), any(filters)
         for key, record in keys.scan(first, last, revision, reverse=bool(options & REVERSE)):
             is_long = looked_at and keys.steps - begun > COUNTED_KEYS
             if len(rows) == limit or size >= PAGE_BYTES or is_long:
-                return revision or keys.revision, key, tuple(rows)
+                return key
             looked_at += 1
             if is_filtered and not self._has(record):
                 continue
@@ -69,7 +78,7 @@ class Scan(NamedTuple):
             row = (key, created, modified, version, b"" if options & KEYS_ONLY else value, lease)
             rows.append(row)
             size += len(key) + len(record.value)
-        return revision or keys.revision, b"", tuple(rows)
+        return b""
 
     def _sorted(self, keys: Keys) -> Iterator[tuple[Any, ...]]:
         """The first rows in the order asked for; equal ones in that of their keys."""
@@ -110,12 +119,15 @@ class Count(NamedTuple):
 
     def apply(self, keys: Keys) -> tuple[int, bytes, int]:
         """The revision, the first key that was not counted, and how many were."""
-        count, begun = 0, keys.steps
-        for key, _ in keys.scan(self.first, self.last, self.revision):
-            if count and keys.steps - begun > COUNTED_KEYS:
-                return self.revision or keys.revision, key, count
-            count += 1
-        return self.revision or keys.revision, b"", count
+        revision, count, begun = self.revision or keys.revision, 0, keys.steps
+        try:
+            for key, _ in keys.scan(self.first, self.last, self.revision):
+                if count and keys.steps - begun > COUNTED_KEYS:
+                    return revision, key, count
+                count += 1
+        except ScanCut as cut:
+            return revision, cut.key, count
+        return revision, b"", count
 
 
 class Counted(NamedTuple):

@@ -25,7 +25,7 @@ from kvorum.kv.state.hash_chain import SCRUB_MS, HashChain
 from kvorum.kv.state.leases import ENDED_KEYS_MAX, KEYS_MAX, LEASES_MAX, LeaseRow, Leases, Place
 from kvorum.kv.state.sessions import SESSION_IDLE_MS, Session, Sessions
 from kvorum.kv.state.stores import Store, Stores
-from kvorum.kv.state.work import EntryWork
+from kvorum.kv.state.work import FLUSHED_STEPS, EntryWork, with_values
 from kvorum.messages.access import USERS, User
 from kvorum.messages.client import (
     Executed,
@@ -90,6 +90,7 @@ class Machine:
         self.operations_executed = 0
         self.applied_index, self._term, self._membership = applied  # lastApplied of Figure 2
         self._work = EntryWork()
+        self._is_applying = False  # then all servers must count the same steps
         self.steps = 0  # of the operation that is being executed, as is what follows
         self._measured = 0  # bytes of the values whose size it has asked for
         self._changes = 0  # in the space that it is about now,
@@ -99,6 +100,7 @@ class Machine:
         self._leases_before: list[tuple[int, LeaseRow | None]] = []
         self.ahead_ms = 0  # time that passed and is not in the log yet; only reads may look at it
         self._keys_of: dict[bytes | None, Keys] = {}  # by user, as long as nobody changes them
+        self._users: dict[bytes, User] = {}  # as long as that, too
         self._enter(HOME)
         self.hashes = HashChain(scrub_ms, self.applied_index)
         if meta:
@@ -176,7 +178,13 @@ class Machine:
     def user(self, name: bytes) -> User | None:
         """What is known of a user."""
         space = self.spaces.get(USERS)
-        return user_of(name, self.stores[space.place].get) if space else None
+        if (
+            space
+            and name not in self._users
+            and (user := user_of(name, self.stores[space.place].get))
+        ):
+            self._users[name] = user
+        return self._users.get(name)
 
     def hash_at(self, index: int) -> int | None:
         """The hash of the state after that entry, as far as it is known (S6)."""
@@ -213,7 +221,15 @@ class Machine:
         if revision:
             self._check_revision(revision)
             self.steps += PAST_STEPS
-        for found in self.store.scan(first, last or None, revision or LATEST, reverse=reverse):
+        if not revision or self._is_applying:
+            keys = self.store.scan(first, last or None, revision or LATEST, reverse=reverse)
+        elif revision == self.revision:
+            keys = self.store.scan(first, last or None, LATEST, reverse=reverse)
+        else:
+            keys = with_values(
+                self.store.scan_past(first, last or None, revision, reverse=reverse), self
+            )
+        for found in keys:
             self.steps += steps_of(found[1])
             yield found
 
@@ -227,6 +243,7 @@ class Machine:
         self.steps += PAST_STEPS
         for found in self.store.transitions(first, last or None, after):
             self.steps += steps_of(found.record) if found.record else 1
+            self.steps += FLUSHED_STEPS if found.revision <= self.store.revision else 0
             yield found
 
     def is_changed(self, first: bytes, last: bytes, since: int) -> bool:
@@ -379,12 +396,12 @@ class Machine:
         self.level = max(self.level, level)
         self.pass_time(elapsed_ms)
         self.compacted = max(self.compacted, compact)
-        self._keys_of.clear()
-        self._work = EntryWork()
+        self._work, self._is_applying = EntryWork(), True
         answers = [
             self._open(request) if isinstance(request, Opening) else self._write(request)
             for request in requests
         ]
+        self._is_applying = False
         self._add_to_hash(before, elapsed_ms)
         return answers
 
@@ -423,7 +440,15 @@ class Machine:
             ended += 1 + self.steps
             if self._elsewhere:
                 self.revision += 1
-                self._elsewhere.clear()
+                self._on_changed_elsewhere(self.spaces)
+
+    def _on_changed_elsewhere(self, spaces_before: Mapping[bytes, Space]) -> None:
+        """Forget the cached users and roles if this revision may have changed them."""
+        users = self.stores[self.spaces[USERS].place] if USERS in self.spaces else None
+        if self.spaces is not spaces_before or any(store is users for store, _ in self._elsewhere):
+            self._keys_of.clear()
+            self._users.clear()
+        self._elsewhere.clear()
 
     def _attach(self, key: bytes, lease: int) -> None:
         found = self.leases.get(lease)
@@ -549,8 +574,7 @@ class Machine:
         if self._changes or self._elsewhere or self.spaces is not spaces:
             self.revision += 1
             if self._elsewhere or self.spaces is not spaces:
-                self._keys_of.clear()
-                self._elsewhere.clear()
+                self._on_changed_elsewhere(spaces)
             while self._dropped:
                 self.stores.empty(self._dropped.pop())
         if self._raised:

@@ -9,6 +9,9 @@ from kvorum.messages.history import Record, Transition
 class Store(Protocol):
     """Where the keys of a space are kept (storage/keys/keyspace.py)."""
 
+    revision: int
+    """The last revision that is flushed."""
+
     @property
     def changes(self) -> Sequence[Any]:
         """All changes in their order, since the store was last asked to make them durable."""
@@ -26,6 +29,11 @@ class Store(Protocol):
         self, first: bytes, last: bytes | None, revision: int, *, reverse: bool = False
     ) -> Iterator[tuple[bytes, Record]]:
         """Keys from first up to last, without it (None: no end), as of that revision."""
+
+    def scan_past(
+        self, first: bytes, last: bytes | None, revision: int, *, reverse: bool
+    ) -> Iterator[tuple[bytes, Record | None]]:
+        """The same, and with None the keys that it passes; these depend on the flushes."""
 
     def transitions(self, first: bytes, last: bytes | None, after: int) -> Iterator[Transition]:
         """What was changed in a range after that revision, in order."""

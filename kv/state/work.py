@@ -1,15 +1,43 @@
-"""How much work one entry of the log may be (K6).
+"""How much work one entry of the log, or one read, may be (K6).
 
 The size of a request does not tell: a few bytes may ask to read thousands of keys. So every server
 counts the same steps while it applies an entry. Operations beyond the bounds are not executed, and
 their clerks send them again.
+
+A read is answered by one server, so it also counts work that depends on that server's flushes.
 """
+
+from collections.abc import Iterator
+
+from kvorum.kv.commands.definition import Keys, ScanCut
+from kvorum.messages.history import Record
 
 SESSION_STEPS_MAX = 20_000
 """The most steps of one session in one entry, plus one more operation."""
 
 ENTRY_STEPS_MAX = 100_000
 """The most steps of all sessions in one entry."""
+
+PASSED_KEYS_MAX = 10_000
+"""A read of the past passes at most so many keys that had no value then; its page ends there."""
+
+FLUSHED_STEPS = 10
+"""To find a change on disk takes a watch as long as to look at so many keys."""
+
+
+def with_values(
+    found: Iterator[tuple[bytes, Record | None]], keys: Keys
+) -> Iterator[tuple[bytes, Record]]:
+    """The keys that have a value; each other one is a step, and too many raise ScanCut."""
+    passed = 0
+    for key, record in found:
+        if record is not None:
+            yield key, record
+        elif passed == PASSED_KEYS_MAX:
+            raise ScanCut(key, passed)
+        else:
+            passed += 1
+            keys.steps += 1
 
 
 class EntryWork:

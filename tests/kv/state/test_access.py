@@ -137,6 +137,19 @@ def test_a_change_of_roles_holds_for_the_next_operation(cluster):
     assert cluster.does(b"ada", promote, op.compact(3)) == [Reason.NONE, NO]
 
 
+def test_a_user_ends_with_the_lease_of_its_record(cluster):
+    """No operation changes the users then, and still the machine must forget what it has cached."""
+    record = encode_user(User("", (), (b"writer",)))
+    cluster.does(OPERATOR, op.in_space(USERS, op.put(USER + b"guest", record, ttl=1)))
+    assert cluster.does(b"guest", op.put("a/1", "y")) == [Reason.NONE]
+    assert cluster.machine.user(b"guest")
+
+    apply(cluster.machine, elapsed_ms=1_000)
+
+    assert cluster.does(b"guest", op.put("a/1", "z")) == [Reason.NOT_ALLOWED]
+    assert cluster.machine.user(b"guest") is None
+
+
 def test_a_lease_ends_only_with_all_of_its_keys(cluster):
     """Who may not delete one of them may not end it."""
     cluster.does(OPERATOR, op.grant(60, 5), op.put("a/l", "", lease=5))

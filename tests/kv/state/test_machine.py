@@ -5,6 +5,7 @@ from random import Random
 import msgpack
 import pytest
 
+from kvorum.kv.client.dialogues import Pages
 from kvorum.kv.commands import LEVEL, encode
 from kvorum.kv.commands.compact import compact
 from kvorum.kv.commands.definition import Bound, Key, Nothing, Rejected, Request
@@ -12,8 +13,9 @@ from kvorum.kv.commands.get import Get
 from kvorum.kv.commands.increment import increment
 from kvorum.kv.commands.members import remove_member, set_member
 from kvorum.kv.commands.put import Put
-from kvorum.kv.commands.scan import Scan
+from kvorum.kv.commands.scan import Scan, count_page, page
 from kvorum.kv.commands.transaction import transaction
+from kvorum.kv.state import work
 from kvorum.kv.state.leases import Leases
 from kvorum.kv.state.machine import Machine
 from kvorum.messages.client import (
@@ -303,3 +305,21 @@ def drawn(random):
     ]
     first = random.randint(1, 12)
     return write(first, *commands, session=random.randint(1, 4), below=random.randint(1, first))
+
+
+@pytest.mark.parametrize("reverse", [False, True])
+def test_a_read_of_the_past_ends_its_page_among_later_keys(machine, monkeypatch, reverse):
+    """K6: a million keys that came later held up the node. A write cannot count them alike."""
+    monkeypatch.setattr(work, "PASSED_KEYS_MAX", 3)
+    apply(machine, write(1, *(put(b"", bytes([key])) for key in b"azbcdefgh")))
+    pages, found = Pages(revision=3, reverse=reverse), []
+
+    while request := pages.next():
+        answer = request.returns(machine.execute(encode(request.command)))
+        found.append([item.key for item in pages.take(answer)])
+
+    assert found == [[b"a"], [], [b"z"]][:: -1 if reverse else 1]
+    assert machine.execute(encode(count_page(revision=3).command)) == (3, b"e", 1)
+    whole = transaction(then=[page(revision=3)])
+    (wrote,) = apply(machine, write(10, whole.command, below=10))
+    assert whole.returns(wrote.executed[0].results[0].value).results[0].rest is None
