@@ -44,6 +44,7 @@ PATIENCE_S = 0.5
 
 READ_BYTES = 1 << 20
 REPORT_S = 10.0
+SHOWN_CHARACTERS = 4_000
 
 Drawn = Callable[[Random], Iterator[bytes]]
 
@@ -94,11 +95,11 @@ def run(frames: int, seed: int, *, may_elect: bool = False) -> list[str]:
         with Cluster(NODES, config=config) as cluster:
             witness = Witness(cluster, may_elect=may_elect)
             faults = _run(cluster, witness, _ports(cluster, etcd_port), frames, seed)
-            return faults + [
-                f"{name} has logged a traceback"
-                for name in cluster.names
-                if "Traceback" in cluster.log(name)
-            ]
+            for name in cluster.names:
+                log = cluster.log(name)
+                if (at := log.find("Traceback")) >= 0:
+                    faults.append(f"{name} has logged this: {log[at : at + SHOWN_CHARACTERS]}")
+            return faults
 
 
 def _run(

@@ -23,6 +23,7 @@ class Witness:
         self._endpoints = dict(zip(cluster.names, cluster.endpoints, strict=True))
         self._before = {name: answer.status for name, answer in self._ask().items()}
         self._bytes = {name: _memory(status.pid) for name, status in self._before.items()}
+        self._term = max(status.term for status in self._before.values())  # a follower may lag
         self.growth = 0
 
     def look(self) -> None:
@@ -40,8 +41,8 @@ class Witness:
                 faults.append(f"{name} does not answer")
             elif found[name].status.pid != before.pid:
                 faults.append(f"{name} has ended")
-            elif found[name].status.term != before.term and not self._may_elect:
-                faults.append(f"{name} is in term {found[name].status.term}, not {before.term}")
+            elif found[name].status.term > self._term and not self._may_elect:
+                faults.append(f"{name} is in term {found[name].status.term}, not {self._term}")
                 log = self._cluster.log(name).splitlines()
                 faults += [line for line in log if "became" in line][-ROLES_MAX:]
         if self.growth > GROWTH_BYTES_MAX:
