@@ -336,12 +336,13 @@ class WatchRounds:
         await clerk.put(b"%s%d/%d" % (WATCHED, os.getpid(), number), stamp + self._plan.value)
 
     async def _listen(self, clerk: AsyncClerk, after: int) -> None:
+        own = os.getpid()
         async for event in clerk.watch(WATCHED, after=after):
             assert event.value, "nobody deletes"
             process, began = STAMP.unpack_from(event.value)
             if began >= self._tally.began > 0:  # else the event belongs to the first round
                 _count(self._tally, began)
-            if process == os.getpid():
+            if process == own:
                 self._missing -= 1
                 if not self._missing:
                     self._all_heard.set()

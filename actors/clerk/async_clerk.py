@@ -40,7 +40,7 @@ from kvorum.actors.clerk.transactions import (
     impossible,
 )
 from kvorum.actors.clerk.verbs import Verbs
-from kvorum.actors.clerk.watches import AsyncWatch
+from kvorum.actors.clerk.watches import AsyncWatch, SharedReads
 from kvorum.actors.status import ask_all
 from kvorum.kv.client.dialogues import Dialogue, Pages, count
 from kvorum.kv.client.draft import Draft
@@ -81,6 +81,7 @@ class AsyncClerk(Verbs):
         self._batched: BatchedClerk | None = None
         self._is_closed = False
         self._renewals = AsyncRenewals(self)
+        self._shared_reads = SharedReads(self.call)
 
     def call(self, request: Request[T]) -> Future[T]:
         """Do what is requested; put, get and all others use this."""
@@ -119,7 +120,7 @@ class AsyncClerk(Verbs):
 
         It waits for the next event, and goes on wherever servers are left to answer.
         """
-        return AsyncWatch(Watching(*given, **named), self.call)
+        return AsyncWatch(Watching(*given, **named), self._shared_reads.call)
 
     async def lease(self, ttl: float) -> AsyncLease:
         """A lease that is kept alive in the background, for `async with`: its keys end with it.
@@ -243,6 +244,7 @@ class AsyncSpaceClerk(AsyncClerk):
         self._space = space
         self._router = clerk._router  # noqa: SLF001 - a part of it
         self._renewals = clerk._renewals  # noqa: SLF001
+        self._shared_reads = SharedReads(self.call)
 
     def call(self, request: Request[T]) -> Future[T]:
         """As that of the other clerk."""

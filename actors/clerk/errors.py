@@ -23,6 +23,14 @@ class KvorumError(Exception):
         self.key = key
         self.reason = reason
 
+    def __reduce__(self) -> tuple[Any, ...]:
+        """For copy and pickle, which would call __init__ with the message alone."""
+        return _without_init, (type(self), self.args), self.__dict__
+
+
+def _without_init(kind: type[KvorumError], args: tuple[Any, ...]) -> KvorumError:
+    return kind.__new__(kind, *args)
+
 
 class NotApplied(KvorumError):  # noqa: N818 - named as the outcome is
     """The call had no effect and never will have: it is safe to retry."""

@@ -83,10 +83,8 @@ class LoopBatching:
     def _send_batch(self) -> None:
         called, self._called = self._called, {}
         self._is_scheduled = False
-        for clerk in called:
-            clerk.is_called = (
-                False  # of all first: a fault in one must not keep others out for good
-            )
+        for clerk in called:  # all of them first: an error in one must not lock the others out
+            clerk.is_called = False
         for clerk in called:
             if settled := clerk.connections.decide():
                 clerk.tell(settled)

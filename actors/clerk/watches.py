@@ -9,13 +9,15 @@ import traceback
 from collections.abc import Callable
 from concurrent.futures import Future
 from contextlib import suppress
+from copy import copy
 from functools import partial
 from queue import Empty, SimpleQueue
 from typing import Any, Self, cast
 
 from kvorum.actors.clerk.errors import ClerkClosed, Compacted
+from kvorum.kv.client.router import CALLS_MAX
 from kvorum.kv.client.watching import Watching
-from kvorum.kv.commands.definition import Request
+from kvorum.kv.commands.definition import Command, Request
 from kvorum.kv.commands.watch import Event, News
 
 Coming = Future[News] | asyncio.Future[News]
@@ -138,6 +140,35 @@ class Watch(AnyWatch):
     def _wake_thread(self) -> None:
         if self._wakes.empty():
             self._wakes.put(None)
+
+
+class SharedReads:
+    """Lets the watches of one AsyncClerk share a call and its events, if they ask the same."""
+
+    def __init__(self, call: Callable[[Request[News]], asyncio.Future[News]]) -> None:
+        self._call = call
+        self._waiting: dict[Command, list[asyncio.Future[News]]] = {}
+
+    def call(self, request: Request[News]) -> asyncio.Future[News]:
+        """A future for one watch, which may cancel it; beyond CALLS_MAX it makes its own call."""
+        waiting = self._waiting.get(request.command)
+        if request.level != "wait" or (waiting and len(waiting) >= CALLS_MAX):
+            return self._call(request)
+        if waiting is None:
+            self._call(request).add_done_callback(partial(self._on_done, request.command))
+            waiting = self._waiting[request.command] = []
+        waiting.append(asyncio.get_running_loop().create_future())
+        return waiting[-1]
+
+    def _on_done(self, command: Command, answer: asyncio.Future[News]) -> None:
+        error = answer.exception()
+        for future in self._waiting.pop(command):
+            if future.done():
+                continue
+            if error is None:
+                future.set_result(answer.result())
+            else:
+                future.set_exception(copy(error))  # each watch adds its revision
 
 
 class AsyncWatch(AnyWatch):

@@ -106,14 +106,14 @@ def changes(
 
     With the level "wait" the answer comes when there is something to tell, or after a minute.
     """
-
-    def result(told: tuple[int, tuple[Any, ...]]) -> News:
-        revision, rows = told
-        return News(revision, [_event(*row) for row in rows])
-
     options = PREVIOUS * previous | NO_PUTS * (not puts) | NO_DELETES * (not deletes)
     command = Changes(Bound(value_of(first)), Bound(value_of(last)), after, options)
-    return Request(command, timeout, level, None, result)
+    return Request(command, timeout, level, None, _news)
+
+
+def _news(told: tuple[int, tuple[Any, ...]]) -> News:
+    revision, rows = told
+    return News(revision, [_event(*row) for row in rows])
 
 
 def _event(

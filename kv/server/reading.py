@@ -288,9 +288,7 @@ class Reading:
             self._queue.found(message.context, message.read_index)
             return
         for client, request in self._queue.not_found(message.context):
-            if (
-                self._server.is_leader
-            ):  # Raft has too many reads already: to ask at once would not help
+            if self._server.is_leader:  # Raft has too many reads: to ask at once would not help
                 self._server.refuse(client, 0, request.request_id, Reason.OVERLOADED)
             else:
                 self._server.refuse_or_park(client, 0, request.request_id)
@@ -320,24 +318,23 @@ class Reading:
         if self._machine.applied_index < self._committed_before:
             return
         nothing = Reason.NONE, self._machine.revision, ()
-        found: dict[tuple[Keys, Operation], Any] = {}
+        found: dict[tuple[Keys, Operation], tuple[Any, int]] = {}  # answers and their sizes
         for held in self.watches.due(self._machine, self._now_ms):
             asked = self._keys_of(held.client), held.operation
             if asked not in found:
-                found[asked] = self._find(*asked)
-            value = found[asked]
+                value = self._find(*asked)
+                found[asked] = value, weight(value)
+            value, size = found[asked]
             client, number = held.client, held.request.request_id
             is_late = held.until_ms <= self._now_ms
             if not is_late and (value[0] == Reason.FUTURE or value == nothing):
                 self.watches.hold(held)
                 continue
             self.watches.answered(held)
-            if value[0] == Reason.FUTURE:
-                self._server.refuse(
-                    client, 0, number, Reason.NOT_LEADER
-                )  # this node lags far behind
+            if value[0] == Reason.FUTURE:  # this node lags far behind
+                self._server.refuse(client, 0, number, Reason.NOT_LEADER)
             else:
-                self._answer_read(client, number, (value,), weight(value))
+                self._answer_read(client, number, (value,), size)
 
     def _look_up(self, client: bytes, request: Reads) -> int:
         """Answer all reads of a request from the same state, if they fit into one answer.

@@ -1,6 +1,7 @@
 """Watches of both clerks: progress marks, callbacks, and how they end."""
 
 import asyncio
+import pickle
 from queue import SimpleQueue
 
 from kvorum import Compacted, Event
@@ -24,6 +25,8 @@ def test_a_slow_watcher_is_told_how_far_it_came(clerk):
     error = errors.get(timeout=DEADLINE_S)
     clerk.drop_space("slow")
     assert isinstance(error, Compacted) and error.revision == revision < error.limit
+    sent = pickle.loads(pickle.dumps(error))  # as from a worker of a process pool
+    assert (type(sent), str(sent), vars(sent)) == (Compacted, str(error), vars(error))
 
 
 def test_a_closed_watch_ends_its_loop(clerk):
@@ -51,6 +54,25 @@ def test_marks_and_callbacks_in_asyncio(cluster):
             await watch._task
             timed = clerk.watch(key="marked", progress=0.01)
             assert (await anext(timed)).is_progress and (await anext(timed)).is_progress
+
+    asyncio.run(program())
+
+
+def test_equal_watches_do_not_end_each_other(cluster):
+    """They share a call: one is cancelled, one is closed, and the third hears the event."""
+
+    async def program():
+        async with asyncio.timeout(DEADLINE_S), cluster.async_clerk(DEADLINE_S) as clerk:
+            after = await clerk.put("shared", "0")
+            watches = [clerk.watch(key="shared", after=after - 1) for _ in range(3)]
+            assert [(await anext(watch)).value for watch in watches] == [b"0"] * 3
+            tasks = [asyncio.ensure_future(anext(watch, None)) for watch in watches]
+            await clerk.get("shared")
+            tasks[0].cancel()
+            watches[1].close()
+            await clerk.put("shared", "1")
+            heard = await anext(watches[0])
+            assert heard.value == b"1" and await asyncio.gather(*tasks[1:]) == [None, heard]
 
     asyncio.run(program())
 
