@@ -21,8 +21,8 @@ ENTRY_STEPS_MAX = 100_000
 PASSED_KEYS_MAX = 10_000
 """A read of the past passes at most so many keys that had no value then; its page ends there."""
 
-FLUSHED_STEPS = 10
-"""To find a change on disk takes a watch as long as to look at so many keys."""
+PASSED_STEPS, FLUSHED_STEPS = 1, 10
+"""What it costs a read to pass such a key, and to find a change on disk for a watch."""
 
 
 def with_values(
@@ -37,7 +37,7 @@ def with_values(
             raise ScanCut(key, passed)
         else:
             passed += 1
-            keys.steps += 1
+            keys.steps += PASSED_STEPS
 
 
 class EntryWork:

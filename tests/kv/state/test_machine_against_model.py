@@ -3,7 +3,7 @@
 from functools import cache
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import Any
+from typing import Any, get_type_hints
 
 import pytest
 from hypothesis import settings
@@ -13,14 +13,15 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, pr
 from kvorum.kv.commands import (
     LEVEL,
     OPERATIONS,
+    WRITES,
     definition,
     delete,
     scan,
     transaction,
     watch,
 )
-from kvorum.kv.commands.definition import READ, Inspector, Rejected, SizeLimits
-from kvorum.kv.state import hash_chain, leases, machine
+from kvorum.kv.commands.definition import READ, Amount, Inspector, Key, Rejected, SizeLimits, Value
+from kvorum.kv.state import hash_chain, leases, machine, work
 from kvorum.kv.state.machine import Answer, Machine
 from kvorum.messages.client import Operation, Reason, Result, Wrote
 from kvorum.messages.payload import Execution, Opening, Payload, encode_payload
@@ -40,7 +41,8 @@ FEW = {"PAST_STEPS": 1, "SPACES_MAX": 3, "LEASES_MAX": 2, "KEYS_MAX": 2, "ENDED_
 
 BOUNDS = SMALL | {
     definition: {"STEP_BYTES": 2},
-    machine: FEW,
+    machine: FEW | {"FLUSHED_STEPS": 0},  # the model has no flushes, which would end pages sooner
+    work: {"PASSED_STEPS": 0},
     leases: {"KEYS_MAX": 2, "CLEANING_MS": 5},
     model: FEW | {"CLEANING_MS": 5},
     hash_chain: {"SCRUB_KEYS": 3, "SCRUB_MS": 1},
@@ -77,6 +79,23 @@ def one_of(*numbers: int) -> st.SearchStrategy[int]:
 def an_array(number: int, *fields: st.SearchStrategy[Any]) -> st.SearchStrategy[Operation]:
     """An operation with that number and these fields."""
     return st.tuples(st.just(number), *fields)
+
+
+def a_plain_write() -> st.SearchStrategy[Operation]:
+    """Any write whose fields are keys, values and amounts, drawn from its definition."""
+    drawn: dict[Any, st.SearchStrategy[Any]] = {
+        Key: a_key,
+        Value: a_value,
+        Amount: one_of(-3, 0, 1, 2**62),
+    }
+    fields = {number: get_type_hints(command).values() for number, command in WRITES.items()}
+    return st.one_of(
+        [
+            an_array(number, *(drawn[kind] for kind in kinds))
+            for number, kinds in fields.items()
+            if Key in kinds and set(kinds) <= drawn.keys()
+        ]
+    )
 
 
 def somewhere(operation: st.SearchStrategy[Operation]) -> st.SearchStrategy[Operation]:
@@ -129,10 +148,7 @@ def a_light_write(compacted: int) -> st.SearchStrategy[Operation]:
         st.just((0,))
         | an_array(1, a_key, a_value)
         | an_array(1, a_key, a_value)
-        | an_array(1, a_key, a_value)
-        | an_array(2, a_key, a_value)
-        | an_array(3, a_key)
-        | an_array(4, a_key, one_of(-3, 0, 1, 2**62))
+        | a_plain_write()
         | an_array(5, st.integers(0, compacted + 3))
         | an_array(6, a_name, st.integers(0, 5), one_of(1, 9))
         | an_array(6, a_name, st.integers(0, 5), one_of(1, 9))
