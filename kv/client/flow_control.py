@@ -11,6 +11,10 @@ many where that is more than it takes. Powers of two, so that doubling meets the
 BACK_OFF_S_MIN, BACK_OFF_S_MAX = 0.005, 0.2
 """Waits after a refusal, doubled each time until something was answered."""
 
+BACK_OFF_BYTES = 131_072
+"""The wait grows by its own length for so many bytes that must be sent again: a server receives a
+request before it can refuse it."""
+
 
 class FlowControl:
     """Of the writes, or of the reads: a full disk stops the one and not the other (O1)."""
@@ -39,11 +43,12 @@ class FlowControl:
         """So many answers together were too long; the server is well, so there is no wait."""
         self.window = max(1, self.window // 2)
 
-    def back_off(self, now: float, why: Why) -> None:
-        """It was refused; several refusals at a time count once."""
+    def back_off(self, now: float, why: Why, size: int = 0) -> None:
+        """So many bytes were refused; several refusals at a time count once."""
         self.why = why
         if now < self.not_before:
             return
         self.window = max(1, self.window // 2)
-        self.not_before = now + self._back_off_s * self._random.uniform(0.5, 1.0)
+        wait_s = self._back_off_s * (1 + size // BACK_OFF_BYTES)
+        self.not_before = now + wait_s * self._random.uniform(0.5, 1.0)
         self._back_off_s = min(2 * self._back_off_s, BACK_OFF_S_MAX)

@@ -218,7 +218,7 @@ class Router:
         is_greeting = choice.is_greeted and self._writing.needs_welcome
         is_due = self._reads.on_way or self._writing.is_waiting or is_greeting
         if is_due or self._is_probing:
-            requests = self._answer_alarm(choice.alarm(self._now))
+            requests = self._answer_alarm(choice.alarm(self._now, self._queue.sent_bytes))
             if self._now < choice.not_before:
                 return requests
         else:

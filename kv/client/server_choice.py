@@ -23,6 +23,10 @@ LOOK_S = 0.1
 RESEND_S = 2.0
 """Messages, but no answer for so long: the request must be lost. Doubled each time in a row."""
 
+RESEND_BYTES_PER_S = 524_288
+"""Large writes get a second more for so many bytes. They wait longest in a server's fair queue,
+and their copies would make that queue longer still."""
+
 LOST_S = 0.02
 """No leader, or no server there: look again after about this."""
 
@@ -84,11 +88,11 @@ class ServerChoice:
         self._hints = 0
         self._resend_s = RESEND_S
 
-    def alarm(self, now: float) -> Alarm:
+    def alarm(self, now: float, sent_bytes: int) -> Alarm:
         """Whether it is time to do something about answers that are due."""
         if now - self._heard_at >= 2 * SILENCE_S:
             return Alarm.LEAVE
-        if now - self._answered_at >= self._resend_s:
+        if now - self._answered_at >= self._resend_s + sent_bytes // RESEND_BYTES_PER_S:
             return Alarm.RESEND
         if self.is_overdue(now) and now - self._asked_around_at >= SILENCE_S:
             return Alarm.ASK_AROUND

@@ -87,7 +87,7 @@ class WriteQueue:
         self._bytes = 0
         self._first = 1  # the number of _calls[0]
         self._used = 0  # so many of _calls, from the first on, were ever sent by their number
-        self._sent_bytes = 0
+        self.sent_bytes = 0
         self._transmissions: deque[Sent] = deque()
         self._forgotten = 0  # the highest number in a transmission that is not remembered
         self._has_kept = False  # servers keep results that take room until they are told
@@ -148,7 +148,7 @@ class WriteQueue:
     def resend(self, number: int = 0) -> None:
         """Send again from that number on, or from the first that is not settled."""
         self.on_way = max(0, min(self.on_way, number - self._first))
-        self._sent_bytes = sum(call.size for call in islice(self._calls, self.on_way))
+        self.sent_bytes = sum(call.size for call in islice(self._calls, self.on_way))
 
     def on_wrote(self, through: int, executed: Sequence[Executed]) -> list[Settled]:
         """Everything up to through was executed, once."""
@@ -171,9 +171,9 @@ class WriteQueue:
         self.live -= len(settled)
         if count < self.on_way:
             self.on_way -= count
-            self._sent_bytes -= size
+            self.sent_bytes -= size
         else:
-            self.on_way = self._sent_bytes = 0
+            self.on_way = self.sent_bytes = 0
         while self._transmissions and self._transmissions[0].last < self._first:
             self._transmissions.popleft()
         return settled
@@ -249,7 +249,7 @@ class WriteQueue:
         """The calls of one more frame; none at the end of the window."""
         calls: list[QueuedWrite] = []
         size = long = 0
-        room = self._bounds.window_bytes - self._sent_bytes
+        room = self._bounds.window_bytes - self.sent_bytes
         for call in islice(self._calls, self.on_way, min(calls_max, self.on_way + OPERATIONS_MAX)):
             number = call.operation[0]
             size += call.size
@@ -262,7 +262,7 @@ class WriteQueue:
             calls.append(call)
             if number & HEAVY:
                 break
-        self._sent_bytes += size
+        self.sent_bytes += size
         return calls
 
     def _remember(self, sent: Sent) -> None:

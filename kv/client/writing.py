@@ -168,7 +168,8 @@ class Writing:
         is_full = reply.reason == Reason.DISK_FULL
         if is_full and not reply.session:  # without one, nothing was sent that could be in doubt
             self.give_up_all(Why.DISK_FULL)
-        self.flow_control.back_off(now, Why.DISK_FULL if is_full else Why.OVERLOADED)
+        size = self.queue.sent_bytes if reply.reason == Reason.OVERLOADED else 0
+        self.flow_control.back_off(now, Why.DISK_FULL if is_full else Why.OVERLOADED, size)
         if reply.session:
             # The session may be full of results of earlier calls whose answers were lost.
             has_results = reply.reason == Reason.UNACKNOWLEDGED

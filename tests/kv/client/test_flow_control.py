@@ -3,6 +3,7 @@
 from random import Random
 
 from kvorum.kv.client.flow_control import WINDOW_MAX, FlowControl
+from kvorum.kv.client.outcomes import Why
 
 
 def test_the_window_stays_within_its_bounds_and_comes_to_the_upper_one():
@@ -15,3 +16,11 @@ def test_the_window_stays_within_its_bounds_and_comes_to_the_upper_one():
     for _ in range(WINDOW_MAX.bit_length()):
         pace.on_answer()
     assert pace.window == WINDOW_MAX
+
+
+def test_a_large_write_waits_longer_after_a_refusal():
+    """Hundreds of clerks sent their refused megabytes five times a second."""
+    small, large = FlowControl(Random(1)), FlowControl(Random(1))
+    small.back_off(0.0, Why.OVERLOADED, 1_000)
+    large.back_off(0.0, Why.OVERLOADED, 2**20)
+    assert 0 < 8 * small.not_before < large.not_before
