@@ -22,6 +22,9 @@ IDLE_S = 75.0
 LINGER_S = 2.0
 """How long to read what follows a refused request."""
 
+AHEAD_BYTES_MAX = 262_144
+"""A connection that sends more while it waits for an answer is closed."""
+
 READ_BYTES = 65_536
 
 
@@ -132,12 +135,9 @@ class HttpConnection:
     async def answer_unless_gone(self, response: Awaitable[HttpResponse]) -> bool:
         """Answer, but stop as soon as the client has gone; returns whether it may ask again."""
         answering = asyncio.ensure_future(self._answer_when_ready(response))
-        leaving = asyncio.ensure_future(self._reader.read(READ_BYTES))
+        leaving = asyncio.ensure_future(self._read_ahead())
         try:
             await asyncio.wait({answering, leaving}, return_when=asyncio.FIRST_COMPLETED)
-            if leaving.done() and leaving.result():
-                self._protocol.receive_data(leaving.result())  # its next request
-                await answering
             if answering.done():
                 answering.result()
         finally:
@@ -169,6 +169,13 @@ class HttpConnection:
         async with asyncio.timeout(LINGER_S):
             while await self._reader.read(READ_BYTES):
                 pass
+
+    async def _read_ahead(self) -> None:
+        """Keep the client's next requests; returns when it has gone, or has sent too many."""
+        ahead = len(self._protocol.trailing_data[0])
+        while ahead <= AHEAD_BYTES_MAX and (data := await self._reader.read(READ_BYTES)):
+            self._protocol.receive_data(data)
+            ahead += len(data)
 
     async def _answer_when_ready(self, response: Awaitable[HttpResponse]) -> None:
         await self.answer(await response)

@@ -70,7 +70,8 @@ def test_answers(sent: bytes, expected: list[bytes]):
     assert places == sorted(places)
 
 
-def test_a_stream_ends_with_its_reader():
+@pytest.mark.parametrize("behind", [b"", LAST], ids=["alone", "with a request behind it"])
+def test_a_stream_ends_with_its_reader(behind):
     """The handler's generator is closed as soon as nobody reads."""
 
     async def run() -> None:
@@ -91,11 +92,22 @@ def test_a_stream_ends_with_its_reader():
             reader, writer = await asyncio.open_connection(*listening.sockets[0].getsockname())
             writer.write(LAST)
             assert await reader.readuntil(b"first")
+            writer.write(behind)
             writer.close()
             async with asyncio.timeout(10):
                 await ended.wait()
 
     asyncio.run(run())
+
+
+def test_requests_behind_a_slow_answer_have_a_bound():
+    """O3: the server closes the connection."""
+
+    async def never(_: HttpRequest) -> HttpResponse:
+        return await asyncio.Future()
+
+    flood = exchange(LAST + bytes(http.AHEAD_BYTES_MAX + 1), never)
+    assert asyncio.run(asyncio.wait_for(flood, 10)) == b""
 
 
 def test_silent_strangers_keep_nobody_out(monkeypatch):
