@@ -26,6 +26,28 @@ from hypothesis import settings  # noqa: E402 - it may be missing
 settings.register_profile("repeatable", derandomize=True, deadline=None, database=None)
 settings.load_profile("repeatable")
 
+UNTRACED = tuple(
+    f"tests/{path}"
+    for path in (
+        "bench/",
+        "cluster/",
+        "etcd/",
+        "fuzz/",
+        "kv/client/test_router.py",
+        "kv/state/test_machine_against_model.py",
+        "storage/crashes/",
+        "verify/",
+    )
+)
+"""Long tests that do not count for coverage: tracing makes their own code three times as slow."""
+
+
+def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+    """Switch coverage off for the long tests."""
+    for item in items:
+        if item.nodeid.startswith(UNTRACED):
+            item.add_marker("no_cover")
+
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     """Let the caller choose how much is proven, and renew the transcripts."""
