@@ -1,30 +1,36 @@
 """Each call of etcd's API is made with the rights of the user whose token it carries.
 
-A token is the user's name and the secret that its password stands for. So every gateway knows it,
-also one that has just started, and it is worth nothing once the password is changed.
+A token holds a login: the user's name, a dot, and the secret that its password stands for. The
+nodes check that login, so a token is worth nothing once the password is changed.
 """
 
 import asyncio
+import secrets
 from asyncio import Future
 from contextvars import ContextVar
+from time import time
 from typing import TypeVar
 
 from kvorum.actors.clerk.arguments import Target
 from kvorum.actors.clerk.async_clerk import AsyncClerk
 from kvorum.actors.clerk.errors import NotAllowed
 from kvorum.gateways.etcd.calls import Context
-from kvorum.gateways.etcd.services.errors import AUTH_FAILED, INVALID_TOKEN, failed
+from kvorum.gateways.etcd.services.errors import AUTH_FAILED, failed
+from kvorum.gateways.etcd.services.tokens import Tokens
 from kvorum.kv.client.server_choice import Credentials
 from kvorum.kv.commands.definition import Request
 
 T = TypeVar("T")
 
 CALLERS_MAX = 100
-"""The most users with connections of their own. Beyond it, a token that no node has accepted is
-dropped first, as anybody can invent tokens; else the one that was idle longest."""
+"""The most users with connections of their own; the one that was idle longest is dropped."""
 
-TOKEN: ContextVar[str] = ContextVar("token", default="")
-"""The token of the current call; empty if it has none."""
+LOGIN: ContextVar[str] = ContextVar("login", default="")
+"""The login of the current call; empty if it has none."""
+
+WRONG_LOGIN = ".00"
+"""The login of every forged or expired token. The nodes refuse it where a call needs a user;
+Authenticate needs none, and some clients send their expired token with it."""
 
 
 class CallerClerk(AsyncClerk):
@@ -33,16 +39,17 @@ class CallerClerk(AsyncClerk):
     def __init__(self, target: Target) -> None:
         """The operator of the target speaks for users that a certificate names."""
         self._operator = target.credentials
+        self._tokens = Tokens(self._operator.secret if self._operator else secrets.token_bytes())
         self.target = target._replace(credentials=None)
         self._nobody = AsyncClerk(self.target)
         self._router = self._nobody._router  # noqa: SLF001 - for the clerks of spaces
         self._renewals = self._nobody._renewals  # noqa: SLF001
-        self._users: dict[str, AsyncClerk] = {}  # by token, the latest one last
+        self._users: dict[str, AsyncClerk] = {}  # by login, the latest one last
 
     @property
-    def token(self) -> str:
-        """The token of the current call."""
-        return TOKEN.get()
+    def login(self) -> str:
+        """The login of the current call."""
+        return LOGIN.get()
 
     @property
     def revision(self) -> int:
@@ -53,9 +60,12 @@ class CallerClerk(AsyncClerk):
         """A call begins."""
         metadata = context.metadata
         token = metadata.get("token") or metadata.get("authorization", "")
-        if not token and context.certified and self._operator:
-            token = f"{context.certified}.{self._operator.secret.hex()}"
-        TOKEN.set(token)
+        if token:
+            LOGIN.set(self._tokens.use(token, time()) or WRONG_LOGIN)
+        elif context.certified and self._operator:
+            LOGIN.set(f"{context.certified}.{self._operator.secret.hex()}")
+        else:
+            LOGIN.set("")
 
     def call(self, request: Request[T]) -> Future[T]:
         """Make a call as the current user."""
@@ -63,19 +73,20 @@ class CallerClerk(AsyncClerk):
 
     def another(self) -> AsyncClerk:
         """Another clerk of the present user; close it."""
-        return AsyncClerk(self.target, login=_credentials(self.token))
+        return AsyncClerk(self.target, login=_credentials(self.login))
 
     async def user(self) -> str:
         """The caller's name, as the nodes have confirmed it; empty for an unknown caller."""
         await self.spaces()  # any question that every user may ask
-        return self.token.rpartition(".")[0]
+        return self.login.rpartition(".")[0]
 
     async def log_in(self, name: str, password: str) -> str:
         """The token of a user.
 
         The login has a thread and a loop of its own: hashing a password takes 50 ms of a core.
         """
-        return await asyncio.to_thread(asyncio.run, self._log_in(name, password))
+        login = await asyncio.to_thread(asyncio.run, self._log_in(name, password))
+        return self._tokens.issue(login, time())
 
     async def _log_in(self, name: str, password: str) -> str:
         async with AsyncClerk(self.target, login=(name, password)) as clerk:
@@ -91,21 +102,15 @@ class CallerClerk(AsyncClerk):
             clerk.close()
 
     def _present(self) -> AsyncClerk:
-        if not self.token:
+        if not self.login:
             return self._nobody
-        clerk = self._users.pop(self.token, None) or self.another()
+        clerk = self._users.pop(self.login, None) or self.another()
         if len(self._users) >= CALLERS_MAX:
-            unproven = (token for token, found in self._users.items() if not found.revision)
-            self._users.pop(next(unproven, next(iter(self._users)))).close()
-        self._users[self.token] = clerk
+            self._users.pop(next(iter(self._users))).close()
+        self._users[self.login] = clerk
         return clerk
 
 
-def _credentials(token: str) -> Credentials | None:
-    name, _, secret = token.rpartition(".")
-    if not token:
-        return None
-    try:
-        return Credentials(name, secret=bytes.fromhex(secret) or b"none")
-    except ValueError:
-        raise failed(INVALID_TOKEN) from None
+def _credentials(login: str) -> Credentials | None:
+    name, _, secret = login.rpartition(".")
+    return Credentials(name, secret=bytes.fromhex(secret) or b"none") if login else None

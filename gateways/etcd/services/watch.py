@@ -59,7 +59,7 @@ class WaitingClerk:
     """A clerk whose reads wait for events; those of other calls are quick."""
 
     def __init__(self, clerk: CallerClerk) -> None:
-        self.token = clerk.token
+        self.login = clerk.login
         self.clerk = clerk.another()
         self.begun = 0  # watches that this clerk has begun
         self.left = 0  # watches that have not ended yet
@@ -75,7 +75,7 @@ class WatchService:
         self.view = view
         self.progress_s = progress_s
         self.watches = 0
-        self._waiting: dict[str, WaitingClerk] = {}  # by the tokens of their users
+        self._waiting: dict[str, WaitingClerk] = {}  # by the logins of their users
         self._asked_at = float("-inf")
 
     async def watch(
@@ -98,9 +98,9 @@ class WatchService:
 
     def begin(self) -> WaitingClerk:
         """The clerk for one more watch."""
-        waiting = full = self._waiting.get(self.clerk.token)
+        waiting = full = self._waiting.get(self.clerk.login)
         if waiting is None or waiting.begun >= OF_CLERK_MAX:
-            waiting = self._waiting[self.clerk.token] = WaitingClerk(self.clerk)
+            waiting = self._waiting[self.clerk.login] = WaitingClerk(self.clerk)
             if full is not None:
                 self._close_unless_used(full)
         waiting.begun += 1
@@ -112,9 +112,9 @@ class WatchService:
         """A watch of this clerk has ended."""
         waiting.left -= 1
         self.watches -= 1
-        if waiting.token and not waiting.left and self._waiting.get(waiting.token) is waiting:
-            del self._waiting[waiting.token]  # the anonymous clerk stays: most calls use it
-        if self._waiting.get(waiting.token) is not waiting:
+        if waiting.login and not waiting.left and self._waiting.get(waiting.login) is waiting:
+            del self._waiting[waiting.login]  # the anonymous clerk stays: most calls use it
+        if self._waiting.get(waiting.login) is not waiting:
             self._close_unless_used(waiting)
 
     def close(self) -> None:
@@ -139,7 +139,7 @@ class WatchService:
 
     async def refusal(self, request: WatchCreateRequest, now: int) -> str:
         """Why this user may not watch that range, or nothing."""
-        if self.clerk.token:
+        if self.clerk.login:
             try:
                 await self.clerk.changes(*_range_of(request), now)
             except NotAllowed:

@@ -1,6 +1,7 @@
 """etcd's users and roles, as its clients use them, on a cluster of one node."""
 
 import asyncio
+import time
 from collections.abc import AsyncIterator, Callable, Coroutine
 from contextlib import asynccontextmanager
 from typing import Any
@@ -14,8 +15,9 @@ from kvorum.actors.config import nodes_at
 from kvorum.gateways.etcd.calls import CallFailed, Context
 from kvorum.gateways.etcd.protobuf import authpb_pb2
 from kvorum.gateways.etcd.protobuf import etcdserverpb_pb2 as pb
-from kvorum.gateways.etcd.services import callers
+from kvorum.gateways.etcd.services import callers, tokens
 from kvorum.gateways.etcd.services.table import serving
+from kvorum.gateways.etcd.services.tokens import IDLE_S, Tokens
 from kvorum.kv.client.server_choice import Credentials
 from kvorum.messages.access import operator_secret
 
@@ -84,6 +86,7 @@ async def limit(call: Ask, refusal: Ask) -> None:
     assert await refusal(pb.AuthUserListRequest(), ann) == "permission denied"
 
     await disturb(call, refusal, ann)
+    await expire(call, refusal, ann)
 
     token = (await call(root)).token
     assert (await call(pb.RangeRequest(key=b"a1"), token)).kvs[0].value == b"v"
@@ -98,6 +101,7 @@ async def limit(call: Ask, refusal: Ask) -> None:
     assert await refusal(put, ann) == "invalid auth token"
     await call(pb.AuthDisableRequest(), token)
     await call(put)
+    await call(put, "expired")
 
 
 async def disturb(call: Ask, refusal: Ask, user: str) -> None:
@@ -109,6 +113,15 @@ async def disturb(call: Ask, refusal: Ask, user: str) -> None:
         await asyncio.gather(call(put, user), *(refusal(put, f"eve.0{at}") for at in range(4)))
     assert await refusal(alarm) == "user name is empty"
     assert await refusal(alarm, user) == "permission denied"
+
+
+async def expire(call: Ask, refusal: Ask, old: str) -> None:
+    """A client hears that its token has expired, and gets a new one while it still sends it."""
+    put = pb.PutRequest(key=b"a1", value=b"v")
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(callers, "time", lambda: time.time() + IDLE_S + 1)
+        assert await refusal(put, old) == "invalid auth token"
+        await call(put, (await call(pb.AuthenticateRequest(name="ann", password="a"), old)).token)
 
 
 async def ask_about_oneself(call: Ask, refusal: Ask) -> None:
@@ -147,3 +160,35 @@ def test_users_and_roles_are_those_of_etcd(
 
     with Cluster(1) as cluster:
         asyncio.run(run(cluster))
+
+
+def test_a_token_lives_while_it_is_used():
+    """Also at a gateway that did not issue it; each gateway counts the uses that it sees."""
+    issuer, other = Tokens(b"secret"), Tokens(b"secret")
+    token = issuer.issue("änn.01", 0)
+
+    assert [other.use(token, IDLE_S * turn) for turn in (1, 2, 3)] == ["änn.01"] * 3
+    assert [other.use(token, IDLE_S * 4 + late) for late in (1, 2)] == [None, None]
+    assert issuer.use(token, IDLE_S + 1) is None
+
+
+def test_a_token_cannot_be_read_changed_or_taken_to_another_cluster():
+    """Else its holder could make one that has not expired."""
+    issuer = Tokens(b"secret")
+    token = issuer.issue("ann.0123456789", 0)
+    changed = [f"{int(token, 16) ^ 1 << bit:0{len(token)}x}" for bit in range(4 * len(token))]
+
+    assert b"0123456789" not in bytes.fromhex(token)
+    assert {issuer.use(other, 0) for other in (*changed, token[:-2], "00", "ann.01")} == {None}
+    assert Tokens(b"another").use(token, 0) is None
+
+
+def test_the_token_that_was_idle_longest_is_forgotten(monkeypatch):
+    """Then its time counts from its Authenticate."""
+    monkeypatch.setattr(tokens, "TOKENS_MAX", 2)
+    issuer = Tokens(b"secret")
+    busy, idle, new = (issuer.issue(login, 0) for login in "abc")
+    for token in (busy, idle, busy, new):
+        issuer.use(token, IDLE_S)
+
+    assert [issuer.use(token, IDLE_S + 1) for token in (busy, idle, new)] == ["a", None, "c"]

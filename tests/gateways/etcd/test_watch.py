@@ -29,7 +29,7 @@ PROGRESS = WatchRequest(progress_request=WatchProgressRequest())
 class StoreClerk:
     """A clerk that answers at once, but for reads that wait: nobody wakes them."""
 
-    token = ""
+    login = ""
 
     def __init__(self, keys) -> None:
         self.keys = keys
