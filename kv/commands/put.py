@@ -43,23 +43,27 @@ class Append(NamedTuple):
 
 def put(
     key: Text,
-    value: Text,
+    value: Text | None = None,
     timeout: float | None = None,
     *,
     lease: SupportsIndex = 0,
     ttl: float = 0,
     keep_lease: bool = False,
+    keep_value: bool = False,
 ) -> Request[int]:
     """Set the value of a key; returns the revision.
 
     It is deleted when the lease ends, or after `ttl` seconds. `keep_lease` keeps the present one.
+    With `keep_value` it takes no value, and the key must have one.
     """
-    named, content = key_of(key), value_of(value)
-    if not (lease or ttl or keep_lease):
+    if (value is None) != keep_value:
+        raise TypeError("put takes a value, which is bytes or str, or else keep_value=True")
+    named, content = key_of(key), value_of(b"" if value is None else value)
+    if not (lease or ttl or keep_lease or keep_value):
         return Request(Put(named, content), timeout)
     if bool(lease) + bool(ttl) + keep_lease > 1:
         raise ValueError("a key has one lease: lease, ttl or keep_lease, and not several")
-    ttl_ms, options = ms_of(ttl) if ttl else 0, KEEP_LEASE * keep_lease
+    ttl_ms, options = ms_of(ttl) if ttl else 0, KEEP_LEASE * keep_lease | KEEP_VALUE * keep_value
     return Request(PutLeased(named, content, index(lease), ttl_ms, options), timeout)
 
 
