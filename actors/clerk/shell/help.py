@@ -10,6 +10,8 @@ READ, CHANGE, MANY, CLUSTER = "read keys", "change keys", "many keys at once", "
 
 SHORT_NAMES = {"delete": "del", "increment": "incr", "compare_and_set": "cas"}
 
+ETCDCTL_NAMES = {"compact": "compaction", "ttl": "timetolive"}
+
 FAMILIES = {
     "lease": (CHANGE, "Let keys end with their client: grant, revoke, keep-alive, ttl, list."),
     "space": (CLUSTER, "Sets of keys of their own: create, drop, list."),
@@ -25,7 +27,8 @@ IN_FAMILIES = {
 """What these operations are called on the command line."""
 
 ABOUT = {
-    "get": "Print the value of a key, or of all keys with a prefix.",
+    "get": "Print the value of a key, or of all keys of a range.",
+    "delete": "Remove a key, or all keys of a range.",
     "scan": "Print the keys and values of a range, or of a prefix.",
     "compare_and_set": "Set the value if the present one is EXPECTED.",
 }
@@ -36,14 +39,15 @@ EXAMPLES = {
         "clerk put colour red",
         "clerk put picture - < picture.png",
         "clerk put --ttl 60 colour red",
+        "clerk put colour --keep-value --lease 17",
     ),
     "append": ("clerk append log 'one more line'",),
     "increment": ("clerk incr visits", "clerk incr stock -5"),
-    "delete": ("clerk del colour", "clerk del --prefix users/"),
+    "delete": ("clerk del colour", "clerk del --prefix users/", "clerk del a c --previous"),
     "delete_range": ("clerk delete_range users/", "clerk delete_range --first a --last c"),
     "create": ("clerk create leader node1 && echo 'node1 is the first'",),
     "compare_and_set": ("clerk cas leader node1 node2",),
-    "get": ("clerk get colour", "clerk get --prefix users/ --limit 10"),
+    "get": ("clerk get colour", "clerk get --prefix users/ --limit 10", "clerk get a c"),
     "scan": (
         "clerk scan users/ --keys-only",
         "clerk scan --first a --last c --reverse --json",
@@ -84,8 +88,8 @@ NAME_COLUMNS, COLUMNS = 24, 80
 
 
 def names_of(name: str) -> list[str]:
-    """What else a verb is called: its short name, and hyphens for underscores."""
-    names = [SHORT_NAMES.get(name, name), name.replace("_", "-")]
+    """What else a verb is called: its short name, etcdctl's, and hyphens for underscores."""
+    names = [SHORT_NAMES.get(name, name), ETCDCTL_NAMES.get(name, name), name.replace("_", "-")]
     return [other for other in names if other != name]
 
 

@@ -10,6 +10,7 @@ from typing import Any, NamedTuple, SupportsIndex, get_args
 
 from kvorum.actors.clerk.arguments import LEVELS
 from kvorum.actors.clerk.clerk import Clerk
+from kvorum.actors.clerk.shell.etcdctl import RANGED, add_range, choice_of, make_optional, translate
 from kvorum.actors.clerk.shell.output import (
     DONE,
     MISSING,
@@ -23,7 +24,7 @@ from kvorum.actors.clerk.shell.output import (
 )
 from kvorum.actors.clerk.verbs import VERBS, WriteVerb
 from kvorum.kv.client.dialogues import Pages, count
-from kvorum.kv.client.op import previous
+from kvorum.kv.client.op import previous, txn
 from kvorum.kv.commands.definition import Request
 from kvorum.kv.commands.get import Item
 from kvorum.kv.commands.scan import COUNTED_KEYS, PAGE_KEYS, SORTS, Page, page, sort
@@ -55,19 +56,24 @@ OPERATIONS: dict[str, Callable[..., Any]] = {
 RANGES: dict[str, Callable[..., Any]] = {"scan": Pages, "count": count}
 """What takes several requests."""
 
-PREFIXED = {"get": "scan", "delete": "delete_range"}
-"""What a verb does with --prefix, as in etcdctl."""
-
 OPTIONAL_WORDS = {"prefix", "amount"}
 """Arguments that may be left out and have no name on the command line."""
 
-SHORT_OPTIONS = {"revision": ["--rev"]}
+ETCDCTL_OPTIONS = {
+    "revision": ["--rev"],
+    "level": ["--consistency"],
+    "previous": ["--prev-kv"],
+    "keep_lease": ["--ignore-lease"],
+    "keep_value": ["--ignore-value"],
+}
+"""What else an option is called."""
 
 HINTS = {
     "value": "- reads it from the standard input",
     "lease": "the number of a lease",
     "ttl": "it ends after so many seconds",
     "keep_lease": "the key keeps the lease that it has",
+    "keep_value": "the key keeps the value that it has; give no VALUE",
     "history": "so many of the store's last revisions can be read there; default: all that it has",
     "value_bytes_max": "how long a value may be there",
     "default": "what to print where there is no value",
@@ -120,20 +126,19 @@ class ShownResult(NamedTuple):
 
 
 def add_operation(parser: argparse.ArgumentParser, name: str) -> None:
-    """The arguments of its function; with --prefix also those of the verb for ranges."""
+    """The arguments of its function; `get` and `del` also have those of their verb for ranges."""
     request = (OPERATIONS | RANGES)[name]
-    parser.set_defaults(run=perform, operation=name)
+    parser.set_defaults(run=perform, operation=name, previous=False, print_value_only=False)
     add_arguments(parser.add_argument, request)
     if _is_write(name):
         about = "print the value that was there before"
         parser.add_argument("--previous", "--prev-kv", action="store_true", help=about)
     if name == "scan":
         _add_sort(parser.add_argument)
-    if name in PREFIXED:
-        ranged = PREFIXED[name]
+    if name in RANGED:
+        add_range(parser, name)
+        ranged = RANGED[name]
         add = parser.add_argument_group("for many keys").add_argument
-        about = f"all keys that begin with KEY, as `{ranged}` does"
-        add("--prefix", dest="operation", action="store_const", const=ranged, help=about)
         known = {"prefix", "first", "last", *signature(request).parameters}
         add_arguments(add, (OPERATIONS | RANGES)[ranged], known)
         if ranged == "scan":
@@ -142,7 +147,7 @@ def add_operation(parser: argparse.ArgumentParser, name: str) -> None:
 
 def _add_sort(add: Callable[..., argparse.Action]) -> None:
     about = f"the first keys in that order, up to {PAGE_KEYS:,} of a range of {COUNTED_KEYS:,}"
-    add("--sort", "--sort-by", dest="by", choices=SORTS, help=about)
+    add("--sort", "--sort-by", dest="by", type=choice_of, choices=SORTS, help=about)
 
 
 def add_arguments(
@@ -153,16 +158,18 @@ def add_arguments(
         if name == "timeout" or name in without:
             continue  # every verb has a timeout
         kind, default = parameter.annotation, parameter.default
-        options = ["--" + name.replace("_", "-"), *SHORT_OPTIONS.get(name, [])]
+        options = ["--" + name.replace("_", "-"), *ETCDCTL_OPTIONS.get(name, [])]
         hint = HINTS.get(name)
         if default is True:
             add("--no-" + name, dest=name, action="store_false", help=hint)
         elif kind is bool:
             add(*options, action="store_true", help=hint)
         elif name == "level":
-            add(*options, choices=LEVELS, default=default, help=hint)
+            add(*options, type=choice_of, choices=LEVELS, default=default, help=hint)
         elif default is Parameter.empty:
             add(name, metavar=name.upper(), type=_type_of(kind), help=hint)
+        elif name == "value":
+            make_optional(add(name, metavar="VALUE", type=os.fsencode, help=hint))
         else:
             place = [name] if name in OPTIONAL_WORDS else options
             how = {"nargs": "?"} if name in OPTIONAL_WORDS else {}
@@ -172,7 +179,7 @@ def add_arguments(
 
 def given_to(request: Callable[..., Any], arguments: argparse.Namespace) -> dict[str, Any]:
     """The arguments of a function, as they were parsed."""
-    parsed = {"prefix": getattr(arguments, "key", None)} | vars(arguments)  # KEY --prefix
+    parsed = vars(arguments)
     names = signature(request).parameters.keys() & parsed.keys() - {"timeout"}
     return {name: parsed[name] for name in names}
 
@@ -185,9 +192,12 @@ def run_verb(clerk: Clerk, arguments: argparse.Namespace) -> int:
 
 def perform(clerk: Clerk, arguments: argparse.Namespace) -> int:
     """Do one operation, and print what it returns."""
+    arguments = translate(arguments)
     if arguments.operation == "scan":
-        if arguments.by is not None:
+        if arguments.by not in (None, "key"):
             items: list[Item] = clerk.call(_sort(arguments))
+            if len(items) == PAGE_KEYS != arguments.limit:
+                fail(f"only the first {PAGE_KEYS:,} keys of a sorted range are printed", DONE)
             return _tell_items(items, arguments)
         return _tell_items(clerk.scan(**given_to(Pages, arguments)), arguments)
     if arguments.operation == "count":
@@ -206,12 +216,33 @@ def request_of(arguments: argparse.Namespace) -> Request[Any]:
         return Pages(**given_to(Pages, arguments)).next() or page(limit=0)
     request = OPERATIONS[arguments.operation]
     given = given_to(request, arguments)
-    if given.get("value") == b"-" and not arguments.lines:
-        given["value"] = sys.stdin.buffer.read(VALUE_BYTES_LIMIT + 1)  # enough to be refused
+    if "value" in given:
+        given["value"] = _value_of(arguments)
     made: Request[Any] = request(**given)
-    if _is_write(arguments.operation) and arguments.previous:
-        return previous(made)
+    if arguments.previous:
+        return previous(made) if _is_write(arguments.operation) else _with_first_page(made)
     return made._replace(missing=None) if given.get("default") == b"" else made
+
+
+def _value_of(arguments: argparse.Namespace) -> bytes | None:
+    """The word itself; the standard input if the word is - or, as in etcdctl, left out."""
+    value: bytes | None = arguments.value
+    if getattr(arguments, "keep_value", False):
+        if value is not None:
+            raise ValueError("a put that keeps the value takes no VALUE")
+        return None
+    if not arguments.lines and (value == b"-" or (value is None and not sys.stdin.isatty())):
+        piped = sys.stdin.buffer.read(VALUE_BYTES_LIMIT + 1)  # enough to be refused
+        value = piped if piped or value else None  # only - may set an empty value
+    if value is None:
+        raise ValueError("the following arguments are required: VALUE; see `clerk put --help`")
+    return value
+
+
+def _with_first_page(deletion: Request[int]) -> Request[Any]:
+    """A transaction that reads a range, and deletes it."""
+    command: Any = deletion.command
+    return txn(then=[page(command.first, command.last), deletion])
 
 
 def _sort(arguments: argparse.Namespace) -> Request[list[Item]]:
@@ -230,6 +261,9 @@ def answer_of(
         result = Page(revision, result, None)
     if isinstance(result, Page):
         return _shown_page(result, arguments)
+    if arguments.operation == "delete_range" and arguments.previous:
+        before, number = result.results
+        return _shown_deleted(before.items, number, revision)
     if request.level is None:
         return _shown_write(arguments, result, revision)
     found = as_json("key", arguments.key) | as_json("value", result)
@@ -280,7 +314,7 @@ def _shown_write(
     told, subject = _subject(given_to(OPERATIONS[name], arguments))
     shown = b"ok\n" * arguments.lines
     is_done = bool(result) or name not in FAILURES
-    if _is_write(name) and arguments.previous:
+    if arguments.previous:
         told["previous"] = result and _facts(result, keys_only=False)
         shown = _shown_value(result.value, arguments) if result else b""
     elif name in RESULTS:
@@ -291,6 +325,14 @@ def _shown_write(
         return ShownResult(told, shown)
     sentence, code = FAILURES[name]
     return ShownResult(told, b"", f"{subject} {sentence}", code)
+
+
+def _shown_deleted(items: list[Item], number: int, revision: int) -> ShownResult:
+    before = [_facts(item, keys_only=False) for item in items]
+    told = {"result": number, "previous": before, "ok": True, "revision": revision}
+    lines = b"".join(b"%b\t%b\n" % (item.key, item.value) for item in items)
+    complaint = f"more keys were deleted than printed; `get --rev {revision - 1}` reads them"
+    return ShownResult(told, b"%d\n" % number + lines, complaint if len(items) < number else "")
 
 
 def _shown_value(value: bytes, arguments: argparse.Namespace) -> bytes:
@@ -319,7 +361,7 @@ def _type_of(kind: object) -> Callable[[str], Any]:
 def _tell_items(items: Iterable[Item], arguments: argparse.Namespace) -> int:
     """Columns on a terminal; else a line an item: the key, a tab, the value; or an object."""
     output = sys.stdout.buffer
-    if sys.stdout.isatty() and not arguments.json:
+    if sys.stdout.isatty() and not (arguments.json or arguments.print_value_only):
         say_columns(items)
         return DONE
     for item in items:
@@ -332,6 +374,8 @@ def _tell_items(items: Iterable[Item], arguments: argparse.Namespace) -> int:
 
 
 def _line(item: Item, arguments: argparse.Namespace) -> bytes:
+    if arguments.print_value_only:
+        return item.value + b"\n"
     return item.key + (b"" if arguments.keys_only else b"\t" + item.value) + b"\n"
 
 

@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Any, NamedTuple, TypeVar
 
 from kvorum.actors.clerk.clerk import Clerk
+from kvorum.actors.clerk.shell.etcdctl import translate
 from kvorum.actors.clerk.shell.operations import answer_of, perform, request_of, tell
 from kvorum.actors.clerk.shell.output import DONE, NOT_APPLIED, USAGE, encode_json, fail, say
 from kvorum.kv.commands.definition import PARTS_MAX, Request, key_of
@@ -69,6 +70,8 @@ def add_txn(parser: argparse.ArgumentParser) -> None:
     """Its arguments."""
     about = "three parts, with an empty line between them; default: the standard input"
     parser.add_argument("file", nargs="?", type=Path, metavar="FILE", help=about)
+    about = "changes nothing: on a terminal it always asks for each part"
+    parser.add_argument("-i", "--interactive", action="store_true", help=about)
     parser.set_defaults(run=txn)
 
 
@@ -118,7 +121,7 @@ def _parts(
         words = shlex.split(line)
         given = argparse.Namespace(json=arguments.json, lines=True)
         found: argparse.Namespace = arguments.parse(words, given)
-        if found.run is not perform or found.operation == "count":
+        if found.run is not perform or (found := translate(found)).operation == "count":
             raise ValueError(f"{words[0]} cannot be a part of a transaction")
         request = request_of(found)
         in_other = found.space is not None

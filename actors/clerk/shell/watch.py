@@ -36,6 +36,9 @@ def add_watch(parser: argparse.ArgumentParser) -> None:
     """Its arguments."""
     add_arguments(parser.add_argument, Watching, without={"key"})
     parser.add_argument("--key", type=os.fsencode, help="only this key")
+    about = "changes nothing: PREFIX always is one"
+    parser.add_argument("--prefix", dest="is_prefix", action="store_true", help=about)
+    parser.add_argument("--rev", type=int, help="begin with the changes of that revision")
     about = "run this for each change, with KVORUM_KEY, KVORUM_VALUE, ... in its environment"
     parser.add_argument("--exec", metavar="COMMAND", help=about)
     parser.set_defaults(run=watch)
@@ -43,6 +46,10 @@ def add_watch(parser: argparse.ArgumentParser) -> None:
 
 def watch(clerk: Clerk, arguments: argparse.Namespace) -> int:
     """Until Ctrl-C, until nobody reads any more, or until a command fails."""
+    if arguments.rev:
+        if arguments.after is not None:
+            raise ValueError("a watch begins at --rev or behind --after, and not both")
+        arguments.after = arguments.rev - 1
     clerk.changes()  # a cluster that does not answer is an error; later it is waited for
     events = clerk.watch(**given_to(Watching, arguments))
     signal.signal(signal.SIGUSR1, lambda *_: events.request_progress())

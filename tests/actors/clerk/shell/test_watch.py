@@ -34,7 +34,7 @@ def start(cluster):
 def test_each_change_is_a_line_until_ctrl_c(start, clerk):
     """The revision, what happened, the key, and the value."""
     revision = clerk.put("watch-a/1", "red")
-    watch = start("watch-a/", "--after", str(revision - 1))
+    watch = start("--prefix", "watch-a/", "--rev", str(revision))
     assert watch.stdout.readline() == b"%d\tput\twatch-a/1\tred\n" % revision
 
     clerk.delete("watch-a/1")
