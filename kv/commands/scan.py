@@ -187,6 +187,8 @@ def sort(  # noqa: PLR0913 - each is a choice of the caller's
     """The first `limit` of a range in another order, up to 1,000 of up to 10,000 keys."""
     if by not in SORTS:
         raise ValueError(f"keys are sorted by {', '.join(SORTS)}, not by {by!r}")
+    if limit > PAGE_KEYS:
+        raise ValueError(f"a sort returns at most {PAGE_KEYS:,} keys: scan, and sort them yourself")
     low, high = map(Bound, range_of(prefix, first, last))
     options = SORTS[by] | REVERSE * reverse | KEYS_ONLY * keys_only
     filters = (created_min, created_max, modified_min, modified_max)

@@ -195,3 +195,9 @@ def test_a_range_is_named_in_one_way():
     """A prefix, or first and last."""
     with pytest.raises(ValueError, match="and not both"):
         range_of("a", "b", "")
+
+
+def test_a_sort_refuses_a_limit_that_it_cannot_reach():
+    """A shorter answer would look like the whole range."""
+    with pytest.raises(ValueError, match="at most 1,000"):
+        sort(limit=1_001)
