@@ -50,14 +50,16 @@ class Guard:
 
     def __init__(self, permissions: Iterable[Permission]) -> None:
         self._permissions = tuple(permissions)
-        self._ranges: dict[tuple[int, bytes], Ranges] = {}
+        self._spaces = {permission.space for permission in self._permissions}
+        self._ranges: dict[tuple[int, bytes | None], Ranges] = {}
         self.is_admin = any(permission.may & ADMIN for permission in self._permissions)
 
     def allows(self, may: int, space: bytes, first: bytes, last: bytes) -> bool:
         """Whether it covers all keys from first up to last; an empty last: all behind first."""
-        ranges = self._ranges.get((may, space))
+        named = space if space in self._spaces else None  # or invented names would fill the cache
+        ranges = self._ranges.get((may, named))
         if ranges is None:
-            ranges = self._ranges[may, space] = _joined(self._permissions, may, space)
+            ranges = self._ranges[may, named] = _joined(self._permissions, may, named)
         place = bisect_right(ranges, first, key=_FIRST) - 1
         if place < 0:
             return False
@@ -296,7 +298,7 @@ def guard_of(name: bytes, find: Find) -> Guard:
     return Guard(permissions)
 
 
-def _joined(permissions: Iterable[Permission], may: int, space: bytes) -> Ranges:
+def _joined(permissions: Iterable[Permission], may: int, space: bytes | None) -> Ranges:
     """The ranges in which this action is allowed in that space, merged where they touch."""
     found = sorted(
         (permission.first, permission.last)

@@ -1,5 +1,6 @@
 """kv/state/access.py: what users may do, at each revision alike on every server."""
 
+import pickle
 from typing import Any
 
 import pytest
@@ -148,6 +149,16 @@ def test_a_user_ends_with_the_lease_of_its_record(cluster):
 
     assert cluster.does(b"guest", op.put("a/1", "z")) == [Reason.NOT_ALLOWED]
     assert cluster.machine.user(b"guest") is None
+
+
+def test_invented_spaces_take_no_memory():
+    """A guard lives until the users change, and a client may name any space in a write."""
+    guard = Guard([Permission(WRITE, None, b"a", b"b"), Permission(WRITE, b"other")])
+    sizes = set()
+    for space in (b"x", b"y", b"z"):
+        assert guard.allows(WRITE, space, b"a", b"b") and not guard.allows(WRITE, space, b"c", b"d")
+        sizes.add(len(pickle.dumps(guard)))
+    assert len(sizes) == 1
 
 
 def test_a_lease_ends_only_with_all_of_its_keys(cluster):
