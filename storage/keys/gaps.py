@@ -23,21 +23,20 @@ class Gaps:
         """No key of this range has a value."""
         self._mark(first, last, is_gap=True)
 
+    def __contains__(self, key: bytes) -> bool:
+        return bisect_right(self.edges, key) % 2 == 1
+
     def remove(self, key: bytes) -> None:
         """This key may have a value now."""
-        if bisect_right(self.edges, key) % 2:
+        if key in self:
             self._mark(key, key + b"\0", is_gap=False)
 
-    def next_part(self, first: bytes, last: bytes, *, reverse: bool) -> tuple[bytes, bytes] | None:
-        """The first part of a range that is in no gap, or its last one; None if there is none."""
+    def skip(self, first: bytes, last: bytes, *, reverse: bool) -> tuple[bytes, bytes] | None:
+        """The range without the gap in which its scan would begin; None if nothing is left."""
         edges = self.edges
         place = bisect_left(edges, last) if reverse else bisect_right(edges, first)
         if place % 2:
-            place += -1 if reverse else 1
-        if place > 0:
-            first = max(first, edges[place - 1])
-        if place < len(edges):
-            last = min(last, edges[place])
+            first, last = (first, edges[place - 1]) if reverse else (edges[place], last)
         return (first, last) if first < last else None
 
     def _mark(self, first: bytes, last: bytes, *, is_gap: bool) -> None:

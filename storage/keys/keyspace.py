@@ -7,8 +7,9 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from heapq import merge
-from itertools import chain, groupby
+from itertools import chain, groupby, islice
 from operator import itemgetter
+from typing import NamedTuple
 
 from kvorum.messages.history import (
     LATEST,
@@ -61,6 +62,14 @@ Source = Callable[..., Iterator[KeyHistory]]
 """Of a range from first up to last, in order or backward."""
 
 
+class WatchedFlush(NamedTuple):
+    """What a watch has decoded of one flush: a busy key's history serves many pages."""
+
+    asked: tuple[int, bytes, bytes | None]  # the flush and the range
+    histories: dict[bytes, KeyHistory]
+    order: list[tuple[int, bytes]] | None  # revisions and keys; None: the rows of the order tell
+
+
 class Keyspace:
     """One state's keys; `revision` is that of the rows."""
 
@@ -71,6 +80,7 @@ class Keyspace:
         self.frozen: Memtable | None = None  # complete, and on its way to disk
         self._neighbours: dict[bytes, bytes] = {}  # their checksums by key
         self.gaps = Gaps()
+        self._watched: WatchedFlush | None = None  # only the last one
 
     @property
     def _layers(self) -> list[Memtable]:
@@ -108,6 +118,11 @@ class Keyspace:
             for change in self.memtable.changes:
                 self.frozen.put(*change)
             self.memtable, self.frozen = self.frozen, None
+
+    def release(self, rows: Rows, revision: int) -> None:
+        """The frozen memtable is on disk, where these rows show it."""
+        self.rows, self.revision, self.frozen = rows, revision, None
+        self.gaps, self._watched = Gaps(), None
 
     def get(self, key: bytes) -> bytes | None:
         """The value now; None where there is none."""
@@ -170,17 +185,21 @@ class Keyspace:
     ) -> Iterator[tuple[bytes, Record]]:
         """The keys as they are now; many deleted keys in a row become a gap."""
         edge, passed = last if reverse else first, 0  # where the present run of deleted keys began
-        while part := self.gaps.next_part(first, last, reverse=reverse):
-            passed += 1  # so that small gaps grow together
-            for key, record in self._merged(*part, reverse=reverse):
-                if record is None:
-                    passed += 1
+        part = self.gaps.skip(first, last, reverse=reverse)
+        while part:
+            found, part = self._merged(*part, reverse=reverse), None
+            for key, record in found:
+                if record is not None:
+                    if passed > GAP_KEYS_MIN:
+                        self.gaps.add(*((key + b"\0", edge) if reverse else (edge, key)))
+                    edge, passed = key if reverse else key + b"\0", 0
+                    yield key, record
                     continue
-                if passed > GAP_KEYS_MIN:
-                    self.gaps.add(*((key + b"\0", edge) if reverse else (edge, key)))
-                edge, passed = key if reverse else key + b"\0", 0
-                yield key, record
-            first, last = (first, part[0]) if reverse else (part[1], last)
+                passed += 1
+                if passed > GAP_KEYS_MIN and key in self.gaps:  # to skip costs a new search
+                    rest = (first, key) if reverse else (key, last)
+                    part = self.gaps.skip(*rest, reverse=reverse)
+                    break
         if passed > GAP_KEYS_MIN:
             self.gaps.add(*((first, edge) if reverse else (edge, last)))
 
@@ -239,9 +258,11 @@ class Keyspace:
         self, flush: int, first: bytes, last: bytes | None, after: int
     ) -> Iterator[Transition]:
         """Those of one flush; the work grows with what the caller takes, not with the flush."""
-        some, is_narrow = _some(histories_of(self.rows, flush, first, last), NARROW_KEYS)
-        order = _sorted(some, after) if is_narrow else self._order(flush, first, last, after)
-        histories = {history.key: history for history in some}
+        _, histories, whole = self._watched_flush(flush, first, last)
+        if whole is None:
+            order = self._order(flush, first, last, after)
+        else:
+            order = islice(whole, bisect_right(whole, after, key=itemgetter(0)), None)
         known: dict[bytes, tuple[int, Record | None]] = {}  # how far the changes of a key are told
         for revision, key in order:
             history = histories.get(key) or history_of(self.rows, flush, key)
@@ -256,6 +277,18 @@ class Keyspace:
             if record or before:
                 yield Transition(revision, key, record, before)
 
+    def _watched_flush(self, flush: int, first: bytes, last: bytes | None) -> WatchedFlush:
+        """What the last page has decoded, if it was of the same flush and range."""
+        asked = flush, first, last
+        if self._watched is None or self._watched.asked != asked:
+            some, is_whole = _some(histories_of(self.rows, *asked), NARROW_KEYS)
+            if not is_whole and order_after(self.rows, flush, flush - 1) is None:
+                # An earlier version wrote this flush, without its order.
+                some, is_whole = list(histories_of(self.rows, *asked)), True
+            histories = {history.key: history for history in some}
+            self._watched = WatchedFlush(asked, histories, _sorted(some, 0) if is_whole else None)
+        return self._watched
+
     def _order(
         self, flush: int, first: bytes, last: bytes | None, after: int
     ) -> Iterator[tuple[int, bytes]]:
@@ -266,7 +299,7 @@ class Keyspace:
                 {(at, key) for at, key in row.changes if first <= key < end and at > after}
             )
             after = row.through
-        if after < flush:  # an earlier version wrote this flush, without its order
+        if after < flush:  # a flipped bit hides a row of the order
             yield from _sorted(histories_of(self.rows, flush, first, last), after)
 
     def _at(self, key: bytes, flush: int) -> Record | None:

@@ -3,7 +3,6 @@
 from collections.abc import Callable, Iterator, Sequence
 from typing import NamedTuple
 
-from kvorum.storage.keys.gaps import Gaps
 from kvorum.storage.keys.keyspace import Keyspace
 from kvorum.storage.keys.memtable import Memtable
 from kvorum.storage.keys.rows import Row, Rows
@@ -88,5 +87,4 @@ class Keyspaces:
         self._rows, self._revision = rows, revision
         for place, known in self._known.items():
             if place not in self._emptied:
-                known.rows, known.revision, known.frozen = rows(place), revision, None
-                known.gaps = Gaps()
+                known.release(rows(place), revision)

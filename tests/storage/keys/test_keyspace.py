@@ -433,6 +433,40 @@ def test_a_queue_passes_its_deleted_keys_only_a_few_times(state, reverse):
     assert looked_at.call_count < 10 * len(jobs)
 
 
+@pytest.mark.parametrize("reverse", [False, True])
+def test_keys_that_fill_a_gap_cost_no_search_each(state, reverse):
+    """Each key splits the gap, and to skip all of its pieces made a scan 14 times slower."""
+    keys, keyspace = [b"%03d" % number for number in range(100)], state.keyspaces[0]
+    for key in keys:
+        keyspace.put(1, key, None)
+    assert not list(keyspace.scan(b"", None))
+    for key in keys:
+        keyspace.put(2, key, b"")
+        keyspace.record(key)
+
+    with patch.object(keyspace.rows, "around", wraps=keyspace.rows.around) as search:
+        found = [key for key, _ in keyspace.scan(b"", None, reverse=reverse)]
+
+    assert (found, search.call_count) == (sorted(keys, reverse=reverse), 1)
+
+
+@pytest.mark.parametrize("keys", [1, 100])
+def test_a_watch_decodes_busy_keys_once_for_all_pages(state, keys):
+    """A key's row has all its changes of a flush, and each page decoded them again."""
+    keyspace = state.keyspaces[0]
+    for revision in range(1, 501):
+        keyspace.put(revision, b"%d" % (revision % keys), b"")
+    state.freeze(b"", place(1), 500, {0: 0})
+    state.flush()
+    state.release()
+    list(islice(keyspace.transitions(b"", None, 0), 100))
+
+    with patch.object(rows_file, "decode_histories", wraps=decode_histories) as decode:
+        rest = [found.revision for found in keyspace.transitions(b"", None, 100)]
+
+    assert (rest, decode.call_count) == (list(range(101, 501)), 0)
+
+
 def flush_shuffled(state: StateStore) -> list[bytes]:
     """One flush of 5,000 keys, each with a revision of its own; returns them in that order."""
     keys = [b"%04d" % (number * 7 % 5_000) for number in range(5_000)]
