@@ -151,13 +151,14 @@ class SharedReads:
 
     def call(self, request: Request[News]) -> asyncio.Future[News]:
         """A future for one watch, which may cancel it; beyond CALLS_MAX it makes its own call."""
-        waiting = self._waiting.get(request.command)
-        if request.level != "wait" or (waiting and len(waiting) >= CALLS_MAX):
+        loop, waiting = asyncio.get_running_loop(), self._waiting.get(request.command)
+        is_apart = waiting and (len(waiting) >= CALLS_MAX or waiting[0].get_loop() is not loop)
+        if request.level != "wait" or is_apart:
             return self._call(request)
         if waiting is None:
             self._call(request).add_done_callback(partial(self._on_done, request.command))
             waiting = self._waiting[request.command] = []
-        waiting.append(asyncio.get_running_loop().create_future())
+        waiting.append(loop.create_future())
         return waiting[-1]
 
     def _on_done(self, command: Command, answer: asyncio.Future[News]) -> None:

@@ -4,7 +4,9 @@ import asyncio
 import pickle
 from queue import SimpleQueue
 
-from kvorum import Compacted, Event
+import pytest
+
+from kvorum import ClerkClosed, Compacted, Event
 
 DEADLINE_S = 30.0
 
@@ -75,6 +77,19 @@ def test_equal_watches_do_not_end_each_other(cluster):
             assert heard.value == b"1" and await asyncio.gather(*tasks[1:]) == [None, heard]
 
     asyncio.run(program())
+
+
+def test_a_watch_does_not_share_the_call_of_a_loop_that_has_ended(cluster, clerk):
+    """It would wait for ever."""
+    after, other = clerk.put("left", ""), cluster.async_clerk(DEADLINE_S)
+
+    async def program():
+        other.watch(key="left", after=after)
+
+    asyncio.run(program())
+    other.close()
+    with pytest.raises(ClerkClosed):
+        asyncio.run(program())
 
 
 def test_one_clerk_watches_thousands_of_keys(cluster):
