@@ -2,7 +2,9 @@
 
 At the port for nodes, libzmq closes each connection that does not know the port's key, which only
 cluster.key tells. This handler gives all others the birth number of their own key as user id, and
-actors/node/peers.py lets them speak only as the node with that number (K7).
+actors/node/peers.py lets them speak only as the node with that number (K7). A peer may send a
+"User-Id" property in its handshake, but libzmq keeps this handler's. While no handler runs,
+ZAP_ENFORCE_DOMAIN closes each new connection; without that option the peer's property would count.
 
 The port for clients accepts every ZMTP 3 peer that speaks as the port does, encrypted or in plain
 text (decision 0035). It needs the handler all the same: without one, libzmq delivers any bytes as
