@@ -27,6 +27,9 @@ CLIENT_PORT_OFFSET = 1
 PEER_PORT_OFFSET = 101
 """Node 1 has the ports base + 1 and base + 101, node 2 the next ones, and so on."""
 
+LAG_MAX = 1_000
+"""A learner that lacks at most this many entries has caught up, and may vote."""
+
 BASE_PORT = 7100
 BASE_PORT_MAX = 65_535 - PEER_PORT_OFFSET - MEMBERS_MAX
 PORT_MAX = 65_535
@@ -103,7 +106,7 @@ class Config:
     log_behind_bytes_max: int = _whole(134_217_728, 0, BYTES_MAX)
     snapshot_window_bytes: int = _whole(4_194_304, 65_536, BYTES_MAX)
     snapshot_retry_ms: int = _whole(200, 10, MS_MAX)
-    promote_lag_entries_max: int = _whole(1_000, 0, 10**9)
+    promote_lag_entries_max: int = _whole(LAG_MAX, 0, 10**9)
 
     key_bytes_max: int = _whole(KEY_BYTES_LIMIT, 1, KEY_BYTES_LIMIT)
     value_bytes_max: int = _whole(1_048_576, 1, VALUE_BYTES_LIMIT)

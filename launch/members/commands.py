@@ -10,7 +10,7 @@ from typing import NamedTuple
 from kvorum.actors.clerk.arguments import operator_of
 from kvorum.actors.clerk.clerk import Clerk
 from kvorum.actors.clerk.errors import KvorumError
-from kvorum.actors.config import DAMAGED, ConfigError, NodeAddress, read_node
+from kvorum.actors.config import DAMAGED, LAG_MAX, ConfigError, NodeAddress, read_node
 from kvorum.actors.supervisor_socket import Report
 from kvorum.launch.child import REFUSED_CODE
 from kvorum.launch.members import risks
@@ -25,9 +25,6 @@ from kvorum.launch.selection import (
 )
 from kvorum.launch.supervisor import is_local
 from kvorum.launch.throwaway import is_free
-
-LAG_MAX = 1_000
-"""A learner that lacks at most this many entries has caught up, and may vote."""
 
 VOTERS_NEEDED = 2
 """A cluster of no more voters than this needs each of them."""

@@ -6,7 +6,7 @@ from urllib.parse import urlsplit
 
 from kvorum.actors.clerk.async_clerk import AsyncClerk
 from kvorum.actors.clerk.errors import KvorumError
-from kvorum.actors.config import NodeAddress
+from kvorum.actors.config import LAG_MAX, NodeAddress
 from kvorum.gateways.etcd.calls import Context
 from kvorum.gateways.etcd.protobuf.etcdserverpb_pb2 import (
     Member,
@@ -36,9 +36,6 @@ from kvorum.messages.client import ListedMember
 
 CHANGE_S = 5.0
 """How long to wait until the nodes report a change."""
-
-LAG_MAX = 1_000
-"""A learner that lacks at most this many entries has caught up, and may vote."""
 
 
 async def introduce(clerk: AsyncClerk, view: ClusterView, own: NodeAddress) -> None:
