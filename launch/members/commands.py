@@ -171,6 +171,8 @@ def replace(change: MemberChange, arguments: argparse.Namespace) -> Outcome:
     A node that is lost is removed before the new one votes: else both would be needed for a while.
     """
     number, node = _number(change, arguments.node), _node_to_add(change, arguments.new)
+    if number == node.node_id:
+        raise ConfigError(f"{node.name} cannot take its own place: `rebuild` lets it begin anew")
     if change.present.kind(node.node_id) != "voter" and not (taken := _take_in(change, node))[0]:
         return taken
     is_lost = change.is_lost(number)
@@ -193,6 +195,11 @@ def rebuild(change: MemberChange, arguments: argparse.Namespace) -> Outcome:
     aside = data.with_name(f"{node.name}{DAMAGED}")
     if kind in {"", "removed"}:
         raise ConfigError(f"{node.name} is no member: `add` it")
+    if kind == "voter" and len(change.present.voters) <= VOTERS_NEEDED:
+        raise ConfigError(
+            f"without the data of {node.name} the majority is lost for good: `add` nodes until"
+            " three vote. If that data is damaged, `rescue` another node, or `restore` a backup"
+        )
     if aside.exists():
         raise ConfigError(f"{aside} is left of the last time: take that away first")
     change.check(partial(risks.of_restart, number=node.node_id, name=node.name))
@@ -233,8 +240,8 @@ def move(change: MemberChange, arguments: argparse.Namespace) -> Outcome:
     change.belongs(there, votes=kind != "learner")
 
     def is_there(present: PresentMembers) -> bool:
-        status = present.statuses.get(there.node_id)
-        return present.nodes[there.node_id] == there and bool(status and status.leader)
+        takes_part = bool(present.leader) and there.node_id in present.taking_part
+        return present.nodes[there.node_id] == there and takes_part
 
     if change.wait(there, is_there):
         return True, f"{there.name} is at {there.client}", there

@@ -33,6 +33,12 @@ class PresentMembers(NamedTuple):
         return {node for node, member in self.listed.items() if member.kind == "voter"}
 
     @property
+    def taking_part(self) -> set[int]:
+        """The nodes that answer, without those that have lost their data or are cut off."""
+        able = {node: status for node, status in self.statuses.items() if not status.reason}
+        return {node for node, status in able.items() if status.leader or not self.leader}
+
+    @property
     def leader(self) -> int:
         """The node that leads; 0: none does."""
         name, _ = leadership(self.statuses.values())

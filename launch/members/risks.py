@@ -10,7 +10,7 @@ def of_another_voter(present: PresentMembers, node: NodeAddress) -> str:
     A single node cannot, and must be allowed to grow.
     """
     voters = present.voters - {node.node_id}
-    answering = voters & present.statuses.keys()
+    answering = voters & present.taking_part
     if len(voters) <= 1 or 2 * len(answering) > len(voters) + 1:
         return ""
     return (
@@ -23,7 +23,7 @@ def of_another_voter(present: PresentMembers, node: NodeAddress) -> str:
 def of_removal(present: PresentMembers, number: int, name: str) -> str:
     """The risk of a removal: a majority of the remaining voters must answer."""
     rest = present.voters - {number}
-    answering = rest & present.statuses.keys()
+    answering = rest & present.taking_part
     if number not in present.voters or 2 * len(answering) > len(rest):
         return ""
     return (
@@ -35,7 +35,7 @@ def of_removal(present: PresentMembers, number: int, name: str) -> str:
 def of_restart(present: PresentMembers, number: int, name: str) -> str:
     """While a node is away the others must be a majority of all."""
     voters = present.voters
-    answering = voters & present.statuses.keys() - {number}
+    answering = voters & present.taking_part - {number}
     if number not in voters or 2 * len(answering) > len(voters):
         return ""
     if len(answering) == len(voters) - 1:

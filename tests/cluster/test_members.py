@@ -78,6 +78,8 @@ def test_a_cluster_grows_and_shrinks_under_load(own):
 
     assert own.run("add", "node2") == "node2 belongs to the cluster\n"
     assert "does not vote" in own.run("add", "node3", "--learner")
+    assert "for good" in own.run("rebuild", "node2", "--force", code=2)
+    assert "its own place" in own.run("replace", "node2", "node2", code=2)
     assert "cannot lead" in own.run("transfer", "node3", code=2)
     assert own.run("promote", "node3") == "node3 belongs to the cluster\n"
     assert own.run("transfer", "node3") == "node3 leads\n"

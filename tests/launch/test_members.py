@@ -168,3 +168,18 @@ def test_a_node_that_answers_late_is_not_lost():
     risk = partial(risks.of_removal, number=1, name="node1")
     assert Late(present(3, 1, 2), present(3, 1, 2, 3)).lasting(risk) == ""
     assert "only 1 of 2 voters answer" in Late(present(3, 1, 2), present(3, 1, 2)).lasting(risk)
+
+
+@pytest.mark.parametrize("told", [{"reason": "it has no data yet"}, {"leader": 0}])
+def test_a_voter_that_answers_and_cannot_vote_makes_no_majority(told):
+    """It has lost its disk, or is cut off. A second empty node would end the cluster for good."""
+    cluster = present(3, 1, 2, 3)
+    changed = {
+        2: cluster.statuses[2]._replace(role="leader"),
+        3: cluster.statuses[3]._replace(**told),
+    }
+    cluster = cluster._replace(statuses={**cluster.statuses, **changed})
+
+    assert risks.of_restart(cluster, 1, "node1")
+    assert risks.of_removal(cluster, 1, "node1")
+    assert risks.of_another_voter(cluster, NODE4)
