@@ -16,7 +16,7 @@ import signal
 import threading
 import time
 from collections.abc import Callable, Sequence
-from contextlib import nullcontext, suppress
+from contextlib import suppress
 from pathlib import Path
 from typing import NoReturn
 
@@ -44,7 +44,7 @@ try:
     from kvorum.actors.config import ConfigError, integer, seconds
     from kvorum.actors.encryption import NoPublicKey, encryption_of
     from kvorum.actors.log import EventLog
-    from kvorum.actors.status import StatusPoller, ask_all
+    from kvorum.actors.status import ask_all
     from kvorum.actors.supervisor_socket import Report
     from kvorum.gateways.beside import beside
     from kvorum.gateways.etcd.beside_node import etcd_gateway
@@ -56,6 +56,7 @@ try:
     from kvorum.launch.members.catching_up import has_caught_up
     from kvorum.launch.members.known import read_known
     from kvorum.launch.members.present import MembersPoller
+    from kvorum.launch.members.status import STATUS_TIMEOUT_S, status
     from kvorum.launch.parent import end_with_parent, obey_parent
     from kvorum.launch.screen import Screen
     from kvorum.launch.selection import (
@@ -66,10 +67,8 @@ try:
         endpoints_to_ask,
         provide_key,
         reports_about,
-        reports_by_node,
         select,
         start_options,
-        view_of,
     )
     from kvorum.launch.supervisor import StartGoal, Supervisor, is_local
     from kvorum.launch.waiting import waiting_for
@@ -83,9 +82,7 @@ if not __debug__:
 
 Verb = Callable[[argparse.Namespace], int]
 
-STATUS_TIMEOUT_S = 1.0
 STOP_S = 5.0  # for the supervisor, after the time that its nodes have
-WATCH_S = 0.5
 TIMEOUT_S = 30.0
 LOG_LINES = 100
 LOG_LINES_MAX = 10**9
@@ -160,11 +157,15 @@ def up(arguments: argparse.Namespace) -> int:
             )
     if arguments.detach:
         return _up_detached(cluster, arguments.timeout)
+    page = _page_of(cluster)
     if not sys.stdout.isatty():
-        return _supervise(cluster, screen.LineScreen(cluster.config.log_format), arguments)
+        lines = screen.LineScreen(cluster.config.log_format)
+        if page and not arguments.result_fd:
+            lines.add_event(f"see it at {page}")
+        return _supervise(cluster, lines, arguments)
     kept = f"data and logs are in {cluster.data}"
     hint, farewell = f"Ctrl-C stops the cluster; {kept}", f"It is stopped; {kept}"
-    if page := _page_of(cluster):
+    if page:
         hint = f"See it at {page}\n{hint}"
     with screen.LiveScreen(screen.console(), hint, farewell) as live:
         return _supervise(cluster, live, arguments)
@@ -210,24 +211,6 @@ def down(arguments: argparse.Namespace) -> int:
         return _fail(f"the supervisor, pid {kept.pid}, did not stop in time and was killed")
     print("stopped")
     return 0
-
-
-def status(arguments: argparse.Namespace) -> int:
-    """Show the state of the cluster; returns 1 if there is no leader."""
-    cluster = select(arguments)
-    if arguments.watch:
-        return _watch(cluster, as_json=arguments.json)
-    reports = reports_by_node(cluster)
-    encryption = encryption_of(cluster.config)
-    answers = ask_all(endpoints_to_ask(cluster, reports), STATUS_TIMEOUT_S, encryption)
-    view = view_of(cluster, reports, answers)
-    if arguments.json:
-        print(screen.as_json(view))
-    elif not reports and not answers:
-        return _fail(f"no node answers, and nothing is started in {cluster.data}: `up` starts it")
-    else:
-        screen.console().print(screen.overview(view))
-    return 0 if view.leadership.leader else 1
 
 
 def act(arguments: argparse.Namespace) -> int:
@@ -276,7 +259,7 @@ def logs(arguments: argparse.Namespace) -> int:
     cluster = select(arguments)
     every = [*(node.name for node in cluster.config.nodes), "launcher"]
     names = [arguments.node] if arguments.node else every
-    if names[0] != "launcher":
+    if names[0] not in {"launcher", *(node.name for node in read_known(cluster.data).removed)}:
         cluster.config.node(names[0])
     files = {name: log_of(cluster.data, name) for name in names}
     if not arguments.follow and not any(file.exists() for file in files.values()):
@@ -433,26 +416,6 @@ def _node_command(cluster: SelectedCluster) -> Callable[[str], list[str]]:
 def _gateway_command(cluster: SelectedCluster, name: str) -> list[str]:
     options = [*cluster.arguments(), "--node", name, "--inherited"]
     return [sys.executable, str(SELF), "etcd-gateway", *options]
-
-
-def _watch(cluster: SelectedCluster, *, as_json: bool) -> int:
-    """Show the cluster again and again, until Ctrl-C."""
-    console = screen.console()
-    is_live = sys.stdout.isatty() and not as_json
-    endpoints, encryption = endpoints_to_ask(cluster, {}), encryption_of(cluster.config)
-    poller = StatusPoller(endpoints, WATCH_S, encryption, with_counters=is_live)
-    with screen.LiveScreen(console, "Ctrl-C leaves", "") if is_live else nullcontext() as live:
-        while True:
-            due_at = time.monotonic() + WATCH_S
-            while (left_s := due_at - time.monotonic()) > 0:
-                poller.turn(wait_s=left_s)
-            view = view_of(cluster, reports_by_node(cluster), poller.answers())
-            if as_json:
-                print(screen.as_json(view), flush=True)
-            elif live:
-                live.show(view)
-            else:
-                console.print(screen.overview(view))
 
 
 def _fail(sentence: str, code: int = 1) -> int:

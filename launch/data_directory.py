@@ -53,8 +53,17 @@ def become_supervisor(data: Path) -> bool:
 
 def has_supervisor(data: Path) -> bool:
     """Whether a supervisor runs for this directory."""
+    return _is_locked(data / LOCK)
+
+
+def has_running_node(data: Path, name: str) -> bool:
+    """Whether a process has opened the data of this node."""
+    return _is_locked(data / name / "member")
+
+
+def _is_locked(file: Path) -> bool:
     try:
-        lock = os.open(data / LOCK, os.O_RDWR)
+        lock = os.open(file, os.O_RDWR)
     except FileNotFoundError:
         return False
     try:

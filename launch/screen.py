@@ -19,7 +19,7 @@ from kvorum.actors.status import Answer, Leadership, facts
 from kvorum.launch.child import ChildState
 from kvorum.launch.members.known import latest_members
 from kvorum.launch.trends import Trends, values_of
-from kvorum.messages.client import ListedMember
+from kvorum.messages.client import ListedMember, Status
 
 FRAME_S = 0.25
 
@@ -63,6 +63,8 @@ WIDTH = 160
 NO_MEMBER = "no member"
 """A node that only the configuration has."""
 
+OUTSIDE = {NO_MEMBER, "removed"}
+
 
 class NodeView(NamedTuple):
     """What is known of one node; a node on another machine has no state here."""
@@ -81,28 +83,45 @@ class View(NamedTuple):
     leadership: Leadership
     nodes: tuple[NodeView, ...]
     events: tuple[str, ...]
+    configured: tuple[NodeAddress, ...] = ()  # those that this machine knows; empty: all
 
     def kind(self, node: NodeView) -> str:
         """What Raft takes the node for (K9); empty if no node tells."""
-        kinds = {member.node: member.kind for member in self._listed}
+        kinds = {member.node: member.kind for member in self.listed}
         return kinds.get(node.address.node_id, NO_MEMBER) if kinds else ""
 
     def differences(self) -> Iterator[str]:
         """Where members and configuration differ, and what mends it (K9)."""
         for node in self.nodes:
             has_reason = node.answer and node.answer.status.reason
-            if self.kind(node) == NO_MEMBER and not has_reason:
-                name = node.address.name
+            name = node.address.name
+            if self.kind(node) == "removed":
+                yield f"{name} is no member any more: take it out of the configuration"
+            elif self.kind(node) == NO_MEMBER and not has_reason:
                 yield f"{name} is only in the configuration: `kvorum add {name}` lets it join"
-        known = {node.address.node_id for node in self.nodes}
-        for member in self._listed:
-            if member.node not in known and member.kind != "removed":
+        known = {at.node_id: at for at in self.configured or [node.address for node in self.nodes]}
+        for member in self.listed:
+            if member.kind == "removed":
+                continue
+            if member.node not in known:
                 at = f", at {member.client}" if member.client else ""
                 name = member.name or f"node {member.node}"
                 yield f"{name} belongs to the cluster too{at}: write it into the configuration"
+            elif member.client not in {"", known[member.node].client}:
+                yield f"{member.name} is at {member.client} now: write that into the configuration"
+
+    def lags(self) -> Iterator[str]:
+        """Which members have not applied all that is committed."""
+        members = [node for node in self.nodes if self.kind(node) not in OUTSIDE]
+        statuses = [node.answer.status for node in members if node.answer]
+        committed = max((status.commit_index for status in statuses), default=0)
+        for status in statuses:
+            if (behind := committed - status.applied_index) > 0:
+                yield f"{status.name} is {behind:,} behind the commit index"
 
     @property
-    def _listed(self) -> tuple[ListedMember, ...]:
+    def listed(self) -> tuple[ListedMember, ...]:
+        """The members, as the node that has applied most lists them."""
         return latest_members(node.answer for node in self.nodes if node.answer)[1]
 
 
@@ -206,11 +225,17 @@ class LiveScreen:
 def overview(view: View) -> RenderableType:
     """The table of nodes with a headline, and why some of them do not take part or do not run."""
     answers = [node.answer.status for node in view.nodes if node.answer]
-    reasons = dict.fromkeys(status.reason for status in answers if status.reason)
+    reasons = dict.fromkeys(reason_of(status) for status in answers if status.reason)
     refused = [node for node in view.nodes if node.refusal]
     refusals = [f"{node.address.name} does not run: {node.refusal}" for node in refused]
     lines = [Text(reason, "yellow") for reason in (*reasons, *refusals, *view.differences())]
     return Group(headline(view), table(view), *lines)
+
+
+def reason_of(status: Status) -> str:
+    """Why a node does not take part, with its name where it speaks of itself."""
+    subject, _, rest = status.reason.partition(" ")
+    return f"{status.name} {rest}" if subject == "it" else status.reason
 
 
 def headline(view: View) -> Text:
@@ -218,7 +243,7 @@ def headline(view: View) -> Text:
     if all(node.state is ChildState.STOPPED for node in view.nodes):
         return Text.assemble((view.cluster, "bold"), "   ", "stopped")
     leader, term = view.leadership
-    members = [node for node in view.nodes if view.kind(node) != NO_MEMBER]
+    members = [node for node in view.nodes if view.kind(node) not in OUTSIDE]
     answering = sum(1 for node in members if node.answer)
     leading = (f"{leader} leads term {term}", "green") if leader else ("nobody leads", "yellow")
     share = f"{answering} of {len(members)} nodes answer"

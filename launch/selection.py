@@ -138,7 +138,9 @@ def ask_supervisor(cluster: SelectedCluster, verb: str, node: str = "") -> Repor
     """Send a command to the supervisor; returns its answer."""
     record = read_record(cluster.data)
     if record is None or not has_supervisor(cluster.data):
-        raise NoSupervisor(f"nothing is started in {cluster.data}: `up` starts it")
+        raise NoSupervisor(
+            f"nothing is started in {cluster.data} by `up`: only such nodes obey this command"
+        )
     report = send_command(record.orders, verb, node, ANSWER_S)
     if report is None:
         raise NoSupervisor(f"the supervisor, pid {record.pid}, does not answer")

@@ -16,7 +16,7 @@ from kvorum.actors.supervisor_socket import Report, SupervisorCommand, Superviso
 from kvorum.launch.child import REFUSED_CODE, RUNS, Child, ChildState, RestartTimes
 from kvorum.launch.logs import bound_log, log_of
 from kvorum.launch.members.known import latest_members, read_known, write_known
-from kvorum.launch.screen import NodeView, Screen, View
+from kvorum.launch.screen import NodeView, Screen, View, reason_of
 from kvorum.messages.access import operator_secret
 from kvorum.messages.client import Status
 from kvorum.messages.hello import LifeStage
@@ -73,6 +73,7 @@ class Supervisor:
         self.children = {
             node.name: self._child(node.name) for node in config.nodes if is_local(node.host)
         }
+        self._leaving: dict[str, Child] = {}  # nodes that were removed, or moved to another machine
         key = read_key(config.data_directory)
         self._cluster_id = key.cluster
         self._screen = screen
@@ -111,13 +112,13 @@ class Supervisor:
         try:
             for child in self.children.values():
                 self._log_event(child.start(time.monotonic()))
-            while not self._stops or any(child.pid for child in self.children.values()):
+            while not self._stops or any(child.pid for child in self._all_children()):
                 for command in self._command_socket.wait(TURN_S):
                     self._command_socket.answer(command, self._execute(command))
                 self._turn(time.monotonic())
                 self._screen.show(self.view())
         finally:
-            for child in self.children.values():
+            for child in self._all_children():
                 child.kill()  # whatever failed here, no node is left behind
             self._command_socket.close()
             self._status_poller.close()
@@ -132,10 +133,13 @@ class Supervisor:
         nodes = tuple(self._node_view(node) for node in self._config.nodes)
         return View(self._config.cluster, self._leadership, nodes, tuple(self._events))
 
+    def _all_children(self) -> list[Child]:
+        return [*self.children.values(), *self._leaving.values()]
+
     def _turn(self, now: float) -> None:
         while self._stops < self._stop_requests:
             self._stop(now)
-        for child in self.children.values():
+        for child in self._all_children():
             self._log_event(child.turn(now))
         self._status_poller.turn()
         self._notice_leader()
@@ -153,7 +157,7 @@ class Supervisor:
     def _stop(self, now: float) -> None:
         self._stops += 1
         self._log_event("stopping" if self._stops == 1 else "killing what still runs")
-        for child in self.children.values():
+        for child in self._all_children():
             if self._stops > 1:
                 child.kill()
             elif child.state is not ChildState.REFUSED:  # which the last picture must show
@@ -198,11 +202,12 @@ class Supervisor:
         names_before = {node.name for node in before}
         for name in names_before & self.children.keys() - here.keys():
             self._log_event(f"{name} does not belong to the cluster here any more")
-            self._log_event(self.children[name].stop(now))
+            self._leaving[name] = self.children.pop(name)
+            self._log_event(self._leaving[name].stop(now))
         for name, node in here.items():
             if node in before:
                 continue
-            child = self.children.setdefault(name, self._child(name))
+            child = self.children.setdefault(name, self._leaving.pop(name, self._child(name)))
             has_moved = name in names_before
             self._log_event(child.restart(now) if has_moved else child.start(now))
 
@@ -213,7 +218,7 @@ class Supervisor:
             "pid": child.pid,
             "reason": child.reason,
             "answers": answer is not None,
-            "waits": answer.status.reason if answer else "",
+            "waits": reason_of(answer.status) if answer else "",
         }
 
     def _local(self) -> list[NodeAddress]:
@@ -251,7 +256,7 @@ class Supervisor:
 
     def _notice_reasons(self) -> None:
         """Log once why nodes do not take part; mostly several have the same reason."""
-        reasons = {status.reason for status in self._statuses() if status.reason}
+        reasons = {reason_of(status) for status in self._statuses() if status.reason}
         for reason in sorted(reasons - self._reasons):
             self._log_event(reason)
         self._reasons = reasons

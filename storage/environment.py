@@ -482,7 +482,7 @@ def _check_identity(
             found = txn.get(_IDENTITY)
             is_empty = txn.stat()["entries"] == 0
     except lmdb.Error as error:
-        raise StorageRefused(f"{path} is damaged: {error}") from error
+        raise StorageRefused(f"{path} is damaged: {error}: {REBUILD}") from error
     if found is not None:
         _compare(path, _decode(path, found), identity)
     elif is_empty and not must_exist:  # an empty one that must exist was cut to almost nothing

@@ -13,6 +13,7 @@ from kvorum.actors.clerk.errors import KvorumError
 from kvorum.actors.config import DAMAGED, LAG_MAX, ConfigError, NodeAddress, read_node
 from kvorum.actors.supervisor_socket import Report
 from kvorum.launch.child import REFUSED_CODE
+from kvorum.launch.data_directory import has_running_node, has_supervisor
 from kvorum.launch.members import risks
 from kvorum.launch.members.catching_up import CatchingUp
 from kvorum.launch.members.present import MembersPoller, PresentMembers
@@ -133,6 +134,11 @@ class MemberChange:
 
     def wait(self, node: NodeAddress, is_done: Callable[[PresentMembers], bool]) -> bool:
         """Wait until the node gets that far, showing its progress; returns whether it did."""
+        is_supervised = is_local(node.host) and has_supervisor(self.cluster.data)
+        is_known = self.present.nodes.get(node.node_id) == node
+        if not is_supervised and not (is_known and node.node_id in self.present.statuses):
+            hint = f"start it with that address in its config, and peer_port {node.peer_port}"
+            print(f"waiting for {node.name} at {node.client}: {hint}", file=sys.stderr)
         is_there = CatchingUp(self.cluster, self.poller, node).until(is_done)
         self.present = self.poller.turn()
         return is_there
@@ -193,16 +199,14 @@ def rebuild(change: MemberChange, arguments: argparse.Namespace) -> Outcome:
     cluster, node = change.cluster, change.node(arguments.node)
     kind, data = change.present.kind(node.node_id), cluster.data / node.name
     aside = data.with_name(f"{node.name}{DAMAGED}")
-    if kind in {"", "removed"}:
-        raise ConfigError(f"{node.name} is no member: `add` it")
-    if kind == "voter" and len(change.present.voters) <= VOTERS_NEEDED:
-        raise ConfigError(
-            f"without the data of {node.name} the majority is lost for good: `add` nodes until"
-            " three vote. If that data is damaged, `rescue` another node, or `restore` a backup"
-        )
     if aside.exists():
         raise ConfigError(f"{aside} is left of the last time: take that away first")
-    change.check(partial(risks.of_restart, number=node.node_id, name=node.name))
+    _check_rebuild(change, node)
+    if not has_supervisor(cluster.data):
+        if has_running_node(cluster.data, node.name):
+            raise ConfigError(f"{node.name} runs without a supervisor: stop it first")
+        data.rename(aside)
+        return False, f"start {node.name}, and it begins anew; what it had is in {aside}", node
     if not _has_done(cluster, "stop", node.name, lambda now: now["state"] == "stopped"):
         return False, f"{node.name} does not stop: see `logs {node.name}`", node
     if data.exists():
@@ -317,6 +321,21 @@ def say(sentence: str, node: NodeAddress | None, *, is_done: bool, as_json: bool
     address = {"name": node.name, "id": node.node_id} if node else {}
     address |= {"client": node.client, "peer": node.peer} if node else {}
     print(json.dumps({"done": is_done, "message": sentence, "node": address or None}), flush=True)
+
+
+def _check_rebuild(change: MemberChange, node: NodeAddress) -> None:
+    """Refuse unless the node's data is here, and the cluster can do without it."""
+    kind = change.present.kind(node.node_id)
+    if kind in {"", "removed"}:
+        raise ConfigError(f"{node.name} is no member: `add` it")
+    if not is_local(node.host):
+        raise ConfigError(f"{node.name} has its data on {node.host}: rebuild it there")
+    if kind == "voter" and len(change.present.voters) <= VOTERS_NEEDED:
+        raise ConfigError(
+            f"without the data of {node.name} the majority is lost for good: `add` nodes until"
+            " three vote. If that data is damaged, `rescue` another node, or `restore` a backup"
+        )
+    change.check(partial(risks.of_restart, number=node.node_id, name=node.name))
 
 
 def _has_done(

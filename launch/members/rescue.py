@@ -4,7 +4,7 @@ import argparse
 from dataclasses import replace
 from pathlib import Path
 
-from kvorum.actors.cluster_key import read_key
+from kvorum.actors.cluster_key import client_port_keys, read_key
 from kvorum.actors.config import ConfigError, NodeAddress
 from kvorum.actors.encryption import encryption_of
 from kvorum.actors.node.rescue import copy_as_new_cluster
@@ -35,9 +35,11 @@ def rescue(arguments: argparse.Namespace) -> int:
     known = read_known(data)  # this node may be one that the configuration does not have
     write_known(into, known._replace(cluster_id=read_key(into).cluster))
     options = cluster._replace(config=replace(cluster.config, data_directory=into)).arguments()
+    public_key = client_port_keys(read_key(into)).public.hex()
     sentences = (
         f"a new cluster has all that {node.name} had\n"
-        f"start it with `kvorum up {' '.join(options)}`: the other nodes join it as new ones"
+        f"start it with `kvorum up {' '.join(options)}`: the other nodes join it as new ones\n"
+        f"other machines need its cluster.key, and their clients its public key: {public_key}"
     )
     say(sentences, node, is_done=True, as_json=arguments.json)
     return 0

@@ -1,5 +1,6 @@
 """The key of a cluster: `up` makes it if all nodes are here, `key` makes it for several hosts."""
 
+import fcntl
 import json
 import shutil
 import sys
@@ -9,11 +10,13 @@ import zmq
 
 from kvorum import launcher
 from kvorum.actors.cluster_key import FILE, read_key
+from kvorum.actors.config import nodes_at
 from kvorum.launch.detach import start_detached
 from kvorum.launch.members.present import MembersPoller
 from kvorum.launch.selection import select
 from kvorum.messages.client import ListedMember
-from tests.launch.sandbox import DEADLINE_S
+from tests.launch.sandbox import DEADLINE_S, until
+from tests.launch.test_members import listed, tell
 from tests.launch.test_verbs import status
 
 
@@ -133,3 +136,40 @@ def test_verbs_about_users_take_the_cluster_before_or_after_their_action():
     given = launcher._parser().parse_args(["access", "--nodes", "5", "limit", "--data", "here"])
 
     assert (given.nodes, given.data.name, given.config) == (5, "here", None)
+
+
+def test_a_machine_without_a_supervisor_sees_all_members_and_rebuilds_its_node(sandbox, capsys):
+    """K9: its configuration has neither the leader nor the learner, whose data is there."""
+    assert sandbox.up(nodes=2) == 0
+    kinds = zip(nodes_at(sandbox.base_port, 3), ("voter", "voter", "learner"), strict=True)
+    (sandbox.data / "node3.does").write_text("refuse it is damaged")
+    tell(sandbox, *(listed(*pair) for pair in kinds))
+    (sandbox.data / "leads").write_text("2 2")
+    data = sandbox.data.with_name("elsewhere")
+    (data / "node3").mkdir(parents=True)
+    shutil.copy(sandbox.data / FILE, data)
+    there = ["--data", str(data), "--nodes", "1", "--base-port", str(sandbox.base_port)]
+
+    assert launcher.main(["status", *there]) == 0
+    told = capsys.readouterr().out
+    assert "node2 leads term 2   2 of 3 nodes answer" in told
+    assert "node2 belongs to the cluster too" in told
+    assert "node1 is 1 behind" in told
+
+    with (data / "node3/member").open("w") as member:
+        fcntl.flock(member, fcntl.LOCK_EX)  # as the node does while it runs
+        assert launcher.main(["rebuild", "node3", *there]) == 2
+    assert launcher.main(["rebuild", "node3", *there]) == 1
+    assert "start node3" in capsys.readouterr().out
+    assert (data / "node3.damaged/member").exists()
+
+
+def test_a_supervisor_lets_go_of_a_node_that_moves_to_another_machine(sandbox, capsys):
+    """It must not show that node as stopped, or start it again."""
+    assert sandbox.up(nodes=2) == 0
+
+    tell(sandbox, ListedMember(2, "voter", "node2", "192.0.2.1:1", "192.0.2.1:2"))
+
+    until(lambda: "node2 stopped" in sandbox.log(), "node2 stops")
+    assert sandbox.run("start", "node2") == 2
+    assert "no node2 runs here" in capsys.readouterr().err

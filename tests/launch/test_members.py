@@ -14,7 +14,7 @@ from kvorum.launch.members.known import KnownMembers, read_known, write_known
 from kvorum.launch.members.present import MembersPoller, PresentMembers
 from kvorum.launch.screen import NodeView, View, as_json, headline
 from kvorum.messages.client import ListedMember, Status
-from tests.launch.sandbox import until
+from tests.launch.sandbox import Sandbox, until
 
 FOUNDERS = nodes_at(7100, 3)
 NODE4 = NodeAddress("node4", 4, "127.0.0.1", 7104, 7204)
@@ -23,6 +23,12 @@ NODE4 = NodeAddress("node4", 4, "127.0.0.1", 7104, 7204)
 def listed(address: NodeAddress, kind: str = "voter") -> ListedMember:
     """As a node lists a member whose address is replicated."""
     return ListedMember(address.node_id, kind, address.name, address.client, address.peer)
+
+
+def tell(sandbox: Sandbox, *members: ListedMember) -> None:
+    """Let all fake nodes list these members."""
+    (sandbox.data / "new.json").write_text(json.dumps(members))
+    (sandbox.data / "new.json").replace(sandbox.data / "told.json")
 
 
 def test_what_is_known_of_the_members_changes_the_configuration():
@@ -77,10 +83,6 @@ def test_a_supervisor_follows_the_members(sandbox, capsys):
     node2 = NodeAddress("node2", 2, "127.0.0.1", sandbox.base_port + 2, sandbox.base_port + 102)
     moved = node2._replace(client_port=sandbox.base_port + 3)
 
-    def tell(*members: ListedMember) -> None:
-        (sandbox.data / "new.json").write_text(json.dumps(members))
-        (sandbox.data / "new.json").replace(sandbox.data / "told.json")
-
     def runs_at(*clients: str) -> bool:
         capsys.readouterr()
         sandbox.run("status", "--json")
@@ -90,17 +92,18 @@ def test_a_supervisor_follows_the_members(sandbox, capsys):
     assert sandbox.up() == 0
     first = f"127.0.0.1:{sandbox.base_port + 1}"
     for address in (node2, moved):
-        tell(listed(address))
+        tell(sandbox, listed(address))
         until(partial(runs_at, first, address.client), "node2 is there")
     assert sandbox.run("down") == 0
     assert sandbox.up() == 0
     until(partial(runs_at, first, moved.client), "node2 is there again")
 
-    tell(listed(moved, "removed"))
+    tell(sandbox, listed(moved, "removed"))
 
     until(lambda: "node2 stopped" in sandbox.log().rpartition("is up")[2], "node2 stops")
     assert runs_at(first)
     assert read_known(sandbox.data).removed == (moved,)
+    assert sandbox.run("logs", "node2") == 0
     assert sandbox.run("down") == 0
     assert sandbox.run("wipe", "--yes") == 0
     assert [path.name for path in sandbox.data.iterdir()] == ["told.json"]
