@@ -4,11 +4,12 @@ import argparse
 import json
 import os
 from collections.abc import Callable
-from getpass import getpass
+from contextlib import ExitStack
+from functools import partial
 from pathlib import Path
 from typing import Any
 
-from kvorum.actors.clerk.arguments import Target, operator_of
+from kvorum.actors.clerk.arguments import Target, ask_password, operator_of
 from kvorum.actors.clerk.clerk import Clerk
 from kvorum.actors.clerk.errors import KvorumError
 from kvorum.actors.config import ConfigError
@@ -36,10 +37,11 @@ SPACE: Option = ("--space", {"help": "only that space, '' being the one without 
 
 
 def _add_user(users: Users[Clerk], given: argparse.Namespace) -> list[str]:
-    password = "" if given.key else _new_password(given.name)
-    secret = users.add(given.name, password, given.role)
     if given.key:
-        _write_key(given.key, given.name, secret, users.clerk.target)
+        add = partial(users.add, given.name, "", given.role)
+        _write_key(given.key, given.name, add, users.clerk.target)
+    else:
+        users.add(given.name, _new_password(given.name), given.role)
     return [f"{given.name} is a user"]
 
 
@@ -68,7 +70,7 @@ def _take(users: Users[Clerk], given: argparse.Namespace) -> list[str]:
 
 
 def _make_key(users: Users[Clerk], given: argparse.Namespace) -> list[str]:
-    _write_key(given.file, given.name, users.add_key(given.name), users.clerk.target)
+    _write_key(given.file, given.name, partial(users.add_key, given.name), users.clerk.target)
     return [f"{given.file} is a key of {given.name}; those before stay valid until `keys revoke`"]
 
 
@@ -166,9 +168,10 @@ def run(arguments: argparse.Namespace) -> int:
     try:
         with Clerk(operator_of(config)) as clerk:
             told = act(Users(clerk), arguments)
+            facts = _facts(Users(clerk), act) if arguments.json else {}
     except (KvorumError, LookupError, ValueError) as error:
         raise ConfigError(str(error)) from None
-    print(json.dumps({"told": told}) if arguments.json else "\n".join(told))
+    print(json.dumps({"told": told, **facts}) if arguments.json else "\n".join(told))
     return 0
 
 
@@ -183,24 +186,36 @@ def add_actions(parser: argparse.ArgumentParser, family: str) -> None:
             added.add_argument(flags, **settings)
 
 
+def _facts(users: Users[Clerk], act: Act) -> dict[str, object]:
+    """For programs: what an action has listed."""
+    if act in {_list_users, _show_keys}:
+        return {"users": [user._asdict() for user in users.users()]}
+    return {"limited": users.is_limited()} if act is _show_access else {}
+
+
 def _new_password(name: str) -> str:
     """Ask for a password twice; it is never an argument, which other users could read."""
-    password = getpass(f"new password of {name}: ")
-    if not password or getpass("again: ") != password:
+    password = ask_password(f"new password of {name}: ")
+    if not password or ask_password("again: ") != password:
         raise ConfigError("these were not twice the same password")
     return password
 
 
-def _write_key(file: Path, name: str, secret: bytes, cluster: Target) -> None:
-    """Write a new key file with all that a client needs to connect; only its owner can read it."""
+def _write_key(file: Path, name: str, enrol: Callable[[], bytes], cluster: Target) -> None:
+    """Write a new key file with all that a client needs to connect; only its owner can read it.
+
+    The file comes first: the cluster must not get a secret that nobody has.
+    """
     try:
         descriptor = os.open(file, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
     except FileExistsError:
         raise ConfigError(f"{file} exists: name a new file") from None
-    with os.fdopen(descriptor, "w") as opened:
+    with os.fdopen(descriptor, "w") as opened, ExitStack() as on_failure:
+        on_failure.callback(file.unlink)
         public_key = cluster.encryption.told_to_users(cluster.endpoints)
-        json.dump({"user": name, "secret": secret.hex(), "public_key": public_key}, opened)
+        json.dump({"user": name, "secret": enrol().hex(), "public_key": public_key}, opened)
         opened.write("\n")
+        on_failure.pop_all()
 
 
 def _sentence_of(permission: Permission) -> str:

@@ -1,5 +1,6 @@
 """The arguments of clerks, and their translation for kv/client."""
 
+import getpass
 import json
 from collections.abc import Iterable
 from contextlib import suppress
@@ -79,6 +80,14 @@ def read_login(file: Path) -> KeyFile:
         raise ConfigError(f"{file} cannot be read: {error.strerror}") from None
     except (ValueError, TypeError, KeyError, RecursionError):
         raise ConfigError(f"{file} is not the key of a user") from None
+
+
+def ask_password(prompt: str) -> str:
+    """Ask at the terminal, or read a line of the standard input where there is none."""
+    try:
+        return getpass.getpass(prompt)
+    except EOFError:
+        raise ConfigError("no password was given") from None
 
 
 def level_of(given: str) -> int:

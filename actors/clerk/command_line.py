@@ -12,7 +12,6 @@ import argparse
 import os
 import sys
 from collections.abc import Callable, Sequence
-from getpass import getpass
 from io import TextIOWrapper
 from pathlib import Path
 from typing import Any, NoReturn
@@ -22,6 +21,7 @@ from kvorum.actors.clerk.arguments import (
     TIMEOUT_S,
     GivenLogin,
     Target,
+    ask_password,
     endpoints_of,
     operator_of,
     target_of,
@@ -103,7 +103,7 @@ def _login(arguments: argparse.Namespace) -> GivenLogin:
     if arguments.login or not arguments.user:
         login: Path | None = arguments.login
         return login
-    return arguments.user, getpass(f"password of {arguments.user}: ")
+    return arguments.user, ask_password(f"password of {arguments.user}: ")
 
 
 class VerbParser(argparse.ArgumentParser):

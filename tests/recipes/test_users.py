@@ -5,10 +5,11 @@ import os
 import pty
 import subprocess
 import sys
+from unittest.mock import Mock
 
 import pytest
 
-from kvorum import Clerk, Cluster, NotAllowed
+from kvorum import Clerk, Cluster, NotAllowed, launcher
 from kvorum.actors.clerk.shell.transfer import replaced_by
 from kvorum.launch.throwaway import LAUNCHER
 from kvorum.recipes.users import Users
@@ -75,6 +76,19 @@ def test_only_users_are_served_once_access_is_limited(cluster, tmp_path):
     assert json.loads(kvorum(cluster, "access", "open", "--json")) == {
         "told": ["everybody is served"]
     }
+
+
+def test_no_user_is_added_whose_secret_nobody_has(cluster, tmp_path, capsys, monkeypatch):
+    """The file for its key cannot be written, or the input ends before a password."""
+    port = str(int(cluster.endpoints[0].rpartition(":")[2]) - 1)
+    user = ["user", "--data", str(cluster.directory), "--nodes", "1", "--base-port", port]
+    monkeypatch.setattr("getpass.getpass", Mock(side_effect=EOFError))
+
+    assert launcher.main([*user, "add", "eve", "--key", str(tmp_path)]) == 2
+    assert launcher.main([*user, "add", "eve"]) == 2
+
+    assert launcher.main([*user, "list", "--json"]) == 0
+    assert "eve" not in [found["name"] for found in json.loads(capsys.readouterr().out)["users"]]
 
 
 def test_there_is_no_administrator_of_a_prefix(cluster):
