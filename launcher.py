@@ -40,6 +40,7 @@ def use_environment(missing: ModuleNotFoundError) -> NoReturn:
 
 try:
     from kvorum import __version__
+    from kvorum.actors.clerk.errors import KvorumError
     from kvorum.actors.cluster_key import FILE, client_port_keys, make_key, read_key, renew_key
     from kvorum.actors.config import ConfigError, integer, seconds
     from kvorum.actors.encryption import NoPublicKey, encryption_of
@@ -60,6 +61,7 @@ try:
     from kvorum.launch.parent import end_with_parent, obey_parent
     from kvorum.launch.screen import Screen
     from kvorum.launch.selection import (
+        CommandFailed,
         NoSupervisor,
         SelectedCluster,
         ask_supervisor,
@@ -116,17 +118,21 @@ BACKUP_VERBS = {
 }
 """Verbs for the file of a backup, and their help."""
 
+WITHOUT_JSON = {"logs", "node", "etcd-gateway", "import-etcd", *users.FAMILIES}
+"""These verbs print no result, or their actions have --json."""
+
 
 def main(argv: Sequence[str] | None = None) -> int:
     """Run a command line; returns 0 if it is done, 1 if not, 2 if it was refused."""
+    arguments = argparse.Namespace(json=False)
     try:
-        arguments = _parser().parse_args(argv)
+        _parser().parse_args(argv, arguments)
         run: Verb = arguments.run
         return run(arguments)
     except ConfigError as error:
-        return _fail(str(error), REFUSED_CODE)
-    except NoSupervisor as error:
-        return _fail(str(error))
+        return _fail(arguments, str(error), REFUSED_CODE)
+    except (CommandFailed, KvorumError) as error:
+        return _fail(arguments, str(error), 1)
     except KeyboardInterrupt:
         ctrl_c.ends_the_program()  # a second one, while Python ends
         return 130
@@ -134,12 +140,14 @@ def main(argv: Sequence[str] | None = None) -> int:
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
         return 0
     except OSError as error:  # no permission, a full disk
-        return _fail(f"{error.filename or 'the system'}: {error.strerror}", REFUSED_CODE)
+        return _fail(arguments, f"{error.filename or 'the system'}: {error.strerror}", REFUSED_CODE)
 
 
 def up(arguments: argparse.Namespace) -> int:
     """Start the cluster, and supervise it until it is stopped."""
     seconds("--timeout", arguments.timeout)
+    if arguments.json and not arguments.detach:
+        raise ConfigError("--json needs --detach: --log-format json prints events as objects")
     cluster = select(arguments, as_recorded=False)
     if data_directory.has_supervisor(cluster.data):
         raise ConfigError(f"{cluster.data} is in use: `down` stops the cluster that runs there")
@@ -156,7 +164,7 @@ def up(arguments: argparse.Namespace) -> int:
                 " config"
             )
     if arguments.detach:
-        return _up_detached(cluster, arguments.timeout)
+        return _up_detached(cluster, arguments)
     page = _page_of(cluster)
     if not sys.stdout.isatty():
         lines = screen.LineScreen(cluster.config.log_format)
@@ -175,21 +183,24 @@ def key(arguments: argparse.Namespace) -> int:
     """Make the key of a new cluster on several hosts, renew it, or print its public half."""
     data = select(arguments, as_recorded=False).data
     if arguments.public:
-        print(client_port_keys(read_key(data)).public.hex())
-        return 0
+        return _done(arguments, client_port_keys(read_key(data)).public.hex())
     file = data / FILE
     if arguments.renew:
         _check_stopped(select(arguments))
         renew_key(data)
-        print(f"{file} has a new secret: copy it to every host before the nodes start again")
-        print("clients on other machines need the new public key: `kvorum key --public`")
-        return 0
+        return _done(
+            arguments,
+            f"{file} has a new secret: copy it to every host before the nodes start again",
+            "clients on other machines need the new public key: `kvorum key --public`",
+        )
     if file.exists():
         raise ConfigError(f"{file} is there already: copy it to the data directory of every host")
     data.mkdir(mode=0o700, parents=True, exist_ok=True)
-    print(f"cluster {make_key(data).cluster} has its key in {file}")
-    print("copy it to the data directory of every host; keep it as secret as the data")
-    return 0
+    return _done(
+        arguments,
+        f"cluster {make_key(data).cluster} has its key in {file}",
+        "copy it to the data directory of every host; keep it as secret as the data",
+    )
 
 
 def down(arguments: argparse.Namespace) -> int:
@@ -197,8 +208,7 @@ def down(arguments: argparse.Namespace) -> int:
     cluster = select(arguments)
     kept = data_directory.read_record(cluster.data)
     if kept is None or not data_directory.has_supervisor(cluster.data):
-        print(f"nothing is started in {cluster.data}")
-        return 0
+        return _done(arguments, f"nothing is started in {cluster.data}")
     with suppress(NoSupervisor, ProcessLookupError):
         os.kill(kept.pid, signal.SIGCONT)  # Ctrl-Z may have suspended it
         ask_supervisor(cluster, "down")
@@ -208,9 +218,8 @@ def down(arguments: argparse.Namespace) -> int:
             time.sleep(0.02)
     if data_directory.has_supervisor(cluster.data):
         os.kill(kept.pid, signal.SIGKILL)  # its nodes end with it
-        return _fail(f"the supervisor, pid {kept.pid}, did not stop in time and was killed")
-    print("stopped")
-    return 0
+        raise CommandFailed(f"the supervisor, pid {kept.pid}, did not stop in time and was killed")
+    return _done(arguments, "stopped")
 
 
 def act(arguments: argparse.Namespace) -> int:
@@ -226,10 +235,11 @@ def _restart_all(cluster: SelectedCluster, *, force: bool, as_json: bool) -> int
     """Restart each node here as soon as the one before has caught up; the leader comes last."""
     names = list(ask_supervisor(cluster, "report")["nodes"])
     for number, name in enumerate(members.in_restart_order(cluster, names, force=force), 1):
-        if code := _act(cluster, "restart", name, f" ({number} of {len(names)})", as_json=as_json):
-            return code
+        _act(cluster, "restart", name, f" ({number} of {len(names)})", as_json=as_json)
         if not has_caught_up(cluster, name):
-            return _fail(f"{name} does not catch up: see `logs {name}`. The others still run")
+            raise CommandFailed(
+                f"{name} does not catch up: see `logs {name}`. The others still run"
+            )
     return 0
 
 
@@ -249,8 +259,8 @@ def _act(cluster: SelectedCluster, verb: str, name: str, which: str = "", *, as_
         members.say(sentence, cluster.config.node(name), is_done=True, as_json=as_json)
         return 0
     if now["state"] in {"refused", "waiting"}:
-        return _fail(_why_down(name, now))
-    return _fail(f"{name} is still {now['state']} after {TIMEOUT_S:g} s: see `logs {name}`")
+        raise CommandFailed(_why_down(name, now))
+    raise CommandFailed(f"{name} is still {now['state']} after {TIMEOUT_S:g} s: see `logs {name}`")
 
 
 def logs(arguments: argparse.Namespace) -> int:
@@ -263,7 +273,7 @@ def logs(arguments: argparse.Namespace) -> int:
         cluster.config.node(names[0])
     files = {name: log_of(cluster.data, name) for name in names}
     if not arguments.follow and not any(file.exists() for file in files.values()):
-        return _fail(f"no log of {arguments.node or 'anybody'} is in {cluster.data}")
+        raise CommandFailed(f"no log of {arguments.node or 'anybody'} is in {cluster.data}")
     tails = {name: LogTail(file, arguments.lines) for name, file in files.items()}
     while True:
         for name, line in merged(tails):
@@ -281,14 +291,12 @@ def wipe_data(arguments: argparse.Namespace) -> int:
     names = dict.fromkeys(node.name for node in nodes)
     found = data_directory.files_of_cluster(cluster.data, names)
     if not found:
-        print(f"nothing is left in {cluster.data}")
-        return 0
+        return _done(arguments, f"nothing is left in {cluster.data}")
     if not arguments.yes:
         listed = ", ".join(str(path) for path in found)
         raise ConfigError(f"this would remove {listed}: say --yes if you mean it")
     data_directory.remove(cluster.data, found)
-    print(f"wiped {cluster.data}")
-    return 0
+    return _done(arguments, f"wiped {cluster.data}")
 
 
 def node(arguments: argparse.Namespace) -> int:
@@ -349,12 +357,13 @@ def _check_stopped(cluster: SelectedCluster) -> None:
             raise ConfigError(f"{', '.join(answering)} of it run: stop them first")
 
 
-def _up_detached(cluster: SelectedCluster, timeout_s: float) -> int:
+def _up_detached(cluster: SelectedCluster, arguments: argparse.Namespace) -> int:
+    timeout_s = arguments.timeout
     command = [sys.executable, str(SELF), "up", *cluster.arguments(), "--timeout", str(timeout_s)]
     with waiting_for("the nodes start, and choose a leader"):
         code, reason = detach.start_detached(command, log_of(cluster.data, "launcher"))
     if code:
-        return _fail(f"the cluster did not start: {reason}", code)
+        return _fail(arguments, f"the cluster did not start: {reason}", code)
     nodes = ask_supervisor(cluster, "report")["nodes"]
     for name, report in nodes.items():
         if report["state"] != ChildState.RUNNING.value:
@@ -362,14 +371,14 @@ def _up_detached(cluster: SelectedCluster, timeout_s: float) -> int:
     for reason in sorted({report["waits"] for report in nodes.values()} - {""}):
         print(f"kvorum: {reason}", file=sys.stderr)
     clients = ",".join(node.client for node in cluster.config.nodes)
+    lines = []
     if not all(report["waits"] for report in nodes.values()):
-        print(f"{cluster.config.cluster} takes writes at {clients}")
+        lines.append(f"{cluster.config.cluster} takes writes at {clients}")
     if urls := ",".join(filter(None, map(cluster.config.etcd, cluster.config.nodes))):
-        print(f"etcd's clients use it at {urls}")
+        lines.append(f"etcd's clients use it at {urls}")
     if page := _page_of(cluster):
-        print(f"see it at {page}")
-    print("`status` shows it, `down` stops it")
-    return 0
+        lines.append(f"see it at {page}")
+    return _done(arguments, *lines, "`status` shows it, `down` stops it")
 
 
 def _has_node_here(cluster: SelectedCluster) -> bool:
@@ -418,7 +427,14 @@ def _gateway_command(cluster: SelectedCluster, name: str) -> list[str]:
     return [sys.executable, str(SELF), "etcd-gateway", *options]
 
 
-def _fail(sentence: str, code: int = 1) -> int:
+def _done(arguments: argparse.Namespace, *lines: str) -> int:
+    members.say("\n".join(lines), None, is_done=True, as_json=arguments.json)
+    return 0
+
+
+def _fail(arguments: argparse.Namespace, sentence: str, code: int) -> int:
+    if arguments.json:
+        members.say(sentence, None, is_done=False, as_json=True)
     print(f"kvorum: {sentence}", file=sys.stderr)
     return code
 
@@ -437,6 +453,8 @@ def _parser() -> argparse.ArgumentParser:
         added = verbs.add_parser(
             name, help=text, description=text, parents=[cluster_options(), *more]
         )
+        if name not in WITHOUT_JSON:
+            added.add_argument("--json", action="store_true", help="one JSON object a result")
         added.set_defaults(run=run, verb=name)
         return added
 
@@ -444,12 +462,10 @@ def _parser() -> argparse.ArgumentParser:
     _add_key_options(verb("key", "make the key of a new cluster on several hosts", key))
     verb("down", "stop the cluster", down)
     status_parser = verb("status", "show how the cluster is", status)
-    status_parser.add_argument("--json", action="store_true", help="as one JSON object")
     status_parser.add_argument("--watch", action="store_true", help="again and again, until Ctrl-C")
     for name, (text, _) in NODE_VERBS.items():
         _add_node_options(verb(name, text, act), name)
-    members_parser = verb("members", "show who belongs to the cluster", members.members)
-    members_parser.add_argument("--json", action="store_true", help="as one JSON object")
+    verb("members", "show who belongs to the cluster", members.members)
     for name, (text, _) in members.VERBS.items():
         members.add_options(verb(name, text, members.run), name)
     for name, (text, _) in users.FAMILIES.items():
@@ -482,7 +498,6 @@ def _add_up_options(parser: argparse.ArgumentParser) -> None:
 def _add_node_options(parser: argparse.ArgumentParser, name: str) -> None:
     nargs = "?" if name == "restart" else None
     parser.add_argument("node", metavar="NODE", nargs=nargs)
-    parser.add_argument("--json", action="store_true", help="as one JSON object a node")
     if name == "restart":
         about = "all of them, also if clients must wait meanwhile"
         parser.add_argument("--force", action="store_true", help=about)
@@ -509,12 +524,10 @@ def _add_rescue_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--into", type=Path, metavar="DIR", help=about)
     about = "without it: say what the node has"
     parser.add_argument("--yes", action="store_true", help=about)
-    parser.add_argument("--json", action="store_true", help="as one JSON object")
 
 
 def _add_backup_options(parser: argparse.ArgumentParser, name: str) -> None:
     parser.add_argument("file", type=Path, metavar="FILE")
-    parser.add_argument("--json", action="store_true", help="as one JSON object")
     if name == "backup":
         parser.add_argument("--fast", action="store_true", help="do not pause while clients write")
         about = "leave that space out; may be given several times"

@@ -18,7 +18,7 @@ from kvorum.actors.clerk.shell.transfer import progress_bar, replaced_by
 from kvorum.backup.file import BackupFailed, BackupHeader, BackupReader, BackupSummary
 from kvorum.backup.restore import Restore
 from kvorum.backup.take import Backup
-from kvorum.launch.selection import select
+from kvorum.launch.selection import CommandFailed, select
 from kvorum.messages.codec import INTEGER_MAX
 
 if TYPE_CHECKING:
@@ -26,13 +26,12 @@ if TYPE_CHECKING:
 
 
 def run(arguments: argparse.Namespace) -> int:
-    """Run one of the verbs; returns 0 if it is done, 1 if not."""
+    """Run one of the verbs; raises an error unless it is done."""
     verbs = {"backup": back_up, "restore": restore, "inspect": inspect, "verify": verify}
     try:
         verbs[arguments.verb](arguments)
-    except (KvorumError, BackupFailed) as error:
-        print(f"kvorum: {error}", file=sys.stderr)
-        return 1
+    except BackupFailed as error:
+        raise CommandFailed(str(error)) from None
     return 0
 
 

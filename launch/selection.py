@@ -55,7 +55,11 @@ class SelectedCluster(NamedTuple):
         return LauncherRecord(pid, endpoint, file, self.nodes, self.base_port)
 
 
-class NoSupervisor(Exception):  # noqa: N818 - named as StorageRefused is
+class CommandFailed(Exception):  # noqa: N818 - named as StorageRefused is
+    """A command was valid, and could not be done."""
+
+
+class NoSupervisor(CommandFailed):
     """No supervisor runs for this cluster, or it does not answer."""
 
 

@@ -9,10 +9,8 @@ from typing import NamedTuple
 
 from kvorum.actors.clerk.arguments import operator_of
 from kvorum.actors.clerk.clerk import Clerk
-from kvorum.actors.clerk.errors import KvorumError
 from kvorum.actors.config import DAMAGED, LAG_MAX, ConfigError, NodeAddress, read_node
 from kvorum.actors.supervisor_socket import Report
-from kvorum.launch.child import REFUSED_CODE
 from kvorum.launch.data_directory import has_running_node, has_supervisor
 from kvorum.launch.members import risks
 from kvorum.launch.members.catching_up import CatchingUp
@@ -294,21 +292,14 @@ def add_options(parser: argparse.ArgumentParser, name: str) -> None:
     if name != "transfer":
         about = "also if the cluster could be without a majority for a while"
         parser.add_argument("--force", action="store_true", help=about)
-    parser.add_argument("--json", action="store_true", help="as one JSON object")
 
 
 def run(arguments: argparse.Namespace) -> int:
     """Run one of VERBS; returns 0 if it is done, 1 if not, or not yet."""
     cluster = select(arguments)
-    try:
-        with MembersPoller(cluster) as poller:
-            change = MemberChange(cluster, poller, force=getattr(arguments, "force", False))
-            is_done, sentence, node = VERBS[arguments.verb][1](change, arguments)
-    except (KvorumError, ConfigError) as error:
-        if arguments.json:
-            say(str(error), None, is_done=False, as_json=True)
-        print(f"kvorum: {error}", file=sys.stderr)
-        return REFUSED_CODE if isinstance(error, ConfigError) else 1
+    with MembersPoller(cluster) as poller:
+        change = MemberChange(cluster, poller, force=getattr(arguments, "force", False))
+        is_done, sentence, node = VERBS[arguments.verb][1](change, arguments)
     say(sentence, node, is_done=is_done, as_json=arguments.json)
     return 0 if is_done else 1
 

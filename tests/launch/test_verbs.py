@@ -539,3 +539,17 @@ def test_a_node_runs_in_the_foreground(sandbox):
     process.send_signal(signal.SIGTERM)
     process.communicate(timeout=DEADLINE_S)
     assert process.returncode == 0
+
+
+def test_with_json_a_command_prints_one_object_however_it_ends(sandbox, capsys):
+    """A program needs no second parser for failures."""
+    for words, code in {
+        ("key",): 0,
+        ("down",): 0,
+        ("stop", "node1"): 1,
+        ("stop", "node9"): 2,
+        ("verify", "missing"): 2,
+        ("verify", "data/cluster.key"): 1,
+    }.items():
+        assert sandbox.run(*words, "--json") == code
+        assert json.loads(capsys.readouterr().out)["done"] is (code == 0)
