@@ -44,6 +44,7 @@ try:
     from kvorum.actors.cluster_key import FILE, client_port_keys, make_key, read_key, renew_key
     from kvorum.actors.config import ConfigError, integer, seconds
     from kvorum.actors.encryption import NoPublicKey, encryption_of
+    from kvorum.actors.known_members import read_known
     from kvorum.actors.log import EventLog
     from kvorum.actors.status import ask_all
     from kvorum.actors.supervisor_socket import Report
@@ -55,7 +56,6 @@ try:
     from kvorum.launch.logs import LogTail, log_of, merged
     from kvorum.launch.members import commands as members
     from kvorum.launch.members.catching_up import has_caught_up
-    from kvorum.launch.members.known import read_known
     from kvorum.launch.members.present import MembersPoller
     from kvorum.launch.members.status import STATUS_TIMEOUT_S, status
     from kvorum.launch.parent import end_with_parent, obey_parent

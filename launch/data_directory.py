@@ -10,9 +10,8 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import NamedTuple
 
-from kvorum.actors import cluster_key
+from kvorum.actors import cluster_key, known_members
 from kvorum.actors.config import DAMAGED, OLDER
-from kvorum.launch.members import known
 
 RECORD = "launcher.json"
 LOCK = "launcher.lock"
@@ -107,7 +106,7 @@ def files_of_cluster(data: Path, names: Iterable[str]) -> list[Path]:
     names = tuple(names)
     files = [data / f"{name}{older}" for name in names for older in ("", OLDER, DAMAGED)]
     files += [data / f"{name}.log{old}" for name in (*names, "launcher") for old in ("", ".1")]
-    files += [data / name for name in (RECORD, SOCKET, LOCK, known.FILE, cluster_key.FILE)]
+    files += [data / name for name in (RECORD, SOCKET, LOCK, known_members.FILE, cluster_key.FILE)]
     return [path for path in files if path.exists()]
 
 

@@ -14,10 +14,10 @@ from rich.table import Table
 from rich.text import Text
 
 from kvorum.actors.config import NodeAddress
+from kvorum.actors.known_members import latest_members
 from kvorum.actors.log import stamp
 from kvorum.actors.status import Answer, Leadership, facts
 from kvorum.launch.child import ChildState
-from kvorum.launch.members.known import latest_members
 from kvorum.launch.trends import Trends, values_of
 from kvorum.messages.client import ListedMember, Status
 

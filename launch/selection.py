@@ -9,11 +9,11 @@ from typing import NamedTuple
 
 from kvorum.actors.cluster_key import FILE, cluster_known_in, make_key, read_key
 from kvorum.actors.config import BASE_PORT, Config, ConfigError, load
+from kvorum.actors.known_members import read_known
 from kvorum.actors.status import Answer, is_from, leadership
 from kvorum.actors.supervisor_socket import Report, send_command
 from kvorum.launch.child import RUNS, ChildState
 from kvorum.launch.data_directory import LauncherRecord, has_supervisor, read_record
-from kvorum.launch.members.known import read_known
 from kvorum.launch.screen import NodeView, View
 from kvorum.launch.supervisor import is_local
 

@@ -11,11 +11,11 @@ from typing import NamedTuple
 from kvorum.actors.cluster_key import read_key
 from kvorum.actors.config import Config, NodeAddress
 from kvorum.actors.encryption import encryption_of
+from kvorum.actors.known_members import latest_members, read_known, write_known
 from kvorum.actors.status import Answer, Leadership, StatusPoller, is_from, leadership
 from kvorum.actors.supervisor_socket import Report, SupervisorCommand, SupervisorSocket
 from kvorum.launch.child import REFUSED_CODE, RUNS, Child, ChildState, RestartTimes
 from kvorum.launch.logs import bound_log, log_of
-from kvorum.launch.members.known import latest_members, read_known, write_known
 from kvorum.launch.screen import NodeView, Screen, View, reason_of
 from kvorum.messages.access import operator_secret
 from kvorum.messages.client import Status

@@ -4,12 +4,14 @@ import getpass
 import json
 from collections.abc import Iterable
 from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
 from typing import Any, NamedTuple
 
 from kvorum.actors.cluster_key import read_key
 from kvorum.actors.config import Config, ConfigError, load
 from kvorum.actors.encryption import WITHOUT_KEY, Encryption, encryption_by, encryption_of
+from kvorum.actors.known_members import read_known
 from kvorum.kv.client.server_choice import Credentials
 from kvorum.kv.commands.definition import Request
 from kvorum.messages.access import operator_secret
@@ -70,6 +72,14 @@ def operator_of(config: Config) -> Target:
     return Target([node.client for node in config.nodes], credentials, encryption_of(config))
 
 
+def target_in(file: Path | None) -> Target:
+    """The cluster of a configuration, with the members that its data directory knows of."""
+    config = load(file)
+    with suppress(ConfigError, OSError):  # only the operator may read that directory
+        config = replace(config, nodes=read_known(config.data_directory).nodes(config.nodes))
+    return operator_of(config)
+
+
 def read_login(file: Path) -> KeyFile:
     """A user and its secret, as `kvorum user add --key` has written them."""
     try:
@@ -124,7 +134,7 @@ def _found(servers: Servers) -> Target:
     if isinstance(servers, Target):
         return servers
     if isinstance(servers, Path) or (isinstance(servers, str) and not _are_endpoints(servers)):
-        return operator_of(load(Path(servers)))
+        return target_in(Path(servers))
     return Target(endpoints_of(servers))
 
 

@@ -23,7 +23,7 @@ from kvorum.actors.clerk.arguments import (
     Target,
     ask_password,
     endpoints_of,
-    operator_of,
+    target_in,
     target_of,
 )
 from kvorum.actors.clerk.clerk import Clerk
@@ -58,7 +58,7 @@ from kvorum.actors.clerk.shell.status import status
 from kvorum.actors.clerk.shell.transfer import add_export, add_import
 from kvorum.actors.clerk.shell.txn import add_txn
 from kvorum.actors.clerk.shell.watch import add_watch
-from kvorum.actors.config import ConfigError, load, seconds
+from kvorum.actors.config import ConfigError, seconds
 
 ctrl_c.raises()
 
@@ -95,7 +95,7 @@ def main(argv: Sequence[str] | None = None) -> int:
 def _servers(arguments: argparse.Namespace) -> Target:
     if arguments.endpoints is not None:
         return Target(endpoints_of(arguments.endpoints))
-    return operator_of(load(arguments.config or (CONFIG_FILE if CONFIG_FILE.exists() else None)))
+    return target_in(arguments.config or (CONFIG_FILE if CONFIG_FILE.exists() else None))
 
 
 def _login(arguments: argparse.Namespace) -> GivenLogin:

@@ -12,8 +12,7 @@ import zmq
 
 from kvorum.actors.clerk.arguments import Target
 from kvorum.actors.cluster_key import CurveKeys
-from kvorum.actors.encryption import NoPublicKey
-from kvorum.actors.handshake import FirstContact
+from kvorum.actors.encryption import FirstContact, NoPublicKey
 from kvorum.actors.sockets import (
     Context,
     context_for_many_sockets,

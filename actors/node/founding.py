@@ -12,8 +12,7 @@ from zlib import crc32
 from kvorum.actors.actor import Actor, Handler, send
 from kvorum.actors.cluster_key import ClusterKey, client_port_keys
 from kvorum.actors.config import Config, NodeAddress
-from kvorum.actors.encryption import Encryption, port_keys
-from kvorum.actors.handshake import FirstContact
+from kvorum.actors.encryption import Encryption, FirstContact, port_keys
 from kvorum.actors.log import EventLog
 from kvorum.actors.node.listener import Listener
 from kvorum.actors.node.peers import Peers

@@ -7,8 +7,8 @@ from typing import NamedTuple, Self
 from kvorum.actors.cluster_key import cluster_known_in
 from kvorum.actors.config import NodeAddress
 from kvorum.actors.encryption import encryption_of
+from kvorum.actors.known_members import latest_members, read_known, write_known
 from kvorum.actors.status import Answer, StatusPoller, is_from, leadership
-from kvorum.launch.members.known import latest_members, read_known, write_known
 from kvorum.launch.selection import SelectedCluster
 from kvorum.messages.client import ListedMember, Status
 

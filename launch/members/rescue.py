@@ -7,10 +7,10 @@ from pathlib import Path
 from kvorum.actors.cluster_key import client_port_keys, read_key
 from kvorum.actors.config import ConfigError, NodeAddress
 from kvorum.actors.encryption import encryption_of
+from kvorum.actors.known_members import read_known, write_known
 from kvorum.actors.node.rescue import copy_as_new_cluster
 from kvorum.actors.status import ask_all, leadership
 from kvorum.launch.members.commands import say
-from kvorum.launch.members.known import read_known, write_known
 from kvorum.launch.selection import SelectedCluster, select
 from kvorum.launch.waiting import waiting_for
 

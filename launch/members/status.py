@@ -9,9 +9,9 @@ from dataclasses import replace
 
 from kvorum.actors.config import address_of
 from kvorum.actors.encryption import encryption_of
+from kvorum.actors.known_members import KnownMembers, read_known
 from kvorum.actors.status import Answer, StatusPoller, ask_all
 from kvorum.launch import screen
-from kvorum.launch.members.known import KnownMembers, read_known
 from kvorum.launch.selection import (
     NoSupervisor,
     SelectedCluster,

@@ -1,4 +1,4 @@
-"""actors/encryption.py and actors/handshake.py: who encrypts, and what is said where it fails."""
+"""actors/encryption.py: who encrypts, and what is said where it fails."""
 
 import json
 

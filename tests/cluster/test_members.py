@@ -92,6 +92,8 @@ def test_a_cluster_grows_and_shrinks_under_load(own):
         assert json.loads(own.run("remove", name, "--json"))["done"]
 
     assert own.members() == {"node3": "leader"}
+    with Clerk(own.directory / "config.yaml") as clerk:  # which has only node1
+        assert clerk.count() > 0
     assert "last one" in own.run("remove", "node3", code=2)
     assert load.end() == []
     assert load.written > 0

@@ -20,6 +20,7 @@ from kvorum.actors.clerk.arguments import target_of
 from kvorum.actors.clerk.shell.transfer import _chunks
 from kvorum.actors.cluster_key import make_key, read_key
 from kvorum.actors.config import ConfigError, load, nodes_at
+from kvorum.actors.known_members import KnownMembers, read_known, write_known
 from kvorum.backup.file import (
     _HEAD,
     FAMILY,
@@ -40,7 +41,6 @@ from kvorum.gateways.etcd.transport.json_api import _messages
 from kvorum.gateways.http2 import PREFACE, Http2Broken, Http2Connection
 from kvorum.kv import commands
 from kvorum.kv.client import op
-from kvorum.launch.members.known import KnownMembers, read_known, write_known
 from kvorum.messages import client_codec
 from kvorum.messages.access import (
     Permission,

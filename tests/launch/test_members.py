@@ -8,9 +8,9 @@ import pytest
 
 from kvorum.actors.cluster_key import make_key
 from kvorum.actors.config import ConfigError, NodeAddress, nodes_at
+from kvorum.actors.known_members import KnownMembers, read_known, write_known
 from kvorum.actors.status import Answer, Leadership
 from kvorum.launch.members import risks
-from kvorum.launch.members.known import KnownMembers, read_known, write_known
 from kvorum.launch.members.present import MembersPoller, PresentMembers
 from kvorum.launch.screen import NodeView, View, as_json, headline
 from kvorum.messages.client import ListedMember, Status
