@@ -135,7 +135,7 @@ class MemberChange:
         is_supervised = is_local(node.host) and has_supervisor(self.cluster.data)
         is_known = self.present.nodes.get(node.node_id) == node
         if not is_supervised and not (is_known and node.node_id in self.present.statuses):
-            hint = f"start it with that address in its config, and peer_port {node.peer_port}"
+            hint = f"it must run with that address and peer_port {node.peer_port} in its config"
             print(f"waiting for {node.name} at {node.client}: {hint}", file=sys.stderr)
         is_there = CatchingUp(self.cluster, self.poller, node).until(is_done)
         self.present = self.poller.turn()
