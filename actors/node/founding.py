@@ -11,8 +11,9 @@ from zlib import crc32
 
 from kvorum.actors.actor import Actor, Handler, send
 from kvorum.actors.cluster_key import ClusterKey, client_port_keys
-from kvorum.actors.config import Config, NodeAddress
+from kvorum.actors.config import Config, NodeAddress, address_of
 from kvorum.actors.encryption import Encryption, FirstContact, port_keys
+from kvorum.actors.known_members import latest_members
 from kvorum.actors.log import EventLog
 from kvorum.actors.node.listener import Listener
 from kvorum.actors.node.peers import Peers
@@ -155,6 +156,36 @@ class FoundingActor(Actor):
             cluster_id=self._key.cluster,
             reason=self._logged_reason,
         )
+
+
+class MemberSearch:
+    """Asks the configured nodes for those that were added or moved: one of these may lead.
+
+    A node that joins must ask the leader, and has no state yet that could tell its address.
+    """
+
+    def __init__(self, config: Config, key: ClusterKey) -> None:
+        self._endpoints = {node.name: node.client for node in config.nodes}
+        self._encryption = Encryption(config.client_encryption, client_port_keys(key).public)
+        self._cluster_id = key.cluster
+        self._poller: StatusPoller | None = None
+
+    def turn(self) -> dict[int, str]:
+        """Ask without waiting; returns the ports for nodes that the answers so far have."""
+        if self._poller is None:
+            self._poller = StatusPoller(self._endpoints, STATUS_INTERVAL_S, self._encryption)
+        self._poller.turn()
+        answers = self._poller.answers().values()
+        _, members = latest_members(
+            at for at in answers if at.status.cluster_id == self._cluster_id
+        )
+        return {node.node_id: node.peer for node in map(address_of, members) if node}
+
+    def close(self) -> None:
+        """Ask no more."""
+        if self._poller:
+            self._poller.close()
+            self._poller = None
 
 
 def why_waiting(

@@ -20,7 +20,7 @@ from kvorum.actors.cluster_key import ClusterKey, read_key
 from kvorum.actors.config import OLDER, Config, ConfigError, NodeAddress, raft_config
 from kvorum.actors.encryption import port_keys
 from kvorum.actors.log import EventLog
-from kvorum.actors.node.founding import ASK_S, FoundingActor, digest_of, listed
+from kvorum.actors.node.founding import ASK_S, FoundingActor, MemberSearch, digest_of, listed
 from kvorum.actors.node.kvserver import KVServerActor
 from kvorum.actors.node.log_writer import GROUP, LogWriterActor
 from kvorum.actors.node.member_key import make_member_key, read_member_keys
@@ -324,9 +324,9 @@ class Node:
     def _raft(self) -> RaftActor:
         config = self._config
         raft = start(GROUP, self._server, raft_config(config), random.SystemRandom(), self._saved)
-        peers = self._peers(self._founding())
+        peers, search = self._peers(self._founding()), MemberSearch(config, self._key)
         return RaftActor(
-            self._context, Driver(raft, config.tick_ms), peers, config.tick_ms, self._log
+            self._context, Driver(raft, config.tick_ms), peers, search, config.tick_ms, self._log
         )
 
     def _kvserver(self) -> KVServerActor:

@@ -83,6 +83,10 @@ class Peers:
                 connections[peer] = self._connect(endpoint)
         self._endpoints = wanted
 
+    def learn(self, endpoints: Mapping[int, str]) -> None:
+        """The next set_endpoints() takes these addresses as if the configuration had them."""
+        self._configured.update(endpoints)
+
     def receive(self, frames: list[bytes]) -> list[PeerMessage]:
         """Raft's messages in this frame; a frame that does not belong here is counted and dropped.
 
@@ -134,7 +138,7 @@ class Peers:
 
     def ask_to_join(self) -> None:
         """Tell all other nodes that this one wants to join: the leader adds it."""
-        self.send_hellos(self._founding.questions())
+        self.send_hellos(self._founding.questions(self._connections))
 
     def _fault(self, frames: list[bytes], envelope: Envelope) -> str:
         """Why this envelope does not belong here (D12); empty if it does."""

@@ -4,6 +4,7 @@ import time
 
 from kvorum.actors.actor import Actor, Handler, send_local
 from kvorum.actors.log import EventLog
+from kvorum.actors.node.founding import MemberSearch
 from kvorum.actors.node.peers import Peers
 from kvorum.actors.sockets import (
     INPROC_KVSERVER,
@@ -45,13 +46,20 @@ class RaftActor(Actor):
     """Runs the driver of one group."""
 
     def __init__(
-        self, context: Context, driver: Driver, peers: Peers, tick_ms: int, log: EventLog
+        self,
+        context: Context,
+        driver: Driver,
+        peers: Peers,
+        search: MemberSearch,
+        tick_ms: int,
+        log: EventLog,
     ) -> None:
         self._driver = driver
         self._tick_ms = tick_ms
         self._counters = driver.counters
         self._trace = ServerTrace(lambda: time.monotonic_ns() // 1000)
         self._peers = peers
+        self._search = search
         self._log = log
         self._kvserver = local_router(context, INPROC_KVSERVER)
         self._log_writer = local_dealer(context, INPROC_LOGWRITER, b"raft")
@@ -82,8 +90,8 @@ class RaftActor(Actor):
         self._ticks += 1
         if self._ticks % MEMORY_TICKS == 0 and self._peers.listener.end_flood():
             self.has_new_sockets = True
-        if self._ticks % ASK_TICKS == 0 and not self._is_member:
-            self._peers.ask_to_join()
+        if self._ticks % ASK_TICKS == 0:
+            self._join()
         if self._ticks % ANNOUNCE_TICKS == 0:
             self._peers.set_endpoints(self._driver.addresses.endpoints())
             self._peers.send(self._driver.addresses.announcements())
@@ -123,6 +131,7 @@ class RaftActor(Actor):
         """Close the connections to peers too."""
         super().close()
         self._peers.close()
+        self._search.close()
 
     def _on_log_writer(self, frames: list[bytes]) -> None:
         now = time.monotonic_ns()
@@ -152,10 +161,15 @@ class RaftActor(Actor):
         while self._peers.newcomers:
             self._driver.on_newcomer(self._peers.newcomers.pop())
 
-    @property
-    def _is_member(self) -> bool:
+    def _join(self) -> None:
+        """Ask to join until this server votes; search for the members until Raft knows them."""
         raft = self._driver.raft
-        return raft.server_id in raft.membership.voters
+        if raft.membership.voters:
+            self._search.close()
+        else:
+            self._peers.learn(self._search.turn())
+        if raft.server_id not in raft.membership.voters:
+            self._peers.ask_to_join()
 
     def _send_to_peers(self, messages: list[PeerMessage]) -> None:
         """Messages to an unreachable peer are lost; Raft sends again when the peer is back."""

@@ -135,7 +135,7 @@ class MemberChange:
         is_supervised = is_local(node.host) and has_supervisor(self.cluster.data)
         is_known = self.present.nodes.get(node.node_id) == node
         if not is_supervised and not (is_known and node.node_id in self.present.statuses):
-            hint = f"it must run with that address and peer_port {node.peer_port} in its config"
+            hint = f"run it only there, with this and peer_port {node.peer_port} in its config"
             print(f"waiting for {node.name} at {node.client}: {hint}", file=sys.stderr)
         is_there = CatchingUp(self.cluster, self.poller, node).until(is_done)
         self.present = self.poller.turn()
@@ -360,8 +360,7 @@ def _let_vote(change: MemberChange, node: NodeAddress) -> Outcome:
 
     def takes_part(present: PresentMembers) -> bool:
         """Whether the node really votes: after losing its disk it is still listed as a voter."""
-        status = present.statuses.get(number)
-        return present.kind(number) == "voter" and not (status and status.reason)
+        return bool(present.leader) and number in present.voters & present.taking_part
 
     is_in = change.wait(node, takes_part)
     if change.present.nodes.get(number, node).name != node.name:

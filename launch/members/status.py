@@ -34,9 +34,8 @@ def status(arguments: argparse.Namespace) -> int:
     asked = endpoints_to_ask(cluster, reports)
     answers = ask_all(asked, STATUS_TIMEOUT_S, encryption)
     whole = _with_members(cluster, cluster, answers)
-    others = dict(endpoints_to_ask(whole, reports).items() - asked.items())
-    answers = {name: answer for name, answer in answers.items() if name not in others}
-    answers |= ask_all(others, STATUS_TIMEOUT_S, encryption)
+    if (members := endpoints_to_ask(whole, reports)) != asked:
+        answers = ask_all(members, STATUS_TIMEOUT_S, encryption)  # all again, at one moment
     view = view_of(whole, reports, answers)._replace(configured=cluster.config.nodes)
     if arguments.json:
         print(screen.as_json(view))

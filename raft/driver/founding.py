@@ -46,16 +46,17 @@ class Founding:
         """The others that have not said yet in this round that they wait."""
         return set(self._others - self._waiting.keys())
 
-    def questions(self) -> list[PeerHello]:
+    def questions(self, added: Iterable[int] = ()) -> list[PeerHello]:
         """What to ask again and again, also those that have answered.
 
         A question may be lost. And a node that waited may have begun since: where another one has
         lost its disk, and will never say again that it waits, only that node can tell. A node that
-        came later asks until it is a member: so the leader hears of it.
+        came later asks until it is a member: so the leader hears of it, which may be among the
+        nodes that were `added` since the configuration was written.
         """
         if self.life.stage is LifeStage.FOUNDER or self.decided:
             return []
-        return [self._hello(other, self._number) for other in sorted(self._others)]
+        return [self._hello(other, self._number) for other in sorted(self._others.union(added))]
 
     def on_hello(self, hello: PeerHello) -> list[PeerHello]:
         """Answer a question; an answer may decide, or lead to the next round's questions."""

@@ -100,7 +100,7 @@ def test_a_cluster_grows_and_shrinks_under_load(own):
 
 
 def test_a_node_that_missed_an_addition_follows_the_new_leader(own):
-    """The leader's address is in entries that only this leader can send it."""
+    """The leader's address is in entries that only this leader can send it; so too when empty."""
     own.configure(1, 2, 3)
     own.run("up", "--detach")
     own.run("cut", "node3")
@@ -113,6 +113,9 @@ def test_a_node_that_missed_an_addition_follows_the_new_leader(own):
         return bool(nodes["node3"]["applied"] == nodes["node4"]["applied"])
 
     until(has_caught_up, what="node3 has caught up")
+
+    (own.directory / "data/members.json").unlink()  # as on a machine that has lost its disk
+    assert "node3 belongs to the cluster" in own.run("rebuild", "node3")
 
 
 def test_reject_unhealthy_add(own):
