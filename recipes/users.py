@@ -6,8 +6,10 @@ node from the same revision on, and are in each backup.
 
 import secrets
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from typing import Literal, NamedTuple
 
+from kvorum.actors.clerk.errors import NoSuchSpace
 from kvorum.kv.client import op
 from kvorum.kv.commands.definition import Text, value_of
 from kvorum.kv.commands.scan import range_of
@@ -73,8 +75,9 @@ class Users(Recipe[AnyClerk]):
     @for_both_clerks
     def is_limited(self) -> Steps[bool]:
         """Whether only users are served."""
-        yield self.clerk.create_space(USERS)
-        return (yield self._space.get(LIMITED, None)) is not None
+        with suppress(NoSuchSpace):
+            return (yield self._space.get(LIMITED, None)) is not None
+        return False
 
     @for_both_clerks
     def add(self, name: str, password: str = "", roles: Iterable[str] = ()) -> Steps[bytes]:
@@ -220,16 +223,20 @@ class Users(Recipe[AnyClerk]):
     @for_both_clerks
     def roles(self) -> Steps[dict[str, tuple[Permission, ...]]]:
         """All roles, and what they allow."""
-        yield self.clerk.create_space(USERS)
-        page = yield self._space.page(*range_of(ROLE))
+        try:
+            page = yield self._space.page(*range_of(ROLE))
+        except NoSuchSpace:
+            return {}
         return {_name(ROLE, item.key): decode_role(item.value) for item in page.items}
 
     def _users(self) -> Steps[list[UserInfo]]:
-        yield self.clerk.create_space(USERS)
         found: list[UserInfo] = []
         rest: tuple[bytes, bytes] | None = range_of(USER)
         while rest:
-            page = yield self._space.page(*rest)
+            try:
+                page = yield self._space.page(*rest)
+            except NoSuchSpace:
+                break
             for item in page.items:
                 _, digests, roles = decode_user(item.value)
                 names = [role.decode() for role in roles]

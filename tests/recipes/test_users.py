@@ -111,3 +111,11 @@ def test_a_printed_target_shows_no_password(cluster):
     """Programs log what they connect to."""
     with Clerk(cluster.endpoints, login=("bob", "sesame")) as bob:
         assert "sesame" not in repr(bob.target)
+
+
+def test_to_look_at_the_users_leaves_a_new_cluster_empty():
+    """A backup is restored only into an empty one."""
+    with Cluster(1) as new, new.clerk() as clerk:
+        users = Users(clerk)
+        assert (users.users(), users.roles(), users.is_limited()) == ([], {}, False)
+        assert not clerk.spaces()
