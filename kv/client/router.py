@@ -56,7 +56,8 @@ WATCH_LOST_S = 65.0
 with a connection that broke and came back while this process was busy."""
 
 MEMBERS_S = 5.0
-"""How often a busy clerk asks for the members: all nodes that it knows may be replaced."""
+"""How often a busy clerk asks for the members: all nodes that it knows may be replaced.
+A clerk that knows only one node asks with its first call."""
 
 ELSEWHERE = {Reason.NOT_LEADER, Reason.UNSEATED, Reason.STOPPING}
 """Refusals that mean: ask another server. After any other, the same one is asked again later."""
@@ -92,7 +93,7 @@ class Router:
         self._reads = ReadCalls(CALLS_MAX)
         self._watches = ReadCalls(CALLS_MAX)  # whose answers may come much later
         self._probe_at = now
-        self._members_at = now + MEMBERS_S
+        self._members_at = now + MEMBERS_S if len(self.endpoints) > 1 else now
         self._is_probing = False
         self._has_stayed = False  # at a follower, which is enough for stale reads
         self._read_flow_control = FlowControl(random)

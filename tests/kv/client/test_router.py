@@ -185,13 +185,15 @@ def test_a_clerk_learns_which_members_there_are_while_it_works():
     """All nodes that it was given may be replaced one by one, and then the last of them fails."""
     talk = Talk(("a",))
     talk.get("k", timeout_s=60)
-    asked = [request for _, request in talk.asks(MEMBERS_S) if isinstance(request, AskMembers)]
+    asked = [request for _, request in talk.asks() if isinstance(request, AskMembers)]
     members = ListedMember(1, "removed", "", "a", ""), ListedMember(4, "voter", "node4", "d", "")
     talk.hears("a", MemberList(asked[0].request_id, members))
 
     talk.router.on_unreachable("a", talk.now)
 
     assert {endpoint for endpoint, _ in talk.asks(1.0)} == {"d"}
+    later = [request for _ in range(60) for _, request in talk.asks(MEMBERS_S / 50)]
+    assert AskMembers in map(type, later)
 
 
 def test_servers_that_name_each_other_are_not_asked_without_end():
@@ -679,7 +681,7 @@ def test_stale_reads_stay_at_a_follower():
     """A backup relies on it to spare the leader."""
     talk = Talk(("follower",))
     talk.get("key", STALE)
-    (_, hello), _ = talk.asks()
+    (_, hello), *_ = talk.asks()
     assert isinstance(hello, Hello)
 
     talk.hears("follower", welcome(hello.request_id, "leader"))
