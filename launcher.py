@@ -119,7 +119,7 @@ BACKUP_VERBS = {
 """Verbs for the file of a backup, and their help."""
 
 WITHOUT_JSON = {"logs", "node", "etcd-gateway", "import-etcd", *users.FAMILIES}
-"""These verbs print no result, or their actions have --json."""
+"""Verbs without a --json of their own: they print no result, or their subcommands take it."""
 
 
 def main(argv: Sequence[str] | None = None) -> int:

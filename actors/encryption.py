@@ -29,8 +29,8 @@ NONE = "none"
 """Written where a public key is expected: the cluster encrypts nothing."""
 
 MISMATCH, HUNG_UP = zmq.EVENT_HANDSHAKE_FAILED_PROTOCOL, zmq.EVENT_HANDSHAKE_FAILED_NO_DETAIL
-"""One side encrypts and the other does not; the server closed the connection. The second may come
-in the place of the first, if the server is quicker."""
+"""MISMATCH: only one side encrypts. HUNG_UP: the server closed the connection. A mismatch may also
+appear as HUNG_UP, if the server notices it first."""
 
 RECEIVED_BYTES_MAX = 4_096
 

@@ -233,7 +233,7 @@ def overview(view: View) -> RenderableType:
 
 
 def reason_of(status: Status) -> str:
-    """Why a node does not take part, with its name where it speaks of itself."""
+    """Why a node does not take part; the node's name replaces a leading "it"."""
     subject, _, rest = status.reason.partition(" ")
     return f"{status.name} {rest}" if subject == "it" else status.reason
 

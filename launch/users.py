@@ -187,7 +187,7 @@ def add_actions(parser: argparse.ArgumentParser, family: str) -> None:
 
 
 def _facts(users: Users[Clerk], act: Act) -> dict[str, object]:
-    """For programs: what an action has listed."""
+    """The fields that --json adds for an action that lists users, keys or access."""
     if act in {_list_users, _show_keys}:
         return {"users": [user._asdict() for user in users.users()]}
     return {"limited": users.is_limited()} if act is _show_access else {}

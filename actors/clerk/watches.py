@@ -150,7 +150,7 @@ class SharedReads:
         self._waiting: dict[Command, list[asyncio.Future[News]]] = {}
 
     def call(self, request: Request[News]) -> asyncio.Future[News]:
-        """A future for one watch, which may cancel it; beyond CALLS_MAX it makes its own call."""
+        """Return a future that one watch may cancel; at most CALLS_MAX watches share a call."""
         loop, waiting = asyncio.get_running_loop(), self._waiting.get(request.command)
         is_apart = waiting and (len(waiting) >= CALLS_MAX or waiting[0].get_loop() is not loop)
         if request.level != "wait" or is_apart:

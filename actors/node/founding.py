@@ -171,7 +171,7 @@ class MemberSearch:
         self._poller: StatusPoller | None = None
 
     def turn(self) -> dict[int, str]:
-        """Ask without waiting; returns the ports for nodes that the answers so far have."""
+        """Poll without blocking; return the peer endpoints reported so far, by node id."""
         if self._poller is None:
             self._poller = StatusPoller(self._endpoints, STATUS_INTERVAL_S, self._encryption)
         self._poller.turn()

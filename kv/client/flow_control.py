@@ -12,8 +12,8 @@ BACK_OFF_S_MIN, BACK_OFF_S_MAX = 0.005, 0.2
 """Waits after a refusal, doubled each time until something was answered."""
 
 BACK_OFF_BYTES = 131_072
-"""The wait grows by its own length for so many bytes that must be sent again: a server receives a
-request before it can refuse it."""
+"""The clerk waits one more back-off period for each this many bytes that it must resend: a server
+has to receive a request before it can refuse it."""
 
 
 class FlowControl:
@@ -44,7 +44,7 @@ class FlowControl:
         self.window = max(1, self.window // 2)
 
     def back_off(self, now: float, why: Why, size: int = 0) -> None:
-        """So many bytes were refused; several refusals at a time count once."""
+        """Back off after a server refused `size` bytes; ignore refusals during the wait."""
         self.why = why
         if now < self.not_before:
             return

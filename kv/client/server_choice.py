@@ -24,8 +24,8 @@ RESEND_S = 2.0
 """Messages, but no answer for so long: the request must be lost. Doubled each time in a row."""
 
 RESEND_BYTES_PER_S = 524_288
-"""Large writes get a second more for so many bytes. They wait longest in a server's fair queue,
-and their copies would make that queue longer still."""
+"""Before it resends, the clerk adds the time that its unanswered writes take at this rate. Large
+writes wait longest in a server's fair queue, and copies would make that queue longer still."""
 
 LOST_S = 0.02
 """No leader, or no server there: look again after about this."""

@@ -1,4 +1,4 @@
-"""Leases: keys that are deleted when their client is not heard of any more."""
+"""Leases: the cluster deletes the keys of a lease when no client renews it in time."""
 
 import math
 from operator import index
@@ -19,13 +19,13 @@ from kvorum.messages.codec import CodecError
 KEEP_VALUE, KEEP_LEASE = 1, 2
 
 PAGE_LEASES = 1_000
-"""Of one answer."""
+"""The most leases that one answer lists."""
 
 LEASES_A_STEP = 10
-"""To look at a lease is quicker than to look at a key."""
+"""Listing this many leases counts as one step of work (kv/state/work.py)."""
 
 KEPT_BYTES_A_STEP = 256
-"""A value that is kept is written once more, though the request does not hold it."""
+"""A put that keeps the value writes it again; this many bytes of it count as one step of work."""
 
 TTL_S_MAX = 10**9
 """Thirty years."""
@@ -38,7 +38,7 @@ class Grant(NamedTuple):
     ttl_ms: int
 
     def apply(self, keys: Keys) -> int:
-        """Grant it; its number, 0 if there is one of that number."""
+        """Grant the lease and return its number; return 0 if that number is taken."""
         return keys.grant(self.lease, self.ttl_ms)
 
 
@@ -76,11 +76,11 @@ class PutLeased(NamedTuple):
     key: Key
     value: Value
     lease: int  # 0: none
-    ttl_ms: int  # if it is not 0, a lease begins with this
+    ttl_ms: int  # if not 0, the put grants a lease with this time to live
     options: int
 
     def apply(self, keys: Keys) -> None:
-        """Set them; what is to be kept must be there."""
+        """Write the key; with KEEP_VALUE, reject the put if the key has no value."""
         key, value, lease, ttl_ms, options = self
         record = keys.record(key) if options else None
         if record is None and options & KEEP_VALUE:
@@ -100,7 +100,7 @@ class TimeToLive(NamedTuple):
     lease: int
 
     def apply(self, keys: Keys) -> tuple[int, int, tuple[Any, ...]] | None:
-        """For how long it was granted, how much of it is left, its keys; None: it has ended."""
+        """Return the granted time, the remaining time and the keys; None if the lease has ended."""
         return keys.time_to_live(self.lease)
 
 
@@ -110,7 +110,7 @@ class ListLeases(NamedTuple):
     after: int
 
     def apply(self, keys: Keys) -> tuple[int, ...]:
-        """The first of those with greater numbers."""
+        """Return the first PAGE_LEASES lease numbers above `after`, in order."""
         numbers = list(keys.leases)
         found = sorted(lease for lease in numbers if lease > self.after)
         keys.steps += 1 + len(numbers) // LEASES_A_STEP
@@ -122,13 +122,13 @@ class Remaining(NamedTuple):
 
     ttl: float  # for how many seconds it was granted
     left: float  # how many of them it has left, if nobody renews it
-    keys: list[bytes]  # those that end with it; after the name of their space and /, if it has one
+    keys: list[bytes]  # the attached keys; a key in a named space appears as space/key
 
 
 def grant(ttl: float, lease: int = 0, timeout: float | None = None) -> Request[int]:
     """Let a lease begin that ends after so many seconds; returns its number.
 
-    If that is to be a certain one and is taken, returns 0, and nothing is changed.
+    If `lease` asks for a number that is taken, the call returns 0 and changes nothing.
     """
     return Request(Grant(lease, ms_of(ttl)), timeout)
 
@@ -166,7 +166,7 @@ def leases(
 
 
 def ms_of(ttl: float) -> int:
-    """A time to live as it travels."""
+    """Check a time to live in seconds, and round it up to milliseconds."""
     if not 0 < ttl <= TTL_S_MAX:
         raise ValueError(f"a lease lasts more than 0 and up to {TTL_S_MAX} seconds, not {ttl}")
     ttl_ms: int = math.ceil(ttl * 1000)

@@ -11,19 +11,19 @@ from kvorum.messages.client import Reason
 from kvorum.messages.history import Record
 
 PAGE_KEYS = 1_000
-"""Of one page; a clerk's scan() asks for one after the other."""
+"""The most keys in one page; a clerk's scan() asks for one page after the other."""
 
 PAGE_BYTES = 524_288
-"""A page is full with the key that passes this."""
+"""A page ends once its keys and values reach this size."""
 
 COUNTED_KEYS = 10_000
-"""So many are looked at a time, fewer if their values are long: it takes some ten milliseconds."""
+"""One request examines about this many keys, fewer if values are long: some ten milliseconds."""
 
 Order = Literal["key", "created", "modified", "version", "value"]
 
 REVERSE, KEYS_ONLY = 1, 2
 SORTS: dict[Order, int] = {"key": 4, "created": 8, "modified": 16, "version": 32, "value": 64}
-"""The options of a scan. Any of SORTS sorts its rows, which have their fields in this order."""
+"""The option bits of a scan. SORTS lists the fields in the order in which a row has them."""
 
 
 class Page(NamedTuple):
@@ -37,7 +37,7 @@ class Page(NamedTuple):
 class Scan(NamedTuple):
     """The first keys of a range, or backward its last ones, in their order or in another one.
 
-    The revisions are filters, both bounds included; 0 is no filter.
+    The _min and _max fields filter keys by their revisions, inclusively; 0 is no filter.
     """
 
     first: Bound
@@ -51,7 +51,7 @@ class Scan(NamedTuple):
     modified_max: int = 0
 
     def apply(self, keys: Keys) -> tuple[Any, ...]:
-        """The revision that they are of, the first key that is not among them, and they."""
+        """Return the revision read, the next page's first key (empty: none), and the rows."""
         revision = self.revision or keys.revision
         if self.options >= SORTS["key"]:
             return revision, b"", tuple(self._sorted(keys))
@@ -81,7 +81,7 @@ class Scan(NamedTuple):
         return b""
 
     def _sorted(self, keys: Keys) -> Iterator[tuple[Any, ...]]:
-        """The first rows in the order asked for; equal ones in that of their keys."""
+        """Yield the first rows in the requested order; the key breaks ties."""
         columns = [column for column, sort in enumerate(SORTS.values()) if self.options & sort]
         choose = nlargest if self.options & REVERSE else nsmallest
         limit = min(self.limit, PAGE_KEYS)
@@ -94,7 +94,7 @@ class Scan(NamedTuple):
             yield found
 
     def _rows(self, keys: Keys) -> Iterator[tuple[Any, ...]]:
-        """All of a range that is no longer than what may be looked at a time; most are not kept."""
+        """Yield the rows that pass the filters; reject a range that exceeds COUNTED_KEYS steps."""
         begun = keys.steps
         for place, (key, record) in enumerate(keys.scan(self.first, self.last, self.revision)):
             if keys.steps - begun > COUNTED_KEYS:
@@ -103,7 +103,7 @@ class Scan(NamedTuple):
                 yield key, *record
 
     def _has(self, record: Record) -> bool:
-        """Whether the filters let it pass."""
+        """Whether the record passes the filters."""
         created, modified, *_ = record
         if not self.created_min <= created <= (self.created_max or created):
             return False
@@ -111,7 +111,7 @@ class Scan(NamedTuple):
 
 
 class Count(NamedTuple):
-    """How many keys there are, up to some bound."""
+    """Count the keys of a range; one request stops after COUNTED_KEYS steps."""
 
     first: Bound
     last: Bound
@@ -214,7 +214,7 @@ def count_page(
 
 
 def range_of(prefix: Text | None, first: Text = b"", last: Text = b"") -> tuple[bytes, bytes]:
-    """From where to where the keys of a prefix lie, or those between two others."""
+    """Return the bounds of the keys with this prefix; without a prefix, `first` and `last`."""
     if prefix is None:
         return value_of(first), value_of(last)
     if first or last:

@@ -1,4 +1,4 @@
-"""Hear what is changed, from any revision on that is not forgotten."""
+"""Read the changes of a range, from any revision on that is not compacted."""
 
 from typing import Any, NamedTuple
 
@@ -7,18 +7,19 @@ from kvorum.messages.client import Reason
 from kvorum.messages.codec import INTEGER_MAX
 
 PAGE_EVENTS, PAGE_BYTES = 1_000, 524_288
-"""An answer is full with the revision that passes one of these: a revision is told as a whole."""
+"""An answer ends once it reaches either limit, but never within a revision."""
 
 PAGE_STEPS = 10_000
-"""So many changes are looked at for an answer, also where a filter leaves none of them."""
+"""An answer also ends after this many steps of work, even if the filters have dropped every
+event."""
 
 REVISION_BYTES_MAX = 8_388_608
-"""A revision that has changed more ends the watch."""
+"""If the events of one revision exceed this size, the watch fails with TOO_LARGE."""
 
 PREVIOUS, NO_PUTS, NO_DELETES = 1, 2, 4
 
 NOW = INTEGER_MAX
-"""In the place of a revision: tell only how far the store is."""
+"""As the value of `after`, this asks only for the store's current revision."""
 
 
 class Changes(NamedTuple):
@@ -35,7 +36,7 @@ class Changes(NamedTuple):
         return True
 
     def apply(self, keys: Keys) -> tuple[int, tuple[Any, ...]]:
-        """The revision up to which these are all, and they: in order, none twice."""
+        """Return the revision up to which the answer is complete, and its events in order."""
         first, last, after, options = self
         if after == NOW:
             return keys.revision, ()
@@ -80,12 +81,12 @@ class Event(NamedTuple):
 
     @property
     def is_create(self) -> bool:
-        """Whether the key had none before."""
+        """Whether the key had no value before."""
         return self.version == 1
 
 
 class News(NamedTuple):
-    """All events of a range up to a revision, since the last time."""
+    """All events of a range after the requested revision, through `revision`."""
 
     revision: int
     events: list[Event]
@@ -104,7 +105,7 @@ def changes(
 ) -> Request[News]:
     """What was changed from `first` up to `last` after a revision; by default only how far it is.
 
-    With the level "wait" the answer comes when there is something to tell, or after a minute.
+    With the level "wait" the answer comes when there is an event, or after a minute.
     """
     options = PREVIOUS * previous | NO_PUTS * (not puts) | NO_DELETES * (not deletes)
     command = Changes(Bound(value_of(first)), Bound(value_of(last)), after, options)

@@ -1,7 +1,7 @@
-"""Reads that wait until there is something to tell.
+"""Reads that wait until a key in their range changes (long polling).
 
-A watch is such a read, asked again from where the last answer ended. So nothing queues up here for
-a client that is slow, and one that goes to another node misses nothing.
+A watching client repeats such a read from the revision of the last answer. So the node queues no
+events for a slow client, and a client that moves to another node misses none.
 """
 
 from bisect import bisect_left
@@ -22,20 +22,20 @@ from kvorum.messages.meta import HOME
 T = TypeVar("T")
 
 HELD_MAX = 65_536
-"""Reads that wait; further ones are refused: OVERLOADED."""
+"""The most reads that may wait on a node; it refuses further ones as OVERLOADED."""
 
 HELD_OF_CLIENT_MAX = 8_192
-"""And those of one client."""
+"""The most waiting reads of one client."""
 
 HELD_MS_MAX = 60_000
-"""After this time a read is told that nothing has changed: its client may be gone."""
+"""After this time the node answers a read without events: its client may be gone."""
 
 ANSWERED_MAX = 1_000
-"""So many are looked at in one turn, fewer if that takes long; everybody else waits for it."""
+"""The most reads that the node examines in one turn; all other requests wait meanwhile."""
 
 
 LISTED_MAX, RANGES_MAX = 10_000, 100
-"""Watches that are looked at to list what is watched, and ranges of keys in that list."""
+"""listed() examines at most LISTED_MAX watches, and returns at most RANGES_MAX ranges."""
 
 
 @dataclass(slots=True, eq=False)
@@ -44,7 +44,7 @@ class HeldRead:
 
     client: bytes
     request: Reads
-    operation: Operation  # after what is known: its keys were not changed until then
+    operation: Operation  # its `after` advances past revisions that did not change the range
     until_ms: int
     space: bytes
     first: bytes
@@ -60,21 +60,21 @@ class Ranges:
         self._of_ranges: dict[tuple[bytes, bytes], set[HeldRead]] = {}
 
     def add(self, held: HeldRead) -> None:
-        """One more."""
+        """Index the read by its key or range."""
         if held.last == held.first + b"\0":
             self._of_keys.setdefault(held.first, set()).add(held)
         else:
             self._of_ranges.setdefault((held.first, held.last), set()).add(held)
 
     def remove(self, held: HeldRead) -> None:
-        """It does not wait any more."""
+        """Remove the read from the index."""
         if held.last == held.first + b"\0":
             _remove(self._of_keys, held.first, held)
         else:
             _remove(self._of_ranges, (held.first, held.last), held)
 
     def concerned(self, keys: Iterable[bytes]) -> Iterator[HeldRead]:
-        """Those whose keys are among the changed ones."""
+        """Yield the reads that watch any of these changed keys."""
         changed = set(keys)
         for key in changed & self._of_keys.keys():
             yield from self._of_keys[key]
@@ -85,7 +85,7 @@ class Ranges:
                 yield from waiting
 
     def all(self) -> Iterator[HeldRead]:
-        """Every one."""
+        """Yield all waiting reads of this space."""
         for waiting in (*self._of_keys.values(), *self._of_ranges.values()):
             yield from waiting
 
@@ -94,8 +94,8 @@ class Watches:
     """All reads that wait on this node."""
 
     def __init__(self) -> None:
-        self._revision = 0  # what changed until then was looked at
-        self._due: deque[HeldRead] = deque()  # there may be something to tell
+        self._revision = 0  # due() has examined the changes through this revision
+        self._due: deque[HeldRead] = deque()  # reads that may have an answer now
         self._waiting: dict[HeldRead, None] = {}  # the oldest first
         self._of_space: dict[bytes, Ranges] = {}
         self._of_client = Counter[bytes]()
@@ -117,17 +117,17 @@ class Watches:
         return len(self._waiting) + len(self._due)
 
     def has_room(self, client: bytes) -> bool:
-        """Whether one more may wait."""
+        """Whether one more read of this client may wait."""
         return len(self) < HELD_MAX and self._of_client[client] < HELD_OF_CLIENT_MAX
 
     def answered(self, held: HeldRead) -> None:
-        """It waits no more."""
+        """Stop counting an answered read against its client's limit."""
         self._of_client[held.client] -= 1
         if not self._of_client[held.client]:
             del self._of_client[held.client]
 
     def take(self, client: bytes, request: Reads, now_ms: int) -> None:
-        """A read has come; CodecError if it is none that can wait."""
+        """Queue a new read; raise CodecError unless the request is a single Changes."""
         if len(request.operations) != 1:
             raise CodecError("not one read that waits")
         (operation,) = request.operations
@@ -137,12 +137,12 @@ class Watches:
         self._of_client[client] += 1
 
     def hold(self, held: HeldRead) -> None:
-        """There is nothing to tell: it waits."""
+        """Let a read that found no events wait for a change."""
         self._waiting[held] = None
         self._of_space.setdefault(held.space, Ranges()).add(held)
 
     def due(self, machine: Machine, now_ms: int) -> Iterator[HeldRead]:
-        """Those to look at in this turn: what they ask about has changed, or their time is up."""
+        """Yield the reads to examine in this turn: new ones, woken ones and expired ones."""
         if machine.revision != self._revision:
             for space, ranges in self._of_space.items():
                 self._wake(list(_concerned(ranges, space, machine, self._revision)))
@@ -151,7 +151,7 @@ class Watches:
             oldest = next(iter(self._waiting))
             if oldest.until_ms > now_ms and oldest.after >= machine.compacted:
                 break
-            oldest.until_ms = min(oldest.until_ms, now_ms)  # soon it could not be asked again
+            oldest.until_ms = min(oldest.until_ms, now_ms)  # answer now, also after a compaction
             self._wake([oldest])
         machine.steps = 0
         for _ in range(min(len(self._due), ANSWERED_MAX)):
@@ -160,13 +160,13 @@ class Watches:
             yield self._due.popleft()
 
     def leave(self) -> Iterator[HeldRead]:
-        """Those that do not wait here any more, as many as a turn may have."""
+        """Remove and yield up to ANSWERED_MAX reads, so that a leaderless node can refuse them."""
         self._wake(list(islice(self._waiting, ANSWERED_MAX)))
         for _ in range(min(len(self._due), ANSWERED_MAX)):
             yield self._due.popleft()
 
     def _wake(self, some: list[HeldRead]) -> None:
-        """Look at them: what was changed before is not searched again, and may be forgotten."""
+        """Make these reads due. They skip the examined revisions, which may be compacted by now."""
         for held in some:
             held.operation = _after(held.operation, self._revision)
             del self._waiting[held]
@@ -181,7 +181,7 @@ def _remove(waiting: dict[T, set[HeldRead]], where: T, held: HeldRead) -> None:
 
 
 def _concerned(ranges: Ranges, space: bytes, machine: Machine, since: int) -> Iterator[HeldRead]:
-    """Those that the changes since a revision may concern; all, where that is not known."""
+    """The reads whose keys changed after that revision; all reads if the changes are unknown."""
     found = machine.spaces.get(space)
     if found is None or found.created > since:
         return ranges.all()

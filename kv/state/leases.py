@@ -10,54 +10,54 @@ from heapq import heappop, heappush, heapreplace
 from typing import Any, NamedTuple
 
 LEASES_MAX = 200_000
-"""At the bound no more are granted. Each flush writes them all: 100,000 take about 30 ms."""
+"""The most leases in a cluster. Each flush writes them all: 100,000 take about 30 ms."""
 
 KEYS_MAX = 10_000
-"""Of one lease: they are deleted at once, and everybody else waits for it."""
+"""The most keys of one lease: a node deletes them all at once, while other requests wait."""
 
 ENDED_KEYS_MAX = 1_000
-"""With one entry of the log no more leases end than have about so many keys; the next ones end with
-the next entry, which the leader writes at once."""
+"""One log entry expires leases until it has deleted about this many keys. The other expired leases
+end with the next entry, which the leader writes at once."""
 
 KEY_BYTES_MAX = 16_777_216
-"""Of the keys of all leases together, as each flush writes them."""
+"""The most bytes of the keys of all leases together; each flush writes them all."""
 
 KEY_OVERHEAD_BYTES = 16
 
 CLEANING_MS = 1_000
-"""A lease has a list of all keys that were ever attached to it. When it is full, the keys that left
-are taken out of it, but of one lease at a time, and not more often than this: it takes long."""
+"""A lease lists every key that was ever attached to it. When the list is full, the state machine
+removes the detached keys. That is slow, so it cleans at most one lease in this interval."""
 
 CHOSEN_MAX = 2**62
-"""Numbers that clients choose up to here are never given out later."""
+"""If a client chooses a lease number below this, next_number() continues above that number."""
 
 Place = tuple[int, bytes]
-"""That of a space, and a key in it."""
+"""The place (number) of a space, and a key in that space."""
 
 Table = tuple[Any, ...]
 
 
 class LeaseRow(NamedTuple):
-    """One of them."""
+    """The state of one lease."""
 
     ttl_ms: int
     renewed_ms: int
-    keys: list[Place]  # some may be attached to others now, or stand here twice
+    keys: list[Place]  # may include duplicates, and keys that were detached since
 
 
 def bytes_of_keys(keys: Iterable[Place]) -> int:
-    """What they count."""
+    """The bytes that these keys count toward KEY_BYTES_MAX."""
     return sum(KEY_OVERHEAD_BYTES + len(key) for _, key in keys)
 
 
 class Leases:
     """All leases by their numbers; times are of the replicated clock.
 
-    They are kept as plain values, so that packing them for a flush takes no step for each.
+    The tables hold plain values, so a flush can pack them without a Python loop over the leases.
     """
 
     def __init__(self, table: Table | None = None) -> None:
-        """What dump() gave; by default there is none."""
+        """Restore the leases from a result of dump(); without one, start empty."""
         marks, *tables = table or ((0, 0, 0, 0), {}, {}, {})
         self._all_renewed_ms, self._last, self._full, self._cleaned_ms = marks
         self._ttls: dict[int, int]
@@ -78,7 +78,7 @@ class Leases:
 
     @property
     def next_ms(self) -> int | None:
-        """No lease ends before; None: there is none."""
+        """The earliest time at which a lease may end; None if no end is scheduled."""
         return self._ends[0][0] if self._ends else None
 
     def renew_all(self, now_ms: int) -> None:
@@ -86,7 +86,7 @@ class Leases:
         self._all_renewed_ms = now_ms
 
     def next_number(self) -> int:
-        """One that was never given out, and that no client has chosen."""
+        """Allocate a lease number that was never allocated, and that no lease has."""
         number: int = self._last + 1
         while number in self._ttls:  # only beyond CHOSEN_MAX
             number += 1
@@ -94,13 +94,13 @@ class Leases:
         return number
 
     def get(self, number: int) -> LeaseRow | None:
-        """What is known of it; None: it has ended."""
+        """The state of a lease; None if it has ended."""
         if number not in self._ttls:
             return None
         return LeaseRow(self._ttls[number], self._renewed[number], self._keys[number])
 
     def put(self, number: int, lease: LeaseRow | None) -> None:
-        """This is what is known of it from now on; None: it ends."""
+        """Store the state of a lease; None removes the lease."""
         before, after = self._keys.get(number, []), lease.keys if lease else []
         if before is not after:
             self.key_bytes += bytes_of_keys(after) - bytes_of_keys(before)
@@ -118,7 +118,7 @@ class Leases:
             self._last = max(self._last, number)
 
     def add_key(self, number: int, place: Place) -> bool:
-        """Attach a key; False if there is no room, also if room can be made later."""
+        """Attach a key; at a limit, return False and ask for a cleaning of the lease's list."""
         keys = self._keys[number]
         if len(keys) >= KEYS_MAX or self.key_bytes > KEY_BYTES_MAX:
             self._full = self._full or number
@@ -140,10 +140,10 @@ class Leases:
         return max(self._renewed[number], self._all_renewed_ms) + self._ttls[number]
 
     def ended(self, now_ms: int) -> int | None:
-        """The one that has ended first and was not removed; None: there is none.
+        """The number of the lease that expired first and is not removed yet; None if none has.
 
-        One that was renewed is looked at again when it would end now. The order is the same on a
-        server that has started since.
+        A renewed lease moves to its new end in the heap when its old end comes. So a server that
+        has rebuilt the heap after a restart expires the leases in the same order.
         """
         ends = self._ends
         while ends and ends[0][0] <= now_ms:

@@ -90,7 +90,7 @@ class Machine:
         self.operations_executed = 0
         self.applied_index, self._term, self._membership = applied  # lastApplied of Figure 2
         self._work = EntryWork()
-        self._is_applying = False  # then all servers must count the same steps
+        self._is_applying = False  # while True, all servers must count the same steps
         self.steps = 0  # of the operation that is being executed, as is what follows
         self._measured = 0  # bytes of the values whose size it has asked for
         self._changes = 0  # in the space that it is about now,
@@ -100,7 +100,7 @@ class Machine:
         self._leases_before: list[tuple[int, LeaseRow | None]] = []
         self.ahead_ms = 0  # time that passed and is not in the log yet; only reads may look at it
         self._keys_of: dict[bytes | None, Keys] = {}  # by user, as long as nobody changes them
-        self._users: dict[bytes, User] = {}  # as long as that, too
+        self._users: dict[bytes, User] = {}  # a cache, cleared together with _keys_of
         self._enter(HOME)
         self.hashes = HashChain(scrub_ms, self.applied_index)
         if meta:

@@ -33,7 +33,7 @@ class Store(Protocol):
     def scan_past(
         self, first: bytes, last: bytes | None, revision: int, *, reverse: bool
     ) -> Iterator[tuple[bytes, Record | None]]:
-        """The same, and with None the keys that it passes; these depend on the flushes."""
+        """Like scan(), but also yield keys without a value; which ones depends on the flushes."""
 
     def transitions(self, first: bytes, last: bytes | None, after: int) -> Iterator[Transition]:
         """What was changed in a range after that revision, in order."""

@@ -22,13 +22,13 @@ PASSED_KEYS_MAX = 10_000
 """A read of the past passes at most so many keys that had no value then; its page ends there."""
 
 PASSED_STEPS, FLUSHED_STEPS = 1, 10
-"""What it costs a read to pass such a key, and to find a change on disk for a watch."""
+"""The steps that a read counts for a key without a value, and for a watch's change on disk."""
 
 
 def with_values(
     found: Iterator[tuple[bytes, Record | None]], keys: Keys
 ) -> Iterator[tuple[bytes, Record]]:
-    """The keys that have a value; each other one is a step, and too many raise ScanCut."""
+    """Yield the keys with a value. Count a step for each other key; raise ScanCut at the limit."""
     passed = 0
     for key, record in found:
         if record is not None:

@@ -51,8 +51,8 @@ class Founding:
 
         A question may be lost. And a node that waited may have begun since: where another one has
         lost its disk, and will never say again that it waits, only that node can tell. A node that
-        came later asks until it is a member: so the leader hears of it, which may be among the
-        nodes that were `added` since the configuration was written.
+        came later asks until it is a member: so the leader hears of it. It also asks the nodes
+        that were `added` since the configuration was written, because one of them may lead.
         """
         if self.life.stage is LifeStage.FOUNDER or self.decided:
             return []

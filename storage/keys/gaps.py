@@ -7,7 +7,7 @@ queue would pass all jobs that were taken since then (K6).
 from bisect import bisect_left, bisect_right
 
 GAP_KEYS_MIN = 8
-"""Fewer deleted keys in a row are quicker to pass than to skip."""
+"""Scans step through up to this many consecutive deleted keys: to skip them would be slower."""
 
 GAPS_MAX = 10_000
 """At this bound all gaps are forgotten, and scans find them again."""
@@ -20,19 +20,19 @@ class Gaps:
         self.edges: list[bytes] = []  # sorted: the start of a gap, its end, the next start, ...
 
     def add(self, first: bytes, last: bytes) -> None:
-        """No key of this range has a value."""
+        """Note that no key of this range has a value."""
         self._mark(first, last, is_gap=True)
 
     def __contains__(self, key: bytes) -> bool:
         return bisect_right(self.edges, key) % 2 == 1
 
     def remove(self, key: bytes) -> None:
-        """This key may have a value now."""
+        """Take the key out of its gap, because it may have a value now."""
         if key in self:
             self._mark(key, key + b"\0", is_gap=False)
 
     def skip(self, first: bytes, last: bytes, *, reverse: bool) -> tuple[bytes, bytes] | None:
-        """The range without the gap in which its scan would begin; None if nothing is left."""
+        """Cut off the gap in which a scan of this range would begin; None if nothing is left."""
         edges = self.edges
         place = bisect_left(edges, last) if reverse else bisect_right(edges, first)
         if place % 2:
@@ -40,7 +40,7 @@ class Gaps:
         return (first, last) if first < last else None
 
     def _mark(self, first: bytes, last: bytes, *, is_gap: bool) -> None:
-        """Replace the edges within a range; it needs an edge where its neighbour differs."""
+        """Mark a range as a gap or as no gap, and merge it with neighbours of the same kind."""
         low, high = bisect_left(self.edges, first), bisect_right(self.edges, last)
         sides = (first, low), (last, high)
         self.edges[low:high] = [edge for edge, place in sides if place % 2 != is_gap]

@@ -1,6 +1,7 @@
-"""The keys of a state, now and at earlier revisions: rows on disk, and changes in memory over them.
+"""The keys of one space, now and at earlier revisions: rows on disk, newer changes in memtables.
 
-A past revision is read from the present: each later flush tells what its keys were before.
+To read a past revision, a scan undoes the later flushes: each flush stores the previous records of
+the keys that it changed.
 """
 
 from bisect import bisect_left, bisect_right
@@ -42,16 +43,18 @@ from kvorum.storage.keys.rows import (
 )
 
 FIRST_CHUNK_KEYS, CHUNK_KEYS = 16, 1_000
-"""A scan looks at so many keys of each layer at a time: few at first, as few may be wanted."""
+"""A scan of the past reads its sources in chunks. The first chunk is small, because the caller may
+want only a few keys; each further chunk doubles, up to CHUNK_KEYS."""
 
 CHUNK_BYTES = 1_048_576
-"""And at no more values than fill this; else a thousand long ones would fill the memory."""
+"""A chunk also ends at this many bytes of values: a thousand long values would fill the memory."""
 
 NEIGHBOURS_MAX = 1_024
-"""How many long rows are remembered as verified; at the bound all are forgotten."""
+"""The most long rows that _check_neighbour() remembers as verified; then it forgets them all."""
 
 NARROW_KEYS = 64
-"""A watch sorts the changes of fewer keys itself; for more it reads the order of their flush."""
+"""If a flush changed fewer keys in a watched range, the node sorts their changes in memory.
+Otherwise it reads the flush's order rows (storage/keys/rows.py)."""
 
 BEHIND_KEYS = b"\xff" * (KEY_BYTES_MAX + 1)
 
@@ -59,37 +62,37 @@ Found = tuple[bytes, Record | None]
 """A key that a scan has looked at, and its record if it has a value."""
 
 Source = Callable[..., Iterator[KeyHistory]]
-"""Of a range from first up to last, in order or backward."""
+"""A function that yields the histories of the keys from first up to last, in order or backward."""
 
 
 class WatchedFlush(NamedTuple):
-    """What a watch has decoded of one flush: a busy key's history serves many pages."""
+    """A cache of one flush's decoded histories: a watch may need the same ones for many pages."""
 
     asked: tuple[int, bytes, bytes | None]  # the flush and the range
     histories: dict[bytes, KeyHistory]
-    order: list[tuple[int, bytes]] | None  # revisions and keys; None: the rows of the order tell
+    order: list[tuple[int, bytes]] | None  # revisions and keys; None: read the order rows
 
 
 class Keyspace:
-    """One state's keys; `revision` is that of the rows."""
+    """The keys of one space; `revision` is the last revision that is on disk."""
 
     def __init__(self, rows: Rows, revision: int) -> None:
         self.rows = rows
         self.revision = revision
         self.memtable = Memtable()
         self.frozen: Memtable | None = None  # complete, and on its way to disk
-        self._neighbours: dict[bytes, bytes] = {}  # their checksums by key
+        self._neighbours: dict[bytes, bytes] = {}  # the checksums of verified long rows, by key
         self.gaps = Gaps()
         self._watched: WatchedFlush | None = None  # only the last one
 
     @property
     def _layers(self) -> list[Memtable]:
-        """What lies over the rows, the oldest first."""
+        """The memtables, the oldest first."""
         return [self.frozen, self.memtable] if self.frozen is not None else [self.memtable]
 
     @property
     def changes(self) -> list[tuple[int, bytes, What]]:
-        """Those since the last flush, in their order."""
+        """The changes in the active memtable, the oldest first."""
         return self.memtable.changes
 
     def put(self, revision: int, key: bytes, value: bytes | None, lease: int = 0) -> None:
@@ -120,7 +123,7 @@ class Keyspace:
             self.memtable, self.frozen = self.frozen, None
 
     def release(self, rows: Rows, revision: int) -> None:
-        """The frozen memtable is on disk, where these rows show it."""
+        """Drop the frozen memtable after its flush, and read from the new rows."""
         self.rows, self.revision, self.frozen = rows, revision, None
         self.gaps, self._watched = Gaps(), None
 
@@ -131,7 +134,7 @@ class Keyspace:
                 what = layer.changes[place][2]
                 if not isinstance(what, tuple):
                     return what
-                break  # it was added to, or is attached to a lease
+                break  # the change is an append, or a put with a lease
         record = self.record(key)
         return record.value if record else None
 
@@ -155,7 +158,7 @@ class Keyspace:
     ) -> Iterator[tuple[bytes, Record]]:
         """Keys from first up to last, without it (None: no end), as they were at that revision.
 
-        For use within one turn: a later change must not come between two steps.
+        The caller must not change any key while it iterates.
         """
         if revision >= LATEST:
             return self._present(first, BEHIND_KEYS if last is None else last, reverse=reverse)
@@ -165,7 +168,7 @@ class Keyspace:
     def scan_past(
         self, first: bytes, last: bytes | None, revision: int, *, reverse: bool
     ) -> Iterator[Found]:
-        """The keys as they were, and with None those that the scan passes: they had no value."""
+        """Yield the keys with their records at that revision; None if a key had no value then."""
         keys_max = FIRST_CHUNK_KEYS
         while True:
             found, low, high = self._chunk(first, last, revision, keys_max, reverse=reverse)
@@ -183,7 +186,7 @@ class Keyspace:
     def _present(
         self, first: bytes, last: bytes, *, reverse: bool
     ) -> Iterator[tuple[bytes, Record]]:
-        """The keys as they are now; many deleted keys in a row become a gap."""
+        """Yield the current keys and records, and note each long run of deleted keys as a gap."""
         edge, passed = last if reverse else first, 0  # where the present run of deleted keys began
         part = self.gaps.skip(first, last, reverse=reverse)
         while part:
@@ -221,7 +224,7 @@ class Keyspace:
             over = next(above, None)
 
     def _changed_keys(self, first: bytes, last: bytes | None, *, reverse: bool) -> Iterator[bytes]:
-        """The keys of a range that lie over the rows, each once."""
+        """Yield each key of a range that a memtable has changed, once."""
         if self.frozen is None:
             return self.memtable.keys(first, last, reverse=reverse)
         layers = [layer.keys(first, last, reverse=reverse) for layer in self._layers]
@@ -249,7 +252,7 @@ class Keyspace:
         yield from self.memtable.transitions(first, last, after, base)
 
     def keys_after(self, revision: int) -> Iterator[bytes] | None:
-        """The keys that were changed after it, None where only the disk knows."""
+        """The keys that changed after that revision; None if it is older than the last flush."""
         if revision < self.revision:
             return None
         return chain.from_iterable(layer.keys_after(revision) for layer in self._layers)
@@ -257,13 +260,13 @@ class Keyspace:
     def _flushed_transitions(
         self, flush: int, first: bytes, last: bytes | None, after: int
     ) -> Iterator[Transition]:
-        """Those of one flush; the work grows with what the caller takes, not with the flush."""
+        """Yield the transitions of one flush; decode further histories only when they are due."""
         _, histories, whole = self._watched_flush(flush, first, last)
         if whole is None:
             order = self._order(flush, first, last, after)
         else:
             order = islice(whole, bisect_right(whole, after, key=itemgetter(0)), None)
-        known: dict[bytes, tuple[int, Record | None]] = {}  # how far the changes of a key are told
+        known: dict[bytes, tuple[int, Record | None]] = {}  # by key: next change's index, record
         for revision, key in order:
             history = histories.get(key) or history_of(self.rows, flush, key)
             if history is None:
@@ -278,7 +281,7 @@ class Keyspace:
                 yield Transition(revision, key, record, before)
 
     def _watched_flush(self, flush: int, first: bytes, last: bytes | None) -> WatchedFlush:
-        """What the last page has decoded, if it was of the same flush and range."""
+        """Return the cache for this flush and range; it replaces the cache of any other."""
         asked = flush, first, last
         if self._watched is None or self._watched.asked != asked:
             some, is_whole = _some(histories_of(self.rows, *asked), NARROW_KEYS)
@@ -303,7 +306,7 @@ class Keyspace:
             yield from _sorted(histories_of(self.rows, flush, first, last), after)
 
     def _at(self, key: bytes, flush: int) -> Record | None:
-        """A key's record after that flush: what it is now, or what the next change has found."""
+        """A key's record after that flush; if a later flush changed the key, its history has it."""
         record = self._record_on_disk(key)
         if record is None or record.modified > flush:
             for later in flushes_after(self.rows, flush):
@@ -321,8 +324,8 @@ class Keyspace:
     def _on_disk(self, first: bytes, last: bytes | None, *, reverse: bool = False) -> Iterator[Row]:
         """The keys of a range, with their records; RecordDamaged if one may be missing.
 
-        A flipped bit in a key puts it elsewhere in the order, and a search that meets it ends
-        beside it. So the rows next to the range must be whole, too.
+        A key with a flipped bit is out of order, and can mislead a search, which then ends next
+        to that key. So this method also verifies the rows on both sides of the range.
         """
         low, high = RECORD + first, BEHIND_RECORDS if last is None else RECORD + last
         before = BEHIND_RECORDS if reverse else b""
@@ -341,7 +344,7 @@ class Keyspace:
                 return
 
     def _check_neighbour(self, key: bytes, raw: bytes) -> None:
-        """Only its key matters, so a long row is checked once while key and checksum stay."""
+        """Verify a row next to a range. Only its key matters, so verify a long row only once."""
         if len(raw) < BLOCK_BYTES:
             check(key, raw)
         elif self._neighbours.get(key) != raw[:CRC_BYTES]:
@@ -353,9 +356,9 @@ class Keyspace:
     def _chunk(
         self, first: bytes, last: bytes | None, revision: int, keys_max: int, *, reverse: bool
     ) -> tuple[dict[bytes, Record | None], bytes, bytes | None]:
-        """The next keys, None for those without a value, and the range that they are all of.
+        """Return the next chunk of records (None: no value), and the range that it covers fully.
 
-        A source that has more of them narrows the range, so that the next ones are read no further.
+        If a source has more keys than fit, the range shrinks, and the later sources read less.
         """
         parts: list[list[KeyHistory]] = []
         for source in self._sources(revision):
@@ -366,21 +369,21 @@ class Keyspace:
             parts.append(part)
         is_past = revision < self.revision
         if is_past:
-            parts.append(parts.pop(0))  # what a key is now counts where no flush has changed it
+            parts.append(parts.pop(0))  # use the record on disk only if no history applies
         found: dict[bytes, Record | None] = {}
         for key, before, changes in chain.from_iterable(parts):
             if key < first or (last is not None and key >= last):
                 continue
             if is_past and key in found:
-                continue  # of several flushes the first one knows what it was
+                continue  # an earlier flush has already given the record
             if is_past and changes and changes[-1][0] <= revision:
-                continue  # it was what this flush has made of it, which the next source tells
+                continue  # a later source has the result of this flush's last change
             record = found.get(key) if before is None else decode_record(key, before)
             found[key] = changed(record, changes, revision) if changes else record
         return found, first, last
 
     def _sources(self, revision: int) -> list[Source]:
-        """What has to be looked at to know the keys at that revision, the records first."""
+        """The sources that a scan at that revision must read, the records on disk first."""
         if revision < self.revision:
             flushes = flushes_after(self.rows, revision)
             return [self._records, *(partial(histories_of, self.rows, end) for end in flushes)]
@@ -389,7 +392,7 @@ class Keyspace:
     def _records(
         self, first: bytes, last: bytes | None, *, reverse: bool = False
     ) -> Iterator[KeyHistory]:
-        """The keys on disk, as if nothing had changed since."""
+        """Yield each record on disk as a history without changes."""
         for key, raw in self._on_disk(first, last, reverse=reverse):
             yield KeyHistory(key, raw, ())
 
@@ -400,7 +403,7 @@ def _sorted(histories: Iterable[KeyHistory], after: int) -> list[tuple[int, byte
 
 
 def _until(history: KeyHistory, revision: int) -> tuple[int, Record | None]:
-    """How many changes were before that revision, and what they had made of the key."""
+    """Return the number of changes before that revision, and the key's record after them."""
     key, raw, changes = history
     place = bisect_left(changes, revision, key=itemgetter(0))
     return place, changed(None if raw is None else decode_record(key, raw), changes[:place])
@@ -415,7 +418,7 @@ def _changes(
 
 
 def _some(histories: Iterator[KeyHistory], keys_max: int) -> tuple[list[KeyHistory], bool]:
-    """The first of them, and whether these are all."""
+    """Take histories up to keys_max or CHUNK_BYTES; also return True if neither was reached."""
     some: list[KeyHistory] = []
     size = 0
     for history in histories:

@@ -9,24 +9,24 @@ from kvorum.storage.keys.rows import Row, Rows
 
 
 class NoRows:
-    """What lies on disk of a space that is new."""
+    """The empty database of a space that has no rows on disk yet."""
 
     def get(self, _: bytes) -> None:
         """There is no value."""
 
     def get_many(self, _: Sequence[bytes]) -> dict[bytes, bytes]:
-        """Nor any of several."""
+        """There are no values."""
         return {}
 
     def between(self, *_: bytes, reverse: bool = False) -> Iterator[Row]:
-        """Nor any row."""
+        """There are no rows."""
         del reverse
         return iter(())
 
     around = between
 
     def keys(self, *_: bytes, reverse: bool = False) -> Iterator[bytes]:
-        """Nor any key."""
+        """There are no keys."""
         del reverse
         return iter(())
 
@@ -59,16 +59,16 @@ class Keyspaces:
 
     @property
     def memtable_bytes(self) -> int:
-        """What their changes weigh."""
+        """The estimated size of all active memtables."""
         return sum(known.memtable.bytes for known in self._known.values())
 
     def empty(self, place: int) -> None:
-        """Nothing is there any more, at once; the next flush removes it from the disk."""
+        """Drop all keys of the space at this place; the next flush removes them from the disk."""
         self._emptied.add(place)
         self._known[place] = Keyspace(NoRows(), 0)
 
     def freeze(self) -> Unflushed:
-        """What was changed so far; further changes go into empty memtables."""
+        """Freeze the memtables and return them for a flush; further changes go into new ones."""
         changes = Unflushed(frozenset(self._emptied), {})
         self._emptied.clear()
         for place, known in self._known.items():
@@ -83,7 +83,7 @@ class Keyspaces:
             known.thaw()
 
     def release(self, rows: Callable[[int], Rows], revision: int) -> None:
-        """What was frozen is on disk, where these rows show it."""
+        """Drop the frozen memtables after their flush, and read from the new rows."""
         self._rows, self._revision = rows, revision
         for place, known in self._known.items():
             if place not in self._emptied:

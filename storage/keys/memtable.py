@@ -1,7 +1,7 @@
-"""The changes since the last flush, in memory: each in its order, and the keys in theirs.
+"""The changes since the last flush, in memory: a list in revision order, and their sorted keys.
 
-A put only appends: what it makes of a key's record is worked out by the flush, or when somebody
-asks. So a put costs as much as it did without revisions.
+A put only appends to the list, which keeps it cheap. A flush or a read computes the key's record
+later. In this file, the "place" of a change is its index in the list.
 """
 
 from bisect import bisect_left, bisect_right, insort
@@ -12,13 +12,13 @@ from operator import itemgetter
 from kvorum.messages.history import Change, Record, Transition, What, bytes_of, changed
 
 CHANGE_OVERHEAD_BYTES = 160
-"""What a change weighs beside its key and its value; empty values must not be free."""
+"""Each change counts this many bytes beside its key and value; empty values must not be free."""
 
 SHORT_MAX = 2_000
 """New keys gather in a short list that is quick to sort; a longer one joins the long list."""
 
 SAMPLE_STEP = 50
-"""Every such key is looked at to find about where the others belong."""
+"""parts() samples one key in this many to choose the boundaries of its parts."""
 
 
 class Memtable:
@@ -43,14 +43,14 @@ class Memtable:
         self.bytes = 0
         self._earlier: dict[int, int] = {}  # the place of the same key's change before
         self._known: dict[bytes, tuple[int, Record | None]] = {}  # records that were asked for
-        self._told: dict[int, Record | None] = {}  # by place: what transitions led to
-        self._copied: dict[bytes, int] = {}  # the place in _told that has a copy of a value
+        self._told: dict[int, Record | None] = {}  # for watches: the record after each place
+        self._copied: dict[bytes, int] = {}  # by key: the place in _told with a copied value
         self._long: list[bytes] = []  # keys in order, as _short
         self._short: list[bytes] = []
-        self._unsorted: list[bytes] = []  # keys that came since somebody looked at the order
+        self._unsorted: list[bytes] = []  # keys that are new since the last _sort()
 
     def put(self, revision: int, key: bytes, what: What) -> None:
-        """One more change."""
+        """Append a change."""
         place = len(self.changes)
         before = self.newest.get(key)
         if before is None:
@@ -62,7 +62,7 @@ class Memtable:
         self.bytes += _size_of(key, what, is_first=before is None)
 
     def undo(self, count: int) -> None:
-        """Take back what was put after the first so many changes."""
+        """Keep the first `count` changes, and undo the others."""
         while len(self.changes) > count:
             _, key, what = self.changes.pop()
             before = self._earlier.pop(len(self.changes), None)
@@ -100,7 +100,7 @@ class Memtable:
         return record
 
     def keys_after(self, revision: int) -> Iterator[bytes]:
-        """The keys that were changed after it, some of them several times."""
+        """The keys that changed after that revision, once for each change."""
         behind = bisect_right(self.changes, revision, key=itemgetter(0))
         return (self.changes[place][1] for place in range(behind, len(self.changes)))
 
@@ -131,9 +131,10 @@ class Memtable:
                     yield Transition(revision, key, record, before)
 
     def _keep_told(self, place: int, record: Record | None) -> None:
-        """Keep the record after that change, for watches that are at other revisions.
+        """Cache the record after that change, for watches that are at other revisions.
 
-        A record shares its value with a put. An append makes a copy, and a key keeps only one.
+        The record of a put shares its value with the change. The record of an append holds a copy
+        of the whole value, so the cache keeps only one such record for each key.
         """
         _, key, what = self.changes[place]
         if record is not None and record.value is not bytes_of(what):
@@ -146,8 +147,7 @@ class Memtable:
     ) -> Record | None:
         """A key's record before the change at that place.
 
-        Mostly the last transition led to it; to work it out from all changes takes long for a key
-        that changes all the time.
+        Usually transitions() has cached it. To replay all changes of a busy key takes long.
         """
         earlier = self._earlier.get(place)
         if earlier is None:
@@ -163,8 +163,8 @@ class Memtable:
     def is_changed(self, first: bytes, last: bytes | None, since: int) -> bool:
         """Whether a key of the range was set or deleted after that revision.
 
-        The range's keys and the later changes are gone through side by side, and the shorter list
-        decides: either one may have a hundred thousand.
+        The loop walks the range's keys and the later changes together, and ends with the shorter
+        list. Either list gives the answer, and either may have a hundred thousand items.
         """
         behind = bisect_right(self.changes, since, key=itemgetter(0))
         later = range(behind, len(self.changes))
@@ -226,7 +226,10 @@ class Memtable:
 
 
 def _size_of(key: bytes, what: What, *, is_first: bool) -> int:
-    """What a change weighs. The first append of a flush makes it write the whole value again."""
+    """The size of a change. If a key's first change is an append, the whole value counts.
+
+    The flush must write that whole value again.
+    """
     if is_first and type(what) is tuple and type(what[1]) is int:
         return CHANGE_OVERHEAD_BYTES + len(key) + what[1]
     return CHANGE_OVERHEAD_BYTES + len(key) + len(bytes_of(what))

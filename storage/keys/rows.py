@@ -5,7 +5,7 @@
     g flush revision      which keys the revisions up to this one changed, in that order
 
 A flush is named by its last revision. A deleted key leaves nothing among the records, and
-compaction deletes whole rows. The rows of the order are only an index for watches.
+compaction deletes whole rows. The order rows (g) are only an index for watches.
 """
 
 from bisect import bisect_right
@@ -37,13 +37,14 @@ REVISION_BYTES = 8
 CRC_BYTES = 4
 
 KEY_BYTES_MAX = 511 - len(HISTORY) - REVISION_BYTES
-"""LMDB's own bound, less what is ours; the KVServer refuses longer keys of clients."""
+"""LMDB's key limit, minus the prefix of a history row; the KVServer refuses longer keys."""
 
 BLOCK_KEYS, BLOCK_BYTES = 32, 65_536
-"""A row of history is closed here: more keys would be read in vain, fewer cost more rows."""
+"""A history row ends at either limit. Larger rows slow down lookups; smaller ones take more
+rows."""
 
 ORDER_CHANGES = 1_000
-"""A row of the order ends with the revision that reaches so many changes."""
+"""An order row ends after this many changes, but never within a revision."""
 
 Row = tuple[bytes, bytes]
 
@@ -55,16 +56,16 @@ class Rows(Protocol):
         """The value, None where there is none."""
 
     def get_many(self, keys: Sequence[bytes]) -> dict[bytes, bytes]:
-        """Those that are there."""
+        """The values of those keys that exist."""
 
     def between(self, first: bytes, last: bytes, *, reverse: bool = False) -> Iterator[Row]:
         """Rows from first up to last, without it, in order or backward."""
 
     def around(self, place: bytes, *, reverse: bool = False) -> Iterator[Row]:
-        """All rows from the one before a place on; backward from the one at it, or behind it."""
+        """Yield rows from the last one below `place`; backward, from the first one not below it."""
 
     def keys(self, first: bytes, last: bytes, *, reverse: bool = False) -> Iterator[bytes]:
-        """The same without their values, which may be long, and need not be read."""
+        """Like between(), but yield only the keys: the values may be long."""
 
 
 class Flushed(NamedTuple):
@@ -108,7 +109,7 @@ def flushed(
         elif raw is not None:
             deleted.append(RECORD + key)
         if readable:
-            last, _ = readable[-1]  # what it led to lies in the record, or in the next history
+            last, _ = readable[-1]  # the record, or the next history, has this change's result
             histories.append(KeyHistory(key, before, (*readable[:-1], (last, None))))
     return Flushed(written, deleted, list(_history_rows(histories, revision)))
 
@@ -127,7 +128,7 @@ def order_rows(memtable: Memtable, flush: int, compacted: int) -> Iterator[Row]:
 
 
 def forgotten(rows: Rows, compacted: int, count: int) -> list[bytes]:
-    """Rows of the past that no read from that revision on needs, at most so many."""
+    """The keys of up to `count` order and history rows that compaction has made obsolete."""
     found = (rows.keys(kind, _name(kind, compacted + 1)) for kind in (ORDER, HISTORY))
     return list(islice(chain.from_iterable(found), count))
 
@@ -159,7 +160,7 @@ def history_of(rows: Rows, flush: int, key: bytes) -> KeyHistory | None:
 
 
 def order_after(rows: Rows, flush: int, revision: int) -> ChangedKeys | None:
-    """The row of the order that has the next revision; None if this flush has no such row."""
+    """The order row that covers `revision` + 1; None if this flush has no such row."""
     for key, raw in rows.between(_name(ORDER, flush, revision + 1), _name(ORDER, flush + 1)):
         check(key, raw)
         found = decode_changed_keys(raw[CRC_BYTES:])
@@ -176,7 +177,7 @@ def weight_of(history: KeyHistory) -> int:
 
 
 def _history_rows(histories: list[KeyHistory], revision: int) -> Iterator[Row]:
-    """Some keys to a row, under the first of them."""
+    """Pack the histories into rows; each row is named by the flush and its first key."""
     head = _name(HISTORY, revision)
     block: list[KeyHistory] = []
     size = 0

@@ -6,7 +6,7 @@ import os
 from kvorum.kv.commands.definition import key_of
 
 RANGED = {"get": "scan", "delete": "delete_range"}
-"""What a verb does with a range."""
+"""The operation that each verb becomes when it gets a range."""
 
 SPELLINGS = {"create": "created", "modify": "modified", "l": "linearizable", "s": "stale"}
 """Our words for etcdctl's choices."""
@@ -21,7 +21,7 @@ def choice_of(word: str) -> str:
 
 
 def make_optional(word: argparse.Action) -> None:
-    """Let a last word be left out; with nargs="?", argparse would refuse it behind an option."""
+    """Make the last positional optional; with nargs="?", argparse refuses it after an option."""
     word.required, word.metavar = False, f"[{word.metavar}]"
 
 

@@ -66,7 +66,7 @@ ETCDCTL_OPTIONS = {
     "keep_lease": ["--ignore-lease"],
     "keep_value": ["--ignore-value"],
 }
-"""What else an option is called."""
+"""The aliases of our options, as etcdctl spells them."""
 
 HINTS = {
     "value": "- reads it from the standard input",
@@ -225,7 +225,7 @@ def request_of(arguments: argparse.Namespace) -> Request[Any]:
 
 
 def _value_of(arguments: argparse.Namespace) -> bytes | None:
-    """The word itself; the standard input if the word is - or, as in etcdctl, left out."""
+    """Return VALUE; read the standard input if VALUE is - or, as in etcdctl, left out."""
     value: bytes | None = arguments.value
     if getattr(arguments, "keep_value", False):
         if value is not None:

@@ -33,7 +33,7 @@ class Tokens:
         return (signature + self._xor_stream(content, signature)).hex()
 
     def use(self, token: str, now_s: float) -> str | None:
-        """The login of a token, whose time begins again; None if it is forged or has expired."""
+        """Return a token's login and restart its idle time; None if it is forged or has expired."""
         try:
             sealed = bytes.fromhex(token)
             login, used_s = self._used.pop(sealed) if sealed in self._used else self._open(sealed)
