@@ -146,6 +146,8 @@ class Watches:
         if machine.revision != self._revision:
             for space, ranges in self._of_space.items():
                 self._wake(list(_concerned(ranges, space, machine, self._revision)))
+            for dropped in self._of_space.keys() - machine.spaces.keys():
+                del self._of_space[dropped]  # all of its reads were woken
             self._revision = machine.revision
         while self._waiting:
             oldest = next(iter(self._waiting))
