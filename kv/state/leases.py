@@ -81,6 +81,10 @@ class Leases:
         """The earliest time at which a lease may end; None if no end is scheduled."""
         return self._ends[0][0] if self._ends else None
 
+    def renew(self, number: int, now_ms: int) -> None:
+        """Give a lease its full time again; ended() moves it in the heap when it gets there."""
+        self._renewed[number] = now_ms
+
     def renew_all(self, now_ms: int) -> None:
         """A new leader gives every lease its full time: clients could not reach one meanwhile."""
         self._all_renewed_ms = now_ms

@@ -285,7 +285,8 @@ class Machine:
         found = self.leases.get(lease)
         if found is None:
             return False
-        self._put_lease(lease, found._replace(renewed_ms=self.sessions.clock_ms))
+        self._leases_before.append((lease, found))
+        self.leases.renew(lease, self.sessions.clock_ms)
         return True
 
     def revoke(self, lease: int) -> bool:
