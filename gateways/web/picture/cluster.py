@@ -194,6 +194,11 @@ class ClusterPicture:
             "said": [worded(message, self.names, self.time_ms) for message in recent],
         }
 
+    def known_messages(self) -> list[Message]:
+        """All that were kept, and the votes that a new leader has told of before its voters."""
+        told = [message for message in self._dialogue.waiting() if message.tag in VOTES]
+        return [*self.votes, *told, *self.messages]
+
     def state(self, name: str, now: int) -> str:
         """Whether a node answers, or why not."""
         news = self.news[name]

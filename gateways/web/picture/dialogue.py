@@ -78,6 +78,12 @@ class Dialogue:
         found, self._whole = sorted(self._whole, key=lambda message: message.at), []
         return found
 
+    def waiting(self) -> list[Message]:
+        """The messages of which only one end has told so far, as if they had arrived at once."""
+        return [
+            _message(half.what, half.time, half.time) for half in self._waiting if half.is_alone
+        ]
+
     def _pop(self, halves: deque[_Half]) -> _Half:
         """Remove the oldest of these equal halves: its other half has come."""
         half = halves.popleft()

@@ -23,7 +23,7 @@ def replay(picture: ClusterPicture, event_id: int | None, now: int) -> dict[str,
         first, last = found[0] - BEFORE_MS, found[0] + AFTER_MS
     said = [
         worded(message, picture.names, picture.time_ms)
-        for message in (*picture.votes, *picture.messages)
+        for message in picture.known_messages()
         if first <= picture.time(message.at) <= last
     ]
     states = [change for change in picture.changes if first <= change["at"] <= last]

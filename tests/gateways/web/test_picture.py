@@ -99,7 +99,9 @@ def test_an_election_is_told_with_its_votes(picture):
     assert said["fields"]["lastLogIndex"] == 9
     again = replay(picture, event.id, now)
     assert again is not None
-    assert (again["steps"], again["states"][0]["role"]) == ([said], "leader")
+    question, vote = again["steps"]  # node3 has not told of its vote yet
+    assert (question, again["states"][0]["role"]) == (said, "leader")
+    assert (vote["from"], vote["reply"]) == ("node3", True)
     assert replay(picture, 99, now) is None
 
     picture.on_live("node2", live(trace=((CLOCK + 40, BECAME, 0, 3, 0, 0, 9, 9),)), now, now)
