@@ -7,9 +7,11 @@ from kvorum.messages.codec import INTEGER_MAX, CodecError
 from kvorum.messages.envelope import hello_in, opened, seal, seal_hello, unseal
 from kvorum.messages.hello import (
     BIRTH_MAX,
+    NODE_IDS,
     TAG,
     LifeStage,
     PeerHello,
+    birth_of,
     decode_hello,
     encode_hello,
 )
@@ -89,3 +91,9 @@ def test_bytes_that_are_no_hello_are_refused(data):
     """Not msgpack, no array, fields missing, another tag."""
     with pytest.raises(CodecError):
         decode_hello(data)
+
+
+def test_only_the_birth_of_a_founder_must_be_looked_up():
+    """The id of a later server holds its birth number."""
+    births = ((1, 77),)
+    assert [birth_of(server, births) for server in (1, 2, 1 + 5 * NODE_IDS)] == [77, None, 5]

@@ -128,6 +128,18 @@ def test_a_leader_removes_the_servers_that_an_operator_does_not_want(leader):
     assert leader.raft.membership == Membership((1,), removed=(2, 3))
 
 
+def test_a_leader_admits_only_the_nodes_that_an_operator_wants(leader):
+    """Node 2 was added, node 3 was removed, and nobody knows node 4."""
+    leader.on_local(Wanted(((2, "two:2"),), (3,)))
+    leader.on_local(Applied(leader.raft.commit_index))
+
+    for server in 4, 3, 2:
+        leader.on_newcomer(server)
+        written(leader)
+
+    assert leader.raft.membership == Membership((1,), learners=(2,))
+
+
 def test_a_refused_proposal_says_why(follower):
     """C1: it is certain that it is not in the log."""
     follower.on_local(Propose(7, b"batch"))
