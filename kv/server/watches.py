@@ -52,19 +52,23 @@ class HeldRead:
     after: int  # as its client has asked
 
 
+InOrder = dict[HeldRead, None]
+"""The order of a set would depend on memory addresses, and a simulated world would not repeat."""
+
+
 class Ranges:
     """The reads that wait for the keys of one space."""
 
     def __init__(self) -> None:
-        self._of_keys: dict[bytes, set[HeldRead]] = {}
-        self._of_ranges: dict[tuple[bytes, bytes], set[HeldRead]] = {}
+        self._of_keys: dict[bytes, InOrder] = {}
+        self._of_ranges: dict[tuple[bytes, bytes], InOrder] = {}
 
     def add(self, held: HeldRead) -> None:
         """Index the read by its key or range."""
         if held.last == held.first + b"\0":
-            self._of_keys.setdefault(held.first, set()).add(held)
+            self._of_keys.setdefault(held.first, {})[held] = None
         else:
-            self._of_ranges.setdefault((held.first, held.last), set()).add(held)
+            self._of_ranges.setdefault((held.first, held.last), {})[held] = None
 
     def remove(self, held: HeldRead) -> None:
         """Remove the read from the index."""
@@ -76,7 +80,7 @@ class Ranges:
     def concerned(self, keys: Iterable[bytes]) -> Iterator[HeldRead]:
         """Yield the reads that watch any of these changed keys."""
         changed = set(keys)
-        for key in changed & self._of_keys.keys():
+        for key in sorted(changed & self._of_keys.keys()):
             yield from self._of_keys[key]
         in_order = sorted(changed) if self._of_ranges else []
         for (first, last), waiting in self._of_ranges.items():
@@ -176,8 +180,8 @@ class Watches:
         self._due += some
 
 
-def _remove(waiting: dict[T, set[HeldRead]], where: T, held: HeldRead) -> None:
-    waiting[where].remove(held)
+def _remove(waiting: dict[T, InOrder], where: T, held: HeldRead) -> None:
+    del waiting[where][held]
     if not waiting[where]:
         del waiting[where]
 

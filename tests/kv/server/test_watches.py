@@ -244,3 +244,12 @@ def test_one_client_does_not_take_all_places(node, writer, monkeypatch):
     writer.do(put("a", "1"))
 
     assert node.says(b"one", asks(3, after=2)) == []
+
+
+def test_equal_watches_are_answered_in_the_order_in_which_they_came(node, writer):
+    """An order by memory addresses made a failed seed pass when it was replayed."""
+    node.says(b"clerk", *map(asks, range(1, 50)))
+
+    replies = writer.do(put("a", ""))
+
+    assert [reply.request_id for _, reply in replies] == list(range(1, 50))
