@@ -36,6 +36,11 @@ def test_a_disk_may_be_full_until_the_faults_end() -> None:
     run("kvorum.verify.simulate", "--nodes", "--seed=901510")
 
 
+def test_a_wrong_state_is_found_though_snapshots_are_slow() -> None:
+    """In this world the third node can compare hashes only if the writes wait for its snapshot."""
+    run("kvorum.verify.simulate", "--nodes", "--seed=921087")
+
+
 def test_every_planted_bug_is_caught(request: pytest.FixtureRequest) -> None:
     """A proof that cannot fail proves nothing."""
     if not request.config.getoption("--mutants"):

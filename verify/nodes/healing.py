@@ -26,7 +26,8 @@ ANOTHER_KEY = b"another"
 """Written while a stored value is wrong; a write to the same key would mend it."""
 
 WRITE_TICKS = 20
-"""Between two such writes: a node that needs one snapshot after the other can answer nobody."""
+"""Between two such writes. Each also waits until all nodes have applied the last one: a node that
+needs one snapshot after the other cannot compare its hash."""
 
 PROBER = 0
 """The number of the clerk that asks each node itself."""
@@ -177,7 +178,8 @@ class NodeHealing:
 
         def is_over() -> bool:
             is_time = self._timeline.now // TICK % WRITE_TICKS == 0
-            if is_time and not nodes.calls.pending:
+            applied = {node.server.machine.applied_index for node in servers.values()}
+            if is_time and len(applied) == 1 and not nodes.calls.pending:
                 self._clerks.pick().ask(Put, ANOTHER_KEY)
             found = servers.get(victim.number)
             return nodes.disks[victim.number].is_given_up or (
