@@ -108,8 +108,10 @@ class Handshake:
     def __init__(self, context: Context, endpoint: str, encryption: Encryption) -> None:
         self._is_encrypted = encryption.covers(endpoint)
         keys = encryption.keys_for(endpoint)
-        self._socket = tcp_dealer(context, endpoint, RECEIVED_BYTES_MAX, keys, is_repeated=False)
-        self._monitor = self._socket.get_monitor_socket(MISMATCH | HUNG_UP)
+        self._socket = tcp_dealer(
+            context, endpoint, RECEIVED_BYTES_MAX, keys, monitored=MISMATCH | HUNG_UP
+        )
+        self._monitor = self._socket.get_monitor_socket()
 
     def fault(self) -> Why | None:
         """Why the handshake failed; None if it has not failed so far."""

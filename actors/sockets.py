@@ -144,14 +144,18 @@ def tcp_dealer(
     message_bytes_max: int,
     keys: CurveKeys | None,
     *,
-    is_repeated: bool = True,
+    monitored: int = 0,
     frames_max: int = _OPTIONS[zmq.SNDHWM],
 ) -> Socket:
-    """Connects to host:port, again and again, and resolves it each time; with keys, encrypted."""
+    """Connects to host:port, again and again, and resolves it each time; with keys, encrypted.
+
+    With `monitored` events it connects only once, and get_monitor_socket() reports them.
+    """
     socket = context.socket(zmq.DEALER)
     _set(socket, _TCP_OPTIONS | {zmq.MAXMSGSIZE: message_bytes_max, zmq.SNDHWM: frames_max})
-    if not is_repeated:
+    if monitored:
         socket.setsockopt(zmq.RECONNECT_IVL, -1)
+        socket.get_monitor_socket(monitored)  # after connect, the handshake might be over already
     if keys:
         socket.setsockopt(zmq.CURVE_SERVERKEY, keys.server)
         socket.setsockopt(zmq.CURVE_PUBLICKEY, keys.public)
