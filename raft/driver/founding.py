@@ -67,6 +67,8 @@ class Founding:
         if self.decided:
             return []  # what this node is now is not durable, what it was is no longer true
         if not hello.is_answer:
+            if (hello.source, hello.birth) not in self._round_before:
+                self._round_before = ()  # it has lost its disk, and would found with other births
             if hello.stage is LifeStage.NEW and hello.births == self.life.births:
                 self.newcomer = server_of(hello.source, Life(*hello[-3:]))
             return [self._hello(hello.source, hello.number, is_answer=True)]
