@@ -63,6 +63,10 @@ from kvorum.raft.state.record import (
     Write,
 )
 
+FULL_TRAILING_BYTES = 262_144
+"""What a full disk keeps of the flushed log. This node may lead next, and a follower that lacks a
+few entries needs them: if its disk is full too, it cannot take a snapshot."""
+
 DISMISS_TICKS = 10
 """Between two steps to remove servers: the last one may not be committed yet."""
 
@@ -86,7 +90,7 @@ class Driver:
         self.senders = Senders(raft)
         self.addresses = Addresses(raft)
         self._space = DiskSpace(is_left=True)
-        self._log_trailing_entries = raft.config.log_trailing_entries
+        self._log_trailing_bytes = raft.config.log_trailing_bytes
         self._has_ticked = False
         self._added: set[int] = set()  # nodes that an operator has added,
         self._learners: set[int] = set()  # those of them that shall not vote,
@@ -258,13 +262,12 @@ class Driver:
         self._turn.to_peers.append(message._replace(group=self.raft.group))
 
     def on_space(self, message: DiskSpace) -> None:
-        """A full disk takes only what makes room; replication, votes and heartbeats go on (O1).
-
-        Its log keeps no entries for servers that may come back: these get a snapshot.
-        """
+        """A full disk takes only what makes room; replication, votes and heartbeats go on (O1)."""
         self._space = message
-        trailing = self._log_trailing_entries if message.is_left else 0
-        self.raft.config = self.raft.config._replace(log_trailing_entries=trailing)
+        trailing = self._log_trailing_bytes
+        if not message.is_left:
+            trailing = min(trailing, FULL_TRAILING_BYTES)
+        self.raft.config = self.raft.config._replace(log_trailing_bytes=trailing)
         self._turn.to_server.append(message)
 
 

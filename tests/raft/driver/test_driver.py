@@ -140,6 +140,21 @@ def test_a_leader_admits_only_the_nodes_that_an_operator_wants(leader):
     assert leader.raft.membership == Membership((1,), learners=(2,))
 
 
+def test_a_full_disk_keeps_the_end_of_its_log(leader):
+    """O1: without it a full follower needed a snapshot, and a new leader could commit nothing."""
+    raft = leader.raft
+    raft.config = raft.config._replace(log_trailing_entries=100)
+    for number in range(10):
+        leader.on_local(Propose(number, bytes(100_000)))
+        written(leader)
+    leader.on_local(DiskSpace(is_left=False))
+
+    leader.on_local(Applied(raft.commit_index))
+    leader.on_local(StateSaved(raft.commit_index))
+
+    assert raft.log.last_index - raft.log.truncated_index == 3
+
+
 def test_a_refused_proposal_says_why(follower):
     """C1: it is certain that it is not in the log."""
     follower.on_local(Propose(7, b"batch"))
