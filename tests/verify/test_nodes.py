@@ -23,7 +23,7 @@ from kvorum.verify.laws.calls import ClientCalls
 from kvorum.verify.nodes import swarm, world
 from kvorum.verify.nodes.store import SimulatedStore, StateDisk
 from kvorum.verify.nodes.world import NodeWorld
-from kvorum.verify.transcript import Transcript
+from kvorum.verify.transcript import TICK, Transcript
 from tests import ROOT
 
 SEEDS_MAX = 100
@@ -63,6 +63,20 @@ def test_a_world_sees_a_result_of_another_time(monkeypatch):
     monkeypatch.setattr(world, "draw_nodes", many_repeated_writes)
 
     assert "result:" in first_failure()
+
+
+def test_a_world_heals_if_a_node_forgets_a_term_that_it_alone_had():
+    """A node campaigned alone, and then got an older copy of its data: no leader can notice it."""
+    worlds = (NodeWorld(seed, Transcript()) for seed in range(SEEDS_MAX))
+    calm = next(each for each in worlds if each.swarm.voters == 3)
+    calm.cluster.heal()
+    calm.timeline.run(300 * TICK)
+    disk = calm.cluster.disks[3]
+    disk.forgotten = disk.log.hard_state._replace(current_term=1000)
+
+    calm.healing.run()
+
+    assert calm.cluster.disks[3].life.stage is LifeStage.NEW
 
 
 def test_a_world_sees_reads_that_do_not_wait(monkeypatch):

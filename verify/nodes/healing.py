@@ -89,6 +89,7 @@ class NodeHealing:
         self._timeline.run(self._settling)
         self._wait("end of the founding", self._nodes.waiting.is_settled)
         self._wait("end of all calls", lambda: not self._nodes.calls.pending)
+        self._give_up_unnoticed_copies()
         self._wait("return of every node", self._are_all_there)
         if operator is not None:
             operator.replace_and_wipe(self._wait)
@@ -119,6 +120,23 @@ class NodeHealing:
             watcher.end()
         self._wait("last mark of a watch", lambda: all(each.is_done for each in self._watchers))
         self._clerks.of_watchers.restart(in_order=True)
+
+    def _give_up_unnoticed_copies(self) -> None:
+        """A node on an older copy must notice it, or catch up with the others.
+
+        After it has caught up, it may still lack a term or entries that no other node has.
+        """
+        disks, servers = self._nodes.disks, self._nodes.servers
+
+        def copies() -> set[int]:
+            return {number for number, disk in disks.items() if disk.is_forgetful}
+
+        def is_over() -> bool:
+            return not copies() or (copies() <= servers.keys() and self._are_equal())
+
+        self._wait("catching up of older copies", is_over)
+        for number in sorted(copies()):
+            servers[number].give_up_unnoticed_copy()
 
     def _are_all_there(self) -> bool:
         return not any(map(self._nodes.waiting.is_absent, self._nodes.disks))

@@ -254,8 +254,7 @@ class SimulatedNode(Process):
             messages = self._through_frames(messages)
         for message in messages:
             if isinstance(message, VOTES) and self.disk.is_forgetful:
-                self.timeline.facts["old copies that nobody could notice"] += 1
-                self._give_up_copy()
+                self.give_up_unnoticed_copy()
             if self.crashes_now():
                 return
             shared.laws.on_send(self.disk.log, [message])
@@ -263,12 +262,17 @@ class SimulatedNode(Process):
             if not shared.is_up(node_of(message.target)) and self.timeline.random.random() < 0.3:
                 core.unreachable(self.driver.raft, message.target)
 
-    def _give_up_copy(self) -> None:
-        """The node will join as a new one.
+    def give_up_unnoticed_copy(self) -> None:
+        """The simulated operator finds that this node runs on an older copy of its data.
 
         Kvorum promises nothing if the node votes before it hears from a leader that knows what it
-        has forgotten. So the simulated operator steps in first.
+        has forgotten. So the operator steps in first.
         """
+        self.timeline.facts["old copies that nobody could notice"] += 1
+        self._give_up_copy()
+
+    def _give_up_copy(self) -> None:
+        """The node will join as a new one."""
         self.disk.is_older = True
         self.crash()
 
