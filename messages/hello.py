@@ -68,7 +68,7 @@ class PeerHello(NamedTuple):
     is_answer: bool
     birth: int
     stage: LifeStage
-    births: Births
+    births: Births  # of its cluster; while it waits, those of its last round
 
 
 def encode_hello(hello: PeerHello) -> bytes:

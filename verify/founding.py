@@ -113,6 +113,8 @@ class WaitingNodes:
     def takes_part(self, number: int) -> bool:
         """Whether this node may start Raft; if not, it starts to ask the others."""
         disk = self._disks[number]
+        known = {each.life.births for each in self._disks.values()} - {()}
+        assert len(known) <= 1, f"founding: nodes know different births: {sorted(known)}"
         if disk.life.stage is LifeStage.FOUNDER:
             self._lost.discard(number)
             _begin_log(disk)

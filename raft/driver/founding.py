@@ -8,6 +8,10 @@ all others, round after round, and only answers to the present round's questions
 - Another node is a founder, and knows this directory: it has forgotten nothing, and is one as well.
 - Another node is a founder, and does not know it: its node was here before, or came too late.
 One round is not enough: a node that answered early may begin, lose its disk, and wait again.
+
+All nodes end up with the same births. A question names the births that its sender is about to
+found with, and a waiting node that has seen other ones starts over before it answers. So it drops
+every answer of a directory that was lost before those births existed.
 """
 
 from collections.abc import Iterable
@@ -37,6 +41,7 @@ class Founding:
         self._random = random
         self._waiting: dict[int, int] = {}  # nodes that said so in this round, and their births
         self._round_before: Births = ()
+        self._started_over_for: Births = ()
         self._number = random.getrandbits(NUMBER_BITS)
         if life.stage is LifeStage.WAITING:
             self._end_rounds()
@@ -67,8 +72,8 @@ class Founding:
         if self.decided:
             return []  # what this node is now is not durable, what it was is no longer true
         if not hello.is_answer:
-            if (hello.source, hello.birth) not in self._round_before:
-                self._round_before = ()  # it has lost its disk, and would found with other births
+            if hello.stage is LifeStage.WAITING:
+                self._start_over_for(hello.births)
             if hello.stage is LifeStage.NEW and hello.births == self.life.births:
                 self.newcomer = server_of(hello.source, Life(*hello[-3:]))
             return [self._hello(hello.source, hello.number, is_answer=True)]
@@ -101,12 +106,22 @@ class Founding:
             if births == self._round_before:
                 self._decide(LifeStage.FOUNDER, births)
                 return
-            self._round_before = births
-            self._waiting = {}
-            self._number = self._random.getrandbits(NUMBER_BITS)
+            self._begin_round(births)
+
+    def _start_over_for(self, births: Births) -> None:
+        """Another node may found with these births: no answer that is older may count here."""
+        if births not in ((), self._round_before, self._started_over_for):
+            self._started_over_for = births
+            self._begin_round(())
+
+    def _begin_round(self, round_before: Births) -> None:
+        self._round_before = round_before
+        self._waiting = {}
+        self._number = self._random.getrandbits(NUMBER_BITS)
 
     def _decide(self, stage: LifeStage, births: Births) -> None:
         self.decided = self.life._replace(stage=stage, births=births)
 
     def _hello(self, target: int, number: int, *, is_answer: bool = False) -> PeerHello:
-        return PeerHello(self._nodes, self._node, target, number, is_answer, *self.life)
+        life = self.life._replace(births=self.life.births or self._round_before)
+        return PeerHello(self._nodes, self._node, target, number, is_answer, *life)

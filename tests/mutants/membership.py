@@ -266,6 +266,15 @@ MUTANTS = (
         "tests/raft/driver/test_founding.py::test_a_node_that_waited_is_asked_again",
     ),
     Mutant(
+        "founders-differ",
+        "K1",
+        "raft/driver/founding.py",
+        "self._begin_round(())",
+        "self._round_before = ()",
+        "Two founders know different directories of a third node, which one of them never hears.",
+        "tests/raft/driver/test_founding.py::test_a_late_answer_of_a_lost_founder_does_not_count",
+    ),
+    Mutant(
         "lost-disk-is-forgiven",
         "K1",
         "raft/driver/founding.py",

@@ -41,11 +41,6 @@ def test_a_wrong_state_is_found_though_snapshots_are_slow() -> None:
     run("kvorum.verify.simulate", "--nodes", "--seed=921087")
 
 
-def test_a_disk_may_be_lost_in_the_last_round_of_the_founding() -> None:
-    """In this world two founders had different lists of births, and a node never came back."""
-    run("kvorum.verify.simulate", "--nodes", "--seed=921151")
-
-
 def test_every_planted_bug_is_caught(request: pytest.FixtureRequest) -> None:
     """A proof that cannot fail proves nothing."""
     if not request.config.getoption("--mutants"):

@@ -259,3 +259,38 @@ def test_a_new_node_knows_who_was_there(meeting, birth, stage):
     decided = meeting.nodes[1].decided
     assert decided is not None
     assert (decided.stage, decided.births) == (stage, births)
+
+
+def test_two_founders_cannot_know_different_directories_of_the_third(meeting):
+    """Node 1 never hears from the new directory of node 3, and would refuse it for ever."""
+    for node in (1, 2, 3):
+        meeting.born(node)
+    for other in (2, 3, 3):
+        meeting.answer(1, other)
+    meeting.born(3)
+    for other in (1, 3, 1):
+        meeting.answer(2, other)
+    meeting.answer(1, 2)
+    meeting.answer(2, 3)
+    meeting.keep()
+
+    meeting.ask(1, 2, 3)
+    meeting.settle()
+    assert {node.life.births for node in meeting.nodes.values()} == {((1, 101), (2, 201), (3, 302))}
+
+
+def test_a_late_answer_of_a_lost_founder_does_not_count(meeting):
+    """Node 3 has since helped node 2 to begin with another directory of node 1."""
+    for node in (1, 2, 3):
+        meeting.born(node)
+    for other in (2, 3, 2, 3):
+        meeting.answer(1, other)
+    meeting.keep()
+    meeting.mail = meeting.nodes[1].on_hello(meeting.nodes[3].questions()[0])
+    meeting.born(1)
+    for other in (1, 3, 1, 3):
+        meeting.answer(2, other)
+
+    meeting.ask(1, 2, 3)
+    meeting.settle()
+    assert {node.life.births for node in meeting.nodes.values()} == {((1, 102), (2, 201), (3, 301))}
