@@ -5,6 +5,8 @@ An export is of one revision. An import puts key by key, so it may end early and
 
 import argparse
 import base64
+import errno
+import fcntl
 import json
 import os
 import stat
@@ -21,6 +23,7 @@ from kvorum.actors.clerk.clerk import Clerk
 from kvorum.actors.clerk.errors import KvorumError
 from kvorum.actors.clerk.shell.operations import add_arguments, given_to
 from kvorum.actors.clerk.shell.output import DONE, as_json, encode_json, fail, say
+from kvorum.actors.cluster_key import sync_directory
 from kvorum.kv.client.dialogues import Pages, count
 from kvorum.kv.commands.definition import key_of
 from kvorum.kv.commands.get import Item
@@ -182,21 +185,29 @@ def replaced_by(file: Path | None) -> Iterator[BinaryIO]:
         return
     file = file.resolve()
     part = file.with_name(file.name + ".part")
-    try:
-        part.unlink(missing_ok=True)
-        with os.fdopen(os.open(part, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as output:
+    with suppress(FileNotFoundError), part.open("r+b") as left:  # by a command that was killed
+        _claim(left, part)
+        part.unlink()
+    with os.fdopen(os.open(part, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as output:
+        _claim(output, part)
+        try:
             yield output
             output.flush()
             os.fsync(output.fileno())
-        part.replace(file)
-        directory = os.open(file.parent, os.O_RDONLY | os.O_DIRECTORY)
-        try:
-            os.fsync(directory)  # else a power cut may take the new name back
-        finally:
-            os.close(directory)
-    except BaseException:
-        part.unlink(missing_ok=True)
-        raise
+            part.replace(file)
+        except BaseException:
+            part.unlink(missing_ok=True)
+            raise
+    sync_directory(file.parent)  # else a power cut may take the new name back
+
+
+def _claim(opened: BinaryIO, part: Path) -> None:
+    """Lock an unfinished file: only the command that holds the lock may rename or remove it."""
+    with suppress(BlockingIOError):
+        fcntl.flock(opened, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        if os.path.samestat(os.fstat(opened.fileno()), part.stat()):
+            return
+    raise OSError(errno.EBUSY, "another command is writing it", str(part))
 
 
 def _size(file: BinaryIO) -> int | None:

@@ -133,3 +133,14 @@ def test_an_interrupted_import_tells_how_far_it_came(run, stdin, monkeypatch):
 def interrupt(*_: object) -> None:
     """What Ctrl-C does."""
     raise KeyboardInterrupt
+
+
+def test_two_commands_do_not_write_one_file(tmp_path):
+    """The first one would give the file's name to what the second one has begun."""
+    file = tmp_path / "backup"
+    (tmp_path / "backup.part").write_bytes(b"of a command that was killed")
+    with transfer.replaced_by(file) as output:
+        output.write(b"complete")
+        with pytest.raises(OSError, match="another command"), transfer.replaced_by(file):
+            pass
+    assert file.read_bytes() == b"complete"
