@@ -6,7 +6,8 @@ import os
 import sys
 import time
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import redirect_stdout, suppress
+from pathlib import Path
 from threading import Thread
 from typing import TYPE_CHECKING
 
@@ -18,7 +19,7 @@ from kvorum.actors.clerk.shell.transfer import progress_bar, replaced_by
 from kvorum.backup.file import BackupFailed, BackupHeader, BackupReader, BackupSummary
 from kvorum.backup.restore import Restore
 from kvorum.backup.take import Backup
-from kvorum.launch.selection import CommandFailed, select
+from kvorum.launch.selection import CommandFailed, select_running
 from kvorum.messages.codec import INTEGER_MAX
 
 if TYPE_CHECKING:
@@ -49,9 +50,13 @@ def back_up(arguments: argparse.Namespace) -> None:
 
         if not bar.disable:  # beside the backup, since it takes a while for a million keys
             Thread(target=find_total, daemon=True).start()
-        with replaced_by(arguments.file) as output:
-            summary = backup.write(output, _teller(bar, task))
-    _say(arguments, "backed up", backup.header, summary, time.monotonic() - began)
+        try:
+            with replaced_by(arguments.file) as output:
+                summary = backup.write(output, _teller(bar, task))
+        except OSError as error:  # also a closed pipe, which is no failure for other verbs
+            raise BackupFailed(f"{arguments.file} is not written: {error.strerror}") from None
+    with redirect_stdout(sys.stderr if _is_standard_output(arguments.file) else sys.stdout):
+        _say(arguments, "backed up", backup.header, summary, time.monotonic() - began)
 
 
 def restore(arguments: argparse.Namespace) -> None:
@@ -98,8 +103,14 @@ def verify(arguments: argparse.Namespace) -> None:
     _say(arguments, "verified", backup.header, backup.summary, time.monotonic() - began)
 
 
+def _is_standard_output(file: Path) -> bool:
+    with suppress(OSError):  # there is no standard output
+        return os.path.samestat(file.stat(), os.fstat(sys.stdout.fileno()))
+    return False
+
+
 def _clerk(arguments: argparse.Namespace) -> Clerk:
-    return Clerk(operator_of(select(arguments).config))
+    return Clerk(operator_of(select_running(arguments).config))
 
 
 def _teller(bar: "Progress", task: "TaskID") -> Callable[[int], None]:
@@ -139,4 +150,4 @@ def _facts(header: BackupHeader, summary: BackupSummary) -> dict[str, object]:
         for name, *rest in summary.spaces
     ]
     totals = {"keys": summary.keys, "leased": summary.leased}
-    return {**header._asdict(), **totals, "spaces": spaces}
+    return {"done": True, **header._asdict(), **totals, "spaces": spaces}

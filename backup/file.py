@@ -125,6 +125,8 @@ class BackupReader:
         """The file must be one in which any place can be read."""
         self._file = file
         self._name = getattr(file, "name", "the file")
+        if not file.seekable():
+            raise BackupFailed(f"{self._name} is a pipe: copy the backup to a file first")
         head = file.read(len(FAMILY + FORMAT))
         if not head.startswith(FAMILY):
             raise BackupFailed(f"{self._name} is not a backup")

@@ -9,8 +9,9 @@ from typing import NamedTuple
 
 from kvorum.actors.cluster_key import FILE, cluster_known_in, make_key, read_key
 from kvorum.actors.config import BASE_PORT, Config, ConfigError, load
+from kvorum.actors.encryption import encryption_of
 from kvorum.actors.known_members import read_known
-from kvorum.actors.status import Answer, is_from, leadership
+from kvorum.actors.status import Answer, ask_all, is_from, leadership
 from kvorum.actors.supervisor_socket import Report, send_command
 from kvorum.launch.child import RUNS, ChildState
 from kvorum.launch.data_directory import LauncherRecord, has_supervisor, read_record
@@ -19,6 +20,7 @@ from kvorum.launch.supervisor import is_local
 
 CONFIG_FILE = Path("config.yaml")
 ANSWER_S = 5.0
+IDENTITY_S = 1.0
 REPORT_INTERVAL_S = 0.05
 
 
@@ -102,6 +104,28 @@ def select(arguments: Namespace, *, as_recorded: bool = True) -> SelectedCluster
     config = load(file, data=data, nodes=nodes, base_port=base_port, **starting)
     config = replace(config, nodes=read_known(data).nodes(config.nodes))
     return SelectedCluster(config, file, nodes, base_port, **starting)
+
+
+def select_existing(arguments: Namespace) -> SelectedCluster:
+    """As select(), but refuse a mistyped --data: it would mean the cluster at the default ports."""
+    cluster = select(arguments)
+    if arguments.data and not (cluster.data / FILE).exists():
+        raise ConfigError(f"there is no {FILE} in {cluster.data}: is --data right?")
+    return cluster
+
+
+def select_running(arguments: Namespace) -> SelectedCluster:
+    """As select_existing(), and refuse if another cluster has its ports: a clerk cannot tell."""
+    cluster = select_existing(arguments)
+    if ours := cluster_known_in(cluster.data):
+        endpoints = endpoints_to_ask(cluster, {})
+        for name, answer in ask_all(endpoints, IDENTITY_S, encryption_of(cluster.config)).items():
+            if answer.status.cluster_id != ours:
+                raise ConfigError(
+                    f"another cluster than that in {cluster.data} answers at {endpoints[name]}:"
+                    " name its directory with --data, or stop it"
+                )
+    return cluster
 
 
 def provide_key(cluster: SelectedCluster) -> None:

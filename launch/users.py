@@ -13,7 +13,7 @@ from kvorum.actors.clerk.arguments import Target, ask_password, operator_of
 from kvorum.actors.clerk.clerk import Clerk
 from kvorum.actors.clerk.errors import KvorumError
 from kvorum.actors.config import ConfigError
-from kvorum.launch.selection import cluster_options, select
+from kvorum.launch.selection import cluster_options, select_running
 from kvorum.messages.access import ADMIN, READ, WRITE, Permission
 from kvorum.recipes.users import KINDS, Users
 
@@ -163,7 +163,7 @@ FAMILIES: dict[str, tuple[str, dict[str, tuple[str, Act, list[Option]]]]] = {
 
 def run(arguments: argparse.Namespace) -> int:
     """Do one action, as the operator of the cluster."""
-    config = select(arguments).config
+    config = select_running(arguments).config
     _, act, _ = FAMILIES[arguments.verb][1][arguments.action]
     try:
         with Clerk(operator_of(config)) as clerk:

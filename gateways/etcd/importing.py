@@ -22,7 +22,7 @@ from kvorum.actors.config import ConfigError
 from kvorum.kv.client import op
 from kvorum.kv.commands.definition import Request
 from kvorum.kv.commands.transaction import put_long
-from kvorum.launch.selection import select
+from kvorum.launch.selection import select_running
 
 PAGE_KEYS = 200
 """The keys in one answer of etcd; each value may have 1.5 MiB."""
@@ -98,7 +98,7 @@ class EtcdReader:
 def run(arguments: argparse.Namespace) -> int:
     """Copy all keys; returns 0 if it is done, 1 if not."""
     began = time.monotonic()
-    config = select(arguments).config
+    config = select_running(arguments).config
     keys = 0
     try:
         etcd = EtcdReader(arguments.endpoint)

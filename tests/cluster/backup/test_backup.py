@@ -92,6 +92,21 @@ def test_a_cluster_with_keys_is_not_overwritten(make_cluster, tmp_path, capsys):
         assert (clerk.get("a"), clerk.get("b")) == (b"old", b"new")
 
 
+def test_a_piped_backup_is_intact_and_goes_to_no_wrong_cluster(make_cluster, tmp_path, capsys):
+    """A mistyped --data, or that of another cluster, leads to the same ports."""
+    cluster, other = make_cluster(1), tmp_path / "other"
+    command = [sys.executable, str(launcher.SELF), "backup", "/dev/stdout"]
+    command += ["--config", str(cluster.config_file(1)), "--data", str(cluster.directory)]
+    (tmp_path / "backup").write_bytes(subprocess.check_output(command, timeout=60))
+    assert run("verify", cluster, tmp_path) == 0
+
+    assert run("restore", cluster, tmp_path, "--force", "--data", str(other)) == 2
+    assert "no cluster.key" in capsys.readouterr().err
+    assert launcher.main(["key", "--data", str(other)]) == 0
+    assert run("restore", cluster, tmp_path, "--force", "--data", str(other)) == 2
+    assert "another cluster" in capsys.readouterr().err
+
+
 def test_a_space_without_history_can_be_left_out(make_cluster, tmp_path, capsys):
     """A backup of it would not be of one revision."""
     cluster = make_cluster(1)
