@@ -1,27 +1,35 @@
 """Make a new cluster from the data of one node, when the majority has lost its data for good."""
 
+import shutil
 from contextlib import closing
 from pathlib import Path
 
 from kvorum.actors.cluster_key import make_key, read_key
 from kvorum.actors.config import ConfigError
+from kvorum.actors.known_members import KnownMembers, read_known, write_known
 from kvorum.actors.node.log_writer import GROUP
 from kvorum.actors.node.member_key import make_member_key
 from kvorum.kv.commands import LEVEL, encode
 from kvorum.kv.commands.compact import RaiseRevision
+from kvorum.kv.commands.members import set_member
 from kvorum.kv.server.flush_control import load_machine
 from kvorum.kv.state.machine import Machine
 from kvorum.kv.state.sessions import SESSION_IDLE_MS
+from kvorum.messages.access import OPERATOR
 from kvorum.messages.codec import INTEGER_MAX, encode_membership
 from kvorum.messages.hello import LifeStage, node_of, server_of
-from kvorum.messages.payload import Execution, Opening, Payload, encode_payload
+from kvorum.messages.history import RecordDamaged
+from kvorum.messages.payload import Opening, Payload, TooNew, UserExecution, encode_payload
 from kvorum.messages.peer import COMMAND, MEMBERSHIP, Entry, Membership
 from kvorum.raft.membership import found_in
 from kvorum.storage.boot import Booted, load_saved
 from kvorum.storage.environment import (
+    REBUILD,
+    DiskFailed,
     Identity,
     Opened,
     OutOfSpace,
+    ReadFailed,
     StorageRefused,
     copy_node,
     open_node,
@@ -32,6 +40,8 @@ from kvorum.storage.state import StateStore
 
 REVISIONS_SKIPPED = 10**9
 """The lost nodes may have made revisions that this one does not know, and clients saw them."""
+
+INSTEAD = "rescue another node, or restore a backup"
 
 SESSION = 1
 """Any number: the session of the one write that a rescue makes."""
@@ -46,13 +56,22 @@ def copy_as_new_cluster(data: Path, name: str, node: int, into: Path | None) -> 
     try:
         opened = open_node(data / name, Identity(key.cluster, node), make_member_key)
         with closing(opened):
-            if opened.member.life.stage is LifeStage.WAITING:
+            stage = opened.member.life.stage
+            if stage is LifeStage.WAITING or (end := _end_of(_saved(opened))) == (0, 0):
                 raise ConfigError(f"{name} has no data in {data}")
             if into is not None:
-                _copy(opened, name, node, into)
-            return _end_of(load_saved(LogStore(opened.log), StateStore(opened.state), GROUP))
-    except (StorageRefused, OutOfSpace) as error:
-        raise ConfigError(str(error)) from None
+                _copy(opened, name, node, into, read_known(data))
+            return end
+    except (StorageRefused, OutOfSpace, DiskFailed, TooNew) as error:
+        raise ConfigError(str(error).replace(REBUILD, INSTEAD)) from None
+    except (RecordDamaged, ReadFailed) as error:
+        raise ConfigError(
+            f"{data / name} cannot be copied: {error}. If it is damaged, {INSTEAD}"
+        ) from None
+
+
+def _saved(opened: Opened) -> Booted:
+    return load_saved(LogStore(opened.log), StateStore(opened.state), GROUP)
 
 
 def _end_of(saved: Booted) -> tuple[int, int]:
@@ -62,7 +81,7 @@ def _end_of(saved: Booted) -> tuple[int, int]:
     return base.last_included_index + len(entries), term
 
 
-def _copy(opened: Opened, name: str, node: int, into: Path) -> None:
+def _copy(opened: Opened, name: str, node: int, into: Path, known: KnownMembers) -> None:
     """Copy it under another name first, so that half a copy is never started.
 
     The new name is durable at the end: else a power cut could hide what the new cluster wrote.
@@ -71,10 +90,15 @@ def _copy(opened: Opened, name: str, node: int, into: Path) -> None:
     if unfinished.exists():  # it may be anything: only its owner can tell
         raise ConfigError(f"{unfinished} is left of an interrupted rescue: remove it")
     unfinished.mkdir(mode=0o700, parents=True)
-    identity = Identity(make_key(unfinished).cluster, node)
-    copy_node(opened, unfinished / name, identity, make_member_key)
-    with closing(open_node(unfinished / name, identity)) as copy:
-        _begin_anew(copy, server_of(node, copy.member.life))
+    try:
+        identity = Identity(make_key(unfinished).cluster, node)
+        write_known(unfinished, known._replace(cluster_id=identity.cluster))
+        copy_node(opened, unfinished / name, identity, make_member_key)
+        with closing(open_node(unfinished / name, identity)) as copy:
+            _begin_anew(copy, server_of(node, copy.member.life))
+    except BaseException:
+        shutil.rmtree(unfinished)
+        raise
     sync_directory(unfinished)
     unfinished.rename(into)
     sync_directory(into.parent)
@@ -92,8 +116,7 @@ def _begin_anew(copy: Opened, server: int) -> None:
     _, members = found_in(base, entries)[-1]
     learners = tuple(sorted(at for at in members.servers() if node_of(at) != node_of(server)))
     alone = Membership((server,), learners=learners)
-    revision = load_machine(Machine, state, base).revision + REVISIONS_SKIPPED
-    write = Execution(SESSION, 1, 1, (encode(RaiseRevision(revision)),))
+    write = _first_write(state, saved, node_of(server))
     payload = Payload(LEVEL, SESSION_IDLE_MS + 1, 0, (Opening(SESSION, INTEGER_MAX), write))
     term, (last_index, _) = hard_state.current_term, _end_of(saved)
     added = (
@@ -102,3 +125,17 @@ def _begin_anew(copy: Opened, server: int) -> None:
     )
     committed = hard_state._replace(commit_index=last_index + len(added))
     log.write(GROUP, committed, None, last_index + 1, added)
+
+
+def _first_write(state: StateStore, saved: Booted, node: int) -> UserExecution:
+    """Raise the revision, and let a learner vote; as the operator, since access may be limited.
+
+    The log is applied in memory first: a restore or a rescue in it may have raised the revision.
+    """
+    machine = load_machine(Machine, state, saved.base)
+    for entry in saved.entries[machine.applied_index - saved.base.last_included_index :]:
+        machine.apply(machine.applied_index + 1, entry)
+    operations = [encode(RaiseRevision(machine.revision + REVISIONS_SKIPPED))]
+    if wanted := machine.members.get(node):
+        operations.append(encode(set_member(node, wanted.name, wanted.client, wanted.peer).command))
+    return UserExecution(OPERATOR, SESSION, 1, 1, tuple(operations))

@@ -4,10 +4,9 @@ import argparse
 from dataclasses import replace
 from pathlib import Path
 
-from kvorum.actors.cluster_key import client_port_keys, read_key
+from kvorum.actors.cluster_key import FILE, client_port_keys, read_key
 from kvorum.actors.config import ConfigError, NodeAddress
 from kvorum.actors.encryption import encryption_of
-from kvorum.actors.known_members import read_known, write_known
 from kvorum.actors.node.rescue import copy_as_new_cluster
 from kvorum.actors.status import ask_all, leadership
 from kvorum.launch.members.commands import say
@@ -32,8 +31,6 @@ def rescue(arguments: argparse.Namespace) -> int:
             " nodes acknowledged after that will be missing: rescue the node whose log ends in the"
             " latest term, and there at the highest index. Say --yes to go on"
         )
-    known = read_known(data)  # this node may be one that the configuration does not have
-    write_known(into, known._replace(cluster_id=read_key(into).cluster))
     options = cluster._replace(config=replace(cluster.config, data_directory=into)).arguments()
     public_key = client_port_keys(read_key(into)).public.hex()
     sentences = (
@@ -52,5 +49,7 @@ def _check(cluster: SelectedCluster, node: NodeAddress, into: Path) -> None:
         raise ConfigError(f"{leader} leads: this cluster has its majority, and needs no rescue")
     if not (cluster.data / node.name).exists():
         raise ConfigError(f"{node.name} has no data in {cluster.data}")
+    if not (cluster.data / FILE).exists():
+        raise ConfigError(f"there is no {FILE} in {cluster.data}: put the old cluster's key back")
     if into.exists():
         raise ConfigError(f"{into} is there already: say --into another directory")
