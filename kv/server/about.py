@@ -174,9 +174,9 @@ def _reason(about: About, machine: Machine) -> str:
     It does not stop by itself: until the others are a majority without it, they still need it.
     """
     wanted = machine.members.get(about.node, FOUNDER)
-    if wanted is None:
-        return REMOVED
     voters, outgoing, learners, *_ = machine.membership
+    if wanted is None:
+        return "" if voters == (about.server,) else REMOVED  # the last voter has the only data
     is_settled = about.server in voters and about.server in (outgoing or voters)
     is_learner = about.server in learners and not wanted.votes
     return "" if is_settled or is_learner else JOINING
