@@ -126,7 +126,7 @@ def main(argv: Sequence[str] | None = None) -> int:
     """Run a command line; returns 0 if it is done, 1 if not, 2 if it was refused."""
     arguments = argparse.Namespace(json=False)
     try:
-        _parser().parse_args(argv, arguments)
+        _parse(sys.argv[1:] if argv is None else argv, arguments)
         run: Verb = arguments.run
         return run(arguments)
     except ConfigError as error:
@@ -437,6 +437,16 @@ def _fail(arguments: argparse.Namespace, sentence: str, code: int) -> int:
         members.say(sentence, None, is_done=False, as_json=True)
     print(f"kvorum: {sentence}", file=sys.stderr)
     return code
+
+
+def _parse(words: Sequence[str], arguments: argparse.Namespace) -> None:
+    try:
+        _parser().parse_args(words, arguments)
+    except SystemExit as ended:
+        if ended.code and "--json" in words:
+            sentence = "the command line is invalid: standard error says why"
+            members.say(sentence, None, is_done=False, as_json=True)
+        raise
 
 
 def _parser() -> argparse.ArgumentParser:

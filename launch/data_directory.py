@@ -6,16 +6,20 @@ import os
 import shutil
 import tempfile
 import time
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import NamedTuple
 
 from kvorum.actors import cluster_key, known_members
-from kvorum.actors.config import DAMAGED, OLDER
+from kvorum.actors.config import DAMAGED, OLDER, ConfigError
 
 RECORD = "launcher.json"
 LOCK = "launcher.lock"
 SOCKET = "launcher.ipc"
+
+NODE_FILES = {"member", "member.key", "creating", "log", "state"}
+"""What a node makes in its directory (storage/environment.py)."""
 
 SOCKET_PATH_MAX = 100
 """A socket's path has at most 107 bytes; if this one is longer, a temporary directory has it."""
@@ -48,6 +52,21 @@ def become_supervisor(data: Path) -> bool:
             return False
         time.sleep(0.01)
     return True
+
+
+@contextmanager
+def changing_members(data: Path) -> Iterator[None]:
+    """Refuse a second change meanwhile: each would count on the node that the other one takes."""
+    if not os.access(data, os.R_OK):  # the command runs apart from the nodes
+        yield
+        return
+    lock = os.open(data, os.O_RDONLY)
+    try:
+        if not _lock(lock, fcntl.LOCK_EX):
+            raise ConfigError("another command is changing the members: wait for it, or end it")
+        yield
+    finally:
+        os.close(lock)
 
 
 def has_supervisor(data: Path) -> bool:
@@ -107,7 +126,15 @@ def files_of_cluster(data: Path, names: Iterable[str]) -> list[Path]:
     files = [data / f"{name}{older}" for name in names for older in ("", OLDER, DAMAGED)]
     files += [data / f"{name}.log{old}" for name in (*names, "launcher") for old in ("", ".1")]
     files += [data / name for name in (RECORD, SOCKET, LOCK, known_members.FILE, cluster_key.FILE)]
-    return [path for path in files if path.exists()]
+    return [path for path in files if path.exists() and not _is_foreign(path)]
+
+
+def _is_foreign(path: Path) -> bool:
+    """Whether this is a directory with other files, which no node has taken as its own."""
+    member = path / "member"
+    if not path.is_dir() or (member.exists() and member.stat().st_size):
+        return False
+    return any(file.name not in NODE_FILES for file in path.iterdir())
 
 
 def remove(data: Path, paths: Iterable[Path]) -> None:

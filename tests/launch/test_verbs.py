@@ -330,6 +330,21 @@ def test_wipe_needs_a_confirmation(sandbox, capsys):
     assert capsys.readouterr().err == f"kvorum: no log of anybody is in {sandbox.data}\n"
 
 
+def test_wipe_keeps_a_foreign_directory_with_the_name_of_a_node(sandbox):
+    """The node has refused it, and left only its empty lock there."""
+    (sandbox.data / "node1/photos").mkdir(parents=True)
+    (sandbox.data / "node1/member").touch()
+    assert sandbox.run("wipe", "--yes", "--base-port", str(sandbox.base_port)) == 0
+    assert (sandbox.data / "node1/photos").exists()
+
+
+def test_an_invalid_command_line_is_an_object_too(sandbox, capsys):
+    """A program that says --json parses the output of every failure."""
+    with pytest.raises(SystemExit):
+        sandbox.run("move", "--json")
+    assert json.loads(capsys.readouterr().out)["done"] is False
+
+
 def test_up_without_a_terminal_prints_lines_until_ctrl_c(sandbox):
     """Ctrl-C stops all nodes, and the exit code is 0."""
     process = sandbox.spawn("up", *sandbox.up_arguments)
