@@ -69,6 +69,7 @@ class Supervisor:
         self._config = config
         self._known_members = read_known(config.data_directory)
         self._members_at = 0  # the applied index of the state that told of them
+        self._learners: set[int] = set()
         self._command = command
         self.children = {
             node.name: self._child(node.name) for node in config.nodes if is_local(node.host)
@@ -187,6 +188,7 @@ class Supervisor:
         if applied_index < self._members_at:
             return
         self._members_at = applied_index
+        self._learners = {member.node for member in members if member.kind != "voter"}
         known = self._known_members.learn(members, self._config.nodes)
         if known != self._known_members:
             write_known(self._config.data_directory, known)  # the nodes' processes read it
@@ -272,7 +274,8 @@ class Supervisor:
             self._give_up(REFUSED_CODE, reason)
         elif now >= self._goal_due_at:
             states = ", ".join(
-                f"{child.name} {child.state.value}" for child in self.children.values()
+                f"{child.name} {child.state.value}" + f" ({child.reason})" * bool(child.reason)
+                for child in self.children.values()
             )
             why = "; ".join(sorted(self._reasons)) or states
             self._give_up(1, f"no write was taken in time: {why}")
@@ -317,7 +320,8 @@ class Supervisor:
         """Why this cluster will never serve; empty if it may."""
         refused = [child for child in self.children.values() if child.state is ChildState.REFUSED]
         able = len(self._config.nodes) - len(refused)
-        is_enough = able >= self._majority() and len(refused) < len(self.children)
+        may_lead = able >= self._majority() or self._known_members.present  # these may be learners
+        is_enough = may_lead and len(refused) < len(self.children)
         if not refused or (is_enough and not self._cannot_be_founded()):
             return ""
         return "; ".join(f"{child.name} refused to start: {child.reason}" for child in refused)
@@ -345,7 +349,7 @@ class Supervisor:
         self.request_stop()
 
     def _majority(self) -> int:
-        return len(self._config.nodes) // 2 + 1
+        return sum(node.node_id not in self._learners for node in self._config.nodes) // 2 + 1
 
     def _log_event(self, event: str) -> None:
         if event:

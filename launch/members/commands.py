@@ -5,22 +5,26 @@ import json
 import sys
 from collections.abc import Callable
 from functools import partial
+from pathlib import Path
 from typing import NamedTuple
 
 from kvorum.actors.clerk.arguments import operator_of
 from kvorum.actors.clerk.clerk import Clerk
-from kvorum.actors.config import DAMAGED, LAG_MAX, ConfigError, NodeAddress, read_node
+from kvorum.actors.clerk.errors import Unavailable
+from kvorum.actors.config import DAMAGED, LAG_MAX, ConfigError, NodeAddress, is_loopback, read_node
 from kvorum.actors.supervisor_socket import Report
-from kvorum.launch.data_directory import has_running_node, has_supervisor
+from kvorum.launch.data_directory import changing_members, has_running_node, has_supervisor
 from kvorum.launch.members import risks
 from kvorum.launch.members.catching_up import CatchingUp
 from kvorum.launch.members.present import MembersPoller, PresentMembers
 from kvorum.launch.selection import (
+    CommandFailed,
     SelectedCluster,
     ask_supervisor,
     reports_about,
     reports_by_node,
     select,
+    select_existing,
 )
 from kvorum.launch.supervisor import is_local
 from kvorum.launch.throwaway import is_free
@@ -159,8 +163,8 @@ def add(change: MemberChange, arguments: argparse.Namespace) -> Outcome:
 def promote(change: MemberChange, arguments: argparse.Namespace) -> Outcome:
     """Let a learner vote."""
     node = change.node(arguments.node)
-    if change.present.kind(node.node_id) not in {"learner", "joining"}:
-        raise ConfigError(f"{node.name} is no learner: see `members`")
+    if change.present.kind(node.node_id) in {"", "removed"}:
+        raise ConfigError(f"{node.name} is no member: `add` it")
     return _let_vote(change, node)
 
 
@@ -197,22 +201,20 @@ def rebuild(change: MemberChange, arguments: argparse.Namespace) -> Outcome:
     cluster, node = change.cluster, change.node(arguments.node)
     kind, data = change.present.kind(node.node_id), cluster.data / node.name
     aside = data.with_name(f"{node.name}{DAMAGED}")
-    if aside.exists():
-        raise ConfigError(f"{aside} is left of the last time: take that away first")
+    was_interrupted = aside.exists() and node.node_id in change.present.waiting
     _check_rebuild(change, node)
+    if data.exists() and not was_interrupted:
+        _set_aside(cluster, node.name, aside)
+    elif not aside.exists():
+        _stop(cluster, node.name)  # its process may have outlived its directory
+    kept = f"; what it had is in {aside}" * aside.exists()
     if not has_supervisor(cluster.data):
-        if has_running_node(cluster.data, node.name):
-            raise ConfigError(f"{node.name} runs without a supervisor: stop it first")
-        data.rename(aside)
-        return False, f"start {node.name}, and it begins anew; what it had is in {aside}", node
-    if not _has_done(cluster, "stop", node.name, lambda now: now["state"] == "stopped"):
-        return False, f"{node.name} does not stop: see `logs {node.name}`", node
-    if data.exists():
-        data.rename(aside)
+        return False, f"start {node.name}, and it begins anew{kept}", node
     if not _has_done(cluster, "start", node.name, lambda now: bool(now["answers"])):
         return False, f"{node.name} does not start: see `logs {node.name}`", node
+    change.poller.forget_answers()
     is_done, sentence, _ = _take_in(change, node) if kind == "learner" else _let_vote(change, node)
-    return is_done, f"{sentence}; what it had is in {aside}", node
+    return is_done, sentence + kept, node
 
 
 def transfer(change: MemberChange, arguments: argparse.Namespace) -> Outcome:
@@ -237,6 +239,7 @@ def move(change: MemberChange, arguments: argparse.Namespace) -> Outcome:
     if kind in {"", "removed"}:
         raise ConfigError(f"{node.name} is no member: `add` it")
     there = _moved(node, arguments.address)
+    _check_host(change.present, there)
     _check_ports(change.present, there, node)
     change.check(partial(risks.of_restart, number=node.node_id, name=node.name))
     change.belongs(there, votes=kind != "learner")
@@ -296,10 +299,16 @@ def add_options(parser: argparse.ArgumentParser, name: str) -> None:
 
 def run(arguments: argparse.Namespace) -> int:
     """Run one of VERBS; returns 0 if it is done, 1 if not, or not yet."""
-    cluster = select(arguments)
-    with MembersPoller(cluster) as poller:
+    cluster = select_existing(arguments)
+    with changing_members(cluster.data), MembersPoller(cluster) as poller:
         change = MemberChange(cluster, poller, force=getattr(arguments, "force", False))
-        is_done, sentence, node = VERBS[arguments.verb][1](change, arguments)
+        try:
+            is_done, sentence, node = VERBS[arguments.verb][1](change, arguments)
+        except Unavailable:
+            raise CommandFailed(
+                "no leader answered in time, and even --force needs one: start a majority of the"
+                " voters and run this again. If they are lost for good, `rescue` a node"
+            ) from None
     say(sentence, node, is_done=is_done, as_json=arguments.json)
     return 0 if is_done else 1
 
@@ -326,7 +335,22 @@ def _check_rebuild(change: MemberChange, node: NodeAddress) -> None:
             f"without the data of {node.name} the majority is lost for good: `add` nodes until"
             " three vote. If that data is damaged, `rescue` another node, or `restore` a backup"
         )
-    change.check(partial(risks.of_restart, number=node.node_id, name=node.name))
+    change.check(partial(risks.of_rebuild, number=node.node_id, name=node.name))
+
+
+def _set_aside(cluster: SelectedCluster, name: str, aside: Path) -> None:
+    if aside.exists():
+        raise ConfigError(f"{aside} is left of the last time: take that away first")
+    _stop(cluster, name)
+    (cluster.data / name).rename(aside)
+
+
+def _stop(cluster: SelectedCluster, name: str) -> None:
+    if has_supervisor(cluster.data):
+        if not _has_done(cluster, "stop", name, lambda now: now["state"] == "stopped"):
+            raise CommandFailed(f"{name} does not stop: see `logs {name}`")
+    elif has_running_node(cluster.data, name):
+        raise ConfigError(f"{name} runs without a supervisor: stop it first")
 
 
 def _has_done(
@@ -393,7 +417,8 @@ def _remove(change: MemberChange, name: str) -> Outcome:
 
 def _number(change: MemberChange, name: str) -> int:
     """The id of a member; one that no configuration here names has only that."""
-    if name.isdecimal() and int(name) in change.present.listed:
+    is_name = any(node.name == name for node in change.present.nodes.values())
+    if not is_name and name.isdecimal() and int(name) in change.present.listed:
         return int(name)
     return change.node(name).node_id
 
@@ -403,7 +428,10 @@ def _node_to_add(change: MemberChange, name: str) -> NodeAddress:
     present, data = change.present, change.cluster.data
     node = next((node for node in present.nodes.values() if node.name == name), None)
     if node is None:
-        return _new_node(change, name)
+        node = _new_node(change, name)
+        if any((data / name).glob("*")):
+            raise ConfigError(f"{data / name} is not empty: take it away, or choose another name")
+    _check_host(present, node)
     if present.kind(node.node_id) == "removed" and is_local(node.host) and (data / name).exists():
         raise ConfigError(
             f"{data / name} has what {name} knew before it was removed: take that away first"
@@ -432,6 +460,20 @@ def _new_node(change: MemberChange, name: str) -> NodeAddress:
     number = max(*nodes, *change.present.listed) + 1
     values = {"name": name, "id": number, "host": host}
     return read_node("the new node", values | {"client_port": ports[0], "peer_port": ports[1]})
+
+
+def _check_host(present: PresentMembers, node: NodeAddress) -> None:
+    """Refuse to mix loopback addresses with those of other machines."""
+    for number, other in present.nodes.items():
+        if present.kind(number) in {"", "removed"}:
+            continue
+        pairs = [(other, node)] if number == node.node_id else [(other, node), (node, other)]
+        for near, far in pairs:
+            if is_loopback(near.host) and not is_local(far.host):
+                raise ConfigError(
+                    f"a node on {far.host} could not reach {near.name} at {near.client}: on several"
+                    " machines, every node needs an address in the network; `move` gives it one"
+                )
 
 
 def _check_ports(present: PresentMembers, there: NodeAddress, before: NodeAddress) -> None:

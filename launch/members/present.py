@@ -11,6 +11,7 @@ from kvorum.actors.known_members import latest_members, read_known, write_known
 from kvorum.actors.status import Answer, StatusPoller, is_from, leadership
 from kvorum.launch.selection import SelectedCluster
 from kvorum.messages.client import ListedMember, Status
+from kvorum.messages.hello import LifeStage
 
 TURN_S = 0.1
 ANSWER_S = 1.0
@@ -35,8 +36,17 @@ class PresentMembers(NamedTuple):
     @property
     def taking_part(self) -> set[int]:
         """The nodes that answer, without those that have lost their data or are cut off."""
-        able = {node: status for node, status in self.statuses.items() if not status.reason}
-        return {node for node, status in able.items() if status.leader or not self.leader}
+        led = {node for node, status in self.statuses.items() if status.leader or not self.leader}
+        return led - self.waiting
+
+    @property
+    def waiting(self) -> set[int]:
+        """The nodes that answer and do not take part, mostly because they have no data yet."""
+        return {
+            node
+            for node, status in self.statuses.items()
+            if status.reason or status.role in {LifeStage.WAITING, LifeStage.NEW}
+        }
 
     @property
     def leader(self) -> int:
@@ -84,6 +94,11 @@ class MembersPoller:
             if members and members <= present.statuses.keys():
                 return present
         return self.turn()
+
+    def forget_answers(self) -> None:
+        """Ask anew: the last answer of a process that has ended would still count for a while."""
+        self._poller.find({})
+        self._poller.find(self._endpoints())
 
     def remember(self) -> None:
         """Note what is known now, as a supervisor would that runs here."""

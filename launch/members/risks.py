@@ -47,3 +47,11 @@ def of_restart(present: PresentMembers, number: int, name: str) -> str:
         f"while {name} restarts only {len(answering)} of {len(voters)} voters answer, which is no"
         " majority: start the others first, or say --force to let clients wait meanwhile"
     )
+
+
+def of_rebuild(present: PresentMembers, number: int, name: str) -> str:
+    """Only a majority of the others can let an empty node vote again."""
+    return of_restart(present, number, name) and (
+        f"too few voters answer to go on without {name}, and if the others do not come back with"
+        " their data, the majority is lost for good: start them first, or say --force to risk that"
+    )

@@ -11,6 +11,7 @@ import pytest
 import yaml
 
 from kvorum import Clerk, Compacted, launcher
+from kvorum.kv.commands.compact import raise_revision
 from kvorum.verify.real import turnover
 from kvorum.verify.real.turnover import TurnoverLoad
 from tests.cluster.harness.cluster import until
@@ -82,6 +83,7 @@ def test_a_cluster_grows_and_shrinks_under_load(own):
     assert "its own place" in own.run("replace", "node2", "node2", code=2)
     assert "cannot lead" in own.run("transfer", "node3", code=2)
     assert own.run("promote", "node3") == "node3 belongs to the cluster\n"
+    assert own.run("promote", "node3") == "node3 belongs to the cluster\n"  # as after Ctrl-C
     assert own.run("transfer", "node3") == "node3 leads\n"
     assert own.members() == {"node1": "voter", "node2": "voter", "node3": "leader"}
     taken = f"127.0.0.1:{own.base_port + 3}"
@@ -116,6 +118,30 @@ def test_a_node_that_missed_an_addition_follows_the_new_leader(own):
 
     (own.directory / "data/members.json").unlink()  # as on a machine that has lost its disk
     assert "node3 belongs to the cluster" in own.run("rebuild", "node3")
+
+
+def test_a_rebuild_ends_when_the_node_takes_part(own):
+    """The last answer of its old process does not count; an interrupted rebuild goes on."""
+    own.configure(1, 2, 3)
+    own.run("up", "--detach")
+    own.run("transfer", "node1")
+
+    own.run("rebuild", "node2")
+
+    node2 = json.loads(own.run("status", "--json"))["nodes"][1]
+    assert node2["applied"] and not node2["reason"]
+    own.run("stop", "node3")
+    (own.directory / "data/node3").rename(own.directory / "data/node3.damaged")
+    assert "node3 belongs to the cluster" in own.run("rebuild", "node3")
+
+
+def test_a_name_counts_before_an_id(own):
+    """The node that is called 1 has id 2."""
+    own.configure(1)
+    own.run("up", "--detach")
+    own.run("add", "1", "--learner")
+    own.run("remove", "1")
+    assert own.members() == {"node1": "leader"}
 
 
 def test_reject_unhealthy_add(own):
@@ -167,3 +193,40 @@ def test_one_of_three_nodes_is_left_and_rescued(own):
             clerk.get("a", revision=seen)
         own.wait_for_voters(3, *rescued)
         own.run("down", *rescued)
+
+
+def test_a_rescue_raises_the_last_revision_of_the_log(own):
+    """Also if access is limited, and the state on disk is far behind, as after a restore."""
+    own.configure(1)
+    own.run("up", "--detach")
+    own.run("user", "add", "shop", "--key", "shop.key")
+    own.run("access", "limit")
+    with Clerk(own.directory / "config.yaml") as clerk:
+        clerk.call(raise_revision(5 * 10**9))
+    own.run("crash", "node1")
+    own.run("down")
+
+    own.run("rescue", "node1", "--yes")
+
+    shutil.rmtree(own.directory / "data")
+    (own.directory / "data-rescued").rename(own.directory / "data")
+    own.run("up", "--detach")
+    assert json.loads(own.run("backup", "file", "--json"))["revision"] == 6 * 10**9
+
+
+def test_a_rescue_of_damaged_data_says_so_and_leaves_nothing(own):
+    """It does not advise `rebuild`: no majority could give the data back."""
+    own.configure(1)
+    own.run("up", "--detach")
+    with Clerk(own.directory / "config.yaml") as clerk:
+        clerk.put("a", "intact")
+        own.run("restart", "node1")
+        clerk.append("a", "!")
+    own.run("crash", "node1")
+    own.run("down")
+    state = own.directory / "data/node1/state/data.mdb"
+    state.write_bytes(state.read_bytes().replace(b"intact", b"broken"))
+
+    assert "rescue another node" in own.run("rescue", "node1", "--yes", code=2)
+
+    assert list(own.directory.glob("data-*")) == []

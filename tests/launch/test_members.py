@@ -10,6 +10,8 @@ from kvorum.actors.cluster_key import make_key
 from kvorum.actors.config import ConfigError, NodeAddress, nodes_at
 from kvorum.actors.known_members import KnownMembers, read_known, write_known
 from kvorum.actors.status import Answer, Leadership
+from kvorum.kv.server.about import JOINING
+from kvorum.launch.data_directory import changing_members
 from kvorum.launch.members import risks
 from kvorum.launch.members.present import MembersPoller, PresentMembers
 from kvorum.launch.screen import NodeView, View, as_json, headline
@@ -109,6 +111,30 @@ def test_a_supervisor_follows_the_members(sandbox, capsys):
     assert [path.name for path in sandbox.data.iterdir()] == ["told.json"]
 
 
+def test_changes_that_cannot_work_are_refused(sandbox, capsys):
+    """An unreachable address, somebody's directory, and a second change at the same time."""
+    (sandbox.data / "photos/2026").mkdir(parents=True)
+    tell(sandbox, ListedMember(1, "voter", "", "", ""))
+    assert sandbox.up() == 0
+
+    assert sandbox.run("move", "node1", "203.0.113.9:7101", "--force") == 2
+    assert "could not reach" in capsys.readouterr().err
+    assert sandbox.run("add", "photos") == 2
+    assert "is not empty" in capsys.readouterr().err
+    with changing_members(sandbox.data):
+        assert sandbox.run("rebuild", "node1") == 2
+    assert "another command" in capsys.readouterr().err
+
+
+def test_a_cluster_starts_without_its_learners(sandbox):
+    """Else nobody could remove a node whose addition has failed."""
+    learner = nodes_at(sandbox.base_port, 2)[1]
+    sandbox.set_behaviour("node2", "refuse its port is taken")
+    write_known(sandbox.data, KnownMembers(make_key(sandbox.data).cluster, (learner,)))
+    tell(sandbox, listed(learner, "joining"))
+    assert sandbox.up() == 0
+
+
 def test_status_shows_the_members_that_raft_has():
     """K9: a node that only the configuration has, or that only learns, is not taken for a voter."""
     told = listed(FOUNDERS[0]), listed(FOUNDERS[1], "learner"), listed(NODE4)
@@ -186,3 +212,14 @@ def test_a_voter_that_answers_and_cannot_vote_makes_no_majority(told):
     assert risks.of_restart(cluster, 1, "node1")
     assert risks.of_removal(cluster, 1, "node1")
     assert risks.of_another_voter(cluster, NODE4)
+
+
+@pytest.mark.parametrize("told", [{"reason": JOINING}, {"role": "waiting"}])
+def test_an_empty_voter_does_not_count_while_nobody_leads(told):
+    """In its first moments it gives no reason."""
+    cluster = present(3, 1, 2, 3)
+    empty = cluster.statuses[3]._replace(**told)
+    cluster = cluster._replace(statuses={**cluster.statuses, 3: empty})
+
+    assert cluster.waiting == {3}
+    assert "for good" in risks.of_rebuild(cluster, 1, "node1")
