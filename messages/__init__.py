@@ -1,1 +1,1 @@
-"""What travels between servers, and its bytes; imports msgpack and nothing of Kvorum's."""
+"""All messages and shared records, and their bytes. It imports no other part of Kvorum."""

@@ -197,7 +197,7 @@ class AskStatus(NamedTuple):
 
 
 class Status(NamedTuple):
-    """What `launcher.py status` shows of a node; indexes as in Figure 2."""
+    """What `kvorum status` shows of a node; indexes as in Figure 2."""
 
     request_id: int
     cluster: str
@@ -228,9 +228,9 @@ class ListedMember(NamedTuple):
 
     node: int
     kind: str  # voter; joining: a voter soon; learner: it stays one; removed
-    name: str  # empty where only the configurations of the nodes tell it,
+    name: str  # empty for a removed node, and for a founder that only config.yaml names
     client: str  # host:port for clients; empty if this node does not know it
-    peer: str  # host:port for other nodes; empty where the name is
+    peer: str  # host:port for other nodes; empty if the name is empty
 
 
 class MemberList(NamedTuple):
@@ -285,14 +285,14 @@ class AskLive(NamedTuple):
 
     request_id: int
     after: int  # the time of the last row that the asker has
-    every: int  # how many entries, or rounds of reads, go by for each message that is kept
+    every: int  # the trace keeps one message for this many entries, or rounds of reads
 
 
 class Live(NamedTuple):
     """What this node's Raft is doing; docs/wire.md has the names and the rows."""
 
     request_id: int
-    clock_us: int  # the node's clock, which only grows; that of the rows
+    clock_us: int  # the node's monotonic clock, which also dates the rows; that of the rows
     state: Counted
     terms: tuple[TraceRow, ...]  # the latest in the log: [term, its first index]
     snapshots: tuple[TraceRow, ...]  # on their way: [server, bytes acknowledged, all or 0]

@@ -57,7 +57,7 @@ OPERATIONS_MAX = 4_096
 
 TEXT_BYTES_MAX = 1_024
 
-TAGS: dict[type, int] = {  # on wire and in the log: append, never renumber
+TAGS: dict[type, int] = {  # on wire: append, never renumber
     Hello: 1,
     OpenSession: 2,
     Writes: 3,
@@ -210,7 +210,7 @@ def _read_result(raw: object) -> Result:
 
 
 def _check_reason(reason: object, *told: object) -> None:
-    """One that says no is followed by a limit, NONE by what the operation's definition says."""
+    """Check a reason; every reason but NONE must be followed by a limit."""
     if _read_integer(reason) != Reason.NONE:
         _read_integer(told[0] if told else None)
 

@@ -45,7 +45,7 @@ class Envelope(NamedTuple):
 FIELDS = len(Envelope._fields)
 
 NO_BIRTHS = (0, 0)
-"""Of a PeerHello: its sender may not know the other node's yet."""
+"""The births in the envelope of a PeerHello: its sender may not know the target's yet."""
 
 
 def seal(
@@ -53,7 +53,7 @@ def seal(
 ) -> list[bytes]:
     """The frames that carry these messages, in order; nearly always one.
 
-    An older program refuses a frame with a message that it does not know: so that travels alone.
+    KnownLevel and ListensAt travel alone: a program that lacks them refuses their whole frame.
     """
     frames: list[bytes] = []
     gathered: list[bytes] = []

@@ -1,4 +1,4 @@
-"""What nodes tell each other before they take part: how old their data is, and if a cluster exists.
+"""What nodes tell each other before they take part: their birth numbers, and if a cluster exists.
 
 With it raft/driver/founding.py decides which nodes may vote. A PeerHello travels alone in an
 envelope; docs/wire.md has its bytes.
@@ -33,7 +33,7 @@ Births = tuple[tuple[int, int], ...]
 
 
 class Life(NamedTuple):
-    """What a node's directory remembers of itself."""
+    """The identity of a node's directory. A node that gets an empty directory begins a new life."""
 
     birth: int  # a hash of the random key that was made with the directory
     stage: LifeStage
@@ -43,13 +43,13 @@ class Life(NamedTuple):
 def server_of(node: int, life: Life) -> int:
     """The id that a node has in Raft: its own, if it was there when the cluster began.
 
-    A later life gets an id of its own: under the old one it would deny what that has promised.
+    A node that joins gets a new id: it has forgotten the votes and acknowledgements of its old one.
     """
     return node if life.stage is not LifeStage.NEW else node + life.birth * NODE_IDS
 
 
 def node_of(server: int) -> int:
-    """The node whose life this server is, or was."""
+    """The node that has, or had, this id in Raft."""
     return server % NODE_IDS
 
 

@@ -37,8 +37,8 @@ class Transition(NamedTuple):
 
 
 What = bytes | None | tuple[bytes, int] | tuple[int, bytes]
-"""What a change makes of a value: another one, or none; (added, length) for what was added to its
-end, and how long it became; (lease, value) where the key is attached to a lease."""
+"""The content of a change: a value for a put, None for a delete, (added bytes, new length) for an
+append, or (lease, value) for a put with a lease."""
 
 Change = tuple[int, What]
 """A revision, and what it made of a value."""
@@ -49,7 +49,7 @@ class KeyHistory(NamedTuple):
 
     key: bytes
     before: bytes | None  # its record before them, as it lay on disk; None: there was no key
-    changes: tuple[Change, ...]  # on disk, what the last one led to is left out
+    changes: tuple[Change, ...]  # on disk, the last change has only its revision
 
 
 def bytes_of(what: What) -> bytes:
@@ -72,7 +72,7 @@ def length_of(what: What) -> int:
 
 
 def encode_histories(histories: Sequence[KeyHistory]) -> bytes:
-    """Of several keys together: a row of its own for each would cost twice the time."""
+    """Encode several keys' histories as one row: a row for each would take twice the time."""
     packed: bytes = msgpack.packb(histories)
     return packed
 
@@ -87,7 +87,7 @@ def decode_histories(data: bytes, first: bytes, last: bytes | None) -> list[KeyH
 
 
 class ChangedKeys(NamedTuple):
-    """Which keys a flush changed after one revision, through another one."""
+    """The keys that a flush changed in the revisions above `after`, up to `through`."""
 
     after: int
     through: int

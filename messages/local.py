@@ -10,6 +10,8 @@ Raft -> KVServer       Proposed ProposalRefused Committed ReadAt RoleIs Marks Di
                        Live, for that client
 Raft -> LogWriter      WriteLog
 LogWriter -> Raft      Written DiskSpace
+
+The KVServer passes the work on snapshots on to the StateWriter, and also sends it FlushState.
 """
 
 from typing import NamedTuple
@@ -90,11 +92,11 @@ class RoleIs(NamedTuple):
 
 
 class AskMarks(NamedTuple):
-    """How far is the log?"""
+    """Asks Raft for its Marks."""
 
 
 class Marks(NamedTuple):
-    """The marks of this node's log, and what its actors counted (raft/driver/counters.py)."""
+    """The indexes of this node's log, and what its actors counted (raft/driver/counters.py)."""
 
     commit_index: int
     last_index: int
@@ -103,14 +105,14 @@ class Marks(NamedTuple):
 
 
 class Handover(NamedTuple):
-    """A user's wish that this server lead; 0: any that is fit."""
+    """Transfer leadership to the target; 0: to the best successor."""
 
     target: int
     reason: str = ""  # for the log
 
 
 class Wanted(NamedTuple):
-    """Which nodes belong to the cluster, beside those that it was founded with, and where."""
+    """The nodes that operators have added, moved or removed since the cluster was founded."""
 
     endpoints: tuple[tuple[int, str], ...]  # host:port for other nodes, by node
     removed: tuple[int, ...]
@@ -137,7 +139,7 @@ class SnapshotUnavailable(NamedTuple):
 
 
 class StageChunk(NamedTuple):
-    """Put aside this chunk of a snapshot from the leader, the last one: verify all; say Staged."""
+    """Store this chunk of the leader's snapshot, and verify all after the last; answer Staged."""
 
     chunk: InstallSnapshot
 
@@ -151,7 +153,7 @@ class Staged(NamedTuple):
 
 
 class StagingFailed(NamedTuple):
-    """What came of that snapshot does not verify, or finds no room; it is thrown away."""
+    """The received chunks were discarded: they are damaged, or the disk is full."""
 
     source: int
     last_included_index: int
@@ -170,7 +172,7 @@ class StateInstalled(NamedTuple):
 
 
 class WriteLog(NamedTuple):
-    """One synced transaction, then Written; see raft.state.Write for the order inside."""
+    """One synced transaction, then Written; see Write in raft/state/record.py for the order."""
 
     number: int
     hard_state: HardState
@@ -188,7 +190,7 @@ class Written(NamedTuple):
 
 
 class DiskSpace(NamedTuple):
-    """Whether the disk has room for more than what is needed to survive."""
+    """Whether the disk has room for clients' writes, beyond its reserve (storage/reserve.py)."""
 
     is_left: bool
     is_left_for_deletions: bool = True  # and for all that makes room

@@ -27,7 +27,7 @@ class Space(NamedTuple):
 
 
 HOME = Space(b"", 0, 0, INTEGER_MAX, VALUE_BYTES_LIMIT)
-"""Where keys are of which no space is told."""
+"""The default space: it holds the keys of requests that name no space."""
 
 
 class MemberAddress(NamedTuple):
@@ -36,7 +36,7 @@ class MemberAddress(NamedTuple):
     name: str
     client: str  # host:port for clients
     peer: str  # and for other nodes
-    votes: bool = True  # or shall, as soon as it has caught up; False: it stays a learner
+    votes: bool = True  # True: it votes once it has caught up; False: it stays a learner
 
 
 Members = dict[int, MemberAddress | None]
@@ -50,8 +50,8 @@ class Meta(NamedTuple):
     revision: int
     compacted: int  # the oldest revision that can be read
     state_hash: int
-    scrubbed: tuple[bytes, bytes]  # the hash has read the stored keys before this one of a space
-    spaces: tuple[Space, ...]  # but HOME
+    scrubbed: tuple[bytes, bytes]  # the space and key at which hashing the stored keys goes on
+    spaces: tuple[Space, ...]  # all except HOME
     leases: tuple[Any, ...]
     members: Members
     sessions: tuple[Any, ...]
@@ -71,8 +71,8 @@ def decode_meta(data: bytes) -> Meta:
 
 
 def chained(state_hash: int, added: Any) -> int:  # noqa: ANN401 - any plain values
-    """The next hash of a state, from the last one and what came to it.
+    """The next hash of a state, from the last one and the added values.
 
-    After the same additions, two different hashes stay different: crc32 never joins them.
+    After the same additions, two different hashes stay different: a property of crc32.
     """
     return crc32(msgpack.packb(added), state_hash)

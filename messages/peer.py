@@ -1,9 +1,9 @@
 """The messages between Raft servers, and what they store, with the names of Figures 2 and 13.
 
 Departures from the paper, each with its reason:
-- Every message starts with group, source, target, term. A node runs many Raft groups over one
-  connection, and a reply is a message of its own, so it must name its group and its sender. source
-  stands for leaderId and candidateId.
+- Every Raft message starts with group, source, target, term. A node runs one group, but the format
+  allows several on one connection. A reply is a message of its own, so it must name its sender.
+  source stands for leaderId and candidateId.
 - An Entry does not carry its index, which is prev_log_index + 1 + its position in the message.
 - Heartbeat is not an empty AppendEntries, so that a lost or slow append never delays it; its
   read_round confirms leadership for reads (thesis §6.4).
@@ -14,7 +14,7 @@ Departures from the paper, each with its reason:
 - RequestVote says whether the leader itself asked for this election (thesis §3.10): then servers
   vote even if they have just heard from the leader.
 - InstallSnapshot names the membership at its last index, and offsets count opaque bytes.
-- AskStateHash and StateHash are not Raft's: state machines compare themselves on the same way (S6).
+- AskStateHash, StateHash, KnownLevel and ListensAt are not Raft's; they only share its connections.
 """
 
 from typing import NamedTuple
@@ -230,7 +230,7 @@ class AskStateHash(NamedTuple):
 
 
 class StateHash(NamedTuple):
-    """The answer; there is none where that hash is not known any more."""
+    """The answer to AskStateHash; a node that no longer knows that hash does not answer."""
 
     group: int
     source: int
@@ -252,7 +252,7 @@ class KnownLevel(NamedTuple):
 
 
 class ListensAt(NamedTuple):
-    """Where other nodes find the sender, as its state says; it too has a frame of its own."""
+    """The sender's address for other nodes, from its state; it travels in a frame of its own."""
 
     group: int
     source: int

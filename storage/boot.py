@@ -9,7 +9,7 @@ from kvorum.storage.state import StateStore
 
 
 class Booted(NamedTuple):
-    """What raft.core.start asks for, as raft.state.Saved."""
+    """The fields of raft.state.record.Saved, which storage may not import."""
 
     hard_state: HardState
     base: Snapshot

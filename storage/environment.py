@@ -114,7 +114,7 @@ class Member:
         self.life = life
 
     def give_up(self, reason: str) -> None:
-        """The data is wrong: the directory never opens again, and the reason is told (S6)."""
+        """Mark the data as wrong: every later start is refused with this reason (S6)."""
         _add_line(self._file, self._identity, self.life, reason)
 
     def close(self) -> None:
@@ -166,7 +166,7 @@ class Disk:
         return free >= size or free + self.unused_bytes() >= size
 
     def grow_ahead(self, size: int) -> None:
-        """Let the file be longer than LMDB needs now: no other process can take these bytes.
+        """Preallocate `size` bytes at the end of the file, so that no other process takes them.
 
         Call it between two transactions. A nearly full disk is left as it is.
         """
@@ -230,7 +230,7 @@ def free_bytes(path: Path | str) -> int:
 
 
 MakeBirth = Callable[[Path], int]
-"""Returns the birth number of a new directory, and may write MEMBER_KEY there."""
+"""A function that returns the birth number of a new directory, and may write MEMBER_KEY there."""
 
 
 def random_birth(_: Path) -> int:

@@ -47,7 +47,7 @@ _NO_BASE = Snapshot(0, 0, Membership())
 
 
 class LogWrite(NamedTuple):
-    """One group's part of a transaction, as raft.state.Write describes it."""
+    """One group's part of a transaction, as raft.state.record.Write describes it."""
 
     group: int
     hard_state: HardState

@@ -15,7 +15,7 @@ from kvorum.storage.environment import free_bytes
 
 
 class Reserve:
-    """This many bytes of the disk that the file lies on."""
+    """A reserve of `size` bytes on the disk that holds `file`."""
 
     def __init__(self, file: Path, size: int) -> None:
         self._file = file
@@ -26,7 +26,7 @@ class Reserve:
         )
 
     def is_left(self, unused: int = 0) -> bool:
-        """Whether the half in the file is there, and an eighth of the reserve for what comes next.
+        """Whether clients may write: five eighths of the reserve are left, the file included.
 
         After a release, twice the reserve must be free: else, of two nodes on one disk, each would
         take the space that the other released. A quarter is enough if it is `unused` inside the

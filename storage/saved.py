@@ -1,8 +1,7 @@
-"""What the state says of itself: where in the log it stands, and which half of it counts.
+"""The state's own record: its position in the log, and which of its two slots is active.
 
-Each space has two databases in one environment, one in each slot, and only one slot counts at a
-time. A snapshot is staged into the other one; installing it is one small transaction that says
-which one counts now.
+Each space has two databases in one environment, one in each slot. A snapshot is staged in the
+inactive slot; one small transaction installs it by making that slot the active one.
 """
 
 import struct
@@ -18,11 +17,11 @@ from kvorum.messages.peer import Membership, Snapshot
 from kvorum.storage.environment import REBUILD, Disk, StorageRefused
 
 Slot = tuple["lmdb._Database", ...]  # noqa: SLF001 it has no other name
-"""The databases of a state, by the places of spaces. All are opened once: opening takes the
+"""The databases of a state, indexed by Space.place. All are opened once: opening takes the
 writer's lock, for which a reader must never wait."""
 
 META_BYTES_MAX = 256 * 1024 * 1024
-"""The state machine's own bytes beside its keys; they are rewritten with each flush."""
+"""The bound on the state machine's metadata (messages/meta.py), which each flush rewrites."""
 
 _SAVED = b"saved"
 _MARK = Struct(">BB")
@@ -34,7 +33,7 @@ class StateRecord(NamedTuple):
     """Written in the transaction that writes the keys themselves (D3)."""
 
     slot: int
-    installed: bool  # by a snapshot, so that the log may not have heard of it yet
+    installed: bool  # the state came as a snapshot, so it may be ahead of the log
     snapshot: Snapshot
     revision: int  # of the keys
     meta: bytes
@@ -45,7 +44,7 @@ NEW = StateRecord(0, installed=False, snapshot=Snapshot(0, 0, Membership()), rev
 
 
 def open_slots(disk: Disk) -> tuple[Slot, Slot]:
-    """Where keys may lie; StorageRefused if any of it is missing in a state that was written."""
+    """Open the databases of both slots; StorageRefused if a saved state lacks any of them."""
     with disk.transaction() as txn:
         is_new = txn.get(_SAVED) is None
         first, second = (
@@ -63,7 +62,7 @@ def open_slots(disk: Disk) -> tuple[Slot, Slot]:
 
 
 def read_saved(txn: "lmdb.Transaction[bytes]") -> StateRecord:
-    """What this transaction's state says of itself; StorageRefused if that is damaged."""
+    """Read the state's record; StorageRefused if it is damaged."""
     raw = txn.get(_SAVED)
     if raw is None:
         return NEW
@@ -75,7 +74,7 @@ def read_saved(txn: "lmdb.Transaction[bytes]") -> StateRecord:
 
 
 def write_saved(txn: "lmdb.Transaction[bytes]", saved: StateRecord) -> None:
-    """Let the keys of this transaction stand where saved says."""
+    """Write the state's record, in the transaction that writes its keys."""
     assert len(saved.meta) < META_BYTES_MAX // 2
     body = _MARK.pack(saved.slot, saved.installed) + encode_place(
         saved.snapshot, saved.revision, saved.meta
@@ -84,14 +83,14 @@ def write_saved(txn: "lmdb.Transaction[bytes]", saved: StateRecord) -> None:
 
 
 def encode_place(snapshot: Snapshot, revision: int, meta: bytes) -> bytes:
-    """What travels of it: the place in the log, the revision, the state machine's own bytes."""
+    """Encode the part of the record that a snapshot carries: log position, revision, metadata."""
     index, term, membership = snapshot
     raw = encode_membership(membership)
     return _PLACE.pack(index, term, revision, len(raw)) + raw + meta
 
 
 def decode_place(raw: bytes) -> tuple[Snapshot, int, bytes]:
-    """The reverse; ValueError for bytes that are none."""
+    """Decode what encode_place wrote; ValueError for other bytes."""
     try:
         index, term, revision, length = _PLACE.unpack_from(raw)
         membership = decode_membership(raw[_PLACE.size : _PLACE.size + length])

@@ -1,13 +1,13 @@
 """A state on its way to a server that is behind the log: read in chunks, staged, installed (§7).
 
-The raw stream is records: the place of a space, key length, value length, key, value. The first one
-is the state's place in the log, under the empty key. The stream is cut into blocks, and each chunk
-is one block, compressed:
+The raw stream consists of records: Space.place, key length, value length, key, value. The first
+record has an empty key, and holds the state's position in the log. The stream is cut into blocks,
+and each chunk is one block, compressed:
 
     sequence, whether it is the last, crc32 of both and of the frame, zstd frame
 
-The last chunk's block is how many records there were, and the digest of all raw bytes. A stream is
-the same whenever it is read from the same state, so a chunk may be read again after a cut.
+The last chunk's block holds the number of records, and the digest of all raw bytes. A stream is
+the same whenever it is read from the same state, so a chunk that was lost can be read again.
 """
 
 from collections.abc import Iterator
@@ -39,7 +39,7 @@ BLOCK_BYTES = 1024 * 1024
 """Raw bytes of a chunk; even incompressible, a chunk stays far below ENTRY_BYTES_MAX."""
 
 BOUNDARIES_MAX = 4_096
-"""Chunks behind the last one that can be read again, beside the first."""
+"""A reader remembers where this many chunks begin: the first chunk, and the latest ones."""
 
 BLOCK_BYTES_MAX = 4 * 1024 * 1024
 """A chunk that would unpack to more is refused before it is unpacked."""
@@ -64,7 +64,7 @@ class UnknownOffset(Exception):
 
 
 class _Row(NamedTuple):
-    """A key and its value, and the place of the space that they are of."""
+    """A key and its value, and the Space.place of their space."""
 
     space: int
     key: bytes
@@ -72,7 +72,7 @@ class _Row(NamedTuple):
 
 
 class _Boundary(NamedTuple):
-    """Where a chunk begins: its number, the record that lies there, how much of it is past."""
+    """Where a chunk begins: its number, its first record, and the bytes of that to skip."""
 
     sequence: int
     space: int
@@ -84,8 +84,8 @@ class _Boundary(NamedTuple):
 class SnapshotReader:
     """The state on disk as it was when this was opened, as a stream; one thread at a time.
 
-    While it is open, pages that writers leave behind cannot be used again (O2): its owner closes it
-    when nobody reads it any more.
+    While the reader is open, LMDB cannot reuse the pages that writers free (O2). So its owner
+    closes it as soon as no follower needs it.
     """
 
     def __init__(self, state: StateStore, block_bytes: int = BLOCK_BYTES) -> None:
@@ -124,12 +124,12 @@ class SnapshotReader:
         return data, done
 
     def expected_bytes(self, offset: int) -> int:
-        """How long the stream will be if its records go on as before this offset; 0: unknown."""
+        """Estimate the stream's length from the records before this offset; 0: unknown."""
         passed = self._boundaries[offset].records
         return offset * self._records // passed if passed else 0
 
     def close(self) -> None:
-        """Let the pages go."""
+        """End the read transaction, so that LMDB can reuse its pages."""
         self._txn.abort()
 
     def _forward_to(self, offset: int) -> _Boundary:
@@ -182,9 +182,9 @@ class SnapshotReader:
 
 
 class SnapshotWriter:
-    """Takes a stream in, chunk by chunk, beside the state that counts, then lets it take over.
+    """Stages a stream in the inactive slot, chunk by chunk, and then installs it.
 
-    One thread at a time. What is staged when a process dies is forgotten by the next stream.
+    One thread at a time. After a crash, the next stream deletes the chunks that were staged.
     """
 
     def __init__(self, state: StateStore, snapshot: Snapshot) -> None:
@@ -198,7 +198,7 @@ class SnapshotWriter:
     def stage(self, offset: int, data: bytes, done: bool) -> None:  # noqa: FBT001 as in Figure 13
         """Take the next chunk; offset 0 starts over.
 
-        SnapshotCorrupt: only a stream from offset 0 can help. DiskFull: nothing was taken.
+        SnapshotCorrupt: only a stream from offset 0 can help. OutOfSpace: nothing was written.
         """
         if offset == 0:
             self._start_over()
@@ -215,7 +215,7 @@ class SnapshotWriter:
         self.is_complete = done
 
     def install(self) -> None:
-        """Let the staged state be the state, durably, if it is later than the one on disk.
+        """Make the staged state the active one, durably, if it is newer than that.
 
         Older read transactions see the older state until they end.
         """
@@ -252,7 +252,7 @@ class SnapshotWriter:
             _empty(txn, self._slots[self._slot])
 
     def _take(self, block: bytes) -> None:
-        """Put the block's records where they are staged, then remember that they are."""
+        """Write the block's records to the inactive slot; advance only if that succeeds."""
         rows, rest = _split(self._rest + block)
         place = self._place
         if rows and not self._records:
@@ -312,7 +312,7 @@ def _decode_chunk(data: bytes, sequence: int, done: bool) -> bytes:  # noqa: FBT
 
 
 def _empty(txn: "lmdb.Transaction[bytes]", slot: Slot) -> None:
-    """Let all spaces of a state be without keys."""
+    """Delete all keys of all spaces in this slot."""
     for database in slot:
         txn.drop(database, delete=False)
 

@@ -1,7 +1,7 @@
 """The state on disk and in memory: its keys, flushed in the background in one transaction.
 
-Two threads meet here without a lock. The owner's does everything but flush(). flush() reads the
-frozen memtable, which nobody changes any more, and uses a write transaction of its own.
+Two threads share the store without a lock. The KVServer owns it; the StateWriter calls flush(),
+which reads the frozen memtable, which no thread changes, and uses a write transaction of its own.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -23,8 +23,8 @@ CHUNK_KEYS_MAX = 1_000
 """No call into LMDB handles more, so that none holds up the owner's thread for long."""
 
 FIRST_CHUNK_KEYS, CHUNK_BYTES = 16, 16_777_216
-"""A flush takes a few keys first. Where values are long, it goes on with so few at a time that
-what it writes is about as large as this: a thousand would fill the memory."""
+"""A flush begins with a small chunk of keys, and sizes each further one to about CHUNK_BYTES:
+a thousand long values would fill the memory."""
 
 FORGOTTEN_MAX = 20_000
 """Rows of compacted history that one flush deletes; the next ones go on."""
@@ -34,12 +34,12 @@ _FREED = b"freed"
 
 
 class Frozen(NamedTuple):
-    """What is on its way to disk: changes up to a place in the log, and what belongs to them."""
+    """What one flush writes: the changes up to an index of the log, and the metadata there."""
 
     changes: Unflushed
     snapshot: Snapshot
     revision: int
-    compacted: Mapping[int, int]  # by place: no revision before that is read there any more
+    compacted: Mapping[int, int]  # by Space.place: the oldest revision that can be read
     meta: bytes
     size: int = 0  # about how many bytes the flush writes
 
@@ -56,7 +56,7 @@ class LmdbRows:
         return self._txn.get(key, db=self._database)
 
     def get_many(self, keys: Sequence[bytes]) -> dict[bytes, bytes]:
-        """Those that are there, in one call."""
+        """The values of those keys that exist, in one call into LMDB."""
         return dict(self._txn.cursor(self._database).getmulti(keys))
 
     def between(self, first: bytes, last: bytes, *, reverse: bool = False) -> Iterator[Row]:
@@ -70,9 +70,9 @@ class LmdbRows:
             yield row
 
     def around(self, place: bytes, *, reverse: bool = False) -> Iterator[Row]:
-        """All rows from the one before a place on; backward from the one at it, or behind it.
+        """Yield rows from the last one below `place`; backward, from the first one not below it.
 
-        RecordDamaged if these two are not on either side of it.
+        RecordDamaged if these two rows are not on either side of `place`.
         """
         cursor = self._txn.cursor(self._database)
         above = cursor.key() if cursor.set_range(place) else b""
@@ -84,7 +84,7 @@ class LmdbRows:
         return cursor.iterprev() if reverse else cursor.iternext()
 
     def keys(self, first: bytes, last: bytes, *, reverse: bool = False) -> Iterator[bytes]:
-        """The same without their values, which may be long, and need not be read."""
+        """Like between(), but yield only the keys: the values may be long."""
         cursor = self._cursor_at(last if reverse else first, reverse=reverse)
         if cursor is None:
             return
@@ -104,7 +104,7 @@ class LmdbRows:
 
 
 class StateStore:
-    """The keys of one state machine, and on disk always all of them as of one applied index."""
+    """The keys of one state machine; the disk always holds the whole state at one applied index."""
 
     def __init__(self, environment: lmdb.Environment, reserve_bytes: int = RESERVE_BYTES) -> None:
         self.disk = Disk(environment, reserve_bytes)
@@ -122,7 +122,7 @@ class StateStore:
 
     @property
     def applied_index(self) -> int:
-        """Everything up to here is on disk; behind it, entries are applied again after a start."""
+        """Everything up to here is on disk; a restart applies the later entries again."""
         return self._saved.snapshot.last_included_index
 
     @property
@@ -139,7 +139,7 @@ class StateStore:
     def memtable_bytes(self) -> int:
         """About how much memory a flush takes: the changes, and the pages that it rewrites.
 
-        These are one for each key or all there are, and LMDB keeps their memory for the next time.
+        It rewrites at most one leaf page for each key, and LMDB keeps their memory afterwards.
         """
         rewritten = min(self.memtable_keys, self._leaf_pages)
         return self.keyspaces.memtable_bytes + rewritten * self._page_bytes
@@ -150,27 +150,27 @@ class StateStore:
         return self._frozen is not None
 
     def has_room(self, times: int = 1) -> bool:
-        """Whether the disk takes so many times what is in memory, and has the reserve left then."""
+        """Whether the disk has room for `times` the unflushed changes, and for the reserve."""
         size = self.memtable_bytes + (self._frozen.size if self._frozen else 0)
         return self.disk.has_room(self._reserve_bytes + times * size)
 
     def load(self) -> tuple[int, bytes]:
-        """Where the state on disk stands, and the meta that was frozen there."""
+        """The applied index of the state on disk, and the state machine's metadata there."""
         return self.applied_index, self._saved.meta
 
     def freeze(
         self, meta: bytes, snapshot: Snapshot, revision: int, compacted: Mapping[int, int]
     ) -> None:
-        """Hand over to flush() what was put up to snapshot; puts go on into empty memtables."""
+        """Freeze the changes up to `snapshot` for flush(); later ones go into new memtables."""
         assert self._frozen is None, "the last one is not released"
         assert snapshot.last_included_index > self.applied_index
         size = self.memtable_bytes
         self._frozen = Frozen(self.keyspaces.freeze(), snapshot, revision, compacted, meta, size)
 
     def thaw(self) -> None:
-        """Take back what flush() found no room for: the next freeze() has it, and what came since.
+        """Unfreeze the changes after a flush found the disk full; the next flush includes them.
 
-        That may need less room: values were deleted, or their history is compacted by now.
+        It may need less room: values were deleted, or their history is compacted by now.
         """
         if self._frozen is not None:
             self.keyspaces.thaw(self._frozen.changes)
@@ -203,9 +203,9 @@ class StateStore:
         self.disk.let_pages_go()
 
     def release(self) -> None:
-        """Read from the disk what flush() has written, and forget it in memory.
+        """Drop the frozen memtable after its flush, and read its keys from the disk.
 
-        What is not durable stays, so one call too many does no harm. A snapshot that was installed
+        Before the flush is durable, a call changes nothing. A snapshot that was installed
         meanwhile stays out of sight until adopt(): no reader may see a mixture of two states.
         """
         if self._frozen is None:
@@ -221,7 +221,7 @@ class StateStore:
         self.keyspaces.release(self._rows, saved.revision)
 
     def adopt(self) -> None:
-        """Go on from the snapshot that was installed: what is in memory belongs to the past."""
+        """Switch to the installed snapshot, and discard the memtables."""
         self._frozen = None
         self._read.abort()
         self._see(self.disk.environment.begin())
@@ -248,7 +248,7 @@ class StateStore:
         self._page_bytes = found[0]["psize"]
 
     def _rows(self, place: int) -> LmdbRows:
-        """What lies at a place, in the transaction that is read in now."""
+        """The rows of one space, in the current read transaction."""
         return LmdbRows(self._read, self.slots[self._saved.slot][place])
 
     def _write(self, txn: "lmdb.Transaction[bytes]", slot: Slot, frozen: Frozen) -> None:
@@ -273,7 +273,7 @@ class StateStore:
         revision: int,
         compacted: int,
     ) -> None:
-        """In the order of keys: LMDB looks first on the page that it is on, a third of its time."""
+        """Write the keys in order: LMDB searches its current page first, which is faster."""
         rows, cursor = LmdbRows(txn, database), txn.cursor(database)
         keys_max = FIRST_CHUNK_KEYS
         for part in memtable.parts(CHUNK_KEYS_MAX):

@@ -68,7 +68,7 @@ FULL_TRAILING_BYTES = 262_144
 few entries needs them: if its disk is full too, it cannot take a snapshot."""
 
 DISMISS_TICKS = 10
-"""Between two steps to remove servers: the last one may not be committed yet."""
+"""The time between two attempts to remove a server: the last removal may not be committed yet."""
 
 
 class DriverTurn(NamedTuple):

@@ -1,17 +1,21 @@
-"""Which nodes may vote: only those that were there when the cluster began (K1).
+"""Decides whether a node with an empty directory founds a cluster, or joins one (K1).
 
-An empty directory may be a new cluster's, or it may have lost what it promised. So its node asks
-all others, round after round, and only answers to the present round's questions count.
-- All others wait as well, with the same directories as in the round before: it is a founder. When
-  the second round began all directories existed, and afterwards nobody had begun: so no vote and no
+Each directory has a random birth number; a cluster's "births" are those of its founders.
+An empty directory may be new, or its node may have lost its votes and its log. So the node asks all
+other configured nodes, in rounds, and counts only answers to the current round.
+- All others wait too, with the same births as in the round before: the node is a founder. All these
+  directories existed when the second round began, and each still waited after that. So no vote or
   write that still counts is older than any of them.
-- Another node is a founder, and knows this directory: it has forgotten nothing, and is one as well.
-- Another node is a founder, and does not know it: its node was here before, or came too late.
-One round is not enough: a node that answered early may begin, lose its disk, and wait again.
+- Another node has decided, and its births include this directory: the node is a founder too.
+- Another node has decided, and its births lack this directory: the node joins as a new member.
+One round is not enough: a node that answered early may found, lose its disk, and wait again.
 
-All nodes end up with the same births. A question names the births that its sender is about to
-found with, and a waiting node that has seen other ones starts over before it answers. So it drops
-every answer of a directory that was lost before those births existed.
+Nodes with the same configuration end up with the same births. A question names the births that its
+sender would found with. A waiting node that has seen other births, or none, starts over before it
+answers. So it drops every answer of a directory that was lost before those births existed.
+
+A node cannot ask a member that it does not know: if all nodes that it knows are empty, they found a
+second cluster (docs/operating.md, "Members").
 """
 
 from collections.abc import Iterable
@@ -21,16 +25,16 @@ from kvorum.messages.peer import NOBODY
 from kvorum.raft.state.record import Randomness
 
 NUMBER_BITS = 62
-"""Of a round's number: no two rounds of any node have the same one."""
+"""A round's number has this many random bits, so no two rounds have the same one."""
 
 
 class Founding:
-    """One node's part in it. What is decided must be durable before the node says anything else."""
+    """One node's side of the founding. It sends nothing while its decision is not durable."""
 
     def __init__(
         self, node: int, others: Iterable[int], nodes: int, life: Life, random: Randomness
     ) -> None:
-        """`nodes` is a digest of the configuration: only equal ones can begin together."""
+        """`nodes` is a digest of the configuration: all founders must have the same."""
         self.life = life
         self.decided: Life | None = None
         self.differing: set[int] = set()  # others with another configuration
@@ -39,7 +43,7 @@ class Founding:
         self._others = frozenset(others)
         self._nodes = nodes
         self._random = random
-        self._waiting: dict[int, int] = {}  # nodes that said so in this round, and their births
+        self._waiting: dict[int, int] = {}  # by node: the births in this round's answers
         self._round_before: Births = ()
         self._started_over_for: Births = ()
         self._number = random.getrandbits(NUMBER_BITS)
@@ -52,12 +56,12 @@ class Founding:
         return set(self._others - self._waiting.keys())
 
     def questions(self, added: Iterable[int] = ()) -> list[PeerHello]:
-        """What to ask again and again, also those that have answered.
+        """The questions to send repeatedly, also to nodes that have answered.
 
-        A question may be lost. And a node that waited may have begun since: where another one has
-        lost its disk, and will never say again that it waits, only that node can tell. A node that
-        came later asks until it is a member: so the leader hears of it. It also asks the nodes
-        that were `added` since the configuration was written, because one of them may lead.
+        A question may be lost. And a node that answered "waiting" may have become a founder since;
+        if a third node is gone, no round ends, and only that founder's answer can decide.
+        A joining node asks until it is a member, so that the leader hears of it. It also asks the
+        nodes that were `added` since the configuration was written, because one of them may lead.
         """
         if self.life.stage is LifeStage.FOUNDER or self.decided:
             return []
@@ -80,7 +84,7 @@ class Founding:
         if self.life.stage is not LifeStage.WAITING or hello.number != self._number:
             return []
         if hello.nodes != self._nodes and hello.stage is LifeStage.WAITING:
-            return []  # only equal ones can begin together; a cluster that exists may have grown
+            return []  # founders need equal configurations; an existing cluster may have grown
         return self._on_answer(hello)
 
     def become(self, life: Life) -> None:

@@ -2,9 +2,9 @@
 
 A node that has lost its disk, or that an operator has added, says again and again that it would
 like to join. Each time the leader takes the next step that is possible: it adds the server as a
-learner, and when that has caught up, makes it a voter and removes its earlier lives, all in one
-change. So no majority ever counts a server that has forgotten anything, and every leader can go on
-where the last one was.
+learner, and when that has caught up, makes it a voter and removes the node's earlier ids, in one
+change. So no majority ever counts a server that has forgotten anything, and a new leader can go on
+where the last one stopped.
 """
 
 from collections.abc import Collection
@@ -17,7 +17,7 @@ from kvorum.raft.state.record import Raft
 def dismiss(raft: Raft, removed: Collection[int]) -> None:
     """Remove the servers of these nodes, one after the other.
 
-    Each waits until most of the others answer: without them nothing would commit any more.
+    A removal waits until a majority of the remaining voters answers: else nothing would commit.
     """
     for server in sorted(raft.membership.servers()):
         if node_of(server) in removed and can_go_on(raft, server):
@@ -26,14 +26,14 @@ def dismiss(raft: Raft, removed: Collection[int]) -> None:
 
 
 def can_go_on(raft: Raft, without: int) -> bool:
-    """Whether most voters would answer if that server were none."""
+    """Whether a majority of the voters other than `without` answers."""
     rest = set(raft.membership.voters) - {without}
     active = {each for each in rest if each == raft.server_id or raft.progress[each].recent_active}
     return 2 * len(active) > len(rest)
 
 
 def admit(raft: Raft, newcomer: int, silent: set[int], *, is_added: bool, votes: bool) -> None:
-    """Take the next step for a server that wants to join: a new node's, or a later life of one.
+    """Take the next step for a server that wants to join: an added node, or an emptied one.
 
     An operator may want it to stay a learner.
     """
@@ -45,7 +45,7 @@ def admit(raft: Raft, newcomer: int, silent: set[int], *, is_added: bool, votes:
 def next_changes(
     raft: Raft, newcomer: int, silent: set[int], *, is_added: bool = False, votes: bool = True
 ) -> list[Change]:
-    """What the membership needs; nothing while an earlier life still answers, or for a stranger."""
+    """The next changes; none while the node's earlier id still answers, or if nobody added it."""
     membership = raft.membership
     earlier = {
         server

@@ -1,4 +1,4 @@
-"""What one server said and heard, so that somebody can see Raft at work.
+"""Records the messages that one server sent and received, for the web page.
 
 Votes and changes of role are rare and always kept. All else is kept only while somebody watches,
 and of appends and reads only a sample: both ends choose the same messages, so that the two halves

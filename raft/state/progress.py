@@ -24,7 +24,7 @@ class Sending(Enum):
 
 
 REPLICATE = Sending.REPLICATE
-"""Shorter to reach, as LEADER in record.py: looking it up in its class takes 60 ns."""
+"""An alias for speed: looking a member up in its enum takes 60 ns."""
 
 
 @dataclass(slots=True)
@@ -38,7 +38,7 @@ class SnapshotSending:
     wanted: bool = False  # the driver was asked for the chunk at sent_offset
     all_sent: bool = False
     total_bytes: int = 0  # of all chunks, once the last one was sent
-    expected_bytes: int = 0  # and until then as far as the driver can tell; only for people
+    expected_bytes: int = 0  # the driver's estimate of total_bytes; only for display
     idle_ticks: int = 0  # since the last acknowledgement
     patience: int = 1  # chunks are sent again after so many times snapshot_retry_ticks
 

@@ -44,7 +44,7 @@ class Role(Enum):
 
 
 LEADER, CANDIDATE = Role.LEADER, Role.CANDIDATE
-"""Shorter to reach where each turn asks: looking a member up in its class takes 60 ns."""
+"""Aliases for speed: looking a member up in its enum takes 60 ns."""
 
 
 class Refusal(Enum):
@@ -149,7 +149,7 @@ class SoftState(NamedTuple):
     role: Role
     leader_id: int
     current_term: int
-    because: Because | None = None  # where this server had a part in it
+    because: Because | None = None  # None if this server only followed another one
 
 
 class Write(NamedTuple):

@@ -1,4 +1,4 @@
-"""The keys of all spaces; each space lies at a place, which is a number from 0 on."""
+"""The keys of all spaces; a space's "place" is the number of its database (Space.place)."""
 
 from collections.abc import Callable, Iterator, Sequence
 from typing import NamedTuple

@@ -76,7 +76,7 @@ class Memtable:
                 self.newest[key] = before
 
     def changes_of(self, key: bytes, after: int = -1) -> list[Change]:
-        """A key's changes behind that place, the oldest first."""
+        """A key's changes after that place, the oldest first."""
         found: list[Change] = []
         place = self.newest.get(key, -1)
         while place > after:
