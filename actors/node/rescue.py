@@ -9,11 +9,11 @@ from kvorum.actors.config import ConfigError
 from kvorum.actors.known_members import KnownMembers, read_known, write_known
 from kvorum.actors.node.log_writer import GROUP
 from kvorum.actors.node.member_key import make_member_key
-from kvorum.kv.commands import LEVEL, encode
+from kvorum.kv.commands import encode
 from kvorum.kv.commands.compact import RaiseRevision
 from kvorum.kv.commands.members import set_member
 from kvorum.kv.server.flush_control import load_machine
-from kvorum.kv.state.machine import Machine
+from kvorum.kv.state.machine import FIRST_LEVEL, Machine
 from kvorum.kv.state.sessions import SESSION_IDLE_MS
 from kvorum.messages.access import OPERATOR
 from kvorum.messages.codec import INTEGER_MAX, encode_membership
@@ -117,7 +117,7 @@ def _begin_anew(copy: Opened, server: int) -> None:
     learners = tuple(sorted(at for at in members.servers() if node_of(at) != node_of(server)))
     alone = Membership((server,), learners=learners)
     write = _first_write(state, saved, node_of(server))
-    payload = Payload(LEVEL, SESSION_IDLE_MS + 1, 0, (Opening(SESSION, INTEGER_MAX), write))
+    payload = Payload(FIRST_LEVEL, SESSION_IDLE_MS + 1, 0, (Opening(SESSION, INTEGER_MAX), write))
     term, (last_index, _) = hard_state.current_term, _end_of(saved)
     added = (
         Entry(term, MEMBERSHIP, encode_membership(alone)),

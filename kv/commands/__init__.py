@@ -21,8 +21,8 @@ from kvorum.messages.client import Operation
 from kvorum.messages.meta import HOME
 from kvorum.messages.payload import TooNew
 
-LEVEL = 1
-"""The feature level that this program knows; a replicated operation that is new raises it."""
+LEVEL = 2
+"""The feature level that this program knows; a new operation or outcome raises it."""
 
 LIGHT = 16
 """The number of a light transaction; LONG is added if it may return values."""

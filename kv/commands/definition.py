@@ -61,6 +61,10 @@ class Keys(Protocol):
     """What the operation has looked at so far with all its parts, as steps_of counts it."""
 
     @property
+    def counts_changes(self) -> bool:
+        """Whether a look at a range's past counts the changes since then (kv/state/past.py)."""
+
+    @property
     def revision(self) -> int:
         """That of the last operation that changed something; this one will make the next."""
 

@@ -67,7 +67,10 @@ class Scan(NamedTuple):
         first, last, revision, limit, options, *filters = self
         size, begun, looked_at = 0, keys.steps, 0
         limit, is_filtered = min(limit, PAGE_KEYS), any(filters)
-        for key, record in keys.scan(first, last, revision, reverse=bool(options & REVERSE)):
+        found = keys.scan(first, last, revision, reverse=bool(options & REVERSE))
+        if revision and not (limit or options & REVERSE) and keys.counts_changes:
+            return first or b"\0"  # the caller only asks whether it may read the range later
+        for key, record in found:
             is_long = looked_at and keys.steps - begun > COUNTED_KEYS
             if len(rows) == limit or size >= PAGE_BYTES or is_long:
                 return key

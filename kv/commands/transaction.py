@@ -42,10 +42,10 @@ STEPS_MAX = 20_000
 each key of a range that they look at, and one for each part."""
 
 REVISIONS_A_STEP = 10
-"""To find out whether a range has changed, so many revisions are searched in one step."""
+"""At feature level 1, the check that a range is unchanged counts a step for so many revisions."""
 
 UNCHANGED_REVISIONS_MAX = 100_000
-"""A range whose state is older counts as changed: to find out would take too long."""
+"""At feature level 1, a range counts as changed after more revisions than this."""
 
 VALUE, VERSION, CREATED, MODIFIED, LEASE, UNCHANGED = range(6)
 """What is compared; UNCHANGED: that nothing in the range has changed since the revision given."""
@@ -76,22 +76,22 @@ class Compare(NamedTuple):
         what, relation, first, last, operand, _ = self
         if what == UNCHANGED:
             assert isinstance(operand, int)
-            revisions = keys.revision - operand
+            revisions = 0 if keys.counts_changes else keys.revision - operand
             if revisions > UNCHANGED_REVISIONS_MAX:
                 return False
-            _count(keys, 1 + revisions // REVISIONS_A_STEP)
+            count_steps(keys, 1 + revisions // REVISIONS_A_STEP)
             return not keys.is_changed(first, last, operand)
         compare = RELATIONS[relation]
         if last == first + b"\0":
-            _count(keys, 1)
+            count_steps(keys, 1)
             return _compares(what, compare, keys.record(first), operand)
         is_empty = True
         for _, record in keys.scan(first, last):
-            _count(keys, 0)
+            count_steps(keys, 0)
             if not _compares(what, compare, record, operand):
                 return False
             is_empty = False
-        _count(keys, int(is_empty))
+        count_steps(keys, int(is_empty))
         return not is_empty or _compares(what, compare, None, operand)
 
 
@@ -111,7 +111,7 @@ class Transaction(NamedTuple):
             value = keys.execute(operation)
             if value is None and not operation[0] & READ:
                 value = keys.revision + 1
-            _count(keys, 1)
+            count_steps(keys, 1)
             results.append(value)
             size += weight(value)
             if size > RESULT_BYTES_MAX:
@@ -205,7 +205,8 @@ def _succeeded(told: tuple[bool, tuple[Any, ...]]) -> bool:
     return told[0]
 
 
-def _count(keys: Keys, steps: int) -> None:
+def count_steps(keys: Keys, steps: int) -> None:
+    """Add to the steps of a transaction, and reject it beyond STEPS_MAX."""
     keys.steps += steps
     if keys.steps > STEPS_MAX:
         raise Rejected(Reason.TOO_MANY_KEYS, STEPS_MAX)

@@ -89,6 +89,11 @@ class GuardedKeys:
         self._keys.steps = steps
 
     @property
+    def counts_changes(self) -> bool:
+        """Whether a look at a range's past counts the changes since then."""
+        return self._keys.counts_changes
+
+    @property
     def revision(self) -> int:
         """The revision of the store."""
         return self._keys.revision

@@ -12,20 +12,14 @@ from typing import Any
 
 from kvorum.kv.commands import LEVEL, OPERATIONS, WRITES, command_of
 from kvorum.kv.commands.compact import REVISION_MAX
-from kvorum.kv.commands.definition import (
-    PAST_STEPS,
-    STEP_BYTES,
-    Keys,
-    Rejected,
-    make,
-    steps_of,
-)
+from kvorum.kv.commands.definition import PAST_STEPS, STEP_BYTES, Keys, Rejected, make, steps_of
 from kvorum.kv.state.access import keys_of, user_of
 from kvorum.kv.state.hash_chain import SCRUB_MS, HashChain
 from kvorum.kv.state.leases import ENDED_KEYS_MAX, KEYS_MAX, LEASES_MAX, LeaseRow, Leases, Place
+from kvorum.kv.state.past import COUNTED_LEVEL, RecentChanges
 from kvorum.kv.state.sessions import SESSION_IDLE_MS, Session, Sessions
 from kvorum.kv.state.stores import Store, Stores
-from kvorum.kv.state.work import FLUSHED_STEPS, EntryWork, with_values
+from kvorum.kv.state.work import FLUSHED_STEPS, EntryWork, counted, with_values
 from kvorum.messages.access import USERS, User
 from kvorum.messages.client import (
     Executed,
@@ -91,7 +85,9 @@ class Machine:
         self.applied_index, self._term, self._membership = applied  # lastApplied of Figure 2
         self._work = EntryWork()
         self._is_applying = False  # while True, all servers must count the same steps
+        self.counts_changes = False
         self.steps = 0  # of the operation that is being executed, as is what follows
+        self._recent = RecentChanges()
         self._measured = 0  # bytes of the values whose size it has asked for
         self._changes = 0  # in the space that it is about now,
         self._elsewhere: list[tuple[Store, int]] = []  # and in those that it has left
@@ -221,7 +217,9 @@ class Machine:
         if revision:
             self._check_revision(revision)
             self.steps += PAST_STEPS
-        if not revision or self._is_applying:
+        if revision and self.counts_changes and last != first + b"\0":
+            keys = self._recent.scan(self, self.store, first, last, revision, reverse=reverse)
+        elif not revision or self._is_applying:
             keys = self.store.scan(first, last or None, revision or LATEST, reverse=reverse)
         elif revision == self.revision:
             keys = self.store.scan(first, last or None, LATEST, reverse=reverse)
@@ -229,9 +227,7 @@ class Machine:
             keys = with_values(
                 self.store.scan_past(first, last or None, revision, reverse=reverse), self
             )
-        for found in keys:
-            self.steps += steps_of(found[1])
-            yield found
+        return counted(keys, self)
 
     def names(self, first: bytes, last: bytes) -> Iterator[bytes]:
         """Keys from first up to last."""
@@ -249,6 +245,8 @@ class Machine:
     def is_changed(self, first: bytes, last: bytes, since: int) -> bool:
         """Whether any key of the range was set or deleted after that revision."""
         self._check_revision(since)
+        if self.counts_changes:
+            return self._recent.is_changed(self, self.store, first, last, since)
         return self.store.is_changed(first, last or None, since)
 
     def put(self, key: bytes, value: bytes, lease: int = 0) -> None:
@@ -398,11 +396,12 @@ class Machine:
         self.pass_time(elapsed_ms)
         self.compacted = max(self.compacted, compact)
         self._work, self._is_applying = EntryWork(), True
+        self.counts_changes = self.level >= COUNTED_LEVEL
         answers = [
             self._open(request) if isinstance(request, Opening) else self._write(request)
             for request in requests
         ]
-        self._is_applying = False
+        self._is_applying = self.counts_changes = False
         self._add_to_hash(before, elapsed_ms)
         return answers
 
@@ -541,6 +540,7 @@ class Machine:
             values.append(self._execute_one(operation, self.keys_of(user)))
             revisions.append(self.revision)
             if self.steps:
+                self._recent.lists.clear()
                 self._work.add(session.number, self.steps)
                 if self._work.left(session.number) <= 0:
                     break

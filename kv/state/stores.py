@@ -41,6 +41,9 @@ class Store(Protocol):
     def keys_after(self, revision: int) -> Iterator[bytes] | None:
         """The keys that were changed after it, None where that is long ago."""
 
+    def changed_after(self, revision: int) -> Iterator[bytes]:
+        """The key of each change after that revision, in any order."""
+
     def is_changed(self, first: bytes, last: bytes | None, since: int) -> bool:
         """Whether any key of the range was set or deleted after that revision."""
 

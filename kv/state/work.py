@@ -9,7 +9,7 @@ A read is answered by one server, so it also counts work that depends on that se
 
 from collections.abc import Iterator
 
-from kvorum.kv.commands.definition import Keys, ScanCut
+from kvorum.kv.commands.definition import Keys, ScanCut, steps_of
 from kvorum.messages.history import Record
 
 SESSION_STEPS_MAX = 20_000
@@ -23,6 +23,13 @@ PASSED_KEYS_MAX = 10_000
 
 PASSED_STEPS, FLUSHED_STEPS = 1, 10
 """The steps that a read counts for a key without a value, and for a watch's change on disk."""
+
+
+def counted(found: Iterator[tuple[bytes, Record]], keys: Keys) -> Iterator[tuple[bytes, Record]]:
+    """Yield the keys, and count the steps of each."""
+    for pair in found:
+        keys.steps += steps_of(pair[1])
+        yield pair
 
 
 def with_values(

@@ -257,6 +257,19 @@ class Keyspace:
             return None
         return chain.from_iterable(layer.keys_after(revision) for layer in self._layers)
 
+    def changed_after(self, revision: int) -> Iterator[bytes]:
+        """The key of each change after that revision. Only their order depends on the flushes."""
+        for layer in self._layers:
+            yield from layer.keys_after(revision)
+        for flush in flushes_after(self.rows, revision) if revision < self.revision else ():
+            after = revision
+            while row := order_after(self.rows, flush, after):
+                yield from (key for at, key in row.changes if at > after)
+                after = row.through
+            if after < flush:  # an order row is missing
+                for key, _, changes in histories_of(self.rows, flush, b"", None):
+                    yield from (key for at, _ in changes if at > after)
+
     def _flushed_transitions(
         self, flush: int, first: bytes, last: bytes | None, after: int
     ) -> Iterator[Transition]:

@@ -5,7 +5,7 @@
     g flush revision      which keys the revisions up to this one changed, in that order
 
 A flush is named by its last revision. A deleted key leaves nothing among the records, and
-compaction deletes whole rows. The order rows (g) are only an index for watches.
+compaction deletes whole rows. The order rows (g) are only an index.
 """
 
 from bisect import bisect_right

@@ -5,10 +5,12 @@ from contextlib import contextmanager
 from itertools import pairwise
 from typing import Any
 
-from kvorum.kv.commands import OPERATIONS
+from kvorum.kv.commands import LEVEL, OPERATIONS
 from kvorum.kv.commands.compact import REVISION_MAX
 from kvorum.kv.commands.definition import PAST_STEPS, STEP_BYTES, Rejected, make, steps_of
+from kvorum.kv.commands.transaction import count_steps
 from kvorum.kv.state.leases import CLEANING_MS, ENDED_KEYS_MAX, KEYS_MAX, LEASES_MAX
+from kvorum.kv.state.past import CHANGES_A_STEP, CHANGES_MAX, COUNTED_LEVEL
 from kvorum.messages.client import Operation, Reason, Result
 from kvorum.messages.history import Record, Transition
 from kvorum.messages.meta import HOME, SPACES_MAX, MemberAddress, Members, Space
@@ -18,6 +20,9 @@ State = dict[bytes, Record]
 States = dict[int, State]
 """By the revisions that created the spaces."""
 
+Changed = tuple[tuple[int, bytes, int], ...]
+"""The space, the key and the revision of each change."""
+
 
 class Model:
     """What operations see (kv/commands/definition.py), and what they must have led to."""
@@ -26,6 +31,9 @@ class Model:
         self.revision = 1
         self.compacted = 0
         self.steps = 0
+        self.level = LEVEL
+        self.counts_changes = False
+        self._listed: set[tuple[int, int, int]] = set()  # changes that the operation has counted
         self.spaces: Mapping[bytes, Space] = {HOME.name: HOME}
         self.states: States = {HOME.created: {}}
         self._space = HOME
@@ -33,7 +41,7 @@ class Model:
         self._raised = 0  # the revision to go on from after it
         self.forgets = True  # revisions that a space does not keep
         self._past: list[tuple[Mapping[bytes, Space], States]] = [(self.spaces, self.states)] * 2
-        self._changed: dict[tuple[int, bytes], int] = {}  # when keys were last set or deleted
+        self._changed: Changed = ()
         self.members: Members = {}
         self.wanted_leader: int | None = None
         self.clock_ms = 0
@@ -66,13 +74,16 @@ class Model:
         )
         self.steps = self._dropped = self._raised = 0
         self.states = {created: dict(state) for created, state in self.states.items()}
-        self._changed, self.leases = dict(self._changed), dict(self.leases)
+        self.leases, self._listed = dict(self.leases), set()
+        self.counts_changes = self.level >= COUNTED_LEVEL
         try:
             value = self.execute(operation)
         except Rejected as rejected:
             self.spaces, self.states, self.compacted = before[:3]
             self.leases, self.members, self._changed = before[3:]
             return Result(self.revision, rejected.reason, rejected.limit)
+        finally:
+            self.counts_changes = False
         self._end(before[-1], is_changed=self.spaces is not before[0])
         if self._raised:
             skipped = max(0, self._raised - self.revision)
@@ -93,7 +104,6 @@ class Model:
         for end, lease in ends:
             if end <= self.clock_ms and ended < ENDED_KEYS_MAX:
                 changed = self._changed
-                self._changed = dict(changed)
                 self.states = {created: dict(state) for created, state in self.states.items()}
                 ended += 1 + self._steps_of_lease(lease)
                 self.revoke(lease)
@@ -103,9 +113,9 @@ class Model:
         """There is a new leader."""
         self._all_renewed_ms = self.clock_ms
 
-    def _end(self, changed: dict[tuple[int, bytes], int], *, is_changed: bool) -> None:
+    def _end(self, changed: Changed, *, is_changed: bool) -> None:
         """A revision ends, if anything was changed."""
-        if self._changed != changed or is_changed:
+        if self._changed is not changed or is_changed:
             self.revision += 1
             live = [space.created for space in self.spaces.values()]
             self.states = {created: self.states[created] for created in live}
@@ -178,11 +188,23 @@ class Model:
         if revision:
             self._check_revision(revision)
             self.steps += PAST_STEPS
+        return self._scan(first, last, revision, reverse=reverse)
+
+    def _scan(
+        self, first: bytes, last: bytes, revision: int, *, reverse: bool
+    ) -> Iterator[tuple[bytes, Record]]:
         state = self._past[revision][1][self._space.created] if revision else self.state
-        keys = [key for key in state if key >= first and (not last or key < last)]
+        is_counted = revision and self.counts_changes and last != first + b"\0"
+        changed = self._changed_after(revision) if is_counted else []
+        if len(changed) > CHANGES_MAX:
+            raise Rejected(Reason.TOO_MANY_KEYS, CHANGES_MAX)
+        keys = [key for key in {*state, *changed} if key >= first and (not last or key < last)]
         for key in sorted(keys, reverse=reverse):
-            self.steps += steps_of(state[key])
-            yield key, state[key]
+            if key in changed:
+                count_steps(self, PAST_STEPS)
+            if key in state:
+                self.steps += steps_of(state[key])
+                yield key, state[key]
 
     def names(self, first: bytes, last: bytes) -> Iterator[bytes]:
         """The keys of a range."""
@@ -207,13 +229,19 @@ class Model:
     def is_changed(self, first: bytes, last: bytes, since: int) -> bool:
         """Whether any key of the range was set or deleted after that revision."""
         self._check_revision(since)
-        return any(
-            at > since
-            and space == self._space.created
-            and key >= first
-            and (not last or key < last)
-            for (space, key), at in self._changed.items()
-        )
+        changed = self._changed_after(since)
+        if self.counts_changes and len(changed) > CHANGES_MAX:
+            return True
+        return any(key >= first and (not last or key < last) for key in changed)
+
+    def _changed_after(self, since: int) -> list[bytes]:
+        """The key of each later change in this space; an operation counts the same list once."""
+        here = self._space.created
+        changed = [key for space, key, at in self._changed if space == here and at > since]
+        if self.counts_changes and (here, since, len(changed)) not in self._listed:
+            self._listed.add((here, since, len(changed)))
+            count_steps(self, PAST_STEPS + min(len(changed), CHANGES_MAX + 1) // CHANGES_A_STEP)
+        return changed
 
     def set_member(self, node: int, member: MemberAddress | None) -> None:
         """Let a node belong to the cluster, or not any more."""
@@ -244,7 +272,7 @@ class Model:
         self.steps += self._steps_of_lease(lease)
         for created, key in self._attached(lease):
             del self.states[created][key]
-            self._changed[created, key] = self.revision + 1
+            self._changed += ((created, key, self.revision + 1),)
         del self.leases[lease]
         return True
 
@@ -294,7 +322,7 @@ class Model:
         else:
             version = old.version + (old.modified != revision)
             self.state[key] = Record(old.created, revision, version, value, lease)
-        self._changed[self._space.created, key] = revision
+        self._changed += ((self._space.created, key, revision),)
 
     def append(self, key: bytes, value: bytes) -> None:
         """Add to the end of the value."""
@@ -305,7 +333,7 @@ class Model:
     def delete(self, key: bytes) -> None:
         """Let there be no value."""
         del self.state[key]
-        self._changed[self._space.created, key] = self.revision + 1
+        self._changed += ((self._space.created, key, self.revision + 1),)
 
     def compact(self, revision: int) -> None:
         """Forget what was before that revision."""

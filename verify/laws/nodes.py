@@ -185,6 +185,7 @@ class Witnessed(Machine):
         first, before = session.last_sequence + 1, self.revision
         if self._is_news:  # the leader has compacted; operations that do are in the model as well
             self._laws.calls.model.compacted = self.compacted
+            self._laws.calls.model.level = self.level
         super()._execute(session, operations, user)
         if not self._is_news:
             return

@@ -112,7 +112,8 @@ def test_a_range_is_unchanged_until_a_key_of_it_is_set_or_deleted(keys):
 
 
 def test_a_range_counts_as_changed_when_nobody_can_know(keys, monkeypatch):
-    """After very many revisions; of forgotten ones the caller is told that they are."""
+    """At level 1 after very many revisions; of forgotten ones the caller is told that they are."""
+    keys.level = 1
     monkeypatch.setattr(transaction_file, "UNCHANGED_REVISIONS_MAX", 2)
     fill(keys, {"a": "1", "b": "1", "c": "1"})
 

@@ -21,7 +21,7 @@ from kvorum.kv.commands import (
     watch,
 )
 from kvorum.kv.commands.definition import READ, Amount, Inspector, Key, Rejected, SizeLimits, Value
-from kvorum.kv.state import hash_chain, leases, machine, work
+from kvorum.kv.state import hash_chain, leases, machine, past, work
 from kvorum.kv.state.machine import Answer, Machine
 from kvorum.messages.client import Operation, Reason, Result, Wrote
 from kvorum.messages.payload import Execution, Opening, Payload, encode_payload
@@ -38,22 +38,22 @@ from tests.storage.keys.test_keyspace import SMALL
 from tests.storage.test_snapshot import read, stage
 
 FEW = {"PAST_STEPS": 1, "SPACES_MAX": 3, "LEASES_MAX": 2, "KEYS_MAX": 2, "ENDED_KEYS_MAX": 2}
+FEW_CHANGES = {"PAST_STEPS": 1, "CHANGES_MAX": 8, "CHANGES_A_STEP": 2}
 
 BOUNDS = SMALL | {
     definition: {"STEP_BYTES": 2},
     machine: FEW | {"FLUSHED_STEPS": 0},  # the model has no flushes, which would end pages sooner
     work: {"PASSED_STEPS": 0},
     leases: {"KEYS_MAX": 2, "CLEANING_MS": 5},
-    model: FEW | {"CLEANING_MS": 5},
+    past: FEW_CHANGES,
+    model: FEW | FEW_CHANGES | {"CLEANING_MS": 5},
     hash_chain: {"SCRUB_KEYS": 3, "SCRUB_MS": 1},
     scan: {"PAGE_KEYS": 3, "PAGE_BYTES": 6, "COUNTED_KEYS": 4},
     delete: {"DELETED_KEYS_MAX": 4},
     watch: {"PAGE_EVENTS": 2, "PAGE_BYTES": 5, "PAGE_STEPS": 4, "REVISION_BYTES_MAX": 9},
     transaction: {
         "STEPS_MAX": 12,
-        "REVISIONS_A_STEP": 1,
         "RESULT_BYTES_MAX": 150,
-        "UNCHANGED_REVISIONS_MAX": 15,
     },
 }
 """Bounds that a few keys reach."""
