@@ -417,7 +417,7 @@ class Server:
 
         An entry of another term is not what was proposed here: that one is overwritten.
         """
-        size = self._untold.size
+        size, stored = 0, self.machine.stores.stored_bytes
         for index, entry in enumerate(message.entries, message.first_index):
             answers = self.machine.apply(index, entry)
             requests, is_ours = self._proposals.committed(index, entry.term)
@@ -426,8 +426,8 @@ class Server:
             else:
                 self._refuse_all(requests, Reason.NOT_LEADER)
             size += len(entry.payload)
-            self._applied_bytes += len(entry.payload)
-        self._untold = Untold(self.machine.applied_index, size)
+        self._applied_bytes += max(size, self.machine.stores.stored_bytes - stored)
+        self._untold = Untold(self.machine.applied_index, self._untold.size + size)
 
     def on_role(self, message: RoleIs) -> None:
         """A node that no longer leads does not know what becomes of its proposals.

@@ -64,6 +64,10 @@ class Stores(Protocol):
     def memtable_bytes(self) -> int:
         """The bytes of the changes that no flush has taken."""
 
+    @property
+    def stored_bytes(self) -> int:
+        """The bytes of keys and values that those changes add to the history."""
+
     def __getitem__(self, place: int) -> Store:
         """The store at that place."""
 

@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import NamedTuple
 
 from kvorum.storage.keys.keyspace import Keyspace
-from kvorum.storage.keys.memtable import Memtable
+from kvorum.storage.keys.memtable import CHANGE_OVERHEAD_BYTES, Memtable
 from kvorum.storage.keys.rows import Row, Rows
 
 
@@ -61,6 +61,14 @@ class Keyspaces:
     def memtable_bytes(self) -> int:
         """The estimated size of all active memtables."""
         return sum(known.memtable.bytes for known in self._known.values())
+
+    @property
+    def stored_bytes(self) -> int:
+        """The bytes of keys and values that the active memtables add to the history."""
+        size = 0
+        for known in self._known.values():
+            size += known.memtable.bytes - CHANGE_OVERHEAD_BYTES * len(known.memtable.changes)
+        return size
 
     def empty(self, place: int) -> None:
         """Drop all keys of the space at this place; the next flush removes them from the disk."""

@@ -54,6 +54,12 @@ LIMITS = Limits(
 )
 
 
+class OneSpace(dict[int, Keyspace]):
+    """The stores of a node that never forgets its history."""
+
+    stored_bytes = 0
+
+
 class AppendedTexts(Keyspace):
     """Keys in memory, and what was appended to any of them, in this order."""
 
@@ -85,7 +91,9 @@ class Group:
             node: Server(
                 About("world", node, f"node{node}", node, endpoints, server=node),
                 LIMITS,
-                Machine(cast("Stores", {0: store}), Snapshot(0, 0, Membership(NODES)), b""),
+                Machine(
+                    cast("Stores", OneSpace({0: store})), Snapshot(0, 0, Membership(NODES)), b""
+                ),
                 committed=0,
             )
             for node, store in self.stores.items()

@@ -2,8 +2,10 @@
 
 import pytest
 
-from kvorum.kv.commands import LEVEL
+from kvorum.kv.client import op
+from kvorum.kv.commands import LEVEL, encode
 from kvorum.kv.server.retention import MARKS_MAX, Retention
+from kvorum.messages.client import Writes
 from kvorum.messages.local import Committed
 from kvorum.messages.payload import decode_payload
 from kvorum.messages.peer import COMMAND, Entry
@@ -85,3 +87,18 @@ def test_what_a_node_applies_at_its_start_is_not_taken_for_old():
         node.commit()
 
     assert forgotten == [0, 0, 0]
+
+
+@pytest.mark.parametrize(
+    ("write", "forgets"), [(op.put("k", keep_value=True), True), (op.append("k", "+"), False)]
+)
+def test_the_history_counts_the_bytes_that_a_write_stores(write, forgets):
+    """A put that keeps the value stores it again; appends within one flush do not."""
+    node = Node(limits=LIMITS._replace(history_bytes=3_000))
+    session = node.session()
+    node.run(b"clerk", put(session, 1, value=bytes(1_000)))
+
+    for number in range(2, 30):
+        node.run(b"clerk", Writes(session, number, number, (encode(write.command),)))
+
+    assert bool(node.machine.compacted) is forgets
