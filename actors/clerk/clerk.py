@@ -77,14 +77,10 @@ class Clerk(Verbs):
         return self._loop.wait_for(self._loop.submit(Waiter(request)))
 
     def scan(self, *given: Any, **named: Any) -> Iterator[Item]:  # noqa: ANN401 - as Pages takes
-        """The items of a range, two pages in memory at most, all as of one revision."""
+        """The items of a range, one page in memory at a time, all as of one revision."""
         pages = Pages(*given, **named)
-        asked = self._begin(pages.next())
-        while asked is not None:
-            self._loop.check_may_wait()
-            items = pages.take(self._loop.wait_for(asked))
-            asked = self._begin(pages.next())  # it is on its way while these are looked at
-            yield from items
+        while (request := pages.next()) is not None:
+            yield from pages.take(self.call(request))
 
     def count(self, *given: Any, **named: Any) -> int:  # noqa: ANN401 - as dialogues.count takes
         """How many keys a range has."""
@@ -165,13 +161,6 @@ class Clerk(Verbs):
     def close(self) -> None:
         """End what waits, as not applied or unknown; calling it again does nothing."""
         self._end()
-
-    def _begin(self, request: Request[T] | None) -> Waiter[T] | None:
-        """Ask, and do not wait yet."""
-        if request is None:
-            return None
-        waiter: Waiter[T] = self._loop.leave(self._loop.submit(Waiter(request)))
-        return waiter
 
     def _call_for_watch(self, request: Request[News]) -> Future[News]:
         self._loop.check_may_wait()

@@ -53,10 +53,6 @@ class DirectLoop:
             self._router.read(level_of(request.level), ReadCall(waiter, operation, 1_000))
         return waiter
 
-    def leave(self, waiter: Waiter[T]) -> Waiter[T]:
-        """It is sent with the next call that is waited for."""
-        return waiter
-
     def wait_for(self, waiter: Waiter[T]) -> T:
         while not waiter.has_ended:
             self._exchange()
