@@ -8,6 +8,7 @@ from kvorum.kv.commands.definition import PARTS_MAX, SizeLimits
 from kvorum.kv.commands.leases import Renew
 from kvorum.kv.commands.spaces import InSpace
 from kvorum.kv.commands.transaction import BYTES_MAX, RESULT_BYTES_MAX, Transaction
+from kvorum.messages.codec import INTEGER_MAX
 
 Given = TypeVar("Given")
 T = TypeVar("T")
@@ -175,28 +176,30 @@ def all_done(results: list[Any]) -> list[Any]:
 
 def _too_large(operation: Iterable[Any], limit: int, limits: SizeLimits) -> tuple[str, str]:
     """What is, and how large it may be; limit: the one that only the state could tell."""
-    if limit:
-        return "result" if limit == RESULT_BYTES_MAX else "value", f"{limit} bytes"
     operation = _without_space(operation)
+    if limit:
+        is_result = limit == RESULT_BYTES_MAX and isinstance(operation, Transaction)
+        return "result" if is_result else "value", f"{limit} bytes"
     if isinstance(operation, Renew):
         return "list of leases", str(PARTS_MAX)
     parts = list(_parts(operation))
     if any(len(key_in(part)) > limits.key_bytes_max for part in parts):
         return "key", f"{limits.key_bytes_max} bytes"
+    if any(type(field) is int and field > INTEGER_MAX for part in parts for field in part):
+        return "number", str(INTEGER_MAX)
     longest = max(
         (len(field) for part in parts for field in part if type(field) is bytes), default=0
     )
-    if isinstance(operation, InSpace):
-        operation = operation.operation
     if isinstance(operation, Transaction) and longest <= limits.value_bytes_max:
         return "transaction", f"{BYTES_MAX} bytes and {PARTS_MAX} operations"
     return "value", f"{limits.value_bytes_max} bytes"
 
 
 def _parts(operation: Iterable[Any]) -> Iterator[Iterable[Any]]:
-    """The operations of a transaction, and of those in it; any other one itself."""
+    """The compares and operations of a transaction, and of those in it; any other one itself."""
     operation = _without_space(operation)
     if isinstance(operation, Transaction):
+        yield from operation.compares
         for part in (*operation.then, *operation.otherwise):
             yield from _parts(part)
     else:
@@ -209,7 +212,7 @@ def key_in(operation: Iterable[Any]) -> bytes:
 
 
 def _without_space(operation: Iterable[Any]) -> Iterable[Any]:
-    return operation.operation if isinstance(operation, InSpace) else operation
+    return _without_space(operation.operation) if isinstance(operation, InSpace) else operation
 
 
 def _shown(key: bytes) -> str:

@@ -18,7 +18,7 @@ from kvorum.kv.commands.leases import grant, keep_alive, leases, revoke, time_to
 from kvorum.kv.commands.members import lead, remove_member, set_learner, set_member
 from kvorum.kv.commands.put import append, attach, put
 from kvorum.kv.commands.scan import page, range_of, sort
-from kvorum.kv.commands.spaces import create_space, drop_space, in_space, spaces
+from kvorum.kv.commands.spaces import InSpace, create_space, drop_space, in_space, spaces
 from kvorum.kv.commands.transaction import (
     CREATED,
     LEASE,
@@ -79,6 +79,8 @@ __all__ = [
 def previous(write: Request[Any]) -> Request[Item | None]:
     """Do this write of one key; returns the item that was there before, None if there was none."""
     command: Any = write.command
+    if isinstance(write.command, InSpace):
+        return in_space(command.name, previous(write._replace(command=command.operation)))
     both = txn(then=[lookup(command.key), write], timeout=write.timeout)
     return Request(both.command, both.timeout, result=lambda told: both.returns(told).results[0])
 
@@ -99,6 +101,8 @@ class Compared:
         self._what = what
         self._range = range_of(prefix, first, last)
         if key is not None:
+            if prefix is not None or first or last:
+                raise ValueError("a compare is about a key or a range, and not both")
             self._range = key_of(key), key_of(key) + b"\0"
 
     def __eq__(self, operand: Text | int) -> Compare:  # type: ignore[override]

@@ -1,6 +1,6 @@
 """Spaces: sets of keys that have names, and nothing to do with each other."""
 
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple, TypeVar, overload
 
 from kvorum.kv.commands.definition import (
     HEAVY,
@@ -16,6 +16,7 @@ from kvorum.kv.commands.definition import (
     Text,
     value_of,
 )
+from kvorum.kv.commands.transaction import Compare
 from kvorum.messages.client import VALUE_BYTES_LIMIT, Operation
 from kvorum.messages.codec import INTEGER_MAX, CodecError
 
@@ -114,8 +115,14 @@ def spaces(level: str = "linearizable", timeout: float | None = None) -> Request
     return Request(ListSpaces(), timeout, level, None, result)
 
 
-def in_space(name: Text, request: Request[T]) -> Request[T]:
-    """The same request, for the keys of that space; with "" for those of none."""
+@overload
+def in_space(name: Text, request: Request[T]) -> Request[T]: ...
+@overload
+def in_space(name: Text, request: Compare) -> Compare: ...
+def in_space(name: Text, request: Request[T] | Compare) -> Request[T] | Compare:
+    """The same request or compare, for the keys of that space; with "" for those of none."""
+    if isinstance(request, Compare):
+        return request._replace(space=value_of(name)) if request.space is None else request
     command: Command = InSpace(Name(value_of(name)), request.command)  # type: ignore[arg-type]
     return request._replace(command=command)
 

@@ -1,6 +1,6 @@
 """Several operations as one, if what they rely on is as expected."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable
 from operator import eq, gt, lt, ne
 from typing import Any, NamedTuple
 
@@ -65,6 +65,10 @@ class Compare(NamedTuple):
     operand: bytes | int
     space: bytes | None = None  # None: that of the transaction
 
+    def __bool__(self) -> bool:
+        """Refuse `and`, `or` and 0 < version < 5: Python would drop one of the two compares."""
+        raise TypeError("only the cluster decides a compare: list each compare in `when`")
+
     def holds(self, keys: Keys) -> bool:
         """Whether it does. A key that is missing has version 0 and no value to compare."""
         if self.space is None:
@@ -127,6 +131,8 @@ class Transaction(NamedTuple):
         """Whether its parts are within the limits; CodecError for what is none."""
         for compare in self.compares:
             _check(compare)
+            if max(len(compare[2]), len(compare[3])) > KEY_BYTES_LIMIT + 1:
+                return False
         parts = self.then + self.otherwise
         if number & HEAVY:
             known = inspector.parts
@@ -155,12 +161,16 @@ class Done(NamedTuple):
 
 
 def transaction(
-    when: Sequence[Compare] = (),
-    then: Sequence[Request[Any]] = (),
-    otherwise: Sequence[Request[Any]] = (),
+    when: Iterable[Compare] = (),
+    then: Iterable[Request[Any]] = (),
+    otherwise: Iterable[Request[Any]] = (),
     timeout: float | None = None,
 ) -> Request[Done]:
     """If all of `when` holds, do what `then` says, else what `otherwise` says: all or nothing."""
+    then, otherwise = tuple(then), tuple(otherwise)
+    for request in then + otherwise:
+        if request.is_dated:
+            raise ValueError("a part has no revision of its own: date the whole transaction")
 
     def result(told: tuple[bool, tuple[Any, ...]]) -> Done:
         holds, results = told
@@ -232,7 +242,7 @@ def _check(compare: object) -> None:
     if not (is_whole and 0 <= what <= UNCHANGED and 0 <= relation < len(RELATIONS)):
         raise CodecError("a compare with a field of another type")
     for key in (first, last):
-        if type(key) is not bytes or len(key) > KEY_BYTES_LIMIT + 1:
+        if type(key) is not bytes:
             raise CodecError("a compare whose range is none")
     size = len(operand) if type(operand) is bytes else operand
     if not 0 <= size <= (VALUE_BYTES_LIMIT if what == VALUE else INTEGER_MAX):

@@ -550,3 +550,12 @@ def test_too_many_renewals_name_their_limit(clerk):
     """Not that of a value."""
     with pytest.raises(TooLarge, match=r"list of leases .* at most 1024"):
         clerk.keep_alive(*range(1, 1_026))
+
+
+def test_an_error_names_what_is_too_large(clerk):
+    """Also a number, and the key of a compare."""
+    with pytest.raises(TooLarge, match=f"the number is .* at most {2**63 - 1}"):
+        clerk.increment("k", 2**63)
+    for request in (op.create("k" * 501, ""), op.txn([op.exists("k" * 501)])):
+        with pytest.raises(TooLarge, match="the key is"):
+            clerk.call(request)

@@ -63,3 +63,37 @@ def test_every_operation_can_be_a_part_of_a_transaction():
     inspector = Inspector(OPERATIONS, SizeLimits())
 
     assert inspector.first_too_large((encode(op.txn(then=parts).command),)) is None
+
+
+def test_no_part_of_a_condition_is_dropped_silently():
+    """Python would keep only the second half of a chain, or of `and`."""
+    with pytest.raises(TypeError, match="list each compare"):
+        _ = 0 < op.version("a") < 5
+    with pytest.raises(ValueError, match="a key or a range"):
+        op.exists("a", prefix="b")
+
+
+def test_a_transaction_keeps_its_own_list_of_operations(keys):
+    """The caller may pass a generator, or use its list again before the answer comes."""
+    parts = [op.increment("a")]
+    requests = op.txn(then=parts), op.txn(then=iter(parts))
+    parts.clear()
+
+    assert [do(keys, request).results for request in requests] == [[1], [2]]
+
+
+def test_a_part_of_a_transaction_cannot_be_dated():
+    """It would get the revision 0, which a watch takes for the present."""
+    with pytest.raises(ValueError, match="the whole transaction"):
+        op.txn(then=[op.dated(op.get("a"))])
+
+
+def test_compares_and_previous_values_reach_into_a_space(keys):
+    """A transaction spans spaces with its conditions too."""
+    do(keys, op.create_space("s"))
+    do(keys, op.in_space("s", op.put("a", "1")))
+    when = [op.missing("a"), op.in_space("s", op.value("a") == "1")]
+
+    done = do(keys, op.txn(when, [op.previous(op.in_space("s", op.delete("a")))]))
+
+    assert done == (True, [Item(b"a", b"1", 1, 3, 3)])

@@ -283,7 +283,6 @@ GARBAGE: dict[str, Operation] = {
     "a relation that is a truth value": compared(relation=True),
     "a range that is text": compared(first="a"),
     "a range without an end": compared(last=None),
-    "a range that no key is in": compared(last=bytes(KEY_BYTES_LIMIT + 2)),
     "a version that is a value": compared(operand=b""),
     "a version below 0": compared(operand=-1),
     "a revision that cannot be": compared(operand=INTEGER_MAX + 1),
@@ -379,3 +378,10 @@ def test_what_callers_make_is_a_transaction():
     operation = encode(transaction(then=[inner, create("k", "v")]).command)
 
     assert Inspector(OPERATIONS, SizeLimits()).first_too_large((operation,)) is None
+
+
+def test_a_compare_of_too_long_a_key_is_too_large():
+    """It does not get into the log, and the caller is told the limit."""
+    operation = compared(last=bytes(KEY_BYTES_LIMIT + 2))
+
+    assert Inspector(OPERATIONS, SizeLimits()).first_too_large((operation,)) == 0
