@@ -11,7 +11,9 @@ RANGED = {"get": "scan", "delete": "delete_range"}
 SPELLINGS = {"create": "created", "modify": "modified", "l": "linearizable", "s": "stale"}
 """Our words for etcdctl's choices."""
 
-OF_SCANS = ("keys_only", "count_only", "created_min", "created_max", "modified_min", "modified_max")
+FILTERS = ("created_min", "created_max", "modified_min", "modified_max")
+
+OF_SCANS = ("keys_only", "count_only", *FILTERS)
 """With any of these options, `get KEY` reads the range that has only this key."""
 
 

@@ -10,7 +10,14 @@ from typing import Any, NamedTuple, SupportsIndex, get_args
 
 from kvorum.actors.clerk.arguments import LEVELS
 from kvorum.actors.clerk.clerk import Clerk
-from kvorum.actors.clerk.shell.etcdctl import RANGED, add_range, choice_of, make_optional, translate
+from kvorum.actors.clerk.shell.etcdctl import (
+    FILTERS,
+    RANGED,
+    add_range,
+    choice_of,
+    make_optional,
+    translate,
+)
 from kvorum.actors.clerk.shell.output import (
     DONE,
     MISSING,
@@ -24,7 +31,7 @@ from kvorum.actors.clerk.shell.output import (
 )
 from kvorum.actors.clerk.verbs import VERBS, WriteVerb
 from kvorum.kv.client.dialogues import Pages, count
-from kvorum.kv.client.op import previous, txn
+from kvorum.kv.client.op import dated, previous, txn
 from kvorum.kv.commands.definition import Request
 from kvorum.kv.commands.get import Item
 from kvorum.kv.commands.scan import COUNTED_KEYS, PAGE_KEYS, SORTS, Page, page, sort
@@ -130,6 +137,7 @@ def add_operation(parser: argparse.ArgumentParser, name: str) -> None:
     request = (OPERATIONS | RANGES)[name]
     parser.set_defaults(run=perform, operation=name, previous=False, print_value_only=False)
     add_arguments(parser.add_argument, request)
+    parser.set_defaults(default=None)  # `get` tells a missing value from an empty one
     if _is_write(name):
         about = "print the value that was there before"
         parser.add_argument("--previous", "--prev-kv", action="store_true", help=about)
@@ -201,11 +209,22 @@ def perform(clerk: Clerk, arguments: argparse.Namespace) -> int:
             return _tell_items(items, arguments)
         return _tell_items(clerk.scan(**given_to(Pages, arguments)), arguments)
     if arguments.operation == "count":
-        number = clerk.count(**given_to(count, arguments))
-        say(encode_json({"count": number}) if arguments.json else str(number))
+        number = _count(clerk, arguments)
+        found = {"count": number, "revision": clerk.revision}
+        say(encode_json(found) if arguments.json else str(number))
         return DONE
     request = request_of(arguments)
-    return show(answer_of(arguments, request, clerk.call(request), clerk.revision), arguments)
+    revision, result = clerk.call(dated(request))
+    return show(answer_of(arguments, request, result, revision), arguments)
+
+
+def _count(clerk: Clerk, arguments: argparse.Namespace) -> int:
+    """Count a range; only a scan has filters."""
+    given = given_to(count, arguments)
+    filters = {name: getattr(arguments, name, 0) for name in FILTERS}
+    if any(filters.values()):
+        return sum(1 for _ in clerk.scan(**given, **filters, keys_only=True))
+    return clerk.count(**given)
 
 
 def request_of(arguments: argparse.Namespace) -> Request[Any]:
@@ -221,7 +240,7 @@ def request_of(arguments: argparse.Namespace) -> Request[Any]:
     made: Request[Any] = request(**given)
     if arguments.previous:
         return previous(made) if _is_write(arguments.operation) else _with_first_page(made)
-    return made._replace(missing=None) if given.get("default") == b"" else made
+    return made
 
 
 def _value_of(arguments: argparse.Namespace) -> bytes | None:
@@ -266,7 +285,7 @@ def answer_of(
         return _shown_deleted(before.items, number, revision)
     if request.level is None:
         return _shown_write(arguments, result, revision)
-    found = as_json("key", arguments.key) | as_json("value", result)
+    found = as_json("key", arguments.key) | as_json("value", result) | {"revision": revision}
     if result is None:
         return ShownResult(found, b"", f"{os.fsdecode(arguments.key)} has no value", MISSING)
     return ShownResult(found, _shown_value(result, arguments))
@@ -343,7 +362,7 @@ def _shown_value(value: bytes, arguments: argparse.Namespace) -> bytes:
 def _shown_page(page: Page, arguments: argparse.Namespace) -> ShownResult:
     items = [_facts(item, keys_only=arguments.keys_only) for item in page.items]
     lines = b"".join(_line(item, arguments) for item in page.items)
-    is_cut = page.rest is not None and arguments.limit is None
+    is_cut = page.rest is not None and len(items) != arguments.limit
     complaint = "there are more keys than a transaction returns" if is_cut else ""
     return ShownResult({"items": items, "more": is_cut}, lines, complaint)
 

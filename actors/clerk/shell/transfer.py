@@ -103,7 +103,7 @@ def import_keys(clerk: Clerk, arguments: argparse.Namespace) -> int:
                 keys += len(pairs)
                 bar.update(task, completed=end, keys=keys)
     except BaseException:
-        fail(f"{keys:,} of the keys are imported; to import all again does no harm", DONE)
+        fail(f"at least {keys:,} of the keys are imported; to import all again does no harm", DONE)
         raise
     return _conclude("imported", keys, time.monotonic() - began, is_json=arguments.json)
 

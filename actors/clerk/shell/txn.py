@@ -121,8 +121,10 @@ def _parts(
         words = shlex.split(line)
         given = argparse.Namespace(json=arguments.json, lines=True)
         found: argparse.Namespace = arguments.parse(words, given)
-        if found.run is not perform or (found := translate(found)).operation == "count":
+        if found.run is not perform:
             raise ValueError(f"{words[0]} cannot be a part of a transaction")
+        if (found := translate(found)).operation == "count":
+            raise ValueError("a count cannot be a part of a transaction")
         request = request_of(found)
         in_other = found.space is not None
         return OperationLine(found, in_space(found.space, request) if in_other else request)

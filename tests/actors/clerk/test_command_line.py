@@ -7,9 +7,11 @@ import select
 import shlex
 import subprocess
 import sys
+from unittest.mock import ANY
 
 import pytest
 
+from kvorum import op
 from kvorum.actors.clerk.command_line import _parser, main
 from kvorum.actors.clerk.shell.help import EXAMPLES
 from kvorum.actors.clerk.shell.output import DONE, MISSING, NOT_APPLIED, USAGE
@@ -45,12 +47,14 @@ def test_json_has_the_value_or_the_revision(run):
         assert (code, found) == (DONE, {"key": "cli-json", "ok": True})
     assert revisions[1] == revisions[0] + 1 > 1
     _, told, _ = run("--json", "get", "cli-json")
-    assert json.loads(told) == {"key": "cli-json", "value": "xx"}
+    assert json.loads(told) == {"key": "cli-json", "value": "xx", "revision": revisions[1]}
     run("put", "cli-json", "\udcff")
+    now = {"revision": revisions[1] + 1}
     _, told, _ = run("--json", "get", "cli-json")
-    assert json.loads(told) == {"key": "cli-json", "value_base64": "/w=="}
+    assert json.loads(told) == {"key": "cli-json", "value_base64": "/w=="} | now
     code, told, _ = run("get", "cli-json-missing", "--json")
-    assert (code, json.loads(told)) == (MISSING, {"key": "cli-json-missing", "value": None})
+    assert (code, json.loads(told)) == (MISSING, {"key": "cli-json-missing", "value": None} | now)
+    assert json.loads(run("count", "cli-json", "--json")[1]) == {"count": 1} | now
 
 
 def test_a_range_may_be_sorted(run, stdin):
@@ -71,7 +75,7 @@ def test_keys_may_be_any_bytes(run):
     """JSON has them in base64 if they are not UTF-8."""
     assert run("put", "cli\udcff", "x") == (DONE, b"", b"")
     _, told, _ = run("--json", "get", "cli\udcff")
-    assert json.loads(told) == {"key_base64": "Y2xp/w==", "value": "x"}
+    assert json.loads(told) == {"key_base64": "Y2xp/w==", "value": "x", "revision": ANY}
 
 
 def test_a_range_is_printed_line_by_line(run):
@@ -325,3 +329,23 @@ def test_both_names_of_the_command_work(cluster):
     assert (done.returncode, done.stderr) == (DONE, b"")
     done = subprocess.run([*command, "get", "m"], capture_output=True, check=False)
     assert (done.returncode, done.stdout) == (DONE, b"v")
+
+
+def test_no_option_is_ignored(run):
+    """An empty default is a default, and a count obeys the filters."""
+    run("put", "cli-options/1", "")
+    revision = json.loads(run("put", "cli-options/2", "", "--json")[1])["revision"]
+    count = "get", "cli-options/", "--prefix", "--count-only"
+
+    assert run("get", "cli-options/3", "--default", "") == (DONE, b"", b"")
+    assert run(*count, "--created-min", str(revision))[1] == b"1\n"
+
+
+def test_a_transaction_says_that_a_scan_ends_before_its_limit(run, stdin, clerk):
+    """It returns one page."""
+    clerk.txn(then=[op.put(f"cli-cut/{number}", "") for number in range(1_001)])
+    stdin(b"\nscan cli-cut/ --limit 1001\nscan cli-cut/ --limit 2\ndel cli-cut/ --prefix\n")
+
+    cut, whole, _ = json.loads(run("txn", "--json")[1])["results"]
+
+    assert (cut["more"], whole["more"]) == (True, False)

@@ -100,7 +100,7 @@ def test_a_broken_line_is_named(run, stdin, line):
     code, _, complaints = run("import")
     done, broken = complaints.splitlines()
     assert code == USAGE
-    assert done.startswith(b"clerk: 1 of the keys are imported")
+    assert done.startswith(b"clerk: at least 1 of the keys are imported")
     assert broken.startswith(b"clerk: line 2: ")
     assert run("get", "move-ok")[0] == DONE
 
@@ -126,7 +126,7 @@ def test_an_interrupted_import_tells_how_far_it_came(run, stdin, monkeypatch):
     stdin(b'{"key": "move-c", "value": "c"}\n' * 3)
     code, _, complaint = run("import")
     assert code == INTERRUPTED
-    assert complaint.startswith(b"clerk: 1 of the keys are imported")
+    assert complaint.startswith(b"clerk: at least 1 of the keys are imported")
     assert run("get", "move-c")[1] == b"c"
 
 

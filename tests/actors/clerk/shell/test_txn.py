@@ -72,7 +72,7 @@ def test_json_has_the_objects_of_all_operations(run, tmp_path):
     assert results == [
         key | {"ok": True, "revision": revision},
         {"key": "txn-none", "ok": False, "revision": revision},
-        key | {"value": "x"},
+        key | {"value": "x", "revision": revision},
     ]
     assert item == key | {"value": "x", "version": 1, "created": revision, "modified": revision}
 
