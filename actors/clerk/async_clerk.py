@@ -59,6 +59,8 @@ T = TypeVar("T")
 class AsyncClerk(Verbs):
     """One cluster's keys, for the tasks of one event loop; made anew after a fork."""
 
+    _space = b""  # the name of its space
+
     def __init__(
         self,
         servers: Servers,
@@ -135,7 +137,7 @@ class AsyncClerk(Verbs):
 
     def transaction(self, timeout: float | None = None) -> AsyncOpenTransaction:
         """For `async with`: its end writes all or nothing, and raises Conflict if overtaken."""
-        return AsyncOpenTransaction(self._ask, Draft(timeout))
+        return AsyncOpenTransaction(self._ask, Draft(timeout, self._space))
 
     async def transact(self, decide: Callable[[AsyncOpenTransaction], Awaitable[T]]) -> T:
         """Let a function read and write, and do it all or nothing; returns what it returns.
@@ -143,7 +145,7 @@ class AsyncClerk(Verbs):
         It runs again if something that it has read was changed before it could write.
         """
         for attempt in range(ATTEMPTS_MAX):
-            transaction = AsyncOpenTransaction(self._ask, Draft(None))
+            transaction = self.transaction()
             with suppress(Compacted):  # it took so long that what it reads is forgotten
                 result = await decide(transaction)
                 if await transaction.commit():

@@ -53,6 +53,8 @@ of them."""
 class Clerk(Verbs):
     """One cluster's keys; safe to share between threads, made anew after a fork."""
 
+    _space = b""  # the name of its space
+
     def __init__(
         self,
         servers: Servers,
@@ -126,7 +128,7 @@ class Clerk(Verbs):
 
     def transaction(self, timeout: float | None = None) -> OpenTransaction:
         """For `with`: its end writes all or nothing, and raises Conflict if somebody was faster."""
-        return OpenTransaction(self._ask, Draft(timeout))
+        return OpenTransaction(self._ask, Draft(timeout, self._space))
 
     def transact(self, decide: Callable[[OpenTransaction], T]) -> T:
         """Let a function read and write, and do it all or nothing; returns what it returns.
@@ -134,7 +136,7 @@ class Clerk(Verbs):
         It runs again if something that it has read was changed before it could write.
         """
         for attempt in range(ATTEMPTS_MAX):
-            transaction = OpenTransaction(self._ask, Draft(None))
+            transaction = self.transaction()
             with suppress(Compacted):  # it took so long that what it reads is forgotten
                 result = decide(transaction)
                 if transaction.commit():
@@ -190,6 +192,7 @@ class SpaceClerk(Clerk):
     def __init__(self, clerk: Clerk, space: bytes) -> None:
         self.target = clerk.target
         self._clerk = clerk  # it lives as long as this one
+        self._space = space
         self._loop = cast("ClerkLoop", SpaceLoop(clerk._loop, space))  # noqa: SLF001 - a part of it
         self.futures = Futures(self._loop)
 

@@ -11,7 +11,6 @@ from kvorum.kv.commands.definition import Amount, Rejected, SizeLimits, Text, ke
 from kvorum.kv.commands.delete import Delete
 from kvorum.kv.commands.increment import Increment
 from kvorum.kv.commands.put import Append, Put
-from kvorum.kv.commands.spaces import name_of
 
 T = TypeVar("T")
 
@@ -58,7 +57,7 @@ class OpenTransaction(TransactionWrites):
 
     def space(self, name: Text) -> "OpenTransaction":
         """The same transaction for the keys of that space, or with "" for those of none."""
-        return OpenTransaction(self._ask, self._draft, name_of(name) if name else b"")
+        return OpenTransaction(self._ask, self._draft, self._draft.space_of(name))
 
     def get(self, key: Text, default: Any = b"") -> Any:  # noqa: ANN401 - as that of a dict
         """The value of a key, as if all writes so far were done."""
@@ -99,7 +98,7 @@ class AsyncOpenTransaction(TransactionWrites):
 
     def space(self, name: Text) -> "AsyncOpenTransaction":
         """The same transaction for the keys of that space, or with "" for those of none."""
-        return AsyncOpenTransaction(self._ask, self._draft, name_of(name) if name else b"")
+        return AsyncOpenTransaction(self._ask, self._draft, self._draft.space_of(name))
 
     async def get(self, key: Text, default: Any = b"") -> Any:  # noqa: ANN401 - as that of a dict
         """The value of a key, as if all writes so far were done."""

@@ -16,7 +16,7 @@ from kvorum.kv.commands.get import Item
 from kvorum.kv.commands.increment import Increment
 from kvorum.kv.commands.put import Append, Put
 from kvorum.kv.commands.scan import Page, page, range_of
-from kvorum.kv.commands.spaces import in_space
+from kvorum.kv.commands.spaces import in_space, name_of
 from kvorum.kv.commands.transaction import MODIFIED, UNCHANGED, VERSION, Compare, transaction
 from kvorum.messages.client import VALUE_BYTES_LIMIT
 from kvorum.messages.history import Record
@@ -70,12 +70,18 @@ class OneKey:
 class Draft:
     """One attempt of a transaction; `space` None is where the transaction itself is."""
 
-    def __init__(self, timeout: float | None) -> None:
+    def __init__(self, timeout: float | None, space: bytes = b"") -> None:
+        self._space = space  # where the transaction itself is
         self._timeout = timeout  # of each question
         self._revision = 0  # that everything is read at; 0: nothing was read yet
         self._items: dict[Place, Item | None] = {}  # as they were read
         self._ranges: list[tuple[bytes | None, bytes, bytes]] = []  # that were read
         self._writes: list[tuple[bytes | None, Write]] = []
+
+    def space_of(self, name: Text) -> bytes | None:
+        """The `space` of a name. A key with two names would not see its own writes."""
+        space = name_of(name) if name else b""
+        return None if space == self._space else space
 
     def write(self, command: Write, space: bytes | None = None) -> None:
         """It will be done at the end, after those before."""
@@ -130,6 +136,8 @@ class Draft:
         ]
         requests = [_in(space, Request[Any](command)) for space, command in self._writes]
         done = yield transaction(compares, requests, timeout=self._timeout)
+        if done.succeeded:
+            self._writes.clear()  # a second commit must not repeat them
         return bool(done.succeeded)
 
     def _page(self, space: bytes | None, first: bytes, last: bytes) -> Dialogue[Page]:

@@ -559,3 +559,15 @@ def test_an_error_names_what_is_too_large(clerk):
     for request in (op.create("k" * 501, ""), op.txn([op.exists("k" * 501)])):
         with pytest.raises(TooLarge, match="the key is"):
             clerk.call(request)
+
+
+def test_a_transaction_sees_its_writes_under_the_name_of_its_own_space(clerk):
+    """And the end of its block does not repeat what it has committed."""
+    clerk.create_space("own")
+    for name, own in (("", clerk), ("own", clerk.space("own"))):
+        with own.transaction() as transaction:
+            transaction.increment("named")
+            assert transaction.space(name).get("named") == b"1"
+            assert transaction.commit()
+        assert own.get("named") == b"1"
+    clerk.drop_space("own")
