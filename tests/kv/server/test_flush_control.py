@@ -34,30 +34,30 @@ CHUNK = InstallSnapshot(0, 1, 2, 3, 9, 3, MEMBERS, 0, b"", done=True)
 
 
 class Shop:
-    """A keeper, with its Raft and its StateWriter played by hand."""
+    """A FlushControl, with its Raft and its StateWriter played by hand."""
 
     def __init__(self) -> None:
         self.disk = StateDisk()
         self.store = SimulatedStore(self.disk)
         load = partial(load_machine, Machine, self.store, Snapshot(0, 0, MEMBERS))
         server = Server(ABOUT, LIMITS, load(), committed=0)
-        self.keeper = FlushControl(server, self.store, load, FLUSH_AT, now=0.0)
+        self.control = FlushControl(server, self.store, load, FLUSH_AT, now=0.0)
 
     def applies(self, through):
         """Raft commits so many entries, and this turn's word of it leaves."""
-        first = self.keeper.server.machine.applied_index + 1
+        first = self.control.server.machine.applied_index + 1
         entries = (Entry(3, NOOP, b""),) * (through + 1 - first)
-        self.keeper.on_raft(Committed(first, entries))
+        self.control.on_raft(Committed(first, entries))
         self.turn()
 
     def turn(self):
         """What leaves for Raft and for the StateWriter."""
-        to_raft, to_state_writer, _ = self.keeper.turn(now_ms=0)
+        to_raft, to_state_writer, _ = self.control.turn(now_ms=0)
         return [found for found in to_raft if not isinstance(found, Applied)], to_state_writer
 
     def ages(self):
         """So long passes that a flush is due."""
-        self.keeper.freeze_if_due(FLUSH_AT.age_s_max)
+        self.control.freeze_if_due(FLUSH_AT.age_s_max)
         return self.turn()
 
     def install(self, index):
@@ -77,44 +77,44 @@ def test_raft_hears_of_a_flush_when_it_is_durable(shop):
 
     assert shop.ages() == ([], [FlushState()])
     shop.store.flush()
-    shop.keeper.on_state_writer(StateFlushed())
+    shop.control.on_state_writer(StateFlushed())
     assert shop.turn() == ([StateSaved(5)], [])
 
 
 def test_a_flush_is_due_when_there_is_much(shop):
     """By number and by bytes, long before it is old."""
     for name, value in ((b"a", b""), (b"b", b""), (b"c", b"")):
-        shop.keeper.freeze_if_due(0.0)
+        shop.control.freeze_if_due(0.0)
         assert shop.turn()[1] == []
         shop.store.keyspaces[0].put(2, name, value)
     shop.applies(through=1)
 
-    shop.keeper.freeze_if_due(0.0)
+    shop.control.freeze_if_due(0.0)
     assert shop.turn()[1] == [FlushState()]
 
     shop.store.flush()
-    shop.keeper.on_state_writer(StateFlushed())
+    shop.control.on_state_writer(StateFlushed())
     shop.store.keyspaces[0].put(3, b"long", bytes(FLUSH_AT.bytes_max))
     shop.applies(through=2)
-    shop.keeper.freeze_if_due(0.0)
+    shop.control.freeze_if_due(0.0)
     assert shop.turn()[1] == [FlushState()]
 
 
 def test_a_flush_is_due_when_the_log_is_long(shop):
     """One key overwritten for ever is little to flush, and all of it to keep and to replay."""
     entry = Entry(3, NOOP, bytes(FLUSH_AT.bytes_max // 2))
-    shop.keeper.on_raft(Committed(1, (entry,)))
-    shop.keeper.freeze_if_due(0.0)
+    shop.control.on_raft(Committed(1, (entry,)))
+    shop.control.freeze_if_due(0.0)
     assert shop.turn()[1] == []
 
-    shop.keeper.on_raft(Committed(2, (entry,)))
-    shop.keeper.freeze_if_due(0.0)
+    shop.control.on_raft(Committed(2, (entry,)))
+    shop.control.freeze_if_due(0.0)
     assert shop.turn()[1] == [FlushState()]
 
     shop.store.flush()
-    shop.keeper.on_state_writer(StateFlushed())
-    shop.keeper.on_raft(Committed(3, (entry,)))
-    shop.keeper.freeze_if_due(0.0)
+    shop.control.on_state_writer(StateFlushed())
+    shop.control.on_raft(Committed(3, (entry,)))
+    shop.control.freeze_if_due(0.0)
     assert shop.turn()[1] == [], "it counts anew"
 
 
@@ -127,21 +127,21 @@ def test_a_flush_without_room_is_taken_back(shop):
     shop.store.keyspaces[0].put(4, b"b", b"2")
     shop.applies(through=2)
 
-    shop.keeper.on_state_writer(StateNotFlushed())
+    shop.control.on_state_writer(StateNotFlushed())
     began_s = FLUSH_AT.age_s_max
-    shop.keeper.freeze_if_due(began_s)
+    shop.control.freeze_if_due(began_s)
     assert shop.turn() == ([], []), "not all the time"
-    assert not shop.keeper.server.room.is_left
+    assert not shop.control.server.room.is_left
     assert values_of(shop.store.keyspaces[0]) == {b"b": b"2"}
 
-    shop.keeper.freeze_if_due(began_s + FULL_DISK_S)
+    shop.control.freeze_if_due(began_s + FULL_DISK_S)
     assert shop.turn() == ([], [FlushState()])
     shop.store.flush()
-    shop.keeper.on_state_writer(StateFlushed())
-    shop.keeper.freeze_if_due(began_s + FULL_DISK_S)
+    shop.control.on_state_writer(StateFlushed())
+    shop.control.freeze_if_due(began_s + FULL_DISK_S)
 
     assert shop.turn() == ([StateSaved(2)], [])
-    assert shop.keeper.server.room.is_left
+    assert shop.control.server.room.is_left
     assert values_of(SimulatedStore(shop.disk).keyspaces[0]) == {b"b": b"2"}
 
 
@@ -150,9 +150,9 @@ def test_nothing_is_flushed_twice_at_a_time_or_for_nothing(shop):
     assert shop.ages() == ([], [])
     shop.applies(through=1)
     assert shop.ages()[1] == []  # it was looked at just now
-    shop.keeper.freeze_if_due(2 * FLUSH_AT.age_s_max)
+    shop.control.freeze_if_due(2 * FLUSH_AT.age_s_max)
     shop.applies(through=2)
-    shop.keeper.freeze_if_due(3 * FLUSH_AT.age_s_max)
+    shop.control.freeze_if_due(3 * FLUSH_AT.age_s_max)
 
     assert shop.turn()[1] == []
 
@@ -163,16 +163,16 @@ def test_of_a_snapshot_raft_hears_only_that_it_is_installed(shop):
     The flush was frozen before the snapshot was adopted, and is answered after it.
     """
     shop.applies(through=5)
-    shop.keeper.on_raft(InstallState(Snapshot(9, 3, MEMBERS)))
+    shop.control.on_raft(InstallState(Snapshot(9, 3, MEMBERS)))
     assert shop.ages()[1] == [InstallState(Snapshot(9, 3, MEMBERS)), FlushState()]
 
     shop.install(9)
-    shop.keeper.on_state_writer(StateInstalled(9))
+    shop.control.on_state_writer(StateInstalled(9))
     shop.store.flush()
-    shop.keeper.on_state_writer(StateFlushed())
+    shop.control.on_state_writer(StateFlushed())
 
     assert shop.turn()[0] == [StateInstalled(9)]
-    assert shop.keeper.server.machine.applied_index == 9
+    assert shop.control.server.machine.applied_index == 9
 
 
 def test_a_flush_that_a_snapshot_overtook_is_not_told(shop):
@@ -182,41 +182,41 @@ def test_a_flush_that_a_snapshot_overtook_is_not_told(shop):
 
     shop.install(9)
     shop.store.flush()
-    shop.keeper.on_state_writer(StateFlushed())
+    shop.control.on_state_writer(StateFlushed())
     assert shop.turn()[0] == []
-    assert shop.keeper.server.machine.applied_index == 5
+    assert shop.control.server.machine.applied_index == 5
 
-    shop.keeper.on_state_writer(StateInstalled(9))
+    shop.control.on_state_writer(StateInstalled(9))
     assert shop.turn()[0] == [StateInstalled(9)]
 
 
 def test_snapshots_pass_through_in_both_directions(shop):
     """Raft's wishes reach the StateWriter behind what was frozen; its answers reach Raft as is."""
-    shop.keeper.on_raft(ReadChunk(CHUNK))
-    shop.keeper.on_state_writer(Staged(2, 9, 100))
+    shop.control.on_raft(ReadChunk(CHUNK))
+    shop.control.on_state_writer(Staged(2, 9, 100))
 
     assert shop.turn() == ([Staged(2, 9, 100)], [ReadChunk(CHUNK)])
 
 
 def test_a_node_that_stops_hands_over_leadership_and_flushes_its_state(shop):
     """Then it may go; a restart finds nothing to apply again."""
-    shop.keeper.on_raft(LEADER)
+    shop.control.on_raft(LEADER)
     shop.applies(through=1)
 
-    shop.keeper.stop()
+    shop.control.stop()
 
     assert shop.turn() == ([Handover(0, "it stops")], [FlushState()])
     shop.store.flush()
-    shop.keeper.on_state_writer(StateFlushed())
-    assert not shop.keeper.is_safe, "it still leads"
-    shop.keeper.on_raft(RoleIs("follower", 2, 4))
-    assert shop.keeper.is_safe
+    shop.control.on_state_writer(StateFlushed())
+    assert not shop.control.is_safe, "it still leads"
+    shop.control.on_raft(RoleIs("follower", 2, 4))
+    assert shop.control.is_safe
 
 
 def test_writes_wait_while_too_much_is_not_flushed(shop, monkeypatch):
     """O3: a short request may write a long value again, faster than any disk."""
     monkeypatch.setattr(flush_control, "UNFLUSHED_BYTES_MAX", 0)
-    server = shop.keeper.server
+    server = shop.control.server
     server.on_local(LEADER)
     shop.applies(through=1)
     fill(server.machine.store, {b"k": bytes(2 * FLUSH_AT.bytes_max)})

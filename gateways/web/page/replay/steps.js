@@ -18,12 +18,12 @@ function election(messages, votes, voters) {
   const steps = [];
   const first = votes[0];
   const isOrdinary = (message) => !VOTES.includes(message.what) && !message.reply;
-  const beats = messages.filter(
+  const heartbeats = messages.filter(
     (message) => isOrdinary(message) && message.at < first.at && !message.lost,
   );
-  const last = beats.at(-1);
+  const last = heartbeats.at(-1);
   if (last) {
-    const round = lastOfEach(beats.filter((message) => message.from === last.from));
+    const round = lastOfEach(heartbeats.filter((message) => message.from === last.from));
     steps.push(step("heartbeat", round[0].at, last.from, last.term, round));
     steps.push(step("fails", last.heard_at, last.from, last.term, []));
   }
@@ -65,10 +65,10 @@ function write(messages, voters) {
     const steps = replicated(messages, round, voters);
     if (steps.at(-1)?.kind === "committed") return steps;
   }
-  const beats = messages.filter((message) => !message.reply && !VOTES.includes(message.what));
-  const last = beats.at(-1);
+  const heartbeats = messages.filter((message) => !message.reply && !VOTES.includes(message.what));
+  const last = heartbeats.at(-1);
   if (!last) return [];
-  const round = lastOfEach(beats.filter((message) => message.from === last.from));
+  const round = lastOfEach(heartbeats.filter((message) => message.from === last.from));
   return [step("heartbeat", round[0].at, last.from, last.term, round)];
 }
 
