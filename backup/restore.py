@@ -14,10 +14,10 @@ from kvorum.actors.clerk.errors import NoSuchSpace
 from kvorum.backup.file import BackupBlock, BackupFailed, BackupReader
 from kvorum.backup.take import SPACES, Tell
 from kvorum.kv.client.op import missing
-from kvorum.kv.commands.compact import raise_revision
+from kvorum.kv.commands.admin.compact import raise_revision
+from kvorum.kv.commands.admin.spaces import create_space, in_space
 from kvorum.kv.commands.definition import Request
 from kvorum.kv.commands.scan import page
-from kvorum.kv.commands.spaces import create_space, in_space
 from kvorum.kv.commands.transaction import Compare, put_long, transaction
 from kvorum.messages.meta import HOME
 

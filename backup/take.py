@@ -16,9 +16,9 @@ from kvorum.backup.file import (
     SavedSpace,
 )
 from kvorum.kv.client.dialogues import Pages
+from kvorum.kv.commands.admin.spaces import ListSpaces, in_space
 from kvorum.kv.commands.definition import Request
 from kvorum.kv.commands.scan import page
-from kvorum.kv.commands.spaces import ListSpaces, in_space
 from kvorum.kv.commands.transaction import transaction
 from kvorum.messages.meta import HOME
 

@@ -2,8 +2,8 @@
 
 from collections.abc import Callable
 
+from kvorum.kv.commands.admin.members import RemoveMember, SetLearner, SetMember
 from kvorum.kv.commands.definition import Value
-from kvorum.kv.commands.members import RemoveMember, SetLearner, SetMember
 from kvorum.kv.state.machine import FIRST_LEVEL
 from kvorum.messages.hello import LifeStage, server_of
 from kvorum.verify.nodes.clerks import SimulatedClerks

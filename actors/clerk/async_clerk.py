@@ -48,9 +48,9 @@ from kvorum.kv.client.outcomes import Ok, Settled, Why
 from kvorum.kv.client.read_calls import ReadCall
 from kvorum.kv.client.watching import Watching
 from kvorum.kv.commands import encode
+from kvorum.kv.commands.admin.spaces import in_space, name_of
 from kvorum.kv.commands.definition import Rejected, Request, Text
 from kvorum.kv.commands.get import Item
-from kvorum.kv.commands.spaces import in_space, name_of
 from kvorum.messages.client import Operation, Status
 
 T = TypeVar("T")

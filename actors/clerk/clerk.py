@@ -37,9 +37,9 @@ from kvorum.actors.status import ask_all
 from kvorum.kv.client.dialogues import Dialogue, Pages, count
 from kvorum.kv.client.draft import Draft
 from kvorum.kv.client.watching import Watching
+from kvorum.kv.commands.admin.spaces import name_of
 from kvorum.kv.commands.definition import Rejected, Request, Text
 from kvorum.kv.commands.get import Item
-from kvorum.kv.commands.spaces import name_of
 from kvorum.kv.commands.watch import News
 from kvorum.messages.client import Status
 

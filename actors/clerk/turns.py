@@ -25,8 +25,8 @@ from kvorum.kv.client.outcomes import Failed, Ok, Outcome, Settled, Why
 from kvorum.kv.client.read_calls import ReadCall
 from kvorum.kv.client.writing import ACKNOWLEDGE_S
 from kvorum.kv.commands import encode
+from kvorum.kv.commands.admin.spaces import in_space
 from kvorum.kv.commands.definition import Request, SizeLimits
-from kvorum.kv.commands.spaces import in_space
 from kvorum.messages.client import Operation
 
 CLOSE_S = 5.0

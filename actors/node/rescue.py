@@ -10,8 +10,8 @@ from kvorum.actors.known_members import KnownMembers, read_known, write_known
 from kvorum.actors.node.log_writer import GROUP
 from kvorum.actors.node.member_key import make_member_key
 from kvorum.kv.commands import encode
-from kvorum.kv.commands.compact import RaiseRevision
-from kvorum.kv.commands.members import set_member
+from kvorum.kv.commands.admin.compact import RaiseRevision
+from kvorum.kv.commands.admin.members import set_member
 from kvorum.kv.server.flush_control import load_machine
 from kvorum.kv.state.machine import FIRST_LEVEL, Machine
 from kvorum.kv.state.sessions import SESSION_IDLE_MS

@@ -9,16 +9,16 @@ from functools import partial
 from operator import eq, gt, lt, ne
 from typing import Any
 
-from kvorum.kv.commands.compact import compact
+from kvorum.kv.commands.admin.compact import compact
+from kvorum.kv.commands.admin.members import lead, remove_member, set_learner, set_member
+from kvorum.kv.commands.admin.spaces import InSpace, create_space, drop_space, in_space, spaces
 from kvorum.kv.commands.definition import Request, Text, dated, key_of, value_of
 from kvorum.kv.commands.delete import delete, delete_range
 from kvorum.kv.commands.get import Item, get, lookup
 from kvorum.kv.commands.increment import increment
 from kvorum.kv.commands.leases import grant, keep_alive, leases, revoke, time_to_live
-from kvorum.kv.commands.members import lead, remove_member, set_learner, set_member
 from kvorum.kv.commands.put import append, attach, put
 from kvorum.kv.commands.scan import page, range_of, sort
-from kvorum.kv.commands.spaces import InSpace, create_space, drop_space, in_space, spaces
 from kvorum.kv.commands.transaction import (
     CREATED,
     LEASE,

@@ -5,16 +5,16 @@ docs/adding-an-operation.md tells how to add one.
 
 from typing import Any
 
-from kvorum.kv.commands.compact import Compact, RaiseRevision
+from kvorum.kv.commands.admin.compact import Compact, RaiseRevision
+from kvorum.kv.commands.admin.members import Lead, RemoveMember, SetLearner, SetMember
+from kvorum.kv.commands.admin.spaces import CreateSpace, DropSpace, InSpace, ListSpaces
 from kvorum.kv.commands.definition import HEAVY, LONG, READ, Command, Nothing, make, of_one_key
 from kvorum.kv.commands.delete import Delete, DeleteRange
 from kvorum.kv.commands.get import Get, Lookup
 from kvorum.kv.commands.increment import Increment
 from kvorum.kv.commands.leases import Grant, ListLeases, PutLeased, Renew, Revoke, TimeToLive
-from kvorum.kv.commands.members import Lead, RemoveMember, SetLearner, SetMember
 from kvorum.kv.commands.put import Append, Put
 from kvorum.kv.commands.scan import Count, Scan
-from kvorum.kv.commands.spaces import CreateSpace, DropSpace, InSpace, ListSpaces
 from kvorum.kv.commands.transaction import Transaction, are_light
 from kvorum.kv.commands.watch import Changes
 from kvorum.messages.client import Operation

@@ -11,7 +11,7 @@ from operator import itemgetter
 from typing import Any
 
 from kvorum.kv.commands import LEVEL, OPERATIONS, WRITES, command_of
-from kvorum.kv.commands.compact import REVISION_MAX
+from kvorum.kv.commands.admin.compact import REVISION_MAX
 from kvorum.kv.commands.definition import PAST_STEPS, STEP_BYTES, Keys, Rejected, make, steps_of
 from kvorum.kv.state.access import keys_of, user_of
 from kvorum.kv.state.hash_chain import SCRUB_MS, HashChain

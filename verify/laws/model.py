@@ -6,7 +6,7 @@ from itertools import pairwise
 from typing import Any
 
 from kvorum.kv.commands import LEVEL, OPERATIONS
-from kvorum.kv.commands.compact import REVISION_MAX
+from kvorum.kv.commands.admin.compact import REVISION_MAX
 from kvorum.kv.commands.definition import PAST_STEPS, STEP_BYTES, Rejected, make, steps_of
 from kvorum.kv.commands.transaction import count_steps
 from kvorum.kv.state.leases import CLEANING_MS, ENDED_KEYS_MAX, KEYS_MAX, LEASES_MAX

@@ -16,7 +16,9 @@ from kvorum.kv.client.read_calls import ReadCall
 from kvorum.kv.client.router import Router
 from kvorum.kv.commands import OPERATIONS, READS, WRITES
 from kvorum.kv.commands import encode as encode_operation
-from kvorum.kv.commands.compact import Compact
+from kvorum.kv.commands.admin.compact import Compact
+from kvorum.kv.commands.admin.members import Lead, RemoveMember, SetLearner, SetMember
+from kvorum.kv.commands.admin.spaces import InSpace
 from kvorum.kv.commands.definition import (
     Amount,
     Bound,
@@ -33,9 +35,7 @@ from kvorum.kv.commands.definition import (
 from kvorum.kv.commands.delete import Delete
 from kvorum.kv.commands.increment import Increment
 from kvorum.kv.commands.leases import ListLeases, TimeToLive
-from kvorum.kv.commands.members import Lead, RemoveMember, SetLearner, SetMember
 from kvorum.kv.commands.put import Append, Put
-from kvorum.kv.commands.spaces import InSpace
 from kvorum.kv.commands.transaction import (
     MODIFIED,
     UNCHANGED,

@@ -9,8 +9,8 @@ from random import Random
 from typing import Any, get_args, get_type_hints
 
 from kvorum.kv.commands import OPERATIONS
+from kvorum.kv.commands.admin.members import Lead, RemoveMember
 from kvorum.kv.commands.definition import READ, Amount, Bound, Key, Name, Parts, Value
-from kvorum.kv.commands.members import Lead, RemoveMember
 from kvorum.messages.client import (
     ClientReply,
     ClientRequest,

@@ -6,7 +6,7 @@ import sys
 from kvorum.actors.clerk.clerk import Clerk
 from kvorum.actors.clerk.shell.operations import add_arguments, given_to
 from kvorum.actors.clerk.shell.output import DONE, encode_json, say, say_table
-from kvorum.kv.commands.spaces import spaces
+from kvorum.kv.commands.admin.spaces import spaces
 from kvorum.messages.codec import INTEGER_MAX
 
 

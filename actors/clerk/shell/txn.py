@@ -19,8 +19,8 @@ from kvorum.actors.clerk.clerk import Clerk
 from kvorum.actors.clerk.shell.etcdctl import translate
 from kvorum.actors.clerk.shell.operations import answer_of, perform, request_of, tell
 from kvorum.actors.clerk.shell.output import DONE, NOT_APPLIED, USAGE, encode_json, fail, say
+from kvorum.kv.commands.admin.spaces import in_space
 from kvorum.kv.commands.definition import PARTS_MAX, Request, key_of
-from kvorum.kv.commands.spaces import in_space
 from kvorum.kv.commands.transaction import (
     CREATED,
     LEASE,

@@ -1,13 +1,16 @@
 """kv/commands/: which numbers operations have, and what is taken for an operation."""
 
+from pathlib import Path
+from runpy import run_path
+
 import pytest
 
 from kvorum.kv.commands import LEVEL, OPERATIONS, SINCE, WRITES, encode
-from kvorum.kv.commands.compact import Compact, RaiseRevision
+from kvorum.kv.commands.admin.members import Lead, RemoveMember, SetLearner, SetMember
+from kvorum.kv.commands.admin.spaces import in_space
 from kvorum.kv.commands.definition import (
     LONG_MAX,
     READ,
-    Amount,
     Bound,
     Command,
     Inspector,
@@ -22,21 +25,16 @@ from kvorum.kv.commands.definition import (
     key_of,
     value_of,
 )
-from kvorum.kv.commands.delete import Delete, DeleteRange
-from kvorum.kv.commands.get import Get, Lookup
-from kvorum.kv.commands.increment import Increment
-from kvorum.kv.commands.leases import Grant, ListLeases, PutLeased, Renew, Revoke, TimeToLive
-from kvorum.kv.commands.members import Lead, RemoveMember, SetLearner, SetMember
-from kvorum.kv.commands.put import Append, Put
-from kvorum.kv.commands.scan import Count, Scan
-from kvorum.kv.commands.spaces import CreateSpace, DropSpace, ListSpaces, in_space
-from kvorum.kv.commands.transaction import Compare, Transaction
-from kvorum.kv.commands.watch import Changes
+from kvorum.kv.commands.delete import DeleteRange
+from kvorum.kv.commands.get import Get
+from kvorum.kv.commands.put import Put
+from kvorum.kv.commands.scan import Count
+from kvorum.kv.commands.transaction import Transaction
+from kvorum.messages.client import Operation
 from kvorum.messages.codec import INTEGER_MAX, CodecError
 
 KEY, VALUE, NAME = Key(b"k"), Value(b"v"), Name(b"s")
 FIRST, LAST = Bound(b"a"), Bound(b"b")
-COMPARES = Parts((Compare(1, 0, b"k", b"k\0", 0),))
 
 
 def inside(command: Command) -> Command:
@@ -44,36 +42,19 @@ def inside(command: Command) -> Command:
     return in_space(NAME, Request(command)).command
 
 
+def examples_of_other_files() -> list[tuple[Command, Operation]]:
+    """The test file of an operation has its examples, in its own GOLDEN."""
+    here = Path(__file__)
+    files = sorted(set(here.parent.rglob("test_*.py")) - {here})
+    return [example for file in files for example in run_path(str(file))["GOLDEN"]]
+
+
 GOLDEN = [
     (Nothing(), (0,)),
-    (Put(KEY, VALUE), (1, b"k", b"v")),
-    (Append(KEY, VALUE), (2, b"k", b"v")),
-    (Delete(KEY), (3, b"k")),
-    (Increment(KEY, Amount(-5)), (4, b"k", -5)),
-    (Compact(7), (5, 7)),
-    (DeleteRange(FIRST, LAST), (32, b"a", b"b")),
-    (
-        Transaction(COMPARES, Parts((Put(KEY, VALUE),)), Parts((Count(FIRST, LAST, 5),))),
-        (33, ((1, 0, b"k", b"k\0", 0, None),), ((1, b"k", b"v"),), ((97, b"a", b"b", 5),)),
-    ),
-    (
-        Transaction(COMPARES, Parts((Put(KEY, VALUE),)), Parts((Get(KEY),))),
-        (144, ((1, 0, b"k", b"k\0", 0, None),), ((1, b"k", b"v"),), ((64, b"k", 0),)),
-    ),
-    (Transaction(Parts(()), Parts((Delete(KEY),)), Parts(())), (16, (), ((3, b"k"),), ())),
-    (CreateSpace(NAME, 7, 8), (6, b"s", 7, 8)),
-    (DropSpace(NAME), (7, b"s")),
-    (Grant(7, 8), (8, 7, 8)),
-    (Renew(Parts((7, 8))), (9, (7, 8))),
-    (PutLeased(KEY, VALUE, 7, 8, 3), (10, b"k", b"v", 7, 8, 3)),
     (SetMember(4, VALUE, VALUE, VALUE), (11, 4, b"v", b"v", b"v")),
     (RemoveMember(4), (12, 4)),
     (SetLearner(4, VALUE, VALUE, VALUE), (15, 4, b"v", b"v", b"v")),
     (Lead(4), (13, 4)),
-    (RaiseRevision(7), (14, 7)),
-    (Revoke(7), (34, 7)),
-    (TimeToLive(7), (67, 7)),
-    (ListLeases(7), (99, 7)),
     (inside(Put(KEY, VALUE)), (31, b"s", (1, b"k", b"v"))),
     (inside(DeleteRange(FIRST, LAST)), (63, b"s", (32, b"a", b"b"))),
     (
@@ -82,12 +63,7 @@ GOLDEN = [
     ),
     (inside(Get(KEY, 5)), (95, b"s", (64, b"k", 5))),
     (inside(Count(FIRST, LAST, 5)), (127, b"s", (97, b"a", b"b", 5))),
-    (ListSpaces(), (66,)),
-    (Get(KEY, 5), (64, b"k", 5)),
-    (Lookup(KEY, 5), (65, b"k", 5)),
-    (Scan(FIRST, LAST, 5, 10, 3, 6, 7, 8, 9), (96, b"a", b"b", 5, 10, 3, 6, 7, 8, 9)),
-    (Count(FIRST, LAST, 5), (97, b"a", b"b", 5)),
-    (Changes(FIRST, LAST, 5, 3), (98, b"a", b"b", 5, 3)),
+    *examples_of_other_files(),
 ]
 
 
@@ -97,7 +73,7 @@ def test_an_operation_travels_as_it_always_did(command, operation):
     assert encode(command) == operation
 
 
-def test_every_operation_has_an_example_here():
+def test_every_operation_has_an_example():
     """A number that is not in GOLDEN could change, and nobody would notice."""
     assert {operation[0] for _, operation in GOLDEN} == OPERATIONS.keys()
 

@@ -4,10 +4,13 @@ import pytest
 
 from kvorum.kv.commands import definition
 from kvorum.kv.commands import delete as delete_file
-from kvorum.kv.commands.definition import Rejected
-from kvorum.kv.commands.delete import delete, delete_range
+from kvorum.kv.commands.definition import Bound, Key, Rejected
+from kvorum.kv.commands.delete import Delete, DeleteRange, delete, delete_range
 from kvorum.messages.client import Reason
 from tests.kv.requests import do, fill, values_of
+
+GOLDEN = [(Delete(Key(b"k")), (3, b"k")), (DeleteRange(Bound(b"a"), Bound(b"b")), (32, b"a", b"b"))]
+"""Each operation as it travels; test_definition.py checks it."""
 
 
 def test_a_deleted_key_is_missing(keys):

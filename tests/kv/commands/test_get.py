@@ -2,12 +2,15 @@
 
 import pytest
 
-from kvorum.kv.commands.compact import compact
-from kvorum.kv.commands.definition import Rejected
+from kvorum.kv.commands.admin.compact import compact
+from kvorum.kv.commands.definition import Key, Rejected
 from kvorum.kv.commands.delete import delete
-from kvorum.kv.commands.get import Item, get, lookup
+from kvorum.kv.commands.get import Get, Item, Lookup, get, lookup
 from kvorum.messages.client import Reason
 from tests.kv.requests import do, fill
+
+GOLDEN = [(Get(Key(b"k"), 5), (64, b"k", 5)), (Lookup(Key(b"k"), 5), (65, b"k", 5))]
+"""Each operation as it travels; test_definition.py checks it."""
 
 
 def test_a_missing_value_is_not_the_empty_one(keys):

@@ -2,11 +2,14 @@
 
 import pytest
 
-from kvorum.kv.commands.definition import Rejected
-from kvorum.kv.commands.increment import increment
+from kvorum.kv.commands.definition import Amount, Key, Rejected
+from kvorum.kv.commands.increment import Increment, increment
 from kvorum.messages.client import Reason
 from kvorum.messages.codec import INTEGER_MAX
 from tests.kv.requests import do, fill, values_of
+
+GOLDEN = [(Increment(Key(b"k"), Amount(-5)), (4, b"k", -5))]
+"""Each operation as it travels; test_definition.py checks it."""
 
 
 def test_an_increment_adds_to_a_number_that_people_can_read(keys):

@@ -5,13 +5,27 @@ from functools import partial
 import pytest
 
 from kvorum.kv.commands import OPERATIONS
-from kvorum.kv.commands.definition import Inspector, Key, Rejected, Request, SizeLimits, Value
+from kvorum.kv.commands.admin.spaces import create_space, in_space
+from kvorum.kv.commands.definition import (
+    Inspector,
+    Key,
+    Parts,
+    Rejected,
+    Request,
+    SizeLimits,
+    Value,
+)
 from kvorum.kv.commands.get import get, lookup
 from kvorum.kv.commands.increment import increment
 from kvorum.kv.commands.leases import (
     KEEP_LEASE,
     KEEP_VALUE,
+    Grant,
+    ListLeases,
     PutLeased,
+    Renew,
+    Revoke,
+    TimeToLive,
     grant,
     keep_alive,
     leases,
@@ -19,11 +33,20 @@ from kvorum.kv.commands.leases import (
     time_to_live,
 )
 from kvorum.kv.commands.put import append, put
-from kvorum.kv.commands.spaces import create_space, in_space
 from kvorum.kv.commands.transaction import transaction
 from kvorum.messages.client import Reason
 from kvorum.messages.codec import CodecError
 from tests.kv import requests
+
+GOLDEN = [
+    (Grant(7, 8), (8, 7, 8)),
+    (Renew(Parts((7, 8))), (9, (7, 8))),
+    (PutLeased(Key(b"k"), Value(b"v"), 7, 8, 3), (10, b"k", b"v", 7, 8, 3)),
+    (Revoke(7), (34, 7)),
+    (TimeToLive(7), (67, 7)),
+    (ListLeases(7), (99, 7)),
+]
+"""Each operation as it travels; test_definition.py checks it."""
 
 
 @pytest.fixture

@@ -2,10 +2,16 @@
 
 import pytest
 
-from kvorum.kv.commands.definition import Rejected
-from kvorum.kv.commands.put import append, put
+from kvorum.kv.commands.definition import Key, Rejected, Value
+from kvorum.kv.commands.put import Append, Put, append, put
 from kvorum.messages.client import VALUE_BYTES_LIMIT, Reason
 from tests.kv.requests import do, values_of
+
+GOLDEN = [
+    (Put(Key(b"k"), Value(b"v")), (1, b"k", b"v")),
+    (Append(Key(b"k"), Value(b"v")), (2, b"k", b"v")),
+]
+"""Each operation as it travels; test_definition.py checks it."""
 
 
 def test_a_put_replaces_the_value(keys):

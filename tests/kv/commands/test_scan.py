@@ -6,13 +6,19 @@ from typing import Any
 import pytest
 
 from kvorum.kv.commands import definition, scan
-from kvorum.kv.commands.compact import compact
-from kvorum.kv.commands.definition import Rejected, Request
+from kvorum.kv.commands.admin.compact import compact
+from kvorum.kv.commands.definition import Bound, Rejected, Request
 from kvorum.kv.commands.delete import delete
 from kvorum.kv.commands.get import Item
-from kvorum.kv.commands.scan import Page, count_page, page, range_of, sort
+from kvorum.kv.commands.scan import Count, Page, Scan, count_page, page, range_of, sort
 from kvorum.messages.client import Reason
 from tests.kv.requests import do, fill
+
+GOLDEN = [
+    (Scan(Bound(b"a"), Bound(b"b"), 5, 10, 3, 6, 7, 8, 9), (96, b"a", b"b", 5, 10, 3, 6, 7, 8, 9)),
+    (Count(Bound(b"a"), Bound(b"b"), 5), (97, b"a", b"b", 5)),
+]
+"""Each operation as it travels; test_definition.py checks it."""
 
 ABCD = {"c": "3", "a": "1", "d": "4", "b": "2"}
 

@@ -8,24 +8,28 @@ import pytest
 
 from kvorum.kv.commands import LIGHT, OPERATIONS, encode
 from kvorum.kv.commands import transaction as transaction_file
-from kvorum.kv.commands.compact import compact
+from kvorum.kv.commands.admin.compact import compact
 from kvorum.kv.commands.definition import (
     HEAVY,
     LONG,
     NAME_BYTES_MAX,
     NESTED_MAX,
     PARTS_MAX,
+    Bound,
     Inspector,
+    Key,
+    Parts,
     Rejected,
     Request,
     SizeLimits,
+    Value,
     weight,
 )
-from kvorum.kv.commands.delete import delete, delete_range
-from kvorum.kv.commands.get import get, lookup
+from kvorum.kv.commands.delete import Delete, delete, delete_range
+from kvorum.kv.commands.get import Get, get, lookup
 from kvorum.kv.commands.increment import increment
-from kvorum.kv.commands.put import append, put
-from kvorum.kv.commands.scan import count_page, page
+from kvorum.kv.commands.put import Put, append, put
+from kvorum.kv.commands.scan import Count, count_page, page
 from kvorum.kv.commands.transaction import (
     CREATED,
     LIGHT_PARTS_MAX,
@@ -35,6 +39,7 @@ from kvorum.kv.commands.transaction import (
     VERSION,
     Compare,
     Done,
+    Transaction,
     compare_and_set,
     create,
     transaction,
@@ -44,7 +49,28 @@ from kvorum.messages.client_codec import encode as encode_message
 from kvorum.messages.codec import INTEGER_MAX, CodecError
 from tests.kv.requests import do, fill, values_of
 
-Parts = list[Request[Any]]
+GOLDEN = [
+    (
+        Transaction(
+            Parts((Compare(1, 0, b"k", b"k\0", 0),)),
+            Parts((Put(Key(b"k"), Value(b"v")),)),
+            Parts((Count(Bound(b"a"), Bound(b"b"), 5),)),
+        ),
+        (33, ((1, 0, b"k", b"k\0", 0, None),), ((1, b"k", b"v"),), ((97, b"a", b"b", 5),)),
+    ),
+    (
+        Transaction(
+            Parts((Compare(1, 0, b"k", b"k\0", 0),)),
+            Parts((Put(Key(b"k"), Value(b"v")),)),
+            Parts((Get(Key(b"k")),)),
+        ),
+        (144, ((1, 0, b"k", b"k\0", 0, None),), ((1, b"k", b"v"),), ((64, b"k", 0),)),
+    ),
+    (Transaction(Parts(()), Parts((Delete(Key(b"k")),)), Parts(())), (16, (), ((3, b"k"),), ())),
+]
+"""Each operation as it travels; test_definition.py checks it."""
+
+Requests = list[Request[Any]]
 
 EQUAL, DIFFERENT, LESS, GREATER = range(4)
 
@@ -127,7 +153,7 @@ def test_a_range_counts_as_changed_when_nobody_can_know(keys, monkeypatch):
 
 
 ALL = Compare(VERSION, EQUAL, b"", b"", 1)
-WORK: dict[str, tuple[list[Compare], Parts]] = {
+WORK: dict[str, tuple[list[Compare], Requests]] = {
     "a compare of many keys": ([ALL], []),
     "compares of some keys": ([ALL._replace(last=b"d")] * 2, []),
     "ranges that have not changed": ([Compare(UNCHANGED, EQUAL, b"x", b"y", 5)] * 6, []),
@@ -160,8 +186,8 @@ def test_if_one_compare_does_not_hold_the_others_operations_are_done(keys):
     """And each result is what its own function makes of it."""
     fill(keys, {"k": "1"})
     yes, no = (Compare(VALUE, EQUAL, b"k", b"k\0", value) for value in (b"1", b"2"))
-    then: Parts = [put("k", "2"), get("k"), get("missing"), increment("k", 5)]
-    otherwise: Parts = [lookup("missing"), delete("k")]
+    then: Requests = [put("k", "2"), get("k"), get("missing"), increment("k", 5)]
+    otherwise: Requests = [lookup("missing"), delete("k")]
 
     assert do(keys, transaction([yes], then, otherwise)) == Done(True, [3, b"2", b"", 7])
     assert do(keys, transaction([no, yes], then, otherwise)) == Done(False, [None, True])
@@ -170,7 +196,7 @@ def test_if_one_compare_does_not_hold_the_others_operations_are_done(keys):
 def test_a_transaction_is_one_revision(keys):
     """However much it changes, and however often one key; one that only reads makes none."""
     fill(keys, {"a": "1"})
-    changes: Parts = [put("b", "1"), append("b", "2"), delete("a"), put("b", "3")]
+    changes: Requests = [put("b", "1"), append("b", "2"), delete("a"), put("b", "3")]
 
     done = do(keys, transaction(then=[*changes, lookup("b")]))
 
@@ -184,7 +210,7 @@ def test_a_transaction_is_one_revision(keys):
 def test_reads_see_what_was_written_before_them(keys):
     """Of a key and of a range; as of an earlier revision they don't."""
     fill(keys, {"a": "1"})
-    reads: Parts = [get("a"), get("a", revision=2), count_page(), page("b")]
+    reads: Requests = [get("a"), get("a", revision=2), count_page(), page("b")]
 
     done = do(keys, transaction(then=[put("a", "2"), put("b", "3"), *reads]))
 
@@ -208,7 +234,7 @@ def test_a_transaction_may_hold_another_one(keys):
 def test_a_part_that_is_rejected_undoes_everything(keys, is_nested):
     """Also what was forgotten, and what a transaction within it has done."""
     fill(keys, {"a": "1", "b": "x"})
-    parts: Parts = [put("a", "2"), delete_range("b"), put("b", "x"), compact(3)]
+    parts: Requests = [put("a", "2"), delete_range("b"), put("b", "x"), compact(3)]
     if is_nested:
         parts = [transaction(then=parts)]
 

@@ -6,14 +6,17 @@ import pytest
 
 from kvorum.kv.client.watching import Watching
 from kvorum.kv.commands import watch
-from kvorum.kv.commands.compact import compact
-from kvorum.kv.commands.definition import Rejected
+from kvorum.kv.commands.admin.compact import compact
+from kvorum.kv.commands.definition import Bound, Rejected
 from kvorum.kv.commands.delete import delete, delete_range
 from kvorum.kv.commands.put import put
 from kvorum.kv.commands.transaction import transaction
-from kvorum.kv.commands.watch import Event, News, changes
+from kvorum.kv.commands.watch import Changes, Event, News, changes
 from kvorum.messages.client import Reason
 from tests.kv import requests
+
+GOLDEN = [(Changes(Bound(b"a"), Bound(b"b"), 5, 3), (98, b"a", b"b", 5, 3))]
+"""Each operation as it travels; test_definition.py checks it."""
 
 
 @pytest.fixture

@@ -5,11 +5,11 @@ from typing import Any
 import pytest
 
 from kvorum.kv.commands import encode
+from kvorum.kv.commands.admin.spaces import create_space, drop_space, in_space
 from kvorum.kv.commands.definition import Request, Text
 from kvorum.kv.commands.delete import delete
 from kvorum.kv.commands.put import put
 from kvorum.kv.commands.scan import count_page
-from kvorum.kv.commands.spaces import create_space, drop_space, in_space
 from kvorum.kv.commands.watch import changes
 from kvorum.kv.server import watches
 from kvorum.kv.server.server import PARKED_MS_MAX

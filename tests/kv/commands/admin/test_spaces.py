@@ -6,17 +6,40 @@ from typing import Any
 import pytest
 
 from kvorum.kv.commands import OPERATIONS
-from kvorum.kv.commands.definition import HEAVY, READ, Inspector, Rejected, Request, SizeLimits
+from kvorum.kv.commands.admin.spaces import (
+    CreateSpace,
+    DropSpace,
+    ListSpaces,
+    create_space,
+    drop_space,
+    in_space,
+    spaces,
+)
+from kvorum.kv.commands.definition import (
+    HEAVY,
+    READ,
+    Inspector,
+    Name,
+    Rejected,
+    Request,
+    SizeLimits,
+)
 from kvorum.kv.commands.delete import delete
 from kvorum.kv.commands.get import get, lookup
 from kvorum.kv.commands.put import append, put
 from kvorum.kv.commands.scan import page
-from kvorum.kv.commands.spaces import create_space, drop_space, in_space, spaces
 from kvorum.kv.commands.transaction import Compare, transaction
 from kvorum.messages.client import Reason
 from kvorum.messages.codec import CodecError
 from kvorum.messages.meta import SPACES_MAX
 from tests.kv import requests
+
+GOLDEN = [
+    (CreateSpace(Name(b"s"), 7, 8), (6, b"s", 7, 8)),
+    (DropSpace(Name(b"s")), (7, b"s")),
+    (ListSpaces(), (66,)),
+]
+"""Each operation as it travels; test_definition.py checks it."""
 
 
 @pytest.fixture

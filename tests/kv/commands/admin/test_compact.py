@@ -1,10 +1,16 @@
-"""kv/commands/compact.py."""
+"""kv/commands/admin/compact.py."""
 
 from typing import Any
 
 import pytest
 
-from kvorum.kv.commands.compact import REVISION_MAX, compact, raise_revision
+from kvorum.kv.commands.admin.compact import (
+    REVISION_MAX,
+    Compact,
+    RaiseRevision,
+    compact,
+    raise_revision,
+)
 from kvorum.kv.commands.definition import Rejected, Request
 from kvorum.kv.commands.get import get
 from kvorum.kv.commands.put import put
@@ -12,6 +18,9 @@ from kvorum.kv.commands.transaction import transaction
 from kvorum.kv.commands.watch import changes
 from kvorum.messages.client import Reason
 from tests.kv.requests import do, fill
+
+GOLDEN = [(Compact(7), (5, 7)), (RaiseRevision(7), (14, 7))]
+"""Each operation as it travels; test_definition.py checks it."""
 
 
 def test_the_past_is_forgotten_and_no_revision_made(keys):
