@@ -11,7 +11,7 @@ from zlib import crc32
 
 from kvorum.actors.actor import Actor, Handler, send
 from kvorum.actors.cluster_key import ClusterKey, client_port_keys
-from kvorum.actors.config import Config, NodeAddress, address_of
+from kvorum.actors.config import Config, NodeAddress, address_of, is_loopback
 from kvorum.actors.encryption import Encryption, FirstContact, port_keys
 from kvorum.actors.known_members import latest_members
 from kvorum.actors.log import EventLog
@@ -38,6 +38,10 @@ ASK_S = 0.1
 
 REASON_TICKS = 10
 """A reason to wait is logged only if it lasts this long: mostly all nodes have met by then."""
+
+LISTEN_TICKS, LISTEN_TICKS_ON_LOOPBACK = 30, 5
+"""A node that is alone in its configuration listens this long before it begins a cluster: members
+that were added later may call it. Across a network they need longer to connect again."""
 
 STATUS_INTERVAL_S = 1.0
 """How often to ask the other nodes, at their client ports, to which cluster they belong."""
@@ -76,6 +80,8 @@ class FoundingActor(Actor):
         self._first_contact = FirstContact(context, encryption)
         self._reason = self._logged_reason = ""
         self._reason_ticks = 0
+        ticks = LISTEN_TICKS_ON_LOOPBACK if is_loopback(address.host) else LISTEN_TICKS
+        self._listen_ticks = 0 if others else ticks
 
     def sockets(self) -> dict[Socket, Handler]:
         """The ports for nodes and for clients."""
@@ -105,12 +111,14 @@ class FoundingActor(Actor):
             self._logged_reason = reason
             if reason:
                 self._log.event("waiting", "warning", reason=reason)
+        self._listen_ticks -= 1
+        self._peers.set_endpoints({})
         self._peers.send_hellos(self._founding.questions())
         self._log.report_growth("refused_from_peers", self._peers.refused)
 
     def flush(self) -> None:
         """Make a decision durable before any other node hears of it."""
-        if self._founding.decided:
+        if self._founding.decided and self._listen_ticks <= 0:
             self._save(self._founding.decided)
             self._founding.become(self._founding.decided)
 
@@ -202,6 +210,8 @@ def why_waiting(
     me = names[node]
     if strangers:
         return f"{min(strangers)} has another cluster.key: copy one file to every host"
+    if founding.unlisted:
+        return f"the cluster exists: {me} asks its member with the id {min(founding.unlisted)}"
     if founding.differing:
         other = names[min(founding.differing)]
         return (

@@ -13,7 +13,7 @@ from kvorum.actors.actor import send
 from kvorum.actors.cluster_key import ClusterKey, CurveKeys, peer_port_keys
 from kvorum.actors.node.listener import Listener
 from kvorum.actors.sockets import PEER_DOMAIN, Context, Socket, tcp_dealer
-from kvorum.messages.codec import CodecError
+from kvorum.messages.codec import MEMBERS_MAX, CodecError
 from kvorum.messages.envelope import (
     ENVELOPE_BYTES_MAX,
     Envelope,
@@ -24,7 +24,8 @@ from kvorum.messages.envelope import (
     unseal,
 )
 from kvorum.messages.hello import LifeStage, PeerHello, birth_of, node_of, server_of
-from kvorum.messages.peer import NOBODY, InstallSnapshot, PeerMessage
+from kvorum.messages.meta import ENDPOINT
+from kvorum.messages.peer import NOBODY, InstallSnapshot, ListensAt, PeerMessage
 from kvorum.raft.driver.founding import Founding
 
 RECEIVED_BYTES_MAX = 4_096
@@ -134,7 +135,8 @@ class Peers:
     def send_hellos(self, hellos: Iterable[PeerHello]) -> None:
         """Send them or lose them; each is repeated until it is answered."""
         for hello in hellos if not self._cut_off.is_set() else ():
-            send(self._connections[hello.target], [seal_hello(self._cluster, hello)])
+            if connection := self._connections.get(hello.target):
+                send(connection, [seal_hello(self._cluster, hello)])
 
     def ask_to_join(self) -> None:
         """Tell all other nodes that this one wants to join: the leader adds it."""
@@ -171,12 +173,25 @@ class Peers:
         for an earlier life of this node is lost, as its disk is.
         """
         if self._life.stage is LifeStage.WAITING or envelope.target != self._server:
+            self._note_member(envelope)
             return []
         births = birth_of(envelope.source, self._life.births), self._life.birth
         if envelope.births != births:
             self.foreign |= {node_of(envelope.source)} & self._connections.keys()
             raise CodecError("another founding")
         return opened(envelope)
+
+    def _note_member(self, envelope: Envelope) -> None:
+        """A node without data learns of added members from what they send to its earlier life."""
+        node = node_of(envelope.source)
+        is_unknown = node not in self._connections and len(self._configured) < MEMBERS_MAX
+        if is_unknown and self._life.stage is not LifeStage.FOUNDER:
+            self._founding.on_member(node)
+            for message in opened(envelope):
+                if type(message) is ListensAt:
+                    endpoint = message.endpoint.decode(errors="replace")
+                    if ENDPOINT.fullmatch(endpoint):
+                        self.learn({node: endpoint})
 
     def close(self) -> None:
         """Close the port and all connections."""

@@ -20,6 +20,7 @@ second cluster (docs/operating.md, "Members").
 
 from collections.abc import Iterable
 
+from kvorum.messages.codec import MEMBERS_MAX
 from kvorum.messages.hello import Births, Life, LifeStage, PeerHello, server_of
 from kvorum.messages.peer import NOBODY
 from kvorum.raft.state.record import Randomness
@@ -38,6 +39,7 @@ class Founding:
         self.life = life
         self.decided: Life | None = None
         self.differing: set[int] = set()  # others with another configuration
+        self.unlisted: set[int] = set()  # members that the configuration lacks
         self.newcomer = NOBODY  # the last server that wanted to join
         self._node = node
         self._others = frozenset(others)
@@ -86,6 +88,17 @@ class Founding:
         if hello.nodes != self._nodes and hello.stage is LifeStage.WAITING:
             return []  # founders need equal configurations; an existing cluster may have grown
         return self._on_answer(hello)
+
+    def on_member(self, node: int) -> None:
+        """A node has sent a message of Raft. If the configuration lacks it, it must be asked too.
+
+        The cluster has grown then. Without this, a node that began alone would begin again.
+        """
+        is_unlisted = self.life.stage is LifeStage.WAITING and node not in self._others
+        if is_unlisted and len(self._others) < MEMBERS_MAX:
+            self.unlisted.add(node)
+            self._others |= {node}
+            self.decided = None
 
     def become(self, life: Life) -> None:
         """What was decided is durable."""

@@ -2,6 +2,8 @@
 
 import json
 import shutil
+import subprocess
+import sys
 from collections.abc import Iterator
 from contextlib import chdir, redirect_stderr, redirect_stdout
 from io import StringIO
@@ -118,6 +120,29 @@ def test_a_node_that_missed_an_addition_follows_the_new_leader(own):
 
     (own.directory / "data/members.json").unlink()  # as on a machine that has lost its disk
     assert "node3 belongs to the cluster" in own.run("rebuild", "node3")
+
+
+def test_a_lone_founder_that_lost_its_disk_begins_no_second_cluster(own):
+    """K1: its configuration names no node to ask, but the added ones still send to it."""
+    own.configure(1)
+    own.run("up", "--detach")
+    for name in ("node2", "node3"):
+        own.run("add", name)
+    own.run("transfer", "node2")
+    own.run("stop", "node1")
+    with Clerk(f"127.0.0.1:{own.base_port + 2}") as clerk:
+        clerk.put("kept", "yes")
+    (own.directory / "empty").mkdir()
+    shutil.copy(own.directory / "data/cluster.key", own.directory / "empty")
+
+    command = [sys.executable, "-m", "kvorum.launcher", "node", "node1", "--data", "empty"]
+    with subprocess.Popen(command, cwd=own.directory) as node1:
+        try:
+            with Clerk(f"127.0.0.1:{own.base_port + 1}", timeout=COMMAND_S) as clerk:
+                assert clerk.get("kept") == b"yes"
+            assert own.run("promote", "node1") == "node1 belongs to the cluster\n"
+        finally:
+            node1.terminate()
 
 
 def test_a_rebuild_ends_when_the_node_takes_part(own):

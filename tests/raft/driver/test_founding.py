@@ -294,3 +294,15 @@ def test_a_late_answer_of_a_lost_founder_does_not_count(meeting):
     meeting.ask(1, 2, 3)
     meeting.settle()
     assert {node.life.births for node in meeting.nodes.values()} == {((1, 102), (2, 201), (3, 301))}
+
+
+def test_a_lone_node_asks_a_member_that_calls_it(meeting):
+    """K1: the cluster began with it alone, has grown, and it has lost its disk."""
+    lone = meeting.nodes[1] = Founding(1, (), CONFIG, Life(102, LifeStage.WAITING, ()), Random(1))
+    meeting.started(2, Life(201, LifeStage.NEW, ((1, 101),)), ANOTHER_CONFIG)
+
+    lone.on_member(2)
+    meeting.answer(1, 2)
+    lone.on_member(2)
+
+    assert lone.decided == Life(102, LifeStage.NEW, ((1, 101),))
