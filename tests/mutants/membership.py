@@ -266,6 +266,16 @@ MUTANTS = (
         "tests/raft/driver/test_founding.py::test_a_node_that_waited_is_asked_again",
     ),
     Mutant(
+        "older-copy-is-overlooked",
+        "D13",
+        "raft/replication.py",
+        "raise LogIsOlder(raft.log.last_index, message.leader_commit)",
+        "return",
+        "A node on an older copy of its data votes, though it lacks what it has acknowledged.",
+        "tests/paper/test_5_3_replication.py"
+        "::test_a_server_notices_that_its_log_is_older_than_what_it_acknowledged",
+    ),
+    Mutant(
         "founders-differ",
         "K1",
         "raft/driver/founding.py",
