@@ -27,10 +27,12 @@ class Memtable:
     __slots__ = (
         "_copied",
         "_earlier",
+        "_kept",
         "_known",
         "_long",
         "_short",
         "_told",
+        "_undone",
         "_unsorted",
         "bytes",
         "changes",
@@ -43,6 +45,8 @@ class Memtable:
         self.bytes = 0
         self._earlier: dict[int, int] = {}  # the place of the same key's change before
         self._known: dict[bytes, tuple[int, Record | None]] = {}  # records that were asked for
+        self._undone: dict[bytes, int] = {}  # by key: the last place that its last undo kept
+        self._kept: dict[bytes, tuple[int, Record | None]] = {}  # records at such places
         self._told: dict[int, Record | None] = {}  # for watches: the record after each place
         self._copied: dict[bytes, int] = {}  # by key: the place in _told with a copied value
         self._long: list[bytes] = []  # keys in order, as _short
@@ -69,16 +73,19 @@ class Memtable:
             self.bytes -= _size_of(key, what, is_first=before is None)
             self._known.pop(key, None)
             self._told.pop(len(self.changes), None)
+            if key in self._kept and self._kept[key][0] >= count:
+                del self._kept[key]
             if before is None:
                 del self.newest[key]
+                self._undone.pop(key, None)
                 self._forget_order(key)
             else:
-                self.newest[key] = before
+                self.newest[key] = self._undone[key] = before
 
-    def changes_of(self, key: bytes, after: int = -1) -> list[Change]:
-        """A key's changes after that place, the oldest first."""
+    def changes_of(self, key: bytes, after: int = -1, through: int | None = None) -> list[Change]:
+        """A key's changes after one place and up to another (None: all), the oldest first."""
         found: list[Change] = []
-        place = self.newest.get(key, -1)
+        place = self.newest.get(key, -1) if through is None else through
         while place > after:
             revision, _, what = self.changes[place]
             found.append((revision, what))
@@ -94,10 +101,22 @@ class Memtable:
         place, record = self._known.get(key, (-1, None))
         if place != newest:
             if place < 0:
-                record = base(key)
+                place, record = self._resume(key, base) if key in self._undone else (-1, base(key))
             record = changed(record, self.changes_of(key, place))
             self._known[key] = newest, record
         return record
+
+    def _resume(
+        self, key: bytes, base: Callable[[bytes], Record | None]
+    ) -> tuple[int, Record | None]:
+        """Return the place and the record that a key's last undo kept, and cache them.
+
+        Otherwise each rejected transaction would replay all changes of a busy key (K6).
+        """
+        place, record = self._kept.get(key) or (-1, base(key))
+        through = self._undone[key]
+        self._kept[key] = through, changed(record, self.changes_of(key, place, through))
+        return self._kept[key]
 
     def keys_after(self, revision: int) -> Iterator[bytes]:
         """The keys that changed after that revision, once for each change."""

@@ -1,10 +1,13 @@
 """What is in memory until it is flushed, and how it is taken out for that."""
 
 from random import Random
+from unittest.mock import Mock
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from kvorum.messages.history import Record, changed
 from kvorum.storage.keys.memtable import SAMPLE_STEP, Memtable
 
 
@@ -60,3 +63,22 @@ def test_a_compare_goes_through_the_shorter_list(monkeypatch):
     assert not memtable.is_changed(b"001234", b"001235", 1_234)
     assert memtable.is_changed(b"001234", b"001235", 1_233)
     assert len(looked_at) <= 8
+
+
+@pytest.mark.parametrize("reads_own_write", [False, True])
+def test_an_undo_does_not_replay_all_changes_of_a_key_again(monkeypatch, reads_own_write):
+    """K6: one request holds thousands of rejected transactions, and each counts two steps."""
+    replay = Mock(wraps=changed)
+    monkeypatch.setattr("kvorum.storage.keys.memtable.changed", replay)
+    memtable = Memtable()
+    for revision in range(1, 1_001):
+        memtable.put(revision, b"busy", b"kept")
+
+    for _ in range(50):
+        assert memtable.record(b"busy", lambda _: None) == Record(1, 1_000, 1_000, b"kept")
+        memtable.put(1_001, b"busy", b"undone")
+        if reads_own_write:
+            assert memtable.record(b"busy", lambda _: None) == Record(1, 1_001, 1_001, b"undone")
+        memtable.undo(1_000)
+
+    assert sum(len(call.args[1]) for call in replay.call_args_list) <= 2 * 1_000 + 50
