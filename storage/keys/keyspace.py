@@ -169,6 +169,9 @@ class Keyspace:
         self, first: bytes, last: bytes | None, revision: int, *, reverse: bool
     ) -> Iterator[Found]:
         """Yield the keys with their records at that revision; None if a key had no value then."""
+        if revision < self.revision and last == first + b"\0":
+            yield first, self._at(first, revision)  # a chunk would decode all later flushes
+            return
         keys_max = FIRST_CHUNK_KEYS
         while True:
             found, low, high = self._chunk(first, last, revision, keys_max, reverse=reverse)
@@ -318,13 +321,14 @@ class Keyspace:
         if after < flush:  # a flipped bit hides a row of the order
             yield from _sorted(histories_of(self.rows, flush, first, last), after)
 
-    def _at(self, key: bytes, flush: int) -> Record | None:
-        """A key's record after that flush; if a later flush changed the key, its history has it."""
+    def _at(self, key: bytes, revision: int) -> Record | None:
+        """A key's record at a flushed revision; the history of its next change has it, if any."""
         record = self._record_on_disk(key)
-        if record is None or record.modified > flush:
-            for later in flushes_after(self.rows, flush):
-                if history := history_of(self.rows, later, key):
-                    return None if history.before is None else decode_record(key, history.before)
+        if record is None or record.modified > revision:
+            for flush in flushes_after(self.rows, revision):
+                history = history_of(self.rows, flush, key)
+                if history and history.changes[-1][0] > revision:
+                    return _until(history, revision + 1)[1]
         return record
 
     def _record_on_disk(self, key: bytes) -> Record | None:

@@ -2,6 +2,7 @@
 
 from contextlib import closing
 from random import Random
+from unittest.mock import Mock
 
 import pytest
 
@@ -11,6 +12,7 @@ from kvorum.kv.commands.transaction import STEPS_MAX
 from kvorum.kv.state import past
 from kvorum.kv.state.machine import FIRST_LEVEL, Machine
 from kvorum.messages.client import Reason
+from kvorum.messages.history import decode_histories
 from kvorum.messages.payload import Opening, Payload, encode_payload
 from kvorum.messages.peer import COMMAND, Entry
 from kvorum.storage.environment import open_environment
@@ -119,3 +121,22 @@ def test_flushes_change_neither_results_nor_steps(keys, tmp_path, monkeypatch, h
             elif random.random() < 0.3:
                 oldest = machine.oldest_by_place()
                 state.freeze(machine.meta(), machine.applied, machine.revision, oldest)
+
+
+def test_a_look_at_one_key_reads_no_flush_behind_its_next_change(tmp_path, monkeypatch):
+    """K6: a busy key has a long row in each flush, and the look counts the same steps for all."""
+    decode = Mock(wraps=decode_histories)
+    monkeypatch.setattr(rows, "decode_histories", decode)
+    with (
+        closing(open_environment(tmp_path / "state", IDENTITY)) as disk,
+        closing(StateStore(disk)) as state,
+    ):
+        machine = Machine(state.keyspaces, FIRST, b"")
+        for _ in range(5):
+            do(machine, op.increment("busy"))
+            state.freeze(machine.meta(), machine.applied, machine.revision, {0: 0})
+            state.flush()
+            state.release()
+
+        assert do(machine, op.txn(then=[op.get("busy", revision=2)]))[2] == (True, (b"1",))
+        assert decode.call_count == 1
