@@ -31,7 +31,7 @@ class Changes:
         self.world = NodeWorld(voters, Transcript())
         self.nodes = self.world.cluster
         self.world.clerks.start()
-        self.until(lambda: self.leader != 0)
+        self.until(lambda: self.leader != 0 and len(self.members) == VOTERS)
 
     @property
     def leader(self) -> int:
