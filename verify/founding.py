@@ -4,7 +4,7 @@ Every world begins with empty directories. A node that does not take part runs t
 real one (raft/driver/founding.py); the shell around it follows actors/node/founding.py.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from random import Random
 from typing import cast
 
@@ -106,6 +106,7 @@ class WaitingNodes:
         self._laws = laws
         self._lost: set[int] = set()
         self.leaving: set[int] = set()  # an operator removes them
+        self.servers: Mapping[int, SimulatedNode] = {}  # the nodes that take part
         self._is_calm = False
         if strike_ticks:
             timeline.after(units_until(timeline.random, strike_ticks), self._strike, strike_ticks)
@@ -166,7 +167,9 @@ class WaitingNodes:
         """Whether the cluster must do without this node: it is being removed, or has no data."""
         laws, life = self._laws, self._disks[number].life
         is_unwanted = laws.calls.model.members.get(number, number) is None
-        is_removed = server_of(number, life) in laws.membership.removed
+        in_logs = [each.driver.raft.membership for each in self.servers.values()]
+        memberships = [laws.membership, *in_logs]  # a change counts before it is committed
+        is_removed = any(server_of(number, life) in each.removed for each in memberships)
         is_lost = number in self._lost and not self.is_member(number)
         is_lost = is_lost or self._disks[number].is_forgetful
         return number in self.leaving or is_unwanted or is_removed or is_lost

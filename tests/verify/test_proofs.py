@@ -41,6 +41,11 @@ def test_a_wrong_state_is_found_though_snapshots_are_slow() -> None:
     run("kvorum.verify.simulate", "--nodes", "--seed=921087")
 
 
+def test_a_world_wipes_no_disk_that_an_uncommitted_membership_needs() -> None:
+    """In this world a late removal left two voters, and then one of them lost its disk."""
+    run("kvorum.verify.simulate", "--nodes", "--seed=953942")
+
+
 def test_every_planted_bug_is_caught(request: pytest.FixtureRequest) -> None:
     """A proof that cannot fail proves nothing."""
     if not request.config.getoption("--mutants"):

@@ -38,6 +38,7 @@ class Nodes:
         self.waiting = WaitingNodes(
             timeline, self.network, self.disks, self._start, plan.founding_ticks, self.laws
         )
+        self.waiting.servers = self.servers
         self._clocks = {node: self.draw_clock() for node in voters}
         self.laws.levels = dict.fromkeys(voters, FIRST_LEVEL)
         for node in voters:
