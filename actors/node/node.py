@@ -14,7 +14,6 @@ from threading import Event
 
 import zmq
 
-from kvorum.actors import tuning
 from kvorum.actors.actor import Actor, ActorThread
 from kvorum.actors.cluster_key import ClusterKey, read_key
 from kvorum.actors.config import OLDER, Config, ConfigError, NodeAddress, raft_config
@@ -30,6 +29,7 @@ from kvorum.actors.node.state_writer import StateWriterActor
 from kvorum.actors.node.zap import ZapActor
 from kvorum.actors.resources import allow_descriptors, measure, sizes
 from kvorum.actors.sockets import IO_THREADS, Context, PortRefused
+from kvorum.actors.tuning import cpu_affinity
 from kvorum.kv.server.about import About, Limits
 from kvorum.kv.server.flush_control import FlushAt, FlushControl, load_machine
 from kvorum.kv.server.hash_check import StateDiffers
@@ -167,7 +167,7 @@ class Node:
         if ended == FOUNDED and code == CLEAN:
             self._write_first_membership()
             if self._config.system_tuning:
-                tuning.start(self._address.node_id)
+                cpu_affinity.start(self._address.node_id)
             _, code = self._run_actors(self._plans)
         self._state.close()
         self._opened.close()

@@ -9,20 +9,15 @@ one, and when all are busy it runs on all cores, as if this file did not exist.
 import os
 import re
 import resource
+import threading
 import time
 from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
-from kvorum.actors.tuning.batch_scheduling import (
-    TASKS,
-    BatchScheduling,
-    ThreadTimes,
-    is_policy_default,
-    read_thread_times,
-    set_policy,
-)
+UPDATE_INTERVAL_S = 0.25
+"""A node leaves a busy core after at most two intervals."""
 
 IDLE_TO_STAY, IDLE_TO_BIND = 0.25, 0.3
 """Idle share of all cores that a bound node needs to stay bound, and an unbound one to be bound."""
@@ -44,6 +39,7 @@ half of the node's own use added."""
 OWN_USE_MAX = 0.75
 """A node that uses more of a core than this needs more than one."""
 
+TASKS = Path("/proc/self/task")
 _STAT = Path("/proc/stat")
 _IDLE, _IOWAIT = 3, 4
 
@@ -53,6 +49,25 @@ class CoreTimes(NamedTuple):
 
     total: int
     idle: int
+
+
+class ThreadTimes(NamedTuple):
+    """Seconds that all threads of this process ran, and waited for a core, so far."""
+
+    ran_s: float
+    waited_s: float
+
+
+def start(node_id: int) -> None:
+    """Manage this process's CPU affinity on a daemon thread."""
+    affinity = CpuAffinity(node_id)
+
+    def run() -> None:
+        while affinity.is_available:
+            time.sleep(UPDATE_INTERVAL_S)
+            affinity.update()
+
+    threading.Thread(target=run, name="affinity", daemon=True).start()
 
 
 class CpuAffinity:
@@ -68,12 +83,6 @@ class CpuAffinity:
         self._written = blocks_written()
         self.is_available = bool(self._core_times)
         self._thread_times = read_thread_times(TASKS)
-        self._batch_scheduling = (
-            BatchScheduling(self._thread_times, self._at)
-            if self._thread_times and is_policy_default()
-            else None
-        )
-        self._is_batch = False
 
     def update(self) -> None:
         """Look at the load since the last call, and move if another core is better."""
@@ -93,15 +102,6 @@ class CpuAffinity:
         self._thread_times = thread_times
         if core != self.core and _bind_threads({core} if core is not None else set(self._cores)):
             self.core = core
-        self._update_policy(sum(shares.values()) / len(shares))
-
-    def _update_policy(self, idle_share: float) -> None:
-        if self._batch_scheduling is None or self._thread_times is None:
-            return
-        self._batch_scheduling.update(self._thread_times, idle_share, self._at)
-        is_batch = self._batch_scheduling.is_on
-        if is_batch is not self._is_batch and set_policy(TASKS, is_batch=is_batch):
-            self._is_batch = is_batch
 
     def _preferred_core(self) -> int:
         """A core of its own while the node writes, so that nodes use their disks in parallel.
@@ -168,6 +168,18 @@ def read_core_times(stat: Path) -> dict[int, CoreTimes]:
             core, *numbers = (int(number) for number in line[3:].split()[:9])
             found[core] = CoreTimes(sum(numbers), numbers[_IDLE] + numbers[_IOWAIT])
     return found
+
+
+def read_thread_times(tasks: Path) -> ThreadTimes | None:
+    """The times in schedstat (proc(5)); None where the system does not count them."""
+    ran_ns = waited_ns = 0
+    try:
+        for task in tasks.iterdir():
+            ran, waited, _ = map(int, (task / "schedstat").read_text().split())
+            ran_ns, waited_ns = ran_ns + ran, waited_ns + waited
+    except (OSError, ValueError):  # perhaps a thread has just ended: the next look is soon
+        return None
+    return ThreadTimes(ran_ns / 1e9, waited_ns / 1e9) if ran_ns else None
 
 
 def _bind_threads(cores: set[int]) -> bool:

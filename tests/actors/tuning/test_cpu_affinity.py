@@ -8,12 +8,6 @@ from pathlib import Path
 import pytest
 
 from kvorum.actors.tuning import cpu_affinity
-from kvorum.actors.tuning.batch_scheduling import (
-    TASKS,
-    BatchScheduling,
-    ThreadTimes,
-    read_thread_times,
-)
 from kvorum.actors.tuning.cpu_affinity import (
     CORE_IDLE_MIN,
     FREE_CORE_IDLE,
@@ -24,10 +18,12 @@ from kvorum.actors.tuning.cpu_affinity import (
     WAIT_SHARE_MIN,
     CoreTimes,
     CpuAffinity,
+    ThreadTimes,
     blocks_written,
     choose_core,
     idle_shares,
     read_core_times,
+    read_thread_times,
     waits_for_cores,
 )
 
@@ -219,22 +215,28 @@ def test_it_is_not_available_on_other_systems(monkeypatch):
     assert not CpuAffinity(1).is_available
 
 
-@pytest.mark.skipif(read_thread_times(TASKS) is None, reason="thread times are not counted here")
-def test_the_scheduling_policy_is_set_only_when_it_changes(monkeypatch):
-    """And again if it failed."""
-    policies = []
-    results = iter([True, False, True])
+@needs_times
+def test_thread_times_are_read():
+    """In seconds, and no less than those of this thread alone."""
+    own = f"/proc/self/task/{threading.get_native_id()}/schedstat"
+    ran_ns, waited_ns, _ = map(int, Path(own).read_text().split())
 
-    def set_policy(_, *, is_batch):
-        policies.append(is_batch)
-        return next(results)
+    times = None
+    while times is None:  # a thread of an earlier test may end meanwhile
+        times = read_thread_times(TASKS)
 
-    monkeypatch.setattr(cpu_affinity, "set_policy", set_policy)
-    affinity = CpuAffinity(1)
-    affinity._batch_scheduling = scheduling = BatchScheduling(ThreadTimes(0.0, 0.0), 0.0)
-    monkeypatch.setattr(scheduling, "update", lambda *_: None)
-    for is_on in (False, True, True, False, False, False):
-        scheduling.is_on = is_on
-        affinity.update()
+    assert times.ran_s >= ran_ns / 1e9 > 0
+    assert times.waited_s >= waited_ns / 1e9
 
-    assert policies == [True, False, False]
+
+def test_a_system_may_not_count_thread_times(tmp_path):
+    """Then batch scheduling is never used, because a busy program would not be noticed."""
+    assert read_thread_times(tmp_path / "none") is None
+    (tmp_path / "7").mkdir()
+    assert read_thread_times(tmp_path) is None
+    (tmp_path / "7" / "schedstat").write_text("nonsense")
+    assert read_thread_times(tmp_path) is None
+    (tmp_path / "7" / "schedstat").write_text("0 0 0\n")
+    assert read_thread_times(tmp_path) is None
+    (tmp_path / "7" / "schedstat").write_text("1500000000 500000000 3\n")
+    assert read_thread_times(tmp_path) == ThreadTimes(1.5, 0.5)
