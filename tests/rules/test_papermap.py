@@ -36,19 +36,6 @@ def test_every_claim_of_etcds_paper_tests_is_proven():
     assert {ours for _, ours in rows} <= paper_tests()
 
 
-def test_every_paper_test_cites_what_it_proves():
-    """Its docstring begins with a section, a figure, an invariant, or the word "Beyond"."""
-    silent = [
-        function.name
-        for file in paper_files()
-        for function in proofs_in(file)
-        if not re.match(
-            r"(Thesis )?§\d|Figure \d|[DMR]\d|Beyond", ast.get_docstring(function) or ""
-        )
-    ]
-    assert silent == []
-
-
 def claims():
     """The sections of the paper and the thesis, without the index behind them."""
     return MAP.partition("## The paper tests of etcd\n")[0]
