@@ -35,13 +35,11 @@ $(NODES): pyproject.toml
 	@echo 'make: installing Kvorum into .venv'
 	@$(PYTHON) -m venv .venv
 	@$(INSTALL) .
-	@rm -rf .src/kvorum.egg-info # what pip leaves beside the sources; .venv has its own
 	@touch $@
 
 $(TOOLS): $(NODES)
 	@echo 'make: installing the tools of its tests into .venv'
 	@$(INSTALL) '.[dev,bench]'
-	@rm -rf .src/kvorum.egg-info
 	@touch $@
 
 up: $(NODES)
@@ -61,4 +59,4 @@ check: lint
 	@$(MAKE) --no-print-directory test
 
 clean:
-	rm -rf .venv .coverage .hypothesis .mypy_cache .pytest_cache .ruff_cache build .src/*.egg-info
+	rm -rf .venv .coverage .hypothesis .mypy_cache .pytest_cache .ruff_cache build

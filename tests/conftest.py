@@ -14,7 +14,7 @@ if missing := [package for package in NEEDED if find_spec(package) is None]:
 
 from tests import ROOT  # noqa: E402 - they may be missing
 
-os.environ["PYTHONPATH"] = str(ROOT / ".src")  # for every process that a test starts
+os.environ["PYTHONPATH"] = str(ROOT / "build/editable")  # for every process that a test starts
 
 # Tests start hundreds of nodes. Where Python may not keep what it has compiled, each one compiles
 # all sources: 0.2 s of its 0.6 s of CPU time until there is a leader.

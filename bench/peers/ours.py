@@ -33,11 +33,14 @@ class Kvorum(System):
         self._tree = tree
         super().__init__(count)
         make_key(self.directory)
+        self._import_path = self.directory / "import"  # a checkout need not be named kvorum
+        self._import_path.mkdir()
+        (self._import_path / "kvorum").symlink_to(tree.resolve())
 
     @property
     def environment(self) -> Mapping[str, str]:
         """Nodes and clients import the tree's own modules."""
-        return ENVIRONMENT | {"PYTHONPATH": str(self._tree / ".src")}
+        return ENVIRONMENT | {"PYTHONPATH": str(self._import_path)}
 
     def command(self, node: NodeAddress) -> Command:
         """A node that ends with this process."""

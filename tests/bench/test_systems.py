@@ -8,7 +8,7 @@ from kvorum.bench.peers.systems import Load
 
 def test_another_tree_is_loaded_by_its_own_clerk(tmp_path):
     """`bench.versus --tree` compares all of it, not only its nodes."""
-    bench = tmp_path / ".src/kvorum/bench"
+    bench = tmp_path / "bench"
     bench.mkdir(parents=True)
     for package in (bench.parent, bench):
         (package / "__init__.py").touch()

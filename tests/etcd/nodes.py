@@ -13,7 +13,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 import kvorum.actors.node.node
-from kvorum import launcher
+from kvorum.cli.kvorum import main as launcher
 from kvorum.actors.cluster_key import make_key
 from kvorum.actors.config import NodeAddress, nodes_at
 from kvorum.kv.client.server_choice import Credentials

@@ -6,7 +6,7 @@ import pytest
 
 from kvorum import Cluster
 from kvorum.gateways.etcd.importing import PAGE_KEYS, EtcdReader
-from kvorum.launcher import main
+from kvorum.cli.kvorum.main import main
 
 KEYS = 2 * PAGE_KEYS + 1
 

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from kvorum import launcher
+from kvorum.cli.kvorum import main as launcher
 from tests.launch.sandbox import FAKE, Sandbox
 
 

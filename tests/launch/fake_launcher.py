@@ -4,9 +4,9 @@ import signal
 import sys
 from pathlib import Path
 
-sys.path[:0] = [str(Path(__file__).parents[2] / place) for place in (".src", "")]
+sys.path[:0] = [str(Path(__file__).parents[2] / place) for place in ("build/editable", "")]
 
-from kvorum import launcher  # noqa: E402 - it is found by now
+from kvorum.cli.kvorum import main as launcher  # noqa: E402 - it is found by now
 from tests.launch import fake_node  # noqa: E402
 
 launcher.SELF = Path(__file__)

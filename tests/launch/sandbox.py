@@ -10,7 +10,7 @@ from collections.abc import Callable
 from itertools import count
 from pathlib import Path
 
-from kvorum import launcher
+from kvorum.cli.kvorum import main as launcher
 
 FAKE = Path(__file__).with_name("fake_launcher.py")
 DEADLINE_S = 20.0

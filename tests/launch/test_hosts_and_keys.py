@@ -8,7 +8,7 @@ from argparse import Namespace
 
 import zmq
 
-from kvorum import launcher
+from kvorum.cli.kvorum import main as launcher
 from kvorum.actors.cluster_key import FILE, read_key
 from kvorum.actors.config import nodes_at
 from kvorum.launch.detach import start_detached

@@ -14,7 +14,7 @@ from importlib.metadata import version
 
 import pytest
 
-from kvorum import launcher
+from kvorum.cli.kvorum import main as launcher
 from kvorum.actors.clerk import command_line
 from kvorum.launch.data_directory import read_record
 from tests import ROOT
@@ -463,8 +463,10 @@ def read_some(master: int) -> bytes:
 def bare_clone(tmp_path):
     """A clone without .venv, and a Python without packages."""
     clone = tmp_path / "clone"
-    (clone / ".src").mkdir(parents=True)
-    (clone / ".src" / "kvorum").symlink_to(ROOT)
+    clone.mkdir()
+    for entry in ROOT.iterdir():
+        if entry.name not in {".venv", "build", "launcher.py"}:
+            (clone / entry.name).symlink_to(entry)
     shutil.copy(ROOT / "launcher.py", clone)
 
     def run(*words: str) -> subprocess.CompletedProcess[str]:

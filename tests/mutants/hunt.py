@@ -18,10 +18,10 @@ from tests import ROOT, preloaded
 from tests.mutants.mutant import SIMULATION, Mutant, bugged, plant
 
 COPIED = (
-    *("messages", "raft", "kv", "storage", "verify", "bench", "tests", "docs"),
-    *("__init__.py", "pyproject.toml", ".src"),
+    *("messages", "raft", "raftstore", "kv", "storage", "sim", "bench", "tests", "docs"),
+    *("__init__.py", "pyproject.toml"),
 )
-LEFT_OUT = shutil.ignore_patterns("__pycache__", "mutants", "test_tidy.py")
+LEFT_OUT = shutil.ignore_patterns("__pycache__", "mutants")
 
 OPTIONS = ("-x", "-q", "-p", "no:cacheprovider")
 WITHOUT_PLUGINS = {"PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}  # loading them takes longer than a test
@@ -60,6 +60,8 @@ def copy_source(folder: Path) -> Path:
             shutil.copytree(source, tree / name, symlinks=True, ignore=LEFT_OUT)
         else:
             shutil.copy2(source, tree / name)
+    (tree / "build/editable").mkdir(parents=True)
+    (tree / "build/editable/kvorum").symlink_to("../..")
     return tree
 
 
@@ -143,7 +145,7 @@ def _run_worlds(tree: Path, seeds: int) -> Outcome:
         done = subprocess.run(
             (sys.executable, "-m", *command),
             cwd=tree,
-            env=os.environ | {"PYTHONPATH": str(tree / ".src")},
+            env=os.environ | {"PYTHONPATH": str(tree / "build/editable")},
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
             text=True,

@@ -1,6 +1,7 @@
 """The messages of etcd's API: .proto files, written for Kvorum, and what protoc makes of them.
 
-After a change, in the root of the repository:
+After a change, run this from the root of the repository:
 
-    protoc -I .src --python_out=.src --pyi_out=.src .src/kvorum/gateways/etcd/protobuf/*.proto
+    cd build/editable
+    protoc -I . --python_out=. --pyi_out=. kvorum/gateways/etcd/protobuf/*.proto
 """

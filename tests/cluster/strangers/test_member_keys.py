@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from functools import partial
 
-from kvorum import launcher
+from kvorum.cli.kvorum import main as launcher
 from kvorum.actors.cluster_key import FILE, CurveKeys, make_key
 from kvorum.actors.node.member_key import make_member_key, read_member_keys
 from kvorum.messages.envelope import seal

@@ -1,0 +1,1 @@
+"""The `kvorum` and `clerk` commands. Only this package parses arguments or prints."""

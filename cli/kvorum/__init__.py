@@ -1,0 +1,1 @@
+"""The `kvorum` command, which starts and operates clusters."""
