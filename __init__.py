@@ -8,9 +8,9 @@ from importlib import import_module
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from kvorum.actors.clerk.async_clerk import AsyncClerk
-    from kvorum.actors.clerk.clerk import Clerk, Pipeline
-    from kvorum.actors.clerk.errors import (
+    from .actors.clerk.async_clerk import AsyncClerk
+    from .actors.clerk.clerk import Clerk, Pipeline
+    from .actors.clerk.errors import (
         BatchFailed,
         ClerkClosed,
         Compacted,
@@ -29,17 +29,17 @@ if TYPE_CHECKING:
         Unavailable,
         WrongVersion,
     )
-    from kvorum.actors.clerk.leases import Lease
-    from kvorum.actors.clerk.watches import AsyncWatch, Watch
-    from kvorum.actors.config import ConfigError
-    from kvorum.kv.client import op
-    from kvorum.kv.commands.get import Item
-    from kvorum.kv.commands.watch import Event
-    from kvorum.launch.throwaway import Cluster, ClusterFailed
-    from kvorum.recipes.cache import Cache
-    from kvorum.recipes.election import Election
-    from kvorum.recipes.lock import Lock
-    from kvorum.recipes.queue import Job, Queue
+    from .actors.clerk.leases import Lease
+    from .actors.clerk.watches import AsyncWatch, Watch
+    from .actors.config import ConfigError
+    from .kv.client import op
+    from .kv.commands.get import Item
+    from .kv.commands.watch import Event
+    from .launch.throwaway import Cluster, ClusterFailed
+    from .recipes.cache import Cache
+    from .recipes.election import Election
+    from .recipes.lock import Lock
+    from .recipes.queue import Job, Queue
 
 __version__ = "0.1.0"
 

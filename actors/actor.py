@@ -13,7 +13,7 @@ from typing import Any
 import zmq
 from zmq.backend import zmq_poll
 
-from kvorum.actors.sockets import PEER_DOMAIN, Socket, option_of, receive_frame, send_frame
+from .sockets import PEER_DOMAIN, Socket, option_of, receive_frame, send_frame
 
 Handler = Callable[[list[bytes]], None]
 """Takes the frames of one message."""

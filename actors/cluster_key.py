@@ -16,7 +16,7 @@ from typing import NamedTuple
 import zmq
 from zmq.utils import z85
 
-from kvorum.actors.config import ConfigError
+from .config import ConfigError
 
 FILE = "cluster.key"
 

@@ -15,10 +15,10 @@ from typing import Any, NamedTuple
 
 import yaml
 
-from kvorum.messages.client import KEY_BYTES_LIMIT, VALUE_BYTES_LIMIT, ListedMember
-from kvorum.messages.codec import MEMBERS_MAX
-from kvorum.messages.hello import NODE_ID_MAX
-from kvorum.raft.state.record import RaftConfig
+from ..messages.client import KEY_BYTES_LIMIT, VALUE_BYTES_LIMIT, ListedMember
+from ..messages.codec import MEMBERS_MAX
+from ..messages.hello import NODE_ID_MAX
+from ..raft.state.record import RaftConfig
 
 MS_MAX = 3_600_000
 BYTES_MAX = 2**40

@@ -11,16 +11,10 @@ from typing import NamedTuple
 import zmq
 from zmq.utils.monitor import parse_monitor_message
 
-from kvorum.actors.cluster_key import ClusterKey, CurveKeys, client_port_keys, read_key
-from kvorum.actors.config import (
-    Config,
-    ConfigError,
-    NodeAddress,
-    is_loopback,
-    public_key_of,
-)
-from kvorum.actors.sockets import Context, tcp_dealer
-from kvorum.kv.client.outcomes import Failed, Settled, Why
+from ..kv.client.outcomes import Failed, Settled, Why
+from .cluster_key import ClusterKey, CurveKeys, client_port_keys, read_key
+from .config import Config, ConfigError, NodeAddress, is_loopback, public_key_of
+from .sockets import Context, tcp_dealer
 
 AUTO, ALWAYS, NEVER = "auto", "always", "never"
 """The choices for client_encryption. AUTO: all connections but those within one machine."""

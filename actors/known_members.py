@@ -13,11 +13,11 @@ from pathlib import Path
 from typing import NamedTuple
 from zlib import crc32
 
-from kvorum.actors.cluster_key import cluster_known_in, sync_directory
-from kvorum.actors.config import ConfigError, NodeAddress, address_of
-from kvorum.actors.status import Answer
-from kvorum.messages.client import ListedMember
-from kvorum.messages.codec import MEMBERS_MAX
+from ..messages.client import ListedMember
+from ..messages.codec import MEMBERS_MAX
+from .cluster_key import cluster_known_in, sync_directory
+from .config import ConfigError, NodeAddress, address_of
+from .status import Answer
 
 FILE = "members.json"
 

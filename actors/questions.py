@@ -6,10 +6,7 @@ from collections.abc import Callable
 
 import zmq
 
-from kvorum.actors.actor import send
-from kvorum.actors.encryption import Encryption
-from kvorum.actors.sockets import Context, Socket, option_of, receive_frame, tcp_dealer
-from kvorum.messages.client import (
+from ..messages.client import (
     AskClients,
     AskCounters,
     AskLive,
@@ -20,8 +17,11 @@ from kvorum.messages.client import (
     Refused,
     Wrote,
 )
-from kvorum.messages.client_codec import REPLY_BYTES_MAX, decode_reply, encode
-from kvorum.messages.codec import CodecError
+from ..messages.client_codec import REPLY_BYTES_MAX, decode_reply, encode
+from ..messages.codec import CodecError
+from .actor import send
+from .encryption import Encryption
+from .sockets import Context, Socket, option_of, receive_frame, tcp_dealer
 
 EVENTS, READABLE, AT_ONCE = int(zmq.EVENTS), int(zmq.POLLIN), int(zmq.NOBLOCK)
 

@@ -11,7 +11,7 @@ from typing import cast
 import zmq
 from zmq.backend import Socket as Plain
 
-from kvorum.actors.cluster_key import CurveKeys
+from .cluster_key import CurveKeys
 
 Context = zmq.Context[zmq.Socket[bytes]]
 Socket = zmq.Socket[bytes]

@@ -7,14 +7,10 @@ from typing import NamedTuple
 
 import zmq
 
-from kvorum.actors.actor import send
-from kvorum.actors.config import NodeAddress
-from kvorum.actors.encryption import WITHOUT_KEY, Encryption
-from kvorum.actors.sockets import Context, Socket, tcp_dealer
-from kvorum.kv.commands import encode as encode_operation
-from kvorum.kv.commands.definition import Key
-from kvorum.kv.commands.get import Get
-from kvorum.messages.client import (
+from ..kv.commands import encode as encode_operation
+from ..kv.commands.definition import Key
+from ..kv.commands.get import Get
+from ..messages.client import (
     LINEARIZABLE,
     AskCounters,
     AskMembers,
@@ -29,8 +25,12 @@ from kvorum.messages.client import (
     Status,
     Values,
 )
-from kvorum.messages.client_codec import REPLY_BYTES_MAX, decode_reply, encode
-from kvorum.messages.codec import CodecError
+from ..messages.client_codec import REPLY_BYTES_MAX, decode_reply, encode
+from ..messages.codec import CodecError
+from .actor import send
+from .config import NodeAddress
+from .encryption import WITHOUT_KEY, Encryption
+from .sockets import Context, Socket, tcp_dealer
 
 UNANSWERED_S = 1.5
 """After so long without an answer a node counts as dead, and is asked over a new connection."""

@@ -6,8 +6,8 @@ from typing import Any, NamedTuple
 
 import zmq
 
-from kvorum.actors.actor import send
-from kvorum.actors.sockets import Context, local_dealer, local_router
+from .actor import send
+from .sockets import Context, local_dealer, local_router
 
 COMMANDS_PER_TURN_MAX = 64
 

@@ -11,16 +11,16 @@ from pathlib import Path
 from threading import Thread
 from typing import TYPE_CHECKING
 
-from kvorum.actors.clerk.arguments import operator_of
-from kvorum.actors.clerk.clerk import Clerk
-from kvorum.actors.clerk.errors import KvorumError
-from kvorum.actors.clerk.shell.output import say_table
-from kvorum.actors.clerk.shell.transfer import progress_bar, replaced_by
-from kvorum.backup.file import BackupFailed, BackupHeader, BackupReader, BackupSummary
-from kvorum.backup.restore import Restore
-from kvorum.backup.take import Backup
-from kvorum.launch.selection import CommandFailed, select_running
-from kvorum.messages.codec import INTEGER_MAX
+from ..actors.clerk.arguments import operator_of
+from ..actors.clerk.clerk import Clerk
+from ..actors.clerk.errors import KvorumError
+from ..actors.clerk.shell.output import say_table
+from ..actors.clerk.shell.transfer import progress_bar, replaced_by
+from ..launch.selection import CommandFailed, select_running
+from ..messages.codec import INTEGER_MAX
+from .file import BackupFailed, BackupHeader, BackupReader, BackupSummary
+from .restore import Restore
+from .take import Backup
 
 if TYPE_CHECKING:
     from rich.progress import Progress, TaskID

@@ -16,7 +16,7 @@ from zlib import crc32
 import msgpack
 import zstandard
 
-from kvorum.messages.meta import HOME
+from ..messages.meta import HOME
 
 FAMILY, FORMAT = b"kvorum backup ", b"1\n"
 

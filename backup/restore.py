@@ -9,17 +9,17 @@ from concurrent.futures import Future
 from contextlib import suppress
 from typing import Any
 
-from kvorum.actors.clerk.clerk import Clerk
-from kvorum.actors.clerk.errors import NoSuchSpace
-from kvorum.backup.file import BackupBlock, BackupFailed, BackupReader
-from kvorum.backup.take import SPACES, Tell
-from kvorum.kv.client.op import missing
-from kvorum.kv.commands.admin.compact import raise_revision
-from kvorum.kv.commands.admin.spaces import create_space, in_space
-from kvorum.kv.commands.definition import Request
-from kvorum.kv.commands.scan import page
-from kvorum.kv.commands.transaction import Compare, put_long, transaction
-from kvorum.messages.meta import HOME
+from ..actors.clerk.clerk import Clerk
+from ..actors.clerk.errors import NoSuchSpace
+from ..kv.client.op import missing
+from ..kv.commands.admin.compact import raise_revision
+from ..kv.commands.admin.spaces import create_space, in_space
+from ..kv.commands.definition import Request
+from ..kv.commands.scan import page
+from ..kv.commands.transaction import Compare, put_long, transaction
+from ..messages.meta import HOME
+from .file import BackupBlock, BackupFailed, BackupReader
+from .take import SPACES, Tell
 
 BLOCKS_IN_FLIGHT = 16
 """A restore has so many blocks on their way to the cluster."""

@@ -5,22 +5,15 @@ from collections.abc import Callable, Collection, Iterable, Iterator
 from datetime import UTC, datetime
 from typing import Any, BinaryIO, TypeVar
 
-from kvorum.actors.clerk.clerk import Clerk
-from kvorum.actors.clerk.errors import Compacted, FutureRevision, NoSuchSpace
-from kvorum.backup.file import (
-    BackupBlock,
-    BackupFailed,
-    BackupHeader,
-    BackupSummary,
-    BackupWriter,
-    SavedSpace,
-)
-from kvorum.kv.client.dialogues import Pages
-from kvorum.kv.commands.admin.spaces import ListSpaces, in_space
-from kvorum.kv.commands.definition import Request
-from kvorum.kv.commands.scan import page
-from kvorum.kv.commands.transaction import transaction
-from kvorum.messages.meta import HOME
+from ..actors.clerk.clerk import Clerk
+from ..actors.clerk.errors import Compacted, FutureRevision, NoSuchSpace
+from ..kv.client.dialogues import Pages
+from ..kv.commands.admin.spaces import ListSpaces, in_space
+from ..kv.commands.definition import Request
+from ..kv.commands.scan import page
+from ..kv.commands.transaction import transaction
+from ..messages.meta import HOME
+from .file import BackupBlock, BackupFailed, BackupHeader, BackupSummary, BackupWriter, SavedSpace
 
 BLOCK_KEYS, BLOCK_BYTES = 1_000, 262_144
 """A block is full with so many keys, or before the one that would pass so many bytes: it is

@@ -15,8 +15,8 @@ from statistics import median
 from time import perf_counter
 from typing import TypeVar
 
-from kvorum.messages.codec import decode, encode
-from kvorum.messages.peer import (
+from ..messages.codec import decode, encode
+from ..messages.peer import (
     COMMAND,
     AppendEntries,
     AppendEntriesReply,
@@ -27,9 +27,9 @@ from kvorum.messages.peer import (
     Message,
     Snapshot,
 )
-from kvorum.raft import core
-from kvorum.raft.election import campaign
-from kvorum.raft.state.record import ProposedAt, Raft, RaftConfig, Saved
+from ..raft import core
+from ..raft.election import campaign
+from ..raft.state.record import ProposedAt, Raft, RaftConfig, Saved
 
 PAYLOAD = bytes(256)
 BATCHES = (1, 64, 1000)

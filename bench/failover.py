@@ -14,9 +14,9 @@ import time
 from itertools import pairwise
 from statistics import median
 
-from kvorum import Clerk, Cluster, NotApplied, OutcomeUnknown
-from kvorum.actors.status import ask_all
-from kvorum.bench.peers.systems import until
+from .. import Clerk, Cluster, NotApplied, OutcomeUnknown
+from ..actors.status import ask_all
+from .peers.systems import until
 
 TIMEOUT_S = 30.0
 WRITES_BETWEEN = 50

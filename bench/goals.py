@@ -4,8 +4,8 @@ from collections.abc import Iterable, Mapping, Sequence
 from statistics import median
 from typing import NamedTuple
 
-from kvorum.bench.tally import LoadResult
-from kvorum.bench.trials import LOADS
+from .tally import LoadResult
+from .trials import LOADS
 
 Results = dict[str, dict[str, list[LoadResult]]]
 """By row and store: the result of each round."""

@@ -32,9 +32,9 @@ from typing import NamedTuple
 
 from rich.progress import BarColumn, Progress, TextColumn, TimeRemainingColumn
 
-from kvorum import AsyncClerk, Cluster, KvorumError
-from kvorum.actors.clerk.arguments import target_of
-from kvorum.bench.tally import LoadResult, Measurement, Tally, merge, result_of
+from .. import AsyncClerk, Cluster, KvorumError
+from ..actors.clerk.arguments import target_of
+from .tally import LoadResult, Measurement, Tally, merge, result_of
 
 OPS = ("put", "get", "append", "mixed", "keepalive", "watch")
 LEVELS = ("linearizable", "lease", "stale")

@@ -20,13 +20,13 @@ from rich.bar import Bar
 from rich.console import Console
 from rich.table import Table
 
-from kvorum import Cluster
-from kvorum.actors.status import ask_all, ask_counters, leadership
-from kvorum.bench.figures.stages import Profile, share_of, stages_of
-from kvorum.bench.load import LoadPlan, run_load
-from kvorum.bench.machine import facts
-from kvorum.bench.peers.ours import HERE, commit_of
-from kvorum.bench.tally import Latencies, Measurement
+from .. import Cluster
+from ..actors.status import ask_all, ask_counters, leadership
+from .figures.stages import Profile, share_of, stages_of
+from .load import LoadPlan, run_load
+from .machine import facts
+from .peers.ours import HERE, commit_of
+from .tally import Latencies, Measurement
 
 CLIENTS = "1,64,1000"
 CONNS_MAX = 100

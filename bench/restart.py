@@ -11,7 +11,7 @@ import argparse
 import sys
 import time
 
-from kvorum import Clerk, Cluster, KvorumError
+from .. import Clerk, Cluster, KvorumError
 
 VALUE_BYTES = 100
 BURST_KEYS = 50_000

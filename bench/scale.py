@@ -15,14 +15,14 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from kvorum.bench.figures.sweeps import FULL, OPS, QUICK, SWEEPS, Point
-from kvorum.bench.goals import markdown
-from kvorum.bench.machine import facts
-from kvorum.bench.peers.ours import HERE, commit_of
-from kvorum.bench.peers.systems import SystemFailed
+from .figures.sweeps import FULL, OPS, QUICK, SWEEPS, Point
+from .goals import markdown
+from .machine import facts
+from .peers.ours import HERE, commit_of
+from .peers.systems import SystemFailed
 
 try:
-    from kvorum.bench.figures.plot import draw
+    from .figures.plot import draw
 except ModuleNotFoundError as missing:
     if missing.name != "matplotlib":
         raise

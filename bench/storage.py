@@ -17,12 +17,12 @@ from statistics import median, quantiles
 from tempfile import TemporaryDirectory
 from time import perf_counter
 
-from kvorum.messages.peer import COMMAND, Entry, HardState, Membership, Snapshot
-from kvorum.storage.environment import Identity, Opened, open_node
-from kvorum.storage.keys.rows import BEHIND_RECORDS, ORDER
-from kvorum.storage.log import LogStore
-from kvorum.storage.snapshot import SnapshotReader, SnapshotWriter
-from kvorum.storage.state import StateStore
+from ..messages.peer import COMMAND, Entry, HardState, Membership, Snapshot
+from ..storage.environment import Identity, Opened, open_node
+from ..storage.keys.rows import BEHIND_RECORDS, ORDER
+from ..storage.log import LogStore
+from ..storage.snapshot import SnapshotReader, SnapshotWriter
+from ..storage.state import StateStore
 
 MEMBERS = Membership((1, 2, 3))
 BATCHES = (1, 64, 1000)

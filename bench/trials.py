@@ -5,8 +5,8 @@ import time
 from collections.abc import Callable, Mapping
 from typing import NamedTuple
 
-from kvorum.bench.peers.systems import Load, System
-from kvorum.bench.tally import LoadResult
+from .peers.systems import Load, System
+from .tally import LoadResult
 
 CLIENTS = (1, 16, 64, 256, 1000)
 CONNS_MAX = 100

@@ -16,16 +16,16 @@ from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
 
-from kvorum.bench.goals import Results, goals_table, medians, results_table
-from kvorum.bench.machine import facts
-from kvorum.bench.peers.etcd import Etcd
-from kvorum.bench.peers.gateway import GatewayForEtcd
-from kvorum.bench.peers.ours import HERE, Kvorum, SecuredKvorum, commit_of
-from kvorum.bench.peers.pysync import PySyncObj
-from kvorum.bench.peers.redis import Redis
-from kvorum.bench.peers.systems import Load, System, SystemFailed
-from kvorum.bench.tally import LoadResult
-from kvorum.bench.trials import FRESH, FULL, LOADS, QUICK, VALUE_BYTES, Size, fill_of, load_of
+from .goals import Results, goals_table, medians, results_table
+from .machine import facts
+from .peers.etcd import Etcd
+from .peers.gateway import GatewayForEtcd
+from .peers.ours import HERE, Kvorum, SecuredKvorum, commit_of
+from .peers.pysync import PySyncObj
+from .peers.redis import Redis
+from .peers.systems import Load, System, SystemFailed
+from .tally import LoadResult
+from .trials import FRESH, FULL, LOADS, QUICK, VALUE_BYTES, Size, fill_of, load_of
 
 PEERS = (Etcd, GatewayForEtcd, Redis, PySyncObj)
 ONLY_LOADS = (GatewayForEtcd, Redis, PySyncObj)

@@ -13,8 +13,8 @@ from contextlib import contextmanager, suppress
 from importlib import import_module
 from typing import Any, NamedTuple
 
-from kvorum.actors.log import EventLog
-from kvorum.actors.sockets import PortRefused, listen
+from ..actors.log import EventLog
+from ..actors.sockets import PortRefused, listen
 
 RETRY_S = 1.0
 """The delay before a busy port is tried again: an earlier gateway may be about to release it."""

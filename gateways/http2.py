@@ -10,7 +10,7 @@ from typing import NamedTuple
 import ngh2
 from ngh2 import Setting
 
-from kvorum.gateways.authority import FirstRequest
+from .authority import FirstRequest
 
 PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 """The first bytes of every client that speaks HTTP/2 without asking first."""

@@ -15,9 +15,9 @@ from prometheus_client.core import (
 from prometheus_client.exposition import choose_encoder
 from prometheus_client.registry import Collector
 
-from kvorum import __version__
-from kvorum.gateways.readiness import why_not_ready
-from kvorum.messages.client import Status
+from .. import __version__
+from ..messages.client import Status
+from .readiness import why_not_ready
 
 Counts = Mapping[str, int]
 """What a node tells, by the names in docs/wire.md and in counts_of_status."""

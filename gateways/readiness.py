@@ -1,6 +1,6 @@
 """Whether a node lives, and whether it can serve clients: for Kubernetes and load balancers."""
 
-from kvorum.messages.client import Status
+from ..messages.client import Status
 
 UNAPPLIED_MAX = 1_000
 """A node with more committed entries left to apply is not ready: reads would have to wait."""

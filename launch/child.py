@@ -8,7 +8,7 @@ from enum import Enum
 from pathlib import Path
 from typing import NamedTuple
 
-from kvorum.launch.logs import last_reason
+from .logs import last_reason
 
 REFUSED_CODE = 2
 """The exit code of a node for which a retry is useless: a taken port, another cluster's data."""

@@ -11,8 +11,8 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import NamedTuple
 
-from kvorum.actors import cluster_key, known_members
-from kvorum.actors.config import DAMAGED, OLDER, ConfigError
+from ..actors import cluster_key, known_members
+from ..actors.config import DAMAGED, OLDER, ConfigError
 
 RECORD = "launcher.json"
 LOCK = "launcher.lock"

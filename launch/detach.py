@@ -5,8 +5,8 @@ import subprocess
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
-from kvorum.launch.child import REFUSED_CODE
-from kvorum.launch.logs import last_reason
+from .child import REFUSED_CODE
+from .logs import last_reason
 
 ARGUMENT = "--result-fd"
 """The file descriptor to which a detached supervisor writes the result of its start."""

@@ -7,7 +7,7 @@ import sys
 import threading
 import time
 
-from kvorum.actors.log import EventLog
+from ..actors.log import EventLog
 
 PR_SET_PDEATHSIG = 1
 CHECK_S = 0.2

@@ -13,13 +13,13 @@ from rich.padding import Padding
 from rich.table import Table
 from rich.text import Text
 
-from kvorum.actors.config import NodeAddress
-from kvorum.actors.known_members import latest_members
-from kvorum.actors.log import stamp
-from kvorum.actors.status import Answer, Leadership, facts
-from kvorum.launch.child import ChildState
-from kvorum.launch.trends import Trends, values_of
-from kvorum.messages.client import ListedMember, Status
+from ..actors.config import NodeAddress
+from ..actors.known_members import latest_members
+from ..actors.log import stamp
+from ..actors.status import Answer, Leadership, facts
+from ..messages.client import ListedMember, Status
+from .child import ChildState
+from .trends import Trends, values_of
 
 FRAME_S = 0.25
 

@@ -7,16 +7,16 @@ from dataclasses import replace
 from pathlib import Path
 from typing import NamedTuple
 
-from kvorum.actors.cluster_key import FILE, cluster_known_in, make_key, read_key
-from kvorum.actors.config import BASE_PORT, Config, ConfigError, load
-from kvorum.actors.encryption import encryption_of
-from kvorum.actors.known_members import read_known
-from kvorum.actors.status import Answer, ask_all, is_from, leadership
-from kvorum.actors.supervisor_socket import Report, send_command
-from kvorum.launch.child import RUNS, ChildState
-from kvorum.launch.data_directory import LauncherRecord, has_supervisor, read_record
-from kvorum.launch.screen import NodeView, View
-from kvorum.launch.supervisor import is_local
+from ..actors.cluster_key import FILE, cluster_known_in, make_key, read_key
+from ..actors.config import BASE_PORT, Config, ConfigError, load
+from ..actors.encryption import encryption_of
+from ..actors.known_members import read_known
+from ..actors.status import Answer, ask_all, is_from, leadership
+from ..actors.supervisor_socket import Report, send_command
+from .child import RUNS, ChildState
+from .data_directory import LauncherRecord, has_supervisor, read_record
+from .screen import NodeView, View
+from .supervisor import is_local
 
 CONFIG_FILE = Path("config.yaml")
 ANSWER_S = 5.0

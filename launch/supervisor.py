@@ -8,18 +8,18 @@ from dataclasses import replace
 from datetime import UTC, datetime
 from typing import NamedTuple
 
-from kvorum.actors.cluster_key import read_key
-from kvorum.actors.config import Config, NodeAddress
-from kvorum.actors.encryption import encryption_of
-from kvorum.actors.known_members import latest_members, read_known, write_known
-from kvorum.actors.status import Answer, Leadership, StatusPoller, is_from, leadership
-from kvorum.actors.supervisor_socket import Report, SupervisorCommand, SupervisorSocket
-from kvorum.launch.child import REFUSED_CODE, RUNS, Child, ChildState, RestartTimes
-from kvorum.launch.logs import bound_log, log_of
-from kvorum.launch.screen import NodeView, Screen, View, reason_of
-from kvorum.messages.access import operator_secret
-from kvorum.messages.client import Status
-from kvorum.messages.hello import LifeStage
+from ..actors.cluster_key import read_key
+from ..actors.config import Config, NodeAddress
+from ..actors.encryption import encryption_of
+from ..actors.known_members import latest_members, read_known, write_known
+from ..actors.status import Answer, Leadership, StatusPoller, is_from, leadership
+from ..actors.supervisor_socket import Report, SupervisorCommand, SupervisorSocket
+from ..messages.access import operator_secret
+from ..messages.client import Status
+from ..messages.hello import LifeStage
+from .child import REFUSED_CODE, RUNS, Child, ChildState, RestartTimes
+from .logs import bound_log, log_of
+from .screen import NodeView, Screen, View, reason_of
 
 TURN_S = 0.1
 STATUS_INTERVAL_S = 0.2

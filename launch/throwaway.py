@@ -15,16 +15,16 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Self
 
-from kvorum.actors.clerk.arguments import TIMEOUT_S, Target
-from kvorum.actors.clerk.async_clerk import AsyncClerk
-from kvorum.actors.clerk.clerk import Clerk
-from kvorum.actors.clerk.errors import KvorumError
-from kvorum.actors.cluster_key import make_key
-from kvorum.actors.config import ConfigError, load, nodes_at
-from kvorum.actors.encryption import encryption_of
-from kvorum.actors.status import ask_all, leadership
-from kvorum.launch.child import REFUSED_CODE
-from kvorum.launch.logs import log_of
+from ..actors.clerk.arguments import TIMEOUT_S, Target
+from ..actors.clerk.async_clerk import AsyncClerk
+from ..actors.clerk.clerk import Clerk
+from ..actors.clerk.errors import KvorumError
+from ..actors.cluster_key import make_key
+from ..actors.config import ConfigError, load, nodes_at
+from ..actors.encryption import encryption_of
+from ..actors.status import ask_all, leadership
+from .child import REFUSED_CODE
+from .logs import log_of
 
 LAUNCHER = Path(__file__).parent.parent / "launcher.py"
 PORTS = range(20_000, 32_000, 10)  # below the ports of outgoing connections

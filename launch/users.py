@@ -9,13 +9,13 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from kvorum.actors.clerk.arguments import Target, ask_password, operator_of
-from kvorum.actors.clerk.clerk import Clerk
-from kvorum.actors.clerk.errors import KvorumError
-from kvorum.actors.config import ConfigError
-from kvorum.launch.selection import cluster_options, select_running
-from kvorum.messages.access import ADMIN, READ, WRITE, Permission
-from kvorum.recipes.users import KINDS, Users
+from ..actors.clerk.arguments import Target, ask_password, operator_of
+from ..actors.clerk.clerk import Clerk
+from ..actors.clerk.errors import KvorumError
+from ..actors.config import ConfigError
+from ..messages.access import ADMIN, READ, WRITE, Permission
+from ..recipes.users import KINDS, Users
+from .selection import cluster_options, select_running
 
 Act = Callable[[Users[Clerk], argparse.Namespace], list[str]]
 """Does what an action says, and returns the lines to print."""

@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 
 import msgpack
 
-from kvorum.messages.codec import CodecError
+from .codec import CodecError
 
 USERS = b"kvorum.users"
 """The space of users and roles. While it has the key LIMITED, clients must log in."""

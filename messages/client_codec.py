@@ -9,7 +9,7 @@ from typing import Any, get_type_hints
 
 import msgpack
 
-from kvorum.messages.client import (
+from .client import (
     VALUE_BYTES_LIMIT,
     AskClients,
     AskCounters,
@@ -44,7 +44,7 @@ from kvorum.messages.client import (
     Writes,
     Wrote,
 )
-from kvorum.messages.codec import ENTRY_BYTES_MAX, INTEGER_MAX, CodecError
+from .codec import ENTRY_BYTES_MAX, INTEGER_MAX, CodecError
 
 REQUEST_BYTES_MAX = ENTRY_BYTES_MAX - 8_192
 """A longer request is refused: with the bytes that a batch adds, it must fit into one entry."""

@@ -11,7 +11,7 @@ from typing import Any, NoReturn, get_type_hints
 
 import msgpack
 
-from kvorum.messages.peer import (
+from .peer import (
     COMMAND,
     MEMBERSHIP,
     NOOP,

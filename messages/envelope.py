@@ -15,9 +15,9 @@ from zlib import crc32
 
 import msgpack
 
-from kvorum.messages.codec import ENTRIES_MAX, FRAME_BYTES_MAX, CodecError, decode, encode
-from kvorum.messages.hello import PeerHello, decode_hello, encode_hello, is_hello
-from kvorum.messages.peer import KnownLevel, ListensAt, PeerMessage
+from .codec import ENTRIES_MAX, FRAME_BYTES_MAX, CodecError, decode, encode
+from .hello import PeerHello, decode_hello, encode_hello, is_hello
+from .peer import KnownLevel, ListensAt, PeerMessage
 
 VERSION = 1
 """The version of the protocol between nodes; a frame of another version is refused."""

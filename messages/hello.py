@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 import msgpack
 
-from kvorum.messages.codec import GROUP_MAX, INTEGER_MAX, MEMBERS_MAX, CodecError
+from .codec import GROUP_MAX, INTEGER_MAX, MEMBERS_MAX, CodecError
 
 TAG = 15
 """In front of its fields; messages/codec.py has the tags of all other messages between nodes."""

@@ -16,14 +16,8 @@ The KVServer passes the work on snapshots on to the StateWriter, and also sends 
 
 from typing import NamedTuple
 
-from kvorum.messages.client import AskLive, Counted, Live
-from kvorum.messages.peer import (
-    Entry,
-    HardState,
-    InstallSnapshot,
-    ServerMessage,
-    Snapshot,
-)
+from .client import AskLive, Counted, Live
+from .peer import Entry, HardState, InstallSnapshot, ServerMessage, Snapshot
 
 
 class Propose(NamedTuple):

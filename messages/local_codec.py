@@ -10,9 +10,9 @@ from typing import Any, cast
 
 import msgpack
 
-from kvorum.messages import local
-from kvorum.messages.client import AskLive, Live
-from kvorum.messages.peer import (
+from . import local
+from .client import AskLive, Live
+from .peer import (
     AskStateHash,
     Entry,
     HardState,

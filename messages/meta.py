@@ -6,8 +6,8 @@ from zlib import crc32
 
 import msgpack
 
-from kvorum.messages.client import VALUE_BYTES_LIMIT
-from kvorum.messages.codec import INTEGER_MAX
+from .client import VALUE_BYTES_LIMIT
+from .codec import INTEGER_MAX
 
 ENDPOINT = re.compile(r"[A-Za-z0-9][A-Za-z0-9.-]*:[0-9]{1,5}")
 """A host and its port; a socket refuses to connect to anything else."""

@@ -9,8 +9,8 @@ from typing import Any, NamedTuple
 
 import msgpack
 
-from kvorum.messages.client import Operation
-from kvorum.messages.codec import ENTRY_BYTES_MAX, CodecError
+from .client import Operation
+from .codec import ENTRY_BYTES_MAX, CodecError
 
 PAYLOAD_BYTES_MAX = 512 * 1024
 """An entry ends at this size; a single larger request gets an entry of its own."""

@@ -15,8 +15,8 @@ after it, and a leader must not answer a read by a clock that has not caught up 
 from collections.abc import Callable, Sequence
 from typing import Any
 
-from kvorum.messages.codec import ENTRY_BYTES_MAX
-from kvorum.messages.peer import (
+from ..messages.codec import ENTRY_BYTES_MAX
+from ..messages.peer import (
     COMMAND,
     NOBODY,
     AppendEntries,
@@ -35,14 +35,14 @@ from kvorum.messages.peer import (
     TimeoutNow,
     TransferLeader,
 )
-from kvorum.raft import election, membership, reads, replication, snapshot, transfer
-from kvorum.raft.invariants import check, checked
-from kvorum.raft.membership import Action, Change
-from kvorum.raft.ready import applied, persisted, ready
-from kvorum.raft.roles import become_follower, follow_nobody
-from kvorum.raft.state.log import Log
-from kvorum.raft.state.progress import Sending
-from kvorum.raft.state.record import (
+from . import election, membership, reads, replication, snapshot, transfer
+from .invariants import check, checked
+from .membership import Action, Change
+from .ready import applied, persisted, ready
+from .roles import become_follower, follow_nobody
+from .state.log import Log
+from .state.progress import Sending
+from .state.record import (
     LEADER,
     Because,
     Cause,

@@ -1,17 +1,10 @@
 """Leader election: campaigns, votes, and when a leader must step down (§5.2, §5.4.1)."""
 
-from kvorum.messages.peer import (
-    NOBODY,
-    PreVote,
-    PreVoteReply,
-    RequestVote,
-    RequestVoteReply,
-    TimeoutNow,
-)
-from kvorum.raft import membership, reads, snapshot, transfer
-from kvorum.raft.roles import become_candidate, become_leader, become_pre_candidate, follow_nobody
-from kvorum.raft.state.quorum import VoteResult, joint_vote_result
-from kvorum.raft.state.record import Because, Cause, Raft, Refusal, Role, header, send
+from ..messages.peer import NOBODY, PreVote, PreVoteReply, RequestVote, RequestVoteReply, TimeoutNow
+from . import membership, reads, snapshot, transfer
+from .roles import become_candidate, become_leader, become_pre_candidate, follow_nobody
+from .state.quorum import VoteResult, joint_vote_result
+from .state.record import Because, Cause, Raft, Refusal, Role, header, send
 
 
 def on_tick(raft: Raft) -> None:

@@ -8,8 +8,8 @@ from collections.abc import Callable
 from functools import wraps
 from typing import Concatenate, ParamSpec, TypeVar
 
-from kvorum.messages.peer import NOBODY
-from kvorum.raft.state.record import CANDIDATE, LEADER, Raft
+from ..messages.peer import NOBODY
+from .state.record import CANDIDATE, LEADER, Raft
 
 Event = ParamSpec("Event")
 Answer = TypeVar("Answer")

@@ -11,17 +11,17 @@ from collections.abc import Sequence
 from enum import Enum
 from typing import NamedTuple
 
-from kvorum.messages.codec import (
+from ..messages.codec import (
     INTEGER_MAX,
     MEMBERS_MAX,
     REMOVED_MAX,
     decode_membership,
     encode_membership,
 )
-from kvorum.messages.peer import MEMBERSHIP, AppendEntriesReply, Entry, Membership, Snapshot
-from kvorum.raft.state.progress import Progress, Sending
-from kvorum.raft.state.quorum import joint_committed_index
-from kvorum.raft.state.record import ProposedAt, Raft, Refusal, Role, match_indexes
+from ..messages.peer import MEMBERSHIP, AppendEntriesReply, Entry, Membership, Snapshot
+from .state.progress import Progress, Sending
+from .state.quorum import joint_committed_index
+from .state.record import ProposedAt, Raft, Refusal, Role, match_indexes
 
 
 class Action(Enum):

@@ -7,18 +7,9 @@ reads that waited when it began. Numbers are never reused: a late reply confirms
 
 from collections.abc import Iterable
 
-from kvorum.messages.peer import NOBODY, Heartbeat, HeartbeatReply, ReadIndex, ReadIndexReply
-from kvorum.raft.state.quorum import joint_committed_index
-from kvorum.raft.state.record import (
-    Forwarded,
-    Raft,
-    ReadRound,
-    ReadState,
-    Refusal,
-    Role,
-    header,
-    send,
-)
+from ..messages.peer import NOBODY, Heartbeat, HeartbeatReply, ReadIndex, ReadIndexReply
+from .state.quorum import joint_committed_index
+from .state.record import Forwarded, Raft, ReadRound, ReadState, Refusal, Role, header, send
 
 
 def read(raft: Raft, context: int, *, lease: bool = False) -> Refusal | None:

@@ -1,9 +1,9 @@
 """The driver's duties, and its reports that they are done: persisted() and applied()."""
 
-from kvorum.messages.peer import HardState, InstallSnapshot, Message
-from kvorum.raft import election, reads, replication, snapshot
-from kvorum.raft.invariants import checked
-from kvorum.raft.state.record import LEADER, CommittedEntries, Raft, Ready, Role, SoftState, Write
+from ..messages.peer import HardState, InstallSnapshot, Message
+from . import election, reads, replication, snapshot
+from .invariants import checked
+from .state.record import LEADER, CommittedEntries, Raft, Ready, Role, SoftState, Write
 
 
 @checked

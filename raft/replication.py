@@ -4,18 +4,12 @@ Handlers only update the progress of followers. Appends are sent when the driver
 (send_appends), so a busy leader sends each follower one message for all proposals of a turn.
 """
 
-from kvorum.messages.codec import ENTRIES_MAX
-from kvorum.messages.peer import (
-    AppendEntries,
-    AppendEntriesReply,
-    Entry,
-    Heartbeat,
-    HeartbeatReply,
-)
-from kvorum.raft import membership, reads, snapshot, transfer
-from kvorum.raft.roles import follow_nobody
-from kvorum.raft.state.progress import REPLICATE, Progress, Sending
-from kvorum.raft.state.record import LEADER, Because, Cause, Raft, header, send
+from ..messages.codec import ENTRIES_MAX
+from ..messages.peer import AppendEntries, AppendEntriesReply, Entry, Heartbeat, HeartbeatReply
+from . import membership, reads, snapshot, transfer
+from .roles import follow_nobody
+from .state.progress import REPLICATE, Progress, Sending
+from .state.record import LEADER, Because, Cause, Raft, header, send
 
 
 class LogIsOlder(Exception):  # noqa: N818 - named as it is said

@@ -1,9 +1,9 @@
 """Role changes: they happen only here, along one table (Figure 4)."""
 
-from kvorum.messages.peer import NOBODY, NOOP
-from kvorum.raft import membership, reads, transfer
-from kvorum.raft.state.progress import Progress
-from kvorum.raft.state.record import Raft, Role
+from ..messages.peer import NOBODY, NOOP
+from . import membership, reads, transfer
+from .state.progress import Progress
+from .state.record import Raft, Role
 
 LEGAL = {
     Role.FOLLOWER: {Role.FOLLOWER, Role.PRE_CANDIDATE, Role.CANDIDATE},

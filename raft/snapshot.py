@@ -5,16 +5,16 @@ offset to send, when to send again, and how far to compact the log. A follower's
 index move only when the snapshot is durable.
 """
 
-from kvorum.messages.peer import (
+from ..messages.peer import (
     NOBODY,
     AppendEntriesReply,
     InstallSnapshot,
     InstallSnapshotReply,
     Snapshot,
 )
-from kvorum.raft import membership
-from kvorum.raft.state.progress import Progress, Sending
-from kvorum.raft.state.record import Raft, Receiving, Role, header, send, send_when_durable
+from . import membership
+from .state.progress import Progress, Sending
+from .state.record import Raft, Receiving, Role, header, send, send_when_durable
 
 
 def state_saved(raft: Raft, index: int) -> None:

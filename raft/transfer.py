@@ -3,8 +3,8 @@
 A transfer has a deadline (M9): after it the old leader goes on and accepts proposals again.
 """
 
-from kvorum.messages.peer import NOBODY, TimeoutNow, TransferLeader
-from kvorum.raft.state.record import Raft, Refusal, Role, header, send
+from ..messages.peer import NOBODY, TimeoutNow, TransferLeader
+from .state.record import Raft, Refusal, Role, header, send
 
 
 def transfer_leader(raft: Raft, target: int) -> Refusal | None:

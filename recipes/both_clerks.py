@@ -14,11 +14,11 @@ from contextlib import suppress
 from functools import wraps
 from typing import Any, Concatenate, Generic, ParamSpec, Protocol, Self, TypeVar, cast, overload
 
-from kvorum.actors.clerk.async_clerk import AsyncClerk
-from kvorum.actors.clerk.clerk import Clerk
-from kvorum.actors.clerk.errors import Compacted, KvorumError, NotApplied
-from kvorum.actors.clerk.leases import AsyncLease, Lease
-from kvorum.kv.commands.watch import Event
+from ..actors.clerk.async_clerk import AsyncClerk
+from ..actors.clerk.clerk import Clerk
+from ..actors.clerk.errors import Compacted, KvorumError, NotApplied
+from ..actors.clerk.leases import AsyncLease, Lease
+from ..kv.commands.watch import Event
 
 P = ParamSpec("P")
 T = TypeVar("T")

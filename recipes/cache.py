@@ -5,11 +5,11 @@ import threading
 from collections.abc import ItemsView, Iterable, Iterator, Mapping, ValuesView
 from typing import Any, NamedTuple, Self
 
-from kvorum.actors.clerk.errors import ClerkClosed, Compacted, KvorumError, TooLarge
-from kvorum.kv.commands.definition import Text, value_of
-from kvorum.kv.commands.scan import range_of
-from kvorum.kv.commands.watch import Event
-from kvorum.recipes.both_clerks import AnyClerk, Recipe, Steps, for_both_clerks
+from ..actors.clerk.errors import ClerkClosed, Compacted, KvorumError, TooLarge
+from ..kv.commands.definition import Text, value_of
+from ..kv.commands.scan import range_of
+from ..kv.commands.watch import Event
+from .both_clerks import AnyClerk, Recipe, Steps, for_both_clerks
 
 
 class State(NamedTuple):

@@ -3,12 +3,12 @@
 import math
 from typing import Self
 
-from kvorum.actors.clerk.errors import LeaseEnded
-from kvorum.kv.client import op
-from kvorum.kv.commands.definition import Text, value_of
-from kvorum.kv.commands.scan import range_of
-from kvorum.recipes.both_clerks import AnyClerk, Recipe, Steps, for_both_clerks
-from kvorum.recipes.lock import Lock
+from ..actors.clerk.errors import LeaseEnded
+from ..kv.client import op
+from ..kv.commands.definition import Text, value_of
+from ..kv.commands.scan import range_of
+from .both_clerks import AnyClerk, Recipe, Steps, for_both_clerks
+from .lock import Lock
 
 
 class Election(Lock[AnyClerk]):

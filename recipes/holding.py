@@ -1,9 +1,9 @@
 """What one client has, and nobody else, as long as its lease lives."""
 
-from kvorum.kv.client import op
-from kvorum.kv.commands.definition import Text, value_of
-from kvorum.kv.commands.transaction import Compare
-from kvorum.recipes.both_clerks import AnyClerk, AnyLease, Recipe
+from ..kv.client import op
+from ..kv.commands.definition import Text, value_of
+from ..kv.commands.transaction import Compare
+from .both_clerks import AnyClerk, AnyLease, Recipe
 
 
 class Holding(Recipe[AnyClerk]):

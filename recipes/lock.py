@@ -10,11 +10,11 @@ import time
 from functools import partial
 from typing import Self
 
-from kvorum.actors.clerk.errors import KvorumError, LeaseEnded
-from kvorum.kv.client import op
-from kvorum.kv.commands.definition import Text
-from kvorum.recipes.both_clerks import AnyClerk, AnyLease, Steps, for_both_clerks
-from kvorum.recipes.holding import Holding, prefix_of
+from ..actors.clerk.errors import KvorumError, LeaseEnded
+from ..kv.client import op
+from ..kv.commands.definition import Text
+from .both_clerks import AnyClerk, AnyLease, Steps, for_both_clerks
+from .holding import Holding, prefix_of
 
 
 class Lock(Holding[AnyClerk]):

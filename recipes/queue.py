@@ -13,12 +13,12 @@ from functools import partial
 from itertools import pairwise
 from typing import Any, Self
 
-from kvorum.actors.clerk.errors import KvorumError, LeaseEnded
-from kvorum.kv.client import op
-from kvorum.kv.commands.definition import Request, Text
-from kvorum.kv.commands.scan import range_of
-from kvorum.recipes.both_clerks import AnyClerk, AnyLease, Recipe, Steps, for_both_clerks
-from kvorum.recipes.holding import Holding, prefix_of
+from ..actors.clerk.errors import KvorumError, LeaseEnded
+from ..kv.client import op
+from ..kv.commands.definition import Request, Text
+from ..kv.commands.scan import range_of
+from .both_clerks import AnyClerk, AnyLease, Recipe, Steps, for_both_clerks
+from .holding import Holding, prefix_of
 
 TAKEN = b"/taken"
 """What the key of a worker has behind that of its job."""

@@ -9,11 +9,11 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 from typing import Literal, NamedTuple
 
-from kvorum.actors.clerk.errors import NoSuchSpace
-from kvorum.kv.client import op
-from kvorum.kv.commands.definition import Text, value_of
-from kvorum.kv.commands.scan import range_of
-from kvorum.messages.access import (
+from ..actors.clerk.errors import NoSuchSpace
+from ..kv.client import op
+from ..kv.commands.definition import Text, value_of
+from ..kv.commands.scan import range_of
+from ..messages.access import (
     ADMIN,
     LIMITED,
     PASSWORD_BYTES,
@@ -33,7 +33,7 @@ from kvorum.messages.access import (
     encode_user,
     secret_of,
 )
-from kvorum.recipes.both_clerks import AnyClerk, Recipe, Steps, for_both_clerks
+from .both_clerks import AnyClerk, Recipe, Steps, for_both_clerks
 
 SECRET_BYTES = PASSWORD_BYTES + 8
 FINGERPRINT_DIGITS = 12

@@ -2,10 +2,10 @@
 
 from typing import NamedTuple
 
-from kvorum.messages.peer import NOBODY, Entry, HardState, Snapshot
-from kvorum.storage.environment import REBUILD, StorageRefused
-from kvorum.storage.log import Loaded, LogStore
-from kvorum.storage.state import StateStore
+from ..messages.peer import NOBODY, Entry, HardState, Snapshot
+from .environment import REBUILD, StorageRefused
+from .log import Loaded, LogStore
+from .state import StateStore
 
 
 class Booted(NamedTuple):

@@ -21,11 +21,11 @@ from zlib import crc32
 
 import lmdb
 
-from kvorum.messages.codec import CodecError
-from kvorum.messages.hello import BIRTH_MAX, Life, LifeStage, read_births
-from kvorum.messages.meta import SPACES_MAX
-from kvorum.storage.mapping import Mapping
-from kvorum.storage.tail import sync_meta_pages, write_lost_again
+from ..messages.codec import CodecError
+from ..messages.hello import BIRTH_MAX, Life, LifeStage, read_births
+from ..messages.meta import SPACES_MAX
+from .mapping import Mapping
+from .tail import sync_meta_pages, write_lost_again
 
 FORMAT = 3
 """The format of everything in a node's directory; a program refuses any other format."""

@@ -13,8 +13,8 @@ from zlib import crc32
 
 import lmdb
 
-from kvorum.messages.codec import CodecError, decode_membership, encode_membership
-from kvorum.messages.peer import (
+from ..messages.codec import CodecError, decode_membership, encode_membership
+from ..messages.peer import (
     COMMAND,
     MEMBERSHIP,
     NOBODY,
@@ -24,8 +24,8 @@ from kvorum.messages.peer import (
     Membership,
     Snapshot,
 )
-from kvorum.storage.environment import REBUILD, RESERVE_BYTES, Disk, StorageRefused
-from kvorum.storage.tail import TAIL_BYTES_MAX, Row, Tails, size_of
+from .environment import REBUILD, RESERVE_BYTES, Disk, StorageRefused
+from .tail import TAIL_BYTES_MAX, Row, Tails, size_of
 
 CHUNK_ENTRIES_MAX = 1_000
 """No call into LMDB writes more entries, so that none blocks the other threads for long."""

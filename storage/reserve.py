@@ -11,7 +11,7 @@ import os
 from contextlib import suppress
 from pathlib import Path
 
-from kvorum.storage.environment import free_bytes
+from .environment import free_bytes
 
 
 class Reserve:

@@ -11,10 +11,10 @@ from zlib import crc32
 
 import lmdb
 
-from kvorum.messages.codec import CodecError, decode_membership, encode_membership
-from kvorum.messages.meta import SPACES_MAX
-from kvorum.messages.peer import Membership, Snapshot
-from kvorum.storage.environment import REBUILD, Disk, StorageRefused
+from ..messages.codec import CodecError, decode_membership, encode_membership
+from ..messages.meta import SPACES_MAX
+from ..messages.peer import Membership, Snapshot
+from .environment import REBUILD, Disk, StorageRefused
 
 Slot = tuple["lmdb._Database", ...]  # noqa: SLF001 it has no other name
 """The databases of a state, indexed by Space.place. All are opened once: opening takes the

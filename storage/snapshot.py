@@ -21,10 +21,10 @@ from zlib import crc32
 import lmdb
 import zstandard
 
-from kvorum.messages.meta import SPACES_MAX
-from kvorum.messages.peer import Snapshot
-from kvorum.storage.keys.rows import check
-from kvorum.storage.saved import (
+from ..messages.meta import SPACES_MAX
+from ..messages.peer import Snapshot
+from .keys.rows import check
+from .saved import (
     META_BYTES_MAX,
     Slot,
     StateRecord,
@@ -33,7 +33,7 @@ from kvorum.storage.saved import (
     read_saved,
     write_saved,
 )
-from kvorum.storage.state import StateStore
+from .state import StateStore
 
 BLOCK_BYTES = 1024 * 1024
 """Raw bytes of a chunk; even incompressible, a chunk stays far below ENTRY_BYTES_MAX."""

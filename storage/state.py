@@ -11,13 +11,13 @@ from typing import NamedTuple
 
 import lmdb
 
-from kvorum.messages.history import RecordDamaged
-from kvorum.messages.peer import Snapshot
-from kvorum.storage.environment import RESERVE_BYTES, Disk, OutOfSpace
-from kvorum.storage.keys.keyspaces import Keyspaces, Unflushed
-from kvorum.storage.keys.memtable import Memtable
-from kvorum.storage.keys.rows import Row, flushed, forgotten, order_rows
-from kvorum.storage.saved import Slot, open_slots, read_saved, write_saved
+from ..messages.history import RecordDamaged
+from ..messages.peer import Snapshot
+from .environment import RESERVE_BYTES, Disk, OutOfSpace
+from .keys.keyspaces import Keyspaces, Unflushed
+from .keys.memtable import Memtable
+from .keys.rows import Row, flushed, forgotten, order_rows
+from .saved import Slot, open_slots, read_saved, write_saved
 
 CHUNK_KEYS_MAX = 1_000
 """No call into LMDB handles more, so that none holds up the owner's thread for long."""

@@ -8,18 +8,18 @@ from collections.abc import Callable, Mapping
 from random import Random
 from typing import cast
 
-from kvorum.messages.envelope import hello_in, seal_hello, unseal
-from kvorum.messages.hello import BIRTH_MAX, Life, LifeStage, PeerHello, server_of
-from kvorum.messages.peer import HardState, Membership, Message, Snapshot
-from kvorum.raft.driver.founding import Founding
-from kvorum.verify.laws.nodes import NodeLaws
-from kvorum.verify.network import Network
-from kvorum.verify.nodes.node import SimulatedNode
-from kvorum.verify.nodes.process import Process
-from kvorum.verify.nodes.writers import NodeDisk, write_units
-from kvorum.verify.swarm import units_until
-from kvorum.verify.timeline import Timeline
-from kvorum.verify.transcript import TICK
+from ..messages.envelope import hello_in, seal_hello, unseal
+from ..messages.hello import BIRTH_MAX, Life, LifeStage, PeerHello, server_of
+from ..messages.peer import HardState, Membership, Message, Snapshot
+from ..raft.driver.founding import Founding
+from .laws.nodes import NodeLaws
+from .network import Network
+from .nodes.node import SimulatedNode
+from .nodes.process import Process
+from .nodes.writers import NodeDisk, write_units
+from .swarm import units_until
+from .timeline import Timeline
+from .transcript import TICK
 
 ASK_TICKS = 10
 """The time between two rounds of questions to all other nodes."""

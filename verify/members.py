@@ -2,14 +2,14 @@
 
 from collections.abc import Callable
 
-from kvorum.kv.commands.admin.members import RemoveMember, SetLearner, SetMember
-from kvorum.kv.commands.definition import Value
-from kvorum.kv.state.machine import FIRST_LEVEL
-from kvorum.messages.hello import LifeStage, server_of
-from kvorum.verify.nodes.clerks import SimulatedClerks
-from kvorum.verify.nodes.node import endpoints
-from kvorum.verify.nodes.nodes import Nodes
-from kvorum.verify.transcript import TICK
+from ..kv.commands.admin.members import RemoveMember, SetLearner, SetMember
+from ..kv.commands.definition import Value
+from ..kv.state.machine import FIRST_LEVEL
+from ..messages.hello import LifeStage, server_of
+from .nodes.clerks import SimulatedClerks
+from .nodes.node import endpoints
+from .nodes.nodes import Nodes
+from .transcript import TICK
 
 TURN_TICKS = 40
 

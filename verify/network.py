@@ -3,10 +3,10 @@
 from collections.abc import Callable, Iterable
 from typing import Any
 
-from kvorum.messages.codec import TAGS, decode, encode
-from kvorum.messages.hello import node_of
-from kvorum.messages.peer import InstallSnapshot, PeerMessage
-from kvorum.verify.timeline import Timeline
+from ..messages.codec import TAGS, decode, encode
+from ..messages.hello import node_of
+from ..messages.peer import InstallSnapshot, PeerMessage
+from .timeline import Timeline
 
 Link = tuple[int, int]
 """(source, target); the other direction is another link."""

@@ -21,9 +21,9 @@ from functools import partial
 from itertools import count
 from typing import NamedTuple
 
-from kvorum.verify.core.world import World
-from kvorum.verify.nodes.world import NodeWorld
-from kvorum.verify.transcript import Transcript
+from .core.world import World
+from .nodes.world import NodeWorld
+from .transcript import Transcript
 
 Kind = type[World] | type[NodeWorld]
 

@@ -7,8 +7,8 @@ at once would seldom commit anything, and some bugs show only when nothing else 
 from random import Random
 from typing import NamedTuple
 
-from kvorum.raft.state.record import RaftConfig
-from kvorum.verify.transcript import TICK
+from ..raft.state.record import RaftConfig
+from .transcript import TICK
 
 LEASE_CLOCKS = {10: 4, 50: 20}
 """By lease_drift_percent: how many percent each clock may be too fast or too slow, so that no two

@@ -6,8 +6,8 @@ from heapq import heappop, heappush
 from random import Random
 from typing import Any
 
-from kvorum.verify.swarm import Swarm
-from kvorum.verify.transcript import Transcript
+from .swarm import Swarm
+from .transcript import Transcript
 
 EVENTS_MAX = 500_000
 """A world with more events than this has an endless loop."""

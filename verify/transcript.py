@@ -4,7 +4,7 @@ from collections import deque
 from hashlib import sha256
 from typing import NamedTuple
 
-from kvorum.messages.peer import Entry, Membership
+from ..messages.peer import Entry, Membership
 
 TICK = 1000
 """Units of simulated time in one tick of an exact clock."""

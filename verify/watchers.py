@@ -2,14 +2,14 @@
 
 from functools import partial
 
-from kvorum.kv.client.outcomes import Failed, Ok, Outcome, Why
-from kvorum.kv.client.watching import Watching
-from kvorum.kv.commands.definition import Request
-from kvorum.kv.commands.watch import Event, News
-from kvorum.verify.laws.watches import WatchReport, check_watch
-from kvorum.verify.nodes.clerks import SimulatedClerk
-from kvorum.verify.nodes.nodes import Nodes
-from kvorum.verify.swarm import units_until
+from ..kv.client.outcomes import Failed, Ok, Outcome, Why
+from ..kv.client.watching import Watching
+from ..kv.commands.definition import Request
+from ..kv.commands.watch import Event, News
+from .laws.watches import WatchReport, check_watch
+from .nodes.clerks import SimulatedClerk
+from .nodes.nodes import Nodes
+from .swarm import units_until
 
 MARKS = 0.2
 """The chance that a watcher asks for a progress mark in one of its turns."""

@@ -8,14 +8,14 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from kvorum.actors.cluster_key import read_key
-from kvorum.actors.config import Config, ConfigError, load
-from kvorum.actors.encryption import WITHOUT_KEY, Encryption, encryption_by, encryption_of
-from kvorum.actors.known_members import read_known
-from kvorum.kv.client.server_choice import Credentials
-from kvorum.kv.commands.definition import Request
-from kvorum.messages.access import operator_secret
-from kvorum.messages.client import LEASE, LINEARIZABLE, STALE, WAIT
+from ...kv.client.server_choice import Credentials
+from ...kv.commands.definition import Request
+from ...messages.access import operator_secret
+from ...messages.client import LEASE, LINEARIZABLE, STALE, WAIT
+from ..cluster_key import read_key
+from ..config import Config, ConfigError, load
+from ..encryption import WITHOUT_KEY, Encryption, encryption_by, encryption_of
+from ..known_members import read_known
 
 TIMEOUT_S = 5.0
 """The default timeout of a call."""

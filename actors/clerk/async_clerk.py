@@ -14,44 +14,25 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from contextlib import suppress
 from typing import Any, Self, TypeVar, cast
 
-from kvorum.actors.clerk.arguments import (
-    TIMEOUT_S,
-    GivenLogin,
-    Servers,
-    level_of,
-    requests_of,
-    target_of,
-)
-from kvorum.actors.clerk.connections import Connections
-from kvorum.actors.clerk.errors import (
-    ClerkClosed,
-    Compacted,
-    all_done,
-    error_of,
-    key_in,
-)
-from kvorum.actors.clerk.leases import AsyncLease, AsyncRenewals
-from kvorum.actors.clerk.loop_batching import BatchedClerk, batching_of
-from kvorum.actors.clerk.transactions import (
-    ATTEMPTS_MAX,
-    PAUSE_S,
-    AsyncOpenTransaction,
-    conflict,
-    impossible,
-)
-from kvorum.actors.clerk.verbs import Verbs
-from kvorum.actors.clerk.watches import AsyncWatch, SharedReads
-from kvorum.actors.status import ask_all
-from kvorum.kv.client.dialogues import Dialogue, Pages, count
-from kvorum.kv.client.draft import Draft
-from kvorum.kv.client.outcomes import Ok, Settled, Why
-from kvorum.kv.client.read_calls import ReadCall
-from kvorum.kv.client.watching import Watching
-from kvorum.kv.commands import encode
-from kvorum.kv.commands.admin.spaces import in_space, name_of
-from kvorum.kv.commands.definition import Rejected, Request, Text
-from kvorum.kv.commands.get import Item
-from kvorum.messages.client import Operation, Status
+from ...kv.client.dialogues import Dialogue, Pages, count
+from ...kv.client.draft import Draft
+from ...kv.client.outcomes import Ok, Settled, Why
+from ...kv.client.read_calls import ReadCall
+from ...kv.client.watching import Watching
+from ...kv.commands import encode
+from ...kv.commands.admin.spaces import in_space, name_of
+from ...kv.commands.definition import Rejected, Request, Text
+from ...kv.commands.get import Item
+from ...messages.client import Operation, Status
+from ..status import ask_all
+from .arguments import TIMEOUT_S, GivenLogin, Servers, level_of, requests_of, target_of
+from .connections import Connections
+from .errors import ClerkClosed, Compacted, all_done, error_of, key_in
+from .leases import AsyncLease, AsyncRenewals
+from .loop_batching import BatchedClerk, batching_of
+from .transactions import ATTEMPTS_MAX, PAUSE_S, AsyncOpenTransaction, conflict, impossible
+from .verbs import Verbs
+from .watches import AsyncWatch, SharedReads
 
 T = TypeVar("T")
 

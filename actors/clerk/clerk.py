@@ -14,34 +14,22 @@ from concurrent.futures import Future
 from contextlib import suppress
 from typing import Any, Self, TypeVar, cast
 
-from kvorum.actors.clerk.arguments import (
-    TIMEOUT_S,
-    GivenLogin,
-    Servers,
-    requests_of,
-    target_of,
-)
-from kvorum.actors.clerk.errors import Compacted, KvorumError, all_done, result_or_error
-from kvorum.actors.clerk.leases import Lease, Renewals
-from kvorum.actors.clerk.transactions import (
-    ATTEMPTS_MAX,
-    PAUSE_S,
-    OpenTransaction,
-    conflict,
-    impossible,
-)
-from kvorum.actors.clerk.turns import ClerkLoop, Promise, SpaceLoop, Waiter
-from kvorum.actors.clerk.verbs import Verbs
-from kvorum.actors.clerk.watches import Watch
-from kvorum.actors.status import ask_all
-from kvorum.kv.client.dialogues import Dialogue, Pages, count
-from kvorum.kv.client.draft import Draft
-from kvorum.kv.client.watching import Watching
-from kvorum.kv.commands.admin.spaces import name_of
-from kvorum.kv.commands.definition import Rejected, Request, Text
-from kvorum.kv.commands.get import Item
-from kvorum.kv.commands.watch import News
-from kvorum.messages.client import Status
+from ...kv.client.dialogues import Dialogue, Pages, count
+from ...kv.client.draft import Draft
+from ...kv.client.watching import Watching
+from ...kv.commands.admin.spaces import name_of
+from ...kv.commands.definition import Rejected, Request, Text
+from ...kv.commands.get import Item
+from ...kv.commands.watch import News
+from ...messages.client import Status
+from ..status import ask_all
+from .arguments import TIMEOUT_S, GivenLogin, Servers, requests_of, target_of
+from .errors import Compacted, KvorumError, all_done, result_or_error
+from .leases import Lease, Renewals
+from .transactions import ATTEMPTS_MAX, PAUSE_S, OpenTransaction, conflict, impossible
+from .turns import ClerkLoop, Promise, SpaceLoop, Waiter
+from .verbs import Verbs
+from .watches import Watch
 
 T = TypeVar("T")
 

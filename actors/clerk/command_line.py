@@ -4,7 +4,7 @@ Exit codes: 0 done; 1 not applied; 2 the command makes no sense; 3 unknown, whet
 4 the key has no value, or there is no such lease or space.
 """
 
-from kvorum.actors import ctrl_c
+from .. import ctrl_c
 
 ctrl_c.ends_the_program()  # while the rest is loaded
 
@@ -16,8 +16,9 @@ from io import TextIOWrapper
 from pathlib import Path
 from typing import Any, NoReturn
 
-from kvorum import __version__
-from kvorum.actors.clerk.arguments import (
+from ... import __version__
+from ..config import ConfigError, seconds
+from .arguments import (
     TIMEOUT_S,
     GivenLogin,
     Target,
@@ -26,9 +27,9 @@ from kvorum.actors.clerk.arguments import (
     target_in,
     target_of,
 )
-from kvorum.actors.clerk.clerk import Clerk
-from kvorum.actors.clerk.errors import KvorumError, OutcomeUnknown, Unavailable
-from kvorum.actors.clerk.shell.help import (
+from .clerk import Clerk
+from .errors import KvorumError, OutcomeUnknown, Unavailable
+from .shell.help import (
     CHANGE,
     CLUSTER,
     FAMILIES,
@@ -41,24 +42,15 @@ from kvorum.actors.clerk.shell.help import (
     names_of,
     overview,
 )
-from kvorum.actors.clerk.shell.leases import add_keep_alive, add_leases, add_ttl
-from kvorum.actors.clerk.shell.operations import OPERATIONS, RANGES, add_operation, run_verb
-from kvorum.actors.clerk.shell.output import (
-    DONE,
-    INTERRUPTED,
-    NOT_APPLIED,
-    UNKNOWN,
-    USAGE,
-    fail,
-    sentence_of,
-)
-from kvorum.actors.clerk.shell.repl import repl
-from kvorum.actors.clerk.shell.spaces import add_spaces
-from kvorum.actors.clerk.shell.status import status
-from kvorum.actors.clerk.shell.transfer import add_export, add_import
-from kvorum.actors.clerk.shell.txn import add_txn
-from kvorum.actors.clerk.shell.watch import add_watch
-from kvorum.actors.config import ConfigError, seconds
+from .shell.leases import add_keep_alive, add_leases, add_ttl
+from .shell.operations import OPERATIONS, RANGES, add_operation, run_verb
+from .shell.output import DONE, INTERRUPTED, NOT_APPLIED, UNKNOWN, USAGE, fail, sentence_of
+from .shell.repl import repl
+from .shell.spaces import add_spaces
+from .shell.status import status
+from .shell.transfer import add_export, add_import
+from .shell.txn import add_txn
+from .shell.watch import add_watch
 
 ctrl_c.raises()
 

@@ -10,10 +10,13 @@ from random import SystemRandom
 
 import zmq
 
-from kvorum.actors.clerk.arguments import Target
-from kvorum.actors.cluster_key import CurveKeys
-from kvorum.actors.encryption import FirstContact, NoPublicKey
-from kvorum.actors.sockets import (
+from ...kv.client.outcomes import Settled
+from ...kv.client.router import CALLS_MAX, Router
+from ...messages.client_codec import REPLY_BYTES_MAX, decode_reply, encode
+from ...messages.codec import CodecError
+from ..cluster_key import CurveKeys
+from ..encryption import FirstContact, NoPublicKey
+from ..sockets import (
     Context,
     context_for_many_sockets,
     option_of,
@@ -21,10 +24,7 @@ from kvorum.actors.sockets import (
     send_frame,
     tcp_dealer,
 )
-from kvorum.kv.client.outcomes import Settled
-from kvorum.kv.client.router import CALLS_MAX, Router
-from kvorum.messages.client_codec import REPLY_BYTES_MAX, decode_reply, encode
-from kvorum.messages.codec import CodecError
+from .arguments import Target
 
 DRAIN_MAX = 1_024
 """Frames received from one connection in a turn; the rest waits for the next turn."""

@@ -3,12 +3,12 @@
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any, TypeVar
 
-from kvorum.kv.client.outcomes import Failed, Unknown, Why
-from kvorum.kv.commands.admin.spaces import InSpace
-from kvorum.kv.commands.definition import PARTS_MAX, SizeLimits
-from kvorum.kv.commands.leases import Renew
-from kvorum.kv.commands.transaction import BYTES_MAX, RESULT_BYTES_MAX, Transaction
-from kvorum.messages.codec import INTEGER_MAX
+from ...kv.client.outcomes import Failed, Unknown, Why
+from ...kv.commands.admin.spaces import InSpace
+from ...kv.commands.definition import PARTS_MAX, SizeLimits
+from ...kv.commands.leases import Renew
+from ...kv.commands.transaction import BYTES_MAX, RESULT_BYTES_MAX, Transaction
+from ...messages.codec import INTEGER_MAX
 
 Given = TypeVar("Given")
 T = TypeVar("T")

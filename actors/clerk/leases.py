@@ -6,12 +6,12 @@ import time
 from contextlib import suppress
 from typing import TYPE_CHECKING, Self
 
-from kvorum.actors.clerk.errors import KvorumError, LeaseEnded
-from kvorum.kv.client.kept_leases import KeptLease, KeptLeases
+from ...kv.client.kept_leases import KeptLease, KeptLeases
+from .errors import KvorumError, LeaseEnded
 
 if TYPE_CHECKING:
-    from kvorum.actors.clerk.async_clerk import AsyncClerk
-    from kvorum.actors.clerk.clerk import Clerk
+    from .async_clerk import AsyncClerk
+    from .clerk import Clerk
 
 
 class HeldLease(KeptLease):

@@ -9,8 +9,8 @@ from asyncio import AbstractEventLoop, TimerHandle
 from collections.abc import Callable, Iterable
 from weakref import WeakValueDictionary
 
-from kvorum.actors.clerk.connections import Connections
-from kvorum.kv.client.outcomes import NEVER, Settled
+from ...kv.client.outcomes import NEVER, Settled
+from .connections import Connections
 
 TIMER_S_MIN = 0.001
 """Timers are no finer than this."""

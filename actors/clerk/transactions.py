@@ -3,14 +3,14 @@
 from collections.abc import Awaitable, Callable
 from typing import Any, Self, TypeVar
 
-from kvorum.actors.clerk.errors import Conflict, error_of
-from kvorum.kv.client.dialogues import Dialogue
-from kvorum.kv.client.draft import Draft
-from kvorum.kv.client.outcomes import rejected
-from kvorum.kv.commands.definition import Amount, Rejected, SizeLimits, Text, key_of, value_of
-from kvorum.kv.commands.delete import Delete
-from kvorum.kv.commands.increment import Increment
-from kvorum.kv.commands.put import Append, Put
+from ...kv.client.dialogues import Dialogue
+from ...kv.client.draft import Draft
+from ...kv.client.outcomes import rejected
+from ...kv.commands.definition import Amount, Rejected, SizeLimits, Text, key_of, value_of
+from ...kv.commands.delete import Delete
+from ...kv.commands.increment import Increment
+from ...kv.commands.put import Append, Put
+from .errors import Conflict, error_of
 
 T = TypeVar("T")
 

@@ -18,16 +18,16 @@ from contextlib import suppress
 from queue import Empty, SimpleQueue
 from typing import Any, Generic, Protocol, TypeVar, cast
 
-from kvorum.actors.clerk.arguments import Target, level_of
-from kvorum.actors.clerk.connections import Connections
-from kvorum.actors.clerk.errors import ClerkClosed, error_of, key_in
-from kvorum.kv.client.outcomes import Failed, Ok, Outcome, Settled, Why
-from kvorum.kv.client.read_calls import ReadCall
-from kvorum.kv.client.writing import ACKNOWLEDGE_S
-from kvorum.kv.commands import encode
-from kvorum.kv.commands.admin.spaces import in_space
-from kvorum.kv.commands.definition import Request, SizeLimits
-from kvorum.messages.client import Operation
+from ...kv.client.outcomes import Failed, Ok, Outcome, Settled, Why
+from ...kv.client.read_calls import ReadCall
+from ...kv.client.writing import ACKNOWLEDGE_S
+from ...kv.commands import encode
+from ...kv.commands.admin.spaces import in_space
+from ...kv.commands.definition import Request, SizeLimits
+from ...messages.client import Operation
+from .arguments import Target, level_of
+from .connections import Connections
+from .errors import ClerkClosed, error_of, key_in
 
 CLOSE_S = 5.0
 

@@ -8,17 +8,17 @@ import inspect
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Generic, Literal, ParamSpec, Protocol, TypeVar, overload
 
-from kvorum.kv.client import op
-from kvorum.kv.commands.definition import Request
-from kvorum.kv.commands.get import Item
+from ...kv.client import op
+from ...kv.commands.definition import Request
+from ...kv.commands.get import Item
 
 if TYPE_CHECKING:
     import asyncio
     from concurrent import futures
 
-    from kvorum.actors.clerk.async_clerk import AsyncClerk
-    from kvorum.actors.clerk.clerk import Clerk, Futures, Pipeline
-    from kvorum.actors.clerk.turns import Waiter
+    from .async_clerk import AsyncClerk
+    from .clerk import Clerk, Futures, Pipeline
+    from .turns import Waiter
 
 P = ParamSpec("P")
 T = TypeVar("T")

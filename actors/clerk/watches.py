@@ -14,11 +14,11 @@ from functools import partial
 from queue import Empty, SimpleQueue
 from typing import Any, Self, cast
 
-from kvorum.actors.clerk.errors import ClerkClosed, Compacted
-from kvorum.kv.client.router import CALLS_MAX
-from kvorum.kv.client.watching import Watching
-from kvorum.kv.commands.definition import Command, Request
-from kvorum.kv.commands.watch import Event, News
+from ...kv.client.router import CALLS_MAX
+from ...kv.client.watching import Watching
+from ...kv.commands.definition import Command, Request
+from ...kv.commands.watch import Event, News
+from .errors import ClerkClosed, Compacted
 
 Coming = Future[News] | asyncio.Future[News]
 OnEvent = Callable[[Event], object]

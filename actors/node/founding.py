@@ -9,17 +9,7 @@ import time
 from collections.abc import Callable, Collection, Iterable, Mapping
 from zlib import crc32
 
-from kvorum.actors.actor import Actor, Handler, send
-from kvorum.actors.cluster_key import ClusterKey, client_port_keys
-from kvorum.actors.config import Config, NodeAddress, address_of, is_loopback
-from kvorum.actors.encryption import Encryption, FirstContact, port_keys
-from kvorum.actors.known_members import latest_members
-from kvorum.actors.log import EventLog
-from kvorum.actors.node.listener import Listener
-from kvorum.actors.node.peers import Peers
-from kvorum.actors.sockets import CLIENT_DOMAIN, Context, Socket
-from kvorum.actors.status import StatusPoller
-from kvorum.messages.client import (
+from ...messages.client import (
     AskStatus,
     ClientReply,
     ClientRequest,
@@ -28,10 +18,20 @@ from kvorum.messages.client import (
     Status,
     Writes,
 )
-from kvorum.messages.client_codec import REQUEST_BYTES_MAX, decode_request, encode
-from kvorum.messages.codec import CodecError
-from kvorum.messages.hello import Life, LifeStage
-from kvorum.raft.driver.founding import Founding
+from ...messages.client_codec import REQUEST_BYTES_MAX, decode_request, encode
+from ...messages.codec import CodecError
+from ...messages.hello import Life, LifeStage
+from ...raft.driver.founding import Founding
+from ..actor import Actor, Handler, send
+from ..cluster_key import ClusterKey, client_port_keys
+from ..config import Config, NodeAddress, address_of, is_loopback
+from ..encryption import Encryption, FirstContact, port_keys
+from ..known_members import latest_members
+from ..log import EventLog
+from ..sockets import CLIENT_DOMAIN, Context, Socket
+from ..status import StatusPoller
+from .listener import Listener
+from .peers import Peers
 
 ASK_S = 0.1
 """How often to ask all other nodes; also this actor's tick."""

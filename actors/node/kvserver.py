@@ -2,12 +2,17 @@
 
 import time
 
-from kvorum.actors.actor import PARTS_MAX, Actor, Handler, send, send_local
-from kvorum.actors.cluster_key import CurveKeys
-from kvorum.actors.log import EventLog
-from kvorum.actors.node.listener import Listener
-from kvorum.actors.node.long_replies import LongReplies
-from kvorum.actors.sockets import (
+from ...kv.server.flush_control import FlushControl
+from ...kv.server.reading import LONG_BYTES
+from ...messages import local_codec
+from ...messages.client import Values
+from ...messages.client_codec import REQUEST_BYTES_MAX, encode
+from ...messages.hello import node_of
+from ...messages.local import ProposalRefused, Propose, RoleIs
+from ..actor import PARTS_MAX, Actor, Handler, send, send_local
+from ..cluster_key import CurveKeys
+from ..log import EventLog
+from ..sockets import (
     CLIENT_DOMAIN,
     INPROC_KVSERVER,
     INPROC_STATEWRITER,
@@ -15,13 +20,8 @@ from kvorum.actors.sockets import (
     Socket,
     local_dealer,
 )
-from kvorum.kv.server.flush_control import FlushControl
-from kvorum.kv.server.reading import LONG_BYTES
-from kvorum.messages import local_codec
-from kvorum.messages.client import Values
-from kvorum.messages.client_codec import REQUEST_BYTES_MAX, encode
-from kvorum.messages.hello import node_of
-from kvorum.messages.local import ProposalRefused, Propose, RoleIs
+from .listener import Listener
+from .long_replies import LongReplies
 
 KVSERVER = b"kvserver"
 

@@ -14,13 +14,9 @@ import time
 
 import zmq
 
-from kvorum.actors.cluster_key import CurveKeys
-from kvorum.actors.resources import (
-    DESCRIPTORS_RESERVED,
-    allocated_bytes,
-    has_descriptors_for_clients,
-)
-from kvorum.actors.sockets import PEER_DOMAIN, Context, Socket, listen, tcp_router
+from ..cluster_key import CurveKeys
+from ..resources import DESCRIPTORS_RESERVED, allocated_bytes, has_descriptors_for_clients
+from ..sockets import PEER_DOMAIN, Context, Socket, listen, tcp_router
 
 GROWTH_BYTES_MAX = 536_870_912
 """A node disconnects its clients each time that its memory has grown by this much."""

@@ -3,14 +3,14 @@
 from collections.abc import Callable
 from contextlib import suppress
 
-from kvorum.actors.actor import Actor, Handler, send_local
-from kvorum.actors.log import EventLog
-from kvorum.actors.sockets import INPROC_LOGWRITER, Context, Socket, local_router
-from kvorum.messages import local_codec
-from kvorum.messages.local import DiskSpace, WriteLog, Written
-from kvorum.storage.environment import OutOfSpace
-from kvorum.storage.log import LogStore
-from kvorum.storage.reserve import Reserve
+from ...messages import local_codec
+from ...messages.local import DiskSpace, WriteLog, Written
+from ...storage.environment import OutOfSpace
+from ...storage.log import LogStore
+from ...storage.reserve import Reserve
+from ..actor import Actor, Handler, send_local
+from ..log import EventLog
+from ..sockets import INPROC_LOGWRITER, Context, Socket, local_router
 
 GROUP = 0
 SLOW_NS = 100_000_000

@@ -2,9 +2,9 @@
 
 import zmq
 
-from kvorum.actors.sockets import Socket
-from kvorum.kv.server.reading import LONG_BYTES, Unsent, bytes_of
-from kvorum.messages.client import Values
+from ...kv.server.reading import LONG_BYTES, Unsent, bytes_of
+from ...messages.client import Values
+from ..sockets import Socket
 
 
 class LongReplies:

@@ -12,9 +12,9 @@ from pathlib import Path
 import zmq
 from zmq.utils import z85
 
-from kvorum.actors.cluster_key import ClusterKey, CurveKeys, peer_port_keys
-from kvorum.messages.hello import BIRTH_MAX
-from kvorum.storage.environment import MEMBER_KEY, REBUILD, StorageRefused
+from ...messages.hello import BIRTH_MAX
+from ...storage.environment import MEMBER_KEY, REBUILD, StorageRefused
+from ..cluster_key import ClusterKey, CurveKeys, peer_port_keys
 
 SCRYPT_COST = 2**11
 """A hash takes 5 ms. A birth number has only 47 bits: with a quick hash, an attacker could find

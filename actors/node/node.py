@@ -14,40 +14,24 @@ from threading import Event
 
 import zmq
 
-from kvorum.actors.actor import Actor, ActorThread
-from kvorum.actors.cluster_key import ClusterKey, read_key
-from kvorum.actors.config import OLDER, Config, ConfigError, NodeAddress, raft_config
-from kvorum.actors.encryption import port_keys
-from kvorum.actors.log import EventLog
-from kvorum.actors.node.founding import ASK_S, FoundingActor, MemberSearch, digest_of, listed
-from kvorum.actors.node.kvserver import KVServerActor
-from kvorum.actors.node.log_writer import GROUP, LogWriterActor
-from kvorum.actors.node.member_key import make_member_key, read_member_keys
-from kvorum.actors.node.peers import Peers
-from kvorum.actors.node.raft import RaftActor
-from kvorum.actors.node.state_writer import StateWriterActor
-from kvorum.actors.node.zap import ZapActor
-from kvorum.actors.resources import allow_descriptors, measure, sizes
-from kvorum.actors.sockets import IO_THREADS, Context, PortRefused
-from kvorum.actors.tuning import cpu_affinity
-from kvorum.kv.server.about import About, Limits
-from kvorum.kv.server.flush_control import FlushAt, FlushControl, load_machine
-from kvorum.kv.server.hash_check import StateDiffers
-from kvorum.kv.server.server import Server
-from kvorum.kv.state.machine import Machine
-from kvorum.messages.access import digest_of as digest_of_secret
-from kvorum.messages.access import operator_secret
-from kvorum.messages.hello import Life, LifeStage, server_of
-from kvorum.messages.history import RecordDamaged
-from kvorum.messages.payload import TooNew
-from kvorum.messages.peer import HardState, Membership, Snapshot
-from kvorum.raft.core import start
-from kvorum.raft.driver.driver import Driver
-from kvorum.raft.driver.founding import Founding
-from kvorum.raft.replication import LogIsOlder
-from kvorum.raft.state.record import Saved
-from kvorum.storage.boot import load_saved
-from kvorum.storage.environment import (
+from ...kv.server.about import About, Limits
+from ...kv.server.flush_control import FlushAt, FlushControl, load_machine
+from ...kv.server.hash_check import StateDiffers
+from ...kv.server.server import Server
+from ...kv.state.machine import Machine
+from ...messages.access import digest_of as digest_of_secret
+from ...messages.access import operator_secret
+from ...messages.hello import Life, LifeStage, server_of
+from ...messages.history import RecordDamaged
+from ...messages.payload import TooNew
+from ...messages.peer import HardState, Membership, Snapshot
+from ...raft.core import start
+from ...raft.driver.driver import Driver
+from ...raft.driver.founding import Founding
+from ...raft.replication import LogIsOlder
+from ...raft.state.record import Saved
+from ...storage.boot import load_saved
+from ...storage.environment import (
     REBUILD,
     RESERVE,
     Identity,
@@ -58,9 +42,25 @@ from kvorum.storage.environment import (
     open_node,
     set_aside,
 )
-from kvorum.storage.log import LogStore
-from kvorum.storage.reserve import Reserve
-from kvorum.storage.state import StateStore
+from ...storage.log import LogStore
+from ...storage.reserve import Reserve
+from ...storage.state import StateStore
+from ..actor import Actor, ActorThread
+from ..cluster_key import ClusterKey, read_key
+from ..config import OLDER, Config, ConfigError, NodeAddress, raft_config
+from ..encryption import port_keys
+from ..log import EventLog
+from ..resources import allow_descriptors, measure, sizes
+from ..sockets import IO_THREADS, Context, PortRefused
+from ..tuning import cpu_affinity
+from .founding import ASK_S, FoundingActor, MemberSearch, digest_of, listed
+from .kvserver import KVServerActor
+from .log_writer import GROUP, LogWriterActor
+from .member_key import make_member_key, read_member_keys
+from .peers import Peers
+from .raft import RaftActor
+from .state_writer import StateWriterActor
+from .zap import ZapActor
 
 CLEAN, FAILED, REFUSED = 0, 1, 2
 """Exit codes: stopped when asked to; an actor or the disk failed; could not start."""

@@ -9,12 +9,8 @@ from collections.abc import Iterable, Mapping
 from functools import partial
 from threading import Event
 
-from kvorum.actors.actor import send
-from kvorum.actors.cluster_key import ClusterKey, CurveKeys, peer_port_keys
-from kvorum.actors.node.listener import Listener
-from kvorum.actors.sockets import PEER_DOMAIN, Context, Socket, tcp_dealer
-from kvorum.messages.codec import MEMBERS_MAX, CodecError
-from kvorum.messages.envelope import (
+from ...messages.codec import MEMBERS_MAX, CodecError
+from ...messages.envelope import (
     ENVELOPE_BYTES_MAX,
     Envelope,
     hello_in,
@@ -23,10 +19,14 @@ from kvorum.messages.envelope import (
     seal_hello,
     unseal,
 )
-from kvorum.messages.hello import LifeStage, PeerHello, birth_of, node_of, server_of
-from kvorum.messages.meta import ENDPOINT
-from kvorum.messages.peer import NOBODY, InstallSnapshot, ListensAt, PeerMessage
-from kvorum.raft.driver.founding import Founding
+from ...messages.hello import LifeStage, PeerHello, birth_of, node_of, server_of
+from ...messages.meta import ENDPOINT
+from ...messages.peer import NOBODY, InstallSnapshot, ListensAt, PeerMessage
+from ...raft.driver.founding import Founding
+from ..actor import send
+from ..cluster_key import ClusterKey, CurveKeys, peer_port_keys
+from ..sockets import PEER_DOMAIN, Context, Socket, tcp_dealer
+from .listener import Listener
 
 RECEIVED_BYTES_MAX = 4_096
 """A connection that only sends receives nothing longer than ZMTP's own handshake."""

@@ -2,28 +2,21 @@
 
 import time
 
-from kvorum.actors.actor import Actor, Handler, send_local
-from kvorum.actors.log import EventLog
-from kvorum.actors.node.founding import MemberSearch
-from kvorum.actors.node.peers import Peers
-from kvorum.actors.sockets import (
-    INPROC_KVSERVER,
-    INPROC_LOGWRITER,
-    Context,
-    Socket,
-    local_dealer,
-    local_router,
-)
-from kvorum.messages import local_codec
-from kvorum.messages.client import HEARD, SAID, AskLive
-from kvorum.messages.hello import node_of
-from kvorum.messages.local import ToServer, Wanted, Written
-from kvorum.messages.peer import PeerMessage
-from kvorum.raft.core import unreachable
-from kvorum.raft.driver.addresses import ANNOUNCE_TICKS
-from kvorum.raft.driver.driver import Driver
-from kvorum.raft.driver.trace import ServerTrace
-from kvorum.raft.state.record import Role
+from ...messages import local_codec
+from ...messages.client import HEARD, SAID, AskLive
+from ...messages.hello import node_of
+from ...messages.local import ToServer, Wanted, Written
+from ...messages.peer import PeerMessage
+from ...raft.core import unreachable
+from ...raft.driver.addresses import ANNOUNCE_TICKS
+from ...raft.driver.driver import Driver
+from ...raft.driver.trace import ServerTrace
+from ...raft.state.record import Role
+from ..actor import Actor, Handler, send_local
+from ..log import EventLog
+from ..sockets import INPROC_KVSERVER, INPROC_LOGWRITER, Context, Socket, local_dealer, local_router
+from .founding import MemberSearch
+from .peers import Peers
 
 KVSERVER = b"kvserver"
 

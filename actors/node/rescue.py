@@ -4,26 +4,21 @@ import shutil
 from contextlib import closing
 from pathlib import Path
 
-from kvorum.actors.cluster_key import make_key, read_key
-from kvorum.actors.config import ConfigError
-from kvorum.actors.known_members import KnownMembers, read_known, write_known
-from kvorum.actors.node.log_writer import GROUP
-from kvorum.actors.node.member_key import make_member_key
-from kvorum.kv.commands import encode
-from kvorum.kv.commands.admin.compact import RaiseRevision
-from kvorum.kv.commands.admin.members import set_member
-from kvorum.kv.server.flush_control import load_machine
-from kvorum.kv.state.machine import FIRST_LEVEL, Machine
-from kvorum.kv.state.sessions import SESSION_IDLE_MS
-from kvorum.messages.access import OPERATOR
-from kvorum.messages.codec import INTEGER_MAX, encode_membership
-from kvorum.messages.hello import LifeStage, node_of, server_of
-from kvorum.messages.history import RecordDamaged
-from kvorum.messages.payload import Opening, Payload, TooNew, UserExecution, encode_payload
-from kvorum.messages.peer import COMMAND, MEMBERSHIP, Entry, Membership
-from kvorum.raft.membership import found_in
-from kvorum.storage.boot import Booted, load_saved
-from kvorum.storage.environment import (
+from ...kv.commands import encode
+from ...kv.commands.admin.compact import RaiseRevision
+from ...kv.commands.admin.members import set_member
+from ...kv.server.flush_control import load_machine
+from ...kv.state.machine import FIRST_LEVEL, Machine
+from ...kv.state.sessions import SESSION_IDLE_MS
+from ...messages.access import OPERATOR
+from ...messages.codec import INTEGER_MAX, encode_membership
+from ...messages.hello import LifeStage, node_of, server_of
+from ...messages.history import RecordDamaged
+from ...messages.payload import Opening, Payload, TooNew, UserExecution, encode_payload
+from ...messages.peer import COMMAND, MEMBERSHIP, Entry, Membership
+from ...raft.membership import found_in
+from ...storage.boot import Booted, load_saved
+from ...storage.environment import (
     REBUILD,
     DiskFailed,
     Identity,
@@ -35,8 +30,13 @@ from kvorum.storage.environment import (
     open_node,
     sync_directory,
 )
-from kvorum.storage.log import LogStore
-from kvorum.storage.state import StateStore
+from ...storage.log import LogStore
+from ...storage.state import StateStore
+from ..cluster_key import make_key, read_key
+from ..config import ConfigError
+from ..known_members import KnownMembers, read_known, write_known
+from .log_writer import GROUP
+from .member_key import make_member_key
 
 REVISIONS_SKIPPED = 10**9
 """The lost nodes may have made revisions that this one does not know, and clients saw them."""

@@ -7,11 +7,8 @@ stages, verifies and installs a snapshot from the leader.
 from collections.abc import Callable
 from typing import Any
 
-from kvorum.actors.actor import Actor, Handler, send_local
-from kvorum.actors.log import EventLog
-from kvorum.actors.sockets import INPROC_STATEWRITER, Context, Socket, local_router
-from kvorum.messages import local_codec
-from kvorum.messages.local import (
+from ...messages import local_codec
+from ...messages.local import (
     ChunkRead,
     FlushState,
     InstallState,
@@ -24,10 +21,13 @@ from kvorum.messages.local import (
     StateInstalled,
     StateNotFlushed,
 )
-from kvorum.messages.peer import InstallSnapshot, Snapshot
-from kvorum.storage.environment import OutOfSpace
-from kvorum.storage.snapshot import SnapshotCorrupt, SnapshotReader, SnapshotWriter, UnknownOffset
-from kvorum.storage.state import StateStore
+from ...messages.peer import InstallSnapshot, Snapshot
+from ...storage.environment import OutOfSpace
+from ...storage.snapshot import SnapshotCorrupt, SnapshotReader, SnapshotWriter, UnknownOffset
+from ...storage.state import StateStore
+from ..actor import Actor, Handler, send_local
+from ..log import EventLog
+from ..sockets import INPROC_STATEWRITER, Context, Socket, local_router
 
 SNAPSHOT_IDLE_S_MAX = 10.0
 """An open snapshot pins its pages on the disk (O2), so it is closed when it was not read for so

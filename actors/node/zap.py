@@ -13,19 +13,12 @@ connections end in the handshake. Clients are refused while few descriptors are 
 nodes must always be able to connect.
 """
 
-from kvorum.actors.actor import Actor, Handler, send
-from kvorum.actors.cluster_key import ClusterKey, peer_port_keys
-from kvorum.actors.log import EventLog
-from kvorum.actors.node.member_key import birth_of_key
-from kvorum.actors.resources import has_descriptors_for_clients
-from kvorum.actors.sockets import (
-    CLIENT_DOMAIN,
-    PEER_DOMAIN,
-    ZAP_ENDPOINT,
-    Context,
-    Socket,
-    local_router,
-)
+from ..actor import Actor, Handler, send
+from ..cluster_key import ClusterKey, peer_port_keys
+from ..log import EventLog
+from ..resources import has_descriptors_for_clients
+from ..sockets import CLIENT_DOMAIN, PEER_DOMAIN, ZAP_ENDPOINT, Context, Socket, local_router
+from .member_key import birth_of_key
 
 VERSION = b"1.0"
 OK, REFUSED = b"200", b"400"

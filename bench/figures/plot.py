@@ -6,7 +6,7 @@ from pathlib import Path
 import matplotlib as mpl
 from matplotlib.figure import Figure
 
-from kvorum.bench.figures.sweeps import OPS, Point, Sweep
+from .sweeps import OPS, Point, Sweep
 
 PANELS: tuple[tuple[str, str], ...] = (
     ("operations a second", "per_s"),

@@ -8,7 +8,7 @@ import matplotlib as mpl
 from matplotlib.axes import Axes
 from matplotlib.figure import Figure
 
-from kvorum.bench.figures.stages import Profile
+from .stages import Profile
 
 INCHES_WIDE = 8.0
 INCHES_HIGH = 2.8  # of a panel

@@ -3,10 +3,10 @@
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
-from kvorum.bench.peers.ours import Kvorum
-from kvorum.bench.peers.systems import Load, System
-from kvorum.bench.tally import LoadResult
-from kvorum.bench.trials import fill_of
+from ..peers.ours import Kvorum
+from ..peers.systems import Load, System
+from ..tally import LoadResult
+from ..trials import fill_of
 
 CLIENTS, CONNS, VALUE_BYTES, KEYS, NODES = 256, 100, 256, 100_000, 3
 """The parameters while another one is varied."""

@@ -7,8 +7,8 @@ import subprocess
 from http.client import HTTPConnection, HTTPException
 from pathlib import Path
 
-from kvorum.actors.config import NodeAddress
-from kvorum.bench.peers.systems import ALL_OPS, Command, Load, System, output_of, until
+from ...actors.config import NodeAddress
+from .systems import ALL_OPS, Command, Load, System, output_of, until
 
 SOURCE = Path(__file__).parent / "etcdload"
 LIBRARIES = Path("/usr/share/gocode")

@@ -2,10 +2,10 @@
 
 from pathlib import Path
 
-from kvorum.actors.config import NodeAddress
-from kvorum.bench.peers.etcd import Etcd, build_load
-from kvorum.bench.peers.ours import Kvorum
-from kvorum.bench.peers.systems import Command, Load, cpu_seconds
+from ...actors.config import NodeAddress
+from .etcd import Etcd, build_load
+from .ours import Kvorum
+from .systems import Command, Load, cpu_seconds
 
 PORT_OFFSET = 300
 """Added to a node's client port to get the port of its gateway."""

@@ -6,12 +6,12 @@ from collections.abc import Mapping
 from pathlib import Path
 from subprocess import CalledProcessError
 
-from kvorum.actors.cluster_key import client_port_keys, make_key, read_key
-from kvorum.actors.config import NodeAddress
-from kvorum.actors.encryption import WITHOUT_KEY, Encryption
-from kvorum.actors.status import ask_all, leadership
-from kvorum.bench.peers.systems import ALL_OPS, ENVIRONMENT, Command, Load, System, output_of, until
-from kvorum.bench.tally import LoadResult
+from ...actors.cluster_key import client_port_keys, make_key, read_key
+from ...actors.config import NodeAddress
+from ...actors.encryption import WITHOUT_KEY, Encryption
+from ...actors.status import ask_all, leadership
+from ..tally import LoadResult
+from .systems import ALL_OPS, ENVIRONMENT, Command, Load, System, output_of, until
 
 HERE = Path(__file__).parents[2]
 

@@ -5,9 +5,9 @@ import json
 import sys
 from importlib.metadata import version
 
-from kvorum.actors.config import NodeAddress
-from kvorum.bench.peers import pysync_node
-from kvorum.bench.peers.systems import Command, Load, System, until
+from ...actors.config import NodeAddress
+from . import pysync_node
+from .systems import Command, Load, System, until
 
 INSTALL = "pysyncobj is left out: pip install pysyncobj"
 NODE = [sys.executable, "-m", pysync_node.__name__]

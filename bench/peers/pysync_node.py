@@ -10,7 +10,7 @@ from collections import Counter
 from itertools import cycle
 from typing import Any
 
-from kvorum.bench.tally import LoadResult, Measurement, result_of
+from ..tally import LoadResult, Measurement, result_of
 
 Json = dict[str, Any]
 

@@ -5,9 +5,9 @@ import shutil
 import socket
 from functools import partial
 
-from kvorum.actors.config import NodeAddress
-from kvorum.bench.peers.systems import Command, Load, System, SystemFailed, output_of, until
-from kvorum.bench.tally import LoadResult
+from ...actors.config import NodeAddress
+from ..tally import LoadResult
+from .systems import Command, Load, System, SystemFailed, output_of, until
 
 INSTALL = "redis is left out: apt-get install redis-server"
 PROGRAMS = ("redis-server", "redis-benchmark")

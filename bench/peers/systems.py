@@ -12,9 +12,9 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import NamedTuple, Self, TypeVar
 
-from kvorum.actors.config import NodeAddress, nodes_at
-from kvorum.bench.tally import LoadResult
-from kvorum.launch.throwaway import free_base_port
+from ...actors.config import NodeAddress, nodes_at
+from ...launch.throwaway import free_base_port
+from ..tally import LoadResult
 
 STOP_S = 10.0
 START_S = 30.0

@@ -12,28 +12,28 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NoReturn
 
-from kvorum import __version__
-from kvorum.actors.clerk.errors import KvorumError
-from kvorum.actors.cluster_key import FILE, client_port_keys, make_key, read_key, renew_key
-from kvorum.actors.config import ConfigError, integer, seconds
-from kvorum.actors.encryption import NoPublicKey, encryption_of
-from kvorum.actors.known_members import read_known
-from kvorum.actors.log import EventLog
-from kvorum.actors.status import ask_all
-from kvorum.actors.supervisor_socket import Report
-from kvorum.gateways.beside import beside
-from kvorum.gateways.etcd.beside_node import etcd_gateway
-from kvorum.gateways.web.settings import web_gateway
-from kvorum.launch import data_directory, detach, screen, users
-from kvorum.launch.child import REFUSED_CODE, ChildState
-from kvorum.launch.logs import LogTail, log_of, merged
-from kvorum.launch.members import commands as members
-from kvorum.launch.members.catching_up import has_caught_up
-from kvorum.launch.members.present import MembersPoller
-from kvorum.launch.members.status import STATUS_TIMEOUT_S, status
-from kvorum.launch.parent import end_with_parent, obey_parent
-from kvorum.launch.screen import Screen
-from kvorum.launch.selection import (
+from ... import __version__
+from ...actors.clerk.errors import KvorumError
+from ...actors.cluster_key import FILE, client_port_keys, make_key, read_key, renew_key
+from ...actors.config import ConfigError, integer, seconds
+from ...actors.encryption import NoPublicKey, encryption_of
+from ...actors.known_members import read_known
+from ...actors.log import EventLog
+from ...actors.status import ask_all
+from ...actors.supervisor_socket import Report
+from ...gateways.beside import beside
+from ...gateways.etcd.beside_node import etcd_gateway
+from ...gateways.web.settings import web_gateway
+from ...launch import data_directory, detach, screen, users
+from ...launch.child import REFUSED_CODE, ChildState
+from ...launch.logs import LogTail, log_of, merged
+from ...launch.members import commands as members
+from ...launch.members.catching_up import has_caught_up
+from ...launch.members.present import MembersPoller
+from ...launch.members.status import STATUS_TIMEOUT_S, status
+from ...launch.parent import end_with_parent, obey_parent
+from ...launch.screen import Screen
+from ...launch.selection import (
     CommandFailed,
     NoSupervisor,
     SelectedCluster,
@@ -45,8 +45,8 @@ from kvorum.launch.selection import (
     select,
     start_options,
 )
-from kvorum.launch.supervisor import StartGoal, Supervisor, is_local
-from kvorum.launch.waiting import waiting_for
+from ...launch.supervisor import StartGoal, Supervisor, is_local
+from ...launch.waiting import waiting_for
 
 SELF = Path(__file__).parents[2] / "launcher.py"
 """The program that runs a supervisor and its nodes."""

@@ -7,11 +7,11 @@ from argparse import Namespace
 from pathlib import Path
 from ssl import SSLContext
 
-from kvorum.actors.clerk.arguments import endpoints_of, operator_of
-from kvorum.actors.config import Config, ConfigError
-from kvorum.actors.sockets import PortRefused, listen
-from kvorum.gateways.etcd.gateway import ServedCluster, cluster_at, serve
-from kvorum.gateways.etcd.transport.tls import tls_context
+from ...actors.clerk.arguments import endpoints_of, operator_of
+from ...actors.config import Config, ConfigError
+from ...actors.sockets import PortRefused, listen
+from .gateway import ServedCluster, cluster_at, serve
+from .transport.tls import tls_context
 
 
 def run(arguments: Namespace, config: Config) -> int:

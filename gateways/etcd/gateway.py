@@ -7,13 +7,13 @@ from collections.abc import Callable
 from ssl import SSLContext
 from typing import NamedTuple
 
-from kvorum.actors.clerk.arguments import Target
-from kvorum.actors.clerk.async_clerk import AsyncClerk
-from kvorum.actors.config import NodeAddress
-from kvorum.actors.encryption import Encryption
-from kvorum.actors.status import ask_all
-from kvorum.gateways.etcd.services.table import serving
-from kvorum.gateways.etcd.transport.port import Port
+from ...actors.clerk.arguments import Target
+from ...actors.clerk.async_clerk import AsyncClerk
+from ...actors.config import NodeAddress
+from ...actors.encryption import Encryption
+from ...actors.status import ask_all
+from .services.table import serving
+from .transport.port import Port
 
 ASK_S = 2.0
 """How long the gateway waits for the nodes to identify themselves."""

@@ -14,15 +14,15 @@ from typing import Any, NamedTuple
 from urllib.error import HTTPError, URLError
 from urllib.parse import urlsplit
 
-from kvorum.actors.clerk.arguments import operator_of
-from kvorum.actors.clerk.clerk import Clerk
-from kvorum.actors.clerk.errors import KvorumError
-from kvorum.actors.clerk.shell.transfer import progress_bar
-from kvorum.actors.config import ConfigError
-from kvorum.kv.client import op
-from kvorum.kv.commands.definition import Request
-from kvorum.kv.commands.transaction import put_long
-from kvorum.launch.selection import select_running
+from ...actors.clerk.arguments import operator_of
+from ...actors.clerk.clerk import Clerk
+from ...actors.clerk.errors import KvorumError
+from ...actors.clerk.shell.transfer import progress_bar
+from ...actors.config import ConfigError
+from ...kv.client import op
+from ...kv.commands.definition import Request
+from ...kv.commands.transaction import put_long
+from ...launch.selection import select_running
 
 PAGE_KEYS = 200
 """The keys in one answer of etcd; each value may have 1.5 MiB."""

@@ -7,8 +7,8 @@ import struct
 from collections.abc import Iterable, Iterator, Mapping
 from typing import BinaryIO
 
-from kvorum.gateways.etcd.bbolt import write_store
-from kvorum.gateways.etcd.protobuf.mvccpb_pb2 import KeyValue
+from .bbolt import write_store
+from .protobuf.mvccpb_pb2 import KeyValue
 
 EMPTY_BUCKETS = (
     *(b"alarm", b"auth", b"authRoles", b"authUsers"),

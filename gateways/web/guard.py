@@ -8,7 +8,7 @@ import hmac
 from collections.abc import Collection
 from hashlib import sha256
 
-from kvorum.gateways.http import HttpRequest
+from ..http import HttpRequest
 
 CONTENT_POLICY = (
     "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:;"

@@ -8,12 +8,12 @@ from base64 import b64decode, b64encode
 from collections.abc import AsyncGenerator, Mapping
 from typing import Any
 
-from kvorum.actors.clerk.arguments import Target
-from kvorum.actors.clerk.async_clerk import AsyncClerk
-from kvorum.actors.clerk.errors import Compacted, KvorumError, NotAllowed
-from kvorum.gateways.web.live import event_of
-from kvorum.kv.commands.get import Item
-from kvorum.kv.commands.scan import COUNTED_KEYS, count_page, range_of
+from ...actors.clerk.arguments import Target
+from ...actors.clerk.async_clerk import AsyncClerk
+from ...actors.clerk.errors import Compacted, KvorumError, NotAllowed
+from ...kv.commands.get import Item
+from ...kv.commands.scan import COUNTED_KEYS, count_page, range_of
+from .live import event_of
 
 LEVEL = "stale"
 TIMEOUT_S = 3.0

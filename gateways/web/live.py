@@ -13,14 +13,12 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from typing import Any
 
-from kvorum import __version__
-from kvorum.actors.config import NodeAddress
-from kvorum.actors.encryption import encryption_of
-from kvorum.actors.questions import Question, Questions
-from kvorum.actors.supervisor_socket import SupervisorConnection
-from kvorum.gateways.web.picture.cluster import ClusterPicture
-from kvorum.gateways.web.settings import PageSettings
-from kvorum.messages.client import (
+from ... import __version__
+from ...actors.config import NodeAddress
+from ...actors.encryption import encryption_of
+from ...actors.questions import Question, Questions
+from ...actors.supervisor_socket import SupervisorConnection
+from ...messages.client import (
     AskCounters,
     AskLive,
     AskMembers,
@@ -31,6 +29,8 @@ from kvorum.messages.client import (
     MemberList,
     Status,
 )
+from .picture.cluster import ClusterPicture
+from .settings import PageSettings
 
 FRAME_S = 0.1
 REPORT_S = 0.25

@@ -3,13 +3,13 @@
 Prometheus, Kubernetes and load balancers know no token, and call the port by any name.
 """
 
-from kvorum.actors.config import NodeAddress
-from kvorum.actors.encryption import Encryption
-from kvorum.actors.questions import Questions
-from kvorum.gateways.http import HttpRequest, HttpResponse
-from kvorum.gateways.metrics import exposition
-from kvorum.gateways.readiness import why_not_healthy, why_not_ready
-from kvorum.messages.client import AskCounters, AskStatus, Counters, Status
+from ...actors.config import NodeAddress
+from ...actors.encryption import Encryption
+from ...actors.questions import Questions
+from ...messages.client import AskCounters, AskStatus, Counters, Status
+from ..http import HttpRequest, HttpResponse
+from ..metrics import exposition
+from ..readiness import why_not_healthy, why_not_ready
 
 ANSWER_S = 0.8
 """How long to wait for the node's answer: a probe of Kubernetes waits for a second."""

@@ -4,12 +4,12 @@ from asyncio import gather
 from base64 import b64encode
 from typing import Any
 
-from kvorum.actors.encryption import Encryption
-from kvorum.actors.questions import MakeQuestion, Questions
-from kvorum.gateways.web.live import now_us
-from kvorum.gateways.web.picture.cluster import LEADER, ClusterPicture
-from kvorum.gateways.web.picture.history import history
-from kvorum.messages.client import AskClients, AskSamples, ClientList, ClientReply, Samples
+from ...actors.encryption import Encryption
+from ...actors.questions import MakeQuestion, Questions
+from ...messages.client import AskClients, AskSamples, ClientList, ClientReply, Samples
+from .live import now_us
+from .picture.cluster import LEADER, ClusterPicture
+from .picture.history import history
 
 ANSWER_S = 1.0
 

@@ -8,18 +8,18 @@ from functools import cache
 from pathlib import Path
 from typing import Any
 
-from kvorum.actors.clerk.arguments import operator_of
-from kvorum.actors.clerk.errors import KvorumError, NotAllowed
-from kvorum.actors.cluster_key import read_key
-from kvorum.gateways.http import HttpRequest, HttpResponse, serve_until
-from kvorum.gateways.web.controls import HARMLESS, press
-from kvorum.gateways.web.guard import SECURITY_HEADERS, fault_of, has_token, hosts_of, token_of
-from kvorum.gateways.web.keys import KeyBrowser
-from kvorum.gateways.web.live import LiveCluster, now_us
-from kvorum.gateways.web.monitoring import Monitoring
-from kvorum.gateways.web.node_lists import NodeLists
-from kvorum.gateways.web.picture.replay import replay
-from kvorum.gateways.web.settings import PageSettings
+from ...actors.clerk.arguments import operator_of
+from ...actors.clerk.errors import KvorumError, NotAllowed
+from ...actors.cluster_key import read_key
+from ..http import HttpRequest, HttpResponse, serve_until
+from .controls import HARMLESS, press
+from .guard import SECURITY_HEADERS, fault_of, has_token, hosts_of, token_of
+from .keys import KeyBrowser
+from .live import LiveCluster, now_us
+from .monitoring import Monitoring
+from .node_lists import NodeLists
+from .picture.replay import replay
+from .settings import PageSettings
 
 BODY_BYTES_MAX = 65_536
 

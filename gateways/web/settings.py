@@ -2,8 +2,8 @@
 
 from typing import NamedTuple
 
-from kvorum.actors.config import Config, NodeAddress
-from kvorum.gateways.beside import Gateway
+from ...actors.config import Config, NodeAddress
+from ..beside import Gateway
 
 
 class PageSettings(NamedTuple):

@@ -7,9 +7,9 @@ from collections.abc import Generator
 from functools import partial
 from typing import Any, TypeVar
 
-from kvorum.kv.commands.definition import Request, Text
-from kvorum.kv.commands.get import Item
-from kvorum.kv.commands.scan import PAGE_KEYS, Page, count_page, page, range_of
+from ..commands.definition import Request, Text
+from ..commands.get import Item
+from ..commands.scan import PAGE_KEYS, Page, count_page, page, range_of
 
 T = TypeVar("T")
 

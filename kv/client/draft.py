@@ -9,17 +9,17 @@ Its methods are dialogues: they yield what they ask the cluster, and are sent th
 
 from typing import Any, TypeVar
 
-from kvorum.kv.client.dialogues import Dialogue
-from kvorum.kv.commands.admin.spaces import in_space, name_of
-from kvorum.kv.commands.definition import Request, Text, key_of
-from kvorum.kv.commands.delete import Delete
-from kvorum.kv.commands.get import Item
-from kvorum.kv.commands.increment import Increment
-from kvorum.kv.commands.put import Append, Put
-from kvorum.kv.commands.scan import Page, page, range_of
-from kvorum.kv.commands.transaction import MODIFIED, UNCHANGED, VERSION, Compare, transaction
-from kvorum.messages.client import VALUE_BYTES_LIMIT
-from kvorum.messages.history import Record
+from ...messages.client import VALUE_BYTES_LIMIT
+from ...messages.history import Record
+from ..commands.admin.spaces import in_space, name_of
+from ..commands.definition import Request, Text, key_of
+from ..commands.delete import Delete
+from ..commands.get import Item
+from ..commands.increment import Increment
+from ..commands.put import Append, Put
+from ..commands.scan import Page, page, range_of
+from ..commands.transaction import MODIFIED, UNCHANGED, VERSION, Compare, transaction
+from .dialogues import Dialogue
 
 T = TypeVar("T")
 

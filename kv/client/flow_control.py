@@ -2,7 +2,7 @@
 
 from random import Random
 
-from kvorum.kv.client.outcomes import NEVER, Why
+from .outcomes import NEVER, Why
 
 WINDOW_FIRST, WINDOW_MAX = 64, 8_192
 """Calls on their way: few to a server that may not lead, twice as many after each answer, half as

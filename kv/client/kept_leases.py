@@ -2,7 +2,7 @@
 
 from collections.abc import Collection, Sequence
 
-from kvorum.kv.client.outcomes import NEVER
+from .outcomes import NEVER
 
 RENEWALS = 3
 """So many times in its time to live a lease is renewed, so two of them may fail."""

@@ -9,17 +9,17 @@ from functools import partial
 from operator import eq, gt, lt, ne
 from typing import Any
 
-from kvorum.kv.commands.admin.compact import compact
-from kvorum.kv.commands.admin.members import lead, remove_member, set_learner, set_member
-from kvorum.kv.commands.admin.spaces import InSpace, create_space, drop_space, in_space, spaces
-from kvorum.kv.commands.definition import Request, Text, dated, key_of, value_of
-from kvorum.kv.commands.delete import delete, delete_range
-from kvorum.kv.commands.get import Item, get, lookup
-from kvorum.kv.commands.increment import increment
-from kvorum.kv.commands.leases import grant, keep_alive, leases, revoke, time_to_live
-from kvorum.kv.commands.put import append, attach, put
-from kvorum.kv.commands.scan import page, range_of, sort
-from kvorum.kv.commands.transaction import (
+from ..commands.admin.compact import compact
+from ..commands.admin.members import lead, remove_member, set_learner, set_member
+from ..commands.admin.spaces import InSpace, create_space, drop_space, in_space, spaces
+from ..commands.definition import Request, Text, dated, key_of, value_of
+from ..commands.delete import delete, delete_range
+from ..commands.get import Item, get, lookup
+from ..commands.increment import increment
+from ..commands.leases import grant, keep_alive, leases, revoke, time_to_live
+from ..commands.put import append, attach, put
+from ..commands.scan import page, range_of, sort
+from ..commands.transaction import (
     CREATED,
     LEASE,
     MODIFIED,
@@ -31,8 +31,8 @@ from kvorum.kv.commands.transaction import (
     compare_and_set,
     create,
 )
-from kvorum.kv.commands.transaction import transaction as txn
-from kvorum.kv.commands.watch import changes
+from ..commands.transaction import transaction as txn
+from ..commands.watch import changes
 
 __all__ = [
     "append",

@@ -3,7 +3,7 @@
 from enum import Enum
 from typing import Any, NamedTuple
 
-from kvorum.messages.client import Reason
+from ...messages.client import Reason
 
 
 class Why(Enum):

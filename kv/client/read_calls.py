@@ -6,10 +6,10 @@ from dataclasses import dataclass
 from itertools import islice
 from typing import Any
 
-from kvorum.kv.client.outcomes import NEVER, Failed, Ok, Outcome, Settled, Token, Why, rejected
-from kvorum.kv.commands.definition import HEAVY
-from kvorum.messages.client import STALE, WAIT, Operation, Reads, Reason, Values
-from kvorum.messages.client_codec import OPERATIONS_MAX
+from ...messages.client import STALE, WAIT, Operation, Reads, Reason, Values
+from ...messages.client_codec import OPERATIONS_MAX
+from ..commands.definition import HEAVY
+from .outcomes import NEVER, Failed, Ok, Outcome, Settled, Token, Why, rejected
 
 LOST_CHECK_S = 1.0
 """The least time between two searches for lost requests: each looks at all of them."""

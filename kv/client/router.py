@@ -8,15 +8,7 @@ from collections.abc import Callable, Iterable
 from random import Random
 from typing import Any
 
-from kvorum.kv.client.flow_control import FlowControl
-from kvorum.kv.client.outcomes import Failed, Settled, Token, Why
-from kvorum.kv.client.read_calls import ReadCall, ReadCalls
-from kvorum.kv.client.server_choice import Alarm, Credentials, LoginSteps, ServerChoice
-from kvorum.kv.client.write_queue import Bounds
-from kvorum.kv.client.writing import Writing
-from kvorum.kv.commands import OPERATIONS
-from kvorum.kv.commands.definition import READ, Inspector, SizeLimits
-from kvorum.messages.client import (
+from ...messages.client import (
     STALE,
     VERSION,
     WAIT,
@@ -37,7 +29,15 @@ from kvorum.messages.client import (
     Welcome,
     Wrote,
 )
-from kvorum.messages.codec import CodecError
+from ...messages.codec import CodecError
+from ..commands import OPERATIONS
+from ..commands.definition import READ, Inspector, SizeLimits
+from .flow_control import FlowControl
+from .outcomes import Failed, Settled, Token, Why
+from .read_calls import ReadCall, ReadCalls
+from .server_choice import Alarm, Credentials, LoginSteps, ServerChoice
+from .write_queue import Bounds
+from .writing import Writing
 
 CALLS_MAX = 65_536
 """Writes, and as many reads, that wait in one clerk; more are refused: QUEUE_FULL."""

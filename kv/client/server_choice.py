@@ -9,9 +9,9 @@ from enum import Enum
 from random import Random
 from typing import NamedTuple
 
-from kvorum.kv.client.outcomes import NEVER
-from kvorum.messages.access import secret_of
-from kvorum.messages.client import Login
+from ...messages.access import secret_of
+from ...messages.client import Login
+from .outcomes import NEVER
 
 SILENCE_S = 0.3
 """No answer for so long: ask other servers for the leader. No message at all for twice as long:

@@ -9,9 +9,9 @@ import math
 from collections import deque
 from functools import partial
 
-from kvorum.kv.commands.definition import Request, Text, value_of
-from kvorum.kv.commands.scan import range_of
-from kvorum.kv.commands.watch import NOW, Event, News, changes
+from ..commands.definition import Request, Text, value_of
+from ..commands.scan import range_of
+from ..commands.watch import NOW, Event, News, changes
 
 
 class Watching:

@@ -11,21 +11,11 @@ from dataclasses import dataclass
 from itertools import islice
 from typing import NamedTuple
 
-from kvorum.kv.client.outcomes import (
-    NEVER,
-    Failed,
-    Ok,
-    Outcome,
-    Settled,
-    Token,
-    Unknown,
-    Why,
-    rejected,
-)
-from kvorum.kv.commands import encode
-from kvorum.kv.commands.definition import HEAVY, LONG, LONG_MAX, Nothing, weight
-from kvorum.messages.client import Executed, Operation, Reason, Result, Writes
-from kvorum.messages.client_codec import OPERATIONS_MAX
+from ...messages.client import Executed, Operation, Reason, Result, Writes
+from ...messages.client_codec import OPERATIONS_MAX
+from ..commands import encode
+from ..commands.definition import HEAVY, LONG, LONG_MAX, Nothing, weight
+from .outcomes import NEVER, Failed, Ok, Outcome, Settled, Token, Unknown, Why, rejected
 
 FRAME_BYTES_MAX = 256 * 1024
 """A frame is closed here; a larger operation has one of its own."""

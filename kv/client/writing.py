@@ -3,10 +3,7 @@
 from collections.abc import Callable, Sequence
 from random import Random
 
-from kvorum.kv.client.flow_control import FlowControl
-from kvorum.kv.client.outcomes import NEVER, Settled, Why
-from kvorum.kv.client.write_queue import Bounds, WriteQueue
-from kvorum.messages.client import (
+from ...messages.client import (
     ClientRequest,
     OpenSession,
     Reason,
@@ -15,6 +12,9 @@ from kvorum.messages.client import (
     Writes,
     Wrote,
 )
+from .flow_control import FlowControl
+from .outcomes import NEVER, Settled, Why
+from .write_queue import Bounds, WriteQueue
 
 SESSION_FRESH_S = 1_800.0
 """A session unused for half the time that servers keep it is not used again."""

@@ -5,21 +5,21 @@ docs/adding-an-operation.md tells how to add one.
 
 from typing import Any
 
-from kvorum.kv.commands.admin.compact import Compact, RaiseRevision
-from kvorum.kv.commands.admin.members import Lead, RemoveMember, SetLearner, SetMember
-from kvorum.kv.commands.admin.spaces import CreateSpace, DropSpace, InSpace, ListSpaces
-from kvorum.kv.commands.definition import HEAVY, LONG, READ, Command, Nothing, make, of_one_key
-from kvorum.kv.commands.delete import Delete, DeleteRange
-from kvorum.kv.commands.get import Get, Lookup
-from kvorum.kv.commands.increment import Increment
-from kvorum.kv.commands.leases import Grant, ListLeases, PutLeased, Renew, Revoke, TimeToLive
-from kvorum.kv.commands.put import Append, Put
-from kvorum.kv.commands.scan import Count, Scan
-from kvorum.kv.commands.transaction import Transaction, are_light
-from kvorum.kv.commands.watch import Changes
-from kvorum.messages.client import Operation
-from kvorum.messages.meta import HOME
-from kvorum.messages.payload import TooNew
+from ...messages.client import Operation
+from ...messages.meta import HOME
+from ...messages.payload import TooNew
+from .admin.compact import Compact, RaiseRevision
+from .admin.members import Lead, RemoveMember, SetLearner, SetMember
+from .admin.spaces import CreateSpace, DropSpace, InSpace, ListSpaces
+from .definition import HEAVY, LONG, READ, Command, Nothing, make, of_one_key
+from .delete import Delete, DeleteRange
+from .get import Get, Lookup
+from .increment import Increment
+from .leases import Grant, ListLeases, PutLeased, Renew, Revoke, TimeToLive
+from .put import Append, Put
+from .scan import Count, Scan
+from .transaction import Transaction, are_light
+from .watch import Changes
 
 LEVEL = 2
 """The feature level that this program knows; a new operation or outcome raises it."""

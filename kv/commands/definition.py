@@ -10,10 +10,10 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager
 from typing import Any, Generic, NamedTuple, NewType, Protocol, TypeVar, get_type_hints
 
-from kvorum.messages.client import KEY_BYTES_LIMIT, VALUE_BYTES_LIMIT, Operation, Reason
-from kvorum.messages.codec import INTEGER_MAX, CodecError
-from kvorum.messages.history import Record, Transition
-from kvorum.messages.meta import MemberAddress, Space
+from ...messages.client import KEY_BYTES_LIMIT, VALUE_BYTES_LIMIT, Operation, Reason
+from ...messages.codec import INTEGER_MAX, CodecError
+from ...messages.history import Record, Transition
+from ...messages.meta import MemberAddress, Space
 
 T = TypeVar("T")
 

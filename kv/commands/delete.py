@@ -2,9 +2,9 @@
 
 from typing import NamedTuple
 
-from kvorum.kv.commands.definition import Bound, Key, Keys, Rejected, Request, Text, key_of
-from kvorum.kv.commands.scan import range_of
-from kvorum.messages.client import Reason
+from ...messages.client import Reason
+from .definition import Bound, Key, Keys, Rejected, Request, Text, key_of
+from .scan import range_of
 
 DELETED_KEYS_MAX = 10_000
 """Of one operation, fewer if their values are long: everybody else waits for it."""

@@ -2,7 +2,7 @@
 
 from typing import Any, NamedTuple
 
-from kvorum.kv.commands.definition import Key, Keys, Request, Text, key_of
+from .definition import Key, Keys, Request, Text, key_of
 
 
 class Item(NamedTuple):

@@ -2,9 +2,9 @@
 
 from typing import NamedTuple
 
-from kvorum.kv.commands.definition import Amount, Key, Keys, Rejected, Request, Text, key_of
-from kvorum.messages.client import Reason
-from kvorum.messages.codec import INTEGER_MAX
+from ...messages.client import Reason
+from ...messages.codec import INTEGER_MAX
+from .definition import Amount, Key, Keys, Rejected, Request, Text, key_of
 
 DIGITS_MAX = 19
 """Of a number of 64 bits."""

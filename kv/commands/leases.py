@@ -4,17 +4,9 @@ import math
 from operator import index
 from typing import Any, NamedTuple, SupportsIndex
 
-from kvorum.kv.commands.definition import (
-    Inspector,
-    Key,
-    Keys,
-    Parts,
-    Rejected,
-    Request,
-    Value,
-)
-from kvorum.messages.client import Reason
-from kvorum.messages.codec import CodecError
+from ...messages.client import Reason
+from ...messages.codec import CodecError
+from .definition import Inspector, Key, Keys, Parts, Rejected, Request, Value
 
 KEEP_VALUE, KEEP_LEASE = 1, 2
 

@@ -3,18 +3,9 @@
 from operator import index
 from typing import NamedTuple, SupportsIndex
 
-from kvorum.kv.commands.definition import (
-    Key,
-    Keys,
-    Rejected,
-    Request,
-    Text,
-    Value,
-    key_of,
-    value_of,
-)
-from kvorum.kv.commands.leases import KEEP_LEASE, KEEP_VALUE, PutLeased, ms_of
-from kvorum.messages.client import Reason
+from ...messages.client import Reason
+from .definition import Key, Keys, Rejected, Request, Text, Value, key_of, value_of
+from .leases import KEEP_LEASE, KEEP_VALUE, PutLeased, ms_of
 
 
 class Put(NamedTuple):

@@ -5,10 +5,10 @@ from heapq import nlargest, nsmallest
 from operator import itemgetter
 from typing import Any, Literal, NamedTuple
 
-from kvorum.kv.commands.definition import Bound, Keys, Rejected, Request, ScanCut, Text, value_of
-from kvorum.kv.commands.get import Item
-from kvorum.messages.client import Reason
-from kvorum.messages.history import Record
+from ...messages.client import Reason
+from ...messages.history import Record
+from .definition import Bound, Keys, Rejected, Request, ScanCut, Text, value_of
+from .get import Item
 
 PAGE_KEYS = 1_000
 """The most keys in one page; a clerk's scan() asks for one page after the other."""

@@ -4,7 +4,11 @@ from collections.abc import Callable, Iterable
 from operator import eq, gt, lt, ne
 from typing import Any, NamedTuple
 
-from kvorum.kv.commands.definition import (
+from ...messages.client import KEY_BYTES_LIMIT, VALUE_BYTES_LIMIT, Operation, Reason
+from ...messages.client_codec import REQUEST_BYTES_MAX
+from ...messages.codec import INTEGER_MAX, CodecError
+from ...messages.history import Record
+from .definition import (
     HEAVY,
     LONG,
     NAME_BYTES_MAX,
@@ -21,11 +25,7 @@ from kvorum.kv.commands.definition import (
     value_of,
     weight,
 )
-from kvorum.kv.commands.put import Put, append, put
-from kvorum.messages.client import KEY_BYTES_LIMIT, VALUE_BYTES_LIMIT, Operation, Reason
-from kvorum.messages.client_codec import REQUEST_BYTES_MAX
-from kvorum.messages.codec import INTEGER_MAX, CodecError
-from kvorum.messages.history import Record
+from .put import Put, append, put
 
 LIGHT_PARTS_MAX = 8
 """A light transaction has at most this many compares and operations, each about one key. It

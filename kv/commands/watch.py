@@ -2,9 +2,9 @@
 
 from typing import Any, NamedTuple
 
-from kvorum.kv.commands.definition import Bound, Keys, Rejected, Request, Text, value_of
-from kvorum.messages.client import Reason
-from kvorum.messages.codec import INTEGER_MAX
+from ...messages.client import Reason
+from ...messages.codec import INTEGER_MAX
+from .definition import Bound, Keys, Rejected, Request, Text, value_of
 
 PAGE_EVENTS, PAGE_BYTES = 1_000, 524_288
 """An answer ends once it reaches either limit, but never within a revision."""

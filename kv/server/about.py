@@ -2,10 +2,7 @@
 
 from typing import NamedTuple
 
-from kvorum.kv.server.disk_room import DiskRoom
-from kvorum.kv.server.watches import Watches
-from kvorum.kv.state.machine import Machine
-from kvorum.messages.client import (
+from ...messages.client import (
     VERSION,
     ClientList,
     Counted,
@@ -14,10 +11,13 @@ from kvorum.messages.client import (
     Status,
     Welcome,
 )
-from kvorum.messages.hello import node_of
-from kvorum.messages.local import Marks, RoleIs
-from kvorum.messages.meta import ENDPOINT, MemberAddress
-from kvorum.messages.peer import Membership
+from ...messages.hello import node_of
+from ...messages.local import Marks, RoleIs
+from ...messages.meta import ENDPOINT, MemberAddress
+from ...messages.peer import Membership
+from ..state.machine import Machine
+from .disk_room import DiskRoom
+from .watches import Watches
 
 JOINING = "it has no data yet, and takes it over from the others before it takes part"
 

@@ -9,7 +9,7 @@ ten counts ten times, as it does in the mean of what clients see.
 from collections import Counter, deque
 from collections.abc import Callable
 
-from kvorum.messages.client import Counted, Durations, Reason, TraceRow
+from ...messages.client import Counted, Durations, Reason, TraceRow
 
 REASONS = {value: name.lower() for name, value in vars(Reason).items() if isinstance(value, int)}
 """The names of reasons to refuse a request."""

@@ -5,9 +5,9 @@ space back to the system, but reuses its own: so writes are taken again once eno
 history of the keys would keep the room of what is deleted, so a full disk keeps none.
 """
 
-from kvorum.kv.commands import fits_reserve
-from kvorum.messages.local import DiskSpace
-from kvorum.messages.payload import LogRequest, Opening
+from ...messages.local import DiskSpace
+from ...messages.payload import LogRequest, Opening
+from ..commands import fits_reserve
 
 
 class DiskRoom:

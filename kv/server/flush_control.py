@@ -8,11 +8,8 @@ node runs the same code over a simulated store.
 from collections.abc import Callable, Mapping
 from typing import NamedTuple, Protocol
 
-from kvorum.kv.server.server import Server
-from kvorum.kv.state.machine import Machine
-from kvorum.kv.state.stores import Stores
-from kvorum.messages.client import ClientReply
-from kvorum.messages.local import (
+from ...messages.client import ClientReply
+from ...messages.local import (
     ChunkRead,
     Committed,
     FlushState,
@@ -30,7 +27,10 @@ from kvorum.messages.local import (
     ToRaft,
     ToServer,
 )
-from kvorum.messages.peer import Snapshot
+from ...messages.peer import Snapshot
+from ..state.machine import Machine
+from ..state.stores import Stores
+from .server import Server
 
 FromStateWriter = (
     StateFlushed

@@ -8,9 +8,9 @@ An answer that is missing decides nothing; the node asks again. After a majority
 it asks nothing until its state changes, so an idle cluster is silent.
 """
 
-from kvorum.kv.state.machine import Machine
-from kvorum.messages.hello import node_of
-from kvorum.messages.peer import AskStateHash, Membership, StateHash
+from ...messages.hello import node_of
+from ...messages.peer import AskStateHash, Membership, StateHash
+from ..state.machine import Machine
 
 CHECK_MS = 5_000
 """Between two questions of a node. Only one is open at a time: an answer to an older one is

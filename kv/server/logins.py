@@ -2,9 +2,9 @@
 
 from collections import Counter
 
-from kvorum.kv.state.machine import Machine
-from kvorum.messages.access import OPERATOR, PASSWORD_BYTES, SALT_DIGITS, digest_of, is_known
-from kvorum.messages.client import LoggedIn, Login, Reason, Refused
+from ...messages.access import OPERATOR, PASSWORD_BYTES, SALT_DIGITS, digest_of, is_known
+from ...messages.client import LoggedIn, Login, Reason, Refused
+from ..state.machine import Machine
 
 LOGINS_MAX = 65_536
 """Connections that are known; beyond it the oldest one has to log in again."""

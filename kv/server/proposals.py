@@ -15,8 +15,8 @@ from collections.abc import Iterator
 from heapq import heappop, heappush
 from typing import Generic, NamedTuple, TypeVar
 
-from kvorum.kv.server.batch_delay import BatchDelay
-from kvorum.messages.payload import PAYLOAD_BYTES_MAX, REQUESTS_MAX, LogRequest
+from ...messages.payload import PAYLOAD_BYTES_MAX, REQUESTS_MAX, LogRequest
+from .batch_delay import BatchDelay
 
 BATCH_MS_MAX = 50
 """A batch holds up the next one for no longer: the majority may be distant, or a disk slow."""

@@ -11,17 +11,17 @@ from collections import deque
 from collections.abc import Callable, Iterator
 from typing import Any, NamedTuple, Protocol
 
-from kvorum.kv.commands import OPERATIONS
-from kvorum.kv.commands.definition import HEAVY, READ, Inspector, Keys, Rejected, SizeLimits, weight
-from kvorum.kv.commands.transaction import STEPS_MAX
-from kvorum.kv.server.counters import ServerCounters
-from kvorum.kv.server.logins import Logins
-from kvorum.kv.server.proposals import BATCH_MS_MAX, FairQueue
-from kvorum.kv.server.watches import Watches
-from kvorum.kv.state.machine import Machine
-from kvorum.messages.client import LEASE, STALE, WAIT, ClientReply, Operation, Reads, Reason, Values
-from kvorum.messages.local import AskRead, ReadAt
-from kvorum.messages.payload import TooNew
+from ...messages.client import LEASE, STALE, WAIT, ClientReply, Operation, Reads, Reason, Values
+from ...messages.local import AskRead, ReadAt
+from ...messages.payload import TooNew
+from ..commands import OPERATIONS
+from ..commands.definition import HEAVY, READ, Inspector, Keys, Rejected, SizeLimits, weight
+from ..commands.transaction import STEPS_MAX
+from ..state.machine import Machine
+from .counters import ServerCounters
+from .logins import Logins
+from .proposals import BATCH_MS_MAX, FairQueue
+from .watches import Watches
 
 LEADERLESS_MS_MAX = 1_000
 """A node that has known no leader for so long sends its watchers away."""

@@ -9,34 +9,7 @@ from collections import Counter, deque
 from collections.abc import Callable
 from typing import Any, NamedTuple
 
-from kvorum.kv.commands import OPERATIONS, SINCE, level_of
-from kvorum.kv.commands.definition import (
-    Inspector,
-    SizeLimits,
-    UnknownOperation,
-)
-from kvorum.kv.server.about import (
-    About,
-    Backlog,
-    Limits,
-    client_list,
-    gauges,
-    member_list,
-    status,
-    valid_endpoint,
-    welcome,
-)
-from kvorum.kv.server.counters import LastMinutes, ServerCounters
-from kvorum.kv.server.disk_room import DiskRoom
-from kvorum.kv.server.hash_check import HashCheck
-from kvorum.kv.server.logins import SECOND_MS, Logins
-from kvorum.kv.server.proposals import OPERATION_COST, Gathered, Proposals, Waiting
-from kvorum.kv.server.reading import Reading
-from kvorum.kv.server.retention import Retention
-from kvorum.kv.state.access import GuardedKeys
-from kvorum.kv.state.feature_level import FeatureLevel
-from kvorum.kv.state.machine import FIRST_REVISION, Answer, Machine
-from kvorum.messages.client import (
+from ...messages.client import (
     VERSION,
     AskClients,
     AskCounters,
@@ -59,10 +32,10 @@ from kvorum.messages.client import (
     Writes,
     Wrote,
 )
-from kvorum.messages.client_codec import decode_request
-from kvorum.messages.codec import CodecError
-from kvorum.messages.hello import node_of
-from kvorum.messages.local import (
+from ...messages.client_codec import decode_request
+from ...messages.codec import CodecError
+from ...messages.hello import node_of
+from ...messages.local import (
     Applied,
     AskMarks,
     Committed,
@@ -78,8 +51,8 @@ from kvorum.messages.local import (
     ToServer,
     Wanted,
 )
-from kvorum.messages.meta import Members
-from kvorum.messages.payload import (
+from ...messages.meta import Members
+from ...messages.payload import (
     Execution,
     LogRequest,
     Opening,
@@ -87,7 +60,30 @@ from kvorum.messages.payload import (
     UserExecution,
     encode_payload,
 )
-from kvorum.messages.peer import AskStateHash, KnownLevel, StateHash
+from ...messages.peer import AskStateHash, KnownLevel, StateHash
+from ..commands import OPERATIONS, SINCE, level_of
+from ..commands.definition import Inspector, SizeLimits, UnknownOperation
+from ..state.access import GuardedKeys
+from ..state.feature_level import FeatureLevel
+from ..state.machine import FIRST_REVISION, Answer, Machine
+from .about import (
+    About,
+    Backlog,
+    Limits,
+    client_list,
+    gauges,
+    member_list,
+    status,
+    valid_endpoint,
+    welcome,
+)
+from .counters import LastMinutes, ServerCounters
+from .disk_room import DiskRoom
+from .hash_check import HashCheck
+from .logins import SECOND_MS, Logins
+from .proposals import OPERATION_COST, Gathered, Proposals, Waiting
+from .reading import Reading
+from .retention import Retention
 
 REASONS = {
     "OVERLOADED": Reason.OVERLOADED,

@@ -11,13 +11,13 @@ from dataclasses import dataclass
 from itertools import chain, islice
 from typing import TypeVar
 
-from kvorum.kv.commands import CHANGES, IN_SPACE
-from kvorum.kv.commands.definition import HEAVY, READ
-from kvorum.kv.commands.transaction import STEPS_MAX
-from kvorum.kv.state.machine import Machine
-from kvorum.messages.client import Operation, Reads, WatchedRange
-from kvorum.messages.codec import CodecError
-from kvorum.messages.meta import HOME
+from ...messages.client import Operation, Reads, WatchedRange
+from ...messages.codec import CodecError
+from ...messages.meta import HOME
+from ..commands import CHANGES, IN_SPACE
+from ..commands.definition import HEAVY, READ
+from ..commands.transaction import STEPS_MAX
+from ..state.machine import Machine
 
 T = TypeVar("T")
 

@@ -11,9 +11,7 @@ from contextlib import contextmanager
 from operator import itemgetter
 from typing import Any, NoReturn
 
-from kvorum.kv.commands import OPERATIONS, command_of, written_key
-from kvorum.kv.commands.definition import Keys, Rejected, make
-from kvorum.messages.access import (
+from ...messages.access import (
     ADMIN,
     LIMITED,
     OPERATOR,
@@ -27,10 +25,12 @@ from kvorum.messages.access import (
     decode_role,
     decode_user,
 )
-from kvorum.messages.client import Operation, Reason
-from kvorum.messages.codec import CodecError
-from kvorum.messages.history import Record, Transition
-from kvorum.messages.meta import HOME, MemberAddress, Space
+from ...messages.client import Operation, Reason
+from ...messages.codec import CodecError
+from ...messages.history import Record, Transition
+from ...messages.meta import HOME, MemberAddress, Space
+from ..commands import OPERATIONS, command_of, written_key
+from ..commands.definition import Keys, Rejected, make
 
 Find = Callable[[bytes], bytes | None]
 """The value of a key in the space of the users, None where there is none."""

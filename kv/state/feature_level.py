@@ -5,8 +5,8 @@ has, it tells the leader. When all members have done so, the leader writes the l
 levels into the log. It never falls, so an older program cannot come back after that (K5).
 """
 
-from kvorum.kv.state.machine import Machine
-from kvorum.messages.peer import NOBODY, KnownLevel
+from ...messages.peer import NOBODY, KnownLevel
+from .machine import Machine
 
 TELL_MS = 1_000
 """How often a node tells the leader its level."""

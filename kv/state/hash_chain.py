@@ -8,8 +8,8 @@ add some of the stored keys now and then, at the same entries, and begin anew af
 from collections.abc import Iterator, Sequence
 from typing import Any, Protocol
 
-from kvorum.messages.history import LATEST, Record
-from kvorum.messages.meta import chained
+from ...messages.history import LATEST, Record
+from ...messages.meta import chained
 
 SCRUB_MS = 10_000
 """Stored keys are read when the replicated clock enters another such interval. Not configurable:

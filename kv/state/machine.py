@@ -10,30 +10,12 @@ from contextlib import contextmanager
 from operator import itemgetter
 from typing import Any
 
-from kvorum.kv.commands import LEVEL, OPERATIONS, WRITES, command_of
-from kvorum.kv.commands.admin.compact import REVISION_MAX
-from kvorum.kv.commands.definition import PAST_STEPS, STEP_BYTES, Keys, Rejected, make, steps_of
-from kvorum.kv.state.access import keys_of, user_of
-from kvorum.kv.state.hash_chain import SCRUB_MS, HashChain
-from kvorum.kv.state.leases import ENDED_KEYS_MAX, KEYS_MAX, LEASES_MAX, LeaseRow, Leases, Place
-from kvorum.kv.state.past import COUNTED_LEVEL, RecentChanges
-from kvorum.kv.state.sessions import SESSION_IDLE_MS, Session, Sessions
-from kvorum.kv.state.stores import Store, Stores
-from kvorum.kv.state.work import FLUSHED_STEPS, EntryWork, counted, with_values
-from kvorum.messages.access import USERS, User
-from kvorum.messages.client import (
-    Executed,
-    Operation,
-    Reason,
-    Refused,
-    Result,
-    SessionOpened,
-    Wrote,
-)
-from kvorum.messages.codec import MEMBERS_MAX, REMOVED_MAX, decode_membership
-from kvorum.messages.hello import NODE_ID_MAX
-from kvorum.messages.history import LATEST, Record, Transition
-from kvorum.messages.meta import (
+from ...messages.access import USERS, User
+from ...messages.client import Executed, Operation, Reason, Refused, Result, SessionOpened, Wrote
+from ...messages.codec import MEMBERS_MAX, REMOVED_MAX, decode_membership
+from ...messages.hello import NODE_ID_MAX
+from ...messages.history import LATEST, Record, Transition
+from ...messages.meta import (
     HOME,
     SPACES_MAX,
     MemberAddress,
@@ -43,8 +25,18 @@ from kvorum.messages.meta import (
     decode_meta,
     encode_meta,
 )
-from kvorum.messages.payload import Execution, Opening, TooNew, UserExecution, decode_payload
-from kvorum.messages.peer import COMMAND, MEMBERSHIP, NOOP, Entry, Membership, Snapshot
+from ...messages.payload import Execution, Opening, TooNew, UserExecution, decode_payload
+from ...messages.peer import COMMAND, MEMBERSHIP, NOOP, Entry, Membership, Snapshot
+from ..commands import LEVEL, OPERATIONS, WRITES, command_of
+from ..commands.admin.compact import REVISION_MAX
+from ..commands.definition import PAST_STEPS, STEP_BYTES, Keys, Rejected, make, steps_of
+from .access import keys_of, user_of
+from .hash_chain import SCRUB_MS, HashChain
+from .leases import ENDED_KEYS_MAX, KEYS_MAX, LEASES_MAX, LeaseRow, Leases, Place
+from .past import COUNTED_LEVEL, RecentChanges
+from .sessions import SESSION_IDLE_MS, Session, Sessions
+from .stores import Store, Stores
+from .work import FLUSHED_STEPS, EntryWork, counted, with_values
 
 Answer = SessionOpened | Wrote | Refused
 

@@ -10,11 +10,11 @@ from heapq import merge
 from itertools import groupby, islice
 from operator import itemgetter
 
-from kvorum.kv.commands.definition import PAST_STEPS, Keys, Rejected
-from kvorum.kv.commands.transaction import count_steps
-from kvorum.kv.state.stores import Store
-from kvorum.messages.client import Reason
-from kvorum.messages.history import LATEST, Record
+from ...messages.client import Reason
+from ...messages.history import LATEST, Record
+from ..commands.definition import PAST_STEPS, Keys, Rejected
+from ..commands.transaction import count_steps
+from .stores import Store
 
 COUNTED_LEVEL = 2
 """Below this feature level, transactions search the history and do not count what they pass."""

@@ -10,8 +10,8 @@ from dataclasses import dataclass, field
 from itertools import islice
 from typing import Any
 
-from kvorum.kv.commands.definition import weight
-from kvorum.messages.client import Executed, Result
+from ...messages.client import Executed, Result
+from ..commands.definition import weight
 
 SESSIONS_MAX = 100_000
 """At the bound, the sessions that were unused for the longest time are forgotten."""

@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Sequence
 from typing import Any, Protocol
 
-from kvorum.messages.history import Record, Transition
+from ...messages.history import Record, Transition
 
 
 class Store(Protocol):

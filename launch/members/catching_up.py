@@ -5,12 +5,12 @@ import time
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from kvorum.actors.config import ConfigError, NodeAddress
-from kvorum.actors.encryption import encryption_of
-from kvorum.actors.status import ask_counters
-from kvorum.launch.child import ChildState
-from kvorum.launch.members.present import MembersPoller, PresentMembers
-from kvorum.launch.selection import SelectedCluster, reports_by_node
+from ...actors.config import ConfigError, NodeAddress
+from ...actors.encryption import encryption_of
+from ...actors.status import ask_counters
+from ..child import ChildState
+from ..selection import SelectedCluster, reports_by_node
+from .present import MembersPoller, PresentMembers
 
 if TYPE_CHECKING:
     from rich.progress import Progress

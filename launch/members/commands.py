@@ -8,16 +8,13 @@ from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
-from kvorum.actors.clerk.arguments import operator_of
-from kvorum.actors.clerk.clerk import Clerk
-from kvorum.actors.clerk.errors import Unavailable
-from kvorum.actors.config import DAMAGED, LAG_MAX, ConfigError, NodeAddress, is_loopback, read_node
-from kvorum.actors.supervisor_socket import Report
-from kvorum.launch.data_directory import changing_members, has_running_node, has_supervisor
-from kvorum.launch.members import risks
-from kvorum.launch.members.catching_up import CatchingUp
-from kvorum.launch.members.present import MembersPoller, PresentMembers
-from kvorum.launch.selection import (
+from ...actors.clerk.arguments import operator_of
+from ...actors.clerk.clerk import Clerk
+from ...actors.clerk.errors import Unavailable
+from ...actors.config import DAMAGED, LAG_MAX, ConfigError, NodeAddress, is_loopback, read_node
+from ...actors.supervisor_socket import Report
+from ..data_directory import changing_members, has_running_node, has_supervisor
+from ..selection import (
     CommandFailed,
     SelectedCluster,
     ask_supervisor,
@@ -26,8 +23,11 @@ from kvorum.launch.selection import (
     select,
     select_existing,
 )
-from kvorum.launch.supervisor import is_local
-from kvorum.launch.throwaway import is_free
+from ..supervisor import is_local
+from ..throwaway import is_free
+from . import risks
+from .catching_up import CatchingUp
+from .present import MembersPoller, PresentMembers
 
 VOTERS_NEEDED = 2
 """A cluster of no more voters than this needs each of them."""

@@ -4,14 +4,14 @@ import time
 from collections.abc import Callable, Iterator, Mapping
 from typing import NamedTuple, Self
 
-from kvorum.actors.cluster_key import cluster_known_in
-from kvorum.actors.config import NodeAddress
-from kvorum.actors.encryption import encryption_of
-from kvorum.actors.known_members import latest_members, read_known, write_known
-from kvorum.actors.status import Answer, StatusPoller, is_from, leadership
-from kvorum.launch.selection import SelectedCluster
-from kvorum.messages.client import ListedMember, Status
-from kvorum.messages.hello import LifeStage
+from ...actors.cluster_key import cluster_known_in
+from ...actors.config import NodeAddress
+from ...actors.encryption import encryption_of
+from ...actors.known_members import latest_members, read_known, write_known
+from ...actors.status import Answer, StatusPoller, is_from, leadership
+from ...messages.client import ListedMember, Status
+from ...messages.hello import LifeStage
+from ..selection import SelectedCluster
 
 TURN_S = 0.1
 ANSWER_S = 1.0

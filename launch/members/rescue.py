@@ -4,14 +4,14 @@ import argparse
 from dataclasses import replace
 from pathlib import Path
 
-from kvorum.actors.cluster_key import FILE, client_port_keys, read_key
-from kvorum.actors.config import ConfigError, NodeAddress
-from kvorum.actors.encryption import encryption_of
-from kvorum.actors.node.rescue import copy_as_new_cluster
-from kvorum.actors.status import ask_all, leadership
-from kvorum.launch.members.commands import say
-from kvorum.launch.selection import SelectedCluster, select
-from kvorum.launch.waiting import waiting_for
+from ...actors.cluster_key import FILE, client_port_keys, read_key
+from ...actors.config import ConfigError, NodeAddress
+from ...actors.encryption import encryption_of
+from ...actors.node.rescue import copy_as_new_cluster
+from ...actors.status import ask_all, leadership
+from ..selection import SelectedCluster, select
+from ..waiting import waiting_for
+from .commands import say
 
 ASK_S = 1.0
 

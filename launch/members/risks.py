@@ -1,7 +1,7 @@
 """Why a change of the members could leave the cluster without a majority; --force overrules it."""
 
-from kvorum.actors.config import NodeAddress
-from kvorum.launch.members.present import PresentMembers
+from ...actors.config import NodeAddress
+from .present import PresentMembers
 
 
 def of_another_voter(present: PresentMembers, node: NodeAddress) -> str:

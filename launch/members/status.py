@@ -7,12 +7,12 @@ from collections.abc import Mapping
 from contextlib import nullcontext
 from dataclasses import replace
 
-from kvorum.actors.config import address_of
-from kvorum.actors.encryption import encryption_of
-from kvorum.actors.known_members import KnownMembers, read_known
-from kvorum.actors.status import Answer, StatusPoller, ask_all
-from kvorum.launch import screen
-from kvorum.launch.selection import (
+from ...actors.config import address_of
+from ...actors.encryption import encryption_of
+from ...actors.known_members import KnownMembers, read_known
+from ...actors.status import Answer, StatusPoller, ask_all
+from .. import screen
+from ..selection import (
     NoSupervisor,
     SelectedCluster,
     endpoints_to_ask,

@@ -9,10 +9,10 @@ behind a slower network. If a write or a read waits for a majority from one tick
 prompt follower may hang, and all delayed messages leave.
 """
 
-from kvorum.messages.peer import AppendEntries, Heartbeat, PeerMessage
-from kvorum.raft.state.progress import REPLICATE
-from kvorum.raft.state.quorum import majority
-from kvorum.raft.state.record import LEADER, Raft
+from ...messages.peer import AppendEntries, Heartbeat, PeerMessage
+from ..state.progress import REPLICATE
+from ..state.quorum import majority
+from ..state.record import LEADER, Raft
 
 NONE: frozenset[int] = frozenset()
 

@@ -7,8 +7,8 @@ write at a time, its messages only when it is durable, a snapshot's state before
 from collections.abc import Callable
 from typing import Any, NamedTuple
 
-from kvorum.messages.hello import node_of
-from kvorum.messages.local import (
+from ...messages.hello import node_of
+from ...messages.local import (
     Applied,
     AskMarks,
     AskRead,
@@ -36,7 +36,7 @@ from kvorum.messages.local import (
     WriteLog,
     Written,
 )
-from kvorum.messages.peer import (
+from ...messages.peer import (
     NOBODY,
     AskStateHash,
     KnownLevel,
@@ -45,23 +45,14 @@ from kvorum.messages.peer import (
     ServerMessage,
     StateHash,
 )
-from kvorum.raft import core, transfer
-from kvorum.raft.driver.addresses import Addresses
-from kvorum.raft.driver.counters import RaftCounters
-from kvorum.raft.driver.delayed_sends import DelayedSends
-from kvorum.raft.driver.idle import idle_ticks
-from kvorum.raft.driver.joining import admit, dismiss
-from kvorum.raft.driver.senders import Senders
-from kvorum.raft.state.record import (
-    LEADER,
-    Because,
-    Cause,
-    ProposedAt,
-    Raft,
-    Ready,
-    Role,
-    Write,
-)
+from .. import core, transfer
+from ..state.record import LEADER, Because, Cause, ProposedAt, Raft, Ready, Role, Write
+from .addresses import Addresses
+from .counters import RaftCounters
+from .delayed_sends import DelayedSends
+from .idle import idle_ticks
+from .joining import admit, dismiss
+from .senders import Senders
 
 FULL_TRAILING_BYTES = 262_144
 """What a full disk keeps of the flushed log. This node may lead next, and a follower that lacks a

@@ -9,9 +9,9 @@ where the last one stopped.
 
 from collections.abc import Collection
 
-from kvorum.messages.hello import node_of
-from kvorum.raft.core import Action, Change, propose_membership
-from kvorum.raft.state.record import Raft
+from ...messages.hello import node_of
+from ..core import Action, Change, propose_membership
+from ..state.record import Raft
 
 
 def dismiss(raft: Raft, removed: Collection[int]) -> None:

@@ -10,7 +10,7 @@ from bisect import bisect_right
 from collections.abc import Sequence
 from operator import attrgetter
 
-from kvorum.messages.peer import Entry
+from ...messages.peer import Entry
 
 ENTRY_OVERHEAD_BYTES = 16
 """Counted for each entry beside its payload; else empty entries would pass every limit in bytes."""

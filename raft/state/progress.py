@@ -9,7 +9,7 @@ from collections import deque
 from dataclasses import dataclass, field
 from enum import Enum
 
-from kvorum.messages.peer import Snapshot
+from ...messages.peer import Snapshot
 
 PATIENCE_MAX = 16
 """Chunks are sent again after at most this many times snapshot_retry_ticks without an answer."""

@@ -10,8 +10,8 @@ from dataclasses import dataclass, field
 from enum import Enum
 from typing import NamedTuple, Protocol
 
-from kvorum.messages.codec import FRAME_BYTES_MAX
-from kvorum.messages.peer import (
+from ...messages.codec import FRAME_BYTES_MAX
+from ...messages.peer import (
     NOBODY,
     Entry,
     HardState,
@@ -20,8 +20,8 @@ from kvorum.messages.peer import (
     Message,
     Snapshot,
 )
-from kvorum.raft.state.log import Log
-from kvorum.raft.state.progress import Progress
+from .log import Log
+from .progress import Progress
 
 
 class Randomness(Protocol):

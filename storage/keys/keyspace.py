@@ -12,7 +12,7 @@ from itertools import chain, groupby, islice
 from operator import itemgetter
 from typing import NamedTuple
 
-from kvorum.messages.history import (
+from ...messages.history import (
     LATEST,
     KeyHistory,
     Record,
@@ -23,9 +23,9 @@ from kvorum.messages.history import (
     decode_record,
     length_of,
 )
-from kvorum.storage.keys.gaps import GAP_KEYS_MIN, Gaps
-from kvorum.storage.keys.memtable import Memtable
-from kvorum.storage.keys.rows import (
+from .gaps import GAP_KEYS_MIN, Gaps
+from .memtable import Memtable
+from .rows import (
     BEHIND_RECORDS,
     BLOCK_BYTES,
     CRC_BYTES,

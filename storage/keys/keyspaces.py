@@ -3,9 +3,9 @@
 from collections.abc import Callable, Iterator, Sequence
 from typing import NamedTuple
 
-from kvorum.storage.keys.keyspace import Keyspace
-from kvorum.storage.keys.memtable import CHANGE_OVERHEAD_BYTES, Memtable
-from kvorum.storage.keys.rows import Row, Rows
+from .keyspace import Keyspace
+from .memtable import CHANGE_OVERHEAD_BYTES, Memtable
+from .rows import Row, Rows
 
 
 class NoRows:

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator
 from itertools import groupby, islice
 from operator import itemgetter
 
-from kvorum.messages.history import Change, Record, Transition, What, bytes_of, changed
+from ...messages.history import Change, Record, Transition, What, bytes_of, changed
 
 CHANGE_OVERHEAD_BYTES = 160
 """Each change counts this many bytes beside its key and value; empty values must not be free."""

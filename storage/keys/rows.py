@@ -15,7 +15,7 @@ from operator import itemgetter
 from typing import NamedTuple, Protocol
 from zlib import crc32
 
-from kvorum.messages.history import (
+from ...messages.history import (
     ChangedKeys,
     KeyHistory,
     RecordDamaged,
@@ -28,7 +28,7 @@ from kvorum.messages.history import (
     encode_histories,
     encode_record,
 )
-from kvorum.storage.keys.memtable import Memtable
+from .memtable import Memtable
 
 RECORD, BEHIND_RECORDS = b"k", b"l"
 HISTORY, BEHIND_HISTORY = b"h", b"i"

@@ -3,13 +3,13 @@
 from collections.abc import Callable
 from itertools import count
 
-from kvorum.messages.peer import Membership
-from kvorum.raft import core
-from kvorum.raft.core import Action, Change
-from kvorum.raft.state.record import ProposedAt, Refusal
-from kvorum.verify.core.cluster import SimulatedCluster
-from kvorum.verify.core.server import SimulatedServer
-from kvorum.verify.swarm import units_until
+from ...messages.peer import Membership
+from ...raft import core
+from ...raft.core import Action, Change
+from ...raft.state.record import ProposedAt, Refusal
+from ..swarm import units_until
+from .cluster import SimulatedCluster
+from .server import SimulatedServer
 
 
 class Clients:

@@ -1,14 +1,14 @@
 """All servers of one world: running, crashed, not yet members, and shut down for good."""
 
-from kvorum.messages.peer import Membership, Message, Snapshot
-from kvorum.raft import core
-from kvorum.verify.core.disk import SimulatedDisk
-from kvorum.verify.core.server import SimulatedServer
-from kvorum.verify.laws.core import Laws
-from kvorum.verify.network import Network
-from kvorum.verify.swarm import SERVERS_MAX, calmed, units_until
-from kvorum.verify.timeline import Timeline
-from kvorum.verify.transcript import TICK
+from ...messages.peer import Membership, Message, Snapshot
+from ...raft import core
+from ..laws.core import Laws
+from ..network import Network
+from ..swarm import SERVERS_MAX, calmed, units_until
+from ..timeline import Timeline
+from ..transcript import TICK
+from .disk import SimulatedDisk
+from .server import SimulatedServer
 
 
 class SimulatedCluster:

@@ -4,9 +4,9 @@ Log and state are two LMDB environments, so a snapshot is installed in two trans
 state, then the log.
 """
 
-from kvorum.messages.peer import NOBODY, Entry, HardState, Snapshot
-from kvorum.raft.state.record import Saved, Write
-from kvorum.verify.core.machine import SimulatedState
+from ...messages.peer import NOBODY, Entry, HardState, Snapshot
+from ...raft.state.record import Saved, Write
+from .machine import SimulatedState
 
 
 class SimulatedDisk:

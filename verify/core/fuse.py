@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from kvorum.raft.state.record import CommittedEntries, Ready, Write
+from ...raft.state.record import CommittedEntries, Ready, Write
 
 
 def count_of(duties: Ready) -> int:

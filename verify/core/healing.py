@@ -2,13 +2,13 @@
 
 from collections.abc import Callable
 
-from kvorum.messages.peer import NOBODY
-from kvorum.raft import core
-from kvorum.raft.state.record import Role
-from kvorum.verify.core.clients import Clients
-from kvorum.verify.core.cluster import SimulatedCluster
-from kvorum.verify.core.server import SimulatedServer
-from kvorum.verify.transcript import TICK
+from ...messages.peer import NOBODY
+from ...raft import core
+from ...raft.state.record import Role
+from ..transcript import TICK
+from .clients import Clients
+from .cluster import SimulatedCluster
+from .server import SimulatedServer
 
 
 class Healing:

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from typing import NamedTuple
 from zlib import crc32
 
-from kvorum.messages.peer import Entry
+from ...messages.peer import Entry
 
 DIGEST_MAX = 2**64
 

@@ -2,12 +2,12 @@
 
 from collections.abc import Callable
 
-from kvorum.raft import core
-from kvorum.verify.core.cluster import SimulatedCluster
-from kvorum.verify.core.server import SimulatedServer
-from kvorum.verify.network import Link
-from kvorum.verify.swarm import units_until
-from kvorum.verify.transcript import TICK
+from ...raft import core
+from ..network import Link
+from ..swarm import units_until
+from ..transcript import TICK
+from .cluster import SimulatedCluster
+from .server import SimulatedServer
 
 
 class Nemesis:

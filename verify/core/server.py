@@ -9,21 +9,21 @@ from functools import partial
 from random import Random
 from typing import Any, Concatenate, NamedTuple, ParamSpec, TypeVar
 
-from kvorum.messages.peer import InstallSnapshot, Message
-from kvorum.raft import core
-from kvorum.raft.driver.idle import idle_ticks
-from kvorum.raft.reads import has_lease
-from kvorum.raft.state.record import CommittedEntries, Raft, Ready, Role, Write
-from kvorum.verify.core import fuse
-from kvorum.verify.core.disk import SimulatedDisk
-from kvorum.verify.core.machine import SimulatedState
-from kvorum.verify.core.service import Service
-from kvorum.verify.core.snapshots import Arrived, ReceivedSnapshot, SentSnapshots
-from kvorum.verify.core.writer import SimulatedWriter
-from kvorum.verify.laws.core import Laws, pending_effects
-from kvorum.verify.network import Network
-from kvorum.verify.timeline import Timeline
-from kvorum.verify.transcript import describe
+from ...messages.peer import InstallSnapshot, Message
+from ...raft import core
+from ...raft.driver.idle import idle_ticks
+from ...raft.reads import has_lease
+from ...raft.state.record import CommittedEntries, Raft, Ready, Role, Write
+from ..laws.core import Laws, pending_effects
+from ..network import Network
+from ..timeline import Timeline
+from ..transcript import describe
+from . import fuse
+from .disk import SimulatedDisk
+from .machine import SimulatedState
+from .service import Service
+from .snapshots import Arrived, ReceivedSnapshot, SentSnapshots
+from .writer import SimulatedWriter
 
 P = ParamSpec("P")
 Answer = TypeVar("Answer")

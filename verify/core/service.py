@@ -2,10 +2,10 @@
 
 from collections import deque
 
-from kvorum.raft.state.record import CommittedEntries
-from kvorum.verify.core.machine import SimulatedState, apply
-from kvorum.verify.laws.core import Laws
-from kvorum.verify.timeline import Timeline
+from ...raft.state.record import CommittedEntries
+from ..laws.core import Laws
+from ..timeline import Timeline
+from .machine import SimulatedState, apply
 
 
 class Service:

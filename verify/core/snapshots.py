@@ -2,8 +2,8 @@
 
 from typing import NamedTuple
 
-from kvorum.messages.peer import InstallSnapshot
-from kvorum.verify.core.machine import SimulatedState, as_bytes, from_bytes
+from ...messages.peer import InstallSnapshot
+from .machine import SimulatedState, as_bytes, from_bytes
 
 PINNED_MAX = 4
 """At this bound the oldest snapshot is dropped; a follower that still needs it gets a newer one."""

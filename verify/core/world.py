@@ -3,13 +3,13 @@
 from collections import Counter
 from random import Random
 
-from kvorum.verify.core.clients import Clients
-from kvorum.verify.core.cluster import SimulatedCluster
-from kvorum.verify.core.healing import Healing
-from kvorum.verify.core.nemesis import Nemesis
-from kvorum.verify.swarm import Swarm, draw
-from kvorum.verify.timeline import Timeline
-from kvorum.verify.transcript import TICK, Transcript
+from ..swarm import Swarm, draw
+from ..timeline import Timeline
+from ..transcript import TICK, Transcript
+from .clients import Clients
+from .cluster import SimulatedCluster
+from .healing import Healing
+from .nemesis import Nemesis
 
 
 class World:

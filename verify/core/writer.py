@@ -2,11 +2,11 @@
 
 from collections.abc import Callable
 
-from kvorum.raft.state.record import Write
-from kvorum.verify.core.disk import SimulatedDisk
-from kvorum.verify.core.machine import SimulatedState
-from kvorum.verify.laws.core import Laws
-from kvorum.verify.timeline import Timeline
+from ...raft.state.record import Write
+from ..laws.core import Laws
+from ..timeline import Timeline
+from .disk import SimulatedDisk
+from .machine import SimulatedState
 
 
 class SimulatedWriter:

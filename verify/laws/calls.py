@@ -10,17 +10,17 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Any
 
-from kvorum.kv.client.outcomes import Failed, Ok, Outcome, Unknown
-from kvorum.kv.commands import CHANGES, IN_SPACE, encode
-from kvorum.kv.commands.definition import READ, Key, Value
-from kvorum.kv.commands.delete import Delete
-from kvorum.kv.commands.get import Get
-from kvorum.kv.commands.increment import Increment
-from kvorum.kv.commands.put import Append, Put
-from kvorum.messages.client import Operation, Reason, Result, Writes, Wrote
-from kvorum.verify.laws import linearizable
-from kvorum.verify.laws.linearizable import NEVER, Verdict
-from kvorum.verify.laws.model import Model, State
+from ...kv.client.outcomes import Failed, Ok, Outcome, Unknown
+from ...kv.commands import CHANGES, IN_SPACE, encode
+from ...kv.commands.definition import READ, Key, Value
+from ...kv.commands.delete import Delete
+from ...kv.commands.get import Get
+from ...kv.commands.increment import Increment
+from ...kv.commands.put import Append, Put
+from ...messages.client import Operation, Reason, Result, Writes, Wrote
+from . import linearizable
+from .linearizable import NEVER, Verdict
+from .model import Model, State
 
 STATES_MAX = 100_000
 """A search that has the log's order to begin with never needs as many, unless that one is wrong."""

@@ -9,9 +9,9 @@ from collections import Counter
 from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple
 
-from kvorum.messages.codec import ENTRY_BYTES_MAX, decode_membership
-from kvorum.messages.codec import TAGS as KINDS
-from kvorum.messages.peer import (
+from ...messages.codec import ENTRY_BYTES_MAX, decode_membership
+from ...messages.codec import TAGS as KINDS
+from ...messages.peer import (
     MEMBERSHIP,
     NOBODY,
     AppendEntries,
@@ -28,11 +28,11 @@ from kvorum.messages.peer import (
     RequestVoteReply,
     TimeoutNow,
 )
-from kvorum.raft.state.quorum import majority
-from kvorum.raft.state.record import CommittedEntries, Raft, Role, Write
-from kvorum.verify.core.disk import SimulatedDisk
-from kvorum.verify.core.machine import SimulatedState
-from kvorum.verify.laws.history import History
+from ...raft.state.quorum import majority
+from ...raft.state.record import CommittedEntries, Raft, Role, Write
+from ..core.disk import SimulatedDisk
+from ..core.machine import SimulatedState
+from .history import History
 
 
 class Seen:

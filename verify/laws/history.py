@@ -3,9 +3,9 @@
 from bisect import bisect_left
 from collections import Counter
 
-from kvorum.messages.codec import decode_membership
-from kvorum.messages.peer import COMMAND, MEMBERSHIP, Entry, Membership, Snapshot
-from kvorum.verify.core.machine import digest_after
+from ...messages.codec import decode_membership
+from ...messages.peer import COMMAND, MEMBERSHIP, Entry, Membership, Snapshot
+from ..core.machine import digest_after
 
 
 class History:

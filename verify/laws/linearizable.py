@@ -15,10 +15,10 @@ from collections.abc import Iterable, Sequence
 from enum import Enum
 from typing import Any, NamedTuple
 
-from kvorum.kv.client.draft import OneKey
-from kvorum.kv.commands import READS
-from kvorum.kv.commands.definition import Rejected
-from kvorum.kv.commands.increment import Increment
+from ...kv.client.draft import OneKey
+from ...kv.commands import READS
+from ...kv.commands.definition import Rejected
+from ...kv.commands.increment import Increment
 
 NEVER = float("inf")
 """The return time of an operation that was never answered."""

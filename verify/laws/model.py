@@ -5,15 +5,15 @@ from contextlib import contextmanager
 from itertools import pairwise
 from typing import Any
 
-from kvorum.kv.commands import LEVEL, OPERATIONS
-from kvorum.kv.commands.admin.compact import REVISION_MAX
-from kvorum.kv.commands.definition import PAST_STEPS, STEP_BYTES, Rejected, make, steps_of
-from kvorum.kv.commands.transaction import count_steps
-from kvorum.kv.state.leases import CLEANING_MS, ENDED_KEYS_MAX, KEYS_MAX, LEASES_MAX
-from kvorum.kv.state.past import CHANGES_A_STEP, CHANGES_MAX, COUNTED_LEVEL
-from kvorum.messages.client import Operation, Reason, Result
-from kvorum.messages.history import Record, Transition
-from kvorum.messages.meta import HOME, SPACES_MAX, MemberAddress, Members, Space
+from ...kv.commands import LEVEL, OPERATIONS
+from ...kv.commands.admin.compact import REVISION_MAX
+from ...kv.commands.definition import PAST_STEPS, STEP_BYTES, Rejected, make, steps_of
+from ...kv.commands.transaction import count_steps
+from ...kv.state.leases import CLEANING_MS, ENDED_KEYS_MAX, KEYS_MAX, LEASES_MAX
+from ...kv.state.past import CHANGES_A_STEP, CHANGES_MAX, COUNTED_LEVEL
+from ...messages.client import Operation, Reason, Result
+from ...messages.history import Record, Transition
+from ...messages.meta import HOME, SPACES_MAX, MemberAddress, Members, Space
 
 State = dict[bytes, Record]
 

@@ -8,12 +8,12 @@ a driver could break is looked at again.
 from collections import Counter
 from collections.abc import Sequence
 
-from kvorum.kv.state.machine import Answer, Machine
-from kvorum.kv.state.sessions import Session
-from kvorum.kv.state.stores import Stores
-from kvorum.messages.client import Operation, Reason, Result
-from kvorum.messages.codec import decode_membership
-from kvorum.messages.peer import (
+from ...kv.state.machine import Answer, Machine
+from ...kv.state.sessions import Session
+from ...kv.state.stores import Stores
+from ...messages.client import Operation, Reason, Result
+from ...messages.codec import decode_membership
+from ...messages.peer import (
     MEMBERSHIP,
     NOOP,
     AppendEntriesReply,
@@ -28,9 +28,9 @@ from kvorum.messages.peer import (
     ServerMessage,
     Snapshot,
 )
-from kvorum.verify.laws.calls import ClientCalls
-from kvorum.verify.nodes.log import LogDisk
-from kvorum.verify.nodes.store import digest
+from ..nodes.log import LogDisk
+from ..nodes.store import digest
+from .calls import ClientCalls
 
 
 class NodeLaws:

@@ -8,7 +8,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from itertools import pairwise
 
-from kvorum.kv.commands.watch import Event
+from ...kv.commands.watch import Event
 
 
 @dataclass

@@ -10,16 +10,16 @@ from math import ceil
 from random import Random
 from typing import Any, get_type_hints
 
-from kvorum.kv.client.op import previous
-from kvorum.kv.client.outcomes import NEVER, REJECTED, Ok, Outcome, Settled
-from kvorum.kv.client.read_calls import ReadCall
-from kvorum.kv.client.router import Router
-from kvorum.kv.commands import OPERATIONS, READS, WRITES
-from kvorum.kv.commands import encode as encode_operation
-from kvorum.kv.commands.admin.compact import Compact
-from kvorum.kv.commands.admin.members import Lead, RemoveMember, SetLearner, SetMember
-from kvorum.kv.commands.admin.spaces import InSpace
-from kvorum.kv.commands.definition import (
+from ...kv.client.op import previous
+from ...kv.client.outcomes import NEVER, REJECTED, Ok, Outcome, Settled
+from ...kv.client.read_calls import ReadCall
+from ...kv.client.router import Router
+from ...kv.commands import OPERATIONS, READS, WRITES
+from ...kv.commands import encode as encode_operation
+from ...kv.commands.admin.compact import Compact
+from ...kv.commands.admin.members import Lead, RemoveMember, SetLearner, SetMember
+from ...kv.commands.admin.spaces import InSpace
+from ...kv.commands.definition import (
     Amount,
     Bound,
     Command,
@@ -32,21 +32,14 @@ from kvorum.kv.commands.definition import (
     make,
     of_one_key,
 )
-from kvorum.kv.commands.delete import Delete
-from kvorum.kv.commands.increment import Increment
-from kvorum.kv.commands.leases import ListLeases, TimeToLive
-from kvorum.kv.commands.put import Append, Put
-from kvorum.kv.commands.transaction import (
-    MODIFIED,
-    UNCHANGED,
-    VALUE,
-    VERSION,
-    Compare,
-    Transaction,
-)
-from kvorum.kv.commands.watch import Changes
-from kvorum.kv.state.sessions import SESSION_IDLE_MS
-from kvorum.messages.client import (
+from ...kv.commands.delete import Delete
+from ...kv.commands.increment import Increment
+from ...kv.commands.leases import ListLeases, TimeToLive
+from ...kv.commands.put import Append, Put
+from ...kv.commands.transaction import MODIFIED, UNCHANGED, VALUE, VERSION, Compare, Transaction
+from ...kv.commands.watch import Changes
+from ...kv.state.sessions import SESSION_IDLE_MS
+from ...messages.client import (
     LEASE,
     LINEARIZABLE,
     STALE,
@@ -59,10 +52,10 @@ from kvorum.messages.client import (
     Writes,
     Wrote,
 )
-from kvorum.messages.client_codec import decode_reply, encode
-from kvorum.verify.laws.calls import ClientCall, ClientCalls
-from kvorum.verify.nodes.node import SharedParts, endpoints
-from kvorum.verify.swarm import units_until
+from ...messages.client_codec import decode_reply, encode
+from ..laws.calls import ClientCall, ClientCalls
+from ..swarm import units_until
+from .node import SharedParts, endpoints
 
 UNITS_PER_S = 100_000
 

@@ -5,8 +5,8 @@ A frame to a node that is down is lost, and the clerk may notice.
 
 from typing import Protocol
 
-from kvorum.verify.nodes.swarm import NodePlan
-from kvorum.verify.timeline import Timeline
+from ..timeline import Timeline
+from .swarm import NodePlan
 
 ClerkLink = tuple[int, int]
 """A clerk and a node; a cut stops both directions."""

@@ -2,22 +2,22 @@
 
 from collections.abc import Callable
 
-from kvorum.kv.commands import encode as encode_operation
-from kvorum.kv.commands.definition import Key
-from kvorum.kv.commands.get import Get
-from kvorum.kv.commands.put import Put
-from kvorum.kv.state.machine import FIRST_LEVEL
-from kvorum.messages.client import LINEARIZABLE, Reads, Values
-from kvorum.messages.client_codec import decode_reply, encode
-from kvorum.messages.meta import HOME
-from kvorum.storage.keys.rows import RECORD
-from kvorum.verify.laws.calls import ClientCall
-from kvorum.verify.members import Operator
-from kvorum.verify.nodes.clerks import SimulatedClerks, is_done
-from kvorum.verify.nodes.node import SimulatedNode
-from kvorum.verify.nodes.nodes import Nodes
-from kvorum.verify.transcript import TICK
-from kvorum.verify.watchers import SimulatedWatcher
+from ...kv.commands import encode as encode_operation
+from ...kv.commands.definition import Key
+from ...kv.commands.get import Get
+from ...kv.commands.put import Put
+from ...kv.state.machine import FIRST_LEVEL
+from ...messages.client import LINEARIZABLE, Reads, Values
+from ...messages.client_codec import decode_reply, encode
+from ...messages.meta import HOME
+from ...storage.keys.rows import RECORD
+from ..laws.calls import ClientCall
+from ..members import Operator
+from ..transcript import TICK
+from ..watchers import SimulatedWatcher
+from .clerks import SimulatedClerks, is_done
+from .node import SimulatedNode
+from .nodes import Nodes
 
 TICKS_MAX = 4_000
 """40 s: a clerk doubles its wait after each refusal, so it may take long to ask again."""

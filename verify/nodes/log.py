@@ -1,8 +1,8 @@
 """A node's simulated log: what a crash keeps of hard state and entries, as storage/log.py does."""
 
-from kvorum.messages.local import WriteLog
-from kvorum.messages.peer import COMMAND, NOBODY, Entry, HardState, Snapshot
-from kvorum.storage.log import Loaded
+from ...messages.local import WriteLog
+from ...messages.peer import COMMAND, NOBODY, Entry, HardState, Snapshot
+from ...storage.log import Loaded
 
 
 class LogDisk:

@@ -3,15 +3,15 @@
 from copy import deepcopy
 from typing import cast
 
-from kvorum.messages.client import AskStatus
-from kvorum.messages.client_codec import encode
-from kvorum.verify.core.cluster import SimulatedCluster
-from kvorum.verify.core.nemesis import Nemesis
-from kvorum.verify.core.server import SimulatedServer
-from kvorum.verify.members import Operator
-from kvorum.verify.nodes.clerks import SimulatedClerk, SimulatedClerks
-from kvorum.verify.nodes.nodes import Nodes
-from kvorum.verify.nodes.writers import NodeDisk
+from ...messages.client import AskStatus
+from ...messages.client_codec import encode
+from ..core.cluster import SimulatedCluster
+from ..core.nemesis import Nemesis
+from ..core.server import SimulatedServer
+from ..members import Operator
+from .clerks import SimulatedClerk, SimulatedClerks
+from .nodes import Nodes
+from .writers import NodeDisk
 
 
 class NodeNemesis(Nemesis):

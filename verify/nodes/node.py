@@ -9,34 +9,34 @@ from functools import partial
 from random import Random
 from typing import Any, NamedTuple, cast
 
-from kvorum.kv.server.about import About, Limits
-from kvorum.kv.server.flush_control import FlushAt, FlushControl, load_machine
-from kvorum.kv.server.hash_check import HashCheck, StateDiffers
-from kvorum.kv.server.server import OPERATION_OVERHEAD_BYTES, PARKED_MAX, Server
-from kvorum.messages import local_codec
-from kvorum.messages.client import ClientReply, Values, Writes
-from kvorum.messages.client_codec import decode_request, encode
-from kvorum.messages.codec import CodecError
-from kvorum.messages.envelope import opened, seal, unseal
-from kvorum.messages.hello import birth_of, node_of, server_of
-from kvorum.messages.local import Handover, RoleIs
-from kvorum.messages.peer import PeerMessage, PreVote, PreVoteReply, RequestVote, RequestVoteReply
-from kvorum.raft import core
-from kvorum.raft.driver.driver import Driver
-from kvorum.raft.replication import LogIsOlder
-from kvorum.raft.state.record import Role, Saved
-from kvorum.storage.boot import load_saved
-from kvorum.storage.log import LogStore
-from kvorum.storage.state import StateStore
-from kvorum.verify.laws.nodes import NodeLaws, Witnessed
-from kvorum.verify.network import Network
-from kvorum.verify.nodes.client_network import ClientNetwork
-from kvorum.verify.nodes.process import Handler, Process, SimulatedActor
-from kvorum.verify.nodes.store import SimulatedStore
-from kvorum.verify.nodes.swarm import NodePlan
-from kvorum.verify.nodes.writers import LogWriter, NodeDisk, StateWriter
-from kvorum.verify.timeline import Timeline
-from kvorum.verify.transcript import TICK
+from ...kv.server.about import About, Limits
+from ...kv.server.flush_control import FlushAt, FlushControl, load_machine
+from ...kv.server.hash_check import HashCheck, StateDiffers
+from ...kv.server.server import OPERATION_OVERHEAD_BYTES, PARKED_MAX, Server
+from ...messages import local_codec
+from ...messages.client import ClientReply, Values, Writes
+from ...messages.client_codec import decode_request, encode
+from ...messages.codec import CodecError
+from ...messages.envelope import opened, seal, unseal
+from ...messages.hello import birth_of, node_of, server_of
+from ...messages.local import Handover, RoleIs
+from ...messages.peer import PeerMessage, PreVote, PreVoteReply, RequestVote, RequestVoteReply
+from ...raft import core
+from ...raft.driver.driver import Driver
+from ...raft.replication import LogIsOlder
+from ...raft.state.record import Role, Saved
+from ...storage.boot import load_saved
+from ...storage.log import LogStore
+from ...storage.state import StateStore
+from ..laws.nodes import NodeLaws, Witnessed
+from ..network import Network
+from ..timeline import Timeline
+from ..transcript import TICK
+from .client_network import ClientNetwork
+from .process import Handler, Process, SimulatedActor
+from .store import SimulatedStore
+from .swarm import NodePlan
+from .writers import LogWriter, NodeDisk, StateWriter
 
 CLUSTER = "simulated"
 KEY_BYTES_MAX, VALUE_BYTES_MAX = 100, 100_000

@@ -2,20 +2,20 @@
 
 from collections import Counter
 
-from kvorum.kv.state.machine import FIRST_LEVEL
-from kvorum.messages.hello import PeerHello, node_of
-from kvorum.messages.peer import PeerMessage
-from kvorum.verify.founding import ASK_TICKS, WaitingNodes, new_life
-from kvorum.verify.laws.calls import ClientCalls
-from kvorum.verify.laws.nodes import NodeLaws
-from kvorum.verify.network import Network
-from kvorum.verify.nodes.client_network import ClientNetwork
-from kvorum.verify.nodes.node import SharedParts, SimulatedNode
-from kvorum.verify.nodes.swarm import NodePlan, calmed_plan
-from kvorum.verify.nodes.writers import NodeDisk
-from kvorum.verify.swarm import calmed, units_until
-from kvorum.verify.timeline import Timeline
-from kvorum.verify.transcript import TICK
+from ...kv.state.machine import FIRST_LEVEL
+from ...messages.hello import PeerHello, node_of
+from ...messages.peer import PeerMessage
+from ..founding import ASK_TICKS, WaitingNodes, new_life
+from ..laws.calls import ClientCalls
+from ..laws.nodes import NodeLaws
+from ..network import Network
+from ..swarm import calmed, units_until
+from ..timeline import Timeline
+from ..transcript import TICK
+from .client_network import ClientNetwork
+from .node import SharedParts, SimulatedNode
+from .swarm import NodePlan, calmed_plan
+from .writers import NodeDisk
 
 
 class Nodes:

@@ -8,7 +8,7 @@ meanwhile happens when it resumes.
 from collections.abc import Callable
 from typing import Any
 
-from kvorum.verify.timeline import Timeline
+from ..timeline import Timeline
 
 Handler = Callable[[Any], None]
 

@@ -10,12 +10,12 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 from zlib import crc32
 
-from kvorum.messages.history import Record, decode_record, encode_record
-from kvorum.messages.meta import HOME
-from kvorum.messages.peer import InstallSnapshot, Membership, Snapshot
-from kvorum.storage.keys.keyspaces import Keyspaces
-from kvorum.storage.keys.rows import RECORD, Row, flushed, forgotten, order_rows
-from kvorum.storage.state import Frozen
+from ...messages.history import Record, decode_record, encode_record
+from ...messages.meta import HOME
+from ...messages.peer import InstallSnapshot, Membership, Snapshot
+from ...storage.keys.keyspaces import Keyspaces
+from ...storage.keys.rows import RECORD, Row, flushed, forgotten, order_rows
+from ...storage.state import Frozen
 
 PART_KEYS = 2
 """Of a flush at a time; real ones take a thousand."""

@@ -3,8 +3,8 @@
 from random import Random
 from typing import NamedTuple
 
-from kvorum.kv.state.sessions import SESSION_IDLE_MS
-from kvorum.verify.swarm import STRIKES, Swarm, draw, units_until
+from ...kv.state.sessions import SESSION_IDLE_MS
+from ..swarm import STRIKES, Swarm, draw, units_until
 
 __all__ = ["NODE_STRIKES", "NodePlan", "calmed_plan", "draw_nodes", "units_until"]
 

@@ -3,16 +3,16 @@
 from collections import Counter
 from random import Random
 
-from kvorum.verify.core.world import settling
-from kvorum.verify.members import Operator
-from kvorum.verify.nodes.clerks import SimulatedClerks
-from kvorum.verify.nodes.healing import NodeHealing
-from kvorum.verify.nodes.nemesis import NodeNemesis
-from kvorum.verify.nodes.nodes import Nodes
-from kvorum.verify.nodes.swarm import draw_nodes
-from kvorum.verify.timeline import Timeline
-from kvorum.verify.transcript import TICK, Transcript
-from kvorum.verify.watchers import SimulatedWatcher
+from ..core.world import settling
+from ..members import Operator
+from ..timeline import Timeline
+from ..transcript import TICK, Transcript
+from ..watchers import SimulatedWatcher
+from .clerks import SimulatedClerks
+from .healing import NodeHealing
+from .nemesis import NodeNemesis
+from .nodes import Nodes
+from .swarm import draw_nodes
 
 FOUNDING_TICKS_MAX = 300
 """The usual time of faults starts when the founding has ended, or after this many ticks."""

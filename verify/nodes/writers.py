@@ -8,8 +8,8 @@ from collections import deque
 from collections.abc import Callable
 from typing import Any, NamedTuple
 
-from kvorum.messages.hello import Life
-from kvorum.messages.local import (
+from ...messages.hello import Life
+from ...messages.local import (
     ChunkRead,
     DiskSpace,
     FlushState,
@@ -25,10 +25,10 @@ from kvorum.messages.local import (
     WriteLog,
     Written,
 )
-from kvorum.messages.peer import HardState, Membership, Snapshot
-from kvorum.verify.nodes.log import LogDisk, needs_space
-from kvorum.verify.nodes.process import Process
-from kvorum.verify.nodes.store import SimulatedStore, Staging, StateDisk, as_bytes
+from ...messages.peer import HardState, Membership, Snapshot
+from .log import LogDisk, needs_space
+from .process import Process
+from .store import SimulatedStore, Staging, StateDisk, as_bytes
 
 Answer = Callable[[Any], None]
 

@@ -19,17 +19,11 @@ from pathlib import Path
 from random import Random
 from typing import NamedTuple
 
-from kvorum.actors.config import nodes_at
-from kvorum.launch.throwaway import Cluster, is_free
-from kvorum.verify.real.hostile_bytes import (
-    ZMTP_READY,
-    browsers,
-    clerks,
-    etcd_clients,
-    handshakes,
-)
-from kvorum.verify.real.turnover import TurnoverLoad
-from kvorum.verify.real.witness import Witness
+from ...actors.config import nodes_at
+from ...launch.throwaway import Cluster, is_free
+from .hostile_bytes import ZMTP_READY, browsers, clerks, etcd_clients, handshakes
+from .turnover import TurnoverLoad
+from .witness import Witness
 
 NODES = 3
 CLERKS = 2

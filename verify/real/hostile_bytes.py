@@ -8,19 +8,12 @@ from collections.abc import Callable, Iterator
 from random import Random
 from typing import Any, get_args, get_type_hints
 
-from kvorum.kv.commands import OPERATIONS
-from kvorum.kv.commands.admin.members import Lead, RemoveMember
-from kvorum.kv.commands.definition import READ, Amount, Bound, Key, Name, Parts, Value
-from kvorum.messages.client import (
-    ClientReply,
-    ClientRequest,
-    Login,
-    OpenSession,
-    Operation,
-    Writes,
-)
-from kvorum.messages.client_codec import TAGS, encode
-from kvorum.messages.codec import INTEGER_MAX
+from ...kv.commands import OPERATIONS
+from ...kv.commands.admin.members import Lead, RemoveMember
+from ...kv.commands.definition import READ, Amount, Bound, Key, Name, Parts, Value
+from ...messages.client import ClientReply, ClientRequest, Login, OpenSession, Operation, Writes
+from ...messages.client_codec import TAGS, encode
+from ...messages.codec import INTEGER_MAX
 
 NUMBERS = (0, 1, 2, 3, 7, 255, 2**31, 2**32, 2**62, 2**63 - 1, 2**63, 2**64 - 1, -1, -(2**63))
 BYTES = (b"", b"\0", b"a", b"b/1", b"\xff" * 501, b"12", bytes(5000))

@@ -12,10 +12,10 @@ from collections.abc import Callable
 from statistics import median
 from typing import Any
 
-from kvorum.actors.clerk.clerk import Clerk
-from kvorum.kv.client import op
-from kvorum.kv.commands.definition import Request
-from kvorum.launch.throwaway import Cluster
+from ...actors.clerk.clerk import Clerk
+from ...kv.client import op
+from ...kv.commands.definition import Request
+from ...launch.throwaway import Cluster
 
 LONG_TTL_S, SHORT_TTL_S = 3_600, 10
 PHASE_S = 5.0

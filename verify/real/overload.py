@@ -15,11 +15,11 @@ import time
 from collections.abc import Callable
 from typing import NamedTuple
 
-from kvorum.actors.clerk.async_clerk import AsyncClerk
-from kvorum.actors.clerk.clerk import Clerk
-from kvorum.actors.clerk.errors import KvorumError
-from kvorum.launch.throwaway import Cluster
-from kvorum.verify.real.witness import Witness
+from ...actors.clerk.async_clerk import AsyncClerk
+from ...actors.clerk.clerk import Clerk
+from ...actors.clerk.errors import KvorumError
+from ...launch.throwaway import Cluster
+from .witness import Witness
 
 NODES = 3
 TIMES = 10

@@ -18,8 +18,8 @@ from itertools import pairwise
 from pathlib import Path
 from threading import Event, Thread
 
-from kvorum.actors.clerk.clerk import Clerk
-from kvorum.launch.throwaway import free_base_port
+from ...actors.clerk.clerk import Clerk
+from ...launch.throwaway import free_base_port
 
 LAUNCHER = Path(__file__).parents[2] / "launcher.py"
 

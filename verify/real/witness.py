@@ -3,8 +3,8 @@
 from contextlib import suppress
 from pathlib import Path
 
-from kvorum.actors.status import Answer, ask_all
-from kvorum.launch.throwaway import Cluster
+from ...actors.status import Answer, ask_all
+from ...launch.throwaway import Cluster
 
 GROWTH_BYTES_MAX = 512 << 20
 ANSWER_S = 5.0

@@ -4,7 +4,7 @@ import textwrap
 from collections.abc import Iterable
 from inspect import signature
 
-from kvorum.actors.clerk.shell.operations import OPERATIONS, RANGES
+from .operations import OPERATIONS, RANGES
 
 READ, CHANGE, MANY, CLUSTER = "read keys", "change keys", "many keys at once", "the cluster"
 

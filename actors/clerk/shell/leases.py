@@ -3,17 +3,11 @@
 import argparse
 import time
 
-from kvorum.actors.clerk.clerk import Clerk
-from kvorum.actors.clerk.shell.operations import (
-    FAILURES,
-    ShownResult,
-    add_arguments,
-    given_to,
-    show,
-)
-from kvorum.actors.clerk.shell.output import DONE, as_json, encode_json, say
-from kvorum.kv.client.kept_leases import RENEWALS
-from kvorum.kv.commands.leases import leases, time_to_live
+from ....kv.client.kept_leases import RENEWALS
+from ....kv.commands.leases import leases, time_to_live
+from ..clerk import Clerk
+from .operations import FAILURES, ShownResult, add_arguments, given_to, show
+from .output import DONE, as_json, encode_json, say
 
 
 def add_keep_alive(parser: argparse.ArgumentParser) -> None:

@@ -8,17 +8,17 @@ from inspect import Parameter, signature
 from types import NoneType
 from typing import Any, NamedTuple, SupportsIndex, get_args
 
-from kvorum.actors.clerk.arguments import LEVELS
-from kvorum.actors.clerk.clerk import Clerk
-from kvorum.actors.clerk.shell.etcdctl import (
-    FILTERS,
-    RANGED,
-    add_range,
-    choice_of,
-    make_optional,
-    translate,
-)
-from kvorum.actors.clerk.shell.output import (
+from ....kv.client.dialogues import Pages, count
+from ....kv.client.op import dated, previous, txn
+from ....kv.commands.definition import Request
+from ....kv.commands.get import Item
+from ....kv.commands.scan import COUNTED_KEYS, PAGE_KEYS, SORTS, Page, page, sort
+from ....messages.client import VALUE_BYTES_LIMIT
+from ..arguments import LEVELS
+from ..clerk import Clerk
+from ..verbs import VERBS, WriteVerb
+from .etcdctl import FILTERS, RANGED, add_range, choice_of, make_optional, translate
+from .output import (
     DONE,
     MISSING,
     NOT_APPLIED,
@@ -29,13 +29,6 @@ from kvorum.actors.clerk.shell.output import (
     say_bytes,
     say_columns,
 )
-from kvorum.actors.clerk.verbs import VERBS, WriteVerb
-from kvorum.kv.client.dialogues import Pages, count
-from kvorum.kv.client.op import dated, previous, txn
-from kvorum.kv.commands.definition import Request
-from kvorum.kv.commands.get import Item
-from kvorum.kv.commands.scan import COUNTED_KEYS, PAGE_KEYS, SORTS, Page, page, sort
-from kvorum.messages.client import VALUE_BYTES_LIMIT
 
 WORDS = {str, bytes, int, float, bool, NoneType, Any, SupportsIndex}
 """What a shell can hand over; operations that take anything else are for programs."""

@@ -7,10 +7,10 @@ import sys
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 
-from kvorum.actors.clerk.clerk import Clerk
-from kvorum.actors.clerk.errors import KvorumError
-from kvorum.actors.clerk.shell.operations import run_verb
-from kvorum.actors.clerk.shell.output import DONE, NOT_APPLIED, fail, say, sentence_of
+from ..clerk import Clerk
+from ..errors import KvorumError
+from .operations import run_verb
+from .output import DONE, NOT_APPLIED, fail, say, sentence_of
 
 COMPLETIONS = 100
 """So many keys are offered at most."""

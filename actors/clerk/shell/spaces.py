@@ -3,11 +3,11 @@
 import argparse
 import sys
 
-from kvorum.actors.clerk.clerk import Clerk
-from kvorum.actors.clerk.shell.operations import add_arguments, given_to
-from kvorum.actors.clerk.shell.output import DONE, encode_json, say, say_table
-from kvorum.kv.commands.admin.spaces import spaces
-from kvorum.messages.codec import INTEGER_MAX
+from ....kv.commands.admin.spaces import spaces
+from ....messages.codec import INTEGER_MAX
+from ..clerk import Clerk
+from .operations import add_arguments, given_to
+from .output import DONE, encode_json, say, say_table
 
 
 def add_spaces(parser: argparse.ArgumentParser) -> None:

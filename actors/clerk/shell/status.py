@@ -2,10 +2,10 @@
 
 import argparse
 
-from kvorum.actors.clerk.clerk import Clerk
-from kvorum.actors.clerk.shell.output import DONE, NOT_APPLIED, encode_json, say, say_table
-from kvorum.actors.status import facts, leadership
-from kvorum.messages.client import Status
+from ....messages.client import Status
+from ...status import facts, leadership
+from ..clerk import Clerk
+from .output import DONE, NOT_APPLIED, encode_json, say, say_table
 
 COUNTS = ("term", "commit", "applied", "pid")
 

@@ -19,16 +19,16 @@ from pathlib import Path
 from threading import Thread
 from typing import TYPE_CHECKING, BinaryIO, NamedTuple
 
-from kvorum.actors.clerk.clerk import Clerk
-from kvorum.actors.clerk.errors import KvorumError
-from kvorum.actors.clerk.shell.operations import add_arguments, given_to
-from kvorum.actors.clerk.shell.output import DONE, as_json, encode_json, fail, say
-from kvorum.actors.cluster_key import sync_directory
-from kvorum.kv.client.dialogues import Pages, count
-from kvorum.kv.commands.definition import key_of
-from kvorum.kv.commands.get import Item
-from kvorum.kv.commands.transaction import put_long
-from kvorum.messages.client import KEY_BYTES_LIMIT, VALUE_BYTES_LIMIT
+from ....kv.client.dialogues import Pages, count
+from ....kv.commands.definition import key_of
+from ....kv.commands.get import Item
+from ....kv.commands.transaction import put_long
+from ....messages.client import KEY_BYTES_LIMIT, VALUE_BYTES_LIMIT
+from ...cluster_key import sync_directory
+from ..clerk import Clerk
+from ..errors import KvorumError
+from .operations import add_arguments, given_to
+from .output import DONE, as_json, encode_json, fail, say
 
 if TYPE_CHECKING:
     from rich.progress import Progress

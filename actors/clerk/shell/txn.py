@@ -15,13 +15,9 @@ from operator import eq, gt, lt, ne
 from pathlib import Path
 from typing import Any, NamedTuple, TypeVar
 
-from kvorum.actors.clerk.clerk import Clerk
-from kvorum.actors.clerk.shell.etcdctl import translate
-from kvorum.actors.clerk.shell.operations import answer_of, perform, request_of, tell
-from kvorum.actors.clerk.shell.output import DONE, NOT_APPLIED, USAGE, encode_json, fail, say
-from kvorum.kv.commands.admin.spaces import in_space
-from kvorum.kv.commands.definition import PARTS_MAX, Request, key_of
-from kvorum.kv.commands.transaction import (
+from ....kv.commands.admin.spaces import in_space
+from ....kv.commands.definition import PARTS_MAX, Request, key_of
+from ....kv.commands.transaction import (
     CREATED,
     LEASE,
     MODIFIED,
@@ -31,6 +27,10 @@ from kvorum.kv.commands.transaction import (
     Compare,
     transaction,
 )
+from ..clerk import Clerk
+from .etcdctl import translate
+from .operations import answer_of, perform, request_of, tell
+from .output import DONE, NOT_APPLIED, USAGE, encode_json, fail, say
 
 T = TypeVar("T")
 

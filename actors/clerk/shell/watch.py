@@ -9,21 +9,12 @@ import sys
 from collections.abc import Iterator
 from typing import Any
 
-from kvorum.actors.clerk.clerk import Clerk
-from kvorum.actors.clerk.shell.operations import add_arguments, given_to
-from kvorum.actors.clerk.shell.output import (
-    DONE,
-    NOT_APPLIED,
-    as_json,
-    encode_json,
-    fail,
-    say,
-    say_bytes,
-    say_row,
-)
-from kvorum.actors.clerk.watches import Watch
-from kvorum.kv.client.watching import Watching
-from kvorum.kv.commands.watch import Event
+from ....kv.client.watching import Watching
+from ....kv.commands.watch import Event
+from ..clerk import Clerk
+from ..watches import Watch
+from .operations import add_arguments, given_to
+from .output import DONE, NOT_APPLIED, as_json, encode_json, fail, say, say_bytes, say_row
 
 READER_CHECK_S = 1.0
 """How often to look whether the reader of a pipe is still there, while nothing is written."""

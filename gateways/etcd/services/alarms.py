@@ -8,10 +8,10 @@ import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 
-from kvorum.actors.clerk.async_clerk import AsyncClerk
-from kvorum.actors.clerk.errors import KvorumError
-from kvorum.gateways.etcd.protobuf.etcdserverpb_pb2 import NOSPACE, AlarmMember, AlarmType
-from kvorum.gateways.etcd.services.errors import NO_SPACE, failed
+from ....actors.clerk.async_clerk import AsyncClerk
+from ....actors.clerk.errors import KvorumError
+from ..protobuf.etcdserverpb_pb2 import NOSPACE, AlarmMember, AlarmType
+from .errors import NO_SPACE, failed
 
 PREFIX = "etcd-alarm"
 

@@ -3,19 +3,19 @@
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
-from kvorum.actors.clerk.async_clerk import AsyncClerk
-from kvorum.actors.clerk.errors import NotAllowed
-from kvorum.gateways.etcd.calls import Context
-from kvorum.gateways.etcd.protobuf import etcdserverpb_pb2 as pb
-from kvorum.gateways.etcd.protobuf.authpb_pb2 import Permission as EtcdPermission
-from kvorum.gateways.etcd.services import errors
-from kvorum.gateways.etcd.services.callers import CallerClerk
-from kvorum.gateways.etcd.services.errors import Fault, failed
-from kvorum.gateways.etcd.services.kv.ranges import NO_END, bounds
-from kvorum.gateways.etcd.services.view import ClusterView
-from kvorum.messages.access import ADMIN, READ, WRITE, Permission
-from kvorum.messages.meta import HOME
-from kvorum.recipes.users import UserInfo, Users
+from ....actors.clerk.async_clerk import AsyncClerk
+from ....actors.clerk.errors import NotAllowed
+from ....messages.access import ADMIN, READ, WRITE, Permission
+from ....messages.meta import HOME
+from ....recipes.users import UserInfo, Users
+from ..calls import Context
+from ..protobuf import etcdserverpb_pb2 as pb
+from ..protobuf.authpb_pb2 import Permission as EtcdPermission
+from . import errors
+from .callers import CallerClerk
+from .errors import Fault, failed
+from .kv.ranges import NO_END, bounds
+from .view import ClusterView
 
 ROOT = "root"
 """The user that must be there before access is limited, and the role that allows everything."""

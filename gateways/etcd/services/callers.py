@@ -11,14 +11,14 @@ from contextvars import ContextVar
 from time import time
 from typing import TypeVar
 
-from kvorum.actors.clerk.arguments import Target
-from kvorum.actors.clerk.async_clerk import AsyncClerk
-from kvorum.actors.clerk.errors import NotAllowed
-from kvorum.gateways.etcd.calls import Context
-from kvorum.gateways.etcd.services.errors import AUTH_FAILED, failed
-from kvorum.gateways.etcd.services.tokens import Tokens
-from kvorum.kv.client.server_choice import Credentials
-from kvorum.kv.commands.definition import Request
+from ....actors.clerk.arguments import Target
+from ....actors.clerk.async_clerk import AsyncClerk
+from ....actors.clerk.errors import NotAllowed
+from ....kv.client.server_choice import Credentials
+from ....kv.commands.definition import Request
+from ..calls import Context
+from .errors import AUTH_FAILED, failed
+from .tokens import Tokens
 
 T = TypeVar("T")
 

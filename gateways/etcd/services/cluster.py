@@ -4,11 +4,12 @@ from collections.abc import Sequence
 from contextlib import suppress
 from urllib.parse import urlsplit
 
-from kvorum.actors.clerk.async_clerk import AsyncClerk
-from kvorum.actors.clerk.errors import KvorumError
-from kvorum.actors.config import LAG_MAX, NodeAddress
-from kvorum.gateways.etcd.calls import Context
-from kvorum.gateways.etcd.protobuf.etcdserverpb_pb2 import (
+from ....actors.clerk.async_clerk import AsyncClerk
+from ....actors.clerk.errors import KvorumError
+from ....actors.config import LAG_MAX, NodeAddress
+from ....messages.client import ListedMember
+from ..calls import Context
+from ..protobuf.etcdserverpb_pb2 import (
     Member,
     MemberAddRequest,
     MemberAddResponse,
@@ -21,7 +22,7 @@ from kvorum.gateways.etcd.protobuf.etcdserverpb_pb2 import (
     MemberUpdateRequest,
     MemberUpdateResponse,
 )
-from kvorum.gateways.etcd.services.errors import (
+from .errors import (
     LEARNER_NOT_READY,
     MEMBER_BAD_URLS,
     MEMBER_NOT_FOUND,
@@ -31,8 +32,7 @@ from kvorum.gateways.etcd.services.errors import (
     TIMED_OUT,
     failed,
 )
-from kvorum.gateways.etcd.services.view import ClusterView
-from kvorum.messages.client import ListedMember
+from .view import ClusterView
 
 CHANGE_S = 5.0
 """How long to wait until the nodes report a change."""

@@ -2,7 +2,7 @@
 
 from typing import NamedTuple
 
-from kvorum.actors.clerk.errors import (
+from ....actors.clerk.errors import (
     ClerkClosed,
     Compacted,
     DiskFull,
@@ -14,8 +14,8 @@ from kvorum.actors.clerk.errors import (
     TooLarge,
     WrongVersion,
 )
-from kvorum.gateways.etcd.calls import CallFailed, StatusCode
-from kvorum.kv.client.outcomes import Why
+from ....kv.client.outcomes import Why
+from ..calls import CallFailed, StatusCode
 
 
 class Fault(NamedTuple):

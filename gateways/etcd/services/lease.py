@@ -3,9 +3,11 @@
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator
 
-from kvorum.actors.clerk.async_clerk import AsyncClerk
-from kvorum.gateways.etcd.calls import CallFailed, Context, StatusCode
-from kvorum.gateways.etcd.protobuf.etcdserverpb_pb2 import (
+from ....actors.clerk.async_clerk import AsyncClerk
+from ....kv.client import op
+from ....kv.commands.leases import PAGE_LEASES, TTL_S_MAX
+from ..calls import CallFailed, Context, StatusCode
+from ..protobuf.etcdserverpb_pb2 import (
     LeaseGrantRequest,
     LeaseGrantResponse,
     LeaseKeepAliveRequest,
@@ -18,15 +20,8 @@ from kvorum.gateways.etcd.protobuf.etcdserverpb_pb2 import (
     LeaseTimeToLiveRequest,
     LeaseTimeToLiveResponse,
 )
-from kvorum.gateways.etcd.services.errors import (
-    LEASE_EXISTS,
-    LEASE_NOT_FOUND,
-    LEASE_TTL_TOO_LARGE,
-    failed,
-)
-from kvorum.gateways.etcd.services.view import ClusterView
-from kvorum.kv.client import op
-from kvorum.kv.commands.leases import PAGE_LEASES, TTL_S_MAX
+from .errors import LEASE_EXISTS, LEASE_NOT_FOUND, LEASE_TTL_TOO_LARGE, failed
+from .view import ClusterView
 
 TTL_S_MIN = 2
 """A shorter time to live is raised to this, as etcd does by default."""

@@ -9,11 +9,11 @@ from tempfile import TemporaryFile
 from typing import BinaryIO
 from zlib import crc32
 
-from kvorum.actors.clerk.async_clerk import AsyncClerk
-from kvorum.actors.clerk.errors import Compacted, KvorumError
-from kvorum.actors.status import ask_counters
-from kvorum.gateways.etcd.calls import Context
-from kvorum.gateways.etcd.protobuf.etcdserverpb_pb2 import (
+from ....actors.clerk.async_clerk import AsyncClerk
+from ....actors.clerk.errors import Compacted, KvorumError
+from ....actors.status import ask_counters
+from ..calls import Context
+from ..protobuf.etcdserverpb_pb2 import (
     NONE,
     AlarmMember,
     AlarmRequest,
@@ -32,18 +32,12 @@ from kvorum.gateways.etcd.protobuf.etcdserverpb_pb2 import (
     StatusRequest,
     StatusResponse,
 )
-from kvorum.gateways.etcd.services.alarms import Alarms
-from kvorum.gateways.etcd.services.errors import (
-    BAD_TRANSFEREE,
-    NO_LEADER,
-    NOT_LEADER,
-    TIMED_OUT,
-    failed,
-)
-from kvorum.gateways.etcd.services.kv import compaction, ranges
-from kvorum.gateways.etcd.services.kv.reader import RangeReader
-from kvorum.gateways.etcd.services.view import ClusterView
-from kvorum.gateways.etcd.snapshot import write_snapshot
+from ..snapshot import write_snapshot
+from .alarms import Alarms
+from .errors import BAD_TRANSFEREE, NO_LEADER, NOT_LEADER, TIMED_OUT, failed
+from .kv import compaction, ranges
+from .kv.reader import RangeReader
+from .view import ClusterView
 
 VERSION = "3.5.21"
 """The version of etcd to report: from 3.5.13 on, Kubernetes asks for the progress of watches."""

@@ -1,9 +1,9 @@
 """etcd's quota: how many bytes all keys may have together."""
 
-from kvorum.actors.clerk.async_clerk import AsyncClerk
-from kvorum.gateways.etcd.protobuf.etcdserverpb_pb2 import NOSPACE, AlarmMember
-from kvorum.gateways.etcd.services.alarms import Alarms
-from kvorum.gateways.etcd.services.errors import NO_SPACE, failed
+from ....actors.clerk.async_clerk import AsyncClerk
+from ..protobuf.etcdserverpb_pb2 import NOSPACE, AlarmMember
+from .alarms import Alarms
+from .errors import NO_SPACE, failed
 
 
 class Quota:

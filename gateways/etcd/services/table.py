@@ -8,25 +8,25 @@ from typing import Any
 from google.protobuf.message import Message
 from google.protobuf.message_factory import GetMessageClass
 
-from kvorum.actors.clerk.async_clerk import AsyncClerk
-from kvorum.actors.clerk.errors import KvorumError
-from kvorum.actors.config import NodeAddress
-from kvorum.gateways.etcd.calls import Context, Method, Stream, StreamMethod, Unary, UnaryMethod
-from kvorum.gateways.etcd.protobuf import etcdserverpb_pb2, v3electionpb_pb2, v3lockpb_pb2
-from kvorum.gateways.etcd.services.alarms import Alarms
-from kvorum.gateways.etcd.services.auth import AuthService
-from kvorum.gateways.etcd.services.callers import CallerClerk
-from kvorum.gateways.etcd.services.cluster import ClusterService, introduce
-from kvorum.gateways.etcd.services.coordination.candidates import Candidates
-from kvorum.gateways.etcd.services.coordination.election import ElectionService
-from kvorum.gateways.etcd.services.coordination.lock import LockService
-from kvorum.gateways.etcd.services.errors import failure_of
-from kvorum.gateways.etcd.services.kv.service import KeyValueService
-from kvorum.gateways.etcd.services.lease import LeaseService
-from kvorum.gateways.etcd.services.maintenance import MaintenanceService
-from kvorum.gateways.etcd.services.quota import Quota
-from kvorum.gateways.etcd.services.view import ClusterView
-from kvorum.gateways.etcd.services.watch import PROGRESS_S, WatchService
+from ....actors.clerk.async_clerk import AsyncClerk
+from ....actors.clerk.errors import KvorumError
+from ....actors.config import NodeAddress
+from ..calls import Context, Method, Stream, StreamMethod, Unary, UnaryMethod
+from ..protobuf import etcdserverpb_pb2, v3electionpb_pb2, v3lockpb_pb2
+from .alarms import Alarms
+from .auth import AuthService
+from .callers import CallerClerk
+from .cluster import ClusterService, introduce
+from .coordination.candidates import Candidates
+from .coordination.election import ElectionService
+from .coordination.lock import LockService
+from .errors import failure_of
+from .kv.service import KeyValueService
+from .lease import LeaseService
+from .maintenance import MaintenanceService
+from .quota import Quota
+from .view import ClusterView
+from .watch import PROGRESS_S, WatchService
 
 TXN_OPS_MAX = 128
 """Compares, and operations of a branch, of one transaction: etcd's default."""

@@ -5,13 +5,13 @@ from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
 from typing import TypeVar
 
-from kvorum.actors.config import NodeAddress, address_of
-from kvorum.actors.encryption import Encryption
-from kvorum.actors.status import StatusPoller
-from kvorum.gateways.etcd.calls import Context
-from kvorum.gateways.etcd.protobuf.etcdserverpb_pb2 import ResponseHeader
-from kvorum.gateways.etcd.services.errors import NO_LEADER, failed
-from kvorum.messages.client import ListedMember, Status
+from ....actors.config import NodeAddress, address_of
+from ....actors.encryption import Encryption
+from ....actors.status import StatusPoller
+from ....messages.client import ListedMember, Status
+from ..calls import Context
+from ..protobuf.etcdserverpb_pb2 import ResponseHeader
+from .errors import NO_LEADER, failed
 
 Message = TypeVar("Message")
 

@@ -5,21 +5,17 @@ import math
 from collections.abc import AsyncGenerator, AsyncIterator, Iterator
 from typing import Any
 
-from kvorum.actors.clerk.errors import Compacted, KvorumError, NotAllowed, TooLarge
-from kvorum.gateways.etcd.calls import CallFailed, Context
-from kvorum.gateways.etcd.protobuf.etcdserverpb_pb2 import (
-    WatchCreateRequest,
-    WatchRequest,
-    WatchResponse,
-)
-from kvorum.gateways.etcd.protobuf.mvccpb_pb2 import Event, KeyValue
-from kvorum.gateways.etcd.services.callers import CallerClerk
-from kvorum.gateways.etcd.services.errors import PERMISSION_DENIED, TIMED_OUT, failed, failure_of
-from kvorum.gateways.etcd.services.kv import compaction, ranges
-from kvorum.gateways.etcd.services.view import ClusterView
-from kvorum.kv.client import op
-from kvorum.kv.commands.definition import Dated, Request
-from kvorum.kv.commands.get import Item
+from ....actors.clerk.errors import Compacted, KvorumError, NotAllowed, TooLarge
+from ....kv.client import op
+from ....kv.commands.definition import Dated, Request
+from ....kv.commands.get import Item
+from ..calls import CallFailed, Context
+from ..protobuf.etcdserverpb_pb2 import WatchCreateRequest, WatchRequest, WatchResponse
+from ..protobuf.mvccpb_pb2 import Event, KeyValue
+from .callers import CallerClerk
+from .errors import PERMISSION_DENIED, TIMED_OUT, failed, failure_of
+from .kv import compaction, ranges
+from .view import ClusterView
 
 PROGRESS_S = 60.0
 """How often a quiet watch hears how far the store is, if its client wants that. etcd's ten minutes

@@ -12,16 +12,10 @@ from typing import cast
 
 from google.protobuf.message import Message
 
-from kvorum.gateways.etcd.calls import (
-    CallFailed,
-    Context,
-    Method,
-    StatusCode,
-    StreamMethod,
-    UnaryMethod,
-)
-from kvorum.gateways.etcd.transport.bounds import ConnectionBounds
-from kvorum.gateways.etcd.transport.grpc import (
+from ...http2 import BodyReceived, Http2Broken, Http2Connection, RequestOpened
+from ..calls import CallFailed, Context, Method, StatusCode, StreamMethod, UnaryMethod
+from .bounds import ConnectionBounds
+from .grpc import (
     NOT_GRPC_HEADERS,
     OK_TRAILERS,
     RESPONSE_HEADERS,
@@ -29,9 +23,8 @@ from kvorum.gateways.etcd.transport.grpc import (
     framed,
     read_headers,
 )
-from kvorum.gateways.etcd.transport.requests import CallRequests
-from kvorum.gateways.etcd.transport.tls import name_in
-from kvorum.gateways.http2 import BodyReceived, Http2Broken, Http2Connection, RequestOpened
+from .requests import CallRequests
+from .tls import name_in
 
 UNSENT_BYTES_MAX = 262_144
 """Of one stream's answers; then its method waits until the client has read some."""

@@ -11,15 +11,8 @@ from typing import Any
 from google.protobuf.json_format import MessageToDict, ParseDict, ParseError
 from google.protobuf.message import Message
 
-from kvorum.gateways.etcd.calls import (
-    CallFailed,
-    Context,
-    Method,
-    StatusCode,
-    StreamMethod,
-    UnaryMethod,
-)
-from kvorum.gateways.http import HttpRequest, HttpResponse
+from ...http import HttpRequest, HttpResponse
+from ..calls import CallFailed, Context, Method, StatusCode, StreamMethod, UnaryMethod
 
 JSON = "application/json"
 

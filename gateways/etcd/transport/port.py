@@ -8,12 +8,12 @@ from contextlib import suppress
 from ssl import SSLContext
 from typing import cast
 
-from kvorum.gateways.etcd.calls import Method
-from kvorum.gateways.etcd.transport.bounds import CONNECTIONS_MAX, ConnectionBounds
-from kvorum.gateways.etcd.transport.connection import GrpcConnection
-from kvorum.gateways.etcd.transport.json_api import JsonApi
-from kvorum.gateways.http import HttpServer
-from kvorum.gateways.http2 import PREFACE
+from ...http import HttpServer
+from ...http2 import PREFACE
+from ..calls import Method
+from .bounds import CONNECTIONS_MAX, ConnectionBounds
+from .connection import GrpcConnection
+from .json_api import JsonApi
 
 FIRST_BYTES_S = 10.0
 """A connection that does not say by then what it speaks is closed."""

@@ -7,7 +7,7 @@ from typing import Self
 
 from google.protobuf.message import Message
 
-from kvorum.gateways.etcd.transport.grpc import MessageBuffer
+from .grpc import MessageBuffer
 
 REQUEST_BYTES_MAX = 2_097_152
 """One message; etcd takes as much with its defaults."""

@@ -9,16 +9,16 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import Any
 
-from kvorum.actors.config import Config, NodeAddress, address_of
-from kvorum.actors.supervisor_socket import Report
-from kvorum.gateways.web.picture.dialogue import Dialogue, Message
-from kvorum.gateways.web.picture.events import ClusterEvents
-from kvorum.gateways.web.picture.rates import NO_RATES, Lag, Rates, rates_between
-from kvorum.gateways.web.picture.wording import worded
-from kvorum.messages.client import BECAME, HEARD, ROLES, ListedMember, Live, Status, TraceRow
-from kvorum.messages.codec import TAGS
-from kvorum.messages.hello import node_of
-from kvorum.messages.peer import PreVote, PreVoteReply, RequestVote, RequestVoteReply
+from ....actors.config import Config, NodeAddress, address_of
+from ....actors.supervisor_socket import Report
+from ....messages.client import BECAME, HEARD, ROLES, ListedMember, Live, Status, TraceRow
+from ....messages.codec import TAGS
+from ....messages.hello import node_of
+from ....messages.peer import PreVote, PreVoteReply, RequestVote, RequestVoteReply
+from .dialogue import Dialogue, Message
+from .events import ClusterEvents
+from .rates import NO_RATES, Lag, Rates, rates_between
+from .wording import worded
 
 SILENT_US = 500_000
 """A node that has not answered for so long is shown as silent."""

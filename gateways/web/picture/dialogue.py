@@ -8,8 +8,8 @@ from collections import deque
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from kvorum.messages.client import HEARD, SAID, TraceRow
-from kvorum.messages.hello import node_of
+from ....messages.client import HEARD, SAID, TraceRow
+from ....messages.hello import node_of
 
 ALONE_US = 300_000
 """After this time the other half will not come."""

@@ -5,8 +5,8 @@ from collections.abc import Mapping, Sequence
 from itertools import pairwise
 from typing import Any, NamedTuple
 
-from kvorum.gateways.web.picture.rates import Lag
-from kvorum.messages.client import TraceRow
+from ....messages.client import TraceRow
+from .rates import Lag
 
 STEP_MS = 1000
 """The time between two samples of a node; nodes on one machine take theirs together."""

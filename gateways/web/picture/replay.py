@@ -2,8 +2,8 @@
 
 from typing import Any
 
-from kvorum.gateways.web.picture.cluster import ClusterPicture
-from kvorum.gateways.web.picture.wording import worded
+from .cluster import ClusterPicture
+from .wording import worded
 
 BEFORE_MS, AFTER_MS = 2_000, 1_000
 """The time that a replay shows around an event; an election takes less."""

@@ -2,9 +2,8 @@
 
 from typing import Any
 
-from kvorum.gateways.web.picture.dialogue import Message
-from kvorum.messages.codec import TAGS
-from kvorum.messages.peer import (
+from ....messages.codec import TAGS
+from ....messages.peer import (
     AppendEntries,
     AppendEntriesReply,
     Heartbeat,
@@ -17,6 +16,7 @@ from kvorum.messages.peer import (
     RequestVoteReply,
     TimeoutNow,
 )
+from .dialogue import Message
 
 NAMES: dict[type, tuple[str, bool, tuple[str, ...]]] = {
     RequestVote: ("RequestVote", False, ("lastLogIndex", "lastLogTerm")),

@@ -2,7 +2,7 @@
 
 from typing import NamedTuple
 
-from kvorum.kv.commands.definition import Keys, Request
+from ..definition import Keys, Request
 
 REVISION_MAX = 2**62
 """A store is not raised above this, so that it never runs out of revisions."""

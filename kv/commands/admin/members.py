@@ -6,9 +6,9 @@ after the other (raft/driver/joining.py).
 
 from typing import NamedTuple
 
-from kvorum.kv.commands.definition import Keys, Rejected, Request, Value
-from kvorum.messages.client import Reason
-from kvorum.messages.meta import MemberAddress
+from ....messages.client import Reason
+from ....messages.meta import MemberAddress
+from ..definition import Keys, Rejected, Request, Value
 
 ADDRESS_BYTES_MAX = 300
 """Of a name, or of a host and its port."""

@@ -2,7 +2,9 @@
 
 from typing import Any, NamedTuple, TypeVar, overload
 
-from kvorum.kv.commands.definition import (
+from ....messages.client import VALUE_BYTES_LIMIT, Operation
+from ....messages.codec import INTEGER_MAX, CodecError
+from ..definition import (
     HEAVY,
     LONG,
     NAME_BYTES_MAX,
@@ -16,9 +18,7 @@ from kvorum.kv.commands.definition import (
     Text,
     value_of,
 )
-from kvorum.kv.commands.transaction import Compare
-from kvorum.messages.client import VALUE_BYTES_LIMIT, Operation
-from kvorum.messages.codec import INTEGER_MAX, CodecError
+from ..transaction import Compare
 
 T = TypeVar("T")
 

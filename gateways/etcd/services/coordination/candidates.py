@@ -6,15 +6,15 @@ The keys are those of etcd's Go client, so that both kinds of clients wait for e
 import math
 from typing import NamedTuple
 
-from kvorum.actors.clerk.errors import Compacted
-from kvorum.gateways.etcd.calls import Context
-from kvorum.gateways.etcd.protobuf import etcdserverpb_pb2 as pb
-from kvorum.gateways.etcd.protobuf.mvccpb_pb2 import KeyValue
-from kvorum.gateways.etcd.services.errors import LEASE_NOT_FOUND, TOO_MANY_REQUESTS, failed
-from kvorum.gateways.etcd.services.kv.service import KeyValueService
-from kvorum.gateways.etcd.services.lease import LeaseService
-from kvorum.gateways.etcd.services.watch import WATCHES_MAX, WatchService
-from kvorum.kv.client import op
+from .....actors.clerk.errors import Compacted
+from .....kv.client import op
+from ...calls import Context
+from ...protobuf import etcdserverpb_pb2 as pb
+from ...protobuf.mvccpb_pb2 import KeyValue
+from ..errors import LEASE_NOT_FOUND, TOO_MANY_REQUESTS, failed
+from ..kv.service import KeyValueService
+from ..lease import LeaseService
+from ..watch import WATCHES_MAX, WatchService
 
 NO_CONTEXT = Context({}, "")
 

@@ -2,10 +2,10 @@
 
 from collections.abc import AsyncGenerator, AsyncIterator
 
-from kvorum.gateways.etcd.calls import CallFailed, Context, StatusCode
-from kvorum.gateways.etcd.protobuf import v3electionpb_pb2 as pb
-from kvorum.gateways.etcd.protobuf.etcdserverpb_pb2 import PutRequest, RequestOp
-from kvorum.gateways.etcd.services.coordination.candidates import Candidates
+from ...calls import CallFailed, Context, StatusCode
+from ...protobuf import v3electionpb_pb2 as pb
+from ...protobuf.etcdserverpb_pb2 import PutRequest, RequestOp
+from .candidates import Candidates
 
 NOT_LEADER = CallFailed(StatusCode.UNKNOWN, "election: not leader")
 NO_LEADER = CallFailed(StatusCode.UNKNOWN, "election: no leader")

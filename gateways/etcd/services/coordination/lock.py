@@ -1,10 +1,10 @@
 """etcd's Lock service: the answer comes when the client has the lock."""
 
-from kvorum.gateways.etcd.calls import Context
-from kvorum.gateways.etcd.protobuf import v3lockpb_pb2 as pb
-from kvorum.gateways.etcd.protobuf.etcdserverpb_pb2 import DeleteRangeRequest
-from kvorum.gateways.etcd.services.coordination.candidates import Candidates
-from kvorum.gateways.etcd.services.kv.service import KeyValueService
+from ...calls import Context
+from ...protobuf import v3lockpb_pb2 as pb
+from ...protobuf.etcdserverpb_pb2 import DeleteRangeRequest
+from ..kv.service import KeyValueService
+from .candidates import Candidates
 
 
 class LockService:

@@ -7,11 +7,11 @@ these events the nodes need the state before it. So they keep that state, and th
 from collections.abc import Iterable
 from typing import Any
 
-from kvorum.actors.clerk.errors import Compacted
-from kvorum.gateways.etcd.protobuf.etcdserverpb_pb2 import RequestOp
-from kvorum.gateways.etcd.services.kv.ranges import span_of
-from kvorum.kv.client import op
-from kvorum.kv.commands.definition import Request
+from .....actors.clerk.errors import Compacted
+from .....kv.client import op
+from .....kv.commands.definition import Request
+from ...protobuf.etcdserverpb_pb2 import RequestOp
+from .ranges import span_of
 
 ANY_RANGE = b"\0", b"\0\0"
 

@@ -3,7 +3,12 @@
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any, NamedTuple
 
-from kvorum.gateways.etcd.protobuf.etcdserverpb_pb2 import (
+from .....kv.client import op
+from .....kv.commands.definition import Key, Request, Value
+from .....kv.commands.leases import KEEP_LEASE, KEEP_VALUE, PutLeased
+from .....kv.commands.scan import Page
+from .....messages.client import KEY_BYTES_LIMIT
+from ...protobuf.etcdserverpb_pb2 import (
     DeleteRangeRequest,
     DeleteRangeResponse,
     PutRequest,
@@ -14,7 +19,7 @@ from kvorum.gateways.etcd.protobuf.etcdserverpb_pb2 import (
     ResponseHeader,
     ResponseOp,
 )
-from kvorum.gateways.etcd.services.errors import (
+from ..errors import (
     DUPLICATE_KEY,
     EMPTY_KEY,
     KEY_NOT_FOUND,
@@ -23,12 +28,7 @@ from kvorum.gateways.etcd.services.errors import (
     VALUE_PROVIDED,
     failed,
 )
-from kvorum.gateways.etcd.services.kv import ranges
-from kvorum.kv.client import op
-from kvorum.kv.commands.definition import Key, Request, Value
-from kvorum.kv.commands.leases import KEEP_LEASE, KEEP_VALUE, PutLeased
-from kvorum.kv.commands.scan import Page
-from kvorum.messages.client import KEY_BYTES_LIMIT
+from . import ranges
 
 LONG_VALUE_BYTES = 917_504
 """A longer value is set in two parts: together they may be longer than one put takes."""

@@ -5,13 +5,13 @@ from contextlib import contextmanager
 from operator import attrgetter
 from typing import NamedTuple
 
-from kvorum.gateways.etcd.calls import CallFailed, StatusCode
-from kvorum.gateways.etcd.protobuf.etcdserverpb_pb2 import RangeRequest, RangeResponse
-from kvorum.gateways.etcd.protobuf.mvccpb_pb2 import KeyValue
-from kvorum.gateways.etcd.services.errors import EMPTY_KEY, INVALID_SORT, failed
-from kvorum.kv.commands.get import Item
-from kvorum.messages.client import KEY_BYTES_LIMIT
-from kvorum.messages.codec import INTEGER_MAX
+from .....kv.commands.get import Item
+from .....messages.client import KEY_BYTES_LIMIT
+from .....messages.codec import INTEGER_MAX
+from ...calls import CallFailed, StatusCode
+from ...protobuf.etcdserverpb_pb2 import RangeRequest, RangeResponse
+from ...protobuf.mvccpb_pb2 import KeyValue
+from ..errors import EMPTY_KEY, INVALID_SORT, failed
 
 NO_END = b"\0"
 """A range_end that means: up to the last key."""

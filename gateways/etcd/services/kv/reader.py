@@ -2,14 +2,14 @@
 
 from collections.abc import Callable, Sequence
 
-from kvorum.actors.clerk.async_clerk import AsyncClerk
-from kvorum.gateways.etcd.protobuf.etcdserverpb_pb2 import RangeRequest, RangeResponse
-from kvorum.gateways.etcd.services.kv import compaction, ranges
-from kvorum.gateways.etcd.services.kv.ranges import Span
-from kvorum.kv.client import op
-from kvorum.kv.commands.definition import Dated
-from kvorum.kv.commands.get import Item
-from kvorum.kv.commands.scan import PAGE_KEYS, count_page
+from .....actors.clerk.async_clerk import AsyncClerk
+from .....kv.client import op
+from .....kv.commands.definition import Dated
+from .....kv.commands.get import Item
+from .....kv.commands.scan import PAGE_KEYS, count_page
+from ...protobuf.etcdserverpb_pb2 import RangeRequest, RangeResponse
+from . import compaction, ranges
+from .ranges import Span
 
 COUNTS_MAX = 1_000
 """The gateway remembers the counts of so many ranges; then it forgets the oldest one."""

@@ -3,10 +3,11 @@
 import asyncio
 from contextlib import suppress
 
-from kvorum.actors.clerk.async_clerk import AsyncClerk
-from kvorum.actors.clerk.errors import KvorumError, TooLarge
-from kvorum.gateways.etcd.calls import CallFailed, Context
-from kvorum.gateways.etcd.protobuf.etcdserverpb_pb2 import (
+from .....actors.clerk.async_clerk import AsyncClerk
+from .....actors.clerk.errors import KvorumError, TooLarge
+from .....kv.client import op
+from ...calls import CallFailed, Context
+from ...protobuf.etcdserverpb_pb2 import (
     CompactionRequest,
     CompactionResponse,
     DeleteRangeRequest,
@@ -19,14 +20,13 @@ from kvorum.gateways.etcd.protobuf.etcdserverpb_pb2 import (
     TxnRequest,
     TxnResponse,
 )
-from kvorum.gateways.etcd.services.errors import COMPACTED, REQUEST_TOO_LARGE, TIMED_OUT, failed
-from kvorum.gateways.etcd.services.kv import compaction, ranges
-from kvorum.gateways.etcd.services.kv.operations import LONG_VALUE_BYTES, DeferredRead
-from kvorum.gateways.etcd.services.kv.reader import RangeReader
-from kvorum.gateways.etcd.services.kv.txn import Plan
-from kvorum.gateways.etcd.services.quota import Quota
-from kvorum.gateways.etcd.services.view import ClusterView
-from kvorum.kv.client import op
+from ..errors import COMPACTED, REQUEST_TOO_LARGE, TIMED_OUT, failed
+from ..quota import Quota
+from ..view import ClusterView
+from . import compaction, ranges
+from .operations import LONG_VALUE_BYTES, DeferredRead
+from .reader import RangeReader
+from .txn import Plan
 
 CATCH_UP_S = 1.0
 """A serializable read waits so long for the last write; then an old answer is better than none."""

@@ -8,28 +8,16 @@ decisions, and each of its leaves has the operations that are left, in their ord
 from collections.abc import Iterator
 from typing import Any, NamedTuple
 
-from kvorum.gateways.etcd.calls import CallFailed, StatusCode
-from kvorum.gateways.etcd.protobuf.etcdserverpb_pb2 import (
-    Compare,
-    RequestOp,
-    ResponseHeader,
-    TxnRequest,
-    TxnResponse,
-)
-from kvorum.gateways.etcd.services.errors import TOO_MANY_OPS, failed
-from kvorum.gateways.etcd.services.kv import compaction, ranges
-from kvorum.gateways.etcd.services.kv.operations import (
-    Answers,
-    DeferredRead,
-    check,
-    requests_of,
-    written_by,
-)
-from kvorum.kv.client import op
-from kvorum.kv.commands import transaction as kvorum
-from kvorum.kv.commands.definition import PARTS_MAX, Dated, Request
-from kvorum.kv.commands.transaction import Done
-from kvorum.messages.codec import INTEGER_MAX
+from .....kv.client import op
+from .....kv.commands import transaction as kvorum
+from .....kv.commands.definition import PARTS_MAX, Dated, Request
+from .....kv.commands.transaction import Done
+from .....messages.codec import INTEGER_MAX
+from ...calls import CallFailed, StatusCode
+from ...protobuf.etcdserverpb_pb2 import Compare, RequestOp, ResponseHeader, TxnRequest, TxnResponse
+from ..errors import TOO_MANY_OPS, failed
+from . import compaction, ranges
+from .operations import Answers, DeferredRead, check, requests_of, written_by
 
 Path = tuple[int, ...]
 """The position of a nested transaction: the indexes of the operations that lead to it."""
