@@ -1,6 +1,6 @@
 """What nodes tell each other before they take part: their birth numbers, and if a cluster exists.
 
-With it raft/driver/founding.py decides which nodes may vote. A PeerHello travels alone in an
+With it raftstore/bootstrap.py decides which nodes may vote. A PeerHello travels alone in an
 envelope; docs/wire.md has its bytes.
 """
 

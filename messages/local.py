@@ -90,7 +90,7 @@ class AskMarks(NamedTuple):
 
 
 class Marks(NamedTuple):
-    """The indexes of this node's log, and what its actors counted (raft/driver/counters.py)."""
+    """The indexes of this node's log, and what its actors counted (raftstore/counters.py)."""
 
     commit_index: int
     last_index: int

@@ -1,7 +1,7 @@
 """How the nodes of a world found their cluster, and what happens if they lose their disks.
 
 Every world begins with empty directories. A node that does not take part runs the same brain as a
-real one (raft/driver/founding.py); the shell around it follows actors/node/founding.py.
+real one (raftstore/bootstrap.py); the shell around it follows actors/node/founding.py.
 """
 
 from collections.abc import Callable, Mapping
@@ -11,7 +11,7 @@ from typing import cast
 from ..messages.envelope import hello_in, seal_hello, unseal
 from ..messages.hello import BIRTH_MAX, Life, LifeStage, PeerHello, server_of
 from ..messages.peer import HardState, Membership, Message, Snapshot
-from ..raft.driver.founding import Founding
+from ..raftstore.bootstrap import Founding
 from .laws.nodes import NodeLaws
 from .network import Network
 from .nodes.node import SimulatedNode

@@ -1,6 +1,6 @@
 """The Founding actor: runs while a node may not take part in its cluster, and says why it waits.
 
-It connects raft/driver/founding.py, which decides, with the other nodes. It drops Raft's messages:
+It connects raftstore/bootstrap.py, which decides, with the other nodes. It drops Raft's messages:
 an empty node votes for nobody and acknowledges nothing (K1).
 """
 
@@ -21,7 +21,7 @@ from ...messages.client import (
 from ...messages.client_codec import REQUEST_BYTES_MAX, decode_request, encode
 from ...messages.codec import CodecError
 from ...messages.hello import Life, LifeStage
-from ...raft.driver.founding import Founding
+from ...raftstore.bootstrap import Founding
 from ..actor import Actor, Handler, send
 from ..cluster_key import ClusterKey, client_port_keys
 from ..config import Config, NodeAddress, address_of, is_loopback

@@ -26,10 +26,10 @@ from ...messages.history import RecordDamaged
 from ...messages.payload import TooNew
 from ...messages.peer import HardState, Membership, Snapshot
 from ...raft.core import start
-from ...raft.driver.driver import Driver
-from ...raft.driver.founding import Founding
 from ...raft.replication import LogIsOlder
 from ...raft.state.record import Saved
+from ...raftstore.bootstrap import Founding
+from ...raftstore.peer import Driver
 from ...storage.boot import load_saved
 from ...storage.environment import (
     REBUILD,

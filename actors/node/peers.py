@@ -22,7 +22,7 @@ from ...messages.envelope import (
 from ...messages.hello import LifeStage, PeerHello, birth_of, node_of, server_of
 from ...messages.meta import ENDPOINT
 from ...messages.peer import NOBODY, InstallSnapshot, ListensAt, PeerMessage
-from ...raft.driver.founding import Founding
+from ...raftstore.bootstrap import Founding
 from ..actor import send
 from ..cluster_key import ClusterKey, CurveKeys, peer_port_keys
 from ..sockets import PEER_DOMAIN, Context, Socket, tcp_dealer

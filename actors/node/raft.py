@@ -1,4 +1,4 @@
-"""The Raft actor: connects raft/driver/driver.py with peers, the KVServer and the LogWriter."""
+"""The Raft actor: connects raftstore/peer.py with peers, the KVServer and the LogWriter."""
 
 import time
 
@@ -8,10 +8,10 @@ from ...messages.hello import node_of
 from ...messages.local import ToServer, Wanted, Written
 from ...messages.peer import PeerMessage
 from ...raft.core import unreachable
-from ...raft.driver.addresses import ANNOUNCE_TICKS
-from ...raft.driver.driver import Driver
-from ...raft.driver.trace import ServerTrace
 from ...raft.state.record import Role
+from ...raftstore.addresses import ANNOUNCE_TICKS
+from ...raftstore.peer import Driver
+from ...raftstore.trace import ServerTrace
 from ..actor import Actor, Handler, send_local
 from ..log import EventLog
 from ..sockets import INPROC_KVSERVER, INPROC_LOGWRITER, Context, Socket, local_dealer, local_router

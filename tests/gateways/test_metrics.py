@@ -13,7 +13,7 @@ from kvorum.gateways.metrics import exposition
 from kvorum.messages.client import AskCounters, AskStatus
 from kvorum.messages.client_codec import encode
 from kvorum.messages.local import Marks
-from kvorum.raft.driver.counters import RaftCounters
+from kvorum.raftstore.counters import RaftCounters
 from tests import ROOT
 from tests.kv.conftest import Node
 

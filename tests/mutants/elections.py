@@ -225,7 +225,7 @@ MUTANTS = (
     Mutant(
         "sleeps-through-its-timeout",
         "§5.2",
-        "raft/driver/idle.py",
+        "raftstore/idle.py",
         "return max(0, raft.election_timeout - raft.election_elapsed - 1)",
         "return max(0, raft.election_timeout - raft.election_elapsed)",
         "A follower without a leader campaigns a tick late.",
@@ -234,10 +234,10 @@ MUTANTS = (
     Mutant(
         "sleeps-through-its-quorum-check",
         "M7",
-        "raft/driver/idle.py",
+        "raftstore/idle.py",
         "return min(heartbeat, config.election_ticks_max - raft.election_elapsed)",
         "return heartbeat",
         "A leader that has lost its majority notices only at the next heartbeat.",
-        "tests/raft/driver/test_idle.py::test_a_leader_wakes_to_check_its_quorum",
+        "tests/raftstore/test_idle.py::test_a_leader_wakes_to_check_its_quorum",
     ),
 )

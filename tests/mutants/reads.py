@@ -191,11 +191,11 @@ MUTANTS = (
     Mutant(
         "sleeps-while-a-round-is-out",
         "R1",
-        "raft/driver/idle.py",
+        "raftstore/idle.py",
         "or raft.read_rounds or raft.reads_waiting",
         "or raft.reads_waiting",
         "If a prompt follower hangs, the others get the round only with the next heartbeat.",
-        "tests/raft/driver/test_idle.py"
+        "tests/raftstore/test_idle.py"
         "::test_a_leader_that_waits_for_followers_does_not_sleep[begin_round]",
     ),
 )

@@ -16,8 +16,8 @@ from kvorum.kv.state.hash_chain import HashChain
 from kvorum.kv.state.machine import Machine
 from kvorum.messages.client import Reason, Result, Writes, Wrote
 from kvorum.messages.hello import LifeStage
-from kvorum.raft.driver.driver import Driver
-from kvorum.raft.driver.founding import Founding
+from kvorum.raftstore.bootstrap import Founding
+from kvorum.raftstore.peer import Driver
 from kvorum.verify import simulate
 from kvorum.verify.laws.calls import ClientCalls
 from kvorum.verify.nodes import swarm, world

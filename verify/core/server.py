@@ -11,9 +11,9 @@ from typing import Any, Concatenate, NamedTuple, ParamSpec, TypeVar
 
 from ...messages.peer import InstallSnapshot, Message
 from ...raft import core
-from ...raft.driver.idle import idle_ticks
 from ...raft.reads import has_lease
 from ...raft.state.record import CommittedEntries, Raft, Ready, Role, Write
+from ...raftstore.idle import idle_ticks
 from ..laws.core import Laws, pending_effects
 from ..network import Network
 from ..timeline import Timeline

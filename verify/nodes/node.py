@@ -1,6 +1,6 @@
 """One life of a whole node: KVServer, Raft and their two writers, connected as in actors/.
 
-The brains are those of a real node (kv/server/, kv/state/, raft/driver/); this file is the shell
+The brains are those of a real node (kv/server/, kv/state/, raftstore/); this file is the shell
 around them, with simulated disks and networks.
 """
 
@@ -22,9 +22,9 @@ from ...messages.hello import birth_of, node_of, server_of
 from ...messages.local import Handover, RoleIs
 from ...messages.peer import PeerMessage, PreVote, PreVoteReply, RequestVote, RequestVoteReply
 from ...raft import core
-from ...raft.driver.driver import Driver
 from ...raft.replication import LogIsOlder
 from ...raft.state.record import Role, Saved
+from ...raftstore.peer import Driver
 from ...storage.boot import load_saved
 from ...storage.log import LogStore
 from ...storage.state import StateStore

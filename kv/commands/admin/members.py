@@ -1,7 +1,7 @@
 """Which nodes belong to the cluster, and which one leads it.
 
 What stands here is what an operator wants. The leader brings Raft's membership there, one safe step
-after the other (raft/driver/joining.py).
+after the other (raftstore/reconcile.py).
 """
 
 from typing import NamedTuple

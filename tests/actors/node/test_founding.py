@@ -8,7 +8,7 @@ import pytest
 from kvorum.actors.config import load
 from kvorum.actors.node.founding import digest_of, listed, why_waiting
 from kvorum.messages.hello import Life, LifeStage
-from kvorum.raft.driver.founding import Founding
+from kvorum.raftstore.bootstrap import Founding
 
 NAMES = {1: "node1", 2: "node2", 3: "node3"}
 

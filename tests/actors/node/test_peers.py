@@ -12,7 +12,7 @@ from kvorum.actors.node.peers import Peers
 from kvorum.messages.envelope import opened, seal, seal_hello, unseal
 from kvorum.messages.hello import NODE_IDS, Life, LifeStage, PeerHello
 from kvorum.messages.peer import Heartbeat, InstallSnapshot, Membership, PeerMessage
-from kvorum.raft.driver.founding import Founding
+from kvorum.raftstore.bootstrap import Founding
 
 CHUNK = InstallSnapshot(0, 1, 2, 3, 9, 2, Membership((1, 2)), 0, b"chunk", done=True)
 HEARTBEAT = Heartbeat(0, 1, 2, 3, 4, 5)

@@ -1,4 +1,4 @@
-"""raft/driver/senders.py: a node listens to members, and to others only if it may be behind."""
+"""raftstore/senders.py: a node listens to members, and to others only if it may be behind."""
 
 from random import Random
 
@@ -15,10 +15,10 @@ from kvorum.messages.peer import (
     Snapshot,
 )
 from kvorum.raft.core import start
-from kvorum.raft.driver.driver import Driver
-from kvorum.raft.driver.senders import SILENT_TIMEOUTS
 from kvorum.raft.state.record import LEADER, RaftConfig, Saved
-from tests.raft.driver.test_driver import written
+from kvorum.raftstore.peer import Driver
+from kvorum.raftstore.senders import SILENT_TIMEOUTS
+from tests.raftstore.test_peer import written
 
 CONFIG = RaftConfig(check_quorum=False, pre_vote=False)
 LONG_TICKS = SILENT_TIMEOUTS * CONFIG.election_ticks_max

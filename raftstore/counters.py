@@ -4,7 +4,7 @@ All counters start from 0 with the node and only grow, as in kv/server/counters.
 nanoseconds; the caller passes the current time.
 """
 
-from ...messages.client import Counted, Durations
+from ..messages.client import Counted, Durations
 
 
 class RaftCounters:

@@ -1,12 +1,12 @@
-"""raft/driver/joining.py: a node that has lost its disk comes back under another id."""
+"""raftstore/reconcile.py: a node that has lost its disk comes back under another id."""
 
 import pytest
 
 from kvorum.messages.hello import NODE_IDS, node_of
 from kvorum.messages.peer import Membership
 from kvorum.raft.core import Action, Change
-from kvorum.raft.driver.joining import can_go_on, next_changes
 from kvorum.raft.state.progress import Progress
+from kvorum.raftstore.reconcile import can_go_on, next_changes
 
 NEWER, NEWEST = 3 + 7 * NODE_IDS, 3 + 8 * NODE_IDS
 

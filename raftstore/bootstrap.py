@@ -20,10 +20,10 @@ second cluster (docs/operating.md, "Members").
 
 from collections.abc import Iterable
 
-from ...messages.codec import MEMBERS_MAX
-from ...messages.hello import Births, Life, LifeStage, PeerHello, server_of
-from ...messages.peer import NOBODY
-from ..state.record import Randomness
+from ..messages.codec import MEMBERS_MAX
+from ..messages.hello import Births, Life, LifeStage, PeerHello, server_of
+from ..messages.peer import NOBODY
+from ..raft.state.record import Randomness
 
 NUMBER_BITS = 62
 """A round's number has this many random bits, so no two rounds have the same one."""

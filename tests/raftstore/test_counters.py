@@ -1,8 +1,8 @@
-"""raft/driver/counters.py: how long turns, writes and commits take."""
+"""raftstore/counters.py: how long turns, writes and commits take."""
 
 import pytest
 
-from kvorum.raft.driver.counters import RaftCounters
+from kvorum.raftstore.counters import RaftCounters
 
 
 @pytest.fixture

@@ -4,13 +4,13 @@ Addresses are a part of the replicated state. A follower that was away when its 
 could never answer that leader, and so would never get the entry with the leader's address.
 """
 
-from ...messages.codec import MEMBERS_MAX
-from ...messages.hello import node_of
-from ...messages.local import Wanted
-from ...messages.meta import ENDPOINT
-from ...messages.peer import ListensAt
-from ..membership import membership_at
-from ..state.record import Raft
+from ..messages.codec import MEMBERS_MAX
+from ..messages.hello import node_of
+from ..messages.local import Wanted
+from ..messages.meta import ENDPOINT
+from ..messages.peer import ListensAt
+from ..raft.membership import membership_at
+from ..raft.state.record import Raft
 
 ANNOUNCE_TICKS = 50
 """How often such a node tells its address."""

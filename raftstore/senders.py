@@ -5,10 +5,10 @@ all other servers. A node without one may have missed that servers were added, a
 lead now, or need its vote (thesis §4.1). So after a while it also listens to unknown servers.
 """
 
-from ...messages.peer import NOBODY
-from ..membership import membership_at
-from ..state.quorum import VoteResult, joint_vote_result
-from ..state.record import LEADER, Raft
+from ..messages.peer import NOBODY
+from ..raft.membership import membership_at
+from ..raft.state.quorum import VoteResult, joint_vote_result
+from ..raft.state.record import LEADER, Raft
 
 SILENT_TIMEOUTS = 3
 """A server counts as silent after this many election timeouts; elections end sooner."""

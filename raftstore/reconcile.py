@@ -9,9 +9,9 @@ where the last one stopped.
 
 from collections.abc import Collection
 
-from ...messages.hello import node_of
-from ..core import Action, Change, propose_membership
-from ..state.record import Raft
+from ..messages.hello import node_of
+from ..raft.core import Action, Change, propose_membership
+from ..raft.state.record import Raft
 
 
 def dismiss(raft: Raft, removed: Collection[int]) -> None:

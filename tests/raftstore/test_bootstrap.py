@@ -6,7 +6,7 @@ import pytest
 
 from kvorum.messages.hello import Life, LifeStage, PeerHello, server_of
 from kvorum.messages.peer import NOBODY
-from kvorum.raft.driver.founding import Founding
+from kvorum.raftstore.bootstrap import Founding
 
 CONFIG, ANOTHER_CONFIG = 7, 8
 

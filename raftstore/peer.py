@@ -7,8 +7,8 @@ write at a time, its messages only when it is durable, a snapshot's state before
 from collections.abc import Callable
 from typing import Any, NamedTuple
 
-from ...messages.hello import node_of
-from ...messages.local import (
+from ..messages.hello import node_of
+from ..messages.local import (
     Applied,
     AskMarks,
     AskRead,
@@ -36,7 +36,7 @@ from ...messages.local import (
     WriteLog,
     Written,
 )
-from ...messages.peer import (
+from ..messages.peer import (
     NOBODY,
     AskStateHash,
     KnownLevel,
@@ -45,13 +45,13 @@ from ...messages.peer import (
     ServerMessage,
     StateHash,
 )
-from .. import core, transfer
-from ..state.record import LEADER, Because, Cause, ProposedAt, Raft, Ready, Role, Write
+from ..raft import core, transfer
+from ..raft.state.record import LEADER, Because, Cause, ProposedAt, Raft, Ready, Role, Write
 from .addresses import Addresses
 from .counters import RaftCounters
 from .delayed_sends import DelayedSends
 from .idle import idle_ticks
-from .joining import admit, dismiss
+from .reconcile import admit, dismiss
 from .senders import Senders
 
 FULL_TRAILING_BYTES = 262_144

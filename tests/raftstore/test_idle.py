@@ -1,11 +1,11 @@
-"""raft/driver/idle.py: how many ticks a Raft thread may sleep."""
+"""raftstore/idle.py: how many ticks a Raft thread may sleep."""
 
 import pytest
 
 from kvorum.messages.peer import Heartbeat, ReadIndex, ReadIndexReply
 from kvorum.raft import core, snapshot
-from kvorum.raft.driver.idle import idle_ticks
 from kvorum.raft.state.record import RaftConfig, Role
+from kvorum.raftstore.idle import idle_ticks
 from tests.network import PAPER, Server
 
 QUORUM = PAPER._replace(check_quorum=True)

@@ -1,4 +1,4 @@
-"""raft/driver/addresses.py: nodes tell addresses that the others may have missed."""
+"""raftstore/addresses.py: nodes tell addresses that the others may have missed."""
 
 from random import Random
 
@@ -6,9 +6,9 @@ from kvorum.messages.codec import MEMBERS_MAX
 from kvorum.messages.local import Wanted
 from kvorum.messages.peer import HardState, ListensAt, Membership, Snapshot
 from kvorum.raft.core import start
-from kvorum.raft.driver.addresses import BELIEVED_TICKS
-from kvorum.raft.driver.driver import Driver
 from kvorum.raft.state.record import RaftConfig, Saved
+from kvorum.raftstore.addresses import BELIEVED_TICKS
+from kvorum.raftstore.peer import Driver
 
 
 def driver_at(index: int) -> Driver:

@@ -1,4 +1,4 @@
-"""raft/driver/trace.py: what servers keep of their messages, so that somebody can see them."""
+"""raftstore/trace.py: what servers keep of their messages, so that somebody can see them."""
 
 from collections import Counter
 from functools import partial
@@ -19,7 +19,7 @@ from kvorum.messages.peer import (
     RequestVoteReply,
 )
 from kvorum.raft import core
-from kvorum.raft.driver.trace import WATCHED_TICKS, ServerTrace
+from kvorum.raftstore.trace import WATCHED_TICKS, ServerTrace
 from tests.network import PAPER, Network, Server
 
 ALL = 1  # every append and every round of reads

@@ -3,7 +3,7 @@
 Without this, an idle node would wake a thread at each tick to find nothing to do.
 """
 
-from ..state.record import LEADER, Raft, Role
+from ..raft.state.record import LEADER, Raft, Role
 
 
 def idle_ticks(raft: Raft) -> int:

@@ -10,9 +10,9 @@ from collections.abc import Callable, Iterable
 from itertools import takewhile
 from typing import Any
 
-from ...messages.client import BECAME, HEARD, ROLES, SAID, AskLive, Live, TraceRow
-from ...messages.codec import TAGS
-from ...messages.peer import (
+from ..messages.client import BECAME, HEARD, ROLES, SAID, AskLive, Live, TraceRow
+from ..messages.codec import TAGS
+from ..messages.peer import (
     AppendEntries,
     AppendEntriesReply,
     Heartbeat,
@@ -26,8 +26,8 @@ from ...messages.peer import (
     RequestVoteReply,
     TimeoutNow,
 )
-from ..state.log import Log, entry_bytes
-from ..state.record import Raft, Role
+from ..raft.state.log import Log, entry_bytes
+from ..raft.state.record import Raft, Role
 
 RARE = {RequestVote, RequestVoteReply, PreVote, PreVoteReply, TimeoutNow}
 SAMPLED = {

@@ -9,10 +9,10 @@ behind a slower network. If a write or a read waits for a majority from one tick
 prompt follower may hang, and all delayed messages leave.
 """
 
-from ...messages.peer import AppendEntries, Heartbeat, PeerMessage
-from ..state.progress import REPLICATE
-from ..state.quorum import majority
-from ..state.record import LEADER, Raft
+from ..messages.peer import AppendEntries, Heartbeat, PeerMessage
+from ..raft.state.progress import REPLICATE
+from ..raft.state.quorum import majority
+from ..raft.state.record import LEADER, Raft
 
 NONE: frozenset[int] = frozenset()
 

@@ -1,4 +1,4 @@
-"""raft/driver/driver.py: what the driver passes between Raft and the node's other actors."""
+"""raftstore/peer.py: what the driver passes between Raft and the node's other actors."""
 
 from random import Random
 
@@ -48,10 +48,10 @@ from kvorum.messages.peer import (
     TimeoutNow,
 )
 from kvorum.raft.core import Action, Change, propose_membership, start
-from kvorum.raft.driver.counters import RaftCounters
-from kvorum.raft.driver.driver import DISMISS_TICKS, Driver
 from kvorum.raft.state.progress import Progress, Sending
 from kvorum.raft.state.record import RaftConfig, Role, Saved
+from kvorum.raftstore.counters import RaftCounters
+from kvorum.raftstore.peer import DISMISS_TICKS, Driver
 
 CONFIG = RaftConfig(log_trailing_entries=0)
 THREE = Membership((1, 2, 3))

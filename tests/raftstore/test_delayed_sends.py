@@ -1,11 +1,11 @@
-"""raft/driver/delayed_sends.py: a majority gets appends at once, other followers later."""
+"""raftstore/delayed_sends.py: a majority gets appends at once, other followers later."""
 
 import pytest
 
 from kvorum.messages.peer import AppendEntries, Heartbeat, Membership, ReadIndexReply
 from kvorum.raft.core import propose
-from kvorum.raft.driver.delayed_sends import DelayedSends
 from kvorum.raft.state.record import RaftConfig, ReadRound
+from kvorum.raftstore.delayed_sends import DelayedSends
 from tests.network import PAPER, Server, commands
 
 FIVE = (1, 2, 3, 4, 5)
