@@ -19,8 +19,8 @@ from time import perf_counter
 
 from ..messages.peer import COMMAND, Entry, HardState, Membership, Snapshot
 from ..storage.environment import Identity, Opened, open_node
-from ..storage.keys.rows import BEHIND_RECORDS, ORDER
 from ..storage.log import LogStore
+from ..storage.mvcc.rows import BEHIND_RECORDS, ORDER
 from ..storage.snapshot import SnapshotReader, SnapshotWriter
 from ..storage.state import StateStore
 

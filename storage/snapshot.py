@@ -23,7 +23,7 @@ import zstandard
 
 from ..messages.meta import SPACES_MAX
 from ..messages.peer import Snapshot
-from .keys.rows import check
+from .mvcc.rows import check
 from .saved import (
     META_BYTES_MAX,
     Slot,

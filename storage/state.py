@@ -14,9 +14,9 @@ import lmdb
 from ..messages.history import RecordDamaged
 from ..messages.peer import Snapshot
 from .environment import RESERVE_BYTES, Disk, OutOfSpace
-from .keys.keyspaces import Keyspaces, Unflushed
-from .keys.memtable import Memtable
-from .keys.rows import Row, flushed, forgotten, order_rows
+from .mvcc.keyspaces import Keyspaces, Unflushed
+from .mvcc.memtable import Memtable
+from .mvcc.rows import Row, flushed, forgotten, order_rows
 from .saved import Slot, open_slots, read_saved, write_saved
 
 CHUNK_KEYS_MAX = 1_000
@@ -45,7 +45,7 @@ class Frozen(NamedTuple):
 
 
 class LmdbRows:
-    """One database in one transaction, as storage/keys/rows.py wants it."""
+    """One database in one transaction, as storage/mvcc/rows.py wants it."""
 
     def __init__(self, txn: "lmdb.Transaction[bytes]", database: "lmdb._Database") -> None:
         self._txn = txn

@@ -31,7 +31,7 @@ Place = tuple[bytes, bytes]
 
 
 class ScannedStore(Protocol):
-    """What is needed of the store (storage/keys/keyspace.py)."""
+    """What is needed of the store (storage/mvcc/keyspace.py)."""
 
     def scan(
         self, first: bytes, last: bytes | None, revision: int

@@ -7,7 +7,7 @@ from ...messages.history import Record, Transition
 
 
 class Store(Protocol):
-    """Where the keys of a space are kept (storage/keys/keyspace.py)."""
+    """Where the keys of a space are kept (storage/mvcc/keyspace.py)."""
 
     revision: int
     """The last revision that is flushed."""
@@ -58,7 +58,7 @@ class Store(Protocol):
 
 
 class Stores(Protocol):
-    """The stores of all spaces, by place (storage/keys/keyspaces.py)."""
+    """The stores of all spaces, by place (storage/mvcc/keyspaces.py)."""
 
     @property
     def memtable_bytes(self) -> int:

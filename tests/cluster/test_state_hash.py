@@ -7,7 +7,7 @@ import pytest
 from kvorum.messages.history import decode_record, encode_record
 from kvorum.messages.meta import HOME
 from kvorum.storage.environment import Identity, open_environment
-from kvorum.storage.keys.rows import RECORD
+from kvorum.storage.mvcc.rows import RECORD
 from kvorum.storage.saved import read_saved
 from kvorum.storage.state import StateStore
 from tests.cluster.harness.clients import ACKNOWLEDGED, get, put

@@ -26,8 +26,8 @@ from kvorum.storage.environment import (
     open_environment,
     open_node,
 )
-from kvorum.storage.keys.rows import RECORD
 from kvorum.storage.log import LogStore
+from kvorum.storage.mvcc.rows import RECORD
 from kvorum.storage.state import StateStore
 from tests import ROOT
 from tests.storage.fakes import IDENTITY, entries_of, place

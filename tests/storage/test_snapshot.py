@@ -12,7 +12,7 @@ from kvorum.messages.codec import ENTRY_BYTES_MAX
 from kvorum.messages.meta import SPACES_MAX
 from kvorum.storage import snapshot as snapshot_file
 from kvorum.storage.environment import open_environment
-from kvorum.storage.keys.rows import KEY_BYTES_MAX
+from kvorum.storage.mvcc.rows import KEY_BYTES_MAX
 from kvorum.storage.saved import encode_place
 from kvorum.storage.snapshot import (
     _RECORD,

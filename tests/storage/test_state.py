@@ -9,8 +9,8 @@ import pytest
 from kvorum.messages.peer import Membership, Snapshot
 from kvorum.storage import state as state_file
 from kvorum.storage.environment import StorageRefused
-from kvorum.storage.keys.memtable import CHANGE_OVERHEAD_BYTES
-from kvorum.storage.keys.rows import KEY_BYTES_MAX, flushed
+from kvorum.storage.mvcc.memtable import CHANGE_OVERHEAD_BYTES
+from kvorum.storage.mvcc.rows import KEY_BYTES_MAX, flushed
 from kvorum.storage.state import CHUNK_KEYS_MAX, StateStore
 from tests.storage.fakes import fill, pairs, place
 

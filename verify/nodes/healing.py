@@ -10,7 +10,7 @@ from ...kv.state.machine import FIRST_LEVEL
 from ...messages.client import LINEARIZABLE, Reads, Values
 from ...messages.client_codec import decode_reply, encode
 from ...messages.meta import HOME
-from ...storage.keys.rows import RECORD
+from ...storage.mvcc.rows import RECORD
 from ..laws.calls import ClientCall
 from ..members import Operator
 from ..transcript import TICK

@@ -13,8 +13,8 @@ from zlib import crc32
 from ...messages.history import Record, decode_record, encode_record
 from ...messages.meta import HOME
 from ...messages.peer import InstallSnapshot, Membership, Snapshot
-from ...storage.keys.keyspaces import Keyspaces
-from ...storage.keys.rows import RECORD, Row, flushed, forgotten, order_rows
+from ...storage.mvcc.keyspaces import Keyspaces
+from ...storage.mvcc.rows import RECORD, Row, flushed, forgotten, order_rows
 from ...storage.state import Frozen
 
 PART_KEYS = 2
@@ -42,7 +42,7 @@ class Durable(NamedTuple):
 
 
 class DictRows:
-    """An ordered database that never changes, as storage/keys/rows.py wants it."""
+    """An ordered database that never changes, as storage/mvcc/rows.py wants it."""
 
     def __init__(self, rows: Mapping[bytes, bytes]) -> None:
         self._rows = rows

@@ -37,7 +37,7 @@ from kvorum.messages.local import (
 )
 from kvorum.messages.payload import Payload, encode_payload
 from kvorum.messages.peer import COMMAND, NOOP, Entry, Membership, Snapshot
-from kvorum.storage.keys.keyspace import Keyspace
+from kvorum.storage.mvcc.keyspace import Keyspace
 from kvorum.verify.nodes.store import DictRows
 
 KEYS = (b"x", b"y")

@@ -34,7 +34,7 @@ from kvorum.verify.laws.model import Model
 from tests.kv.conftest import stores_of
 from tests.storage.conftest import fast_place
 from tests.storage.fakes import IDENTITY
-from tests.storage.keys.test_keyspace import SMALL
+from tests.storage.mvcc.test_keyspace import SMALL
 from tests.storage.test_snapshot import read, stage
 
 FEW = {"PAST_STEPS": 1, "SPACES_MAX": 3, "LEASES_MAX": 2, "KEYS_MAX": 2, "ENDED_KEYS_MAX": 2}

@@ -16,7 +16,7 @@ from kvorum.messages.history import decode_histories
 from kvorum.messages.payload import Opening, Payload, encode_payload
 from kvorum.messages.peer import COMMAND, Entry
 from kvorum.storage.environment import open_environment
-from kvorum.storage.keys import keyspace, rows
+from kvorum.storage.mvcc import keyspace, rows
 from kvorum.storage.state import StateStore
 from kvorum.verify.laws import model
 from tests.kv.conftest import stores_of

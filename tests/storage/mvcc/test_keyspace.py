@@ -16,11 +16,11 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, pr
 from kvorum.messages.history import KeyHistory, Record, RecordDamaged, decode_histories
 from kvorum.storage import state as state_file
 from kvorum.storage.environment import StorageRefused, open_environment
-from kvorum.storage.keys import keyspace as keyspace_file
-from kvorum.storage.keys import memtable as memtable_file
-from kvorum.storage.keys import rows as rows_file
-from kvorum.storage.keys.keyspace import CHUNK_BYTES
-from kvorum.storage.keys.rows import HISTORY, KEY_BYTES_MAX, ORDER, RECORD
+from kvorum.storage.mvcc import keyspace as keyspace_file
+from kvorum.storage.mvcc import memtable as memtable_file
+from kvorum.storage.mvcc import rows as rows_file
+from kvorum.storage.mvcc.keyspace import CHUNK_BYTES
+from kvorum.storage.mvcc.rows import HISTORY, KEY_BYTES_MAX, ORDER, RECORD
 from kvorum.storage.snapshot import SnapshotWriter
 from kvorum.storage.state import StateStore
 from tests.storage.conftest import fast_place
@@ -313,7 +313,7 @@ def test_a_long_neighbour_is_checked_once(state, monkeypatch):
     """K6: no step counts it, and 4,096 reads of a missing key took seconds."""
     fill(state, 1, {b"a": bytes(2**20)})
     checked = []
-    monkeypatch.setattr("kvorum.storage.keys.keyspace.check", lambda key, _: checked.append(key))
+    monkeypatch.setattr("kvorum.storage.mvcc.keyspace.check", lambda key, _: checked.append(key))
 
     assert [state.keyspaces[0].get(key) for key in (b"b", b"c")] == [None, None]
     assert checked == [RECORD + b"a"]

@@ -54,7 +54,7 @@ NEIGHBOURS_MAX = 1_024
 
 NARROW_KEYS = 64
 """If a flush changed fewer keys in a watched range, the node sorts their changes in memory.
-Otherwise it reads the flush's order rows (storage/keys/rows.py)."""
+Otherwise it reads the flush's order rows (storage/mvcc/rows.py)."""
 
 BEHIND_KEYS = b"\xff" * (KEY_BYTES_MAX + 1)
 
