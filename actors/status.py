@@ -8,7 +8,7 @@ from typing import NamedTuple
 import zmq
 
 from ..kv.commands import encode as encode_operation
-from ..kv.commands.definition import Key
+from ..kv.commands.command import Key
 from ..kv.commands.get import Get
 from ..messages.client import (
     LINEARIZABLE,

@@ -12,10 +12,10 @@ from typing import Any
 from ..actors.clerk.clerk import Clerk
 from ..actors.clerk.errors import NoSuchSpace
 from ..kv.client.op import missing
-from ..kv.commands.admin.compact import raise_revision
-from ..kv.commands.admin.spaces import create_space, in_space
-from ..kv.commands.definition import Request
+from ..kv.commands.command import Request
+from ..kv.commands.compact import raise_revision
 from ..kv.commands.scan import page
+from ..kv.commands.spaces import create_space, in_space
 from ..kv.commands.transaction import Compare, put_long, transaction
 from ..messages.meta import HOME
 from .file import BackupBlock, BackupFailed, BackupReader

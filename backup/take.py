@@ -8,9 +8,9 @@ from typing import Any, BinaryIO, TypeVar
 from ..actors.clerk.clerk import Clerk
 from ..actors.clerk.errors import Compacted, FutureRevision, NoSuchSpace
 from ..kv.client.dialogues import Pages
-from ..kv.commands.admin.spaces import ListSpaces, in_space
-from ..kv.commands.definition import Request
+from ..kv.commands.command import Request
 from ..kv.commands.scan import page
+from ..kv.commands.spaces import ListSpaces, in_space
 from ..kv.commands.transaction import transaction
 from ..messages.meta import HOME
 from .file import BackupBlock, BackupFailed, BackupHeader, BackupSummary, BackupWriter, SavedSpace

@@ -1,6 +1,6 @@
 """What a Raft actor counts: turns, writes and commits, and how long they take.
 
-All counters start from 0 with the node and only grow, as in kv/server/counters.py. Times are in
+All counters start from 0 with the node and only grow, as in kv/server/metrics.py. Times are in
 nanoseconds; the caller passes the current time.
 """
 

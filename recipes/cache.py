@@ -6,7 +6,7 @@ from collections.abc import ItemsView, Iterable, Iterator, Mapping, ValuesView
 from typing import Any, NamedTuple, Self
 
 from ..actors.clerk.errors import ClerkClosed, Compacted, KvorumError, TooLarge
-from ..kv.commands.definition import Text, value_of
+from ..kv.commands.command import Text, value_of
 from ..kv.commands.scan import range_of
 from ..kv.commands.watch import Event
 from .both_clerks import AnyClerk, Recipe, Steps, for_both_clerks

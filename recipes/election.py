@@ -5,7 +5,7 @@ from typing import Self
 
 from ..actors.clerk.errors import LeaseEnded
 from ..kv.client import op
-from ..kv.commands.definition import Text, value_of
+from ..kv.commands.command import Text, value_of
 from ..kv.commands.scan import range_of
 from .both_clerks import AnyClerk, Recipe, Steps, for_both_clerks
 from .lock import Lock

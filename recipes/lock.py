@@ -12,7 +12,7 @@ from typing import Self
 
 from ..actors.clerk.errors import KvorumError, LeaseEnded
 from ..kv.client import op
-from ..kv.commands.definition import Text
+from ..kv.commands.command import Text
 from .both_clerks import AnyClerk, AnyLease, Steps, for_both_clerks
 from .holding import Holding, prefix_of
 

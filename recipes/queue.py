@@ -15,7 +15,7 @@ from typing import Any, Self
 
 from ..actors.clerk.errors import KvorumError, LeaseEnded
 from ..kv.client import op
-from ..kv.commands.definition import Request, Text
+from ..kv.commands.command import Request, Text
 from ..kv.commands.scan import range_of
 from .both_clerks import AnyClerk, AnyLease, Recipe, Steps, for_both_clerks
 from .holding import Holding, prefix_of

@@ -11,7 +11,7 @@ from typing import Literal, NamedTuple
 
 from ..actors.clerk.errors import NoSuchSpace
 from ..kv.client import op
-from ..kv.commands.definition import Text, value_of
+from ..kv.commands.command import Text, value_of
 from ..kv.commands.scan import range_of
 from ..messages.access import (
     ADMIN,

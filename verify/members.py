@@ -2,8 +2,8 @@
 
 from collections.abc import Callable
 
-from ..kv.commands.admin.members import RemoveMember, SetLearner, SetMember
-from ..kv.commands.definition import Value
+from ..kv.commands.command import Value
+from ..kv.commands.members import RemoveMember, SetLearner, SetMember
 from ..kv.state.machine import FIRST_LEVEL
 from ..messages.hello import LifeStage, server_of
 from .nodes.clerks import SimulatedClerks

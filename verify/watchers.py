@@ -3,8 +3,8 @@
 from functools import partial
 
 from ..kv.client.outcomes import Failed, Ok, Outcome, Why
-from ..kv.client.watching import Watching
-from ..kv.commands.definition import Request
+from ..kv.client.watch import Watching
+from ..kv.commands.command import Request
 from ..kv.commands.watch import Event, News
 from .laws.watches import WatchReport, check_watch
 from .nodes.clerks import SimulatedClerk

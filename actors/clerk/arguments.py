@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from ...kv.client.server_choice import Credentials
-from ...kv.commands.definition import Request
+from ...kv.commands.command import Request
 from ...messages.access import operator_secret
 from ...messages.client import LEASE, LINEARIZABLE, STALE, WAIT
 from ..cluster_key import read_key

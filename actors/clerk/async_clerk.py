@@ -18,11 +18,11 @@ from ...kv.client.dialogues import Dialogue, Pages, count
 from ...kv.client.draft import Draft
 from ...kv.client.outcomes import Ok, Settled, Why
 from ...kv.client.read_calls import ReadCall
-from ...kv.client.watching import Watching
+from ...kv.client.watch import Watching
 from ...kv.commands import encode
-from ...kv.commands.admin.spaces import in_space, name_of
-from ...kv.commands.definition import Rejected, Request, Text
+from ...kv.commands.command import Rejected, Request, Text
 from ...kv.commands.get import Item
+from ...kv.commands.spaces import in_space, name_of
 from ...messages.client import Operation, Status
 from ..status import ask_all
 from .arguments import TIMEOUT_S, GivenLogin, Servers, level_of, requests_of, target_of

@@ -16,10 +16,10 @@ from typing import Any, Self, TypeVar, cast
 
 from ...kv.client.dialogues import Dialogue, Pages, count
 from ...kv.client.draft import Draft
-from ...kv.client.watching import Watching
-from ...kv.commands.admin.spaces import name_of
-from ...kv.commands.definition import Rejected, Request, Text
+from ...kv.client.watch import Watching
+from ...kv.commands.command import Rejected, Request, Text
 from ...kv.commands.get import Item
+from ...kv.commands.spaces import name_of
 from ...kv.commands.watch import News
 from ...messages.client import Status
 from ..status import ask_all

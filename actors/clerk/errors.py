@@ -4,9 +4,9 @@ from collections.abc import Callable, Iterable, Iterator
 from typing import Any, TypeVar
 
 from ...kv.client.outcomes import Failed, Unknown, Why
-from ...kv.commands.admin.spaces import InSpace
-from ...kv.commands.definition import PARTS_MAX, SizeLimits
+from ...kv.commands.command import PARTS_MAX, SizeLimits
 from ...kv.commands.leases import Renew
+from ...kv.commands.spaces import InSpace
 from ...kv.commands.transaction import BYTES_MAX, RESULT_BYTES_MAX, Transaction
 from ...messages.codec import INTEGER_MAX
 

@@ -6,7 +6,7 @@ from typing import Any, Self, TypeVar
 from ...kv.client.dialogues import Dialogue
 from ...kv.client.draft import Draft
 from ...kv.client.outcomes import rejected
-from ...kv.commands.definition import Amount, Rejected, SizeLimits, Text, key_of, value_of
+from ...kv.commands.command import Amount, Rejected, SizeLimits, Text, key_of, value_of
 from ...kv.commands.delete import Delete
 from ...kv.commands.increment import Increment
 from ...kv.commands.put import Append, Put

@@ -22,8 +22,8 @@ from ...kv.client.outcomes import Failed, Ok, Outcome, Settled, Why
 from ...kv.client.read_calls import ReadCall
 from ...kv.client.writing import ACKNOWLEDGE_S
 from ...kv.commands import encode
-from ...kv.commands.admin.spaces import in_space
-from ...kv.commands.definition import Request, SizeLimits
+from ...kv.commands.command import Request, SizeLimits
+from ...kv.commands.spaces import in_space
 from ...messages.client import Operation
 from .arguments import Target, level_of
 from .connections import Connections

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Generic, Literal, ParamSpec, Protocol, TypeVar, overload
 
 from ...kv.client import op
-from ...kv.commands.definition import Request
+from ...kv.commands.command import Request
 from ...kv.commands.get import Item
 
 if TYPE_CHECKING:

@@ -15,8 +15,8 @@ from queue import Empty, SimpleQueue
 from typing import Any, Self, cast
 
 from ...kv.client.router import CALLS_MAX
-from ...kv.client.watching import Watching
-from ...kv.commands.definition import Command, Request
+from ...kv.client.watch import Watching
+from ...kv.commands.command import Command, Request
 from ...kv.commands.watch import Event, News
 from .errors import ClerkClosed, Compacted
 

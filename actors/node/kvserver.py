@@ -2,8 +2,8 @@
 
 import time
 
-from ...kv.server.flush_control import FlushControl
-from ...kv.server.reading import LONG_BYTES
+from ...kv.region.reads import LONG_BYTES
+from ...kv.server.flush import FlushControl
 from ...messages import local_codec
 from ...messages.client import Values
 from ...messages.client_codec import REQUEST_BYTES_MAX, encode

@@ -2,7 +2,7 @@
 
 import zmq
 
-from ...kv.server.reading import LONG_BYTES, Unsent, bytes_of
+from ...kv.region.reads import LONG_BYTES, Unsent, bytes_of
 from ...messages.client import Values
 from ..sockets import Socket
 

@@ -14,9 +14,9 @@ from threading import Event
 
 import zmq
 
-from ...kv.server.about import About, Limits
-from ...kv.server.flush_control import FlushAt, FlushControl, load_machine
-from ...kv.server.hash_check import StateDiffers
+from ...kv.region.hash_check import StateDiffers
+from ...kv.server.admin import About, Limits
+from ...kv.server.flush import FlushAt, FlushControl, load_machine
 from ...kv.server.server import Server
 from ...kv.state.machine import Machine
 from ...messages.access import digest_of as digest_of_secret

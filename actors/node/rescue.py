@@ -5,9 +5,9 @@ from contextlib import closing
 from pathlib import Path
 
 from ...kv.commands import encode
-from ...kv.commands.admin.compact import RaiseRevision
-from ...kv.commands.admin.members import set_member
-from ...kv.server.flush_control import load_machine
+from ...kv.commands.compact import RaiseRevision
+from ...kv.commands.members import set_member
+from ...kv.server.flush import load_machine
 from ...kv.state.machine import FIRST_LEVEL, Machine
 from ...kv.state.sessions import SESSION_IDLE_MS
 from ...messages.access import OPERATOR

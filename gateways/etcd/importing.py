@@ -20,7 +20,7 @@ from ...actors.clerk.errors import KvorumError
 from ...actors.clerk.shell.transfer import progress_bar
 from ...actors.config import ConfigError
 from ...kv.client import op
-from ...kv.commands.definition import Request
+from ...kv.commands.command import Request
 from ...kv.commands.transaction import put_long
 from ...launch.selection import select_running
 

@@ -7,7 +7,7 @@ from collections.abc import Generator
 from functools import partial
 from typing import Any, TypeVar
 
-from ..commands.definition import Request, Text
+from ..commands.command import Request, Text
 from ..commands.get import Item
 from ..commands.scan import PAGE_KEYS, Page, count_page, page, range_of
 

@@ -11,13 +11,13 @@ from typing import Any, TypeVar
 
 from ...messages.client import VALUE_BYTES_LIMIT
 from ...messages.history import Record
-from ..commands.admin.spaces import in_space, name_of
-from ..commands.definition import Request, Text, key_of
+from ..commands.command import Request, Text, key_of
 from ..commands.delete import Delete
 from ..commands.get import Item
 from ..commands.increment import Increment
 from ..commands.put import Append, Put
 from ..commands.scan import Page, page, range_of
+from ..commands.spaces import in_space, name_of
 from ..commands.transaction import MODIFIED, UNCHANGED, VERSION, Compare, transaction
 from .dialogues import Dialogue
 

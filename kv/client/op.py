@@ -9,16 +9,16 @@ from functools import partial
 from operator import eq, gt, lt, ne
 from typing import Any
 
-from ..commands.admin.compact import compact
-from ..commands.admin.members import lead, remove_member, set_learner, set_member
-from ..commands.admin.spaces import InSpace, create_space, drop_space, in_space, spaces
-from ..commands.definition import Request, Text, dated, key_of, value_of
+from ..commands.command import Request, Text, dated, key_of, value_of
+from ..commands.compact import compact
 from ..commands.delete import delete, delete_range
 from ..commands.get import Item, get, lookup
 from ..commands.increment import increment
 from ..commands.leases import grant, keep_alive, leases, revoke, time_to_live
+from ..commands.members import lead, remove_member, set_learner, set_member
 from ..commands.put import append, attach, put
 from ..commands.scan import page, range_of, sort
+from ..commands.spaces import InSpace, create_space, drop_space, in_space, spaces
 from ..commands.transaction import (
     CREATED,
     LEASE,

@@ -8,7 +8,7 @@ from typing import Any
 
 from ...messages.client import STALE, WAIT, Operation, Reads, Reason, Values
 from ...messages.client_codec import OPERATIONS_MAX
-from ..commands.definition import HEAVY
+from ..commands.command import HEAVY
 from .outcomes import NEVER, Failed, Ok, Outcome, Settled, Token, Why, rejected
 
 LOST_CHECK_S = 1.0

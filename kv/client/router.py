@@ -31,7 +31,7 @@ from ...messages.client import (
 )
 from ...messages.codec import CodecError
 from ..commands import OPERATIONS
-from ..commands.definition import READ, Inspector, SizeLimits
+from ..commands.command import READ, Inspector, SizeLimits
 from .flow_control import FlowControl
 from .outcomes import Failed, Settled, Token, Why
 from .read_calls import ReadCall, ReadCalls

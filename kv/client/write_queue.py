@@ -14,7 +14,7 @@ from typing import NamedTuple
 from ...messages.client import Executed, Operation, Reason, Result, Writes
 from ...messages.client_codec import OPERATIONS_MAX
 from ..commands import encode
-from ..commands.definition import HEAVY, LONG, LONG_MAX, Nothing, weight
+from ..commands.command import HEAVY, LONG, LONG_MAX, Nothing, weight
 from .outcomes import NEVER, Failed, Ok, Outcome, Settled, Token, Unknown, Why, rejected
 
 FRAME_BYTES_MAX = 256 * 1024

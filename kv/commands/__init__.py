@@ -8,16 +8,16 @@ from typing import Any
 from ...messages.client import Operation
 from ...messages.meta import HOME
 from ...messages.payload import TooNew
-from .admin.compact import Compact, RaiseRevision
-from .admin.members import Lead, RemoveMember, SetLearner, SetMember
-from .admin.spaces import CreateSpace, DropSpace, InSpace, ListSpaces
-from .definition import HEAVY, LONG, READ, Command, Nothing, make, of_one_key
+from .command import HEAVY, LONG, READ, Command, Nothing, make, of_one_key
+from .compact import Compact, RaiseRevision
 from .delete import Delete, DeleteRange
 from .get import Get, Lookup
 from .increment import Increment
 from .leases import Grant, ListLeases, PutLeased, Renew, Revoke, TimeToLive
+from .members import Lead, RemoveMember, SetLearner, SetMember
 from .put import Append, Put
 from .scan import Count, Scan
+from .spaces import CreateSpace, DropSpace, InSpace, ListSpaces
 from .transaction import Transaction, are_light
 from .watch import Changes
 

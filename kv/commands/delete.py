@@ -3,7 +3,7 @@
 from typing import NamedTuple
 
 from ...messages.client import Reason
-from .definition import Bound, Key, Keys, Rejected, Request, Text, key_of
+from .command import Bound, Key, Keys, Rejected, Request, Text, key_of
 from .scan import range_of
 
 DELETED_KEYS_MAX = 10_000

@@ -2,7 +2,7 @@
 
 from typing import Any, NamedTuple
 
-from .definition import Key, Keys, Request, Text, key_of
+from .command import Key, Keys, Request, Text, key_of
 
 
 class Item(NamedTuple):

@@ -4,7 +4,7 @@ from typing import NamedTuple
 
 from ...messages.client import Reason
 from ...messages.codec import INTEGER_MAX
-from .definition import Amount, Key, Keys, Rejected, Request, Text, key_of
+from .command import Amount, Key, Keys, Rejected, Request, Text, key_of
 
 DIGITS_MAX = 19
 """Of a number of 64 bits."""

@@ -6,7 +6,7 @@ from typing import Any, NamedTuple, SupportsIndex
 
 from ...messages.client import Reason
 from ...messages.codec import CodecError
-from .definition import Inspector, Key, Keys, Parts, Rejected, Request, Value
+from .command import Inspector, Key, Keys, Parts, Rejected, Request, Value
 
 KEEP_VALUE, KEEP_LEASE = 1, 2
 

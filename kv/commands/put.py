@@ -4,7 +4,7 @@ from operator import index
 from typing import NamedTuple, SupportsIndex
 
 from ...messages.client import Reason
-from .definition import Key, Keys, Rejected, Request, Text, Value, key_of, value_of
+from .command import Key, Keys, Rejected, Request, Text, Value, key_of, value_of
 from .leases import KEEP_LEASE, KEEP_VALUE, PutLeased, ms_of
 
 

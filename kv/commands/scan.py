@@ -7,7 +7,7 @@ from typing import Any, Literal, NamedTuple
 
 from ...messages.client import Reason
 from ...messages.history import Record
-from .definition import Bound, Keys, Rejected, Request, ScanCut, Text, value_of
+from .command import Bound, Keys, Rejected, Request, ScanCut, Text, value_of
 from .get import Item
 
 PAGE_KEYS = 1_000

@@ -8,7 +8,7 @@ from ...messages.client import KEY_BYTES_LIMIT, VALUE_BYTES_LIMIT, Operation, Re
 from ...messages.client_codec import REQUEST_BYTES_MAX
 from ...messages.codec import INTEGER_MAX, CodecError
 from ...messages.history import Record
-from .definition import (
+from .command import (
     HEAVY,
     LONG,
     NAME_BYTES_MAX,

@@ -4,7 +4,7 @@ from typing import Any, NamedTuple
 
 from ...messages.client import Reason
 from ...messages.codec import INTEGER_MAX
-from .definition import Bound, Keys, Rejected, Request, Text, value_of
+from .command import Bound, Keys, Rejected, Request, Text, value_of
 
 PAGE_EVENTS, PAGE_BYTES = 1_000, 524_288
 """An answer ends once it reaches either limit, but never within a revision."""

@@ -61,12 +61,16 @@ from ...messages.payload import (
     encode_payload,
 )
 from ...messages.peer import AskStateHash, KnownLevel, StateHash
+from ..auth import GuardedKeys
 from ..commands import OPERATIONS, SINCE, level_of
-from ..commands.definition import Inspector, SizeLimits, UnknownOperation
-from ..state.access import GuardedKeys
+from ..commands.command import Inspector, SizeLimits, UnknownOperation
+from ..region.compaction import Retention
+from ..region.hash_check import HashCheck
+from ..region.proposals import OPERATION_COST, Gathered, Proposals, Waiting
+from ..region.reads import Reading
 from ..state.feature_level import FeatureLevel
 from ..state.machine import FIRST_REVISION, Answer, Machine
-from .about import (
+from .admin import (
     About,
     Backlog,
     Limits,
@@ -77,13 +81,9 @@ from .about import (
     valid_endpoint,
     welcome,
 )
-from .counters import LastMinutes, ServerCounters
+from .admission import SECOND_MS, Logins
 from .disk_room import DiskRoom
-from .hash_check import HashCheck
-from .logins import SECOND_MS, Logins
-from .proposals import OPERATION_COST, Gathered, Proposals, Waiting
-from .reading import Reading
-from .retention import Retention
+from .metrics import LastMinutes, ServerCounters
 
 REASONS = {
     "OVERLOADED": Reason.OVERLOADED,

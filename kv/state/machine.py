@@ -27,11 +27,11 @@ from ...messages.meta import (
 )
 from ...messages.payload import Execution, Opening, TooNew, UserExecution, decode_payload
 from ...messages.peer import COMMAND, MEMBERSHIP, NOOP, Entry, Membership, Snapshot
+from ..auth import keys_of, user_of
 from ..commands import LEVEL, OPERATIONS, WRITES, command_of
-from ..commands.admin.compact import REVISION_MAX
-from ..commands.definition import PAST_STEPS, STEP_BYTES, Keys, Rejected, make, steps_of
-from .access import keys_of, user_of
-from .hash_chain import SCRUB_MS, HashChain
+from ..commands.command import PAST_STEPS, STEP_BYTES, Keys, Rejected, make, steps_of
+from ..commands.compact import REVISION_MAX
+from .hash import SCRUB_MS, HashChain
 from .leases import ENDED_KEYS_MAX, KEYS_MAX, LEASES_MAX, LeaseRow, Leases, Place
 from .past import COUNTED_LEVEL, RecentChanges
 from .sessions import SESSION_IDLE_MS, Session, Sessions

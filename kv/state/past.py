@@ -12,7 +12,7 @@ from operator import itemgetter
 
 from ...messages.client import Reason
 from ...messages.history import LATEST, Record
-from ..commands.definition import PAST_STEPS, Keys, Rejected
+from ..commands.command import PAST_STEPS, Keys, Rejected
 from ..commands.transaction import count_steps
 from .stores import Store
 

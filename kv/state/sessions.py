@@ -11,7 +11,7 @@ from itertools import islice
 from typing import Any
 
 from ...messages.client import Executed, Result
-from ..commands.definition import weight
+from ..commands.command import weight
 
 SESSIONS_MAX = 100_000
 """At the bound, the sessions that were unused for the longest time are forgotten."""

@@ -10,7 +10,7 @@ A read is answered by one server, so it also counts work that depends on that se
 from collections.abc import Iterator
 
 from ...messages.history import Record
-from ..commands.definition import Keys, ScanCut, steps_of
+from ..commands.command import Keys, ScanCut, steps_of
 
 SESSION_STEPS_MAX = 20_000
 """The most steps of one session in one entry, plus one more operation."""

@@ -12,7 +12,7 @@ import pytest
 import yaml
 
 from kvorum.actors.cluster_key import FILE, make_key
-from kvorum.kv.server.about import JOINING
+from kvorum.kv.server.admin import JOINING
 from tests.cluster.harness.clients import ACKNOWLEDGED, assert_agreed, get, put
 from tests.cluster.harness.cluster import HOST, SLOW_ELECTIONS, stays, until
 

@@ -13,7 +13,7 @@ import pytest
 import yaml
 
 from kvorum import Clerk, Compacted, launcher
-from kvorum.kv.commands.admin.compact import raise_revision
+from kvorum.kv.commands.compact import raise_revision
 from kvorum.verify.real import turnover
 from kvorum.verify.real.turnover import TurnoverLoad
 from tests.cluster.harness.cluster import until

@@ -8,11 +8,11 @@ from collections.abc import Iterator, Sequence
 from typing import Any, TypeVar, get_type_hints
 
 from kvorum.kv.commands import IN_SPACE, OPERATIONS
-from kvorum.kv.commands.admin.spaces import InSpace
-from kvorum.kv.commands.definition import HEAVY, LONG, READ, Amount, Bound, Key, Name, Value
+from kvorum.kv.commands.command import HEAVY, LONG, READ, Amount, Bound, Key, Name, Value
 from kvorum.kv.commands.leases import Renew
+from kvorum.kv.commands.spaces import InSpace
 from kvorum.kv.commands.transaction import Transaction
-from kvorum.kv.server.flush_control import load_machine
+from kvorum.kv.server.flush import load_machine
 from kvorum.kv.server.server import Server
 from kvorum.kv.state.machine import Machine
 from kvorum.messages import access

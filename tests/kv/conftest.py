@@ -5,10 +5,10 @@ from collections.abc import Mapping
 import pytest
 
 from kvorum.kv.commands import encode as encode_operation
-from kvorum.kv.commands.definition import Key, Value
+from kvorum.kv.commands.command import Key, Value
 from kvorum.kv.commands.get import Get
 from kvorum.kv.commands.put import Put
-from kvorum.kv.server.about import About, Limits
+from kvorum.kv.server.admin import About, Limits
 from kvorum.kv.server.server import Server
 from kvorum.kv.state.machine import Machine
 from kvorum.messages.client import ClientRequest, OpenSession, Reads, SessionOpened, Writes

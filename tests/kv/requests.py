@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from typing import TypeVar
 
 from kvorum.kv.commands import encode
-from kvorum.kv.commands.definition import READ, Rejected, Request
+from kvorum.kv.commands.command import READ, Rejected, Request
 from kvorum.kv.commands.put import put
 from kvorum.messages.client import Reason
 from kvorum.verify.laws.model import Model

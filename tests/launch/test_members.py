@@ -10,7 +10,7 @@ from kvorum.actors.cluster_key import make_key
 from kvorum.actors.config import ConfigError, NodeAddress, nodes_at
 from kvorum.actors.known_members import KnownMembers, read_known, write_known
 from kvorum.actors.status import Answer, Leadership
-from kvorum.kv.server.about import JOINING
+from kvorum.kv.server.admin import JOINING
 from kvorum.launch.data_directory import changing_members
 from kvorum.launch.members import risks
 from kvorum.launch.members.present import MembersPoller, PresentMembers

@@ -12,7 +12,7 @@ from contextlib import suppress
 from typing import TypeVar
 
 from kvorum import Clerk, Election, LeaseEnded, Lock, Queue, op
-from kvorum.kv.commands.definition import Request
+from kvorum.kv.commands.command import Request
 
 T = TypeVar("T")
 

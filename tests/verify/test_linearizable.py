@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 import pytest
 
-from kvorum.kv.commands.definition import Key, Keys, Value
+from kvorum.kv.commands.command import Key, Keys, Value
 from kvorum.kv.commands.get import Get
 from kvorum.kv.commands.put import Append, Put
 from kvorum.verify.laws.linearizable import NEVER, ObservedOperation, Verdict, check

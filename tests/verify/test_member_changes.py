@@ -8,8 +8,8 @@ from collections.abc import Callable
 
 import pytest
 
-from kvorum.kv.commands.admin.members import Lead, RemoveMember, SetMember
-from kvorum.kv.commands.definition import Command
+from kvorum.kv.commands.command import Command
+from kvorum.kv.commands.members import Lead, RemoveMember, SetMember
 from kvorum.kv.state.machine import FIRST_LEVEL
 from kvorum.messages.hello import server_of
 from kvorum.verify.members import Operator, place_of

@@ -8,11 +8,11 @@ from collections import Counter
 import pytest
 
 from kvorum.kv.client.outcomes import Failed, Ok, Why
-from kvorum.kv.client.watching import Watching
-from kvorum.kv.commands.definition import Key, Value
+from kvorum.kv.client.watch import Watching
+from kvorum.kv.commands.command import Key, Value
 from kvorum.kv.commands.put import Append, Put
-from kvorum.kv.server.reading import ReadQueue
-from kvorum.kv.state.hash_chain import HashChain
+from kvorum.kv.region.reads import ReadQueue
+from kvorum.kv.state.hash import HashChain
 from kvorum.kv.state.machine import Machine
 from kvorum.messages.client import Reason, Result, Writes, Wrote
 from kvorum.messages.hello import LifeStage

@@ -12,7 +12,7 @@ from typing import Any
 
 from ...kv.client.outcomes import Failed, Ok, Outcome, Unknown
 from ...kv.commands import CHANGES, IN_SPACE, encode
-from ...kv.commands.definition import READ, Key, Value
+from ...kv.commands.command import READ, Key, Value
 from ...kv.commands.delete import Delete
 from ...kv.commands.get import Get
 from ...kv.commands.increment import Increment

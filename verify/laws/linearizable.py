@@ -17,7 +17,7 @@ from typing import Any, NamedTuple
 
 from ...kv.client.draft import OneKey
 from ...kv.commands import READS
-from ...kv.commands.definition import Rejected
+from ...kv.commands.command import Rejected
 from ...kv.commands.increment import Increment
 
 NEVER = float("inf")

@@ -6,8 +6,8 @@ from itertools import pairwise
 from typing import Any
 
 from ...kv.commands import LEVEL, OPERATIONS
-from ...kv.commands.admin.compact import REVISION_MAX
-from ...kv.commands.definition import PAST_STEPS, STEP_BYTES, Rejected, make, steps_of
+from ...kv.commands.command import PAST_STEPS, STEP_BYTES, Rejected, make, steps_of
+from ...kv.commands.compact import REVISION_MAX
 from ...kv.commands.transaction import count_steps
 from ...kv.state.leases import CLEANING_MS, ENDED_KEYS_MAX, KEYS_MAX, LEASES_MAX
 from ...kv.state.past import CHANGES_A_STEP, CHANGES_MAX, COUNTED_LEVEL
@@ -25,7 +25,7 @@ Changed = tuple[tuple[int, bytes, int], ...]
 
 
 class Model:
-    """What operations see (kv/commands/definition.py), and what they must have led to."""
+    """What operations see (kv/commands/command.py), and what they must have led to."""
 
     def __init__(self) -> None:
         self.revision = 1

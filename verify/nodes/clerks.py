@@ -16,10 +16,7 @@ from ...kv.client.read_calls import ReadCall
 from ...kv.client.router import Router
 from ...kv.commands import OPERATIONS, READS, WRITES
 from ...kv.commands import encode as encode_operation
-from ...kv.commands.admin.compact import Compact
-from ...kv.commands.admin.members import Lead, RemoveMember, SetLearner, SetMember
-from ...kv.commands.admin.spaces import InSpace
-from ...kv.commands.definition import (
+from ...kv.commands.command import (
     Amount,
     Bound,
     Command,
@@ -32,10 +29,13 @@ from ...kv.commands.definition import (
     make,
     of_one_key,
 )
+from ...kv.commands.compact import Compact
 from ...kv.commands.delete import Delete
 from ...kv.commands.increment import Increment
 from ...kv.commands.leases import ListLeases, TimeToLive
+from ...kv.commands.members import Lead, RemoveMember, SetLearner, SetMember
 from ...kv.commands.put import Append, Put
+from ...kv.commands.spaces import InSpace
 from ...kv.commands.transaction import MODIFIED, UNCHANGED, VALUE, VERSION, Compare, Transaction
 from ...kv.commands.watch import Changes
 from ...kv.state.sessions import SESSION_IDLE_MS

@@ -3,7 +3,7 @@
 from collections.abc import Callable
 
 from ...kv.commands import encode as encode_operation
-from ...kv.commands.definition import Key
+from ...kv.commands.command import Key
 from ...kv.commands.get import Get
 from ...kv.commands.put import Put
 from ...kv.state.machine import FIRST_LEVEL

@@ -9,9 +9,9 @@ from functools import partial
 from random import Random
 from typing import Any, NamedTuple, cast
 
-from ...kv.server.about import About, Limits
-from ...kv.server.flush_control import FlushAt, FlushControl, load_machine
-from ...kv.server.hash_check import HashCheck, StateDiffers
+from ...kv.region.hash_check import HashCheck, StateDiffers
+from ...kv.server.admin import About, Limits
+from ...kv.server.flush import FlushAt, FlushControl, load_machine
 from ...kv.server.server import OPERATION_OVERHEAD_BYTES, PARKED_MAX, Server
 from ...messages import local_codec
 from ...messages.client import ClientReply, Values, Writes

@@ -9,8 +9,8 @@ from random import Random
 from typing import Any, get_args, get_type_hints
 
 from ...kv.commands import OPERATIONS
-from ...kv.commands.admin.members import Lead, RemoveMember
-from ...kv.commands.definition import READ, Amount, Bound, Key, Name, Parts, Value
+from ...kv.commands.command import READ, Amount, Bound, Key, Name, Parts, Value
+from ...kv.commands.members import Lead, RemoveMember
 from ...messages.client import ClientReply, ClientRequest, Login, OpenSession, Operation, Writes
 from ...messages.client_codec import TAGS, encode
 from ...messages.codec import INTEGER_MAX

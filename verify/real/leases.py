@@ -14,7 +14,7 @@ from typing import Any
 
 from ...actors.clerk.clerk import Clerk
 from ...kv.client import op
-from ...kv.commands.definition import Request
+from ...kv.commands.command import Request
 from ...launch.throwaway import Cluster
 
 LONG_TTL_S, SHORT_TTL_S = 3_600, 10

@@ -10,7 +10,7 @@ from typing import Any, NamedTuple, SupportsIndex, get_args
 
 from ....kv.client.dialogues import Pages, count
 from ....kv.client.op import dated, previous, txn
-from ....kv.commands.definition import Request
+from ....kv.commands.command import Request
 from ....kv.commands.get import Item
 from ....kv.commands.scan import COUNTED_KEYS, PAGE_KEYS, SORTS, Page, page, sort
 from ....messages.client import VALUE_BYTES_LIMIT

@@ -3,7 +3,7 @@
 import argparse
 import sys
 
-from ....kv.commands.admin.spaces import spaces
+from ....kv.commands.spaces import spaces
 from ....messages.codec import INTEGER_MAX
 from ..clerk import Clerk
 from .operations import add_arguments, given_to

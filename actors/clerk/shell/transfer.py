@@ -20,7 +20,7 @@ from threading import Thread
 from typing import TYPE_CHECKING, BinaryIO, NamedTuple
 
 from ....kv.client.dialogues import Pages, count
-from ....kv.commands.definition import key_of
+from ....kv.commands.command import key_of
 from ....kv.commands.get import Item
 from ....kv.commands.transaction import put_long
 from ....messages.client import KEY_BYTES_LIMIT, VALUE_BYTES_LIMIT

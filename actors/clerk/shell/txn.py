@@ -15,8 +15,8 @@ from operator import eq, gt, lt, ne
 from pathlib import Path
 from typing import Any, NamedTuple, TypeVar
 
-from ....kv.commands.admin.spaces import in_space
-from ....kv.commands.definition import PARTS_MAX, Request, key_of
+from ....kv.commands.command import PARTS_MAX, Request, key_of
+from ....kv.commands.spaces import in_space
 from ....kv.commands.transaction import (
     CREATED,
     LEASE,

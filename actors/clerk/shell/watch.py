@@ -9,7 +9,7 @@ import sys
 from collections.abc import Iterator
 from typing import Any
 
-from ....kv.client.watching import Watching
+from ....kv.client.watch import Watching
 from ....kv.commands.watch import Event
 from ..clerk import Clerk
 from ..watches import Watch

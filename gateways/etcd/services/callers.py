@@ -15,7 +15,7 @@ from ....actors.clerk.arguments import Target
 from ....actors.clerk.async_clerk import AsyncClerk
 from ....actors.clerk.errors import NotAllowed
 from ....kv.client.server_choice import Credentials
-from ....kv.commands.definition import Request
+from ....kv.commands.command import Request
 from ..calls import Context
 from .errors import AUTH_FAILED, failed
 from .tokens import Tokens

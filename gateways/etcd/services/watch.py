@@ -7,7 +7,7 @@ from typing import Any
 
 from ....actors.clerk.errors import Compacted, KvorumError, NotAllowed, TooLarge
 from ....kv.client import op
-from ....kv.commands.definition import Dated, Request
+from ....kv.commands.command import Dated, Request
 from ....kv.commands.get import Item
 from ..calls import CallFailed, Context
 from ..protobuf.etcdserverpb_pb2 import WatchCreateRequest, WatchRequest, WatchResponse

@@ -12,7 +12,7 @@ from kvorum.actors.clerk.connections import Connections
 from kvorum.kv.client.outcomes import Why
 from kvorum.kv.client.read_calls import ReadCall
 from kvorum.kv.commands import encode
-from kvorum.kv.commands.definition import Key
+from kvorum.kv.commands.command import Key
 from kvorum.kv.commands.get import Get
 from kvorum.messages.client import LINEARIZABLE
 from tests import ROOT

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from kvorum import Clerk, Compacted, launcher, op
-from kvorum.kv.commands.admin.spaces import in_space
+from kvorum.kv.commands.spaces import in_space
 from tests import ROOT
 from tests.cluster.harness.cluster import Cluster, until
 

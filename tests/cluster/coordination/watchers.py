@@ -7,9 +7,9 @@ from itertools import count, cycle, islice
 from typing import Any, Self
 
 from kvorum import Clerk, Compacted, Event, KvorumError, op
-from kvorum.kv.client.watching import Watching
+from kvorum.kv.client.watch import Watching
 from kvorum.kv.commands import encode
-from kvorum.kv.commands.definition import Request
+from kvorum.kv.commands.command import Request
 from kvorum.kv.commands.scan import range_of
 from kvorum.kv.commands.watch import News
 from kvorum.messages.client import WAIT, Reads, Reason, Values

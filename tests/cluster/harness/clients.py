@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 from kvorum import Clerk, KvorumError, NotApplied, OutcomeUnknown
 from kvorum.actors.cluster_key import client_port_keys
-from kvorum.kv.commands.definition import Key, Request, Value
+from kvorum.kv.commands.command import Key, Request, Value
 from kvorum.kv.commands.get import Get
 from kvorum.kv.commands.put import Append, Put
 from kvorum.verify.laws.linearizable import NEVER, ObservedOperation, Verdict, check

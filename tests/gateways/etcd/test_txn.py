@@ -15,7 +15,7 @@ from kvorum.gateways.etcd.protobuf.etcdserverpb_pb2 import (
     TxnRequest,
 )
 from kvorum.gateways.etcd.services.kv.txn import Plan
-from kvorum.kv.commands.definition import Dated, Rejected
+from kvorum.kv.commands.command import Dated, Rejected
 from kvorum.verify.laws.model import Model
 from tests.kv.requests import do, fill, values_of
 

@@ -17,8 +17,8 @@ from kvorum.gateways.etcd.protobuf.etcdserverpb_pb2 import (
 )
 from kvorum.gateways.etcd.services.watch import ALL_WATCHES, WatchService
 from kvorum.kv.commands import encode
-from kvorum.kv.commands.admin.compact import compact
-from kvorum.kv.commands.definition import Rejected
+from kvorum.kv.commands.command import Rejected
+from kvorum.kv.commands.compact import compact
 from kvorum.kv.commands.watch import changes
 from kvorum.verify.laws.model import Model
 from tests.kv.requests import do, fill

@@ -14,11 +14,11 @@ from kvorum.kv.client.read_calls import ReadCall
 from kvorum.kv.client.router import Router
 from kvorum.kv.commands import LEVEL, LIGHT
 from kvorum.kv.commands import encode as encode_operation
-from kvorum.kv.commands.definition import HEAVY, LONG, Bound, Key, Value
+from kvorum.kv.commands.command import HEAVY, LONG, Bound, Key, Value
 from kvorum.kv.commands.get import Get
 from kvorum.kv.commands.put import Append
 from kvorum.kv.commands.scan import Scan
-from kvorum.kv.server.about import About, Limits
+from kvorum.kv.server.admin import About, Limits
 from kvorum.kv.server.server import Server
 from kvorum.kv.state.machine import Machine
 from kvorum.kv.state.sessions import SESSION_IDLE_MS

@@ -6,13 +6,13 @@ import pytest
 
 from kvorum.kv.client.dialogues import Dialogue
 from kvorum.kv.client.draft import Draft
-from kvorum.kv.commands.admin.compact import compact
-from kvorum.kv.commands.admin.spaces import create_space, in_space
-from kvorum.kv.commands.definition import Amount, Key, Rejected, Request, Value
+from kvorum.kv.commands.command import Amount, Key, Rejected, Request, Value
+from kvorum.kv.commands.compact import compact
 from kvorum.kv.commands.delete import Delete, delete
 from kvorum.kv.commands.get import get
 from kvorum.kv.commands.increment import Increment
 from kvorum.kv.commands.put import Append, Put, put
+from kvorum.kv.commands.spaces import create_space, in_space
 from kvorum.messages.client import Reason
 from kvorum.verify.laws.model import Model
 from tests.kv.requests import do, fill, values_of

@@ -6,7 +6,7 @@ import pytest
 
 from kvorum import op
 from kvorum.kv.commands import OPERATIONS, encode
-from kvorum.kv.commands.definition import Inspector, Request, SizeLimits
+from kvorum.kv.commands.command import Inspector, Request, SizeLimits
 from kvorum.kv.commands.get import Item
 from kvorum.kv.commands.transaction import Compare
 from tests.kv.requests import do, fill, values_of

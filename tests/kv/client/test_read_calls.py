@@ -7,7 +7,7 @@ import pytest
 from kvorum.kv.client.outcomes import NEVER, Failed, Ok, Why
 from kvorum.kv.client.read_calls import ReadCall, ReadCalls
 from kvorum.kv.commands import encode
-from kvorum.kv.commands.definition import Key
+from kvorum.kv.commands.command import Key
 from kvorum.kv.commands.get import Get
 from kvorum.kv.commands.scan import count_page
 from kvorum.kv.commands.watch import changes

@@ -9,7 +9,7 @@ from kvorum.kv.client.read_calls import ReadCall
 from kvorum.kv.client.router import MEMBERS_S, WATCH_LOST_S, Router
 from kvorum.kv.client.writing import ACKNOWLEDGE_S, SESSION_BITS
 from kvorum.kv.commands import encode
-from kvorum.kv.commands.definition import Key, Value
+from kvorum.kv.commands.command import Key, Value
 from kvorum.kv.commands.get import Get
 from kvorum.kv.commands.put import Put
 from kvorum.kv.commands.watch import changes

@@ -1,6 +1,6 @@
 """Progress marks beside the read that waits."""
 
-from kvorum.kv.client.watching import Watching
+from kvorum.kv.client.watch import Watching
 from kvorum.kv.commands.watch import Event, News
 
 

@@ -13,7 +13,7 @@ from kvorum.kv.client.write_queue import (
     WriteQueue,
 )
 from kvorum.kv.commands import encode
-from kvorum.kv.commands.definition import LONG_MAX, Key, Value, weight
+from kvorum.kv.commands.command import LONG_MAX, Key, Value, weight
 from kvorum.kv.commands.delete import delete_range
 from kvorum.kv.commands.put import Append, put
 from kvorum.kv.commands.transaction import create

@@ -2,9 +2,9 @@
 
 import pytest
 
-from kvorum.kv.commands import definition
+from kvorum.kv.commands import command as definition
 from kvorum.kv.commands import delete as delete_file
-from kvorum.kv.commands.definition import Bound, Key, Rejected
+from kvorum.kv.commands.command import Bound, Key, Rejected
 from kvorum.kv.commands.delete import Delete, DeleteRange, delete, delete_range
 from kvorum.messages.client import Reason
 from tests.kv.requests import do, fill, values_of

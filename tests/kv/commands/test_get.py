@@ -2,8 +2,8 @@
 
 import pytest
 
-from kvorum.kv.commands.admin.compact import compact
-from kvorum.kv.commands.definition import Key, Rejected
+from kvorum.kv.commands.command import Key, Rejected
+from kvorum.kv.commands.compact import compact
 from kvorum.kv.commands.delete import delete
 from kvorum.kv.commands.get import Get, Item, Lookup, get, lookup
 from kvorum.messages.client import Reason

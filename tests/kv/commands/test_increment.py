@@ -2,7 +2,7 @@
 
 import pytest
 
-from kvorum.kv.commands.definition import Amount, Key, Rejected
+from kvorum.kv.commands.command import Amount, Key, Rejected
 from kvorum.kv.commands.increment import Increment, increment
 from kvorum.messages.client import Reason
 from kvorum.messages.codec import INTEGER_MAX

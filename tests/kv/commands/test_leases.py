@@ -5,16 +5,7 @@ from functools import partial
 import pytest
 
 from kvorum.kv.commands import OPERATIONS
-from kvorum.kv.commands.admin.spaces import create_space, in_space
-from kvorum.kv.commands.definition import (
-    Inspector,
-    Key,
-    Parts,
-    Rejected,
-    Request,
-    SizeLimits,
-    Value,
-)
+from kvorum.kv.commands.command import Inspector, Key, Parts, Rejected, Request, SizeLimits, Value
 from kvorum.kv.commands.get import get, lookup
 from kvorum.kv.commands.increment import increment
 from kvorum.kv.commands.leases import (
@@ -33,6 +24,7 @@ from kvorum.kv.commands.leases import (
     time_to_live,
 )
 from kvorum.kv.commands.put import append, put
+from kvorum.kv.commands.spaces import create_space, in_space
 from kvorum.kv.commands.transaction import transaction
 from kvorum.messages.client import Reason
 from kvorum.messages.codec import CodecError

@@ -2,7 +2,7 @@
 
 import pytest
 
-from kvorum.kv.commands.definition import Key, Rejected, Value
+from kvorum.kv.commands.command import Key, Rejected, Value
 from kvorum.kv.commands.put import Append, Put, append, put
 from kvorum.messages.client import VALUE_BYTES_LIMIT, Reason
 from tests.kv.requests import do, values_of

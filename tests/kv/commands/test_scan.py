@@ -5,9 +5,10 @@ from typing import Any
 
 import pytest
 
-from kvorum.kv.commands import definition, scan
-from kvorum.kv.commands.admin.compact import compact
-from kvorum.kv.commands.definition import Bound, Rejected, Request
+from kvorum.kv.commands import command as definition
+from kvorum.kv.commands import scan
+from kvorum.kv.commands.command import Bound, Rejected, Request
+from kvorum.kv.commands.compact import compact
 from kvorum.kv.commands.delete import delete
 from kvorum.kv.commands.get import Item
 from kvorum.kv.commands.scan import Count, Page, Scan, count_page, page, range_of, sort

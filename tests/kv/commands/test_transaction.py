@@ -8,8 +8,7 @@ import pytest
 
 from kvorum.kv.commands import LIGHT, OPERATIONS, encode
 from kvorum.kv.commands import transaction as transaction_file
-from kvorum.kv.commands.admin.compact import compact
-from kvorum.kv.commands.definition import (
+from kvorum.kv.commands.command import (
     HEAVY,
     LONG,
     NAME_BYTES_MAX,
@@ -25,6 +24,7 @@ from kvorum.kv.commands.definition import (
     Value,
     weight,
 )
+from kvorum.kv.commands.compact import compact
 from kvorum.kv.commands.delete import Delete, delete, delete_range
 from kvorum.kv.commands.get import Get, get, lookup
 from kvorum.kv.commands.increment import increment

@@ -4,10 +4,10 @@ from functools import partial
 
 import pytest
 
-from kvorum.kv.client.watching import Watching
+from kvorum.kv.client.watch import Watching
 from kvorum.kv.commands import watch
-from kvorum.kv.commands.admin.compact import compact
-from kvorum.kv.commands.definition import Bound, Rejected
+from kvorum.kv.commands.command import Bound, Rejected
+from kvorum.kv.commands.compact import compact
 from kvorum.kv.commands.delete import delete, delete_range
 from kvorum.kv.commands.put import put
 from kvorum.kv.commands.transaction import transaction

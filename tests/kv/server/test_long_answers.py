@@ -1,6 +1,6 @@
 """kv/server/long_answers.py: answers in parts, and how many bytes of them may wait."""
 
-from kvorum.kv.server.reading import ANSWER_BYTES_MAX, UNSENT_BYTES_MAX_OF_ALL, bytes_of
+from kvorum.kv.region.reads import ANSWER_BYTES_MAX, UNSENT_BYTES_MAX_OF_ALL, bytes_of
 from kvorum.messages.client import STALE, Reason, Refused, Values
 from tests.kv.conftest import fill, get, refusals
 

@@ -5,18 +5,18 @@ import pytest
 from kvorum.kv.client.outcomes import Failed, Why, rejected
 from kvorum.kv.commands import LEVEL, SINCE
 from kvorum.kv.commands import encode as encode_operation
-from kvorum.kv.commands.admin.compact import compact
-from kvorum.kv.commands.admin.members import lead, remove_member, set_learner, set_member
-from kvorum.kv.commands.admin.spaces import create_space, in_space
-from kvorum.kv.commands.definition import Key, Request, Value
+from kvorum.kv.commands.command import Key, Request, Value
+from kvorum.kv.commands.compact import compact
 from kvorum.kv.commands.delete import delete, delete_range
 from kvorum.kv.commands.get import get as get_key
 from kvorum.kv.commands.leases import grant
+from kvorum.kv.commands.members import lead, remove_member, set_learner, set_member
 from kvorum.kv.commands.put import Append
 from kvorum.kv.commands.put import put as put_key
+from kvorum.kv.commands.spaces import create_space, in_space
 from kvorum.kv.commands.transaction import transaction
-from kvorum.kv.server.about import Limits
-from kvorum.kv.server.proposals import BATCH_MS_MAX
+from kvorum.kv.region.proposals import BATCH_MS_MAX
+from kvorum.kv.server.admin import Limits
 from kvorum.kv.server.server import (
     ANSWERED_MAX,
     BY_OPERATOR,

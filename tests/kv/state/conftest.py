@@ -3,7 +3,7 @@
 import pytest
 
 from kvorum.kv.commands import LEVEL, encode
-from kvorum.kv.commands.definition import Command, Key, Value
+from kvorum.kv.commands.command import Command, Key, Value
 from kvorum.kv.commands.put import Append, Put
 from kvorum.kv.state.machine import Machine
 from kvorum.messages.payload import Execution, Opening, Payload, encode_payload

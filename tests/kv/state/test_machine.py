@@ -7,11 +7,11 @@ import pytest
 
 from kvorum.kv.client.dialogues import Pages
 from kvorum.kv.commands import LEVEL, encode
-from kvorum.kv.commands.admin.compact import compact
-from kvorum.kv.commands.admin.members import remove_member, set_member
-from kvorum.kv.commands.definition import Bound, Key, Nothing, Rejected, Request
+from kvorum.kv.commands.command import Bound, Key, Nothing, Rejected, Request
+from kvorum.kv.commands.compact import compact
 from kvorum.kv.commands.get import Get
 from kvorum.kv.commands.increment import increment
+from kvorum.kv.commands.members import remove_member, set_member
 from kvorum.kv.commands.put import Put
 from kvorum.kv.commands.scan import Scan, count_page, page
 from kvorum.kv.commands.transaction import transaction

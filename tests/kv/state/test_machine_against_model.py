@@ -10,18 +10,11 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
-from kvorum.kv.commands import (
-    LEVEL,
-    OPERATIONS,
-    WRITES,
-    definition,
-    delete,
-    scan,
-    transaction,
-    watch,
-)
-from kvorum.kv.commands.definition import READ, Amount, Inspector, Key, Rejected, SizeLimits, Value
-from kvorum.kv.state import hash_chain, leases, machine, past, work
+from kvorum.kv.commands import LEVEL, OPERATIONS, WRITES, delete, scan, transaction, watch
+from kvorum.kv.commands import command as definition
+from kvorum.kv.commands.command import READ, Amount, Inspector, Key, Rejected, SizeLimits, Value
+from kvorum.kv.state import hash as hash_chain
+from kvorum.kv.state import leases, machine, past, work
 from kvorum.kv.state.machine import Answer, Machine
 from kvorum.messages.client import Operation, Reason, Result, Wrote
 from kvorum.messages.payload import Execution, Opening, Payload, encode_payload

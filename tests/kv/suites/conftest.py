@@ -11,7 +11,7 @@ from kvorum.actors.clerk.turns import Waiter
 from kvorum.kv.client.read_calls import ReadCall
 from kvorum.kv.client.router import Router
 from kvorum.kv.commands import encode as encode_operation
-from kvorum.kv.server.about import Limits
+from kvorum.kv.server.admin import Limits
 from kvorum.messages.client_codec import decode_reply, encode
 from tests.kv.conftest import ABOUT, Node
 

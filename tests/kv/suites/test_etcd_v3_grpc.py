@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from kvorum import Clerk, Cluster, Compacted, FutureRevision, TooLarge, op
-from kvorum.kv.commands.definition import PARTS_MAX, Request
+from kvorum.kv.commands.command import PARTS_MAX, Request
 
 
 def names(items) -> str:

@@ -5,7 +5,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
-from kvorum.kv.server.flush_control import load_machine
+from kvorum.kv.server.flush import load_machine
 from kvorum.kv.state.machine import Machine
 from kvorum.storage.boot import load_saved
 from kvorum.storage.environment import Identity, open_node

@@ -9,7 +9,7 @@ from typing import Any
 
 from .....actors.clerk.errors import Compacted
 from .....kv.client import op
-from .....kv.commands.definition import Request
+from .....kv.commands.command import Request
 from ...protobuf.etcdserverpb_pb2 import RequestOp
 from .ranges import span_of
 

@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import Any, NamedTuple
 
 from .....kv.client import op
-from .....kv.commands.definition import Key, Request, Value
+from .....kv.commands.command import Key, Request, Value
 from .....kv.commands.leases import KEEP_LEASE, KEEP_VALUE, PutLeased
 from .....kv.commands.scan import Page
 from .....messages.client import KEY_BYTES_LIMIT

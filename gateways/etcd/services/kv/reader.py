@@ -4,7 +4,7 @@ from collections.abc import Callable, Sequence
 
 from .....actors.clerk.async_clerk import AsyncClerk
 from .....kv.client import op
-from .....kv.commands.definition import Dated
+from .....kv.commands.command import Dated
 from .....kv.commands.get import Item
 from .....kv.commands.scan import PAGE_KEYS, count_page
 from ...protobuf.etcdserverpb_pb2 import RangeRequest, RangeResponse

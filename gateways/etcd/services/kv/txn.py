@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 
 from .....kv.client import op
 from .....kv.commands import transaction as kvorum
-from .....kv.commands.definition import PARTS_MAX, Dated, Request
+from .....kv.commands.command import PARTS_MAX, Dated, Request
 from .....kv.commands.transaction import Done
 from .....messages.codec import INTEGER_MAX
 from ...calls import CallFailed, StatusCode

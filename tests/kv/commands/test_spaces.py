@@ -6,7 +6,12 @@ from typing import Any
 import pytest
 
 from kvorum.kv.commands import OPERATIONS
-from kvorum.kv.commands.admin.spaces import (
+from kvorum.kv.commands.command import HEAVY, READ, Inspector, Name, Rejected, Request, SizeLimits
+from kvorum.kv.commands.delete import delete
+from kvorum.kv.commands.get import get, lookup
+from kvorum.kv.commands.put import append, put
+from kvorum.kv.commands.scan import page
+from kvorum.kv.commands.spaces import (
     CreateSpace,
     DropSpace,
     ListSpaces,
@@ -15,19 +20,6 @@ from kvorum.kv.commands.admin.spaces import (
     in_space,
     spaces,
 )
-from kvorum.kv.commands.definition import (
-    HEAVY,
-    READ,
-    Inspector,
-    Name,
-    Rejected,
-    Request,
-    SizeLimits,
-)
-from kvorum.kv.commands.delete import delete
-from kvorum.kv.commands.get import get, lookup
-from kvorum.kv.commands.put import append, put
-from kvorum.kv.commands.scan import page
 from kvorum.kv.commands.transaction import Compare, transaction
 from kvorum.messages.client import Reason
 from kvorum.messages.codec import CodecError

@@ -1,4 +1,4 @@
-"""kv/state/access.py: what users may do, at each revision alike on every server."""
+"""kv/auth.py: what users may do, at each revision alike on every server."""
 
 import pickle
 from typing import Any
@@ -7,10 +7,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from kvorum.kv.auth import Guard
 from kvorum.kv.client import op
 from kvorum.kv.commands import encode
-from kvorum.kv.commands.definition import Request
-from kvorum.kv.state.access import Guard
+from kvorum.kv.commands.command import Request
 from kvorum.kv.state.leases import CHOSEN_MAX
 from kvorum.messages.access import (
     ADMIN,

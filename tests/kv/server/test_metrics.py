@@ -1,8 +1,8 @@
-"""kv/server/counters.py: what is counted of a put's way through a KVServer, and remembered."""
+"""kv/server/metrics.py: what is counted of a put's way through a KVServer, and remembered."""
 
 import pytest
 
-from kvorum.kv.server.counters import SAMPLES_MAX, ServerCounters
+from kvorum.kv.server.metrics import SAMPLES_MAX, ServerCounters
 from kvorum.messages.client import AskSamples
 from tests.kv.conftest import put
 

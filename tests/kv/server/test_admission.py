@@ -1,10 +1,10 @@
-"""kv/server/logins.py: which user speaks over which connection."""
+"""kv/server/admission.py: which user speaks over which connection."""
 
 import pytest
 
 from kvorum.kv.client import op
 from kvorum.kv.commands import encode
-from kvorum.kv.server.logins import FAILURES_MAX, SECOND_MS
+from kvorum.kv.server.admission import FAILURES_MAX, SECOND_MS
 from kvorum.messages.access import (
     LIMITED,
     READ,

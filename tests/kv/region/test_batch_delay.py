@@ -1,8 +1,8 @@
-"""kv/server/batch_delay.py: which clients a batch waits for, and for how long."""
+"""kv/region/batch_delay.py: which clients a batch waits for, and for how long."""
 
 import pytest
 
-from kvorum.kv.server.batch_delay import (
+from kvorum.kv.region.batch_delay import (
     CLIENTS_PER_MS,
     DELAY_MS_MAX,
     FEW_MISSING_SHARE,

@@ -2,7 +2,7 @@
 
 from typing import NamedTuple
 
-from ..definition import Keys, Request
+from .command import Keys, Request
 
 REVISION_MAX = 2**62
 """A store is not raised above this, so that it never runs out of revisions."""

@@ -1,8 +1,8 @@
-"""kv/server/hash_check.py: S6, a node that holds another state than a majority finds it out."""
+"""kv/region/hash_check.py: S6, a node that holds another state than a majority finds it out."""
 
 import pytest
 
-from kvorum.kv.server.hash_check import CHECK_MS, HashCheck, StateDiffers
+from kvorum.kv.region.hash_check import CHECK_MS, HashCheck, StateDiffers
 from kvorum.kv.state.machine import Machine
 from kvorum.messages.peer import NOOP, AskStateHash, Entry, Membership, Snapshot, StateHash
 from tests.kv.conftest import stores_of

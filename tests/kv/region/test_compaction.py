@@ -1,10 +1,10 @@
-"""kv/server/retention.py: the past is kept for so long, or less if much is written."""
+"""kv/region/compaction.py: the past is kept for so long, or less if much is written."""
 
 import pytest
 
 from kvorum.kv.client import op
 from kvorum.kv.commands import LEVEL, encode
-from kvorum.kv.server.retention import MARKS_MAX, Retention
+from kvorum.kv.region.compaction import MARKS_MAX, Retention
 from kvorum.messages.client import Writes
 from kvorum.messages.local import Committed
 from kvorum.messages.payload import decode_payload

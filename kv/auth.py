@@ -11,7 +11,7 @@ from contextlib import contextmanager
 from operator import itemgetter
 from typing import Any, NoReturn
 
-from ...messages.access import (
+from ..messages.access import (
     ADMIN,
     LIMITED,
     OPERATOR,
@@ -25,12 +25,12 @@ from ...messages.access import (
     decode_role,
     decode_user,
 )
-from ...messages.client import Operation, Reason
-from ...messages.codec import CodecError
-from ...messages.history import Record, Transition
-from ...messages.meta import HOME, MemberAddress, Space
-from ..commands import OPERATIONS, command_of, written_key
-from ..commands.definition import Keys, Rejected, make
+from ..messages.client import Operation, Reason
+from ..messages.codec import CodecError
+from ..messages.history import Record, Transition
+from ..messages.meta import HOME, MemberAddress, Space
+from .commands import OPERATIONS, command_of, written_key
+from .commands.command import Keys, Rejected, make
 
 Find = Callable[[bytes], bytes | None]
 """The value of a key in the space of the users, None where there is none."""

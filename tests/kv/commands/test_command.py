@@ -6,9 +6,7 @@ from runpy import run_path
 import pytest
 
 from kvorum.kv.commands import LEVEL, OPERATIONS, SINCE, WRITES, encode
-from kvorum.kv.commands.admin.members import Lead, RemoveMember, SetLearner, SetMember
-from kvorum.kv.commands.admin.spaces import in_space
-from kvorum.kv.commands.definition import (
+from kvorum.kv.commands.command import (
     LONG_MAX,
     READ,
     Bound,
@@ -27,8 +25,10 @@ from kvorum.kv.commands.definition import (
 )
 from kvorum.kv.commands.delete import DeleteRange
 from kvorum.kv.commands.get import Get
+from kvorum.kv.commands.members import Lead, RemoveMember, SetLearner, SetMember
 from kvorum.kv.commands.put import Put
 from kvorum.kv.commands.scan import Count
+from kvorum.kv.commands.spaces import in_space
 from kvorum.kv.commands.transaction import Transaction
 from kvorum.messages.client import Operation
 from kvorum.messages.codec import INTEGER_MAX, CodecError

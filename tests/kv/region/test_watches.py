@@ -1,17 +1,17 @@
-"""kv/server/watches.py: who waits is told once there is something to tell."""
+"""kv/region/watches.py: who waits is told once there is something to tell."""
 
 from typing import Any
 
 import pytest
 
 from kvorum.kv.commands import encode
-from kvorum.kv.commands.admin.spaces import create_space, drop_space, in_space
-from kvorum.kv.commands.definition import Request, Text
+from kvorum.kv.commands.command import Request, Text
 from kvorum.kv.commands.delete import delete
 from kvorum.kv.commands.put import put
 from kvorum.kv.commands.scan import count_page
+from kvorum.kv.commands.spaces import create_space, drop_space, in_space
 from kvorum.kv.commands.watch import changes
-from kvorum.kv.server import watches
+from kvorum.kv.region import watches
 from kvorum.kv.server.server import PARKED_MS_MAX
 from kvorum.messages.client import WAIT, AskClients, Reads, Reason, Refused, Values, Writes
 from kvorum.messages.local import RoleIs

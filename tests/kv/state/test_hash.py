@@ -1,13 +1,13 @@
-"""kv/state/hash_chain.py: S6, equal states have equal hashes, and a state that changed has not."""
+"""kv/state/hash.py: S6, equal states have equal hashes, and a state that changed has not."""
 
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from kvorum.kv.commands import LEVEL
-from kvorum.kv.server.flush_control import load_machine
-from kvorum.kv.state import hash_chain
-from kvorum.kv.state.hash_chain import BUSY_CHANGES, BUSY_INTERVALS, RECENT_MAX, SCRUB_MS
+from kvorum.kv.server.flush import load_machine
+from kvorum.kv.state import hash as hash_chain
+from kvorum.kv.state.hash import BUSY_CHANGES, BUSY_INTERVALS, RECENT_MAX, SCRUB_MS
 from kvorum.kv.state.machine import Machine
 from kvorum.messages.payload import Execution, Opening, Payload, encode_payload
 from kvorum.messages.peer import COMMAND, NOOP, Entry

@@ -6,9 +6,9 @@ after the other (raftstore/reconcile.py).
 
 from typing import NamedTuple
 
-from ....messages.client import Reason
-from ....messages.meta import MemberAddress
-from ..definition import Keys, Rejected, Request, Value
+from ...messages.client import Reason
+from ...messages.meta import MemberAddress
+from .command import Keys, Rejected, Request, Value
 
 ADDRESS_BYTES_MAX = 300
 """Of a name, or of a host and its port."""

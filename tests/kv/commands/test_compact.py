@@ -1,17 +1,11 @@
-"""kv/commands/admin/compact.py."""
+"""kv/commands/compact.py."""
 
 from typing import Any
 
 import pytest
 
-from kvorum.kv.commands.admin.compact import (
-    REVISION_MAX,
-    Compact,
-    RaiseRevision,
-    compact,
-    raise_revision,
-)
-from kvorum.kv.commands.definition import Rejected, Request
+from kvorum.kv.commands.command import Rejected, Request
+from kvorum.kv.commands.compact import REVISION_MAX, Compact, RaiseRevision, compact, raise_revision
 from kvorum.kv.commands.get import get
 from kvorum.kv.commands.put import put
 from kvorum.kv.commands.transaction import transaction

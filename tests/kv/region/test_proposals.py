@@ -1,14 +1,9 @@
-"""kv/server/proposals.py: which requests share a batch, when it leaves, and how much may wait."""
+"""kv/region/proposals.py: which requests share a batch, when it leaves, and how much may wait."""
 
 from collections import Counter
 
 from kvorum.kv.commands import LEVEL
-from kvorum.kv.server.proposals import (
-    BATCH_COST_MAX,
-    BATCH_MS_MAX,
-    Proposals,
-    Waiting,
-)
+from kvorum.kv.region.proposals import BATCH_COST_MAX, BATCH_MS_MAX, Proposals, Waiting
 from kvorum.messages.client import Reason
 from kvorum.messages.client_codec import encode
 from kvorum.messages.payload import PAYLOAD_BYTES_MAX, REQUESTS_MAX, Execution, decode_payload

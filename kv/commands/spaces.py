@@ -2,9 +2,9 @@
 
 from typing import Any, NamedTuple, TypeVar, overload
 
-from ....messages.client import VALUE_BYTES_LIMIT, Operation
-from ....messages.codec import INTEGER_MAX, CodecError
-from ..definition import (
+from ...messages.client import VALUE_BYTES_LIMIT, Operation
+from ...messages.codec import INTEGER_MAX, CodecError
+from .command import (
     HEAVY,
     LONG,
     NAME_BYTES_MAX,
@@ -18,7 +18,7 @@ from ..definition import (
     Text,
     value_of,
 )
-from ..transaction import Compare
+from .transaction import Compare
 
 T = TypeVar("T")
 

@@ -15,11 +15,11 @@ from ...messages.client import LEASE, STALE, WAIT, ClientReply, Operation, Reads
 from ...messages.local import AskRead, ReadAt
 from ...messages.payload import TooNew
 from ..commands import OPERATIONS
-from ..commands.definition import HEAVY, READ, Inspector, Keys, Rejected, SizeLimits, weight
+from ..commands.command import HEAVY, READ, Inspector, Keys, Rejected, SizeLimits, weight
 from ..commands.transaction import STEPS_MAX
+from ..server.admission import Logins
+from ..server.metrics import ServerCounters
 from ..state.machine import Machine
-from .counters import ServerCounters
-from .logins import Logins
 from .proposals import BATCH_MS_MAX, FairQueue
 from .watches import Watches
 

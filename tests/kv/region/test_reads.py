@@ -1,9 +1,9 @@
-"""kv/server/reading.py: reads share a question to Raft, and wait for the index that it gives."""
+"""kv/region/reads.py: reads share a question to Raft, and wait for the index that it gives."""
 
-from kvorum.kv.commands.definition import STEP_BYTES
-from kvorum.kv.server import reading
-from kvorum.kv.server.proposals import BATCH_MS_MAX
-from kvorum.kv.server.reading import TURN_READS_MAX
+from kvorum.kv.commands.command import STEP_BYTES
+from kvorum.kv.region import reads as reading
+from kvorum.kv.region.proposals import BATCH_MS_MAX
+from kvorum.kv.region.reads import TURN_READS_MAX
 from kvorum.messages.client import LEASE, STALE, Reason, Refused, Values
 from kvorum.messages.client_codec import encode
 from tests.kv.conftest import FOLLOWER, LIMITS, Node, get, opening, put, refusals

@@ -15,7 +15,7 @@ from ...messages.client import Operation, Reads, WatchedRange
 from ...messages.codec import CodecError
 from ...messages.meta import HOME
 from ..commands import CHANGES, IN_SPACE
-from ..commands.definition import HEAVY, READ
+from ..commands.command import HEAVY, READ
 from ..commands.transaction import STEPS_MAX
 from ..state.machine import Machine
 

@@ -1,11 +1,11 @@
-"""kv/server/flush_control.py: what is made durable when, and in which order Raft hears of it."""
+"""kv/server/flush.py: what is made durable when, and in which order Raft hears of it."""
 
 from functools import partial
 
 import pytest
 
-from kvorum.kv.server import flush_control
-from kvorum.kv.server.flush_control import FULL_DISK_S, FlushAt, FlushControl, load_machine
+from kvorum.kv.server import flush as flush_control
+from kvorum.kv.server.flush import FULL_DISK_S, FlushAt, FlushControl, load_machine
 from kvorum.kv.server.server import Server
 from kvorum.kv.state.machine import Machine
 from kvorum.messages.client_codec import encode

@@ -9,7 +9,7 @@ import math
 from collections import deque
 from functools import partial
 
-from ..commands.definition import Request, Text, value_of
+from ..commands.command import Request, Text, value_of
 from ..commands.scan import range_of
 from ..commands.watch import NOW, Event, News, changes
 

@@ -15,9 +15,9 @@ from ...messages.hello import node_of
 from ...messages.local import Marks, RoleIs
 from ...messages.meta import ENDPOINT, MemberAddress
 from ...messages.peer import Membership
+from ..region.watches import Watches
 from ..state.machine import Machine
 from .disk_room import DiskRoom
-from .watches import Watches
 
 JOINING = "it has no data yet, and takes it over from the others before it takes part"
 

@@ -1,0 +1,1 @@
+"""Sockets, listeners, peer connections and their encryption."""

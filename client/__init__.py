@@ -1,0 +1,1 @@
+"""The public client API: `Clerk`, `AsyncClerk` and the objects they return."""

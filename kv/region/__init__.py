@@ -1,0 +1,1 @@
+"""The request path of one region: proposals, reads, watches and compaction."""
