@@ -32,10 +32,10 @@ if TYPE_CHECKING:
     from .actors.clerk.leases import Lease
     from .actors.clerk.watches import AsyncWatch, Watch
     from .actors.config import ConfigError
+    from .cluster.testing import Cluster, ClusterFailed
     from .kv.client import op
     from .kv.commands.get import Item
     from .kv.commands.watch import Event
-    from .launch.throwaway import Cluster, ClusterFailed
     from .recipes.cache import Cache
     from .recipes.election import Election
     from .recipes.lock import Lock
@@ -85,8 +85,8 @@ _ELSEWHERE = {
     "AsyncWatch": "kvorum.actors.clerk.watches",
     "Cache": "kvorum.recipes.cache",
     "Clerk": "kvorum.actors.clerk.clerk",
-    "Cluster": "kvorum.launch.throwaway",
-    "ClusterFailed": "kvorum.launch.throwaway",
+    "Cluster": "kvorum.cluster.testing",
+    "ClusterFailed": "kvorum.cluster.testing",
     "ConfigError": "kvorum.actors.config",
     "Election": "kvorum.recipes.election",
     "Event": "kvorum.kv.commands.watch",

@@ -32,7 +32,7 @@ def use_environment(missing: ModuleNotFoundError) -> NoReturn:
 
 def main() -> int:
     """Run the `kvorum` command and return its exit code."""
-    from kvorum.actors import ctrl_c  # noqa: PLC0415 - needs import_checkout()
+    from kvorum.cli import interrupt as ctrl_c  # noqa: PLC0415 - needs import_checkout()
 
     ctrl_c.ends_the_program()  # no traceback for a Ctrl-C during the slow imports
     try:

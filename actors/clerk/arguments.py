@@ -8,6 +8,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from ...cluster.members_file import read_known
 from ...kv.client.server_choice import Credentials
 from ...kv.commands.command import Request
 from ...messages.access import operator_secret
@@ -15,7 +16,6 @@ from ...messages.client import LEASE, LINEARIZABLE, STALE, WAIT
 from ..cluster_key import read_key
 from ..config import Config, ConfigError, load
 from ..encryption import WITHOUT_KEY, Encryption, encryption_by, encryption_of
-from ..known_members import read_known
 
 TIMEOUT_S = 5.0
 """The default timeout of a call."""

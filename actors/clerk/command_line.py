@@ -4,7 +4,7 @@ Exit codes: 0 done; 1 not applied; 2 the command makes no sense; 3 unknown, whet
 4 the key has no value, or there is no such lease or space.
 """
 
-from .. import ctrl_c
+from ...cli import interrupt as ctrl_c
 
 ctrl_c.ends_the_program()  # while the rest is loaded
 

@@ -9,6 +9,7 @@ import time
 from collections.abc import Callable, Collection, Iterable, Mapping
 from zlib import crc32
 
+from ...cluster.members_file import latest_members
 from ...messages.client import (
     AskStatus,
     ClientReply,
@@ -26,7 +27,6 @@ from ..actor import Actor, Handler, send
 from ..cluster_key import ClusterKey, client_port_keys
 from ..config import Config, NodeAddress, address_of, is_loopback
 from ..encryption import Encryption, FirstContact, port_keys
-from ..known_members import latest_members
 from ..log import EventLog
 from ..sockets import CLIENT_DOMAIN, Context, Socket
 from ..status import StatusPoller

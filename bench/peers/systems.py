@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import NamedTuple, Self, TypeVar
 
 from ...actors.config import NodeAddress, nodes_at
-from ...launch.throwaway import free_base_port
+from ...cluster.testing import free_base_port
 from ..tally import LoadResult
 
 STOP_S = 10.0

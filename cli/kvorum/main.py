@@ -17,23 +17,24 @@ from ...actors.clerk.errors import KvorumError
 from ...actors.cluster_key import FILE, client_port_keys, make_key, read_key, renew_key
 from ...actors.config import ConfigError, integer, seconds
 from ...actors.encryption import NoPublicKey, encryption_of
-from ...actors.known_members import read_known
 from ...actors.log import EventLog
 from ...actors.status import ask_all
-from ...actors.supervisor_socket import Report
+from ...cluster import data_directory, detach
+from ...cluster.child import REFUSED_CODE, ChildState
+from ...cluster.control import Report
+from ...cluster.logs import LogTail, log_of, merged
+from ...cluster.members import MembersPoller
+from ...cluster.members_file import read_known
+from ...cluster.parent import end_with_parent, obey_parent
+from ...cluster.supervisor import StartGoal, Supervisor, is_local
 from ...gateways.beside import beside
 from ...gateways.etcd.beside_node import etcd_gateway
 from ...gateways.web.settings import web_gateway
-from ...launch import data_directory, detach, screen, users
-from ...launch.child import REFUSED_CODE, ChildState
-from ...launch.logs import LogTail, log_of, merged
-from ...launch.members import commands as members
-from ...launch.members.catching_up import has_caught_up
-from ...launch.members.present import MembersPoller
-from ...launch.members.status import STATUS_TIMEOUT_S, status
-from ...launch.parent import end_with_parent, obey_parent
-from ...launch.screen import Screen
-from ...launch.selection import (
+from . import members, screen, users
+from .catch_up import has_caught_up
+from .progress import waiting_for
+from .screen import Screen
+from .selection import (
     CommandFailed,
     NoSupervisor,
     SelectedCluster,
@@ -45,8 +46,7 @@ from ...launch.selection import (
     select,
     start_options,
 )
-from ...launch.supervisor import StartGoal, Supervisor, is_local
-from ...launch.waiting import waiting_for
+from .status import STATUS_TIMEOUT_S, status
 
 SELF = Path(__file__).parents[2] / "launcher.py"
 """The program that runs a supervisor and its nodes."""
@@ -296,14 +296,14 @@ def node(arguments: argparse.Namespace) -> int:
 
 def rescue(arguments: argparse.Namespace) -> int:
     """Begin a new cluster with what one node has."""
-    module = importlib.import_module("kvorum.launch.members.rescue")  # only this verb needs LMDB
+    module = importlib.import_module("kvorum.cli.kvorum.recover")  # only this verb needs LMDB
     code: int = module.rescue(arguments)
     return code
 
 
 def use_backup(arguments: argparse.Namespace) -> int:
     """Run one of BACKUP_VERBS."""
-    module = importlib.import_module("kvorum.backup.command_line")  # only these verbs need a clerk
+    module = importlib.import_module("kvorum.cli.kvorum.backup")  # only these verbs need a clerk
     code: int = module.run(arguments)
     return code
 
@@ -317,7 +317,7 @@ def import_etcd(arguments: argparse.Namespace) -> int:
 
 def serve_etcd(arguments: argparse.Namespace) -> int:
     """Serve etcd's API apart from the nodes."""
-    module = importlib.import_module("kvorum.gateways.etcd.command_line")  # it loads gRPC
+    module = importlib.import_module("kvorum.cli.kvorum.etcd")  # it loads gRPC
     code: int = module.run(arguments, select(arguments, as_recorded=False).config)
     return code
 

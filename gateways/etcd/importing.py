@@ -19,10 +19,10 @@ from ...actors.clerk.clerk import Clerk
 from ...actors.clerk.errors import KvorumError
 from ...actors.clerk.shell.transfer import progress_bar
 from ...actors.config import ConfigError
+from ...cli.kvorum.selection import select_running
 from ...kv.client import op
 from ...kv.commands.command import Request
 from ...kv.commands.transaction import put_long
-from ...launch.selection import select_running
 
 PAGE_KEYS = 200
 """The keys in one answer of etcd; each value may have 1.5 MiB."""

@@ -3,7 +3,7 @@
 import asyncio
 from typing import NamedTuple
 
-from ...actors.supervisor_socket import send_command
+from ...cluster.control import send_command
 
 TIMEOUT_S = 5.0
 

@@ -17,7 +17,7 @@ from ... import __version__
 from ...actors.config import NodeAddress
 from ...actors.encryption import encryption_of
 from ...actors.questions import Question, Questions
-from ...actors.supervisor_socket import SupervisorConnection
+from ...cluster.control import SupervisorConnection
 from ...messages.client import (
     AskCounters,
     AskLive,

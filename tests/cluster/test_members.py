@@ -16,8 +16,8 @@ from kvorum import Clerk, Compacted, launcher
 from kvorum.kv.commands.compact import raise_revision
 from kvorum.verify.real import turnover
 from kvorum.verify.real.turnover import TurnoverLoad
+from tests.cli.kvorum.sandbox import free_base_port
 from tests.cluster.harness.cluster import until
-from tests.launch.sandbox import free_base_port
 
 COMMAND_S = 120.0
 

@@ -13,12 +13,12 @@ from collections.abc import Callable
 from pathlib import Path
 
 import kvorum.actors.node.node
-from kvorum.cli.kvorum import main as launcher
 from kvorum.actors.cluster_key import make_key
 from kvorum.actors.config import NodeAddress, nodes_at
+from kvorum.cli.kvorum import main as launcher
+from kvorum.cluster.logs import log_of
+from kvorum.cluster.testing import free_base_port
 from kvorum.kv.client.server_choice import Credentials
-from kvorum.launch.logs import log_of
-from kvorum.launch.throwaway import free_base_port
 from kvorum.messages.access import operator_secret
 from tests.etcd import gateways
 from tests.etcd.gateways import Flags

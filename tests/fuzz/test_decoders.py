@@ -20,7 +20,6 @@ from kvorum.actors.clerk.arguments import target_of
 from kvorum.actors.clerk.shell.transfer import _chunks
 from kvorum.actors.cluster_key import make_key, read_key
 from kvorum.actors.config import ConfigError, load, nodes_at
-from kvorum.actors.known_members import KnownMembers, read_known, write_known
 from kvorum.backup.file import (
     _HEAD,
     FAMILY,
@@ -33,6 +32,7 @@ from kvorum.backup.file import (
     BackupWriter,
     _crc,
 )
+from kvorum.cluster.members_file import KnownMembers, read_known, write_known
 from kvorum.gateways.authority import with_plain_authority
 from kvorum.gateways.etcd.calls import CallFailed
 from kvorum.gateways.etcd.protobuf.etcdserverpb_pb2 import RangeRequest, RequestOp, TxnRequest

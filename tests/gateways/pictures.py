@@ -19,8 +19,8 @@ from playwright.sync_api import Browser, Page, expect
 from kvorum import Clerk, launcher
 from kvorum.actors.status import ask_all, leadership
 from tests import ROOT
+from tests.cli.kvorum.sandbox import free_base_port
 from tests.gateways.browser import chromium
-from tests.launch.sandbox import free_base_port
 
 PICTURES = ROOT / "docs/pictures"
 WIDTH = 1240

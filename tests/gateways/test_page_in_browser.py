@@ -9,8 +9,8 @@ import pytest
 from playwright.sync_api import Browser, ConsoleMessage, Page, expect
 
 from kvorum import Clerk, launcher
+from tests.cli.kvorum.sandbox import free_base_port
 from tests.gateways.browser import CHROMIUM, chromium
-from tests.launch.sandbox import free_base_port
 
 pytestmark = pytest.mark.skipif(CHROMIUM is None, reason="there is no Chromium here")
 

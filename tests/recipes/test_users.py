@@ -11,7 +11,7 @@ import pytest
 
 from kvorum import Clerk, Cluster, NotAllowed, launcher
 from kvorum.actors.clerk.shell.transfer import replaced_by
-from kvorum.launch.throwaway import LAUNCHER
+from kvorum.cluster.testing import LAUNCHER
 from kvorum.recipes.users import Users
 
 

@@ -20,7 +20,7 @@ from random import Random
 from typing import NamedTuple
 
 from ...actors.config import nodes_at
-from ...launch.throwaway import Cluster, is_free
+from ...cluster.testing import Cluster, is_free
 from .hostile_bytes import ZMTP_READY, browsers, clerks, etcd_clients, handshakes
 from .turnover import TurnoverLoad
 from .witness import Witness

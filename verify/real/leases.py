@@ -13,9 +13,9 @@ from statistics import median
 from typing import Any
 
 from ...actors.clerk.clerk import Clerk
+from ...cluster.testing import Cluster
 from ...kv.client import op
 from ...kv.commands.command import Request
-from ...launch.throwaway import Cluster
 
 LONG_TTL_S, SHORT_TTL_S = 3_600, 10
 PHASE_S = 5.0

@@ -18,7 +18,7 @@ from typing import NamedTuple
 from ...actors.clerk.async_clerk import AsyncClerk
 from ...actors.clerk.clerk import Clerk
 from ...actors.clerk.errors import KvorumError
-from ...launch.throwaway import Cluster
+from ...cluster.testing import Cluster
 from .witness import Witness
 
 NODES = 3

@@ -19,7 +19,7 @@ from pathlib import Path
 from threading import Event, Thread
 
 from ...actors.clerk.clerk import Clerk
-from ...launch.throwaway import free_base_port
+from ...cluster.testing import free_base_port
 
 LAUNCHER = Path(__file__).parents[2] / "launcher.py"
 

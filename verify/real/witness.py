@@ -4,7 +4,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from ...actors.status import Answer, ask_all
-from ...launch.throwaway import Cluster
+from ...cluster.testing import Cluster
 
 GROWTH_BYTES_MAX = 512 << 20
 ANSWER_S = 5.0

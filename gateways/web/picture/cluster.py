@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from ....actors.config import Config, NodeAddress, address_of
-from ....actors.supervisor_socket import Report
+from ....cluster.control import Report
 from ....messages.client import BECAME, HEARD, ROLES, ListedMember, Live, Status, TraceRow
 from ....messages.codec import TAGS
 from ....messages.hello import node_of

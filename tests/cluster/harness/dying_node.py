@@ -14,7 +14,7 @@ from kvorum.actors.node.node import run
 from kvorum.actors.node.raft import RaftActor
 from kvorum.actors.node.state_writer import StateWriterActor
 from kvorum.actors.node.zap import ZapActor
-from kvorum.launch.parent import end_with_parent
+from kvorum.cluster.parent import end_with_parent
 
 ACTORS: dict[str, Any] = {
     "zap": ZapActor,

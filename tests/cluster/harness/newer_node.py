@@ -8,10 +8,10 @@ from pathlib import Path
 
 from kvorum.actors.config import load
 from kvorum.actors.node.node import run
+from kvorum.cluster.parent import end_with_parent
 from kvorum.kv.commands import LEVEL, SINCE, encode
 from kvorum.kv.commands.increment import increment
 from kvorum.kv.state.machine import Machine
-from kvorum.launch.parent import end_with_parent
 
 NEWER = LEVEL + 1
 

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from kvorum.actors.config import load
 from kvorum.actors.node.node import run
-from kvorum.launch.parent import end_with_parent
+from kvorum.cluster.parent import end_with_parent
 
 if __name__ == "__main__":
     name, config, data, parent = sys.argv[1:]

@@ -12,7 +12,7 @@ import lmdb
 
 from kvorum.actors.config import load
 from kvorum.actors.node.node import run
-from kvorum.launch.parent import end_with_parent
+from kvorum.cluster.parent import end_with_parent
 from kvorum.storage.environment import Disk
 from tests.cluster.harness.cluster import pause
 

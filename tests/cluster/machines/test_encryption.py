@@ -16,8 +16,8 @@ from typing import Self
 import pytest
 
 from kvorum.actors.cluster_key import read_key
+from kvorum.cluster.testing import LAUNCHER
 from kvorum.gateways.web.guard import token_of
-from kvorum.launch.throwaway import LAUNCHER
 from tests import ROOT
 
 VALUE = "a value that nobody else may read"

@@ -9,8 +9,8 @@ from typing import NamedTuple
 
 import pytest
 
+from kvorum.cluster.testing import free_base_port
 from kvorum.gateways.etcd.protobuf import etcdserverpb_pb2 as pb
-from kvorum.launch.throwaway import free_base_port
 from tests.cluster.harness.cluster import until
 from tests.etcd.same_answers.client import EtcdConnection
 

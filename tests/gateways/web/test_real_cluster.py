@@ -15,7 +15,7 @@ import pytest
 
 from kvorum import Clerk
 from kvorum.actors.config import nodes_at
-from kvorum.launch.throwaway import free_base_port
+from kvorum.cluster.testing import free_base_port
 from tests import ROOT
 from tests.cluster.harness.cluster import until
 

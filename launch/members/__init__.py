@@ -1,1 +1,0 @@
-"""The members of a cluster, and the commands that change them."""

@@ -1,0 +1,18 @@
+"""launcher.py with fake nodes; the supervisor and the nodes that it starts run this file too."""
+
+import signal
+import sys
+from pathlib import Path
+
+sys.path[:0] = [str(Path(__file__).parents[2] / place) for place in ("build/editable", "")]
+
+from kvorum.cli.kvorum import main as launcher  # noqa: E402 - it is found by now
+from tests.cli.kvorum import fake_node  # noqa: E402
+
+launcher.SELF = Path(__file__)
+sys.modules["kvorum.actors.node.node"] = fake_node
+
+if __name__ == "__main__":
+    # A shell that runs the tests in the background makes them ignore Ctrl-C.
+    signal.signal(signal.SIGINT, signal.default_int_handler)
+    sys.exit(launcher.main())

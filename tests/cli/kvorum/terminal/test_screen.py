@@ -1,0 +1,34 @@
+"""cli/kvorum/screen.py: the nodes as a table, in the width that the terminal has."""
+
+import pytest
+from rich.console import Console
+
+from kvorum.actors.config import nodes_at
+from kvorum.actors.status import Leadership
+from kvorum.cli.kvorum.screen import NodeView, View, table
+from kvorum.cluster.child import ChildState
+
+VIEW = View(
+    "kvorum",
+    Leadership("node1", 3),
+    tuple(NodeView(node, ChildState.KILLED, 4711, None) for node in nodes_at(7100, 3)),
+    (),
+)
+
+
+@pytest.mark.parametrize(
+    ("width", "columns"),
+    [
+        (80, ["node", "role", "term", "commit", "applied", "pid", "client"]),
+        (50, ["node", "role", "term", "commit", "applied", "pid"]),
+        (30, ["node", "role", "term", "commit"]),
+    ],
+)
+def test_a_narrow_terminal_shows_fewer_columns_and_whole_words(width, columns):
+    """What matters least is left out first."""
+    console = Console(width=width)
+    with console.capture() as captured:
+        console.print(table(VIEW))
+
+    assert captured.get().splitlines()[1].split() == columns
+    assert "…" not in captured.get()
