@@ -8,9 +8,10 @@ from importlib import import_module
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from .actors.clerk.async_clerk import AsyncClerk
-    from .actors.clerk.clerk import Clerk, Pipeline
-    from .actors.clerk.errors import (
+    from .actors.config import ConfigError
+    from .client.async_clerk import AsyncClerk
+    from .client.clerk import Clerk, Pipeline
+    from .client.errors import (
         BatchFailed,
         ClerkClosed,
         Compacted,
@@ -29,9 +30,8 @@ if TYPE_CHECKING:
         Unavailable,
         WrongVersion,
     )
-    from .actors.clerk.leases import Lease
-    from .actors.clerk.watches import AsyncWatch, Watch
-    from .actors.config import ConfigError
+    from .client.lease import Lease
+    from .client.watch import AsyncWatch, Watch
     from .cluster.testing import Cluster, ClusterFailed
     from .kv.client import op
     from .kv.commands.get import Item
@@ -81,10 +81,10 @@ __all__ = [
 ]
 
 _ELSEWHERE = {
-    "AsyncClerk": "kvorum.actors.clerk.async_clerk",
-    "AsyncWatch": "kvorum.actors.clerk.watches",
+    "AsyncClerk": "kvorum.client.async_clerk",
+    "AsyncWatch": "kvorum.client.watch",
     "Cache": "kvorum.recipes.cache",
-    "Clerk": "kvorum.actors.clerk.clerk",
+    "Clerk": "kvorum.client.clerk",
     "Cluster": "kvorum.cluster.testing",
     "ClusterFailed": "kvorum.cluster.testing",
     "ConfigError": "kvorum.actors.config",
@@ -92,12 +92,12 @@ _ELSEWHERE = {
     "Event": "kvorum.kv.commands.watch",
     "Item": "kvorum.kv.commands.get",
     "Job": "kvorum.recipes.queue",
-    "Lease": "kvorum.actors.clerk.leases",
+    "Lease": "kvorum.client.lease",
     "Lock": "kvorum.recipes.lock",
-    "Pipeline": "kvorum.actors.clerk.clerk",
+    "Pipeline": "kvorum.client.clerk",
     "Queue": "kvorum.recipes.queue",
-    "Watch": "kvorum.actors.clerk.watches",
-    "op": "kvorum.actors.clerk.verbs",
+    "Watch": "kvorum.client.watch",
+    "op": "kvorum.client.verbs",
 }
 """The modules of names that are not errors of a clerk."""
 
@@ -106,7 +106,7 @@ def __getattr__(name: str) -> object:
     """Load a name of __all__ (PEP 562)."""
     if name not in __all__:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-    found = getattr(import_module(_ELSEWHERE.get(name, "kvorum.actors.clerk.errors")), name)
+    found = getattr(import_module(_ELSEWHERE.get(name, "kvorum.client.errors")), name)
     globals()[name] = found
     return found
 

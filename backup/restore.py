@@ -9,8 +9,8 @@ from concurrent.futures import Future
 from contextlib import suppress
 from typing import Any
 
-from ..actors.clerk.clerk import Clerk
-from ..actors.clerk.errors import NoSuchSpace
+from ..client.clerk import Clerk
+from ..client.errors import NoSuchSpace
 from ..kv.client.op import missing
 from ..kv.commands.command import Request
 from ..kv.commands.compact import raise_revision

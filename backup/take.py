@@ -5,8 +5,8 @@ from collections.abc import Callable, Collection, Iterable, Iterator
 from datetime import UTC, datetime
 from typing import Any, BinaryIO, TypeVar
 
-from ..actors.clerk.clerk import Clerk
-from ..actors.clerk.errors import Compacted, FutureRevision, NoSuchSpace
+from ..client.clerk import Clerk
+from ..client.errors import Compacted, FutureRevision, NoSuchSpace
 from ..kv.client.dialogues import Pages
 from ..kv.commands.command import Request
 from ..kv.commands.scan import page

@@ -15,7 +15,7 @@ from itertools import pairwise
 from statistics import median
 
 from .. import Clerk, Cluster, NotApplied, OutcomeUnknown
-from ..actors.status import ask_all
+from ..client.status import ask_all
 from .peers.systems import until
 
 TIMEOUT_S = 30.0

@@ -33,7 +33,7 @@ from typing import NamedTuple
 from rich.progress import BarColumn, Progress, TextColumn, TimeRemainingColumn
 
 from .. import AsyncClerk, Cluster, KvorumError
-from ..actors.clerk.arguments import target_of
+from ..client.arguments import target_of
 from .tally import LoadResult, Measurement, Tally, merge, result_of
 
 OPS = ("put", "get", "append", "mixed", "keepalive", "watch")

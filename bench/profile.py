@@ -21,7 +21,7 @@ from rich.console import Console
 from rich.table import Table
 
 from .. import Cluster
-from ..actors.status import ask_all, ask_counters, leadership
+from ..client.status import ask_all, ask_counters, leadership
 from .figures.stages import Profile, share_of, stages_of
 from .load import LoadPlan, run_load
 from .machine import facts

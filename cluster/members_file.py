@@ -15,7 +15,7 @@ from zlib import crc32
 
 from ..actors.cluster_key import cluster_known_in, sync_directory
 from ..actors.config import ConfigError, NodeAddress, address_of
-from ..actors.status import Answer
+from ..client.status import Answer
 from ..messages.client import ListedMember
 from ..messages.codec import MEMBERS_MAX
 

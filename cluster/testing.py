@@ -15,14 +15,14 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Self
 
-from ..actors.clerk.arguments import TIMEOUT_S, Target
-from ..actors.clerk.async_clerk import AsyncClerk
-from ..actors.clerk.clerk import Clerk
-from ..actors.clerk.errors import KvorumError
 from ..actors.cluster_key import make_key
 from ..actors.config import ConfigError, load, nodes_at
 from ..actors.encryption import encryption_of
-from ..actors.status import ask_all, leadership
+from ..client.arguments import TIMEOUT_S, Target
+from ..client.async_clerk import AsyncClerk
+from ..client.clerk import Clerk
+from ..client.errors import KvorumError
+from ..client.status import ask_all, leadership
 from .child import REFUSED_CODE
 from .logs import log_of
 

@@ -14,10 +14,10 @@ from contextlib import suppress
 from functools import wraps
 from typing import Any, Concatenate, Generic, ParamSpec, Protocol, Self, TypeVar, cast, overload
 
-from ..actors.clerk.async_clerk import AsyncClerk
-from ..actors.clerk.clerk import Clerk
-from ..actors.clerk.errors import Compacted, KvorumError, NotApplied
-from ..actors.clerk.leases import AsyncLease, Lease
+from ..client.async_clerk import AsyncClerk
+from ..client.clerk import Clerk
+from ..client.errors import Compacted, KvorumError, NotApplied
+from ..client.lease import AsyncLease, Lease
 from ..kv.commands.watch import Event
 
 P = ParamSpec("P")

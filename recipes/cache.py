@@ -5,7 +5,7 @@ import threading
 from collections.abc import ItemsView, Iterable, Iterator, Mapping, ValuesView
 from typing import Any, NamedTuple, Self
 
-from ..actors.clerk.errors import ClerkClosed, Compacted, KvorumError, TooLarge
+from ..client.errors import ClerkClosed, Compacted, KvorumError, TooLarge
 from ..kv.commands.command import Text, value_of
 from ..kv.commands.scan import range_of
 from ..kv.commands.watch import Event

@@ -3,7 +3,7 @@
 import math
 from typing import Self
 
-from ..actors.clerk.errors import LeaseEnded
+from ..client.errors import LeaseEnded
 from ..kv.client import op
 from ..kv.commands.command import Text, value_of
 from ..kv.commands.scan import range_of

@@ -10,7 +10,7 @@ import time
 from functools import partial
 from typing import Self
 
-from ..actors.clerk.errors import KvorumError, LeaseEnded
+from ..client.errors import KvorumError, LeaseEnded
 from ..kv.client import op
 from ..kv.commands.command import Text
 from .both_clerks import AnyClerk, AnyLease, Steps, for_both_clerks

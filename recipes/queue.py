@@ -13,7 +13,7 @@ from functools import partial
 from itertools import pairwise
 from typing import Any, Self
 
-from ..actors.clerk.errors import KvorumError, LeaseEnded
+from ..client.errors import KvorumError, LeaseEnded
 from ..kv.client import op
 from ..kv.commands.command import Request, Text
 from ..kv.commands.scan import range_of

@@ -10,6 +10,7 @@ from random import SystemRandom
 
 import zmq
 
+from ...client.arguments import Target
 from ...kv.client.outcomes import Settled
 from ...kv.client.router import CALLS_MAX, Router
 from ...messages.client_codec import REPLY_BYTES_MAX, decode_reply, encode
@@ -24,7 +25,6 @@ from ..sockets import (
     send_frame,
     tcp_dealer,
 )
-from .arguments import Target
 
 DRAIN_MAX = 1_024
 """Frames received from one connection in a turn; the rest waits for the next turn."""

@@ -9,6 +9,7 @@ import time
 from collections.abc import Callable, Collection, Iterable, Mapping
 from zlib import crc32
 
+from ...client.status import StatusPoller
 from ...cluster.members_file import latest_members
 from ...messages.client import (
     AskStatus,
@@ -29,7 +30,6 @@ from ..config import Config, NodeAddress, address_of, is_loopback
 from ..encryption import Encryption, FirstContact, port_keys
 from ..log import EventLog
 from ..sockets import CLIENT_DOMAIN, Context, Socket
-from ..status import StatusPoller
 from .listener import Listener
 from .peers import Peers
 

@@ -9,7 +9,7 @@ from subprocess import CalledProcessError
 from ...actors.cluster_key import client_port_keys, make_key, read_key
 from ...actors.config import NodeAddress
 from ...actors.encryption import WITHOUT_KEY, Encryption
-from ...actors.status import ask_all, leadership
+from ...client.status import ask_all, leadership
 from ..tally import LoadResult
 from .systems import ALL_OPS, ENVIRONMENT, Command, Load, System, output_of, until
 

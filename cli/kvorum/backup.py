@@ -11,15 +11,15 @@ from pathlib import Path
 from threading import Thread
 from typing import TYPE_CHECKING
 
-from ...actors.clerk.arguments import operator_of
-from ...actors.clerk.clerk import Clerk
-from ...actors.clerk.errors import KvorumError
-from ...actors.clerk.shell.output import say_table
-from ...actors.clerk.shell.transfer import progress_bar, replaced_by
 from ...backup.file import BackupFailed, BackupHeader, BackupReader, BackupSummary
 from ...backup.restore import Restore
 from ...backup.take import Backup
+from ...client.arguments import operator_of
+from ...client.clerk import Clerk
+from ...client.errors import KvorumError
 from ...messages.codec import INTEGER_MAX
+from ..clerk.output import say_table
+from ..clerk.transfer import progress_bar, replaced_by
 from .selection import CommandFailed, select_running
 
 if TYPE_CHECKING:

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from ...actors.config import ConfigError, NodeAddress
 from ...actors.encryption import encryption_of
-from ...actors.status import ask_counters
+from ...client.status import ask_counters
 from ...cluster.child import ChildState
 from ...cluster.members import MembersPoller, PresentMembers
 from .selection import SelectedCluster, reports_by_node

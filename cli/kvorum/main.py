@@ -13,12 +13,12 @@ from pathlib import Path
 from typing import NoReturn
 
 from ... import __version__
-from ...actors.clerk.errors import KvorumError
 from ...actors.cluster_key import FILE, client_port_keys, make_key, read_key, renew_key
 from ...actors.config import ConfigError, integer, seconds
 from ...actors.encryption import NoPublicKey, encryption_of
 from ...actors.log import EventLog
-from ...actors.status import ask_all
+from ...client.errors import KvorumError
+from ...client.status import ask_all
 from ...cluster import data_directory, detach
 from ...cluster.child import REFUSED_CODE, ChildState
 from ...cluster.control import Report

@@ -8,10 +8,10 @@ from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
-from ...actors.clerk.arguments import operator_of
-from ...actors.clerk.clerk import Clerk
-from ...actors.clerk.errors import Unavailable
 from ...actors.config import DAMAGED, LAG_MAX, ConfigError, NodeAddress, is_loopback, read_node
+from ...client.arguments import operator_of
+from ...client.clerk import Clerk
+from ...client.errors import Unavailable
 from ...cluster import safety as risks
 from ...cluster.control import Report
 from ...cluster.data_directory import changing_members, has_running_node, has_supervisor

@@ -7,7 +7,7 @@ from pathlib import Path
 from ...actors.cluster_key import FILE, client_port_keys, read_key
 from ...actors.config import ConfigError, NodeAddress
 from ...actors.encryption import encryption_of
-from ...actors.status import ask_all, leadership
+from ...client.status import ask_all, leadership
 from ...cluster.recovery import copy_as_new_cluster
 from .members import say
 from .progress import waiting_for

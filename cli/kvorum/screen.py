@@ -15,7 +15,7 @@ from rich.text import Text
 
 from ...actors.config import NodeAddress
 from ...actors.log import stamp
-from ...actors.status import Answer, Leadership, facts
+from ...client.status import Answer, Leadership, facts
 from ...cluster.child import ChildState
 from ...cluster.members_file import latest_members
 from ...messages.client import ListedMember, Status

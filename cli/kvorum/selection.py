@@ -10,7 +10,7 @@ from typing import NamedTuple
 from ...actors.cluster_key import FILE, cluster_known_in, make_key, read_key
 from ...actors.config import BASE_PORT, Config, ConfigError, load
 from ...actors.encryption import encryption_of
-from ...actors.status import Answer, ask_all, is_from, leadership
+from ...client.status import Answer, ask_all, is_from, leadership
 from ...cluster.child import RUNS, ChildState
 from ...cluster.control import Report, send_command
 from ...cluster.data_directory import LauncherRecord, has_supervisor, read_record

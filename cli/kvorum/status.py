@@ -9,7 +9,7 @@ from dataclasses import replace
 
 from ...actors.config import address_of
 from ...actors.encryption import encryption_of
-from ...actors.status import Answer, StatusPoller, ask_all
+from ...client.status import Answer, StatusPoller, ask_all
 from ...cluster.members_file import KnownMembers, read_known
 from . import screen
 from .selection import (

@@ -7,7 +7,7 @@ from rich import box
 from rich.table import Table
 from rich.text import Text
 
-from ...actors.status import Answer
+from ...client.status import Answer
 
 POINT_S = 1.0
 """The time between two points of a sparkline."""

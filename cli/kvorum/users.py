@@ -9,12 +9,12 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from ...actors.clerk.arguments import Target, ask_password, operator_of
-from ...actors.clerk.clerk import Clerk
-from ...actors.clerk.errors import KvorumError
 from ...actors.config import ConfigError
+from ...client.arguments import Target, ask_password, operator_of
+from ...client.clerk import Clerk
+from ...client.errors import KvorumError
+from ...client.users import KINDS, Users
 from ...messages.access import ADMIN, READ, WRITE, Permission
-from ...recipes.users import KINDS, Users
 from .selection import cluster_options, select_running
 
 Act = Callable[[Users[Clerk], argparse.Namespace], list[str]]

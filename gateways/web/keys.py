@@ -8,9 +8,9 @@ from base64 import b64decode, b64encode
 from collections.abc import AsyncGenerator, Mapping
 from typing import Any
 
-from ...actors.clerk.arguments import Target
-from ...actors.clerk.async_clerk import AsyncClerk
-from ...actors.clerk.errors import Compacted, KvorumError, NotAllowed
+from ...client.arguments import Target
+from ...client.async_clerk import AsyncClerk
+from ...client.errors import Compacted, KvorumError, NotAllowed
 from ...kv.commands.get import Item
 from ...kv.commands.scan import COUNTED_KEYS, count_page, range_of
 from .live import event_of

@@ -16,7 +16,7 @@ from typing import Any
 from ... import __version__
 from ...actors.config import NodeAddress
 from ...actors.encryption import encryption_of
-from ...actors.questions import Question, Questions
+from ...client.questions import Question, Questions
 from ...cluster.control import SupervisorConnection
 from ...messages.client import (
     AskCounters,

@@ -5,7 +5,7 @@ Prometheus, Kubernetes and load balancers know no token, and call the port by an
 
 from ...actors.config import NodeAddress
 from ...actors.encryption import Encryption
-from ...actors.questions import Questions
+from ...client.questions import Questions
 from ...messages.client import AskCounters, AskStatus, Counters, Status
 from ..http import HttpRequest, HttpResponse
 from ..metrics import exposition

@@ -5,7 +5,7 @@ from base64 import b64encode
 from typing import Any
 
 from ...actors.encryption import Encryption
-from ...actors.questions import MakeQuestion, Questions
+from ...client.questions import MakeQuestion, Questions
 from ...messages.client import AskClients, AskSamples, ClientList, ClientReply, Samples
 from .live import now_us
 from .picture.cluster import LEADER, ClusterPicture

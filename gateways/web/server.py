@@ -8,9 +8,9 @@ from functools import cache
 from pathlib import Path
 from typing import Any
 
-from ...actors.clerk.arguments import operator_of
-from ...actors.clerk.errors import KvorumError, NotAllowed
 from ...actors.cluster_key import read_key
+from ...client.arguments import operator_of
+from ...client.errors import KvorumError, NotAllowed
 from ..http import HttpRequest, HttpResponse, serve_until
 from .controls import HARMLESS, press
 from .guard import SECURITY_HEADERS, fault_of, has_token, hosts_of, token_of

@@ -6,7 +6,6 @@ import pytest
 import zmq
 
 from kvorum import Clerk, Unavailable
-from kvorum.actors.clerk.arguments import target_of
 from kvorum.actors.cluster_key import client_port_keys, make_key
 from kvorum.actors.config import Config, ConfigError
 from kvorum.actors.encryption import (
@@ -19,6 +18,7 @@ from kvorum.actors.encryption import (
     port_keys,
 )
 from kvorum.actors.sockets import CLIENT_DOMAIN, IO_THREADS, PEER_DOMAIN, listen, tcp_router
+from kvorum.client.arguments import target_of
 from tests.cluster.harness.cluster import until
 
 HERE, THERE = "127.0.0.1:7101", "192.0.2.1:7101"

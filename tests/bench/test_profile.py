@@ -4,8 +4,8 @@ import socket
 
 import pytest
 
-from kvorum.actors.status import ask_counters
 from kvorum.bench.figures.stages import STAGES, share_of, stages_of
+from kvorum.client.status import ask_counters
 
 COUNTERS = {
     "kvserver_turns": 30,

@@ -16,8 +16,6 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from kvorum.actors.clerk.arguments import target_of
-from kvorum.actors.clerk.shell.transfer import _chunks
 from kvorum.actors.cluster_key import make_key, read_key
 from kvorum.actors.config import ConfigError, load, nodes_at
 from kvorum.backup.file import (
@@ -32,6 +30,8 @@ from kvorum.backup.file import (
     BackupWriter,
     _crc,
 )
+from kvorum.cli.clerk.transfer import _chunks
+from kvorum.client.arguments import target_of
 from kvorum.cluster.members_file import KnownMembers, read_known, write_known
 from kvorum.gateways.authority import with_plain_authority
 from kvorum.gateways.etcd.calls import CallFailed

@@ -17,7 +17,7 @@ from PIL import Image
 from playwright.sync_api import Browser, Page, expect
 
 from kvorum import Clerk, launcher
-from kvorum.actors.status import ask_all, leadership
+from kvorum.client.status import ask_all, leadership
 from tests import ROOT
 from tests.cli.kvorum.sandbox import free_base_port
 from tests.gateways.browser import chromium

@@ -12,7 +12,7 @@ from collections.abc import Callable
 from statistics import median
 from typing import Any
 
-from ...actors.clerk.clerk import Clerk
+from ...client.clerk import Clerk
 from ...cluster.testing import Cluster
 from ...kv.client import op
 from ...kv.commands.command import Request

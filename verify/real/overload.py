@@ -15,9 +15,9 @@ import time
 from collections.abc import Callable
 from typing import NamedTuple
 
-from ...actors.clerk.async_clerk import AsyncClerk
-from ...actors.clerk.clerk import Clerk
-from ...actors.clerk.errors import KvorumError
+from ...client.async_clerk import AsyncClerk
+from ...client.clerk import Clerk
+from ...client.errors import KvorumError
 from ...cluster.testing import Cluster
 from .witness import Witness
 

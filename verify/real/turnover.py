@@ -18,7 +18,7 @@ from itertools import pairwise
 from pathlib import Path
 from threading import Event, Thread
 
-from ...actors.clerk.clerk import Clerk
+from ...client.clerk import Clerk
 from ...cluster.testing import free_base_port
 
 LAUNCHER = Path(__file__).parents[2] / "launcher.py"

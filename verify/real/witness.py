@@ -3,7 +3,7 @@
 from contextlib import suppress
 from pathlib import Path
 
-from ...actors.status import Answer, ask_all
+from ...client.status import Answer, ask_all
 from ...cluster.testing import Cluster
 
 GROWTH_BYTES_MAX = 512 << 20

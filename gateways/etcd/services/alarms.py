@@ -8,8 +8,8 @@ import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 
-from ....actors.clerk.async_clerk import AsyncClerk
-from ....actors.clerk.errors import KvorumError
+from ....client.async_clerk import AsyncClerk
+from ....client.errors import KvorumError
 from ..protobuf.etcdserverpb_pb2 import NOSPACE, AlarmMember, AlarmType
 from .errors import NO_SPACE, failed
 

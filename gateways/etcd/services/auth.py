@@ -3,11 +3,11 @@
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
-from ....actors.clerk.async_clerk import AsyncClerk
-from ....actors.clerk.errors import NotAllowed
+from ....client.async_clerk import AsyncClerk
+from ....client.errors import NotAllowed
+from ....client.users import UserInfo, Users
 from ....messages.access import ADMIN, READ, WRITE, Permission
 from ....messages.meta import HOME
-from ....recipes.users import UserInfo, Users
 from ..calls import Context
 from ..protobuf import etcdserverpb_pb2 as pb
 from ..protobuf.authpb_pb2 import Permission as EtcdPermission

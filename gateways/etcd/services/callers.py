@@ -11,9 +11,9 @@ from contextvars import ContextVar
 from time import time
 from typing import TypeVar
 
-from ....actors.clerk.arguments import Target
-from ....actors.clerk.async_clerk import AsyncClerk
-from ....actors.clerk.errors import NotAllowed
+from ....client.arguments import Target
+from ....client.async_clerk import AsyncClerk
+from ....client.errors import NotAllowed
 from ....kv.client.server_choice import Credentials
 from ....kv.commands.command import Request
 from ..calls import Context

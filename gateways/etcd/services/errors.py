@@ -2,7 +2,7 @@
 
 from typing import NamedTuple
 
-from ....actors.clerk.errors import (
+from ....client.errors import (
     ClerkClosed,
     Compacted,
     DiskFull,

@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator
 
-from ....actors.clerk.async_clerk import AsyncClerk
+from ....client.async_clerk import AsyncClerk
 from ....kv.client import op
 from ....kv.commands.leases import PAGE_LEASES, TTL_S_MAX
 from ..calls import CallFailed, Context, StatusCode

@@ -9,9 +9,9 @@ from tempfile import TemporaryFile
 from typing import BinaryIO
 from zlib import crc32
 
-from ....actors.clerk.async_clerk import AsyncClerk
-from ....actors.clerk.errors import Compacted, KvorumError
-from ....actors.status import ask_counters
+from ....client.async_clerk import AsyncClerk
+from ....client.errors import Compacted, KvorumError
+from ....client.status import ask_counters
 from ..calls import Context
 from ..protobuf.etcdserverpb_pb2 import (
     NONE,

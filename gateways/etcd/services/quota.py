@@ -1,6 +1,6 @@
 """etcd's quota: how many bytes all keys may have together."""
 
-from ....actors.clerk.async_clerk import AsyncClerk
+from ....client.async_clerk import AsyncClerk
 from ..protobuf.etcdserverpb_pb2 import NOSPACE, AlarmMember
 from .alarms import Alarms
 from .errors import NO_SPACE, failed

@@ -7,7 +7,7 @@ from typing import TypeVar
 
 from ....actors.config import NodeAddress, address_of
 from ....actors.encryption import Encryption
-from ....actors.status import StatusPoller
+from ....client.status import StatusPoller
 from ....messages.client import ListedMember, Status
 from ..calls import Context
 from ..protobuf.etcdserverpb_pb2 import ResponseHeader

@@ -5,7 +5,7 @@ import math
 from collections.abc import AsyncGenerator, AsyncIterator, Iterator
 from typing import Any
 
-from ....actors.clerk.errors import Compacted, KvorumError, NotAllowed, TooLarge
+from ....client.errors import Compacted, KvorumError, NotAllowed, TooLarge
 from ....kv.client import op
 from ....kv.commands.command import Dated, Request
 from ....kv.commands.get import Item

@@ -8,8 +8,8 @@ import pytest
 
 from kvorum.actors.cluster_key import make_key
 from kvorum.actors.config import ConfigError, NodeAddress, nodes_at
-from kvorum.actors.status import Answer, Leadership
 from kvorum.cli.kvorum.screen import NodeView, View, as_json, headline
+from kvorum.client.status import Answer, Leadership
 from kvorum.cluster import safety as risks
 from kvorum.cluster.data_directory import changing_members
 from kvorum.cluster.members import MembersPoller, PresentMembers

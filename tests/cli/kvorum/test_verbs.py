@@ -14,7 +14,7 @@ from importlib.metadata import version
 
 import pytest
 
-from kvorum.actors.clerk import command_line
+from kvorum.cli.clerk import main as command_line
 from kvorum.cli.kvorum import main as launcher
 from kvorum.cluster.data_directory import read_record
 from tests import ROOT

@@ -21,10 +21,10 @@ from typing import TypeVar
 
 import yaml
 
-from kvorum.actors.clerk.arguments import Target
 from kvorum.actors.cluster_key import client_port_keys, make_key
 from kvorum.actors.encryption import Encryption
-from kvorum.actors.status import ask_all
+from kvorum.client.arguments import Target
+from kvorum.client.status import ask_all
 from kvorum.messages.client import Status
 from tests import ROOT
 from tests.cluster.harness.links import Links, client_link, peer_link

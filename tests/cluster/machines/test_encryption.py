@@ -22,7 +22,7 @@ from tests import ROOT
 
 VALUE = "a value that nobody else may read"
 
-CLERK = (sys.executable, "-m", "kvorum.actors.clerk.command_line")
+CLERK = (sys.executable, "-m", "kvorum.cli.clerk.main")
 KVORUM = (sys.executable, str(LAUNCHER))
 
 SERVERS, CLIENTS = "10.77.0.1", "10.77.0.2"

@@ -2,6 +2,7 @@
 
 import pytest
 
+from kvorum.client.users import SECRET_BYTES
 from kvorum.kv.client import op
 from kvorum.kv.commands import encode
 from kvorum.kv.server.admission import FAILURES_MAX, SECOND_MS
@@ -30,7 +31,6 @@ from kvorum.messages.client import (
     Writes,
 )
 from kvorum.messages.payload import REQUESTS_MAX
-from kvorum.recipes.users import SECRET_BYTES
 from tests.kv.conftest import ABOUT, LIMITS, Node, get, opening, put
 
 ANN, OTHER = b"\0ann", b"\0eve"

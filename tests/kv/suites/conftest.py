@@ -6,8 +6,8 @@ from typing import Any, TypeVar
 import pytest
 
 from kvorum import Clerk
-from kvorum.actors.clerk.arguments import level_of
-from kvorum.actors.clerk.turns import Waiter
+from kvorum.actors.clerk.threaded import Waiter
+from kvorum.client.arguments import level_of
 from kvorum.kv.client.read_calls import ReadCall
 from kvorum.kv.client.router import Router
 from kvorum.kv.commands import encode as encode_operation

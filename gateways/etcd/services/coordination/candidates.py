@@ -6,7 +6,7 @@ The keys are those of etcd's Go client, so that both kinds of clients wait for e
 import math
 from typing import NamedTuple
 
-from .....actors.clerk.errors import Compacted
+from .....client.errors import Compacted
 from .....kv.client import op
 from ...calls import Context
 from ...protobuf import etcdserverpb_pb2 as pb

@@ -7,7 +7,7 @@ these events the nodes need the state before it. So they keep that state, and th
 from collections.abc import Iterable
 from typing import Any
 
-from .....actors.clerk.errors import Compacted
+from .....client.errors import Compacted
 from .....kv.client import op
 from .....kv.commands.command import Request
 from ...protobuf.etcdserverpb_pb2 import RequestOp

@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Sequence
 
-from .....actors.clerk.async_clerk import AsyncClerk
+from .....client.async_clerk import AsyncClerk
 from .....kv.client import op
 from .....kv.commands.command import Dated
 from .....kv.commands.get import Item

@@ -3,8 +3,8 @@
 import asyncio
 from contextlib import suppress
 
-from .....actors.clerk.async_clerk import AsyncClerk
-from .....actors.clerk.errors import KvorumError, TooLarge
+from .....client.async_clerk import AsyncClerk
+from .....client.errors import KvorumError, TooLarge
 from .....kv.client import op
 from ...calls import CallFailed, Context
 from ...protobuf.etcdserverpb_pb2 import (

@@ -4,8 +4,8 @@ import pytest
 from rich.console import Console
 
 from kvorum.actors.config import nodes_at
-from kvorum.actors.status import Leadership
 from kvorum.cli.kvorum.screen import NodeView, View, table
+from kvorum.client.status import Leadership
 from kvorum.cluster.child import ChildState
 
 VIEW = View(

@@ -2,8 +2,8 @@
 
 from rich.console import Console
 
-from kvorum.actors.status import Answer
 from kvorum.cli.kvorum.trends import POINT_S, POINTS_MAX, Trends, short, sparkline, values_of
+from kvorum.client.status import Answer
 from kvorum.messages.client import Status
 
 LEADER = Status(1, "kvorum", 2, "node2", "leader", 2, 3, 9, 9, 9, 0, 5, 4711)

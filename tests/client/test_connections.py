@@ -1,0 +1,100 @@
+"""actors/clerk/connections.py: the number of connections in one process."""
+
+import resource
+import subprocess
+import sys
+from collections.abc import Iterator
+
+import pytest
+
+from kvorum.actors.clerk.connections import Connections
+from kvorum.client.arguments import Target
+from kvorum.kv.client.outcomes import Why
+from kvorum.kv.client.read_calls import ReadCall
+from kvorum.kv.commands import encode
+from kvorum.kv.commands.command import Key
+from kvorum.kv.commands.get import Get
+from kvorum.messages.client import LINEARIZABLE
+from tests import ROOT
+from tests.cluster.harness.cluster import DEADLINE_S
+
+NO_SERVER = "127.0.0.1:1"
+CLERKS = 1_100
+"""More than libzmq has sockets by default."""
+
+DESCRIPTORS = 4 * CLERKS
+
+
+@pytest.fixture
+def many_descriptors() -> Iterator[None]:
+    """Allow this process as many file descriptors as they need, if possible."""
+    before, most = resource.getrlimit(resource.RLIMIT_NOFILE)
+    try:
+        resource.setrlimit(resource.RLIMIT_NOFILE, (DESCRIPTORS, most))
+    except ValueError:
+        pytest.skip(f"no more than {most} file descriptors are allowed here")
+    yield
+    resource.setrlimit(resource.RLIMIT_NOFILE, (before, most))
+
+
+@pytest.mark.usefixtures("many_descriptors")
+def test_a_process_may_have_a_thousand_clerks():
+    """With libzmq's default limit, the last ones could never connect."""
+    get = encode(Get(Key(b"key")))
+    connected: list[int] = []
+    clerks = [Connections(Target([NO_SERVER], None), connected.append) for _ in range(CLERKS)]
+    for clerk in clerks:
+        clerk.router.read(LINEARIZABLE, ReadCall(None, get, float("inf")))
+        clerk.decide()
+        clerk.speak()
+    for clerk in clerks:
+        clerk.close()
+    assert len(connected) == CLERKS
+
+
+WITHOUT_DESCRIPTORS = """
+import asyncio, os, resource
+from contextlib import suppress
+from kvorum import AsyncClerk, Clerk, NotApplied, Unavailable
+
+def use_up():
+    most = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
+    resource.setrlimit(resource.RLIMIT_NOFILE, (128, most))
+    with suppress(OSError):
+        while True:
+            os.dup(0)
+
+async def ask(clerks, call):
+    for clerk in clerks:
+        use_up()
+        try:
+            await call(clerk)
+        except Unavailable:
+            continue  # a descriptor was free just then
+        except NotApplied as error:
+            return print(error.reason)
+
+async def main():
+    of_loop = [AsyncClerk("127.0.0.1:1", timeout=0.2) for _ in range(9)]
+    of_threads = [Clerk("127.0.0.1:1", timeout=0.2) for _ in range(18)]
+    with suppress(Unavailable):
+        of_threads[0].get("k")  # libzmq ends a process that cannot start its threads
+    await ask(of_loop, lambda clerk: clerk.get("k"))
+    await ask(of_threads[1:9], lambda clerk: clerk.put("k", "v"))
+    await ask(of_threads[9:], lambda clerk: asyncio.wrap_future(clerk.futures.put("k", "v")))
+
+asyncio.run(main())
+"""
+
+
+def test_a_lack_of_file_descriptors_is_reported_at_once():
+    """Not after the timeout, as if there were no leader."""
+    found = subprocess.run(
+        [sys.executable, "-c", WITHOUT_DESCRIPTORS],
+        cwd=ROOT,
+        capture_output=True,
+        text=True,
+        timeout=DEADLINE_S,
+        check=False,
+    )
+    assert found.stdout.splitlines() == 3 * [Why.NO_DESCRIPTOR.value], found.stderr
