@@ -8,7 +8,6 @@ from importlib import import_module
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from .actors.config import ConfigError
     from .client.async_clerk import AsyncClerk
     from .client.clerk import Clerk, Pipeline
     from .client.errors import (
@@ -33,6 +32,7 @@ if TYPE_CHECKING:
     from .client.lease import Lease
     from .client.watch import AsyncWatch, Watch
     from .cluster.testing import Cluster, ClusterFailed
+    from .config import ConfigError
     from .kv.client import op
     from .kv.commands.get import Item
     from .kv.commands.watch import Event
@@ -87,7 +87,7 @@ _ELSEWHERE = {
     "Clerk": "kvorum.client.clerk",
     "Cluster": "kvorum.cluster.testing",
     "ClusterFailed": "kvorum.cluster.testing",
-    "ConfigError": "kvorum.actors.config",
+    "ConfigError": "kvorum.config",
     "Election": "kvorum.recipes.election",
     "Event": "kvorum.kv.commands.watch",
     "Item": "kvorum.kv.commands.get",

@@ -8,10 +8,10 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from ..actors.cluster_key import read_key
-from ..actors.config import Config, ConfigError, load
-from ..actors.encryption import WITHOUT_KEY, Encryption, encryption_by, encryption_of
+from ..actors.net.curve import WITHOUT_KEY, Encryption, encryption_by, encryption_of
+from ..actors.net.keys import read_key
 from ..cluster.members_file import read_known
+from ..config import Config, ConfigError, load
 from ..kv.client.server_choice import Credentials
 from ..kv.commands.command import Request
 from ..messages.access import operator_secret

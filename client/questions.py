@@ -6,9 +6,9 @@ from collections.abc import Callable
 
 import zmq
 
-from ..actors.actor import send
-from ..actors.encryption import Encryption
-from ..actors.sockets import Context, Socket, option_of, receive_frame, tcp_dealer
+from ..actors.loop import send
+from ..actors.net.curve import Encryption
+from ..actors.net.sockets import Context, Socket, option_of, receive_frame, tcp_dealer
 from ..messages.client import (
     AskClients,
     AskCounters,

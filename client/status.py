@@ -7,10 +7,10 @@ from typing import NamedTuple
 
 import zmq
 
-from ..actors.actor import send
-from ..actors.config import NodeAddress
-from ..actors.encryption import WITHOUT_KEY, Encryption
-from ..actors.sockets import Context, Socket, tcp_dealer
+from ..actors.loop import send
+from ..actors.net.curve import WITHOUT_KEY, Encryption
+from ..actors.net.sockets import Context, Socket, tcp_dealer
+from ..config import NodeAddress
 from ..kv.commands import encode as encode_operation
 from ..kv.commands.command import Key
 from ..kv.commands.get import Get

@@ -6,8 +6,8 @@ from typing import Any, NamedTuple
 
 import zmq
 
-from ..actors.actor import send
-from ..actors.sockets import Context, local_dealer, local_router
+from ..actors.loop import send
+from ..actors.net.sockets import Context, local_dealer, local_router
 
 COMMANDS_PER_TURN_MAX = 64
 

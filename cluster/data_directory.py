@@ -11,8 +11,8 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import NamedTuple
 
-from ..actors import cluster_key
-from ..actors.config import DAMAGED, OLDER, ConfigError
+from ..actors.net import keys as cluster_key
+from ..config import DAMAGED, OLDER, ConfigError
 from . import members_file as known_members
 
 RECORD = "launcher.json"

@@ -4,11 +4,11 @@ import time
 from collections.abc import Callable, Iterator, Mapping
 from typing import NamedTuple, Self
 
-from ..actors.cluster_key import cluster_known_in
-from ..actors.config import NodeAddress
-from ..actors.encryption import encryption_of
+from ..actors.net.curve import encryption_of
+from ..actors.net.keys import cluster_known_in
 from ..cli.kvorum.selection import SelectedCluster
 from ..client.status import Answer, StatusPoller, is_from, leadership
+from ..config import NodeAddress
 from ..messages.client import ListedMember, Status
 from ..messages.hello import LifeStage
 from .members_file import latest_members, read_known, write_known

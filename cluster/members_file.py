@@ -13,9 +13,9 @@ from pathlib import Path
 from typing import NamedTuple
 from zlib import crc32
 
-from ..actors.cluster_key import cluster_known_in, sync_directory
-from ..actors.config import ConfigError, NodeAddress, address_of
+from ..actors.net.keys import cluster_known_in, sync_directory
 from ..client.status import Answer
+from ..config import ConfigError, NodeAddress, address_of
 from ..messages.client import ListedMember
 from ..messages.codec import MEMBERS_MAX
 

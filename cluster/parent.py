@@ -7,7 +7,7 @@ import sys
 import threading
 import time
 
-from ..actors.log import EventLog
+from ..actors.host.logging import EventLog
 
 PR_SET_PDEATHSIG = 1
 CHECK_S = 0.2

@@ -4,10 +4,10 @@ import shutil
 from contextlib import closing
 from pathlib import Path
 
-from ..actors.cluster_key import make_key, read_key
-from ..actors.config import ConfigError
-from ..actors.node.log_writer import GROUP
-from ..actors.node.member_key import make_member_key
+from ..actors.log_writer import GROUP
+from ..actors.net.keys import make_key, read_key
+from ..actors.net.member_key import make_member_key
+from ..config import ConfigError
 from ..kv.commands import encode
 from ..kv.commands.compact import RaiseRevision
 from ..kv.commands.members import set_member

@@ -1,6 +1,6 @@
 """Why a change of the members could leave the cluster without a majority; --force overrules it."""
 
-from ..actors.config import NodeAddress
+from ..config import NodeAddress
 from .members import PresentMembers
 
 

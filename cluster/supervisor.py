@@ -8,11 +8,11 @@ from dataclasses import replace
 from datetime import UTC, datetime
 from typing import NamedTuple
 
-from ..actors.cluster_key import read_key
-from ..actors.config import Config, NodeAddress
-from ..actors.encryption import encryption_of
+from ..actors.net.curve import encryption_of
+from ..actors.net.keys import read_key
 from ..cli.kvorum.screen import NodeView, Screen, View, reason_of
 from ..client.status import Answer, Leadership, StatusPoller, is_from, leadership
+from ..config import Config, NodeAddress
 from ..messages.access import operator_secret
 from ..messages.client import Status
 from ..messages.hello import LifeStage

@@ -15,14 +15,14 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Self
 
-from ..actors.cluster_key import make_key
-from ..actors.config import ConfigError, load, nodes_at
-from ..actors.encryption import encryption_of
+from ..actors.net.curve import encryption_of
+from ..actors.net.keys import make_key
 from ..client.arguments import TIMEOUT_S, Target
 from ..client.async_clerk import AsyncClerk
 from ..client.clerk import Clerk
 from ..client.errors import KvorumError
 from ..client.status import ask_all, leadership
+from ..config import ConfigError, load, nodes_at
 from .child import REFUSED_CODE
 from .logs import log_of
 

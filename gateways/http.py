@@ -94,7 +94,7 @@ class HttpServer:
 async def serve_until(
     stopping: socket.socket, listener: socket.socket, handler: HttpHandler, body_bytes_max: int
 ) -> None:
-    """Serve a port until `stopping` becomes readable; for gateways/beside.py."""
+    """Serve a port until `stopping` becomes readable; for actors/host/sidecars.py."""
     stopped = asyncio.Event()
     asyncio.get_running_loop().add_reader(stopping, stopped.set)
     server = HttpServer(handler, body_bytes_max)

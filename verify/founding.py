@@ -1,7 +1,7 @@
 """How the nodes of a world found their cluster, and what happens if they lose their disks.
 
 Every world begins with empty directories. A node that does not take part runs the same brain as a
-real one (raftstore/bootstrap.py); the shell around it follows actors/node/founding.py.
+real one (raftstore/bootstrap.py); the shell around it follows actors/bootstrap.py.
 """
 
 from collections.abc import Callable, Mapping
@@ -243,7 +243,7 @@ def new_life(random: Random) -> Life:
 
 
 def _begin_log(disk: NodeDisk) -> None:
-    """As actors/node/node.py does: a founder's log begins with all founders as its voters."""
+    """As actors/node.py does: a founder's log begins with all founders as its voters."""
     if disk.log.base == BLANK and disk.log.hard_state == HardState(0, 0, 0):
         founders = Membership(tuple(node for node, _ in disk.life.births))
         disk.log.reset(0, disk.log.hard_state, Snapshot(0, 0, founders))

@@ -15,9 +15,9 @@ from ...kv.client.outcomes import Settled
 from ...kv.client.router import CALLS_MAX, Router
 from ...messages.client_codec import REPLY_BYTES_MAX, decode_reply, encode
 from ...messages.codec import CodecError
-from ..cluster_key import CurveKeys
-from ..encryption import FirstContact, NoPublicKey
-from ..sockets import (
+from ..net.curve import FirstContact, NoPublicKey
+from ..net.keys import CurveKeys
+from ..net.sockets import (
     Context,
     context_for_many_sockets,
     option_of,

@@ -7,7 +7,7 @@ import subprocess
 from http.client import HTTPConnection, HTTPException
 from pathlib import Path
 
-from ...actors.config import NodeAddress
+from ...config import NodeAddress
 from .systems import ALL_OPS, Command, Load, System, output_of, until
 
 SOURCE = Path(__file__).parent / "etcdload"

@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from ...actors.config import NodeAddress
+from ...config import NodeAddress
 from .etcd import Etcd, build_load
 from .ours import Kvorum
 from .systems import Command, Load, cpu_seconds

@@ -6,10 +6,10 @@ from collections.abc import Mapping
 from pathlib import Path
 from subprocess import CalledProcessError
 
-from ...actors.cluster_key import client_port_keys, make_key, read_key
-from ...actors.config import NodeAddress
-from ...actors.encryption import WITHOUT_KEY, Encryption
+from ...actors.net.curve import WITHOUT_KEY, Encryption
+from ...actors.net.keys import client_port_keys, make_key, read_key
 from ...client.status import ask_all, leadership
+from ...config import NodeAddress
 from ..tally import LoadResult
 from .systems import ALL_OPS, ENVIRONMENT, Command, Load, System, output_of, until
 

@@ -5,7 +5,7 @@ import json
 import sys
 from importlib.metadata import version
 
-from ...actors.config import NodeAddress
+from ...config import NodeAddress
 from . import pysync_node
 from .systems import Command, Load, System, until
 

@@ -5,7 +5,7 @@ import shutil
 import socket
 from functools import partial
 
-from ...actors.config import NodeAddress
+from ...config import NodeAddress
 from ..tally import LoadResult
 from .systems import Command, Load, System, SystemFailed, output_of, until
 

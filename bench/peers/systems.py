@@ -12,8 +12,8 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import NamedTuple, Self, TypeVar
 
-from ...actors.config import NodeAddress, nodes_at
 from ...cluster.testing import free_base_port
+from ...config import NodeAddress, nodes_at
 from ..tally import LoadResult
 
 STOP_S = 10.0

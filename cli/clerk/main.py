@@ -17,7 +17,6 @@ from pathlib import Path
 from typing import Any, NoReturn
 
 from ... import __version__
-from ...actors.config import ConfigError, seconds
 from ...client.arguments import (
     TIMEOUT_S,
     GivenLogin,
@@ -29,6 +28,7 @@ from ...client.arguments import (
 )
 from ...client.clerk import Clerk
 from ...client.errors import KvorumError, OutcomeUnknown, Unavailable
+from ...config import ConfigError, seconds
 from .help import (
     CHANGE,
     CLUSTER,

@@ -19,7 +19,7 @@ from pathlib import Path
 from threading import Thread
 from typing import TYPE_CHECKING, BinaryIO, NamedTuple
 
-from ...actors.cluster_key import sync_directory
+from ...actors.net.keys import sync_directory
 from ...client.clerk import Clerk
 from ...client.errors import KvorumError
 from ...kv.client.dialogues import Pages, count

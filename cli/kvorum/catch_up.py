@@ -5,11 +5,11 @@ import time
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from ...actors.config import ConfigError, NodeAddress
-from ...actors.encryption import encryption_of
+from ...actors.net.curve import encryption_of
 from ...client.status import ask_counters
 from ...cluster.child import ChildState
 from ...cluster.members import MembersPoller, PresentMembers
+from ...config import ConfigError, NodeAddress
 from .selection import SelectedCluster, reports_by_node
 
 if TYPE_CHECKING:

@@ -7,9 +7,9 @@ from argparse import Namespace
 from pathlib import Path
 from ssl import SSLContext
 
-from ...actors.config import Config, ConfigError
-from ...actors.sockets import PortRefused, listen
+from ...actors.net.sockets import PortRefused, listen
 from ...client.arguments import endpoints_of, operator_of
+from ...config import Config, ConfigError
 from ...gateways.etcd.gateway import ServedCluster, cluster_at, serve
 from ...gateways.etcd.transport.tls import tls_context
 

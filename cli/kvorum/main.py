@@ -13,10 +13,10 @@ from pathlib import Path
 from typing import NoReturn
 
 from ... import __version__
-from ...actors.cluster_key import FILE, client_port_keys, make_key, read_key, renew_key
-from ...actors.config import ConfigError, integer, seconds
-from ...actors.encryption import NoPublicKey, encryption_of
-from ...actors.log import EventLog
+from ...actors.host.logging import EventLog
+from ...actors.host.sidecars import beside
+from ...actors.net.curve import NoPublicKey, encryption_of
+from ...actors.net.keys import FILE, client_port_keys, make_key, read_key, renew_key
 from ...client.errors import KvorumError
 from ...client.status import ask_all
 from ...cluster import data_directory, detach
@@ -27,7 +27,7 @@ from ...cluster.members import MembersPoller
 from ...cluster.members_file import read_known
 from ...cluster.parent import end_with_parent, obey_parent
 from ...cluster.supervisor import StartGoal, Supervisor, is_local
-from ...gateways.beside import beside
+from ...config import ConfigError, integer, seconds
 from ...gateways.etcd.beside_node import etcd_gateway
 from ...gateways.web.settings import web_gateway
 from . import members, screen, users
@@ -285,7 +285,7 @@ def node(arguments: argparse.Namespace) -> int:
         *web_gateway(config, name, record.orders if record else ""),
         *etcd_gateway(config, name, _gateway_command(cluster, name)),
     ]
-    module = importlib.import_module("kvorum.actors.node.node")  # only this verb needs LMDB
+    module = importlib.import_module("kvorum.actors.node")  # only this verb needs LMDB
     log, cut_off = EventLog(name, config.log_level, config.log_format), threading.Event()
     if arguments.supervisor:
         obey_parent(cut_off, log)

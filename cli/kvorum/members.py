@@ -8,7 +8,6 @@ from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
-from ...actors.config import DAMAGED, LAG_MAX, ConfigError, NodeAddress, is_loopback, read_node
 from ...client.arguments import operator_of
 from ...client.clerk import Clerk
 from ...client.errors import Unavailable
@@ -18,6 +17,7 @@ from ...cluster.data_directory import changing_members, has_running_node, has_su
 from ...cluster.members import MembersPoller, PresentMembers
 from ...cluster.supervisor import is_local
 from ...cluster.testing import is_free
+from ...config import DAMAGED, LAG_MAX, ConfigError, NodeAddress, is_loopback, read_node
 from .catch_up import CatchingUp
 from .selection import (
     CommandFailed,

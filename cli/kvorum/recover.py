@@ -4,11 +4,11 @@ import argparse
 from dataclasses import replace
 from pathlib import Path
 
-from ...actors.cluster_key import FILE, client_port_keys, read_key
-from ...actors.config import ConfigError, NodeAddress
-from ...actors.encryption import encryption_of
+from ...actors.net.curve import encryption_of
+from ...actors.net.keys import FILE, client_port_keys, read_key
 from ...client.status import ask_all, leadership
 from ...cluster.recovery import copy_as_new_cluster
+from ...config import ConfigError, NodeAddress
 from .members import say
 from .progress import waiting_for
 from .selection import SelectedCluster, select

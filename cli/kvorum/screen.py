@@ -13,11 +13,11 @@ from rich.padding import Padding
 from rich.table import Table
 from rich.text import Text
 
-from ...actors.config import NodeAddress
-from ...actors.log import stamp
+from ...actors.host.logging import stamp
 from ...client.status import Answer, Leadership, facts
 from ...cluster.child import ChildState
 from ...cluster.members_file import latest_members
+from ...config import NodeAddress
 from ...messages.client import ListedMember, Status
 from .trends import Trends, values_of
 

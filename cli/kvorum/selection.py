@@ -7,15 +7,15 @@ from dataclasses import replace
 from pathlib import Path
 from typing import NamedTuple
 
-from ...actors.cluster_key import FILE, cluster_known_in, make_key, read_key
-from ...actors.config import BASE_PORT, Config, ConfigError, load
-from ...actors.encryption import encryption_of
+from ...actors.net.curve import encryption_of
+from ...actors.net.keys import FILE, cluster_known_in, make_key, read_key
 from ...client.status import Answer, ask_all, is_from, leadership
 from ...cluster.child import RUNS, ChildState
 from ...cluster.control import Report, send_command
 from ...cluster.data_directory import LauncherRecord, has_supervisor, read_record
 from ...cluster.members_file import read_known
 from ...cluster.supervisor import is_local
+from ...config import BASE_PORT, Config, ConfigError, load
 from .screen import NodeView, View
 
 CONFIG_FILE = Path("config.yaml")

@@ -7,10 +7,10 @@ from collections.abc import Mapping
 from contextlib import nullcontext
 from dataclasses import replace
 
-from ...actors.config import address_of
-from ...actors.encryption import encryption_of
+from ...actors.net.curve import encryption_of
 from ...client.status import Answer, StatusPoller, ask_all
 from ...cluster.members_file import KnownMembers, read_known
+from ...config import address_of
 from . import screen
 from .selection import (
     NoSupervisor,

@@ -9,11 +9,11 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from ...actors.config import ConfigError
 from ...client.arguments import Target, ask_password, operator_of
 from ...client.clerk import Clerk
 from ...client.errors import KvorumError
 from ...client.users import KINDS, Users
+from ...config import ConfigError
 from ...messages.access import ADMIN, READ, WRITE, Permission
 from .selection import cluster_options, select_running
 

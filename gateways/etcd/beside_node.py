@@ -7,8 +7,8 @@ import subprocess
 from collections.abc import Sequence
 from urllib.parse import urlsplit
 
-from ...actors.config import Config
-from ..beside import Gateway
+from ...actors.host.sidecars import Gateway
+from ...config import Config
 
 RETRY_S = 1.0
 """The delay before a gateway that has ended is started again."""

@@ -7,11 +7,11 @@ from collections.abc import Callable
 from ssl import SSLContext
 from typing import NamedTuple
 
-from ...actors.config import NodeAddress
-from ...actors.encryption import Encryption
+from ...actors.net.curve import Encryption
 from ...client.arguments import Target
 from ...client.async_clerk import AsyncClerk
 from ...client.status import ask_all
+from ...config import NodeAddress
 from .services.table import serving
 from .transport.port import Port
 

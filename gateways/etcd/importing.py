@@ -14,12 +14,12 @@ from typing import Any, NamedTuple
 from urllib.error import HTTPError, URLError
 from urllib.parse import urlsplit
 
-from ...actors.config import ConfigError
 from ...cli.clerk.transfer import progress_bar
 from ...cli.kvorum.selection import select_running
 from ...client.arguments import operator_of
 from ...client.clerk import Clerk
 from ...client.errors import KvorumError
+from ...config import ConfigError
 from ...kv.client import op
 from ...kv.commands.command import Request
 from ...kv.commands.transaction import put_long

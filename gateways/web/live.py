@@ -14,10 +14,10 @@ from functools import partial
 from typing import Any
 
 from ... import __version__
-from ...actors.config import NodeAddress
-from ...actors.encryption import encryption_of
+from ...actors.net.curve import encryption_of
 from ...client.questions import Question, Questions
 from ...cluster.control import SupervisorConnection
+from ...config import NodeAddress
 from ...messages.client import (
     AskCounters,
     AskLive,

@@ -3,9 +3,9 @@
 Prometheus, Kubernetes and load balancers know no token, and call the port by any name.
 """
 
-from ...actors.config import NodeAddress
-from ...actors.encryption import Encryption
+from ...actors.net.curve import Encryption
 from ...client.questions import Questions
+from ...config import NodeAddress
 from ...messages.client import AskCounters, AskStatus, Counters, Status
 from ..http import HttpRequest, HttpResponse
 from ..metrics import exposition

@@ -4,7 +4,7 @@ from asyncio import gather
 from base64 import b64encode
 from typing import Any
 
-from ...actors.encryption import Encryption
+from ...actors.net.curve import Encryption
 from ...client.questions import MakeQuestion, Questions
 from ...messages.client import AskClients, AskSamples, ClientList, ClientReply, Samples
 from .live import now_us

@@ -8,7 +8,7 @@ from functools import cache
 from pathlib import Path
 from typing import Any
 
-from ...actors.cluster_key import read_key
+from ...actors.net.keys import read_key
 from ...client.arguments import operator_of
 from ...client.errors import KvorumError, NotAllowed
 from ..http import HttpRequest, HttpResponse, serve_until

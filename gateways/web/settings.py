@@ -2,8 +2,8 @@
 
 from typing import NamedTuple
 
-from ...actors.config import Config, NodeAddress
-from ..beside import Gateway
+from ...actors.host.sidecars import Gateway
+from ...config import Config, NodeAddress
 
 
 class PageSettings(NamedTuple):

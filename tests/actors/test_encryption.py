@@ -1,4 +1,4 @@
-"""actors/encryption.py: who encrypts, and what is said where it fails."""
+"""actors/net/curve.py: who encrypts, and what is said where it fails."""
 
 import json
 
@@ -6,9 +6,7 @@ import pytest
 import zmq
 
 from kvorum import Clerk, Unavailable
-from kvorum.actors.cluster_key import client_port_keys, make_key
-from kvorum.actors.config import Config, ConfigError
-from kvorum.actors.encryption import (
+from kvorum.actors.net.curve import (
     NONE,
     WITHOUT_KEY,
     Encryption,
@@ -17,8 +15,10 @@ from kvorum.actors.encryption import (
     encryption_of,
     port_keys,
 )
-from kvorum.actors.sockets import CLIENT_DOMAIN, IO_THREADS, PEER_DOMAIN, listen, tcp_router
+from kvorum.actors.net.keys import client_port_keys, make_key
+from kvorum.actors.net.sockets import CLIENT_DOMAIN, IO_THREADS, PEER_DOMAIN, listen, tcp_router
 from kvorum.client.arguments import target_of
+from kvorum.config import Config, ConfigError
 from tests.cluster.harness.cluster import until
 
 HERE, THERE = "127.0.0.1:7101", "192.0.2.1:7101"

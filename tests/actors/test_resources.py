@@ -1,12 +1,12 @@
-"""actors/resources.py: what a process uses."""
+"""actors/host/resources.py: what a process uses."""
 
 import os
 import resource
 
 import pytest
 
-from kvorum.actors import resources
-from kvorum.actors.resources import measure
+from kvorum.actors.host import resources
+from kvorum.actors.host.resources import measure
 
 
 @pytest.fixture

@@ -14,7 +14,7 @@ import msgpack
 import pytest
 
 from kvorum import Clerk, TooLarge
-from kvorum.actors.cluster_key import peer_port_keys
+from kvorum.actors.net.keys import peer_port_keys
 from kvorum.messages.client import (
     LINEARIZABLE,
     AskStatus,

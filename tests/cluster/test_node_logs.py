@@ -7,7 +7,7 @@ from contextlib import ExitStack
 
 import pytest
 
-from kvorum.actors.sockets import PortRefused, listen
+from kvorum.actors.net.sockets import PortRefused, listen
 from tests.cluster.harness.clients import ACKNOWLEDGED, put
 from tests.cluster.harness.cluster import HOST, until
 

@@ -8,7 +8,7 @@ from contextlib import AsyncExitStack
 from typing import NamedTuple
 
 from kvorum import AsyncClerk
-from kvorum.actors.config import NodeAddress
+from kvorum.config import NodeAddress
 from kvorum.gateways.etcd.services.table import TXN_OPS_MAX, serving
 from kvorum.gateways.etcd.services.watch import PROGRESS_S
 from kvorum.gateways.etcd.transport.port import Port

@@ -12,18 +12,18 @@ import tempfile
 from collections.abc import Callable
 from pathlib import Path
 
-import kvorum.actors.node.node
-from kvorum.actors.cluster_key import make_key
-from kvorum.actors.config import NodeAddress, nodes_at
+import kvorum.actors.node
+from kvorum.actors.net.keys import make_key
 from kvorum.cli.kvorum import main as launcher
 from kvorum.cluster.logs import log_of
 from kvorum.cluster.testing import free_base_port
+from kvorum.config import NodeAddress, nodes_at
 from kvorum.kv.client.server_choice import Credentials
 from kvorum.messages.access import operator_secret
 from tests.etcd import gateways
 from tests.etcd.gateways import Flags
 
-assert kvorum.actors.node.node, "nodes find it imported"
+assert kvorum.actors.node, "nodes find it imported"
 
 
 class Nodes:

@@ -16,8 +16,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from kvorum.actors.cluster_key import make_key, read_key
-from kvorum.actors.config import ConfigError, load, nodes_at
+from kvorum.actors.net.keys import make_key, read_key
 from kvorum.backup.file import (
     _HEAD,
     FAMILY,
@@ -33,6 +32,7 @@ from kvorum.backup.file import (
 from kvorum.cli.clerk.transfer import _chunks
 from kvorum.client.arguments import target_of
 from kvorum.cluster.members_file import KnownMembers, read_known, write_known
+from kvorum.config import ConfigError, load, nodes_at
 from kvorum.gateways.authority import with_plain_authority
 from kvorum.gateways.etcd.calls import CallFailed
 from kvorum.gateways.etcd.protobuf.etcdserverpb_pb2 import RangeRequest, RequestOp, TxnRequest

@@ -5,8 +5,8 @@ from itertools import pairwise
 import pytest
 import yaml
 
-from kvorum.actors.cluster_key import FILE
-from kvorum.actors.config import load
+from kvorum.actors.net.keys import FILE
+from kvorum.config import load
 from tests import ROOT
 
 DEPLOY = ROOT / "deploy"

@@ -7,7 +7,7 @@ import subprocess
 
 import pytest
 
-from kvorum.actors.resources import measure
+from kvorum.actors.host.resources import measure
 from kvorum.gateways import metrics
 from kvorum.gateways.metrics import exposition
 from kvorum.messages.client import AskCounters, AskStatus

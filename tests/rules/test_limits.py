@@ -5,7 +5,7 @@ from importlib import import_module
 
 import pytest
 
-from kvorum.actors.config import Config
+from kvorum.config import Config
 from tests import ROOT
 
 ROWS = re.findall(

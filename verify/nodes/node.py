@@ -169,7 +169,7 @@ class SimulatedNode(Process):
     # Its start
 
     def _start_raft(self) -> Driver:
-        """As actors/node/node.py does: log and state are checked against each other (D10)."""
+        """As actors/node.py does: log and state are checked against each other (D10)."""
         log, state = cast("LogStore", self.disk.log), cast("StateStore", self._store)
         saved = Saved(*load_saved(log, state, 0))
         random = Random(self.timeline.random.getrandbits(32))
@@ -221,7 +221,7 @@ class SimulatedNode(Process):
     def _on_state_done(self, message: Any) -> None:  # noqa: ANN401 - any answer of a StateWriter
         self._tell(self._server_actor, self._on_state_writer, [message])
 
-    # Raft, as actors/node/raft.py has it
+    # Raft, as actors/raft.py has it
 
     def _on_peer(self, message: PeerMessage) -> None:
         self.timeline.note(self.number, "<-", message)
@@ -304,7 +304,7 @@ class SimulatedNode(Process):
         else:
             raise AssertionError("codec: a damaged frame was accepted")
 
-    # KVServer, as actors/node/kvserver.py has it
+    # KVServer, as actors/kvserver.py has it
 
     def _on_client(self, arrived: tuple[bytes, bytes]) -> None:
         self.server.on_frame(*arrived)

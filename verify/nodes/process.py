@@ -1,4 +1,4 @@
-"""One life of a process of several actors, each with a mailbox and turns, as actors/actor.py does.
+"""One life of a process of several actors, each with a mailbox and turns, as actors/loop.py does.
 
 A crash may come between any two effects of the process, such as a message or a write; the fuse
 counts effects until the crash. While the process is paused nothing happens in it; what was due

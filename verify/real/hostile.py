@@ -19,8 +19,8 @@ from pathlib import Path
 from random import Random
 from typing import NamedTuple
 
-from ...actors.config import nodes_at
 from ...cluster.testing import Cluster, is_free
+from ...config import nodes_at
 from .hostile_bytes import ZMTP_READY, browsers, clerks, etcd_clients, handshakes
 from .turnover import TurnoverLoad
 from .witness import Witness

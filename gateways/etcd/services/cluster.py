@@ -4,9 +4,9 @@ from collections.abc import Sequence
 from contextlib import suppress
 from urllib.parse import urlsplit
 
-from ....actors.config import LAG_MAX, NodeAddress
 from ....client.async_clerk import AsyncClerk
 from ....client.errors import KvorumError
+from ....config import LAG_MAX, NodeAddress
 from ....messages.client import ListedMember
 from ..calls import Context
 from ..protobuf.etcdserverpb_pb2 import (

@@ -8,9 +8,9 @@ from typing import Any
 from google.protobuf.message import Message
 from google.protobuf.message_factory import GetMessageClass
 
-from ....actors.config import NodeAddress
 from ....client.async_clerk import AsyncClerk
 from ....client.errors import KvorumError
+from ....config import NodeAddress
 from ..calls import Context, Method, Stream, StreamMethod, Unary, UnaryMethod
 from ..protobuf import etcdserverpb_pb2, v3electionpb_pb2, v3lockpb_pb2
 from .alarms import Alarms

@@ -5,9 +5,9 @@ from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
 from typing import TypeVar
 
-from ....actors.config import NodeAddress, address_of
-from ....actors.encryption import Encryption
+from ....actors.net.curve import Encryption
 from ....client.status import StatusPoller
+from ....config import NodeAddress, address_of
 from ....messages.client import ListedMember, Status
 from ..calls import Context
 from ..protobuf.etcdserverpb_pb2 import ResponseHeader

@@ -9,8 +9,8 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import Any
 
-from ....actors.config import Config, NodeAddress, address_of
 from ....cluster.control import Report
+from ....config import Config, NodeAddress, address_of
 from ....messages.client import BECAME, HEARD, ROLES, ListedMember, Live, Status, TraceRow
 from ....messages.codec import TAGS
 from ....messages.hello import node_of

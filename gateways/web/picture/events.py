@@ -4,7 +4,7 @@ from collections import deque
 from collections.abc import Iterable
 from typing import Any, NamedTuple
 
-from ....actors.node.founding import listed
+from ....actors.bootstrap import listed
 
 EVENTS_MAX = 200
 """The page shows the latest ones."""

@@ -10,7 +10,7 @@ from kvorum.cli.kvorum import main as launcher  # noqa: E402 - it is found by no
 from tests.cli.kvorum import fake_node  # noqa: E402
 
 launcher.SELF = Path(__file__)
-sys.modules["kvorum.actors.node.node"] = fake_node
+sys.modules["kvorum.actors.node"] = fake_node
 
 if __name__ == "__main__":
     # A shell that runs the tests in the background makes them ignore Ctrl-C.

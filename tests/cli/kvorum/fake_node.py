@@ -14,9 +14,9 @@ from pathlib import Path
 
 import zmq
 
-from kvorum.actors.cluster_key import read_key
-from kvorum.actors.config import Config
-from kvorum.actors.log import EventLog
+from kvorum.actors.host.logging import EventLog
+from kvorum.actors.net.keys import read_key
+from kvorum.config import Config
 from kvorum.messages.client import (
     AskCounters,
     AskMembers,
@@ -34,7 +34,7 @@ from kvorum.messages.client_codec import decode_request, encode
 
 
 def run(config: Config, name: str, data: Path, _: threading.Event) -> int:
-    """Behave as kvorum.actors.node.node.run does, as seen by a launcher."""
+    """Behave as kvorum.actors.node.run does, as seen by a launcher."""
     address, does = config.node(name), read(data / f"{name}.does")
     stopping = threading.Event()
     if does == "ignore SIGTERM":

@@ -8,12 +8,12 @@ from argparse import Namespace
 
 import zmq
 
-from kvorum.actors.cluster_key import FILE, read_key
-from kvorum.actors.config import nodes_at
+from kvorum.actors.net.keys import FILE, read_key
 from kvorum.cli.kvorum import main as launcher
 from kvorum.cli.kvorum.selection import select
 from kvorum.cluster.detach import start_detached
 from kvorum.cluster.members import MembersPoller
+from kvorum.config import nodes_at
 from kvorum.messages.client import ListedMember
 from tests.cli.kvorum.sandbox import DEADLINE_S, until
 from tests.cli.kvorum.test_members import listed, tell

@@ -2,7 +2,7 @@
 
 import json
 
-from kvorum.actors.log import EventLog
+from kvorum.actors.host.logging import EventLog
 from kvorum.cluster.logs import LogTail, bound_log, merged
 
 

@@ -6,14 +6,14 @@ from functools import partial
 
 import pytest
 
-from kvorum.actors.cluster_key import make_key
-from kvorum.actors.config import ConfigError, NodeAddress, nodes_at
+from kvorum.actors.net.keys import make_key
 from kvorum.cli.kvorum.screen import NodeView, View, as_json, headline
 from kvorum.client.status import Answer, Leadership
 from kvorum.cluster import safety as risks
 from kvorum.cluster.data_directory import changing_members
 from kvorum.cluster.members import MembersPoller, PresentMembers
 from kvorum.cluster.members_file import KnownMembers, read_known, write_known
+from kvorum.config import ConfigError, NodeAddress, nodes_at
 from kvorum.kv.server.admin import JOINING
 from kvorum.messages.client import ListedMember, Status
 from tests.cli.kvorum.sandbox import Sandbox, until

@@ -12,7 +12,7 @@ from random import Random
 from typing import NamedTuple
 
 from kvorum import Clerk, KvorumError, NotApplied, OutcomeUnknown
-from kvorum.actors.cluster_key import client_port_keys
+from kvorum.actors.net.keys import client_port_keys
 from kvorum.kv.commands.command import Key, Request, Value
 from kvorum.kv.commands.get import Get
 from kvorum.kv.commands.put import Append, Put

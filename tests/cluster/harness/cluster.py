@@ -21,8 +21,8 @@ from typing import TypeVar
 
 import yaml
 
-from kvorum.actors.cluster_key import client_port_keys, make_key
-from kvorum.actors.encryption import Encryption
+from kvorum.actors.net.curve import Encryption
+from kvorum.actors.net.keys import client_port_keys, make_key
 from kvorum.client.arguments import Target
 from kvorum.client.status import ask_all
 from kvorum.messages.client import Status

@@ -7,14 +7,14 @@ import sys
 from pathlib import Path
 from typing import Any
 
-from kvorum.actors.config import load
-from kvorum.actors.node.kvserver import KVServerActor
-from kvorum.actors.node.log_writer import LogWriterActor
-from kvorum.actors.node.node import run
-from kvorum.actors.node.raft import RaftActor
-from kvorum.actors.node.state_writer import StateWriterActor
-from kvorum.actors.node.zap import ZapActor
+from kvorum.actors.kvserver import KVServerActor
+from kvorum.actors.log_writer import LogWriterActor
+from kvorum.actors.net.zap import ZapActor
+from kvorum.actors.node import run
+from kvorum.actors.raft import RaftActor
+from kvorum.actors.state_writer import StateWriterActor
 from kvorum.cluster.parent import end_with_parent
+from kvorum.config import load
 
 ACTORS: dict[str, Any] = {
     "zap": ZapActor,

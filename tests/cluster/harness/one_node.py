@@ -6,9 +6,9 @@ python -m tests.cluster.harness.one_node NAME CONFIG DATA PARENT
 import sys
 from pathlib import Path
 
-from kvorum.actors.config import load
-from kvorum.actors.node.node import run
+from kvorum.actors.node import run
 from kvorum.cluster.parent import end_with_parent
+from kvorum.config import load
 
 if __name__ == "__main__":
     name, config, data, parent = sys.argv[1:]

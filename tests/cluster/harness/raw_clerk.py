@@ -9,7 +9,7 @@ from typing import Any, Self
 
 import zmq
 
-from kvorum.actors.cluster_key import CurveKeys
+from kvorum.actors.net.keys import CurveKeys
 from kvorum.messages.client import (
     STALE,
     VERSION,

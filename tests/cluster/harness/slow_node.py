@@ -10,9 +10,9 @@ from pathlib import Path
 
 import lmdb
 
-from kvorum.actors.config import load
-from kvorum.actors.node.node import run
+from kvorum.actors.node import run
 from kvorum.cluster.parent import end_with_parent
+from kvorum.config import load
 from kvorum.storage.environment import Disk
 from tests.cluster.harness.cluster import pause
 

@@ -15,7 +15,7 @@ from typing import Self
 
 import pytest
 
-from kvorum.actors.cluster_key import read_key
+from kvorum.actors.net.keys import read_key
 from kvorum.cluster.testing import LAUNCHER
 from kvorum.gateways.web.guard import token_of
 from tests import ROOT

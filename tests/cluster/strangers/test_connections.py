@@ -5,7 +5,7 @@ from contextlib import ExitStack, suppress
 from functools import partial
 from resource import RLIMIT_NOFILE, prlimit
 
-from kvorum.actors.resources import DESCRIPTORS_RESERVED, allow_descriptors
+from kvorum.actors.host.resources import DESCRIPTORS_RESERVED, allow_descriptors
 from tests.cluster.harness.clients import ACKNOWLEDGED, put
 from tests.cluster.harness.cluster import HOST, until
 

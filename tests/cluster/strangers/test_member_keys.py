@@ -5,9 +5,9 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from functools import partial
 
+from kvorum.actors.net.keys import FILE, CurveKeys, make_key
+from kvorum.actors.net.member_key import make_member_key, read_member_keys
 from kvorum.cli.kvorum import main as launcher
-from kvorum.actors.cluster_key import FILE, CurveKeys, make_key
-from kvorum.actors.node.member_key import make_member_key, read_member_keys
 from kvorum.messages.envelope import seal
 from kvorum.messages.hello import NODE_IDS, birth_of
 from kvorum.messages.peer import (

@@ -10,8 +10,8 @@ import pytest
 from google.protobuf.message import Message
 
 from kvorum import AsyncClerk, Cluster
-from kvorum.actors.cluster_key import read_key
-from kvorum.actors.config import nodes_at
+from kvorum.actors.net.keys import read_key
+from kvorum.config import nodes_at
 from kvorum.gateways.etcd.calls import CallFailed, Context
 from kvorum.gateways.etcd.protobuf import authpb_pb2
 from kvorum.gateways.etcd.protobuf import etcdserverpb_pb2 as pb

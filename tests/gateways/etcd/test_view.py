@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from kvorum.actors.encryption import Encryption
+from kvorum.actors.net.curve import Encryption
 from kvorum.gateways.etcd.calls import CallFailed, Context
 from kvorum.gateways.etcd.services.view import ClusterView, leader_of
 from kvorum.messages.client import Status

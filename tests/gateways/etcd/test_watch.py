@@ -5,8 +5,8 @@ from typing import Any
 
 import pytest
 
-from kvorum.actors.config import NodeAddress
 from kvorum.client.errors import Compacted, Unavailable
+from kvorum.config import NodeAddress
 from kvorum.gateways.etcd.calls import CallFailed, Context, StatusCode
 from kvorum.gateways.etcd.protobuf.etcdserverpb_pb2 import (
     ResponseHeader,

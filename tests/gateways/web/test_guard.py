@@ -4,10 +4,10 @@ import asyncio
 
 import pytest
 
-from kvorum.actors.cluster_key import make_key
-from kvorum.actors.config import load
+from kvorum.actors.net.keys import make_key
 from kvorum.client.async_clerk import AsyncClerk
 from kvorum.client.errors import KvorumError, NotAllowed
+from kvorum.config import load
 from kvorum.gateways.http import HttpRequest, HttpResponse
 from kvorum.gateways.web.guard import token_of
 from kvorum.gateways.web.server import PageServer

@@ -2,7 +2,7 @@
 
 import pytest
 
-from kvorum.actors.config import load
+from kvorum.config import load
 from kvorum.gateways.web.picture.cluster import SILENT_US, ClusterPicture
 from kvorum.gateways.web.picture.replay import replay
 from kvorum.messages.client import BECAME, HEARD, SAID, ListedMember, Live, Status

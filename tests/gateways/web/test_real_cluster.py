@@ -14,8 +14,8 @@ from typing import Any
 import pytest
 
 from kvorum import Clerk
-from kvorum.actors.config import nodes_at
 from kvorum.cluster.testing import free_base_port
+from kvorum.config import nodes_at
 from tests import ROOT
 from tests.cluster.harness.cluster import until
 

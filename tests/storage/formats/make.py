@@ -12,7 +12,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from kvorum import Clerk, op
-from kvorum.actors.cluster_key import read_key
+from kvorum.actors.net.keys import read_key
 from kvorum.storage.environment import FORMAT, RESERVE
 from tests.cluster.harness.cluster import Cluster
 from tests.storage.formats.contents import contents_of, opened_node

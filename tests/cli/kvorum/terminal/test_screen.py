@@ -3,10 +3,10 @@
 import pytest
 from rich.console import Console
 
-from kvorum.actors.config import nodes_at
 from kvorum.cli.kvorum.screen import NodeView, View, table
 from kvorum.client.status import Leadership
 from kvorum.cluster.child import ChildState
+from kvorum.config import nodes_at
 
 VIEW = View(
     "kvorum",
