@@ -28,7 +28,7 @@ from ...cluster.members_file import read_known
 from ...cluster.parent import end_with_parent, obey_parent
 from ...cluster.supervisor import StartGoal, Supervisor, is_local
 from ...config import ConfigError, integer, seconds
-from ...gateways.etcd.beside_node import etcd_gateway
+from ...gateways.etcd.sidecar import etcd_gateway
 from ...gateways.web.settings import web_gateway
 from . import members, screen, users
 from .catch_up import has_caught_up

@@ -33,12 +33,12 @@ from kvorum.cli.clerk.transfer import _chunks
 from kvorum.client.arguments import target_of
 from kvorum.cluster.members_file import KnownMembers, read_known, write_known
 from kvorum.config import ConfigError, load, nodes_at
-from kvorum.gateways.authority import with_plain_authority
 from kvorum.gateways.etcd.calls import CallFailed
 from kvorum.gateways.etcd.protobuf.etcdserverpb_pb2 import RangeRequest, RequestOp, TxnRequest
+from kvorum.gateways.etcd.transport.authority import with_plain_authority
 from kvorum.gateways.etcd.transport.grpc import MessageBuffer, framed, read_headers
+from kvorum.gateways.etcd.transport.http2 import PREFACE, Http2Broken, Http2Connection
 from kvorum.gateways.etcd.transport.json_api import _messages
-from kvorum.gateways.http2 import PREFACE, Http2Broken, Http2Connection
 from kvorum.kv import commands
 from kvorum.kv.client import op
 from kvorum.messages import client_codec

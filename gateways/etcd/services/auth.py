@@ -9,12 +9,12 @@ from ....client.users import UserInfo, Users
 from ....messages.access import ADMIN, READ, WRITE, Permission
 from ....messages.meta import HOME
 from ..calls import Context
+from ..kv.ranges import NO_END, bounds
 from ..protobuf import etcdserverpb_pb2 as pb
 from ..protobuf.authpb_pb2 import Permission as EtcdPermission
 from . import errors
 from .callers import CallerClerk
 from .errors import Fault, failed
-from .kv.ranges import NO_END, bounds
 from .view import ClusterView
 
 ROOT = "root"

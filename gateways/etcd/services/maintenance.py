@@ -13,6 +13,8 @@ from ....client.async_clerk import AsyncClerk
 from ....client.errors import Compacted, KvorumError
 from ....client.status import ask_counters
 from ..calls import Context
+from ..kv import compaction, ranges
+from ..kv.reader import RangeReader
 from ..protobuf.etcdserverpb_pb2 import (
     NONE,
     AlarmMember,
@@ -35,8 +37,6 @@ from ..protobuf.etcdserverpb_pb2 import (
 from ..snapshot import write_snapshot
 from .alarms import Alarms
 from .errors import BAD_TRANSFEREE, NO_LEADER, NOT_LEADER, TIMED_OUT, failed
-from .kv import compaction, ranges
-from .kv.reader import RangeReader
 from .view import ClusterView
 
 VERSION = "3.5.21"

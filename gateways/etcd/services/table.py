@@ -12,16 +12,16 @@ from ....client.async_clerk import AsyncClerk
 from ....client.errors import KvorumError
 from ....config import NodeAddress
 from ..calls import Context, Method, Stream, StreamMethod, Unary, UnaryMethod
+from ..concurrency.candidates import Candidates
+from ..concurrency.election import ElectionService
+from ..concurrency.lock import LockService
+from ..kv.service import KeyValueService
 from ..protobuf import etcdserverpb_pb2, v3electionpb_pb2, v3lockpb_pb2
 from .alarms import Alarms
 from .auth import AuthService
 from .callers import CallerClerk
 from .cluster import ClusterService, introduce
-from .coordination.candidates import Candidates
-from .coordination.election import ElectionService
-from .coordination.lock import LockService
 from .errors import failure_of
-from .kv.service import KeyValueService
 from .lease import LeaseService
 from .maintenance import MaintenanceService
 from .quota import Quota

@@ -10,11 +10,11 @@ from ....kv.client import op
 from ....kv.commands.command import Dated, Request
 from ....kv.commands.get import Item
 from ..calls import CallFailed, Context
+from ..kv import compaction, ranges
 from ..protobuf.etcdserverpb_pb2 import WatchCreateRequest, WatchRequest, WatchResponse
 from ..protobuf.mvccpb_pb2 import Event, KeyValue
 from .callers import CallerClerk
 from .errors import PERMISSION_DENIED, TIMED_OUT, failed, failure_of
-from .kv import compaction, ranges
 from .view import ClusterView
 
 PROGRESS_S = 60.0

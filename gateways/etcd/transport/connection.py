@@ -12,7 +12,6 @@ from typing import cast
 
 from google.protobuf.message import Message
 
-from ...http2 import BodyReceived, Http2Broken, Http2Connection, RequestOpened
 from ..calls import CallFailed, Context, Method, StatusCode, StreamMethod, UnaryMethod
 from .bounds import ConnectionBounds
 from .grpc import (
@@ -23,6 +22,7 @@ from .grpc import (
     framed,
     read_headers,
 )
+from .http2 import BodyReceived, Http2Broken, Http2Connection, RequestOpened
 from .requests import CallRequests
 from .tls import name_in
 

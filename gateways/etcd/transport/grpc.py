@@ -8,8 +8,8 @@ from urllib.parse import quote
 
 from google.protobuf.message import DecodeError, Message
 
-from ...http2 import Headers
 from ..calls import CallFailed, StatusCode
+from .http2 import Headers
 
 PREFIX_BYTES = 5
 """Before each message: whether it is compressed, and its length."""

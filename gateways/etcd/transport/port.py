@@ -9,10 +9,10 @@ from ssl import SSLContext
 from typing import cast
 
 from ...http import HttpServer
-from ...http2 import PREFACE
 from ..calls import Method
 from .bounds import CONNECTIONS_MAX, ConnectionBounds
 from .connection import GrpcConnection
+from .http2 import PREFACE
 from .json_api import JsonApi
 
 FIRST_BYTES_S = 10.0

@@ -6,8 +6,8 @@ from typing import Any
 import pytest
 
 from kvorum.gateways.etcd.calls import Context
+from kvorum.gateways.etcd.kv import service
 from kvorum.gateways.etcd.protobuf.etcdserverpb_pb2 import RangeRequest
-from kvorum.gateways.etcd.services.kv import service
 from kvorum.kv.commands.scan import Count
 from kvorum.verify.laws.model import Model
 from tests.gateways.etcd.test_watch import AnyView, StoreClerk

@@ -3,9 +3,9 @@
 import pytest
 
 from kvorum.gateways.etcd.calls import CallFailed
+from kvorum.gateways.etcd.kv import ranges
+from kvorum.gateways.etcd.kv.ranges import AnswerMemory, answer, bounds
 from kvorum.gateways.etcd.protobuf.etcdserverpb_pb2 import RangeRequest
-from kvorum.gateways.etcd.services.kv import ranges
-from kvorum.gateways.etcd.services.kv.ranges import AnswerMemory, answer, bounds
 from kvorum.kv.commands.get import Item
 
 ITEMS = [

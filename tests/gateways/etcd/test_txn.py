@@ -5,6 +5,7 @@ from typing import Any
 import pytest
 
 from kvorum.gateways.etcd.calls import CallFailed
+from kvorum.gateways.etcd.kv.txn import Plan
 from kvorum.gateways.etcd.protobuf.etcdserverpb_pb2 import (
     Compare,
     DeleteRangeRequest,
@@ -14,7 +15,6 @@ from kvorum.gateways.etcd.protobuf.etcdserverpb_pb2 import (
     ResponseHeader,
     TxnRequest,
 )
-from kvorum.gateways.etcd.services.kv.txn import Plan
 from kvorum.kv.commands.command import Dated, Rejected
 from kvorum.verify.laws.model import Model
 from tests.kv.requests import do, fill, values_of

@@ -3,12 +3,12 @@
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any, NamedTuple
 
-from .....kv.client import op
-from .....kv.commands.command import Key, Request, Value
-from .....kv.commands.leases import KEEP_LEASE, KEEP_VALUE, PutLeased
-from .....kv.commands.scan import Page
-from .....messages.client import KEY_BYTES_LIMIT
-from ...protobuf.etcdserverpb_pb2 import (
+from ....kv.client import op
+from ....kv.commands.command import Key, Request, Value
+from ....kv.commands.leases import KEEP_LEASE, KEEP_VALUE, PutLeased
+from ....kv.commands.scan import Page
+from ....messages.client import KEY_BYTES_LIMIT
+from ..protobuf.etcdserverpb_pb2 import (
     DeleteRangeRequest,
     DeleteRangeResponse,
     PutRequest,
@@ -19,7 +19,7 @@ from ...protobuf.etcdserverpb_pb2 import (
     ResponseHeader,
     ResponseOp,
 )
-from ..errors import (
+from ..services.errors import (
     DUPLICATE_KEY,
     EMPTY_KEY,
     KEY_NOT_FOUND,

@@ -2,12 +2,12 @@
 
 from collections.abc import Callable, Sequence
 
-from .....client.async_clerk import AsyncClerk
-from .....kv.client import op
-from .....kv.commands.command import Dated
-from .....kv.commands.get import Item
-from .....kv.commands.scan import PAGE_KEYS, count_page
-from ...protobuf.etcdserverpb_pb2 import RangeRequest, RangeResponse
+from ....client.async_clerk import AsyncClerk
+from ....kv.client import op
+from ....kv.commands.command import Dated
+from ....kv.commands.get import Item
+from ....kv.commands.scan import PAGE_KEYS, count_page
+from ..protobuf.etcdserverpb_pb2 import RangeRequest, RangeResponse
 from . import compaction, ranges
 from .ranges import Span
 

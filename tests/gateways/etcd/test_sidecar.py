@@ -1,4 +1,4 @@
-"""gateways/etcd/beside_node.py: the process of a gateway and its node."""
+"""gateways/etcd/sidecar.py: the process of a gateway and its node."""
 
 import socket
 import sys
@@ -6,7 +6,7 @@ import threading
 
 import pytest
 
-from kvorum.gateways.etcd import beside_node
+from kvorum.gateways.etcd import sidecar as beside_node
 
 ANSWER_AND_END = """
 import select, socket, sys

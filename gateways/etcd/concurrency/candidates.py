@@ -6,15 +6,15 @@ The keys are those of etcd's Go client, so that both kinds of clients wait for e
 import math
 from typing import NamedTuple
 
-from .....client.errors import Compacted
-from .....kv.client import op
-from ...calls import Context
-from ...protobuf import etcdserverpb_pb2 as pb
-from ...protobuf.mvccpb_pb2 import KeyValue
-from ..errors import LEASE_NOT_FOUND, TOO_MANY_REQUESTS, failed
+from ....client.errors import Compacted
+from ....kv.client import op
+from ..calls import Context
 from ..kv.service import KeyValueService
-from ..lease import LeaseService
-from ..watch import WATCHES_MAX, WatchService
+from ..protobuf import etcdserverpb_pb2 as pb
+from ..protobuf.mvccpb_pb2 import KeyValue
+from ..services.errors import LEASE_NOT_FOUND, TOO_MANY_REQUESTS, failed
+from ..services.lease import LeaseService
+from ..services.watch import WATCHES_MAX, WatchService
 
 NO_CONTEXT = Context({}, "")
 

@@ -1,9 +1,9 @@
 """etcd's Lock service: the answer comes when the client has the lock."""
 
-from ...calls import Context
-from ...protobuf import v3lockpb_pb2 as pb
-from ...protobuf.etcdserverpb_pb2 import DeleteRangeRequest
+from ..calls import Context
 from ..kv.service import KeyValueService
+from ..protobuf import v3lockpb_pb2 as pb
+from ..protobuf.etcdserverpb_pb2 import DeleteRangeRequest
 from .candidates import Candidates
 
 

@@ -8,14 +8,14 @@ decisions, and each of its leaves has the operations that are left, in their ord
 from collections.abc import Iterator
 from typing import Any, NamedTuple
 
-from .....kv.client import op
-from .....kv.commands import transaction as kvorum
-from .....kv.commands.command import PARTS_MAX, Dated, Request
-from .....kv.commands.transaction import Done
-from .....messages.codec import INTEGER_MAX
-from ...calls import CallFailed, StatusCode
-from ...protobuf.etcdserverpb_pb2 import Compare, RequestOp, ResponseHeader, TxnRequest, TxnResponse
-from ..errors import TOO_MANY_OPS, failed
+from ....kv.client import op
+from ....kv.commands import transaction as kvorum
+from ....kv.commands.command import PARTS_MAX, Dated, Request
+from ....kv.commands.transaction import Done
+from ....messages.codec import INTEGER_MAX
+from ..calls import CallFailed, StatusCode
+from ..protobuf.etcdserverpb_pb2 import Compare, RequestOp, ResponseHeader, TxnRequest, TxnResponse
+from ..services.errors import TOO_MANY_OPS, failed
 from . import compaction, ranges
 from .operations import Answers, DeferredRead, check, requests_of, written_by
 

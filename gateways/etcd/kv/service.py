@@ -3,11 +3,11 @@
 import asyncio
 from contextlib import suppress
 
-from .....client.async_clerk import AsyncClerk
-from .....client.errors import KvorumError, TooLarge
-from .....kv.client import op
-from ...calls import CallFailed, Context
-from ...protobuf.etcdserverpb_pb2 import (
+from ....client.async_clerk import AsyncClerk
+from ....client.errors import KvorumError, TooLarge
+from ....kv.client import op
+from ..calls import CallFailed, Context
+from ..protobuf.etcdserverpb_pb2 import (
     CompactionRequest,
     CompactionResponse,
     DeleteRangeRequest,
@@ -20,9 +20,9 @@ from ...protobuf.etcdserverpb_pb2 import (
     TxnRequest,
     TxnResponse,
 )
-from ..errors import COMPACTED, REQUEST_TOO_LARGE, TIMED_OUT, failed
-from ..quota import Quota
-from ..view import ClusterView
+from ..services.errors import COMPACTED, REQUEST_TOO_LARGE, TIMED_OUT, failed
+from ..services.quota import Quota
+from ..services.view import ClusterView
 from . import compaction, ranges
 from .operations import LONG_VALUE_BYTES, DeferredRead
 from .reader import RangeReader

@@ -2,8 +2,8 @@
 
 import pytest
 
-from kvorum.gateways.authority import characters_in
-from kvorum.gateways.http2 import PREFACE, Http2Connection, RequestOpened
+from kvorum.gateways.etcd.transport.authority import characters_in
+from kvorum.gateways.etcd.transport.http2 import PREFACE, Http2Connection, RequestOpened
 
 SETTINGS = bytes.fromhex("000000040000000000")
 

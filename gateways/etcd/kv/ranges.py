@@ -5,13 +5,13 @@ from contextlib import contextmanager
 from operator import attrgetter
 from typing import NamedTuple
 
-from .....kv.commands.get import Item
-from .....messages.client import KEY_BYTES_LIMIT
-from .....messages.codec import INTEGER_MAX
-from ...calls import CallFailed, StatusCode
-from ...protobuf.etcdserverpb_pb2 import RangeRequest, RangeResponse
-from ...protobuf.mvccpb_pb2 import KeyValue
-from ..errors import EMPTY_KEY, INVALID_SORT, failed
+from ....kv.commands.get import Item
+from ....messages.client import KEY_BYTES_LIMIT
+from ....messages.codec import INTEGER_MAX
+from ..calls import CallFailed, StatusCode
+from ..protobuf.etcdserverpb_pb2 import RangeRequest, RangeResponse
+from ..protobuf.mvccpb_pb2 import KeyValue
+from ..services.errors import EMPTY_KEY, INVALID_SORT, failed
 
 NO_END = b"\0"
 """A range_end that means: up to the last key."""

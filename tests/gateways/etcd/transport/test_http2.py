@@ -1,10 +1,10 @@
-"""gateways/http2.py against clients that break the protocol, or use it up."""
+"""gateways/etcd/transport/http2.py against clients that break the protocol, or use it up."""
 
 from collections.abc import Iterable
 
 import pytest
 
-from kvorum.gateways.http2 import (
+from kvorum.gateways.etcd.transport.http2 import (
     PREFACE,
     STREAM_WINDOW_BYTES,
     STREAMS_MAX,

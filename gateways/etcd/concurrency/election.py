@@ -2,9 +2,9 @@
 
 from collections.abc import AsyncGenerator, AsyncIterator
 
-from ...calls import CallFailed, Context, StatusCode
-from ...protobuf import v3electionpb_pb2 as pb
-from ...protobuf.etcdserverpb_pb2 import PutRequest, RequestOp
+from ..calls import CallFailed, Context, StatusCode
+from ..protobuf import v3electionpb_pb2 as pb
+from ..protobuf.etcdserverpb_pb2 import PutRequest, RequestOp
 from .candidates import Candidates
 
 NOT_LEADER = CallFailed(StatusCode.UNKNOWN, "election: not leader")

@@ -7,10 +7,10 @@ these events the nodes need the state before it. So they keep that state, and th
 from collections.abc import Iterable
 from typing import Any
 
-from .....client.errors import Compacted
-from .....kv.client import op
-from .....kv.commands.command import Request
-from ...protobuf.etcdserverpb_pb2 import RequestOp
+from ....client.errors import Compacted
+from ....kv.client import op
+from ....kv.commands.command import Request
+from ..protobuf.etcdserverpb_pb2 import RequestOp
 from .ranges import span_of
 
 ANY_RANGE = b"\0", b"\0\0"
