@@ -36,7 +36,7 @@ UNTRACED = tuple(
         "kv/client/test_router.py",
         "kv/state/test_machine_against_model.py",
         "storage/crashes/",
-        "verify/",
+        "sim/",
     )
 )
 """Long tests that do not count for coverage: tracing makes their own code three times as slow."""

@@ -14,10 +14,10 @@ import yaml
 
 from kvorum import Clerk, Compacted, launcher
 from kvorum.kv.commands.compact import raise_revision
-from kvorum.verify.real import turnover
-from kvorum.verify.real.turnover import TurnoverLoad
 from tests.cli.kvorum.sandbox import free_base_port
 from tests.cluster.harness.cluster import until
+from tests.cluster.stress import turnover
+from tests.cluster.stress.turnover import TurnoverLoad
 
 COMMAND_S = 120.0
 

@@ -20,7 +20,7 @@ from kvorum.messages.access import LIMITED, ROLE, USER, USERS, Permission, User,
 from kvorum.messages.client import STALE, WAIT, Login, Operation, Reads, Writes, Wrote
 from kvorum.messages.client_codec import decode_reply, encode
 from kvorum.messages.history import LATEST
-from kvorum.verify.nodes.store import SimulatedStore, StateDisk
+from kvorum.sim.nodes.store import SimulatedStore, StateDisk
 from tests.kv.conftest import ABOUT, LEADER, LIMITS, Node
 
 T = TypeVar("T")

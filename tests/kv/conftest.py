@@ -15,9 +15,9 @@ from kvorum.messages.client import ClientRequest, OpenSession, Reads, SessionOpe
 from kvorum.messages.client_codec import encode
 from kvorum.messages.local import AskRead, Committed, Propose, Proposed, ReadAt, RoleIs
 from kvorum.messages.peer import COMMAND, Entry, Membership, Snapshot
+from kvorum.sim.invariants.model import Model
 from kvorum.storage.mvcc.keyspace import Keyspace
 from kvorum.storage.mvcc.keyspaces import Keyspaces, NoRows
-from kvorum.verify.laws.model import Model
 
 LEADER, FOLLOWER = RoleIs("leader", 1, 3), RoleIs("follower", 2, 3)
 ABOUT = About("kvorum", 1, "node1", 4711, {1: "one:1", 2: "two:2"}, server=1)

@@ -7,7 +7,7 @@ from kvorum.kv.commands import encode
 from kvorum.kv.commands.command import READ, Rejected, Request
 from kvorum.kv.commands.put import put
 from kvorum.messages.client import Reason
-from kvorum.verify.laws.model import Model
+from kvorum.sim.invariants.model import Model
 
 T = TypeVar("T")
 

@@ -3,7 +3,7 @@
 from contextlib import ExitStack
 
 from kvorum import Clerk
-from kvorum.verify.laws.watches import check_watch
+from kvorum.sim.invariants.watches import check_watch
 from tests.cluster.coordination.watchers import Watcher, Writer, asking_clerk, asking_nodes
 from tests.cluster.harness.cluster import until
 from tests.cluster.harness.generic import SNAPSHOTS

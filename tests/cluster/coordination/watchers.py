@@ -13,7 +13,7 @@ from kvorum.kv.commands.command import Request
 from kvorum.kv.commands.scan import range_of
 from kvorum.kv.commands.watch import News
 from kvorum.messages.client import WAIT, Reads, Reason, Values
-from kvorum.verify.laws.watches import WatchReport
+from kvorum.sim.invariants.watches import WatchReport
 from tests.cluster.harness.raw_clerk import RawClerk
 
 PREFIX = "watched/"

@@ -16,7 +16,7 @@ from kvorum.actors.net.keys import client_port_keys
 from kvorum.kv.commands.command import Key, Request, Value
 from kvorum.kv.commands.get import Get
 from kvorum.kv.commands.put import Append, Put
-from kvorum.verify.laws.linearizable import NEVER, ObservedOperation, Verdict, check
+from kvorum.sim.invariants.linearizable import NEVER, ObservedOperation, Verdict, check
 from tests.cluster.harness.cluster import Cluster, until
 from tests.cluster.harness.raw_clerk import RawClerk
 

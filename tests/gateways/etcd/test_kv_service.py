@@ -9,7 +9,7 @@ from kvorum.gateways.etcd.calls import Context
 from kvorum.gateways.etcd.kv import service
 from kvorum.gateways.etcd.protobuf.etcdserverpb_pb2 import RangeRequest
 from kvorum.kv.commands.scan import Count
-from kvorum.verify.laws.model import Model
+from kvorum.sim.invariants.model import Model
 from tests.gateways.etcd.test_watch import AnyView, StoreClerk
 from tests.kv.requests import fill
 

@@ -16,7 +16,7 @@ from kvorum.gateways.etcd.protobuf.etcdserverpb_pb2 import (
     TxnRequest,
 )
 from kvorum.kv.commands.command import Dated, Rejected
-from kvorum.verify.laws.model import Model
+from kvorum.sim.invariants.model import Model
 from tests.kv.requests import do, fill, values_of
 
 IS_MISSING, IS_THERE = Compare.EQUAL, Compare.GREATER

@@ -20,7 +20,7 @@ from kvorum.kv.commands import encode
 from kvorum.kv.commands.command import Rejected
 from kvorum.kv.commands.compact import compact
 from kvorum.kv.commands.watch import changes
-from kvorum.verify.laws.model import Model
+from kvorum.sim.invariants.model import Model
 from tests.kv.requests import do, fill
 
 PROGRESS = WatchRequest(progress_request=WatchProgressRequest())

@@ -37,8 +37,8 @@ from kvorum.messages.local import (
 )
 from kvorum.messages.payload import Payload, encode_payload
 from kvorum.messages.peer import COMMAND, NOOP, Entry, Membership, Snapshot
+from kvorum.sim.nodes.store import DictRows
 from kvorum.storage.mvcc.keyspace import Keyspace
-from kvorum.verify.nodes.store import DictRows
 
 KEYS = (b"x", b"y")
 NODES = (1, 2, 3)

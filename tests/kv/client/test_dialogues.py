@@ -5,8 +5,8 @@ import pytest
 from kvorum.kv.client.dialogues import Dialogue, Pages, count
 from kvorum.kv.commands import scan
 from kvorum.kv.commands.put import put
-from kvorum.verify.laws import model
-from kvorum.verify.laws.model import Model
+from kvorum.sim.invariants import model
+from kvorum.sim.invariants.model import Model
 from tests.kv.requests import do, fill
 
 ABCDE = dict.fromkeys("abcde", "1")

@@ -14,7 +14,7 @@ from kvorum.kv.commands.increment import Increment
 from kvorum.kv.commands.put import Append, Put, put
 from kvorum.kv.commands.spaces import create_space, in_space
 from kvorum.messages.client import Reason
-from kvorum.verify.laws.model import Model
+from kvorum.sim.invariants.model import Model
 from tests.kv.requests import do, fill, values_of
 
 T = TypeVar("T")

@@ -25,7 +25,7 @@ from kvorum.messages.local import (
     StateSaved,
 )
 from kvorum.messages.peer import NOOP, Entry, InstallSnapshot, Membership, Snapshot
-from kvorum.verify.nodes.store import Durable, SimulatedStore, StateDisk
+from kvorum.sim.nodes.store import Durable, SimulatedStore, StateDisk
 from tests.kv.conftest import ABOUT, LEADER, LIMITS, fill, opening, values_of
 
 MEMBERS = Membership((1, 2, 3))

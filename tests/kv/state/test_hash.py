@@ -11,7 +11,7 @@ from kvorum.kv.state.hash import BUSY_CHANGES, BUSY_INTERVALS, RECENT_MAX, SCRUB
 from kvorum.kv.state.machine import Machine
 from kvorum.messages.payload import Execution, Opening, Payload, encode_payload
 from kvorum.messages.peer import COMMAND, NOOP, Entry
-from kvorum.verify.nodes.store import SimulatedStore, StateDisk
+from kvorum.sim.nodes.store import SimulatedStore, StateDisk
 from tests.kv.conftest import fill, stores_of
 from tests.kv.state.conftest import EARLY, FIRST, append, apply, put, write
 from tests.kv.state.test_machine_against_model import a_heavy_write, a_light_write

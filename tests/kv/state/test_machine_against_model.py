@@ -19,11 +19,11 @@ from kvorum.kv.state.machine import Answer, Machine
 from kvorum.messages.client import Operation, Reason, Result, Wrote
 from kvorum.messages.payload import Execution, Opening, Payload, encode_payload
 from kvorum.messages.peer import COMMAND, NOOP, Entry, Membership, Snapshot
+from kvorum.sim.invariants import model
+from kvorum.sim.invariants.model import Model
 from kvorum.storage.environment import open_environment
 from kvorum.storage.snapshot import SnapshotWriter
 from kvorum.storage.state import StateStore
-from kvorum.verify.laws import model
-from kvorum.verify.laws.model import Model
 from tests.kv.conftest import stores_of
 from tests.storage.conftest import fast_place
 from tests.storage.fakes import IDENTITY

@@ -15,10 +15,10 @@ from kvorum.messages.client import Reason
 from kvorum.messages.history import decode_histories
 from kvorum.messages.payload import Opening, Payload, encode_payload
 from kvorum.messages.peer import COMMAND, Entry
+from kvorum.sim.invariants import model
 from kvorum.storage.environment import open_environment
 from kvorum.storage.mvcc import keyspace, rows
 from kvorum.storage.state import StateStore
-from kvorum.verify.laws import model
 from tests.kv.conftest import stores_of
 from tests.kv.state.conftest import EARLY, FIRST, apply, write
 from tests.storage.fakes import IDENTITY

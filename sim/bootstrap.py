@@ -1,0 +1,249 @@
+"""How the nodes of a world found their cluster, and what happens if they lose their disks.
+
+Every world begins with empty directories. A node that does not take part runs the same brain as a
+real one (raftstore/bootstrap.py); the shell around it follows actors/bootstrap.py.
+"""
+
+from collections.abc import Callable, Mapping
+from random import Random
+from typing import cast
+
+from ..messages.envelope import hello_in, seal_hello, unseal
+from ..messages.hello import BIRTH_MAX, Life, LifeStage, PeerHello, server_of
+from ..messages.peer import HardState, Membership, Message, Snapshot
+from ..raftstore.bootstrap import Founding
+from .invariants.nodes import NodeLaws
+from .network import Network
+from .nodes.node import SimulatedNode
+from .nodes.process import Process
+from .nodes.writers import NodeDisk, write_units
+from .swarm import units_until
+from .timeline import Timeline
+from .transcript import TICK
+
+ASK_TICKS = 10
+"""The time between two rounds of questions to all other nodes."""
+
+BLANK = Snapshot(0, 0, Membership())
+
+
+class WaitingNode(Process):
+    """One life of a node that does not take part, or does not yet."""
+
+    def __init__(
+        self, nodes: "WaitingNodes", number: int, disk: NodeDisk, on_end: Callable[[int], None]
+    ) -> None:
+        super().__init__(nodes.timeline, number, self._end)
+        self._nodes = nodes
+        self._disk = disk
+        self._on_end = on_end
+        self._is_writing = False
+        self.brain = nodes.brain_of(number)
+        self.after(0, self._ask)
+
+    def __str__(self) -> str:
+        return f"S{self.number} does not take part: {self.brain.life}"
+
+    def receive(self, hello: PeerHello) -> None:
+        """Another node's question or answer has arrived."""
+        self.after(self.timeline.swarm.turn_units, self._on_hello, hello)
+
+    def _ask(self, _: object) -> None:
+        self._nodes.send(self, self.brain.questions())
+        self._keep()
+        self.after(ASK_TICKS * TICK, self._ask)
+
+    def _on_hello(self, hello: PeerHello) -> None:
+        self.timeline.note(self.number, "<-", hello)
+        self._nodes.send(self, self.brain.on_hello(hello))
+        self._keep()
+
+    def _keep(self) -> None:
+        if self.brain.decided and not self._is_writing:
+            self._is_writing = True
+            self.after(write_units(self, self._disk), self._kept)
+
+    def _kept(self, _: object) -> None:
+        if self.crashes_now():
+            return
+        life = self.brain.decided
+        assert life is not None
+        self._is_writing = False
+        self._disk.life = life
+        self.brain.become(life)
+        self.timeline.note(self.number, "is now", life)
+        self.timeline.facts[f"nodes that became {life.stage}"] += 1
+        if life.stage is not LifeStage.WAITING:
+            self.is_alive = False  # another process continues, and takes part
+            self._on_end(self.number)
+
+    def _end(self) -> None:
+        """The write in progress is durable, or it is not."""
+        if self.brain.decided and self._is_writing and self.timeline.random.random() < 0.5:
+            self._disk.life = self.brain.decided
+        self.timeline.facts["crashes of waiting nodes"] += 1
+        self._on_end(self.number)
+
+
+class WaitingNodes:
+    """All nodes that do not take part, and the numbers of those that lost their disks."""
+
+    def __init__(
+        self,
+        timeline: Timeline,
+        network: Network,
+        disks: dict[int, NodeDisk],
+        start: Callable[[object], None],
+        strike_ticks: int,
+        laws: NodeLaws,
+    ) -> None:
+        """`start` starts the process of a node again; with 0 strike_ticks there are no faults."""
+        self.timeline = timeline
+        self.alive: dict[int, WaitingNode] = {}
+        self._network = network
+        self._disks = disks
+        self._start = start
+        self._laws = laws
+        self._lost: set[int] = set()
+        self.leaving: set[int] = set()  # an operator removes them
+        self.servers: Mapping[int, SimulatedNode] = {}  # the nodes that take part
+        self._is_calm = False
+        if strike_ticks:
+            timeline.after(units_until(timeline.random, strike_ticks), self._strike, strike_ticks)
+
+    def takes_part(self, number: int) -> bool:
+        """Whether this node may start Raft; if not, it starts to ask the others."""
+        disk = self._disks[number]
+        known = {each.life.births for each in self._disks.values()} - {()}
+        assert len(known) <= 1, f"founding: nodes know different births: {sorted(known)}"
+        if disk.life.stage is LifeStage.FOUNDER:
+            self._lost.discard(number)
+            _begin_log(disk)
+        if disk.life.stage is not LifeStage.WAITING:
+            return True
+        if number not in self.alive:
+            self.alive[number] = WaitingNode(self, number, disk, self._on_end)
+        return False
+
+    def brain_of(self, number: int) -> Founding:
+        """The brain that asks and answers other nodes, also in a node that takes part."""
+        others = set(self._disks) - {number}
+        random = Random(self.timeline.random.getrandbits(32))
+        return Founding(number, others, 0, self._disks[number].life, random)
+
+    def send(self, node: Process, hellos: list[PeerHello]) -> None:
+        """Send them as Raft's messages are sent; a crash may come before each."""
+        for hello in hellos:
+            if node.crashes_now():
+                return
+            assert hello_in(unseal(seal_hello("simulated", hello))) == hello
+            self.timeline.facts["hellos"] += 1
+            self._network.send([cast("Message", hello)])
+
+    def is_member(self, number: int) -> bool:
+        """Whether the present life of a node is a voter, by a change that is over."""
+        life, membership = self._disks[number].life, self._laws.membership
+        voters = membership.voters or [node for node, _ in life.births]
+        is_settled = life.stage is not LifeStage.WAITING and not membership.outgoing
+        return is_settled and server_of(number, life) in voters
+
+    def ask_to_join(self, server: Process) -> None:
+        """A node that has lost its disk tells all others."""
+        self.send(server, self.brain_of(server.number).questions())
+
+    def receive(self, hello: PeerHello, server: SimulatedNode | None) -> None:
+        """Deliver it to a node that takes part, or to one that does not; else it is lost."""
+        if server is not None:
+            server.after(0, lambda _: self._answer(hello, server))
+        elif hello.target in self.alive:
+            self.alive[hello.target].receive(hello)
+
+    def may_lose(self, number: int) -> bool:
+        """Whether the nodes without their data would still be a minority."""
+        absent = set(filter(self.is_absent, self._disks))
+        return 2 * len(absent | {number}) < len(self._disks)
+
+    def is_absent(self, number: int) -> bool:
+        """Whether the cluster must do without this node: it is being removed, or has no data."""
+        laws, life = self._laws, self._disks[number].life
+        is_unwanted = laws.calls.model.members.get(number, number) is None
+        in_logs = [each.driver.raft.membership for each in self.servers.values()]
+        memberships = [laws.membership, *in_logs]  # a change counts before it is committed
+        is_removed = any(server_of(number, life) in each.removed for each in memberships)
+        is_lost = number in self._lost and not self.is_member(number)
+        is_lost = is_lost or self._disks[number].is_forgetful
+        return number in self.leaving or is_unwanted or is_removed or is_lost
+
+    def lose_disk(self, number: int) -> None:
+        """Give an empty directory to a node that is down."""
+        assert number not in self.alive
+        self._lost.add(number)
+        self._disks[number] = NodeDisk(new_life(self.timeline.random))
+        self.timeline.facts["disks lost"] += 1
+        self.timeline.note(number, "has lost its disk")
+
+    def set_aside(self, number: int) -> None:
+        """Give an empty directory to a node whose data is older than it was; it joins as new."""
+        births = self._disks[number].life.births
+        self.lose_disk(number)
+        disk = self._disks[number]
+        disk.life = disk.life._replace(stage=LifeStage.NEW, births=births)
+
+    def heal(self) -> None:
+        """End all faults."""
+        self._is_calm = True
+        for node in list(self.alive.values()):
+            node.fuse = 0
+            node.resume()
+
+    def is_settled(self) -> bool:
+        """Whether every node knows if it was there when the cluster began."""
+        stages = {number: disk.life.stage for number, disk in self._disks.items()}
+        new = {number for number, stage in stages.items() if stage is LifeStage.NEW}
+        assert new <= self._lost, f"founding: {new - self._lost} have their disks, and may not vote"
+        return LifeStage.WAITING not in stages.values()
+
+    def _answer(self, hello: PeerHello, server: SimulatedNode) -> None:
+        brain = self.brain_of(hello.target)
+        self.send(server, brain.on_hello(hello))
+        if brain.newcomer and server.is_alive:
+            server.on_newcomer(brain.newcomer)
+
+    def _on_end(self, number: int) -> None:
+        del self.alive[number]
+        is_decided = self._disks[number].life.stage is not LifeStage.WAITING
+        units = 1 if is_decided else units_until(self.timeline.random, 10)
+        self.timeline.after(units, self._start, number)
+
+    def _strike(self, mean: object) -> None:
+        """Crash or pause one of them, or empty its disk, at any step of the founding."""
+        assert isinstance(mean, int)
+        random = self.timeline.random
+        if self._is_calm:
+            return
+        if self.alive:
+            victim = random.choice(list(self.alive.values()))
+            kind = random.choice(("crash", "fuse", "pause", "lose"))
+            if kind == "pause":
+                victim.pause()
+                units = units_until(random, 10)
+                self.timeline.after(units, lambda _: victim.resume())
+            elif kind == "fuse":
+                victim.fuse = random.randint(1, 12)
+            else:
+                victim.crash()
+                if kind == "lose" and self.may_lose(victim.number):
+                    self.lose_disk(victim.number)
+        self.timeline.after(units_until(random, mean), self._strike, mean)
+
+
+def new_life(random: Random) -> Life:
+    """The first stage of a new directory, with a random birth number."""
+    return Life(random.randint(1, BIRTH_MAX), LifeStage.WAITING, ())
+
+
+def _begin_log(disk: NodeDisk) -> None:
+    """As actors/node.py does: a founder's log begins with all founders as its voters."""
+    if disk.log.base == BLANK and disk.log.hard_state == HardState(0, 0, 0):
+        founders = Membership(tuple(node for node, _ in disk.life.births))
+        disk.log.reset(0, disk.log.hard_state, Snapshot(0, 0, founders))

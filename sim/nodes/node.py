@@ -1,0 +1,381 @@
+"""One life of a whole node: KVServer, Raft and their two writers, connected as in actors/.
+
+The brains are those of a real node (kv/server/, kv/state/, raftstore/); this file is the shell
+around them, with simulated disks and networks.
+"""
+
+from collections.abc import Callable
+from functools import partial
+from random import Random
+from typing import Any, NamedTuple, cast
+
+from ...kv.region.hash_check import HashCheck, StateDiffers
+from ...kv.server.admin import About, Limits
+from ...kv.server.flush import FlushAt, FlushControl, load_machine
+from ...kv.server.server import OPERATION_OVERHEAD_BYTES, PARKED_MAX, Server
+from ...messages import local_codec
+from ...messages.client import ClientReply, Values, Writes
+from ...messages.client_codec import decode_request, encode
+from ...messages.codec import CodecError
+from ...messages.envelope import opened, seal, unseal
+from ...messages.hello import birth_of, node_of, server_of
+from ...messages.local import Handover, RoleIs
+from ...messages.peer import PeerMessage, PreVote, PreVoteReply, RequestVote, RequestVoteReply
+from ...raft import core
+from ...raft.replication import LogIsOlder
+from ...raft.state.record import Role, Saved
+from ...raftstore.peer import Driver
+from ...storage.boot import load_saved
+from ...storage.log import LogStore
+from ...storage.state import StateStore
+from ..invariants.nodes import NodeLaws, Witnessed
+from ..network import Network
+from ..timeline import Timeline
+from ..transcript import TICK
+from .client_network import ClientNetwork
+from .process import Handler, Process, SimulatedActor
+from .store import SimulatedStore
+from .swarm import NodePlan
+from .writers import LogWriter, NodeDisk, StateWriter
+
+CLUSTER = "simulated"
+KEY_BYTES_MAX, VALUE_BYTES_MAX = 100, 100_000
+FLUSH_BYTES = HISTORY_BYTES = 1 << 30  # so large that flush_keys and ages decide
+UNITS_PER_MS, UNITS_PER_S = 100, 100_000
+VOTES = (PreVote, PreVoteReply, RequestVote, RequestVoteReply)
+
+
+class SharedParts(NamedTuple):
+    """What all nodes and clerks of a world share."""
+
+    timeline: Timeline
+    network: Network
+    client_network: ClientNetwork
+    laws: NodeLaws
+    is_up: Callable[[int], bool]
+
+    @property
+    def plan(self) -> NodePlan:
+        """The present plan: it changes when all faults end."""
+        return self.client_network.plan
+
+
+class SimulatedNode(Process):
+    """A crash loses everything here; only the disk remains."""
+
+    def __init__(
+        self,
+        shared: SharedParts,
+        node_id: int,
+        disk: NodeDisk,
+        tick_units: int,
+        on_crash: Callable[["SimulatedNode"], None],
+    ) -> None:
+        super().__init__(shared.timeline, node_id, lambda: self._end(on_crash))
+        self.disk = disk
+        self.tick_units = tick_units
+        self._shared = shared
+        self._store = SimulatedStore(disk.state)
+        self._committed_before = disk.log.hard_state.commit_index
+        self._clock_began = shared.timeline.random.getrandbits(40)
+        self._request_bytes_max = shared.plan.pending_bytes_max
+        self._batch_timer_is_set = False
+        self.driver = self._start_raft()
+        self.flush_control = self._start_server()
+        chunk_bytes = shared.timeline.swarm.chunk_bytes
+        self._log_writer = LogWriter(self, disk, self._on_log_done)
+        self._state_writer = StateWriter(self, disk, self._store, chunk_bytes, self._on_state_done)
+        self._log_actor = SimulatedActor(self, self._log_writer.tick, _nothing)
+        self._state_actor = SimulatedActor(self, _nothing, _nothing)
+        self._raft_actor = SimulatedActor(
+            self, self.driver.tick, self._flush_raft, self.driver.idle_ticks
+        )
+        self._server_actor = SimulatedActor(self, self._tick_server, self._flush_server)
+        shared.timeline.after(shared.timeline.random.randrange(tick_units), self._on_tick)
+        shared.timeline.note(node_id, "starts", disk.log.hard_state)
+
+    def __str__(self) -> str:
+        raft, log = self.driver.raft, self.driver.raft.log
+        role = f"paused {raft.role.value}" if self.is_paused else raft.role.value
+        marks = f"log {log.truncated_index}..{log.stable_index}..{log.last_index}"
+        applied = f"commit {raft.commit_index}, applied {self.server.machine.applied_index}"
+        return (
+            f"S{self.number} {role} in term {raft.current_term}, leader S{raft.leader_id}, "
+            f"{marks}, {applied}, durable {self._store.applied_index}, {self.server.backlog}"
+        )
+
+    @property
+    def server(self) -> Server:
+        """Its KVServer's brain."""
+        return self.flush_control.server
+
+    @property
+    def server_id(self) -> int:
+        """What the nemesis knows it by."""
+        return self.number
+
+    @property
+    def raft_id(self) -> int:
+        """Its id in Raft: another one, if it has lost its disk."""
+        return server_of(self.number, self.disk.life)
+
+    @property
+    def is_leader(self) -> bool:
+        """Whether it runs and believes that it leads."""
+        return self.is_running and self.driver.raft.role is Role.LEADER
+
+    # What happens to it
+
+    def receive(self, message: PeerMessage) -> None:
+        """A peer's message has arrived."""
+        self._raft_actor.put(self._on_peer, message)
+
+    def on_newcomer(self, server: int) -> None:
+        """A server has asked to join."""
+        self._raft_actor.put(lambda _: self.driver.on_newcomer(server), None)
+
+    def on_client(self, client: bytes, frame: bytes) -> None:
+        """A clerk's frame has arrived."""
+        request = decode_request(frame)
+        operations = len(request.operations) if isinstance(request, Writes) else 0
+        size = len(frame) + OPERATION_OVERHEAD_BYTES * operations
+        self._request_bytes_max = max(self._request_bytes_max, size)
+        self._server_actor.put(self._on_client, (client, frame))
+
+    def hand_over(self, target: int) -> None:
+        """An operator asks for another leader."""
+        self._raft_actor.put(self._on_local, [Handover(target)])
+
+    def abort_snapshots(self) -> None:
+        """The states it sends can no longer be read, and what it stages is lost."""
+        self._state_writer.abort()
+
+    def lose_connection(self, peer: int) -> None:
+        """The connection to a peer broke."""
+        core.unreachable(self.driver.raft, peer)
+        self._raft_actor.wake()
+
+    def _end(self, on_crash: Callable[["SimulatedNode"], None]) -> None:
+        self._log_writer.crash()
+        self._state_writer.crash()
+        on_crash(self)
+
+    def _on_tick(self, _: object) -> None:
+        if self.is_alive:
+            self.timeline.after(self.tick_units, self._on_tick)
+            for actor in self.actors:
+                actor.on_tick()
+
+    # Its start
+
+    def _start_raft(self) -> Driver:
+        """As actors/node.py does: log and state are checked against each other (D10)."""
+        log, state = cast("LogStore", self.disk.log), cast("StateStore", self._store)
+        saved = Saved(*load_saved(log, state, 0))
+        random = Random(self.timeline.random.getrandbits(32))
+        config = self.timeline.swarm.config
+        return Driver(core.start(0, self.raft_id, config, random, saved))
+
+    def _start_server(self) -> FlushControl:
+        plan, nodes = self._shared.plan, range(1, self.timeline.swarm.voters + 1)
+        name = f"node{self.number}"
+        about = About(CLUSTER, self.number, name, 1, endpoints(nodes), server=self.raft_id)
+        limits = Limits(
+            KEY_BYTES_MAX,
+            VALUE_BYTES_MAX,
+            plan.pending_bytes_max,
+            plan.client_frames_max,
+            plan.reads_max,
+            plan.history_ms,
+            HISTORY_BYTES,
+        )
+        idle_ms, scrub_ms = plan.session_idle_ms, plan.scrub_ms
+        level = self._shared.laws.levels[self.number]
+        make = partial(Witnessed, self._shared.laws, self.number, level, idle_ms, scrub_ms)
+        load = partial(load_machine, make, self._store, self.disk.log.base)
+        server = Server(about, limits, load(), self._committed_before)
+        server.hash_check = HashCheck(self.raft_id, plan.check_ms)
+        flush_at = FlushAt(FLUSH_BYTES, plan.flush_keys, plan.flush_ticks * TICK / UNITS_PER_S)
+        return FlushControl(server, self._store, load, flush_at, self._now_s)
+
+    @property
+    def _now_s(self) -> float:
+        return self.timeline.now / UNITS_PER_S
+
+    # Between its actors
+
+    def _tell(self, actor: SimulatedActor, handle: Handler, messages: list[Any]) -> None:
+        """Send messages to another actor: they arrive in order, and only a crash loses them."""
+        if self.crashes_now():
+            return
+        plan = self._shared.plan
+        if plan.local_codec:
+            copies = local_codec.decode(local_codec.encode(messages))
+            assert copies == messages, f"codec: {messages} became {copies}"
+            messages = copies
+        actor.tell(handle, messages, self.timeline.random.randrange(plan.hop_units) + 1)
+
+    def _on_log_done(self, message: Any) -> None:  # noqa: ANN401 - Written or DiskSpace
+        self._tell(self._raft_actor, self._on_log_writer, [message])
+
+    def _on_state_done(self, message: Any) -> None:  # noqa: ANN401 - any answer of a StateWriter
+        self._tell(self._server_actor, self._on_state_writer, [message])
+
+    # Raft, as actors/raft.py has it
+
+    def _on_peer(self, message: PeerMessage) -> None:
+        self.timeline.note(self.number, "<-", message)
+        try:
+            self.driver.on_peer(message)
+        except LogIsOlder as found:
+            self._shared.laws.on_older(self.number, str(found), is_right=self.disk.is_forgetful)
+            self._give_up_copy()
+
+    def _on_log_writer(self, messages: list[Any]) -> None:
+        self._on_local(messages)
+
+    def _on_local(self, messages: list[Any]) -> None:
+        for message in messages:
+            self.timeline.note(self.number, "raft <-", message)
+            self.driver.on_local(message)
+
+    def _flush_raft(self) -> None:
+        to_peers, to_server, to_writer = self.driver.turn()
+        self._send(to_peers)
+        if to_writer:
+            self._tell(self._log_actor, self._log_writer.handle, list(to_writer))
+        if to_server:
+            self._tell(self._server_actor, self._on_raft, list(to_server))
+
+    def _send(self, messages: list[PeerMessage]) -> None:
+        """Send to peers; a crash may come before each message, and a dead peer may be noticed."""
+        shared = self._shared
+        if shared.plan.envelopes:
+            messages = self._through_frames(messages)
+        for message in messages:
+            if isinstance(message, VOTES) and self.disk.is_forgetful:
+                self.give_up_unnoticed_copy()
+            if self.crashes_now():
+                return
+            shared.laws.on_send(self.disk.log, [message])
+            shared.network.send([message])
+            if not shared.is_up(node_of(message.target)) and self.timeline.random.random() < 0.3:
+                core.unreachable(self.driver.raft, message.target)
+
+    def give_up_unnoticed_copy(self) -> None:
+        """The simulated operator finds that this node runs on an older copy of its data.
+
+        Kvorum promises nothing if the node votes before it hears from a leader that knows what it
+        has forgotten. So the operator steps in first.
+        """
+        self.timeline.facts["old copies that nobody could notice"] += 1
+        self._give_up_copy()
+
+    def _give_up_copy(self) -> None:
+        """The node will join as a new one."""
+        self.disk.is_older = True
+        self.crash()
+
+    def _through_frames(self, messages: list[PeerMessage]) -> list[PeerMessage]:
+        """The messages that peers get from our frames; a damaged frame is lost as a whole."""
+        heard: list[PeerMessage] = []
+        for target in sorted({message.target for message in messages}):
+            theirs = [message for message in messages if message.target == target]
+            known = birth_of(target, self.disk.life.births)
+            assert known is not None, f"S{target} is of another founding"
+            births = (self.disk.life.birth, known)
+            frames = list(seal(CLUSTER, self.raft_id, target, births, theirs))
+            copies = [message for frame in frames for message in opened(unseal(frame))]
+            assert copies == theirs, f"codec: {theirs} became {copies}"
+            for frame in frames:
+                if self.timeline.random.random() < self._shared.plan.torn:
+                    self._check_refused(frame)
+                else:
+                    heard += opened(unseal(frame))
+        return heard
+
+    def _check_refused(self, frame: bytes) -> None:
+        place = self.timeline.random.randrange(len(frame))
+        damaged = frame[:place] + bytes([frame[place] ^ 1]) + frame[place + 1 :]
+        try:
+            opened(unseal(damaged))
+        except CodecError:
+            self.timeline.facts["damaged frames"] += 1
+        else:
+            raise AssertionError("codec: a damaged frame was accepted")
+
+    # KVServer, as actors/kvserver.py has it
+
+    def _on_client(self, arrived: tuple[bytes, bytes]) -> None:
+        self.server.on_frame(*arrived)
+
+    def _on_raft(self, messages: list[Any]) -> None:
+        for message in messages:
+            if isinstance(message, RoleIs) and message.role == Role.LEADER.value:
+                self._shared.laws.on_leader(self.number, message.term)
+            self.timeline.note(self.number, "server <-", message)
+            try:
+                self.flush_control.on_raft(message)
+            except StateDiffers as found:
+                self._shared.laws.on_state_differs(self.number, str(found))
+                self.disk.is_given_up = True
+                self.crash()
+                return
+
+    def _on_state_writer(self, messages: list[Any]) -> None:
+        for message in messages:
+            self.flush_control.on_state_writer(message)
+
+    def _tick_server(self) -> None:
+        self.flush_control.freeze_if_due(self._now_s)
+
+    def _flush_server(self) -> None:
+        self._check_bounds()
+        now_ms = (self._clock_began + self.timeline.now) // UNITS_PER_MS
+        to_raft, to_state_writer, replies = self.flush_control.turn(now_ms)
+        if to_raft:
+            self._tell(self._raft_actor, self._on_local, list(to_raft))
+        if to_state_writer:
+            self._tell(self._state_actor, self._state_writer.handle, list(to_state_writer))
+        for client, reply in replies:
+            if self.crashes_now():
+                return
+            self._check_reply(reply)
+            self.timeline.note(self.number, f"-> {client.decode()}", reply)
+            self._shared.client_network.to_clerk(self.number, client, encode(reply))
+        if self.server.is_delayed and not self._batch_timer_is_set:
+            self._batch_timer_is_set = True
+            self.after(UNITS_PER_MS, self._on_batch_timer)
+
+    def _on_batch_timer(self, _: object) -> None:
+        """A batch is delayed for more requests, but not until the next tick."""
+        self._batch_timer_is_set = False
+        self.timeline.facts["batch delays"] += 1
+        self._server_actor.put(_only_a_turn, None)
+
+    def _check_reply(self, reply: ClientReply) -> None:
+        """After a restart, no answer is older than what the node knew to be committed (R3)."""
+        if isinstance(reply, Values):
+            known = self._shared.laws.revisions.get(self._committed_before)
+            is_whole = known is not None and reply.revision >= known
+            assert is_whole, f"R3: answers as of revision {reply.revision}, not {known}: {reply}"
+
+    def _check_bounds(self) -> None:
+        """All queues are bounded; only a single request may be larger than the bound."""
+        request_bytes, reads, parked, _ = self.server.backlog
+        assert request_bytes <= self._request_bytes_max, "bounds: requests that wait"
+        assert reads <= self._shared.plan.reads_max, "bounds: reads that wait"
+        assert parked <= PARKED_MAX, "bounds: clerks that wait for a leader"
+
+
+def endpoints(nodes: range) -> dict[int, str]:
+    """The client endpoint of each node."""
+    return {node: f"node{node}:1" for node in nodes}
+
+
+def _nothing() -> None:
+    """Writers answer when something is done, not when a turn ends."""
+
+
+def _only_a_turn(_: object) -> None:
+    """This mail only causes a turn."""

@@ -1,8 +1,0 @@
-"""Strangers at every port of a cluster: nobody ends, is elected or grows, and clients go on."""
-
-from kvorum.verify.real import hostile
-
-
-def test_hostile_frames_harm_nobody():
-    """O3, C5: a short run of `python -m kvorum.verify.real.hostile`; the seed tells its bytes."""
-    assert hostile.run(frames=3_000, seed=1, may_elect=True) == []

@@ -1,0 +1,317 @@
+"""What strangers may send to the ports of a node: nonsense, half-truths, and far too much of both.
+
+Each function draws the pieces of one connection. The same Random gives the same bytes.
+"""
+
+import json
+from collections.abc import Callable, Iterator
+from random import Random
+from typing import Any, get_args, get_type_hints
+
+from kvorum.kv.commands import OPERATIONS
+from kvorum.kv.commands.command import READ, Amount, Bound, Key, Name, Parts, Value
+from kvorum.kv.commands.members import Lead, RemoveMember
+from kvorum.messages.client import ClientReply, ClientRequest, Login, OpenSession, Operation, Writes
+from kvorum.messages.client_codec import TAGS, encode
+from kvorum.messages.codec import INTEGER_MAX
+
+NUMBERS = (0, 1, 2, 3, 7, 255, 2**31, 2**32, 2**62, 2**63 - 1, 2**63, 2**64 - 1, -1, -(2**63))
+BYTES = (b"", b"\0", b"a", b"b/1", b"\xff" * 501, b"12", bytes(5000))
+ABSURD: tuple[Any, ...] = (
+    None,
+    True,
+    False,
+    -0.5,
+    float("nan"),
+    float("inf"),
+    "",
+    "é",
+    "x" * 2000,
+    (),
+    ((),),
+    {},
+)
+
+NESTED_MAX = 3
+FRAMES = 200
+"""About how many frames one connection sends."""
+
+HARMFUL: set[type[Any]] = {Lead, RemoveMember}
+"""An operator's commands, which an open cluster obeys."""
+
+ZMTP_SIGNATURE = b"\xff" + bytes(7) + b"\x01\x7f"
+ZMTP_GREETING = (ZMTP_SIGNATURE + b"\x03\x01NULL").ljust(64, b"\0")
+ZMTP_READY = b"\x04\x1c\x05READY\x0bSocket-Type\x00\x00\x00\x06DEALER"
+
+HTTP2_PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
+
+SERVICES = {
+    "KV": ("Range", "Put", "DeleteRange", "Txn", "Compact"),
+    "Watch": ("Watch",),
+    "Lease": ("LeaseGrant", "LeaseRevoke", "LeaseKeepAlive", "LeaseTimeToLive", "LeaseLeases"),
+    "Cluster": ("MemberList", "Nothing"),
+    "Maintenance": ("Status", "Hash", "HashKV", "Alarm", "Defragment"),
+}
+"""The methods of etcd's API, except those for administrators."""
+
+PATHS = (
+    *("/", "/index.html", "/metrics", "/health", "/ready", "/api/live", "/api/keys", "/api/key"),
+    *(
+        "/../../etc/passwd",
+        "/%2e%2e/%2e%2e/cluster.key",
+        "//[",
+        "http://[::1",
+        "*",
+        "/api/nodes//x",
+    ),
+    *("/version", "/v3/kv/range", "/v3/kv/put", "/v3/kv/txn", "/v3/watch", "/v3/lease/grant"),
+    *("/api/replay?around=x", "/api/keys?limit=-1", "/api/key?key=%%%", "/\\..\\member"),
+)
+
+
+def handshakes(random: Random) -> Iterator[bytes]:
+    """For any port of ZeroMQ: invalid or unfinished handshakes."""
+    greeting = bytearray(ZMTP_GREETING)
+    for _ in range(random.randrange(4)):
+        greeting[random.randrange(64)] = random.randrange(256)
+    yield bytes(greeting[: random.choice((64, 64, 64, random.randrange(65)))])
+    for _ in range(random.randrange(5)):
+        body = random.choice(
+            (
+                ZMTP_READY[2:],
+                b"\x05HELLO" + random.randbytes(random.choice((0, 194, 194, 300))),
+                b"\x08INITIATE" + random.randbytes(random.randrange(400)),
+                b"\x05ERROR\xff",
+                b"\x04PING" + random.randbytes(random.randrange(40)),
+                b"\x09SUBSCRIBE",
+                random.randbytes(random.randrange(300)),
+            )
+        )
+        yield zmtp_frame(random, body, random.choice((4, 4, 4, 0, 1, 255, random.randrange(256))))
+
+
+def clerks(random: Random) -> Iterator[bytes]:
+    """For the port of clients: requests that nobody would send, after a right handshake."""
+    yield ZMTP_GREETING
+    yield ZMTP_READY
+    for number in range(random.randrange(2 * FRAMES)):
+        if number % 20 == 0:  # a write needs a session that is open, and the right number
+            session = random.randrange(1, INTEGER_MAX)
+            yield zmtp_frame(random, encode(OpenSession(1, session, INTEGER_MAX)), 0)
+            writes = tuple(operation(random, 0, 0) for _ in range(random.choice((1, 1, 20))))
+            yield zmtp_frame(random, encode(Writes(session, 1, 1, writes)), 0)
+        frame = bytearray(request(random))
+        if random.random() < 0.3 and frame:
+            for _ in range(random.randint(1, 3)):
+                frame[random.randrange(len(frame))] = random.randrange(256)
+        if random.random() < 0.05:
+            del frame[random.randrange(len(frame) + 1) :]
+        yield zmtp_frame(random, bytes(frame), 0 if random.random() < 0.97 else 1)
+    if random.random() < 0.05:
+        yield zmtp_frame(random, b"\x91" * random.choice((900, 5_000, 2_000_000)), 0)
+    if random.random() < 0.05:
+        yield b"\x01\x00" * 200_000  # parts of a message without an end
+
+
+def zmtp_frame(random: Random, body: bytes, flags: int) -> bytes:
+    """A frame of ZMTP, at times of another length than it says."""
+    length = len(body) if random.random() < 0.99 else random.choice((0, 2**31, 2**62, 2**64 - 1))
+    if length < 256 and not flags & 2:
+        return bytes([flags, length]) + body
+    return bytes([flags | 2]) + length.to_bytes(8, "big") + body
+
+
+def request(random: Random) -> bytes:
+    """A message of clients or servers whose fields have their types, mostly."""
+    kind = random.choice((*get_args(ClientRequest), *get_args(ClientRequest), *TAGS))
+    if kind in get_args(ClientReply) and random.random() < 0.9:
+        kind = Login
+    fields = [_field(random, hint) for hint in get_type_hints(kind).values()]
+    return encode(tuple.__new__(kind, fields))
+
+
+def _field(random: Random, hint: object) -> Any:  # noqa: ANN401 - whatever can be packed
+    if random.random() < 0.02:
+        return random.choice(ABSURD)
+    if hint is int or hint is Amount:
+        return random.choice(NUMBERS[:10]) if random.random() < 0.9 else random.choice(NUMBERS)
+    if hint is str:
+        return random.choice(("", "root", "00" * 32, "x" * 1000))
+    if hint == tuple[Operation, ...]:
+        kind = random.choice((0, READ))
+        return tuple(operation(random, kind, 0) for _ in range(random.choice((0, 1, 1, 1, 2, 50))))
+    return tuple(random.choice(ABSURD) for _ in range(random.randrange(3)))
+
+
+def operation(random: Random, kind: int, depth: int) -> Operation:
+    """An operation of that kind, with nested operations where it may have some."""
+    number, command = random.choice([*OPERATIONS.items()])
+    if command in HARMFUL or (number & READ != kind and random.random() < 0.95):
+        return operation(random, kind, depth)
+    return number, *(_operand(random, hint, depth) for hint in get_type_hints(command).values())
+
+
+def _operand(random: Random, hint: object, depth: int) -> Any:  # noqa: ANN401 - as above
+    if hint in (Key, Value, Bound):
+        return (
+            random.choice(BYTES) if random.random() < 0.5 else b"hostile/%d" % random.randrange(99)
+        )
+    if hint is Name:
+        return random.choice((b"", b"hostile", b"another", b"x" * 65))
+    if hint is not Parts:
+        return _field(random, hint)
+    if depth == NESTED_MAX or random.random() < 0.2:
+        return tuple(random.choice(NUMBERS) for _ in range(random.randrange(4)))
+    if random.random() < 0.3:
+        return operation(random, random.choice((0, READ)), depth + 1)
+    if random.random() < 0.3:
+        return tuple(_compare(random) for _ in range(random.randrange(4)))
+    some = range(random.choice((0, 1, 3, 9)))
+    return tuple(operation(random, random.choice((0, READ)), depth + 1) for _ in some)
+
+
+def _compare(random: Random) -> tuple[Any, ...]:
+    key = random.choice(BYTES)
+    last = key + b"\0" if random.random() < 0.7 else random.choice(BYTES)
+    operand = random.choice((random.choice(BYTES), random.choice(NUMBERS)))
+    space = random.choice((None, None, b"", b"hostile"))
+    return random.randrange(7), random.randrange(5), key, last, operand, space
+
+
+def browsers(random: Random) -> Iterator[bytes]:
+    """For a port that speaks HTTP/1.1: malformed paths, headers and bodies, many at a time."""
+    for _ in range(random.randrange(20)):
+        method = random.choice(("GET", "GET", "HEAD", "POST", "PUT", "CONNECT", "G\0T"))
+        head = f"{method} {random.choice(PATHS)} HTTP/1.{random.choice('1110')}\r\n"
+        host = random.choice(("127.0.0.1", "localhost:7301", "evil.example", ""))
+        head += f"Host: {host}\r\n" if random.random() < 0.95 else ""
+        head += random.choice(("", "", "Origin: http://evil.example\r\n", "A: " + "a" * 20_000))
+        head += random.choice(("", "", "Expect: 100-continue\r\n", "X-Kvorum-Token: \xff\r\n"))
+        body = _json(random).encode(errors="surrogatepass")
+        if random.random() < 0.3:
+            head += "Transfer-Encoding: chunked\r\n"
+            body = b"".join(b"1\r\n%c\r\n" % byte for byte in body)
+            body += random.choice((b"0\r\n\r\n", b"-1\r\n", b"ffffffffffffffff\r\n", b"0\r\nA"))
+        elif random.random() < 0.7:
+            length = len(body) if random.random() < 0.9 else random.choice(NUMBERS)
+            head += f"Content-Length: {length}\r\n"
+        else:
+            body = b""
+        yield head.encode("latin-1") + b"\r\n" + body
+
+
+def _json(random: Random) -> str:
+    """JSON objects as etcd's clients send them, and malformed ones."""
+    if random.random() < 0.2:
+        texts = ("null", "1", '"x"', "[[1]]", "[" * 50_000, '{"key":' * 5000, "1e999", "-" * 99)
+        return random.choice((*texts, '{"key": "\\ud800"}', "9" * 5000, "NaN", "{} {} {}"))
+    values: tuple[Any, ...] = (
+        "YQ==",
+        "!",
+        1,
+        -1,
+        2**70,
+        1.5,
+        None,
+        True,
+        [],
+        {},
+        ["YQ=="],
+        {"key": "YQ=="},
+    )
+    names: tuple[str, ...] = (
+        "key",
+        "value",
+        "range_end",
+        "limit",
+        "revision",
+        "ID",
+        "TTL",
+        "compare",
+        "success",
+    )
+    names += ("create_request", "requestPut", "request_range", "sort_order", "target", "lease")
+    fields = {random.choice(names): random.choice(values) for _ in range(random.randrange(5))}
+    return json.dumps(fields)
+
+
+def etcd_clients(random: Random) -> Iterator[bytes]:
+    """For a port that speaks gRPC: floods of frames, and calls with malformed messages."""
+    yield HTTP2_PREFACE + http2_frame(4, 0, 0)
+    yield http2_frame(4, 1, 0)
+    stream = 1
+    flood = random.choice((None, None, None, *_FLOODS))
+    for _ in range(random.randrange(2 * FRAMES)):
+        if flood is not None:
+            yield flood(random, stream)
+        elif random.random() < 0.1:
+            body = random.randbytes(random.randrange(40))
+            yield http2_frame(random.randrange(12), random.randrange(256), stream, body)
+        else:
+            yield _call(random, stream)
+        stream += 2
+
+
+def http2_frame(kind: int, flags: int, stream: int, payload: bytes = b"") -> bytes:
+    """A frame of HTTP/2."""
+    head = len(payload).to_bytes(3, "big") + bytes([kind & 255, flags & 255])
+    return head + (stream & 0x7FFF_FFFF).to_bytes(4, "big") + payload
+
+
+def _call(random: Random, stream: int) -> bytes:
+    """A whole call, or a part of one."""
+    service = random.choice([*SERVICES])
+    path = f"/etcdserverpb.{service}/{random.choice(SERVICES[service])}".encode()
+    headers = b"\x83\x86" + _literal(b":path", path) + _literal(b":authority", b"x")
+    headers += _literal(b"content-type", b"application/grpc") + _literal(b"te", b"trailers")
+    if random.random() < 0.1:
+        headers += _literal(b"grpc-timeout", random.choice((b"1n", b"0S", b"99999999H", b"x")))
+    message = _protobuf(random, 0)
+    length = len(message) if random.random() < 0.95 else random.choice((0, 2**32 - 1))
+    body = bytes([random.random() < 0.02]) + length.to_bytes(4, "big") + message
+    return http2_frame(1, 4, stream, headers) + http2_frame(0, 1, stream, body)
+
+
+def _literal(name: bytes, value: bytes) -> bytes:
+    """A header that HPACK does not compress, and does not remember."""
+    return b"\0" + bytes([len(name)]) + name + bytes([len(value)]) + value
+
+
+def _protobuf(random: Random, depth: int) -> bytes:
+    """Fields with low numbers, of any type."""
+    if random.random() < 0.1:
+        return random.randbytes(random.randrange(50))
+    message = b""
+    for _ in range(random.randrange(5)):
+        number, wire = random.randrange(1, 12), random.choice((0, 0, 2, 2, 2, 1, 5))
+        message += _varint(number << 3 | wire)
+        if wire == 0:
+            message += _varint(random.choice(NUMBERS) % 2**64)
+        elif wire == 2:
+            inner = _protobuf(random, depth + 1) if depth < 5 and random.random() < 0.5 else b"a"
+            message += _varint(len(inner)) + inner
+        else:
+            message += random.randbytes(8 if wire == 1 else 4)
+    return message
+
+
+def _varint(number: int) -> bytes:
+    found = b""
+    while number > 127:
+        found += bytes([number & 127 | 128])
+        number >>= 7
+    return found + bytes([number])
+
+
+_FLOODS: tuple[Callable[[Random, int], bytes], ...] = (
+    lambda random, stream: _call(random, stream) + http2_frame(3, 0, stream, bytes(4)),
+    lambda _, __: http2_frame(6, 0, 0, bytes(8)),
+    lambda _, __: http2_frame(4, 0, 0, b"\0\3\0\0\0\1"),
+    lambda _, stream: http2_frame(8, 0, stream, b"\x7f\xff\xff\xff"),
+    lambda _, __: http2_frame(9, 0, 1, b"\0\1a\1b"),
+    lambda _, stream: http2_frame(1, 4, stream, b"\x83\x86\x84\x40\1a\x7f\0" + b"b" * 127),
+    lambda _, stream: http2_frame(1, 4, stream, b"\x83\x86\x84" + b"\xbe" * 4000),
+    lambda _, __: http2_frame(0, 0, 1),
+)
+"""Streams that are given up, pings, settings, windows, headers without an end, headers that unpack
+to many times their length, and empty frames."""

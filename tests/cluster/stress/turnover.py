@@ -1,0 +1,173 @@
+"""Kills, wipes and replaces every node of a cluster under load, one after the other.
+
+    python -m tests.cluster.stress.turnover [--minutes 10] [--nodes 5] [--clerks 3]
+
+No acknowledged write may be lost or done twice, no read may miss one, and no request may fail. For
+each step it prints the longest time for which nobody had an answer to a write.
+"""
+
+import argparse
+import shutil
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Callable, Iterator
+from functools import partial
+from itertools import pairwise
+from pathlib import Path
+from threading import Event, Thread
+
+from kvorum.client.clerk import Clerk
+from kvorum.cluster.testing import free_base_port
+
+LAUNCHER = Path(__file__).parents[2] / "launcher.py"
+
+TIMEOUT_S = 30.0
+"""The timeout of each request; a busy machine must not fail one."""
+
+SETTLE_S = 0.2
+"""The pause between two steps, so that clients are served in between as well."""
+
+
+class TurnoverLoad:
+    """A clerk that writes new keys, counts them, and reads what it wrote last."""
+
+    def __init__(self, number: int, endpoint: str, space: str = "") -> None:
+        """Begin at once, in a space that must be there."""
+        self.written = 0
+        self.written_at = [time.monotonic()]
+        self.failure: Exception | None = None
+        self._name = f"turnover/{number}"
+        self._clerk = Clerk(endpoint, TIMEOUT_S)
+        self._keys = self._clerk.space(space) if space else self._clerk
+        self._is_over = Event()
+        self._thread = Thread(target=self._run, daemon=True)
+        self._thread.start()
+
+    def end(self) -> list[str]:
+        """Stop, and compare what the cluster has with what it acknowledged; returns the faults."""
+        self._is_over.set()
+        self._thread.join()
+        if self.failure:
+            return [f"{self._name}: a request failed: {self.failure!r}"]
+        with self._clerk:
+            counted = int(self._keys.get(self._name) or 0)
+            found = [item.value for item in self._keys.scan(prefix=f"{self._name}/")]
+        is_whole = found == [b"%d" % number for number in range(1, self.written + 1)]
+        faults = [] if is_whole else [f"{self._name}: {len(found)} keys, {self.written} written"]
+        if counted != self.written:
+            faults.append(f"{self._name}: counted {counted}, {self.written} written")
+        return faults
+
+    def _run(self) -> None:
+        try:
+            while not self._is_over.is_set():
+                number, key = self.written + 1, f"{self._name}/{self.written + 1:012}"
+                self._keys.put(key, str(number))
+                self._keys.increment(self._name)
+                self.written = number
+                self.written_at.append(time.monotonic())
+                assert self._keys.get(key) == b"%d" % number, f"{key} is not there"
+        except Exception as failure:  # noqa: BLE001 - whatever it is, the run reports it
+            self.failure = failure
+
+
+class Turnover:
+    """A cluster on this machine, and what is done to its nodes."""
+
+    def __init__(self, directory: Path, nodes: int) -> None:
+        """Start the cluster."""
+        self.data = directory / "data"
+        self.base_port = free_base_port(nodes)
+        self.names = [f"node{number}" for number in range(1, nodes + 1)]
+        self._last = nodes
+        self.do("up", "--detach", "--nodes", str(nodes), "--base-port", str(self.base_port))
+
+    def do(self, *words: str) -> None:
+        """Run a command of the launcher; it must succeed."""
+        command = [sys.executable, str(LAUNCHER), *words, "--data", str(self.data)]
+        pipe = subprocess.PIPE
+        done = subprocess.run(  # noqa: S603 - our own command
+            command, stdout=pipe, stderr=pipe, text=True, check=False
+        )
+        if done.returncode:
+            sys.exit(f"kvorum {' '.join(words)}: {done.stdout}{done.stderr}")
+
+    def steps(self) -> Iterator[tuple[str, Callable[[], None]]]:
+        """What happens to the nodes, without end: to each of them one after the other."""
+        while True:
+            for name in tuple(self.names):
+                yield f"{name} is killed", partial(self._kill, name)
+                yield f"{name} loses its disk", partial(self._wipe, name)
+                yield f"{name} is replaced", partial(self._replace, name)
+                yield "all nodes restart", partial(self.do, "restart")
+
+    def _kill(self, name: str) -> None:
+        """Kill a node; its supervisor starts it again."""
+        self.do("kill", name)
+        self.do("start", name)
+
+    def _wipe(self, name: str) -> None:
+        self.do("rebuild", name)  # returns when it votes again
+        shutil.rmtree(self.data / f"{name}.damaged")
+
+    def _replace(self, name: str) -> None:
+        self._last += 1
+        successor = f"node{self._last}"
+        self.do("replace", name, successor)
+        self.names[self.names.index(name)] = successor
+        shutil.rmtree(self.data / name)
+
+
+def run(directory: Path, nodes: int, clerks: int, steps: int, seconds: float) -> list[str]:
+    """Take at least so many steps, and go on for so long; returns what was wrong."""
+    cluster = Turnover(directory, nodes)
+    try:
+        endpoint = f"127.0.0.1:{cluster.base_port + 1}"
+        loads = [TurnoverLoad(number, endpoint) for number in range(clerks)]
+        began = time.monotonic()
+        for place, (what, act) in enumerate(cluster.steps(), 1):
+            before = time.monotonic()
+            act()
+            time.sleep(SETTLE_S)
+            _report(what, before, loads)
+            is_late = place >= steps and time.monotonic() - began >= seconds
+            if is_late or any(load.failure for load in loads):
+                break
+        faults = [fault for load in loads for fault in load.end()]
+        print(f"{place} steps, {sum(load.written for load in loads):,} keys written", flush=True)
+        return faults
+    finally:
+        cluster.do("down")
+
+
+def main() -> int:
+    """Run it; returns 1 if anything was wrong, and then leaves data and logs."""
+    parser = argparse.ArgumentParser(prog="python -m tests.cluster.stress.turnover")
+    parser.add_argument("--minutes", type=float, default=10.0)
+    parser.add_argument("--nodes", type=int, default=5)
+    parser.add_argument("--clerks", type=int, default=3)
+    arguments = parser.parse_args()
+    directory = Path(tempfile.mkdtemp(prefix="kvorum-turnover-"))
+    faults = run(directory, arguments.nodes, arguments.clerks, 3, 60 * arguments.minutes)
+    for fault in faults:
+        print(fault)
+    if faults:
+        print(f"data and logs are in {directory}")
+        return 1
+    shutil.rmtree(directory)
+    print("no acknowledged write was lost or done twice, and no request failed")
+    return 0
+
+
+def _report(what: str, since: float, loads: list[TurnoverLoad]) -> None:
+    """Say how long the step took, and how long all clerks together were without a write."""
+    now = time.monotonic()
+    times = [at for load in loads for at in load.written_at if at >= since]
+    pause = max(later - before for before, later in pairwise(sorted([since, *times, now])))
+    print(f"{what}: {now - since:5.1f} s, longest pause {1000 * pause:5.0f} ms", flush=True)
+
+
+if __name__ == "__main__":
+    sys.exit(main())
