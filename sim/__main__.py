@@ -1,8 +1,8 @@
 """The command line of the simulation: run many seeds, or replay one.
 
-python -m kvorum.sim.__main__ --seeds 1000 [--from N] [--jobs J]
-python -m kvorum.sim.__main__ --minutes 60 [--from N] [--jobs J]
-python -m kvorum.sim.__main__ --seed N [--trace]
+python -m kvorum.sim --seeds 1000 [--from N] [--jobs J]
+python -m kvorum.sim --minutes 60 [--from N] [--jobs J]
+python -m kvorum.sim --seed N [--trace]
 
 A seed is a world of Raft cores, or with --nodes a world of whole nodes and their clerks. A failure
 prints the command that replays it.
@@ -127,14 +127,14 @@ def _failure(world: World | NodeWorld, error: Exception, transcript: Transcript)
         f"requests: {world.swarm.requests}",
         f"seed {world.seed} breaks a law: {law}",
         f"at {os.path.relpath(place.filename)}:{place.lineno}",
-        f"replay: python -m kvorum.sim.__main__ {flag}--seed {world.seed}",
+        f"replay: python -m kvorum.sim {flag}--seed {world.seed}",
     ]
     return "\n".join(lines)
 
 
 def _parse(arguments: Sequence[str] | None) -> argparse.Namespace:
     parser = argparse.ArgumentParser(
-        prog="python -m kvorum.sim.__main__",
+        prog="python -m kvorum.sim",
         description="Servers in simulated worlds, one a seed.",
     )
     parser.add_argument("--seeds", type=int, default=100, help="how many worlds to run")

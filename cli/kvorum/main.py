@@ -10,7 +10,6 @@ import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import NoReturn
 
 from ... import __version__
 from ...actors.host.logging import EventLog
@@ -30,6 +29,7 @@ from ...cluster.supervisor import StartGoal, Supervisor, is_local
 from ...config import ConfigError, integer, seconds
 from ...gateways.etcd.sidecar import etcd_gateway
 from ...gateways.web.settings import web_gateway
+from .. import interrupt as ctrl_c
 from . import members, screen, users
 from .catch_up import has_caught_up
 from .progress import waiting_for

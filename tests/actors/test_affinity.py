@@ -15,6 +15,7 @@ from kvorum.actors.host.affinity import (
     IDLE_TO_STAY,
     OWN_USE_MAX,
     PREFERRED_IDLE,
+    TASKS,
     WAIT_SHARE_MIN,
     CoreTimes,
     CpuAffinity,
@@ -39,7 +40,6 @@ intr 1 2 3
 @pytest.fixture(autouse=True)
 def _policy_stays(monkeypatch):
     """An update would change the scheduling policy of all threads of these tests."""
-    monkeypatch.setattr(cpu_affinity, "set_policy", lambda *_, **__: True)
 
 
 def choice(core, idle, own_use=0.1, preferred=0, *, is_waiting=True):
@@ -215,7 +215,7 @@ def test_it_is_not_available_on_other_systems(monkeypatch):
     assert not CpuAffinity(1).is_available
 
 
-@needs_times
+@pytest.mark.skipif(read_thread_times(TASKS) is None, reason="the kernel has no schedstat")
 def test_thread_times_are_read():
     """In seconds, and no less than those of this thread alone."""
     own = f"/proc/self/task/{threading.get_native_id()}/schedstat"
@@ -230,7 +230,7 @@ def test_thread_times_are_read():
 
 
 def test_a_system_may_not_count_thread_times(tmp_path):
-    """Then batch scheduling is never used, because a busy program would not be noticed."""
+    """Missing or malformed schedstat files yield None."""
     assert read_thread_times(tmp_path / "none") is None
     (tmp_path / "7").mkdir()
     assert read_thread_times(tmp_path) is None

@@ -1,11 +1,8 @@
 """One small cluster for all tests that leave it intact."""
 
-import io
-
 import pytest
 
 from kvorum import Clerk, Cluster
-from kvorum.cli.clerk.main import main
 from kvorum.kv.client.router import Router
 from kvorum.messages.client import Executed, Writes, Wrote
 from tests.cluster.harness.raw_clerk import RawClerk
@@ -23,27 +20,6 @@ def clerk(cluster: Cluster):
     """A clerk of that cluster; its timeout is long, since the machine may be busy."""
     with Clerk(cluster.endpoints, timeout=30) as made:
         yield made
-
-
-@pytest.fixture
-def run(cluster, capfdbinary):
-    """Runs a command line; returns exit code, output and error."""
-
-    def run(*words: str):
-        code = main(["--endpoints", ",".join(cluster.endpoints), "--timeout", "30", *words])
-        return (code, *capfdbinary.readouterr())
-
-    return run
-
-
-@pytest.fixture
-def stdin(monkeypatch):
-    """Sets the standard input."""
-
-    def stdin(content: bytes) -> None:
-        monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(content)))
-
-    return stdin
 
 
 def results_kept(router: Router) -> tuple[Executed, ...]:

@@ -9,8 +9,9 @@ from unittest.mock import Mock
 
 import pytest
 
-from kvorum import Clerk, Cluster, NotAllowed, launcher
+from kvorum import Clerk, Cluster, NotAllowed
 from kvorum.cli.clerk.transfer import replaced_by
+from kvorum.cli.kvorum import main as launcher
 from kvorum.client.users import Users
 from kvorum.cluster.testing import LAUNCHER
 

@@ -12,7 +12,8 @@ from pathlib import Path
 import pytest
 import yaml
 
-from kvorum import Clerk, Compacted, launcher
+from kvorum import Clerk, Compacted
+from kvorum.cli.kvorum import main as launcher
 from kvorum.kv.commands.compact import raise_revision
 from tests.cli.kvorum.sandbox import free_base_port
 from tests.cluster.harness.cluster import until

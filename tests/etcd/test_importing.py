@@ -5,8 +5,8 @@ import base64
 import pytest
 
 from kvorum import Cluster
-from kvorum.gateways.etcd.importing import PAGE_KEYS, EtcdReader
 from kvorum.cli.kvorum.main import main
+from kvorum.gateways.etcd.importing import PAGE_KEYS, EtcdReader
 
 KEYS = 2 * PAGE_KEYS + 1
 

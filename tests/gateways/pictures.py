@@ -16,7 +16,8 @@ from typing import Any
 from PIL import Image
 from playwright.sync_api import Browser, Page, expect
 
-from kvorum import Clerk, launcher
+from kvorum import Clerk
+from kvorum.cli.kvorum import main as launcher
 from kvorum.client.status import ask_all, leadership
 from tests import ROOT
 from tests.cli.kvorum.sandbox import free_base_port

@@ -8,7 +8,8 @@ from typing import Any
 import pytest
 from playwright.sync_api import Browser, ConsoleMessage, Page, expect
 
-from kvorum import Clerk, launcher
+from kvorum import Clerk
+from kvorum.cli.kvorum import main as launcher
 from tests.cli.kvorum.sandbox import free_base_port
 from tests.gateways.browser import CHROMIUM, chromium
 

@@ -140,7 +140,7 @@ def _run_tests(tree: Path, *nodes: str) -> Outcome:
 
 
 def _run_worlds(tree: Path, seeds: int) -> Outcome:
-    command = "kvorum.sim.__main__", "--jobs=1", f"--seeds={seeds}"
+    command = "kvorum.sim", "--jobs=1", f"--seeds={seeds}"
     try:
         done = subprocess.run(
             (sys.executable, "-m", *command),

@@ -62,7 +62,7 @@ def test_a_failure_prints_how_to_replay_it(monkeypatch, capsys):
 
     output = capsys.readouterr().out
     assert code == 1
-    assert output.endswith("replay: python -m kvorum.sim.__main__ --seed 11\n")
+    assert output.endswith("replay: python -m kvorum.sim --seed 11\n")
     assert "S1 follower in term 0" in output
 
 
@@ -241,7 +241,7 @@ def replayed(seed, hash_seed):
 
 def simulated(argument, hash_seed="0"):
     """The output of the command line."""
-    command = [sys.executable, "-m", "kvorum.sim.__main__", argument]
+    command = [sys.executable, "-m", "kvorum.sim", argument]
     environment = os.environ | {"PYTHONHASHSEED": hash_seed}
     done = subprocess.run(
         command, cwd=ROOT, env=environment, capture_output=True, text=True, check=True

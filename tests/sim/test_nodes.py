@@ -305,7 +305,7 @@ def first_failure(law=""):
 
 def replayed(seed, hash_seed):
     """The digest of one seed's transcript, in a process with this hash seed."""
-    command = [sys.executable, "-m", "kvorum.sim.__main__", "--nodes", f"--seed={seed}"]
+    command = [sys.executable, "-m", "kvorum.sim", "--nodes", f"--seed={seed}"]
     environment = os.environ | {"PYTHONHASHSEED": hash_seed}
     done = subprocess.run(
         command, cwd=ROOT, env=environment, capture_output=True, text=True, check=True

@@ -19,7 +19,7 @@ def test_no_seed_breaks_a_law_of_raft(request: pytest.FixtureRequest, piece: int
     seeds: int = request.config.getoption("--seeds")
     first, last = seeds * piece // SLICES, seeds * (piece + 1) // SLICES
     if first < last:
-        run("kvorum.sim.__main__", f"--seeds={last - first}", f"--from={first}")
+        run("kvorum.sim", f"--seeds={last - first}", f"--from={first}")
 
 
 @pytest.mark.parametrize("piece", range(SLICES))
@@ -28,22 +28,22 @@ def test_no_seed_breaks_a_law_of_whole_nodes(request: pytest.FixtureRequest, pie
     seeds: int = request.config.getoption("--seeds") // 2
     first, last = seeds * piece // SLICES, seeds * (piece + 1) // SLICES
     if first < last:
-        run("kvorum.sim.__main__", "--nodes", f"--seeds={last - first}", f"--from={first}")
+        run("kvorum.sim", "--nodes", f"--seeds={last - first}", f"--from={first}")
 
 
 def test_a_disk_may_be_full_until_the_faults_end() -> None:
     """In this world the last flush fails, and the node takes writes again after its next one."""
-    run("kvorum.sim.__main__", "--nodes", "--seed=901510")
+    run("kvorum.sim", "--nodes", "--seed=901510")
 
 
 def test_a_wrong_state_is_found_though_snapshots_are_slow() -> None:
     """In this world the third node can compare hashes only if the writes wait for its snapshot."""
-    run("kvorum.sim.__main__", "--nodes", "--seed=921087")
+    run("kvorum.sim", "--nodes", "--seed=921087")
 
 
 def test_a_world_wipes_no_disk_that_an_uncommitted_membership_needs() -> None:
     """In this world a late removal left two voters, and then one of them lost its disk."""
-    run("kvorum.sim.__main__", "--nodes", "--seed=953942")
+    run("kvorum.sim", "--nodes", "--seed=953942")
 
 
 def test_every_planted_bug_is_caught(request: pytest.FixtureRequest) -> None:

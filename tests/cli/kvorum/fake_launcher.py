@@ -4,7 +4,7 @@ import signal
 import sys
 from pathlib import Path
 
-sys.path[:0] = [str(Path(__file__).parents[2] / place) for place in ("build/editable", "")]
+sys.path[:0] = [str(Path(__file__).parents[3] / place) for place in ("build/editable", "")]
 
 from kvorum.cli.kvorum import main as launcher  # noqa: E402 - it is found by now
 from tests.cli.kvorum import fake_node  # noqa: E402

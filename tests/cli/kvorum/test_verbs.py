@@ -115,12 +115,13 @@ class Interrupter:
 
 signal.signal(signal.SIGINT, signal.default_int_handler)
 sys.meta_path.insert(0, Interrupter())
-import kvorum.COMMAND
+from kvorum.COMMAND import main
+main()
 """
 
 
 @pytest.mark.parametrize("loading", ["argparse", "zmq"])
-@pytest.mark.parametrize("command", ["launcher", "actors.clerk.command_line"])
+@pytest.mark.parametrize("command", ["launcher", "cli.clerk.main"])
 def test_ctrl_c_ends_a_command_that_is_still_loading(command, loading):
     """Without a traceback, which would have 20 lines. These are an early and a late import."""
     program = INTERRUPTED.replace("COMMAND", command)

@@ -10,7 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from kvorum import Clerk, Compacted, launcher, op
+from kvorum import Clerk, Compacted, op
+from kvorum.cli.kvorum import main as launcher
 from kvorum.kv.commands.spaces import in_space
 from tests import ROOT
 from tests.cluster.harness.cluster import Cluster, until

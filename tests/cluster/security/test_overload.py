@@ -6,7 +6,7 @@ SECONDS, CLIENTS = 3.0, 3
 
 
 def test_ten_times_as_many_clients_are_served_too():
-    """O3: a short run of `python -m tests.cluster.stress.overload`, on a machine that may be busy."""
+    """A short run of `python -m tests.cluster.stress.overload`."""
     _, during, faults = overload.run(SECONDS, CLIENTS, may_elect=True)
 
     assert faults == []

@@ -21,7 +21,7 @@ from threading import Event, Thread
 from kvorum.client.clerk import Clerk
 from kvorum.cluster.testing import free_base_port
 
-LAUNCHER = Path(__file__).parents[2] / "launcher.py"
+LAUNCHER = Path(__file__).parents[3] / "launcher.py"
 
 TIMEOUT_S = 30.0
 """The timeout of each request; a busy machine must not fail one."""
@@ -88,9 +88,7 @@ class Turnover:
         """Run a command of the launcher; it must succeed."""
         command = [sys.executable, str(LAUNCHER), *words, "--data", str(self.data)]
         pipe = subprocess.PIPE
-        done = subprocess.run(  # noqa: S603 - our own command
-            command, stdout=pipe, stderr=pipe, text=True, check=False
-        )
+        done = subprocess.run(command, stdout=pipe, stderr=pipe, text=True, check=False)
         if done.returncode:
             sys.exit(f"kvorum {' '.join(words)}: {done.stdout}{done.stderr}")
 

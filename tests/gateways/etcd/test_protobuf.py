@@ -26,7 +26,14 @@ def test_generated_modules_are_up_to_date(module, tmp_path):
     """Each version of protoc writes other Python, but the same description."""
     name = module.__name__.rpartition(".")[2].removesuffix("_pb2")
     output = tmp_path / "descriptors"
-    command = ["protoc", "-I", "build/editable", f"--descriptor_set_out={output}", f"{FOLDER}/{name}.proto"]
+    source = f"{FOLDER}/{name}.proto"
+    command = ["protoc", "-I", "build/editable", f"--descriptor_set_out={output}", source]
+        "protoc",
+        "-I",
+        "build/editable",
+        f"--descriptor_set_out={output}",
+        f"{FOLDER}/{name}.proto",
+    ]
     subprocess.run(command, cwd=ROOT, check=True)
 
     (described,) = FileDescriptorSet.FromString(output.read_bytes()).file
