@@ -12,7 +12,15 @@ from zlib import crc32
 from ..client.status import StatusPoller
 from ..cluster.members_file import latest_members
 from ..config import Config, NodeAddress, address_of, is_loopback
-from ..messages.client import AskStatus, ClientReply, ClientRequest, Reason, Refused, Status, Writes
+from ..messages.client import (
+    ClientReply,
+    ClientRequest,
+    ErrorCode,
+    ErrorResponse,
+    Status,
+    StatusRequest,
+    WriteRequest,
+)
 from ..messages.client_codec import REQUEST_BYTES_MAX, decode_request, encode
 from ..messages.codec import CodecError
 from ..messages.hello import Life, LifeStage
@@ -132,11 +140,11 @@ class FoundingActor(Actor):
         send(self._listener.router, [frames[0], encode(self._reply(request))])
 
     def _reply(self, request: ClientRequest) -> ClientReply:
-        if isinstance(request, AskStatus):
+        if isinstance(request, StatusRequest):
             return self._status(request.request_id)
-        if isinstance(request, Writes):
-            return Refused(request.session, request.first_sequence, Reason.NOT_LEADER, "")
-        return Refused(0, request.request_id, Reason.NOT_LEADER, "")
+        if isinstance(request, WriteRequest):
+            return ErrorResponse(request.session, request.first_sequence, ErrorCode.NOT_LEADER, "")
+        return ErrorResponse(0, request.request_id, ErrorCode.NOT_LEADER, "")
 
     def _status(self, request_id: int) -> Status:
         return Status(

@@ -5,7 +5,7 @@ import time
 from ..kv.region.reads import LONG_BYTES
 from ..kv.server.flush import FlushControl
 from ..messages import local_codec
-from ..messages.client import Values
+from ..messages.client import ReadResponse
 from ..messages.client_codec import REQUEST_BYTES_MAX, encode
 from ..messages.hello import node_of
 from ..messages.local import ProposalRefused, Propose, RoleIs
@@ -93,7 +93,7 @@ class KVServerActor(Actor):
         router = self._listener.router
         for client, reply in replies:
             frame = encode(reply)
-            if len(frame) >= LONG_BYTES and isinstance(reply, Values):
+            if len(frame) >= LONG_BYTES and isinstance(reply, ReadResponse):
                 self._long_replies.send(router, client, reply, frame)
             else:
                 send(router, [client, frame])

@@ -15,16 +15,16 @@ from threading import Event
 import zmq
 
 from ..config import OLDER, Config, ConfigError, NodeAddress, raft_config
-from ..kv.region.hash_check import StateDiffers
+from ..kv.region.hash_check import StateMismatch
 from ..kv.server.admin import About, Limits
 from ..kv.server.flush import FlushAt, FlushControl, load_machine
 from ..kv.server.server import Server
-from ..kv.state.machine import Machine
+from ..kv.state.machine import StateMachine
 from ..messages.access import digest_of as digest_of_secret
 from ..messages.access import operator_secret
 from ..messages.hello import Life, LifeStage, server_of
-from ..messages.history import RecordDamaged
-from ..messages.payload import TooNew
+from ..messages.history import CorruptRecord
+from ..messages.payload import UnsupportedFeatureLevel
 from ..messages.peer import HardState, Membership, Snapshot
 from ..raft.core import start
 from ..raft.replication import LogIsOlder
@@ -68,8 +68,8 @@ CLEAN, FAILED, REFUSED = 0, 1, 2
 OLDER_DATA = -1
 """Not a real exit code: the node starts over without its data."""
 
-DAMAGES = (RecordDamaged, ReadFailed)
-REFUSALS = (PortRefused, TooNew, StateDiffers, StorageRefused, *DAMAGES)
+DAMAGES = (CorruptRecord, ReadFailed)
+REFUSALS = (PortRefused, UnsupportedFeatureLevel, StateMismatch, StorageRefused, *DAMAGES)
 """Errors of an actor that only a person can correct."""
 
 KVSERVER_TICK_S = 0.05
@@ -226,7 +226,7 @@ class Node:
                 trace = "".join(traceback.format_exception(failure))
                 self._log.event("actor_failed", "error", actor=name, trace=trace)
         if refusals:
-            if isinstance(refusals[0], StateDiffers):
+            if isinstance(refusals[0], StateMismatch):
                 self._opened.member.give_up(str(refusals[0]))
             directory = self._opened.directory
             self._log.event("refused", "error", reason=_why_refused(refusals[0], directory))
@@ -351,7 +351,7 @@ class Node:
             config.history_ms,
             config.history_bytes,
         )
-        load = partial(load_machine, Machine, self._state, self._saved.base)
+        load = partial(load_machine, StateMachine, self._state, self._saved.base)
         data = self._opened.directory
         server = Server(about, limits, load(), self._saved.hard_state.commit_index)
         server.counters.measure = partial(measure, data, int(time.time()))

@@ -3,7 +3,7 @@
 import time
 
 from ..messages import local_codec
-from ..messages.client import HEARD, SAID, AskLive
+from ..messages.client import RECEIVED, SENT, RaftViewRequest
 from ..messages.hello import node_of
 from ..messages.local import ToServer, Wanted, Written
 from ..messages.peer import PeerMessage
@@ -106,7 +106,7 @@ class RaftActor(Actor):
         """Send what this turn has led to; first to peers and disk, which take longest."""
         to_peers, to_kvserver, to_log_writer = self._driver.turn()
         if to_peers:
-            self._trace.on_messages(SAID, to_peers)
+            self._trace.on_messages(SENT, to_peers)
             self._send_to_peers(to_peers)
         if to_log_writer:
             (write,) = to_log_writer
@@ -145,7 +145,7 @@ class RaftActor(Actor):
         self._counters.on_message(time.monotonic_ns())
         self._has_kvserver = True
         for message in local_codec.decode(frames[-1]):
-            if isinstance(message, AskLive):
+            if isinstance(message, RaftViewRequest):
                 self._to_kvserver.append(self._trace.answer(message, self._driver.raft))
                 continue
             self._driver.on_local(message)
@@ -155,7 +155,7 @@ class RaftActor(Actor):
     def _on_peers(self, frames: list[bytes]) -> None:
         self._counters.on_message(time.monotonic_ns())
         messages = self._peers.receive(frames)
-        self._trace.on_messages(HEARD, messages)
+        self._trace.on_messages(RECEIVED, messages)
         for message in messages:
             self._driver.on_peer(message)
         while self._peers.newcomers:

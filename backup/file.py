@@ -16,7 +16,7 @@ from zlib import crc32
 import msgpack
 import zstandard
 
-from ..messages.meta import HOME
+from ..messages.meta import DEFAULT_SPACE
 
 FAMILY, FORMAT = b"kvorum backup ", b"1\n"
 
@@ -88,7 +88,11 @@ class BackupWriter:
         self._output = output
         self._digest = blake2b(digest_size=_DIGEST_BYTES)
         self._compressor = zstandard.ZstdCompressor(level=COMPRESSION_LEVEL)
-        self._spaces = {HOME.name: SavedSpace(HOME.name, HOME.history, HOME.value_bytes_max)}
+        self._spaces = {
+            DEFAULT_SPACE.name: SavedSpace(
+                DEFAULT_SPACE.name, DEFAULT_SPACE.history, DEFAULT_SPACE.value_bytes_max
+            )
+        }
         self._write(FAMILY + FORMAT)
         self._write_part(HEADER, msgpack.packb(header))
 

@@ -17,7 +17,7 @@ from ..kv.commands.compact import raise_revision
 from ..kv.commands.scan import page
 from ..kv.commands.spaces import create_space, in_space
 from ..kv.commands.transaction import Compare, put_long, transaction
-from ..messages.meta import HOME
+from ..messages.meta import DEFAULT_SPACE
 from .file import BackupBlock, BackupFailed, BackupReader
 from .take import SPACES, Tell
 
@@ -84,7 +84,7 @@ def _restored(block: BackupBlock, *, is_forced: bool) -> Request[int]:
     A restore that was killed may have sent the same block a moment ago.
     """
     space, options, items = block
-    created = _created(block)
+    create_revision = _created(block)
     when: list[Compare] = []
     writes: list[Request[Any]] = []
     if options:
@@ -92,7 +92,7 @@ def _restored(block: BackupBlock, *, is_forced: bool) -> Request[int]:
     else:
         when = [] if is_forced else [missing(items[0][0])]
         writes = [put_long(key, value) for key, value in items]
-    request = transaction(when, [*writes, created], [created])
+    request = transaction(when, [*writes, create_revision], [create_revision])
 
     def result(told: Any) -> int:  # noqa: ANN401 - as transaction() gets it
         revision: int = request.returns(told).results[-1]
@@ -112,11 +112,11 @@ def _created(block: BackupBlock) -> Request[int]:
 
     def result(told: Any) -> int:  # noqa: ANN401 - as page() gets it
         items = request.returns(told).items
-        return items[0].created if items else 0
+        return items[0].create_revision if items else 0
 
     return Request(request.command, None, request.level, None, result)
 
 
 def _place_of(block: BackupBlock) -> bytes:
     """The space in which to look at it: one that is to be created cannot be entered."""
-    return HOME.name if block.options else block.space
+    return DEFAULT_SPACE.name if block.options else block.space

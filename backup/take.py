@@ -12,7 +12,7 @@ from ..kv.commands.command import Request
 from ..kv.commands.scan import page
 from ..kv.commands.spaces import ListSpaces, in_space
 from ..kv.commands.transaction import transaction
-from ..messages.meta import HOME
+from ..messages.meta import DEFAULT_SPACE
 from .file import BackupBlock, BackupFailed, BackupHeader, BackupSummary, BackupWriter, SavedSpace
 
 BLOCK_KEYS, BLOCK_BYTES = 1_000, 262_144
@@ -52,7 +52,9 @@ class Backup:
         if missing_spaces := set(without).difference(row[0] for row in rows):
             names = ", ".join(name.decode(errors="replace") for name in sorted(missing_spaces))
             raise BackupFailed(f"there is no space {names}")
-        self._spaces = [SavedSpace(HOME.name, HOME.history, HOME.value_bytes_max)]
+        self._spaces = [
+            SavedSpace(DEFAULT_SPACE.name, DEFAULT_SPACE.history, DEFAULT_SPACE.value_bytes_max)
+        ]
         self._spaces += [SavedSpace(name, *rest) for name, _, *rest in rows if name not in without]
         told = {at: status for at, status in clerk.status().items() if status}
         if not told:

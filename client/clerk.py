@@ -21,7 +21,7 @@ from ..kv.client.watch import Watching
 from ..kv.commands.command import Rejected, Request, Text
 from ..kv.commands.get import Item
 from ..kv.commands.spaces import name_of
-from ..kv.commands.watch import News
+from ..kv.commands.watch import WatchResponse
 from ..messages.client import Status
 from .arguments import TIMEOUT_S, GivenLogin, Servers, requests_of, target_of
 from .errors import Compacted, KvorumError, all_done, result_or_error
@@ -152,7 +152,7 @@ class Clerk(Verbs):
         """End what waits, as not applied or unknown; calling it again does nothing."""
         self._end()
 
-    def _call_for_watch(self, request: Request[News]) -> Future[News]:
+    def _call_for_watch(self, request: Request[WatchResponse]) -> Future[WatchResponse]:
         self._loop.check_may_wait()
         return self.futures.call(request)
 

@@ -81,7 +81,7 @@ class NoSuchSpace(NotApplied):
     """The space was not created, or is dropped."""
 
 
-class LeaseEnded(NotApplied):
+class LeaseExpired(NotApplied):
     """The lease has ended, or never was: its keys are gone."""
 
 
@@ -93,7 +93,7 @@ class Conflict(NotApplied):
     """Something that a transaction has read was changed before it could write."""
 
 
-class NotAllowed(NotApplied):
+class PermissionDenied(NotApplied):
     """The cluster does not know this user, or no role of it allows the call."""
 
 
@@ -117,16 +117,16 @@ _BY_REASON: dict[Why, type[NotApplied]] = {
     Why.TOO_MANY_KEYS: TooLarge,
     Why.TOO_MANY_SPACES: TooLarge,
     Why.TOO_MANY_LEASES: TooLarge,
-    Why.NO_LEASE: LeaseEnded,
-    Why.NO_SPACE: NoSuchSpace,
+    Why.LEASE_NOT_FOUND: LeaseExpired,
+    Why.SPACE_NOT_FOUND: NoSuchSpace,
     Why.COMPACTED: Compacted,
-    Why.FUTURE: FutureRevision,
+    Why.FUTURE_REVISION: FutureRevision,
     Why.NOT_A_NUMBER: NotANumber,
-    Why.NOT_LOGGED_IN: NotAllowed,
-    Why.WRONG_LOGIN: NotAllowed,
-    Why.NOT_ALLOWED: NotAllowed,
+    Why.UNAUTHENTICATED: PermissionDenied,
+    Why.INVALID_CREDENTIALS: PermissionDenied,
+    Why.PERMISSION_DENIED: PermissionDenied,
     Why.BAD_VERSION: WrongVersion,
-    Why.NOT_YET: WrongVersion,
+    Why.UNSUPPORTED: WrongVersion,
     Why.CLOSED: ClerkClosed,
 }
 
@@ -135,7 +135,7 @@ KEY_SHOWN_BYTES_MAX = 64
 
 _LIMITS = {
     Why.COMPACTED: "the oldest that can be read is {}",
-    Why.FUTURE: "the latest is {}",
+    Why.FUTURE_REVISION: "the latest is {}",
     Why.TOO_MANY_KEYS: "at most {} at a time",
     Why.TOO_MANY_SPACES: "at most {}",
     Why.TOO_MANY_LEASES: "at most {}",

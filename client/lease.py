@@ -7,7 +7,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Self
 
 from ..kv.client.kept_leases import KeptLease, KeptLeases
-from .errors import KvorumError, LeaseEnded
+from .errors import KvorumError, LeaseExpired
 
 if TYPE_CHECKING:
     from .async_clerk import AsyncClerk
@@ -23,9 +23,9 @@ class HeldLease(KeptLease):
         return self.is_lost_at(time.monotonic())
 
     def check(self) -> None:
-        """Raise LeaseEnded if it is lost: then stop the work that needs it."""
+        """Raise LeaseExpired if it is lost: then stop the work that needs it."""
         if self.is_lost:
-            raise LeaseEnded(b"", f"lease {self.number} has ended, or may have")
+            raise LeaseExpired(b"", f"lease {self.number} has ended, or may have")
 
 
 class Lease(HeldLease):

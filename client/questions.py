@@ -10,22 +10,29 @@ from ..actors.loop import send
 from ..actors.net.curve import Encryption
 from ..actors.net.sockets import Context, Socket, option_of, receive_frame, tcp_dealer
 from ..messages.client import (
-    AskClients,
-    AskCounters,
-    AskLive,
-    AskMembers,
-    AskSamples,
-    AskStatus,
     ClientReply,
-    Refused,
-    Wrote,
+    ClientsRequest,
+    CountersRequest,
+    ErrorResponse,
+    MembersRequest,
+    RaftViewRequest,
+    SamplesRequest,
+    StatusRequest,
+    WriteResponse,
 )
 from ..messages.client_codec import REPLY_BYTES_MAX, decode_reply, encode
 from ..messages.codec import CodecError
 
 EVENTS, READABLE, AT_ONCE = int(zmq.EVENTS), int(zmq.POLLIN), int(zmq.NOBLOCK)
 
-Question = AskStatus | AskCounters | AskMembers | AskLive | AskSamples | AskClients
+Question = (
+    StatusRequest
+    | CountersRequest
+    | MembersRequest
+    | RaftViewRequest
+    | SamplesRequest
+    | ClientsRequest
+)
 MakeQuestion = Callable[[int], Question]
 OnAnswer = Callable[[ClientReply], None]
 
@@ -127,9 +134,9 @@ class _Asked:
                 reply = decode_reply(receive_frame(self._socket, AT_ONCE))
             except CodecError:
                 continue  # it is not a node that listens there
-            if isinstance(reply, Wrote):
+            if isinstance(reply, WriteResponse):
                 continue  # not an answer to any question
-            number = reply.number if isinstance(reply, Refused) else reply.request_id
+            number = reply.number if isinstance(reply, ErrorResponse) else reply.request_id
             on_answer = self._answers.pop(number, None)
             if on_answer:
                 on_answer(reply)

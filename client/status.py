@@ -16,18 +16,18 @@ from ..kv.commands.command import Key
 from ..kv.commands.get import Get
 from ..messages.client import (
     LINEARIZABLE,
-    AskCounters,
-    AskMembers,
-    AskStatus,
     ClientRequest,
     Counters,
+    CountersRequest,
+    ErrorResponse,
     ListedMember,
     Login,
     MemberList,
-    Reads,
-    Refused,
+    MembersRequest,
+    ReadRequest,
+    ReadResponse,
     Status,
-    Values,
+    StatusRequest,
 )
 from ..messages.client_codec import REPLY_BYTES_MAX, decode_reply, encode
 from ..messages.codec import CodecError
@@ -179,7 +179,7 @@ def ask_counters(
         # With IMMEDIATE, nothing can be sent before the connection is open.
         if not socket.poll(int(timeout_s * 1000), zmq.POLLOUT):
             return None
-        send(socket, [encode(AskCounters(1))])
+        send(socket, [encode(CountersRequest(1))])
         if not socket.poll(max(0, int((deadline - time.monotonic()) * 1000))):
             return None
         reply = decode_reply(socket.recv())
@@ -260,12 +260,12 @@ class _Connection:
         if time.monotonic() - self._heard_at >= UNANSWERED_S:
             self.socket.close(linger=0)
             self._connect()
-        if self.is_due() and self._send(AskMembers(self._number + 1)):
-            self._send(AskStatus(self._number + 1))  # answered later: then both are there
+        if self.is_due() and self._send(MembersRequest(self._number + 1)):
+            self._send(StatusRequest(self._number + 1))  # answered later: then both are there
             self._asked_at = now = time.monotonic()
             if self._with_counters and now - self._counters_asked_at >= COUNTERS_S:
                 self._counters_asked_at = now
-                self._send(AskCounters(self._number + 1))
+                self._send(CountersRequest(self._number + 1))
 
     def receive(self) -> None:
         """Receive the answers that have arrived, up to a bound."""
@@ -282,7 +282,7 @@ class _Connection:
         is_due = now - self._read_asked_at >= UNANSWERED_S
         if is_due and self._operator_secret:
             self._send(Login(self._number + 1, "", self._operator_secret.hex()))
-        if is_due and self._send(Reads(self._number + 1, LINEARIZABLE, (ANY_KEY,))):
+        if is_due and self._send(ReadRequest(self._number + 1, LINEARIZABLE, (ANY_KEY,))):
             self._read_asked_at = now
         return self._has_read
 
@@ -300,9 +300,9 @@ class _Connection:
             reply = decode_reply(frame)
         except CodecError:
             return  # it is not a node that listens there
-        if isinstance(reply, Values):
+        if isinstance(reply, ReadResponse):
             self._has_read = True
-        elif isinstance(reply, Refused):
+        elif isinstance(reply, ErrorResponse):
             self._read_asked_at = NEVER  # it may lead in a moment
         elif isinstance(reply, MemberList):
             self._members = reply.members

@@ -269,7 +269,7 @@ class Users(Recipe[AnyClerk]):
             item = yield self._space.lookup(key)
             value = replace(item.value if item else None)
             write = op.delete(key) if value is None else op.put(key, value)
-            unchanged = op.modified(key) == (item.modified if item else 0)
+            unchanged = op.mod_revision(key) == (item.mod_revision if item else 0)
             if (yield self._space.txn(when=[unchanged], then=[write])).succeeded:
                 return
 

@@ -17,10 +17,10 @@ from typing import Any, Self, cast
 from ..kv.client.router import CALLS_MAX
 from ..kv.client.watch import Watching
 from ..kv.commands.command import Command, Request
-from ..kv.commands.watch import Event, News
+from ..kv.commands.watch import Event, WatchResponse
 from .errors import ClerkClosed, Compacted
 
-Coming = Future[News] | asyncio.Future[News]
+Coming = Future[WatchResponse] | asyncio.Future[WatchResponse]
 OnEvent = Callable[[Event], object]
 OnError = Callable[[Exception], object]
 
@@ -29,13 +29,16 @@ class AnyWatch:
     """The base of both watches. Only the thread or task that takes events steps the brain."""
 
     def __init__(
-        self, watching: Watching, call: Callable[[Request[News]], Coming], wake: Callable[[], None]
+        self,
+        watching: Watching,
+        call: Callable[[Request[WatchResponse]], Coming],
+        wake: Callable[[], None],
     ) -> None:
         self._watching = watching
         self._events = watching.events
         self._call = call
         self._wake = wake
-        self._answers: list[tuple[Request[News], Coming]] = []  # two at most
+        self._answers: list[tuple[Request[WatchResponse], Coming]] = []  # two at most
         self._error: BaseException | None = None
         self._is_closed = False
 
@@ -66,19 +69,19 @@ class AnyWatch:
             self._ask(question)
         return False
 
-    def _ask(self, question: Request[News]) -> None:
+    def _ask(self, question: Request[WatchResponse]) -> None:
         try:
             self._call(question).add_done_callback(partial(self._on_done, question))
         except Exception as error:
             self._error = error  # no answer comes, so a later turn must not wait for one
             raise
 
-    def _on_done(self, question: Request[News], answer: Coming) -> None:
+    def _on_done(self, question: Request[WatchResponse], answer: Coming) -> None:
         answer.exception()  # or asyncio logs the errors of watches that nobody reads any more
         self._answers.append((question, answer))
         self._wake()
 
-    def _take(self, question: Request[News], answer: Coming) -> None:
+    def _take(self, question: Request[WatchResponse], answer: Coming) -> None:
         error = answer.exception()
         if error is None:
             self._watching.on_answer(question, answer.result())
@@ -92,7 +95,9 @@ class AnyWatch:
 class Watch(AnyWatch):
     """The events of a range, for one thread; any thread may close it or ask for a mark."""
 
-    def __init__(self, watching: Watching, call: Callable[[Request[News]], Coming]) -> None:
+    def __init__(
+        self, watching: Watching, call: Callable[[Request[WatchResponse]], Coming]
+    ) -> None:
         self._wakes: SimpleQueue[None] = SimpleQueue()  # a signal handler may put, too
         super().__init__(watching, call, self._wake_thread)
 
@@ -145,11 +150,13 @@ class Watch(AnyWatch):
 class SharedReads:
     """Lets the watches of one AsyncClerk share a call and its events, if they ask the same."""
 
-    def __init__(self, call: Callable[[Request[News]], asyncio.Future[News]]) -> None:
+    def __init__(
+        self, call: Callable[[Request[WatchResponse]], asyncio.Future[WatchResponse]]
+    ) -> None:
         self._call = call
-        self._waiting: dict[Command, list[asyncio.Future[News]]] = {}
+        self._waiting: dict[Command, list[asyncio.Future[WatchResponse]]] = {}
 
-    def call(self, request: Request[News]) -> asyncio.Future[News]:
+    def call(self, request: Request[WatchResponse]) -> asyncio.Future[WatchResponse]:
         """Return a future that one watch may cancel; at most CALLS_MAX watches share a call."""
         loop, waiting = asyncio.get_running_loop(), self._waiting.get(request.command)
         is_apart = waiting and (len(waiting) >= CALLS_MAX or waiting[0].get_loop() is not loop)
@@ -161,7 +168,7 @@ class SharedReads:
         waiting.append(loop.create_future())
         return waiting[-1]
 
-    def _on_done(self, command: Command, answer: asyncio.Future[News]) -> None:
+    def _on_done(self, command: Command, answer: asyncio.Future[WatchResponse]) -> None:
         error = answer.exception()
         for future in self._waiting.pop(command):
             if future.done():
@@ -175,7 +182,9 @@ class SharedReads:
 class AsyncWatch(AnyWatch):
     """The events of a range, for one task; any task may close it or ask for a mark."""
 
-    def __init__(self, watching: Watching, call: Callable[[Request[News]], Coming]) -> None:
+    def __init__(
+        self, watching: Watching, call: Callable[[Request[WatchResponse]], Coming]
+    ) -> None:
         super().__init__(watching, call, self._wake_task)
         self._loop = asyncio.get_running_loop()
         self._woken: asyncio.Future[Any] = self._loop.create_future()

@@ -12,13 +12,19 @@ from ..kv.commands import encode
 from ..kv.commands.compact import RaiseRevision
 from ..kv.commands.members import set_member
 from ..kv.server.flush import load_machine
-from ..kv.state.machine import FIRST_LEVEL, Machine
+from ..kv.state.machine import FIRST_LEVEL, StateMachine
 from ..kv.state.sessions import SESSION_IDLE_MS
 from ..messages.access import OPERATOR
 from ..messages.codec import INTEGER_MAX, encode_membership
 from ..messages.hello import LifeStage, node_of, server_of
-from ..messages.history import RecordDamaged
-from ..messages.payload import Opening, Payload, TooNew, UserExecution, encode_payload
+from ..messages.history import CorruptRecord
+from ..messages.payload import (
+    Payload,
+    SessionOpen,
+    UnsupportedFeatureLevel,
+    UserExecution,
+    encode_payload,
+)
 from ..messages.peer import COMMAND, MEMBERSHIP, Entry, Membership
 from ..raft.membership import found_in
 from ..storage.boot import Booted, load_saved
@@ -62,9 +68,9 @@ def copy_as_new_cluster(data: Path, name: str, node: int, into: Path | None) -> 
             if into is not None:
                 _copy(opened, name, node, into, read_known(data))
             return end
-    except (StorageRefused, OutOfSpace, DiskFailed, TooNew) as error:
+    except (StorageRefused, OutOfSpace, DiskFailed, UnsupportedFeatureLevel) as error:
         raise ConfigError(str(error).replace(REBUILD, INSTEAD)) from None
-    except (RecordDamaged, ReadFailed) as error:
+    except (CorruptRecord, ReadFailed) as error:
         raise ConfigError(
             f"{data / name} cannot be copied: {error}. If it is damaged, {INSTEAD}"
         ) from None
@@ -117,7 +123,9 @@ def _begin_anew(copy: Opened, server: int) -> None:
     learners = tuple(sorted(at for at in members.servers() if node_of(at) != node_of(server)))
     alone = Membership((server,), learners=learners)
     write = _first_write(state, saved, node_of(server))
-    payload = Payload(FIRST_LEVEL, SESSION_IDLE_MS + 1, 0, (Opening(SESSION, INTEGER_MAX), write))
+    payload = Payload(
+        FIRST_LEVEL, SESSION_IDLE_MS + 1, 0, (SessionOpen(SESSION, INTEGER_MAX), write)
+    )
     term, (last_index, _) = hard_state.current_term, _end_of(saved)
     added = (
         Entry(term, MEMBERSHIP, encode_membership(alone)),
@@ -132,7 +140,7 @@ def _first_write(state: StateStore, saved: Booted, node: int) -> UserExecution:
 
     The log is applied in memory first: a restore or a rescue in it may have raised the revision.
     """
-    machine = load_machine(Machine, state, saved.base)
+    machine = load_machine(StateMachine, state, saved.base)
     for entry in saved.entries[machine.applied_index - saved.base.last_included_index :]:
         machine.apply(machine.applied_index + 1, entry)
     operations = [encode(RaiseRevision(machine.revision + REVISIONS_SKIPPED))]

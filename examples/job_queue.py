@@ -8,7 +8,7 @@ import json
 import sys
 from contextlib import suppress
 
-from kvorum import Clerk, LeaseEnded, Queue, op
+from kvorum import Clerk, LeaseExpired, Queue, op
 
 
 def resize(picture: str, width: str) -> None:
@@ -28,7 +28,7 @@ def add(clerk: Clerk, task: str, *arguments: str) -> None:
 def work(clerk: Clerk) -> None:
     """Do one task after the other, and keep those that fail for somebody to look at."""
     for job in Queue(clerk, "tasks", ttl=10):
-        with suppress(LeaseEnded), job:  # if this process was paused, another one has the job
+        with suppress(LeaseExpired), job:  # if this process was paused, another one has the job
             task, named = json.loads(job.value)
             try:
                 TASKS[task](**named)

@@ -25,10 +25,10 @@ from ..messages.access import (
     decode_role,
     decode_user,
 )
-from ..messages.client import Operation, Reason
+from ..messages.client import ErrorCode, Operation
 from ..messages.codec import CodecError
 from ..messages.history import Record, Transition
-from ..messages.meta import HOME, MemberAddress, Space
+from ..messages.meta import DEFAULT_SPACE, MemberAddress, Space
 from .commands import OPERATIONS, command_of, written_key
 from .commands.command import Keys, Rejected, make
 
@@ -77,7 +77,7 @@ class GuardedKeys:
         self._keys = keys
         self._guard = guard
         self._first_key = first_key
-        self._space = HOME.name
+        self._space = DEFAULT_SPACE.name
 
     @property
     def steps(self) -> int:
@@ -321,4 +321,4 @@ def _joined(permissions: Iterable[Permission], may: int, space: bytes | None) ->
 
 
 def _refuse() -> NoReturn:
-    raise Rejected(Reason.NOT_ALLOWED, 0)
+    raise Rejected(ErrorCode.PERMISSION_DENIED, 0)

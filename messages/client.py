@@ -24,7 +24,7 @@ Counted = tuple[tuple[str, int], ...]
 TraceRow = tuple[int, ...]
 """Only integers; what each means depends on where it stands."""
 
-SAID, HEARD, BECAME = 0, 1, 2
+SENT, RECEIVED, ROLE_CHANGED = 0, 1, 2
 """Kinds of rows in a trace: a message that was sent, one that was received, and a change of role;
 append, never renumber."""
 
@@ -32,7 +32,7 @@ ROLES = ("follower", "pre-candidate", "candidate", "leader")
 """On wire, a role is its index in this tuple."""
 
 
-class Reason:
+class ErrorCode:
     """Why a server refuses, on wire: append, never renumber.
 
     A refused request was not executed and never will be; only after UNSEATED it may be, and after
@@ -49,21 +49,23 @@ class Reason:
     BAD_REQUEST = 7  # not a request of this protocol
     BAD_VERSION = 8  # this server speaks another version
     STOPPING = 10  # this server is about to stop; ask another
-    UNSEATED = 11  # the server lost leadership after it took the writes: send them to `leader`
-    NOT_YET = 12  # the operation needs a higher feature level: upgrade all nodes
+    LEADERSHIP_LOST = (
+        11  # the server lost leadership after it took the writes: send them to `leader`
+    )
+    UNSUPPORTED = 12  # the operation needs a higher feature level: upgrade all nodes
     UNACKNOWLEDGED = 13  # the session has too many results that are not acknowledged
     COMPACTED = 14  # the revision is forgotten; the value is the oldest one left
-    FUTURE = 15  # no revision is that high yet; the value is the latest one
+    FUTURE_REVISION = 15  # no revision is that high yet; the value is the latest one
     NOT_A_NUMBER = 16  # the value is no decimal number of 64 bits, or would not be one any more
     TOO_MANY_KEYS = 17  # it would change more keys than one operation may; the value is the limit
-    NO_SPACE = 18  # there is no space of that name
+    SPACE_NOT_FOUND = 18  # there is no space of that name
     TOO_MANY_SPACES = 19  # the value is the limit
-    NO_LEASE = 20  # that lease has ended, or never was
+    LEASE_NOT_FOUND = 20  # that lease has ended, or never was
     TOO_MANY_LEASES = 21  # the value is the limit
-    NO_VALUE = 22  # the key has none that could be kept
-    NOT_LOGGED_IN = 23  # this cluster serves only known users: send a Login, then ask again
-    WRONG_LOGIN = 24  # there is no such user, or that is not its secret
-    NOT_ALLOWED = 25  # no role of the user allows it
+    KEY_NOT_FOUND = 22  # the key has none that could be kept
+    UNAUTHENTICATED = 23  # this cluster serves only known users: send a Login, then ask again
+    INVALID_CREDENTIALS = 24  # there is no such user, or that is not its secret
+    PERMISSION_DENIED = 25  # no role of the user allows it
 
 
 class Hello(NamedTuple):
@@ -97,7 +99,7 @@ class Login(NamedTuple):
     secret: str  # in hexadecimal digits
 
 
-class LoggedIn(NamedTuple):
+class LoginResponse(NamedTuple):
     """The user that the connection speaks for, and the salt of its password."""
 
     request_id: int
@@ -125,7 +127,7 @@ class SessionOpened(NamedTuple):
     session: int
 
 
-class Writes(NamedTuple):
+class WriteRequest(NamedTuple):
     """Operations first_sequence, first_sequence + 1, ... of one session.
 
     The clerk has the results of all operations below acknowledged_below: servers may forget them.
@@ -148,7 +150,7 @@ class Result(NamedTuple):
     value: Any  # as the operation's definition says
 
 
-class Executed(NamedTuple):
+class BatchResult(NamedTuple):
     """The operations of a session that were executed together, up to last_sequence.
 
     If results is empty, each operation made one revision and has no other result; the last one made
@@ -160,16 +162,16 @@ class Executed(NamedTuple):
     results: tuple[Result, ...]
 
 
-class Wrote(NamedTuple):
+class WriteResponse(NamedTuple):
     """All operations up to `through` are executed, each once; `executed` has their results."""
 
     session: int
     through: int
     revision: int  # of the store, now
-    executed: tuple[Executed, ...]
+    executed: tuple[BatchResult, ...]
 
 
-class Reads(NamedTuple):
+class ReadRequest(NamedTuple):
     """Answer all of these reads from one state."""
 
     request_id: int
@@ -177,7 +179,7 @@ class Reads(NamedTuple):
     operations: tuple[Operation, ...]
 
 
-class Values(NamedTuple):
+class ReadResponse(NamedTuple):
     """Answers to the reads from position `first` on; None where there is no value.
 
     An array opens with a reason; one other than NONE is followed by the limit that was passed. A
@@ -190,7 +192,7 @@ class Values(NamedTuple):
     values: tuple[Any, ...]
 
 
-class AskStatus(NamedTuple):
+class StatusRequest(NamedTuple):
     """Asks for this node's Status."""
 
     request_id: int
@@ -217,7 +219,7 @@ class Status(NamedTuple):
     members: Counted = ()  # "voter" or "learner", and the node, as far as this one knows
 
 
-class AskMembers(NamedTuple):
+class MembersRequest(NamedTuple):
     """Asks for the MemberList that this node knows."""
 
     request_id: int
@@ -267,7 +269,7 @@ class Durations:
         return ((name, sum(self._counts)), (f"{name}_ns", self._total_ns), *by_length)
 
 
-class AskCounters(NamedTuple):
+class CountersRequest(NamedTuple):
     """Asks for this node's Counters."""
 
     request_id: int
@@ -280,7 +282,7 @@ class Counters(NamedTuple):
     counted: Counted
 
 
-class AskLive(NamedTuple):
+class RaftViewRequest(NamedTuple):
     """Asks for this node's Live; for some seconds the node keeps what it needs for the next one."""
 
     request_id: int
@@ -288,7 +290,7 @@ class AskLive(NamedTuple):
     every: int  # the trace keeps one message for this many entries, or rounds of reads
 
 
-class Live(NamedTuple):
+class RaftView(NamedTuple):
     """What this node's Raft is doing; docs/wire.md has the names and the rows."""
 
     request_id: int
@@ -299,7 +301,7 @@ class Live(NamedTuple):
     trace: tuple[TraceRow, ...]
 
 
-class AskSamples(NamedTuple):
+class SamplesRequest(NamedTuple):
     """Asks for this node's Samples."""
 
     request_id: int
@@ -312,7 +314,7 @@ class Samples(NamedTuple):
     rows: tuple[TraceRow, ...]
 
 
-class AskClients(NamedTuple):
+class ClientsRequest(NamedTuple):
     """Asks for this node's ClientList."""
 
     request_id: int
@@ -335,7 +337,7 @@ class ClientList(NamedTuple):
     watches: tuple[WatchedRange, ...]
 
 
-class Refused(NamedTuple):
+class ErrorResponse(NamedTuple):
     """No operation of that frame was or will be executed, but for UNSEATED and OUT_OF_ORDER.
 
     For Writes, session is set and number is a sequence; else session is 0, number a request_id.
@@ -357,26 +359,26 @@ ClientRequest = (
     Hello
     | Login
     | OpenSession
-    | Writes
-    | Reads
-    | AskStatus
-    | AskCounters
-    | AskMembers
-    | AskLive
-    | AskSamples
-    | AskClients
+    | WriteRequest
+    | ReadRequest
+    | StatusRequest
+    | CountersRequest
+    | MembersRequest
+    | RaftViewRequest
+    | SamplesRequest
+    | ClientsRequest
 )
 ClientReply = (
     Welcome
-    | LoggedIn
+    | LoginResponse
     | SessionOpened
-    | Wrote
-    | Values
+    | WriteResponse
+    | ReadResponse
     | Status
-    | Refused
+    | ErrorResponse
     | Counters
     | MemberList
-    | Live
+    | RaftView
     | Samples
     | ClientList
 )

@@ -11,38 +11,38 @@ import msgpack
 
 from .client import (
     VALUE_BYTES_LIMIT,
-    AskClients,
-    AskCounters,
-    AskLive,
-    AskMembers,
-    AskSamples,
-    AskStatus,
+    BatchResult,
     ClientList,
     ClientReply,
     ClientRequest,
+    ClientsRequest,
     Counters,
-    Executed,
+    CountersRequest,
+    ErrorCode,
+    ErrorResponse,
     Hello,
     ListedMember,
-    Live,
-    LoggedIn,
     Login,
+    LoginResponse,
     MemberList,
+    MembersRequest,
     OpenSession,
     Operation,
-    Reads,
-    Reason,
-    Refused,
+    RaftView,
+    RaftViewRequest,
+    ReadRequest,
+    ReadResponse,
     Result,
     Samples,
+    SamplesRequest,
     SessionOpened,
     Status,
+    StatusRequest,
     TraceRow,
-    Values,
     WatchedRange,
     Welcome,
-    Writes,
-    Wrote,
+    WriteRequest,
+    WriteResponse,
 )
 from .codec import ENTRY_BYTES_MAX, INTEGER_MAX, CodecError
 
@@ -60,25 +60,25 @@ TEXT_BYTES_MAX = 1_024
 TAGS: dict[type, int] = {  # on wire: append, never renumber
     Hello: 1,
     OpenSession: 2,
-    Writes: 3,
-    Reads: 4,
-    AskStatus: 5,
-    AskCounters: 6,
-    AskMembers: 7,
-    AskLive: 9,
+    WriteRequest: 3,
+    ReadRequest: 4,
+    StatusRequest: 5,
+    CountersRequest: 6,
+    MembersRequest: 7,
+    RaftViewRequest: 9,
     Login: 8,
-    AskSamples: 10,
-    AskClients: 11,
+    SamplesRequest: 10,
+    ClientsRequest: 11,
     Welcome: 65,
     SessionOpened: 66,
-    Wrote: 67,
-    Values: 68,
+    WriteResponse: 67,
+    ReadResponse: 68,
     Status: 69,
-    Refused: 70,
+    ErrorResponse: 70,
     Counters: 71,
     MemberList: 72,
-    Live: 74,
-    LoggedIn: 73,
+    RaftView: 74,
+    LoginResponse: 73,
     Samples: 75,
     ClientList: 76,
 }
@@ -185,20 +185,20 @@ def _read_values(value: object) -> tuple[Any, ...]:
     return value
 
 
-def _read_executed(value: object) -> tuple[Executed, ...]:
+def _read_executed(value: object) -> tuple[BatchResult, ...]:
     if type(value) is not tuple:
         raise CodecError("what was executed is not an array")
     return tuple([_read_together(raw) for raw in value])
 
 
-def _read_together(raw: object) -> Executed:
+def _read_together(raw: object) -> BatchResult:
     """Operations that were executed together."""
     if type(raw) is not tuple or len(raw) != 3 or type(raw[2]) is not tuple:
         raise CodecError("what was executed together is not [sequence, revision, results]")
     last_sequence, revision, results = raw
     _read_integer(last_sequence)
     _read_integer(revision)
-    return Executed(last_sequence, revision, tuple([_read_result(result) for result in results]))
+    return BatchResult(last_sequence, revision, tuple([_read_result(result) for result in results]))
 
 
 def _read_result(raw: object) -> Result:
@@ -211,7 +211,7 @@ def _read_result(raw: object) -> Result:
 
 def _check_reason(reason: object, *told: object) -> None:
     """Check a reason; every reason but NONE must be followed by a limit."""
-    if _read_integer(reason) != Reason.NONE:
+    if _read_integer(reason) != ErrorCode.NONE:
         _read_integer(told[0] if told else None)
 
 
@@ -264,7 +264,7 @@ _READERS: dict[object, Callable[[object], object]] = {
     str: _read_text,
     tuple[Operation, ...]: _read_operations,
     tuple[Any, ...]: _read_values,
-    tuple[Executed, ...]: _read_executed,
+    tuple[BatchResult, ...]: _read_executed,
     tuple[tuple[str, int], ...]: _read_counted,
     tuple[ListedMember, ...]: _read_members,
     tuple[TraceRow, ...]: _read_rows,

@@ -11,8 +11,8 @@ import msgpack
 class Record(NamedTuple):
     """A key that has a value. A key that is deleted and set again begins anew."""
 
-    created: int  # the revision in which it came to be
-    modified: int  # that of its last change
+    create_revision: int  # the revision in which it came to be
+    mod_revision: int  # that of its last change
     version: int  # in how many revisions it was changed since it was created
     value: bytes
     lease: int = 0  # the key is deleted when that lease ends; 0: it has none
@@ -105,7 +105,7 @@ def decode_changed_keys(data: bytes) -> ChangedKeys:
     return ChangedKeys(*msgpack.unpackb(data, use_list=False))
 
 
-class RecordDamaged(Exception):  # noqa: N818 - named as it is said
+class CorruptRecord(Exception):  # noqa: N818 - named as it is said
     """A record does not match its checksum: its disk has changed it."""
 
 
@@ -117,7 +117,7 @@ def changed(
     All changes that one transaction makes to a key count as one. What was added piece by piece is
     joined once: a thousand appends to a long value would copy it a thousand times.
     """
-    created, modified, version, value, lease = record or _MISSING
+    create_revision, mod_revision, version, value, lease = record or _MISSING
     parts: list[bytes] = [value]
     for at, what in changes:
         if at > revision:
@@ -126,9 +126,9 @@ def changed(
             version, lease, parts = 0, 0, []
             continue
         if not version:
-            created, modified = at, 0
-        if modified != at:
-            version, modified = version + 1, at
+            create_revision, mod_revision = at, 0
+        if mod_revision != at:
+            version, mod_revision = version + 1, at
         if isinstance(what, bytes):
             lease, parts = 0, [what]
             continue
@@ -138,22 +138,24 @@ def changed(
         else:
             assert isinstance(second, bytes)
             lease, parts = first, [second]
-    return Record(created, modified, version, b"".join(parts), lease) if version else None
+    return (
+        Record(create_revision, mod_revision, version, b"".join(parts), lease) if version else None
+    )
 
 
 def encode_record(key: bytes, record: Record) -> bytes:
     """As it lies on disk; the checksum covers the key too, so a misplaced page is found."""
-    created, modified, version, value, lease = record
-    body = _HEAD.pack(0, created, modified, version, lease)[_CRC_BYTES:] + value
+    create_revision, mod_revision, version, value, lease = record
+    body = _HEAD.pack(0, create_revision, mod_revision, version, lease)[_CRC_BYTES:] + value
     return crc32(body, crc32(key)).to_bytes(_CRC_BYTES, "big") + body
 
 
 def decode_record(key: bytes, raw: bytes) -> Record:
     """The record in these bytes; RecordDamaged if they are not what was written."""
     if len(raw) < _HEAD.size:
-        raise RecordDamaged(f"the record of key {key!r} is cut short")
-    crc, created, modified, version, lease = _HEAD.unpack_from(raw)
+        raise CorruptRecord(f"the record of key {key!r} is cut short")
+    crc, create_revision, mod_revision, version, lease = _HEAD.unpack_from(raw)
     if crc != crc32(raw[_CRC_BYTES:], crc32(key)):
-        raise RecordDamaged(f"the record of key {key!r} does not match its checksum")
-    fields = (created, modified, version, raw[_HEAD.size :], lease)
+        raise CorruptRecord(f"the record of key {key!r} does not match its checksum")
+    fields = (create_revision, mod_revision, version, raw[_HEAD.size :], lease)
     return tuple.__new__(Record, fields)  # half the time of calling it

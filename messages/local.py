@@ -16,7 +16,7 @@ The KVServer passes the work on snapshots on to the StateWriter, and also sends 
 
 from typing import NamedTuple
 
-from .client import AskLive, Counted, Live
+from .client import Counted, RaftView, RaftViewRequest
 from .peer import Entry, HardState, InstallSnapshot, ServerMessage, Snapshot
 
 
@@ -218,7 +218,7 @@ ToRaft = (
     | Written
     | DiskSpace
     | ServerMessage
-    | AskLive
+    | RaftViewRequest
 )
 ToServer = (
     Proposed
@@ -232,5 +232,5 @@ ToServer = (
     | StageChunk
     | InstallState
     | ServerMessage
-    | Live
+    | RaftView
 )

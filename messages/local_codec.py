@@ -11,7 +11,7 @@ from typing import Any, cast
 import msgpack
 
 from . import local
-from .client import AskLive, Live
+from .client import RaftView, RaftViewRequest
 from .peer import (
     AskStateHash,
     Entry,
@@ -54,8 +54,8 @@ TYPES: tuple[type[Any], ...] = (
     AskStateHash,
     StateHash,
     KnownLevel,
-    AskLive,
-    Live,
+    RaftViewRequest,
+    RaftView,
 )
 """A message's tag is its position here; tags mean nothing outside this process."""
 

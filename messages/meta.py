@@ -21,12 +21,12 @@ class Space(NamedTuple):
 
     name: bytes
     place: int  # which databases of a node hold its keys: below SPACES_MAX
-    created: int  # the revision that created it
+    create_revision: int  # the revision that created it
     history: int  # so many revisions of its past can be read, if the store keeps them
     value_bytes_max: int
 
 
-HOME = Space(b"", 0, 0, INTEGER_MAX, VALUE_BYTES_LIMIT)
+DEFAULT_SPACE = Space(b"", 0, 0, INTEGER_MAX, VALUE_BYTES_LIMIT)
 """The default space: it holds the keys of requests that name no space."""
 
 

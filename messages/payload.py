@@ -19,7 +19,7 @@ REQUESTS_MAX = 4_096
 """The most requests in one entry."""
 
 
-class Opening(NamedTuple):
+class SessionOpen(NamedTuple):
     """Open this session, unless the replicated clock has passed before_ms."""
 
     session: int
@@ -45,12 +45,12 @@ class UserExecution(NamedTuple):
     operations: tuple[Operation, ...]
 
 
-LogRequest = Opening | Execution | UserExecution
+LogRequest = SessionOpen | Execution | UserExecution
 
 OPENING, EXECUTION, USER_EXECUTION = 1, 2, 3
 """The tags of requests in the log: append, never renumber."""
 
-_TYPES = {OPENING: Opening, EXECUTION: Execution, USER_EXECUTION: UserExecution}
+_TYPES = {OPENING: SessionOpen, EXECUTION: Execution, USER_EXECUTION: UserExecution}
 _NUMBERS = {request: number for number, request in _TYPES.items()}
 
 
@@ -63,7 +63,7 @@ class Payload(NamedTuple):
     requests: tuple[LogRequest, ...]
 
 
-class TooNew(Exception):  # noqa: N818 - named as it is said
+class UnsupportedFeatureLevel(Exception):  # noqa: N818 - named as it is said
     """An entry of a later feature level than this program knows."""
 
 
@@ -81,7 +81,7 @@ def decode_payload(data: bytes, level_max: int) -> Payload:
     try:
         level, *rest = msgpack.unpackb(data, use_list=False)
         if level > level_max:
-            raise TooNew(
+            raise UnsupportedFeatureLevel(
                 f"the log needs feature level {level}, and this program knows {level_max}:"
                 " install the version that the other nodes run"
             )

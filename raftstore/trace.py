@@ -10,7 +10,15 @@ from collections.abc import Callable, Iterable
 from itertools import takewhile
 from typing import Any
 
-from ..messages.client import BECAME, HEARD, ROLES, SAID, AskLive, Live, TraceRow
+from ..messages.client import (
+    RECEIVED,
+    ROLE_CHANGED,
+    ROLES,
+    SENT,
+    RaftView,
+    RaftViewRequest,
+    TraceRow,
+)
 from ..messages.codec import TAGS
 from ..messages.peer import (
     AppendEntries,
@@ -85,9 +93,9 @@ class ServerTrace:
             self._soft_state = raft.soft_state_reported
             state = ROLES.index(raft.role.value), raft.current_term, raft.leader_id, raft.voted_for
             marks = raft.commit_index, raft.log.last_index
-            self._rare.append((self._time(), BECAME, *state, *marks))
+            self._rare.append((self._time(), ROLE_CHANGED, *state, *marks))
 
-    def answer(self, request: AskLive, raft: Raft) -> Live:
+    def answer(self, request: RaftViewRequest, raft: Raft) -> RaftView:
         """What this server is doing, and the rows after the last one that the asker knows."""
         self._is_watched = True
         self._watched_until = raft.clock + WATCHED_TICKS
@@ -117,11 +125,13 @@ class ServerTrace:
             if (sending := progress.install)
         )
         trace = tuple(sorted(rows)[:ROWS_MAX])
-        return Live(request.request_id, self._clock(), state, _terms(raft.log), snapshots, trace)
+        return RaftView(
+            request.request_id, self._clock(), state, _terms(raft.log), snapshots, trace
+        )
 
     def _row(self, way: int, message: Any) -> TraceRow:  # noqa: ANN401 - any of Raft's
         """The fields of a message; of entries, members and data only how many there are."""
-        peer = message.source if way == HEARD else message.target
+        peer = message.source if way == RECEIVED else message.target
         kind, size = type(message), 0
         if kind is AppendEntries:
             size = sum(map(entry_bytes, message.entries))
@@ -145,12 +155,12 @@ class ServerTrace:
             last = before + len(message.entries)
             is_kept = before // self._every != last // self._every or before == last
             if is_kept:
-                self._acknowledges[1 - way, message.target if way == SAID else message.source] = (
+                self._acknowledges[1 - way, message.target if way == SENT else message.source] = (
                     last
                 )
             return is_kept
         if kind is AppendEntriesReply:
-            peer = message.target if way == SAID else message.source
+            peer = message.target if way == SENT else message.source
             awaited = self._acknowledges.get((way, peer))
             if message.success and (awaited is None or message.match_index < awaited):
                 return False

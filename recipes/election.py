@@ -3,7 +3,7 @@
 import math
 from typing import Self
 
-from ..client.errors import LeaseEnded
+from ..client.errors import LeaseExpired
 from ..kv.client import op
 from ..kv.commands.command import Text, value_of
 from ..kv.commands.scan import range_of
@@ -32,15 +32,15 @@ class Election(Lock[AnyClerk]):
 
     @for_both_clerks
     def proclaim(self, value: Text) -> Steps[None]:
-        """Tell everybody another value; LeaseEnded, if this candidate does not lead any more."""
+        """Tell everybody another value; LeaseExpired, if this candidate does not lead any more."""
         telling = op.put(self.key, value, keep_lease=True)
         if not (yield self.clerk.txn(when=[self.fence], then=[telling])).succeeded:
-            raise LeaseEnded(self.key, "another candidate may lead")
+            raise LeaseExpired(self.key, "another candidate may lead")
 
     @for_both_clerks
     def leader(self) -> Steps[bytes | None]:
         """What the leader proclaims; None if there is none."""
-        found = yield self.clerk.sort(self._line, by="created", limit=1)
+        found = yield self.clerk.sort(self._line, by="create_revision", limit=1)
         return found[0].value if found else None
 
     def observe(self) -> "Leaders[AnyClerk]":
@@ -60,9 +60,9 @@ class Leaders(Recipe[AnyClerk]):
     def __next__(self) -> Steps[bytes]:
         while True:
             revision, _ = yield self.clerk.changes()  # what comes after it wakes us
-            for leader in (yield self.clerk.sort(None, *self._line, by="created", limit=1)):
-                if self._told != (leader.created, leader.value):
-                    self._told = leader.created, leader.value
+            for leader in (yield self.clerk.sort(None, *self._line, by="create_revision", limit=1)):
+                if self._told != (leader.create_revision, leader.value):
+                    self._told = leader.create_revision, leader.value
                     return self._told[1]
             yield from self._wait_for_change(*self._line, revision)
 

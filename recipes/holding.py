@@ -18,7 +18,7 @@ class Holding(Recipe[AnyClerk]):
         return self.lease.is_lost
 
     def check(self) -> None:
-        """Raise LeaseEnded if it is lost."""
+        """Raise LeaseExpired if it is lost."""
         self.lease.check()
 
     @property

@@ -10,7 +10,7 @@ import time
 from functools import partial
 from typing import Self
 
-from ..client.errors import KvorumError, LeaseEnded
+from ..client.errors import KvorumError, LeaseExpired
 from ..kv.client import op
 from ..kv.commands.command import Text
 from .both_clerks import AnyClerk, AnyLease, Steps, for_both_clerks
@@ -42,9 +42,9 @@ class Lock(Holding[AnyClerk]):
 
     @for_both_clerks
     def release(self) -> Steps[None]:
-        """Let the next one have it; LeaseEnded, if this one had lost it."""
+        """Let the next one have it; LeaseExpired, if this one had lost it."""
         if not (yield self.lease.revoke()):
-            raise LeaseEnded(self.key, "the lock was lost before its release")
+            raise LeaseExpired(self.key, "the lock was lost before its release")
 
     @for_both_clerks
     def __enter__(self) -> Steps[Self]:
@@ -68,12 +68,18 @@ class Lock(Holding[AnyClerk]):
         while True:
             done = yield self.clerk.txn(
                 then=[
-                    op.put(key, self._value, lease=lease),  # LeaseEnded, if it has
-                    op.sort(self._line, by="created", created_max=place, reverse=True, limit=2),
+                    op.put(key, self._value, lease=lease),  # LeaseExpired, if it has
+                    op.sort(
+                        self._line,
+                        by="create_revision",
+                        max_create_revision=place,
+                        reverse=True,
+                        limit=2,
+                    ),
                 ]
             )
             revision, (ours, *before) = done.results
-            place = int(ours.created)
+            place = int(ours.create_revision)
             if not before:
                 self.key, self.lease = key, lease
                 return place

@@ -13,7 +13,7 @@ from functools import partial
 from itertools import pairwise
 from typing import Any, Self
 
-from ..client.errors import KvorumError, LeaseEnded
+from ..client.errors import KvorumError, LeaseExpired
 from ..kv.client import op
 from ..kv.commands.command import Request, Text
 from ..kv.commands.scan import range_of
@@ -55,7 +55,7 @@ class Queue(Recipe[AnyClerk]):
             if not free:
                 yield from self._wait_for_change(*range_of(self._prefix), revision, deadline)
                 continue
-            with suppress(LeaseEnded):  # this process was paused
+            with suppress(LeaseExpired):  # this process was paused
                 if job := (yield from self._with_lease(self._ttl, partial(self._take_one, free))):
                     return job
 
@@ -112,10 +112,10 @@ class Job(Holding[AnyClerk]):
 
     @for_both_clerks
     def done(self, *writes: Request[Any]) -> Steps[None]:
-        """It does not come back, and these writes are made, once; else nothing is: LeaseEnded."""
+        """It does not come back, and these writes are made, once; else nothing is: LeaseExpired."""
         ending = [op.delete(self._job), op.revoke(self.lease)]
         if not (yield self.clerk.txn(when=[self.fence], then=[*writes, *ending])).succeeded:
-            raise LeaseEnded(self._job, "the job may be another worker's now")
+            raise LeaseExpired(self._job, "the job may be another worker's now")
         self._is_over = True
 
     @for_both_clerks

@@ -5,7 +5,7 @@ from functools import partial
 from ..kv.client.outcomes import Failed, Ok, Outcome, Why
 from ..kv.client.watch import Watching
 from ..kv.commands.command import Request
-from ..kv.commands.watch import Event, News
+from ..kv.commands.watch import Event, WatchResponse
 from .invariants.watches import WatchReport, check_watch
 from .nodes.clerks import SimulatedClerk
 from .nodes.nodes import Nodes
@@ -57,7 +57,9 @@ class SimulatedWatcher:
         ticks = 1 if self._is_ending else self._turn_ticks
         self._timeline.after(units_until(random, ticks), self._turn)
 
-    def _on_outcome(self, watching: Watching, question: Request[News], outcome: Outcome) -> None:
+    def _on_outcome(
+        self, watching: Watching, question: Request[WatchResponse], outcome: Outcome
+    ) -> None:
         if watching is not self._watching or self.is_done:
             return
         if isinstance(outcome, Ok):

@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 import lmdb
 
-from ..messages.history import RecordDamaged
+from ..messages.history import CorruptRecord
 from ..messages.peer import Snapshot
 from .environment import RESERVE_BYTES, Disk, OutOfSpace
 from .mvcc.keyspaces import Keyspaces, Unflushed
@@ -78,7 +78,7 @@ class LmdbRows:
         above = cursor.key() if cursor.set_range(place) else b""
         below = cursor.key() if (cursor.prev() if above else cursor.last()) else b""
         if below >= place or (above and above < place):
-            raise RecordDamaged(f"a search for {place[1:]!r} ends elsewhere in the order")
+            raise CorruptRecord(f"a search for {place[1:]!r} ends elsewhere in the order")
         if above and (reverse or not below):
             cursor.set_range(above)
         return cursor.iterprev() if reverse else cursor.iternext()

@@ -3,7 +3,7 @@
 import zmq
 
 from ...kv.region.reads import LONG_BYTES, Unsent, bytes_of
-from ...messages.client import Values
+from ...messages.client import ReadResponse
 from .sockets import Socket
 
 
@@ -19,7 +19,7 @@ class LongReplies:
         """Whether any was not sent yet, as far as we know."""
         return bool(self._unfinished)
 
-    def send(self, socket: Socket, client: bytes, reply: Values, frame: bytes) -> None:
+    def send(self, socket: Socket, client: bytes, reply: ReadResponse, frame: bytes) -> None:
         """Send it, or lose it as actor.send does."""
         size = bytes_of(reply.values)
         try:

@@ -8,10 +8,15 @@ from ...kv.commands.command import key_of
 RANGED = {"get": "scan", "delete": "delete_range"}
 """The operation that each verb becomes when it gets a range."""
 
-SPELLINGS = {"create": "created", "modify": "modified", "l": "linearizable", "s": "stale"}
+SPELLINGS = {
+    "create": "create_revision",
+    "modify": "mod_revision",
+    "l": "linearizable",
+    "s": "stale",
+}
 """Our words for etcdctl's choices."""
 
-FILTERS = ("created_min", "created_max", "modified_min", "modified_max")
+FILTERS = ("min_create_revision", "max_create_revision", "min_mod_revision", "max_mod_revision")
 
 OF_SCANS = ("keys_only", "count_only", *FILTERS)
 """With any of these options, `get KEY` reads the range that has only this key."""

@@ -12,7 +12,7 @@ from ...client.arguments import LEVELS
 from ...client.clerk import Clerk
 from ...client.verbs import VERBS, WriteVerb
 from ...kv.client.dialogues import Pages, count
-from ...kv.client.op import dated, previous, txn
+from ...kv.client.op import previous, txn, with_revision
 from ...kv.commands.command import Request
 from ...kv.commands.get import Item
 from ...kv.commands.scan import COUNTED_KEYS, PAGE_KEYS, SORTS, Page, page, sort
@@ -90,10 +90,10 @@ HINTS = {
     "progress": "print the revision after so many seconds without a change; SIGUSR1 asks at once",
     "puts": "only what is deleted",
     "deletes": "only what is set",
-    "created_min": "only keys that were created at that revision or later",
-    "created_max": "or earlier",
-    "modified_min": "only keys that were last changed at that revision or later",
-    "modified_max": "or earlier",
+    "min_create_revision": "only keys that were created at that revision or later",
+    "max_create_revision": "or earlier",
+    "min_mod_revision": "only keys that were last changed at that revision or later",
+    "max_mod_revision": "or earlier",
 }
 """What an argument means, wherever it occurs."""
 
@@ -207,7 +207,7 @@ def perform(clerk: Clerk, arguments: argparse.Namespace) -> int:
         say(encode_json(found) if arguments.json else str(number))
         return DONE
     request = request_of(arguments)
-    revision, result = clerk.call(dated(request))
+    revision, result = clerk.call(with_revision(request))
     return show(answer_of(arguments, request, result, revision), arguments)
 
 
@@ -392,7 +392,7 @@ def _line(item: Item, arguments: argparse.Namespace) -> bytes:
 
 
 def _facts(item: Item, *, keys_only: bool) -> dict[str, Any]:
-    key, value, version, created, modified, lease = item
+    key, value, version, create_revision, mod_revision, lease = item
     found = as_json("key", key) | ({} if keys_only else as_json("value", value))
-    found |= {"version": version, "created": created, "modified": modified}
+    found |= {"version": version, "create_revision": create_revision, "mod_revision": mod_revision}
     return found | ({"lease": lease} if lease else {})

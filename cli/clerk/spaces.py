@@ -21,10 +21,10 @@ def list_spaces(clerk: Clerk, arguments: argparse.Namespace) -> int:
     found = clerk.spaces(**given_to(spaces, arguments))
     if sys.stdout.isatty() and not arguments.json:
         rows = [
-            (name, created, "all" if history == INTEGER_MAX else history, value_bytes_max)
-            for name, created, history, value_bytes_max in found
+            (name, create_revision, "all" if history == INTEGER_MAX else history, value_bytes_max)
+            for name, create_revision, history, value_bytes_max in found
         ]
-        say_table([("space", "created", "history", "value_bytes_max"), *rows])
+        say_table([("space", "create_revision", "history", "value_bytes_max"), *rows])
         return DONE
     for space in found:
         facts = {"space": space.name} | space._asdict()

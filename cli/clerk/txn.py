@@ -37,8 +37,8 @@ T = TypeVar("T")
 FIELDS = {
     **dict.fromkeys(("value", "val"), VALUE),
     **dict.fromkeys(("version", "ver"), VERSION),
-    **dict.fromkeys(("create", "created", "c"), CREATED),
-    **dict.fromkeys(("mod", "modified", "m"), MODIFIED),
+    **dict.fromkeys(("create", "create_revision", "c"), CREATED),
+    **dict.fromkeys(("mod", "mod_revision", "m"), MODIFIED),
     "lease": LEASE,
 }
 """What is compared, by etcdctl's names and ours."""

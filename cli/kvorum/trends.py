@@ -23,7 +23,7 @@ BARS = "▁▂▃▄▅▆▇█"
 MEASURES = ("writes/s", "lag", "memory", "disk")
 """Lag is the number of entries that the leader has and the node does not."""
 
-Values = Mapping[str, float]
+ReadResponse = Mapping[str, float]
 """What is known of a node, by measure."""
 
 
@@ -31,10 +31,10 @@ class Trends:
     """The last values of each node; one that does not answer leaves a gap."""
 
     def __init__(self) -> None:
-        self._points: dict[str, deque[Values]] = defaultdict(lambda: deque(maxlen=POINTS_MAX))
+        self._points: dict[str, deque[ReadResponse]] = defaultdict(lambda: deque(maxlen=POINTS_MAX))
         self._due_at = float("-inf")
 
-    def add(self, nodes: Mapping[str, Values], now: float) -> None:
+    def add(self, nodes: Mapping[str, ReadResponse], now: float) -> None:
         """Keep the values if the last ones are old enough; call it as often as you like."""
         if now < self._due_at:
             return
@@ -70,7 +70,7 @@ class Trends:
         return grid
 
 
-def values_of(answers: Mapping[int, Answer]) -> Mapping[int, Values]:
+def values_of(answers: Mapping[int, Answer]) -> Mapping[int, ReadResponse]:
     """The present values of all nodes, by id; the leader knows the lag of those that are silent."""
     found: dict[int, dict[str, float]] = defaultdict(dict)
     for node, (status, _, writes_per_s, _, counters) in answers.items():
@@ -107,7 +107,7 @@ def short(value: float, measure: str) -> str:
     return f"{value:.3g} TB"
 
 
-def _cell(points: list[Values], measure: str, top: float) -> Text:
+def _cell(points: list[ReadResponse], measure: str, top: float) -> Text:
     latest = points[-1].get(measure) if points else None
     number = "" if latest is None else short(latest, measure)
     bars = sparkline([point.get(measure) for point in points], top)

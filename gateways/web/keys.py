@@ -10,7 +10,7 @@ from typing import Any
 
 from ...client.arguments import Target
 from ...client.async_clerk import AsyncClerk
-from ...client.errors import Compacted, KvorumError, NotAllowed
+from ...client.errors import Compacted, KvorumError, PermissionDenied
 from ...kv.commands.get import Item
 from ...kv.commands.scan import COUNTED_KEYS, count_page, range_of
 from .live import event_of
@@ -69,8 +69,8 @@ class KeyBrowser:
             return None
         shown = item.value if query.get("whole") else item.value[:VALUE_BYTES]
         revisions = await self._revisions(key)
-        if item.modified not in [changed for changed, *_ in revisions]:
-            revisions.insert(0, (item.modified, len(item.value)))
+        if item.mod_revision not in [changed for changed, *_ in revisions]:
+            revisions.insert(0, (item.mod_revision, len(item.value)))
         return _facts(item) | {"value": _text(shown), "revisions": sorted(revisions)}
 
     async def changes(self, query: Query) -> AsyncGenerator[bytes, None]:
@@ -94,11 +94,11 @@ class KeyBrowser:
         return {"items": items}
 
     async def check_open(self, *, needs_answer: bool) -> None:
-        """NotAllowed unless this cluster serves everybody: the page has no user."""
+        """PermissionDenied unless this cluster serves everybody: the page has no user."""
         try:
             await self._clerk.changes(level=LEVEL)
         except KvorumError as error:
-            if needs_answer or isinstance(error, NotAllowed):
+            if needs_answer or isinstance(error, PermissionDenied):
                 raise
 
     def close(self) -> None:
@@ -150,8 +150,8 @@ def _facts(item: Item) -> dict[str, Any]:
     return {
         "key": _text(item.key),
         "version": item.version,
-        "created": item.created,
-        "modified": item.modified,
+        "created": item.create_revision,
+        "modified": item.mod_revision,
         "lease": str(item.lease) if item.lease else 0,
         "size": len(item.value),
     }

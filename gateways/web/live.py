@@ -19,15 +19,15 @@ from ...client.questions import Question, Questions
 from ...cluster.control import SupervisorConnection
 from ...config import NodeAddress
 from ...messages.client import (
-    AskCounters,
-    AskLive,
-    AskMembers,
-    AskStatus,
     ClientReply,
     Counters,
-    Live,
+    CountersRequest,
     MemberList,
+    MembersRequest,
+    RaftView,
+    RaftViewRequest,
     Status,
+    StatusRequest,
 )
 from .picture.cluster import ClusterPicture
 from .settings import PageSettings
@@ -117,7 +117,7 @@ class LiveCluster:
         """Take the answers, send a frame, and ask again: all at once, to wake up seldom."""
         answers, self._answers = self._answers, []
         for name, answer, asked_at, now in answers:
-            if isinstance(answer, Live):
+            if isinstance(answer, RaftView):
                 self.picture.on_live(name, answer, asked_at, now)
             else:  # it does not take part yet, and says so
                 self.picture.news[name].heard_at = now
@@ -138,10 +138,14 @@ class LiveCluster:
 
         self._asked[name] = now
         after, every = self.picture.news[name].traced, self.picture.every
-        self._questions.post(name, partial(AskLive, after=after, every=every), on_answer)
+        self._questions.post(name, partial(RaftViewRequest, after=after, every=every), on_answer)
 
     async def _ask_counters(self, name: str) -> None:
-        questions: tuple[Callable[[int], Question], ...] = (AskStatus, AskCounters, AskMembers)
+        questions: tuple[Callable[[int], Question], ...] = (
+            StatusRequest,
+            CountersRequest,
+            MembersRequest,
+        )
         for question in questions:
             answer = await self._questions.ask(name, question, UNANSWERED_S)
             if isinstance(answer, Status):

@@ -6,7 +6,7 @@ Prometheus, Kubernetes and load balancers know no token, and call the port by an
 from ...actors.net.curve import Encryption
 from ...client.questions import Questions
 from ...config import NodeAddress
-from ...messages.client import AskCounters, AskStatus, Counters, Status
+from ...messages.client import Counters, CountersRequest, Status, StatusRequest
 from ..http import HttpRequest, HttpResponse
 from ..metrics import exposition
 from ..readiness import why_not_healthy, why_not_ready
@@ -29,13 +29,13 @@ class Monitoring:
         """None if the request is about something else."""
         if request.path not in {"/metrics", "/health", "/ready"}:
             return None
-        found = await self._questions.ask(self._name, AskStatus, ANSWER_S)
+        found = await self._questions.ask(self._name, StatusRequest, ANSWER_S)
         status = found if isinstance(found, Status) else None
         if request.path == "/health":
             return _verdict(why_not_healthy(status))
         if request.path == "/ready" or status is None:
             return _verdict(why_not_ready(status))
-        counters = await self._questions.ask(self._name, AskCounters, ANSWER_S)
+        counters = await self._questions.ask(self._name, CountersRequest, ANSWER_S)
         counts = dict(counters.counted) if isinstance(counters, Counters) else {}
         return HttpResponse(200, *exposition(status, counts, request.headers.get("accept", "")))
 

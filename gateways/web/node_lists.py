@@ -6,7 +6,7 @@ from typing import Any
 
 from ...actors.net.curve import Encryption
 from ...client.questions import MakeQuestion, Questions
-from ...messages.client import AskClients, AskSamples, ClientList, ClientReply, Samples
+from ...messages.client import ClientList, ClientReply, ClientsRequest, Samples, SamplesRequest
 from .live import now_us
 from .picture.cluster import LEADER, ClusterPicture
 from .picture.history import history
@@ -23,7 +23,7 @@ class NodeLists:
 
     async def history(self) -> dict[str, Any]:
         """The figures of the last ten minutes."""
-        answers = await self._ask(AskSamples)
+        answers = await self._ask(SamplesRequest)
         samples = {name: told.rows for name, told in answers.items() if isinstance(told, Samples)}
         return {"rows": history(samples, self._picture.names, self._picture.time(now_us()))}
 
@@ -54,7 +54,7 @@ class NodeLists:
         return {"items": sorted(items, key=lambda item: -int(item["clients"]))}
 
     async def _clients(self) -> dict[str, ClientList]:
-        answers = await self._ask(AskClients)
+        answers = await self._ask(ClientsRequest)
         return {name: told for name, told in answers.items() if isinstance(told, ClientList)}
 
     async def _ask(self, question: MakeQuestion) -> dict[str, ClientReply | None]:

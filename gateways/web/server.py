@@ -10,7 +10,7 @@ from typing import Any
 
 from ...actors.net.keys import read_key
 from ...client.arguments import operator_of
-from ...client.errors import KvorumError, NotAllowed
+from ...client.errors import KvorumError, PermissionDenied
 from ..http import HttpRequest, HttpResponse, serve_until
 from .controls import HARMLESS, press
 from .guard import SECURITY_HEADERS, fault_of, has_token, hosts_of, token_of
@@ -108,7 +108,7 @@ class PageServer:
             return refusal(403, "the token is missing or wrong: load the page again")
         try:
             return await self._route(request)
-        except NotAllowed:
+        except PermissionDenied:
             return refusal(403, ONLY_USERS)
         except KvorumError as error:
             return refusal(503, str(error))

@@ -164,4 +164,4 @@ def _is_as_read(place: Place, item: Item | None) -> Compare:
     space, key = place
     if item is None:
         return Compare(VERSION, 0, key, key + b"\0", 0, space)
-    return Compare(MODIFIED, 0, key, key + b"\0", item.modified, space)
+    return Compare(MODIFIED, 0, key, key + b"\0", item.mod_revision, space)

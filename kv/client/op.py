@@ -9,7 +9,7 @@ from functools import partial
 from operator import eq, gt, lt, ne
 from typing import Any
 
-from ..commands.command import Request, Text, dated, key_of, value_of
+from ..commands.command import Request, Text, key_of, value_of, with_revision
 from ..commands.compact import compact
 from ..commands.delete import delete, delete_range
 from ..commands.get import Item, get, lookup
@@ -41,9 +41,8 @@ __all__ = [
     "compact",
     "compare_and_set",
     "create",
+    "create_revision",
     "create_space",
-    "created",
-    "dated",
     "delete",
     "delete_range",
     "drop_space",
@@ -58,7 +57,7 @@ __all__ = [
     "leases",
     "lookup",
     "missing",
-    "modified",
+    "mod_revision",
     "page",
     "previous",
     "put",
@@ -73,6 +72,7 @@ __all__ = [
     "unchanged",
     "value",
     "version",
+    "with_revision",
 ]
 
 
@@ -130,10 +130,10 @@ value = partial(Compared, VALUE)
 version = partial(Compared, VERSION)
 """How many revisions have changed the key since it was created; 0 if it is missing."""
 
-created = partial(Compared, CREATED)
+create_revision = partial(Compared, CREATED)
 """The revision that created the key; 0 if it is missing."""
 
-modified = partial(Compared, MODIFIED)
+mod_revision = partial(Compared, MODIFIED)
 """The revision of the key's last change; 0 if it is missing."""
 
 lease = partial(Compared, LEASE)

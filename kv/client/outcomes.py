@@ -3,7 +3,7 @@
 from enum import Enum
 from typing import Any, NamedTuple
 
-from ...messages.client import Reason
+from ...messages.client import ErrorCode
 
 
 class Why(Enum):
@@ -19,37 +19,37 @@ class Why(Enum):
     HUNG_UP = "the servers hang up: they do not run yet, or this clerk's public_key is not theirs"
     SESSION_EXPIRED = "the session was idle for too long and is forgotten"
     BAD_VERSION = "the servers speak another version of the protocol"
-    NOT_YET = "some nodes run an older version, which does not know this operation"
+    UNSUPPORTED = "some nodes run an older version, which does not know this operation"
     COMPACTED = "that revision is forgotten"
-    FUTURE = "there is no such revision yet"
+    FUTURE_REVISION = "there is no such revision yet"
     NOT_A_NUMBER = "the value is no whole number of 64 bits, or would not be one any more"
     TOO_MANY_KEYS = "the operation concerns too many keys"
-    NO_SPACE = "there is no such space"
+    SPACE_NOT_FOUND = "there is no such space"
     TOO_MANY_SPACES = "there are too many spaces"
-    NO_LEASE = "the lease has ended"
+    LEASE_NOT_FOUND = "the lease has ended"
     TOO_MANY_LEASES = "there are too many leases"
-    NO_VALUE = "the key has no value that could be kept"
-    NOT_LOGGED_IN = "this cluster serves only users that it knows, and no user is given"
-    WRONG_LOGIN = "there is no such user, or this is not its password"
-    NOT_ALLOWED = "no role of this user allows it"
+    KEY_NOT_FOUND = "the key has no value that could be kept"
+    UNAUTHENTICATED = "this cluster serves only users that it knows, and no user is given"
+    INVALID_CREDENTIALS = "there is no such user, or this is not its password"
+    PERMISSION_DENIED = "no role of this user allows it"
     QUEUE_FULL = "too many calls of this clerk wait already"
     NO_DESCRIPTOR = "this process may open no more file descriptors (ulimit -n)"
     CLOSED = "the clerk was closed"
 
 
 REJECTED = {
-    Reason.NOT_YET: Why.NOT_YET,
-    Reason.TOO_LARGE: Why.TOO_LARGE,
-    Reason.COMPACTED: Why.COMPACTED,
-    Reason.FUTURE: Why.FUTURE,
-    Reason.NOT_A_NUMBER: Why.NOT_A_NUMBER,
-    Reason.TOO_MANY_KEYS: Why.TOO_MANY_KEYS,
-    Reason.NO_SPACE: Why.NO_SPACE,
-    Reason.TOO_MANY_SPACES: Why.TOO_MANY_SPACES,
-    Reason.NO_LEASE: Why.NO_LEASE,
-    Reason.TOO_MANY_LEASES: Why.TOO_MANY_LEASES,
-    Reason.NO_VALUE: Why.NO_VALUE,
-    Reason.NOT_ALLOWED: Why.NOT_ALLOWED,
+    ErrorCode.UNSUPPORTED: Why.UNSUPPORTED,
+    ErrorCode.TOO_LARGE: Why.TOO_LARGE,
+    ErrorCode.COMPACTED: Why.COMPACTED,
+    ErrorCode.FUTURE_REVISION: Why.FUTURE_REVISION,
+    ErrorCode.NOT_A_NUMBER: Why.NOT_A_NUMBER,
+    ErrorCode.TOO_MANY_KEYS: Why.TOO_MANY_KEYS,
+    ErrorCode.SPACE_NOT_FOUND: Why.SPACE_NOT_FOUND,
+    ErrorCode.TOO_MANY_SPACES: Why.TOO_MANY_SPACES,
+    ErrorCode.LEASE_NOT_FOUND: Why.LEASE_NOT_FOUND,
+    ErrorCode.TOO_MANY_LEASES: Why.TOO_MANY_LEASES,
+    ErrorCode.KEY_NOT_FOUND: Why.KEY_NOT_FOUND,
+    ErrorCode.PERMISSION_DENIED: Why.PERMISSION_DENIED,
 }
 """What the state does not allow, or a server does not know; other reasons are of later versions."""
 

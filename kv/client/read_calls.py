@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from itertools import islice
 from typing import Any
 
-from ...messages.client import STALE, WAIT, Operation, Reads, Reason, Values
+from ...messages.client import STALE, WAIT, ErrorCode, Operation, ReadRequest, ReadResponse
 from ...messages.client_codec import OPERATIONS_MAX
 from ..commands.command import HEAVY
 from .outcomes import NEVER, Failed, Ok, Outcome, Settled, Token, Why, rejected
@@ -33,7 +33,7 @@ class Asked:
     lost_at: float = NEVER  # without an answer by then, it is asked again
     pieces: dict[int, Any] | None = None  # by place, of an answer that comes in several
 
-    def join(self, message: Values) -> Sequence[Any]:
+    def join(self, message: ReadResponse) -> Sequence[Any]:
         """The values of all calls, nothing if this piece does not complete them."""
         pieces = self.pieces = self.pieces or {}
         room = len(self.calls) - message.first
@@ -76,7 +76,7 @@ class ReadCalls:
         levels = {level for level, calls in self._waiting.items() if calls}
         return levels | {asked.level for asked in self._asked.values()} == {STALE}
 
-    def requests(self, first_id: int, calls_max: int, lost_at: float = NEVER) -> list[Reads]:
+    def requests(self, first_id: int, calls_max: int, lost_at: float = NEVER) -> list[ReadRequest]:
         """What may be asked now, so many reads on their way; an id is never used again (R1)."""
         found = self._ask_for_news(first_id, lost_at)
         for level, waiting in self._waiting.items():
@@ -87,29 +87,29 @@ class ReadCalls:
                 self._asked[request_id] = Asked(level, calls)
                 self.on_way += len(calls)
                 operations = tuple([call.operation for call in calls])
-                found.append(Reads(request_id, level, operations))
+                found.append(ReadRequest(request_id, level, operations))
         return found
 
-    def _ask_for_news(self, first_id: int, lost_at: float) -> list[Reads]:
+    def _ask_for_news(self, first_id: int, lost_at: float) -> list[ReadRequest]:
         """Watches of the same range that have heard as much share a request, also later ones."""
-        found: list[Reads] = []
+        found: list[ReadRequest] = []
         for call in self._waiting.pop(WAIT, ()):
             operation = call.operation
             if operation not in self._shared:
                 request_id = self._shared[operation] = first_id + len(found)
                 self._asked[request_id] = Asked(WAIT, [], lost_at)
                 self.lost_at = min(self.lost_at, lost_at)
-                found.append(Reads(request_id, WAIT, (operation,)))
+                found.append(ReadRequest(request_id, WAIT, (operation,)))
             self._asked[self._shared[operation]].calls.append(call)
             self.on_way += 1
         return found
 
-    def is_older(self, message: Values, revision: int) -> bool:
+    def is_older(self, message: ReadResponse, revision: int) -> bool:
         """Whether it answers a request that allows no older state with an older one (R5)."""
         asked = self._asked.get(message.request_id)
         return asked is not None and asked.level != STALE and message.revision < revision
 
-    def on_values(self, message: Values) -> list[Settled]:
+    def on_values(self, message: ReadResponse) -> list[Settled]:
         """Some or all of the answers to one request."""
         asked = self._asked.get(message.request_id)
         if asked is None:
@@ -204,4 +204,4 @@ def _together(calls: list[ReadCall]) -> list[ReadCall]:
 def _outcome(value: tuple[Any, ...], revision: int) -> Outcome:
     """Of an answer that is an array: it opens with a reason."""
     reason, *rest = value
-    return Ok(tuple(rest), revision) if reason == Reason.NONE else rejected(reason, rest[0])
+    return Ok(tuple(rest), revision) if reason == ErrorCode.NONE else rejected(reason, rest[0])

@@ -12,26 +12,26 @@ from ...messages.client import (
     STALE,
     VERSION,
     WAIT,
-    AskMembers,
     ClientReply,
     ClientRequest,
     Counters,
+    ErrorCode,
+    ErrorResponse,
     Hello,
-    LoggedIn,
+    LoginResponse,
     MemberList,
+    MembersRequest,
     Operation,
-    Reads,
-    Reason,
-    Refused,
+    ReadRequest,
+    ReadResponse,
     SessionOpened,
     Status,
-    Values,
     Welcome,
-    Wrote,
+    WriteResponse,
 )
 from ...messages.codec import CodecError
 from ..commands import OPERATIONS
-from ..commands.command import READ, Inspector, SizeLimits
+from ..commands.command import READ, SizeLimits, Validator
 from .flow_control import FlowControl
 from .outcomes import Failed, Settled, Token, Why
 from .read_calls import ReadCall, ReadCalls
@@ -59,10 +59,13 @@ MEMBERS_S = 5.0
 """How often a busy clerk asks for the members: all nodes that it knows may be replaced.
 A clerk that knows only one node asks with its first call."""
 
-ELSEWHERE = {Reason.NOT_LEADER, Reason.UNSEATED, Reason.STOPPING}
+ELSEWHERE = {ErrorCode.NOT_LEADER, ErrorCode.LEADERSHIP_LOST, ErrorCode.STOPPING}
 """Refusals that mean: ask another server. After any other, the same one is asked again later."""
 
-FINAL = {Reason.BAD_VERSION: Why.BAD_VERSION, Reason.WRONG_LOGIN: Why.WRONG_LOGIN}
+FINAL = {
+    ErrorCode.BAD_VERSION: Why.BAD_VERSION,
+    ErrorCode.INVALID_CREDENTIALS: Why.INVALID_CREDENTIALS,
+}
 """Refusals that end all calls."""
 
 Request = tuple[str, ClientRequest]
@@ -85,8 +88,8 @@ class Router:
         self.watch_lost_s = WATCH_LOST_S
         self._choice = ServerChoice(endpoints, random, now)
         self._login = LoginSteps(credentials)
-        self._writes = Inspector(OPERATIONS, self.limits)
-        self._queries = Inspector(OPERATIONS, self.limits, READ)
+        self._writes = Validator(OPERATIONS, self.limits)
+        self._queries = Validator(OPERATIONS, self.limits, READ)
         self._settled: list[Settled] = []
         self._writing = Writing(BOUNDS, random, now, self._settled)
         self._queue = self._writing.queue
@@ -238,13 +241,13 @@ class Router:
             found += self._read_requests()
         if self._now >= self._members_at:
             self._members_at = self._now + MEMBERS_S
-            found.append(AskMembers(self._next_id()))
+            found.append(MembersRequest(self._next_id()))
         for request in found:
             requests.append((choice.endpoint, request))
         return requests
 
-    def _read_requests(self) -> list[Reads]:
-        found: list[Reads] = []
+    def _read_requests(self) -> list[ReadRequest]:
+        found: list[ReadRequest] = []
         window, lost_at = self._read_flow_control.window, self._now + self.watch_lost_s
         for waiting, calls_max in ((self._reads, window), (self._watches, CALLS_MAX)):
             if waiting.live:
@@ -277,8 +280,8 @@ class Router:
         limits = SizeLimits(reply.key_bytes_max, reply.value_bytes_max)
         if limits != self.limits:
             self.limits = limits
-            self._writes = Inspector(OPERATIONS, limits)
-            self._queries = Inspector(OPERATIONS, limits, READ)
+            self._writes = Validator(OPERATIONS, limits)
+            self._queries = Validator(OPERATIONS, limits, READ)
         choice = self._choice
         in_use = endpoint == choice.endpoint and reply.request_id >= self._first_id
         if reply.leader in ("", choice.endpoint):
@@ -289,7 +292,7 @@ class Router:
         elif in_use:
             self._has_stayed = True
 
-    def on_logged_in(self, endpoint: str, reply: LoggedIn) -> None:
+    def on_logged_in(self, endpoint: str, reply: LoginResponse) -> None:
         """Send the requests that waited, or the login itself if this answer brought the salt."""
         if endpoint == self._choice.endpoint and not self._login.on_logged_in(reply.salt):
             self._log_in(endpoint)
@@ -299,14 +302,14 @@ class Router:
         if self._writing.on_opened(reply, self._now):
             self._on_answer(endpoint, self._writing.flow_control)
 
-    def on_wrote(self, endpoint: str, reply: Wrote) -> None:
+    def on_wrote(self, endpoint: str, reply: WriteResponse) -> None:
         """Everything of our session up to a number is done."""
         if self._writing.on_wrote(reply, self._now):
             self._on_answer(endpoint, self._writing.flow_control)
             if reply.revision > self.revision:
                 self.revision = reply.revision
 
-    def on_values(self, endpoint: str, reply: Values) -> None:
+    def on_values(self, endpoint: str, reply: ReadResponse) -> None:
         """Answers to reads; an older state than one we have seen is no answer (R5)."""
         if settled := self._watches.on_values(reply):
             self._settled += settled
@@ -335,7 +338,7 @@ class Router:
     def on_status(self, _: str, __: Status | Counters) -> None:
         """A Router asks for none."""
 
-    def on_refused(self, endpoint: str, reply: Refused) -> None:
+    def on_refused(self, endpoint: str, reply: ErrorResponse) -> None:
         """The server in use cannot or will not; the reason decides what to do.
 
         A refusal of a request that is on its way again already must not be acted on: each would
@@ -345,7 +348,7 @@ class Router:
         if self._concerns_all(reply, in_use=in_use):
             return
         is_write = self._writing.concerns(reply)
-        if is_write and not reply.session and reply.reason == Reason.SESSION_EXPIRED:
+        if is_write and not reply.session and reply.reason == ErrorCode.SESSION_EXPIRED:
             self._choice.is_greeted = False  # the next Welcome tells anew until when it may open
         if is_write:
             is_news = self._writing.on_refused(endpoint, reply, in_use=in_use)
@@ -354,25 +357,25 @@ class Router:
         is_idle = is_write and not self.has_work  # then only an acknowledgement was refused
         if not in_use or not (is_news or is_idle):
             return
-        if reply.reason == Reason.NOT_LOGGED_IN:
+        if reply.reason == ErrorCode.UNAUTHENTICATED:
             self._log_in(endpoint)
         elif reply.reason in ELSEWHERE:
             self._move(lambda now: self._choice.follow(reply.leader, now))
         elif is_write:
             self._writing.back_off(reply, self._now)
-        elif reply.reason == Reason.TOO_LARGE:
+        elif reply.reason == ErrorCode.TOO_LARGE:
             self._read_flow_control.ask_for_less()
         else:
             self._read_flow_control.back_off(self._now, Why.OVERLOADED)
 
-    def _concerns_all(self, reply: Refused, *, in_use: bool) -> bool:
+    def _concerns_all(self, reply: ErrorResponse, *, in_use: bool) -> bool:
         """Act on a refusal that is not about single calls; returns whether it was one."""
         if reply.reason in FINAL:
             if in_use:  # no server of this cluster will say anything else
                 self._login.on_refused()
                 self._give_up_all(FINAL[reply.reason])
             return True
-        if self._login.is_pending and reply.reason == Reason.OVERLOADED:
+        if self._login.is_pending and reply.reason == ErrorCode.OVERLOADED:
             self._move(self._choice.look_elsewhere)  # somebody guesses passwords of this user
             return True
         return False
@@ -382,7 +385,7 @@ class Router:
         if self._login.begin():
             self._move(lambda now: self._choice.follow(endpoint, now))
         else:
-            self._give_up_all(Why.NOT_LOGGED_IN)
+            self._give_up_all(Why.UNAUTHENTICATED)
 
     def _on_answer(self, endpoint: str, flow_control: FlowControl) -> None:
         self._choice.on_answer(self._now)
@@ -407,7 +410,7 @@ class Router:
         self._settled += self._reads.give_up_all(why) + self._watches.give_up_all(why)
 
 
-def _refused(inspector: Inspector, operation: Operation) -> Failed | None:
+def _refused(inspector: Validator, operation: Operation) -> Failed | None:
     """How a call ends that no server would take."""
     try:
         is_too_large = inspector.first_too_large((operation,)) is not None
@@ -418,12 +421,12 @@ def _refused(inspector: Inspector, operation: Operation) -> Failed | None:
 
 HANDLERS: dict[type, Callable[[Router, str, Any], None]] = {
     Welcome: Router.on_welcome,
-    LoggedIn: Router.on_logged_in,
+    LoginResponse: Router.on_logged_in,
     SessionOpened: Router.on_session_opened,
-    Wrote: Router.on_wrote,
-    Values: Router.on_values,
+    WriteResponse: Router.on_wrote,
+    ReadResponse: Router.on_values,
     Status: Router.on_status,
     Counters: Router.on_status,
     MemberList: Router.on_members,
-    Refused: Router.on_refused,
+    ErrorResponse: Router.on_refused,
 }

@@ -11,7 +11,7 @@ from functools import partial
 
 from ..commands.command import Request, Text, value_of
 from ..commands.scan import range_of
-from ..commands.watch import NOW, Event, News, changes
+from ..commands.watch import NOW, Event, WatchResponse, changes
 
 
 class Watching:
@@ -48,8 +48,8 @@ class Watching:
         )
         self.after = NOW if after is None else after  # all is heard up to this revision
         self._progress_s = progress or math.inf
-        self._waiting: Request[News] | None = None
-        self._for_mark: Request[News] | None = None
+        self._waiting: Request[WatchResponse] | None = None
+        self._for_mark: Request[WatchResponse] | None = None
         self._is_mark_wanted = False
         self._mark_revision = 0  # the next mark names at least this one; 0: not known
         self._is_forgotten = False  # only the waiting read can still tell what was changed
@@ -74,13 +74,13 @@ class Watching:
             return self.events[0].revision
         return self.after if self.is_begun else 0
 
-    def next(self) -> Request[News]:
+    def next(self) -> Request[WatchResponse]:
         """What asks for the next events; the first one of a watch from now on only for the time."""
         if self.after == NOW:
             return self._changes(NOW)
         return self._changes(self.after, level="wait", timeout=math.inf)
 
-    def take(self, news: News) -> list[Event]:
+    def take(self, news: WatchResponse) -> list[Event]:
         """The events of an answer that no other answer had."""
         after, events = self.after, news.events
         if news.revision > after or after == NOW:
@@ -93,7 +93,7 @@ class Watching:
         """A mark shall follow all changes that are done by now."""
         self._is_mark_wanted = True
 
-    def questions(self, now: float) -> list[Request[News]]:
+    def questions(self, now: float) -> list[Request[WatchResponse]]:
         """What to ask, now that the program has taken all events and waits for more."""
         found = []
         if self._waiting is None:
@@ -106,7 +106,7 @@ class Watching:
                 found.append(self._for_mark)
         return found
 
-    def on_answer(self, question: Request[News], news: News) -> None:
+    def on_answer(self, question: Request[WatchResponse], news: WatchResponse) -> None:
         """Add the answer's events to `events`, and a progress mark if one is complete."""
         if question is self._waiting:
             self._waiting, self._is_forgotten = None, False
@@ -123,7 +123,7 @@ class Watching:
             self._mark_revision = 0
             self.events.append(Event(b"", None, self.after, 0, None))
 
-    def on_compacted(self, question: Request[News], oldest: int) -> bool:
+    def on_compacted(self, question: Request[WatchResponse], oldest: int) -> bool:
         """The revision of a question is forgotten; False if that ends the watch."""
         if question is self._waiting:
             self._waiting = None
@@ -131,7 +131,7 @@ class Watching:
         self._for_mark, self._is_forgotten = None, oldest > self.after
         return True
 
-    def _question_for_mark(self, now: float) -> Request[News] | None:
+    def _question_for_mark(self, now: float) -> Request[WatchResponse] | None:
         if self._mark_revision:
             return self._changes(self.after, timeout=math.inf)
         if self._is_mark_wanted or now >= self.mark_at:

@@ -11,10 +11,10 @@ from dataclasses import dataclass
 from itertools import islice
 from typing import NamedTuple
 
-from ...messages.client import Executed, Operation, Reason, Result, Writes
+from ...messages.client import BatchResult, ErrorCode, Operation, Result, WriteRequest
 from ...messages.client_codec import OPERATIONS_MAX
 from ..commands import encode
-from ..commands.command import HEAVY, LONG, LONG_MAX, Nothing, weight
+from ..commands.command import HEAVY, LONG, LONG_MAX, Noop, weight
 from .outcomes import NEVER, Failed, Ok, Outcome, Settled, Token, Unknown, Why, rejected
 
 FRAME_BYTES_MAX = 256 * 1024
@@ -23,7 +23,7 @@ FRAME_BYTES_MAX = 256 * 1024
 SENT_MAX = 1_024
 """Transmissions remembered; of a forgotten one no refusal is believed any more."""
 
-NOTHING = encode(Nothing())
+NOTHING = encode(Noop())
 
 
 class Bounds(NamedTuple):
@@ -87,12 +87,12 @@ class WriteQueue:
         """Whether servers keep results that have arrived here, and no write will tell them."""
         return self._has_kept and not self.live
 
-    def acknowledgement(self) -> Writes:
+    def acknowledgement(self) -> WriteRequest:
         """Tell them, without asking for anything; the answer holds no results.
 
         It has the number of the last write: a refusal must not be taken for one of the next (C1).
         """
-        return Writes(self.session, self._first - 1, self._first, ())
+        return WriteRequest(self.session, self._first - 1, self._first, ())
 
     def submit(self, token: Token, operation: Operation, deadline: float) -> bool:
         """Take a write; False at a bound."""
@@ -107,9 +107,9 @@ class WriteQueue:
             self.due = deadline
         return True
 
-    def frames(self, endpoint: str, calls_max: int) -> list[Writes]:
+    def frames(self, endpoint: str, calls_max: int) -> list[WriteRequest]:
         """What may be sent to that server now, within the window and so many calls on their way."""
-        frames: list[Writes] = []
+        frames: list[WriteRequest] = []
         while self.live and self.on_way < len(self._calls):
             calls = self._next_calls(calls_max)
             if not calls:
@@ -120,7 +120,7 @@ class WriteQueue:
                 self._used = self.on_way
             self._remember(Sent(endpoint, first, self._first + self.on_way - 1, calls))
             operations = tuple([call.operation for call in calls])
-            frames.append(Writes(self.session, first, self._first, operations))
+            frames.append(WriteRequest(self.session, first, self._first, operations))
         return frames
 
     def send_all_again(self) -> None:
@@ -140,7 +140,7 @@ class WriteQueue:
         self.on_way = max(0, min(self.on_way, number - self._first))
         self.sent_bytes = sum(call.size for call in islice(self._calls, self.on_way))
 
-    def on_wrote(self, through: int, executed: Sequence[Executed]) -> list[Settled]:
+    def on_wrote(self, through: int, executed: Sequence[BatchResult]) -> list[Settled]:
         """Everything up to through was executed, once."""
         self._has_kept = any(together.results for together in executed)
         count = min(through + 1 - self._first, self._used)
@@ -268,7 +268,7 @@ class WriteQueue:
         self._bytes = sum(call.size for call in self._calls)
 
 
-def _outcomes(executed: Sequence[Executed], first: int, last: int) -> list[Outcome]:
+def _outcomes(executed: Sequence[BatchResult], first: int, last: int) -> list[Outcome]:
     """What came of the operations with these numbers, as far as it is told without a gap."""
     outcomes: list[Outcome] = []
     for last_sequence, revision, results in executed:
@@ -289,6 +289,6 @@ def _outcomes(executed: Sequence[Executed], first: int, last: int) -> list[Outco
 def _outcome(result: Result) -> Outcome:
     """An operation that has nothing else to tell gives its revision."""
     revision, reason, value = result
-    if reason != Reason.NONE:
+    if reason != ErrorCode.NONE:
         return rejected(reason, value)
     return Ok(revision if value is None else value, revision)

@@ -5,12 +5,12 @@ from random import Random
 
 from ...messages.client import (
     ClientRequest,
+    ErrorCode,
+    ErrorResponse,
     OpenSession,
-    Reason,
-    Refused,
     SessionOpened,
-    Writes,
-    Wrote,
+    WriteRequest,
+    WriteResponse,
 )
 from .flow_control import FlowControl
 from .outcomes import NEVER, Settled, Why
@@ -27,23 +27,23 @@ ACKNOWLEDGE_S, ACKNOWLEDGE_S_MAX = 1.0, 64.0
 be kept; a busy one tells it with its next writes. Where no answer comes it waits twice as long."""
 
 CERTAIN = {
-    Reason.NOT_LEADER,
-    Reason.OVERLOADED,
-    Reason.DISK_FULL,
-    Reason.TOO_LARGE,
-    Reason.SESSION_EXPIRED,
-    Reason.NOT_YET,
-    Reason.UNACKNOWLEDGED,
-    Reason.NOT_LOGGED_IN,
-    Reason.NOT_ALLOWED,
+    ErrorCode.NOT_LEADER,
+    ErrorCode.OVERLOADED,
+    ErrorCode.DISK_FULL,
+    ErrorCode.TOO_LARGE,
+    ErrorCode.SESSION_EXPIRED,
+    ErrorCode.UNSUPPORTED,
+    ErrorCode.UNACKNOWLEDGED,
+    ErrorCode.UNAUTHENTICATED,
+    ErrorCode.PERMISSION_DENIED,
 }
 """Refusals of what is in no log, was overwritten there, or changed nothing. UNSEATED is none: the
 next leader may yet commit what that one has proposed (C1)."""
 
 GIVEN_UP = {
-    Reason.TOO_LARGE: Why.TOO_LARGE,
-    Reason.NOT_YET: Why.NOT_YET,
-    Reason.NOT_ALLOWED: Why.NOT_ALLOWED,
+    ErrorCode.TOO_LARGE: Why.TOO_LARGE,
+    ErrorCode.UNSUPPORTED: Why.UNSUPPORTED,
+    ErrorCode.PERMISSION_DENIED: Why.PERMISSION_DENIED,
 }
 """Refusals of one operation, which would be refused again."""
 
@@ -79,7 +79,7 @@ class Writing:
         """When to tell the servers of results that have arrived, unless more is asked before."""
         return self._acknowledge_at if self.queue.has_unacknowledged else NEVER
 
-    def acknowledge(self, now: float) -> Writes:
+    def acknowledge(self, now: float) -> WriteRequest:
         """Tell them; once more, and later, if they do not answer."""
         self._acknowledge_s = min(2 * self._acknowledge_s, ACKNOWLEDGE_S_MAX)
         self._acknowledge_at = now + self._acknowledge_s
@@ -122,7 +122,7 @@ class Writing:
         self._restart(reply.session)
         return True
 
-    def on_wrote(self, reply: Wrote, now: float) -> bool:
+    def on_wrote(self, reply: WriteResponse, now: float) -> bool:
         """Everything of our session up to a number is done; whether it is of our session."""
         if reply.session != self.queue.session:
             return False
@@ -132,11 +132,11 @@ class Writing:
         self._settled += self.queue.on_wrote(reply.through, reply.executed)
         return True
 
-    def concerns(self, reply: Refused) -> bool:
+    def concerns(self, reply: ErrorResponse) -> bool:
         """Whether a write was refused, or the request for a session."""
         return reply.session != 0 or reply.number == self.opening
 
-    def on_refused(self, endpoint: str, reply: Refused, *, in_use: bool) -> bool:
+    def on_refused(self, endpoint: str, reply: ErrorResponse, *, in_use: bool) -> bool:
         """Settle what is certain; whether the server in use refused what it was asked last.
 
         Only then is there anything to do about that server: a late refusal of what was asked
@@ -144,13 +144,13 @@ class Writing:
         """
         if not reply.session:
             self.opening = None
-            if reply.reason == Reason.SESSION_EXPIRED:
+            if reply.reason == ErrorCode.SESSION_EXPIRED:
                 self.open_before_ms = None  # too much time has passed since it was told
                 return False
             return True
         if reply.session != self.queue.session:
             return False  # of a session that is over
-        if reply.reason == Reason.OUT_OF_ORDER:
+        if reply.reason == ErrorCode.OUT_OF_ORDER:
             if in_use:
                 self._on_out_of_order(endpoint, reply.number)
             return False
@@ -158,28 +158,28 @@ class Writing:
         if in_use and reply.reason in GIVEN_UP:
             self.queue.resend()  # that operation was settled, its number does nothing from now on
             return False
-        if in_use and reply.reason == Reason.SESSION_EXPIRED:
+        if in_use and reply.reason == ErrorCode.SESSION_EXPIRED:
             self._restart(0)
             return False
         return in_use and is_news
 
-    def back_off(self, reply: Refused, now: float) -> None:
+    def back_off(self, reply: ErrorResponse, now: float) -> None:
         """The server in use does not take more now."""
-        is_full = reply.reason == Reason.DISK_FULL
+        is_full = reply.reason == ErrorCode.DISK_FULL
         if is_full and not reply.session:  # without one, nothing was sent that could be in doubt
             self.give_up_all(Why.DISK_FULL)
-        size = self.queue.sent_bytes if reply.reason == Reason.OVERLOADED else 0
+        size = self.queue.sent_bytes if reply.reason == ErrorCode.OVERLOADED else 0
         self.flow_control.back_off(now, Why.DISK_FULL if is_full else Why.OVERLOADED, size)
         if reply.session:
             # The session may be full of results of earlier calls whose answers were lost.
-            has_results = reply.reason == Reason.UNACKNOWLEDGED
+            has_results = reply.reason == ErrorCode.UNACKNOWLEDGED
             self.queue.resend(0 if has_results else reply.number)
 
-    def _on_transmission_refused(self, endpoint: str, reply: Refused) -> bool:
+    def _on_transmission_refused(self, endpoint: str, reply: ErrorResponse) -> bool:
         """Of a certain refusal: nothing of it was executed, and some of it never will be."""
         is_certain = reply.reason in CERTAIN
         refusal = self.queue.on_refused(endpoint, reply.number, is_certain=is_certain)
-        if reply.reason == Reason.DISK_FULL:
+        if reply.reason == ErrorCode.DISK_FULL:
             certain = [call for call in refusal.cleared if not call.doubts]
             self._settled += self.queue.give_up(certain, Why.DISK_FULL)
         elif reply.reason in GIVEN_UP:

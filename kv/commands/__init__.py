@@ -6,9 +6,9 @@ docs/adding-an-operation.md tells how to add one.
 from typing import Any
 
 from ...messages.client import Operation
-from ...messages.meta import HOME
-from ...messages.payload import TooNew
-from .command import HEAVY, LONG, READ, Command, Nothing, make, of_one_key
+from ...messages.meta import DEFAULT_SPACE
+from ...messages.payload import UnsupportedFeatureLevel
+from .command import HEAVY, LONG, READ, Command, Noop, make, of_one_key
 from .compact import Compact, RaiseRevision
 from .delete import Delete, DeleteRange
 from .get import Get, Lookup
@@ -34,7 +34,7 @@ CHANGES = READ + HEAVY + 2
 """The read that may wait for its answer."""
 
 OPERATIONS: dict[int, type[Command]] = {
-    0: Nothing,
+    0: Noop,
     1: Put,
     2: Append,
     3: Delete,
@@ -81,7 +81,7 @@ SINCE: dict[int, int] = {}
 """The feature levels of those that came after the first."""
 
 ON_FULL_DISK = {
-    Nothing,
+    Noop,
     Delete,
     DeleteRange,
     Compact,
@@ -102,7 +102,9 @@ _LIGHT_WRITES = _OF_ONE_KEY & WRITES.keys()
 def command_of(known: dict[int, type[Command]], number: int) -> type[Command]:
     """The operation of that number; TooNew if only a later version knows it."""
     if number not in known:
-        raise TooNew(f"the log holds operation {number}, which this program does not know")
+        raise UnsupportedFeatureLevel(
+            f"the log holds operation {number}, which this program does not know"
+        )
     return known[number]
 
 
@@ -113,7 +115,9 @@ def level_of(operation: Operation) -> int:
     return max([SINCE.get(number, 1), *map(level_of, parts)])
 
 
-def written_key(operation: Operation, space: bytes = HOME.name) -> tuple[bytes, bytes] | None:
+def written_key(
+    operation: Operation, space: bytes = DEFAULT_SPACE.name
+) -> tuple[bytes, bytes] | None:
     """The space and the key, if this is a write of one key; else only its execution can tell."""
     command: Any = make(OPERATIONS[operation[0]], operation[1:])
     if type(command) is InSpace:

@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager
 from typing import Any, Generic, NamedTuple, NewType, Protocol, TypeVar, get_type_hints
 
-from ...messages.client import KEY_BYTES_LIMIT, VALUE_BYTES_LIMIT, Operation, Reason
+from ...messages.client import KEY_BYTES_LIMIT, VALUE_BYTES_LIMIT, ErrorCode, Operation
 from ...messages.codec import INTEGER_MAX, CodecError
 from ...messages.history import Record, Transition
 from ...messages.meta import MemberAddress, Space
@@ -162,7 +162,7 @@ class Command(Protocol):
         """Do it. A write that returns None gives its caller the revision."""
 
 
-class Nothing(NamedTuple):
+class Noop(NamedTuple):
     """Stands in for an operation that its caller gave up after its number in the session was used.
 
     Without it, the operations with later numbers would never be executed.
@@ -185,7 +185,7 @@ class ScanCut(Rejected):
     """A read has passed too many keys without a value; another one can go on at `key`."""
 
     def __init__(self, key: bytes, passed: int) -> None:
-        super().__init__(Reason.TOO_MANY_KEYS, passed)
+        super().__init__(ErrorCode.TOO_MANY_KEYS, passed)
         self.key = key
 
 
@@ -197,26 +197,26 @@ class Request(NamedTuple, Generic[T]):
     level: str | None = None  # of a read; None: this is a write
     missing: Any = None  # what a read gives where there is no value
     result: Callable[[Any], T] | None = None  # makes it of what the servers tell
-    is_dated: bool = False  # see dated()
+    wants_revision: bool = False  # see dated()
 
     def returns(self, told: Any, revision: int = 0) -> Any:  # noqa: ANN401 - a T, not known here
         """The result for the caller; `revision` is the store's at the time of the result."""
         found = self.missing
         if told is not None:
             found = told if self.result is None else self.result(told)
-        return Dated(revision, found) if self.is_dated else found
+        return WithRevision(revision, found) if self.wants_revision else found
 
 
-class Dated(NamedTuple, Generic[T]):
+class WithRevision(NamedTuple, Generic[T]):
     """A result, and the revision of the store of which it is true."""
 
     revision: int
     result: T
 
 
-def dated(request: Request[T]) -> Request[Dated[T]]:
+def with_revision(request: Request[T]) -> Request[WithRevision[T]]:
     """Do the same, and also return the revision that the store had then."""
-    return request._replace(is_dated=True)  # type: ignore[return-value]
+    return request._replace(wants_revision=True)  # type: ignore[return-value]
 
 
 class UnknownOperation(CodecError):  # noqa: N818 - named as it is said
@@ -249,7 +249,7 @@ NESTED_MAX = 16
 """Transactions within transactions: so deep."""
 
 
-class Inspector:
+class Validator:
     """Looks at operations before they are sent or let into the log."""
 
     def __init__(

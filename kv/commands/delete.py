@@ -2,7 +2,7 @@
 
 from typing import NamedTuple
 
-from ...messages.client import Reason
+from ...messages.client import ErrorCode
 from .command import Bound, Key, Keys, Rejected, Request, Text, key_of
 from .scan import range_of
 
@@ -40,7 +40,7 @@ class DeleteRange(NamedTuple):
         begun = keys.steps
         for key in keys.names(self.first, self.last):
             if keys.steps - begun > DELETED_KEYS_MAX:
-                raise Rejected(Reason.TOO_MANY_KEYS, len(found))
+                raise Rejected(ErrorCode.TOO_MANY_KEYS, len(found))
             found.append(key)
         for key in found:
             keys.delete(key)

@@ -11,8 +11,8 @@ class Item(NamedTuple):
     key: bytes
     value: bytes
     version: int  # how many revisions changed it since it was created
-    created: int  # the revision that created it
-    modified: int  # that of its last change
+    create_revision: int  # the revision that created it
+    mod_revision: int  # that of its last change
     lease: int = 0  # the key is deleted when that lease ends; 0: it has none
 
 
@@ -64,7 +64,7 @@ def lookup(
     named = key_of(key)
 
     def result(told: tuple[Any, ...]) -> Item:
-        created, modified, version, value, lease = told
-        return Item(named, value, version, created, modified, lease)
+        create_revision, mod_revision, version, value, lease = told
+        return Item(named, value, version, create_revision, mod_revision, lease)
 
     return Request(Lookup(named, revision), timeout, level, None, result)

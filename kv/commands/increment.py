@@ -2,7 +2,7 @@
 
 from typing import NamedTuple
 
-from ...messages.client import Reason
+from ...messages.client import ErrorCode
 from ...messages.codec import INTEGER_MAX
 from .command import Amount, Key, Keys, Rejected, Request, Text, key_of
 
@@ -25,10 +25,10 @@ class Increment(NamedTuple):
         value, lease = (b"0", 0) if record is None else (record.value, record.lease)
         digits = value.removeprefix(b"-")
         if len(digits) > DIGITS_MAX or not digits.isdigit():
-            raise Rejected(Reason.NOT_A_NUMBER, 0)
+            raise Rejected(ErrorCode.NOT_A_NUMBER, 0)
         total = int(value) + self.amount
         if abs(total) > INTEGER_MAX:
-            raise Rejected(Reason.NOT_A_NUMBER, 0)
+            raise Rejected(ErrorCode.NOT_A_NUMBER, 0)
         keys.put(self.key, b"%d" % total, lease)
         return total
 

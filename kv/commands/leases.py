@@ -4,9 +4,9 @@ import math
 from operator import index
 from typing import Any, NamedTuple, SupportsIndex
 
-from ...messages.client import Reason
+from ...messages.client import ErrorCode
 from ...messages.codec import CodecError
-from .command import Inspector, Key, Keys, Parts, Rejected, Request, Value
+from .command import Key, Keys, Parts, Rejected, Request, Validator, Value
 
 KEEP_VALUE, KEEP_LEASE = 1, 2
 
@@ -44,7 +44,7 @@ class Renew(NamedTuple):
         keys.steps += len(self.leases)
         return bytes([keys.renew(lease) for lease in self.leases])
 
-    def inspect(self, _: Inspector, __: int, ___: int) -> bool:
+    def inspect(self, _: Validator, __: int, ___: int) -> bool:
         """Whether all are numbers."""
         for lease in self.leases:
             if type(lease) is not int:
@@ -76,7 +76,7 @@ class PutLeased(NamedTuple):
         key, value, lease, ttl_ms, options = self
         record = keys.record(key) if options else None
         if record is None and options & KEEP_VALUE:
-            raise Rejected(Reason.NO_VALUE, 0)
+            raise Rejected(ErrorCode.KEY_NOT_FOUND, 0)
         if ttl_ms:
             lease = keys.grant(lease, ttl_ms)
         if record is not None:

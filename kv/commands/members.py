@@ -6,7 +6,7 @@ after the other (raftstore/reconcile.py).
 
 from typing import NamedTuple
 
-from ...messages.client import Reason
+from ...messages.client import ErrorCode
 from ...messages.meta import MemberAddress
 from .command import Keys, Rejected, Request, Value
 
@@ -44,7 +44,7 @@ class SetLearner(NamedTuple):
 
 def _address(_: int, *found: Value, votes: bool) -> MemberAddress:
     if max(map(len, found)) > ADDRESS_BYTES_MAX:
-        raise Rejected(Reason.TOO_LARGE, ADDRESS_BYTES_MAX)
+        raise Rejected(ErrorCode.TOO_LARGE, ADDRESS_BYTES_MAX)
     name, client, peer = (part.decode(errors="replace") for part in found)
     return MemberAddress(name, client, peer, votes)
 

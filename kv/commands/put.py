@@ -3,7 +3,7 @@
 from operator import index
 from typing import NamedTuple, SupportsIndex
 
-from ...messages.client import Reason
+from ...messages.client import ErrorCode
 from .command import Key, Keys, Rejected, Request, Text, Value, key_of, value_of
 from .leases import KEEP_LEASE, KEEP_VALUE, PutLeased, ms_of
 
@@ -28,7 +28,7 @@ class Append(NamedTuple):
     def apply(self, keys: Keys) -> None:
         """Make it longer, up to a limit that is the same on every server: it decides the state."""
         if keys.size(self.key) + len(self.value) > keys.value_bytes_max:
-            raise Rejected(Reason.TOO_LARGE, keys.value_bytes_max)
+            raise Rejected(ErrorCode.TOO_LARGE, keys.value_bytes_max)
         keys.append(self.key, self.value)
 
 

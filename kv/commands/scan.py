@@ -5,7 +5,7 @@ from heapq import nlargest, nsmallest
 from operator import itemgetter
 from typing import Any, Literal, NamedTuple
 
-from ...messages.client import Reason
+from ...messages.client import ErrorCode
 from ...messages.history import Record
 from .command import Bound, Keys, Rejected, Request, ScanCut, Text, value_of
 from .get import Item
@@ -19,10 +19,16 @@ PAGE_BYTES = 524_288
 COUNTED_KEYS = 10_000
 """One request examines about this many keys, fewer if values are long: some ten milliseconds."""
 
-Order = Literal["key", "created", "modified", "version", "value"]
+Order = Literal["key", "create_revision", "mod_revision", "version", "value"]
 
 REVERSE, KEYS_ONLY = 1, 2
-SORTS: dict[Order, int] = {"key": 4, "created": 8, "modified": 16, "version": 32, "value": 64}
+SORTS: dict[Order, int] = {
+    "key": 4,
+    "create_revision": 8,
+    "mod_revision": 16,
+    "version": 32,
+    "value": 64,
+}
 """The option bits of a scan. SORTS lists the fields in the order in which a row has them."""
 
 
@@ -45,10 +51,10 @@ class Scan(NamedTuple):
     revision: int
     limit: int
     options: int
-    created_min: int = 0
-    created_max: int = 0
-    modified_min: int = 0
-    modified_max: int = 0
+    min_create_revision: int = 0
+    max_create_revision: int = 0
+    min_mod_revision: int = 0
+    max_mod_revision: int = 0
 
     def apply(self, keys: Keys) -> tuple[Any, ...]:
         """Return the revision read, the next page's first key (empty: none), and the rows."""
@@ -77,8 +83,15 @@ class Scan(NamedTuple):
             looked_at += 1
             if is_filtered and not self._has(record):
                 continue
-            created, modified, version, value, lease = record
-            row = (key, created, modified, version, b"" if options & KEYS_ONLY else value, lease)
+            create_revision, mod_revision, version, value, lease = record
+            row = (
+                key,
+                create_revision,
+                mod_revision,
+                version,
+                b"" if options & KEYS_ONLY else value,
+                lease,
+            )
             rows.append(row)
             size += len(key) + len(record.value)
         return b""
@@ -91,7 +104,7 @@ class Scan(NamedTuple):
         size = 0
         for place, row in enumerate(choose(limit, self._rows(keys), itemgetter(*columns, 0))):
             if size >= PAGE_BYTES:
-                raise Rejected(Reason.TOO_MANY_KEYS, place)
+                raise Rejected(ErrorCode.TOO_MANY_KEYS, place)
             found = (*row[:4], b"", row[5]) if self.options & KEYS_ONLY else row
             size += len(found[0]) + len(found[4])
             yield found
@@ -101,16 +114,20 @@ class Scan(NamedTuple):
         begun = keys.steps
         for place, (key, record) in enumerate(keys.scan(self.first, self.last, self.revision)):
             if keys.steps - begun > COUNTED_KEYS:
-                raise Rejected(Reason.TOO_MANY_KEYS, place)
+                raise Rejected(ErrorCode.TOO_MANY_KEYS, place)
             if self._has(record):
                 yield key, *record
 
     def _has(self, record: Record) -> bool:
         """Whether the record passes the filters."""
-        created, modified, *_ = record
-        if not self.created_min <= created <= (self.created_max or created):
+        create_revision, mod_revision, *_ = record
+        if (
+            not self.min_create_revision
+            <= create_revision
+            <= (self.max_create_revision or create_revision)
+        ):
             return False
-        return self.modified_min <= modified <= (self.modified_max or modified)
+        return self.min_mod_revision <= mod_revision <= (self.max_mod_revision or mod_revision)
 
 
 class Count(NamedTuple):
@@ -149,10 +166,10 @@ def page(  # noqa: PLR0913 - each is a choice of the caller's
     *,
     reverse: bool = False,
     keys_only: bool = False,
-    created_min: int = 0,
-    created_max: int = 0,
-    modified_min: int = 0,
-    modified_max: int = 0,
+    min_create_revision: int = 0,
+    max_create_revision: int = 0,
+    min_mod_revision: int = 0,
+    max_mod_revision: int = 0,
     level: str = "linearizable",
     timeout: float | None = None,
 ) -> Request[Page]:
@@ -165,7 +182,7 @@ def page(  # noqa: PLR0913 - each is a choice of the caller's
         return Page(at, _items(rows), rest if behind else None)
 
     options = REVERSE * reverse | KEYS_ONLY * keys_only
-    filters = (created_min, created_max, modified_min, modified_max)
+    filters = (min_create_revision, max_create_revision, min_mod_revision, max_mod_revision)
     command = Scan(low, high, revision, limit, options, *filters)
     return Request(command, timeout, level, None, result)
 
@@ -180,10 +197,10 @@ def sort(  # noqa: PLR0913 - each is a choice of the caller's
     limit: int = PAGE_KEYS,
     keys_only: bool = False,
     revision: int = 0,
-    created_min: int = 0,
-    created_max: int = 0,
-    modified_min: int = 0,
-    modified_max: int = 0,
+    min_create_revision: int = 0,
+    max_create_revision: int = 0,
+    min_mod_revision: int = 0,
+    max_mod_revision: int = 0,
     level: str = "linearizable",
     timeout: float | None = None,
 ) -> Request[list[Item]]:
@@ -194,7 +211,7 @@ def sort(  # noqa: PLR0913 - each is a choice of the caller's
         raise ValueError(f"a sort returns at most {PAGE_KEYS:,} keys: scan, and sort them yourself")
     low, high = map(Bound, range_of(prefix, first, last))
     options = SORTS[by] | REVERSE * reverse | KEYS_ONLY * keys_only
-    filters = (created_min, created_max, modified_min, modified_max)
+    filters = (min_create_revision, max_create_revision, min_mod_revision, max_mod_revision)
     command = Scan(low, high, revision, limit, options, *filters)
     return Request(command, timeout, level, None, lambda told: _items(told[2]))
 
@@ -229,6 +246,6 @@ def range_of(prefix: Text | None, first: Text = b"", last: Text = b"") -> tuple[
 
 def _items(rows: tuple[tuple[Any, ...], ...]) -> list[Item]:
     return [
-        Item(key, value, version, created, modified, lease)
-        for key, created, modified, version, value, lease in rows
+        Item(key, value, version, create_revision, mod_revision, lease)
+        for key, create_revision, mod_revision, version, value, lease in rows
     ]

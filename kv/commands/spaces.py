@@ -10,12 +10,12 @@ from .command import (
     NAME_BYTES_MAX,
     READ,
     Command,
-    Inspector,
     Keys,
     Name,
     Parts,
     Request,
     Text,
+    Validator,
     value_of,
 )
 from .transaction import Compare
@@ -52,8 +52,8 @@ class ListSpaces(NamedTuple):
         """Find them."""
         _, *spaces = keys.spaces.values()
         return tuple(
-            (name, created, history, value_bytes_max)
-            for name, _, created, history, value_bytes_max in spaces
+            (name, create_revision, history, value_bytes_max)
+            for name, _, create_revision, history, value_bytes_max in spaces
         )
 
 
@@ -73,7 +73,7 @@ class InSpace(NamedTuple):
         """What it executes."""
         return (self.operation,)
 
-    def inspect(self, inspector: Inspector, number: int, depth: int) -> bool:
+    def inspect(self, inspector: Validator, number: int, depth: int) -> bool:
         """Whether the operation is within the limits, and is what the number tells of it."""
         known = inspector.all if depth == 1 else inspector.parts
         fits = inspector.parts_fit(self.parts, depth, known)
@@ -86,7 +86,7 @@ class SpaceInfo(NamedTuple):
     """What is known of a space."""
 
     name: str
-    created: int  # the revision that created it
+    create_revision: int  # the revision that created it
     history: int  # so many revisions of its past can be read, if the store keeps them
     value_bytes_max: int
 

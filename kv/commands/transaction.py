@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterable
 from operator import eq, gt, lt, ne
 from typing import Any, NamedTuple
 
-from ...messages.client import KEY_BYTES_LIMIT, VALUE_BYTES_LIMIT, Operation, Reason
+from ...messages.client import KEY_BYTES_LIMIT, VALUE_BYTES_LIMIT, ErrorCode, Operation
 from ...messages.client_codec import REQUEST_BYTES_MAX
 from ...messages.codec import INTEGER_MAX, CodecError
 from ...messages.history import Record
@@ -13,12 +13,12 @@ from .command import (
     LONG,
     NAME_BYTES_MAX,
     READ,
-    Inspector,
     Keys,
     Parts,
     Rejected,
     Request,
     Text,
+    Validator,
     Value,
     key_of,
     make,
@@ -119,7 +119,7 @@ class Transaction(NamedTuple):
             results.append(value)
             size += weight(value)
             if size > RESULT_BYTES_MAX:
-                raise Rejected(Reason.TOO_LARGE, RESULT_BYTES_MAX)
+                raise Rejected(ErrorCode.TOO_LARGE, RESULT_BYTES_MAX)
         return holds, tuple(results)
 
     @property
@@ -127,7 +127,7 @@ class Transaction(NamedTuple):
         """What it may execute."""
         return (*self.then, *self.otherwise)
 
-    def inspect(self, inspector: Inspector, number: int, depth: int) -> bool:
+    def inspect(self, inspector: Validator, number: int, depth: int) -> bool:
         """Whether its parts are within the limits; CodecError for what is none."""
         for compare in self.compares:
             _check(compare)
@@ -153,7 +153,7 @@ def are_light(compares: tuple[Any, ...], operations: int) -> bool:
     return True
 
 
-class Done(NamedTuple):
+class TxnResult(NamedTuple):
     """How a transaction ended."""
 
     succeeded: bool  # whether all compares held
@@ -165,17 +165,17 @@ def transaction(
     then: Iterable[Request[Any]] = (),
     otherwise: Iterable[Request[Any]] = (),
     timeout: float | None = None,
-) -> Request[Done]:
+) -> Request[TxnResult]:
     """If all of `when` holds, do what `then` says, else what `otherwise` says: all or nothing."""
     then, otherwise = tuple(then), tuple(otherwise)
     for request in then + otherwise:
-        if request.is_dated:
+        if request.wants_revision:
             raise ValueError("a part has no revision of its own: date the whole transaction")
 
-    def result(told: tuple[bool, tuple[Any, ...]]) -> Done:
+    def result(told: tuple[bool, tuple[Any, ...]]) -> TxnResult:
         holds, results = told
         requests = then if holds else otherwise
-        return Done(
+        return TxnResult(
             holds,
             [request.returns(value) for request, value in zip(requests, results, strict=True)],
         )
@@ -219,7 +219,7 @@ def count_steps(keys: Keys, steps: int) -> None:
     """Add to the steps of a transaction, and reject it beyond STEPS_MAX."""
     keys.steps += steps
     if keys.steps > STEPS_MAX:
-        raise Rejected(Reason.TOO_MANY_KEYS, STEPS_MAX)
+        raise Rejected(ErrorCode.TOO_MANY_KEYS, STEPS_MAX)
 
 
 def _compares(
@@ -227,8 +227,8 @@ def _compares(
 ) -> bool:
     if what == VALUE:
         return record is not None and compare(record.value, operand)
-    created, modified, version, _, lease = record or _MISSING
-    return compare((version, created, modified, lease)[what - VERSION], operand)
+    create_revision, mod_revision, version, _, lease = record or _MISSING
+    return compare((version, create_revision, mod_revision, lease)[what - VERSION], operand)
 
 
 def _check(compare: object) -> None:

@@ -2,7 +2,7 @@
 
 from typing import Any, NamedTuple
 
-from ...messages.client import Reason
+from ...messages.client import ErrorCode
 from ...messages.codec import INTEGER_MAX
 from .command import Bound, Keys, Rejected, Request, Text, value_of
 
@@ -55,7 +55,7 @@ class Changes(NamedTuple):
             row = (revision, key, record, before if options & PREVIOUS else None)
             size += sum(len(found.value) for found in row[2:] if found) + len(key)
             if size - weight > REVISION_BYTES_MAX:
-                raise Rejected(Reason.TOO_LARGE, REVISION_BYTES_MAX)
+                raise Rejected(ErrorCode.TOO_LARGE, REVISION_BYTES_MAX)
             rows.append(row)
         return keys.revision, tuple(rows)
 
@@ -85,7 +85,7 @@ class Event(NamedTuple):
         return self.version == 1
 
 
-class News(NamedTuple):
+class WatchResponse(NamedTuple):
     """All events of a range after the requested revision, through `revision`."""
 
     revision: int
@@ -102,7 +102,7 @@ def changes(
     deletes: bool = True,
     level: str = "linearizable",
     timeout: float | None = None,
-) -> Request[News]:
+) -> Request[WatchResponse]:
     """What was changed from `first` up to `last` after a revision; by default only how far it is.
 
     With the level "wait" the answer comes when there is an event, or after a minute.
@@ -112,9 +112,9 @@ def changes(
     return Request(command, timeout, level, None, _news)
 
 
-def _news(told: tuple[int, tuple[Any, ...]]) -> News:
+def _news(told: tuple[int, tuple[Any, ...]]) -> WatchResponse:
     revision, rows = told
-    return News(revision, [_event(*row) for row in rows])
+    return WatchResponse(revision, [_event(*row) for row in rows])
 
 
 def _event(

@@ -10,14 +10,14 @@ it asks nothing until its state changes, so an idle cluster is silent.
 
 from ...messages.hello import node_of
 from ...messages.peer import AskStateHash, Membership, StateHash
-from ..state.machine import Machine
+from ..state.machine import StateMachine
 
 CHECK_MS = 5_000
 """Between two questions of a node. Only one is open at a time: an answer to an older one is
 dropped."""
 
 
-class StateDiffers(Exception):  # noqa: N818 - named as it is said
+class StateMismatch(Exception):  # noqa: N818 - named as it is said
     """This node's state is not that of the majority: it must neither serve clients nor vote."""
 
 
@@ -39,7 +39,7 @@ class HashCheck:
         """Another node asks; it may be ahead, so the answer waits until that entry is applied."""
         self._waiting[message.source] = message.index_in_log
 
-    def on_answer(self, message: StateHash, machine: Machine) -> None:
+    def on_answer(self, message: StateHash, machine: StateMachine) -> None:
         """Another node has answered; StateDiffers if this node is wrong."""
         own = machine.hash_at(self._asked_index)
         if message.index_in_log != self._asked_index or own is None:
@@ -52,13 +52,13 @@ class HashCheck:
             return
         self._differing.add(message.source)
         if _is_majority(same, machine.membership):
-            raise StateDiffers(
+            raise StateMismatch(
                 f"its state at index {self._asked_index} is not that of the majority, nodes"
                 f" {_listed(same)}: `kvorum rebuild` lets the node begin anew, with the data of the"
                 " others"
             )
 
-    def turn(self, now_ms: int, machine: Machine) -> list[AskStateHash | StateHash]:
+    def turn(self, now_ms: int, machine: StateMachine) -> list[AskStateHash | StateHash]:
         """The answers that are due, and a question if it is time."""
         messages: list[AskStateHash | StateHash] = []
         for node, index in list(self._waiting.items()) if self._waiting else ():
@@ -73,7 +73,7 @@ class HashCheck:
             messages += self._ask(machine)
         return messages
 
-    def _ask(self, machine: Machine) -> list[AskStateHash]:
+    def _ask(self, machine: StateMachine) -> list[AskStateHash]:
         self.disagreement = ""
         if self._differing and self._agreed_index < self._asked_index:
             self.disagreement = (

@@ -11,15 +11,24 @@ from collections import deque
 from collections.abc import Callable, Iterator
 from typing import Any, NamedTuple, Protocol
 
-from ...messages.client import LEASE, STALE, WAIT, ClientReply, Operation, Reads, Reason, Values
+from ...messages.client import (
+    LEASE,
+    STALE,
+    WAIT,
+    ClientReply,
+    ErrorCode,
+    Operation,
+    ReadRequest,
+    ReadResponse,
+)
 from ...messages.local import AskRead, ReadAt
-from ...messages.payload import TooNew
+from ...messages.payload import UnsupportedFeatureLevel
 from ..commands import OPERATIONS
-from ..commands.command import HEAVY, READ, Inspector, Keys, Rejected, SizeLimits, weight
+from ..commands.command import HEAVY, READ, Keys, Rejected, SizeLimits, Validator, weight
 from ..commands.transaction import STEPS_MAX
 from ..server.admission import Logins
 from ..server.metrics import ServerCounters
-from ..state.machine import Machine
+from ..state.machine import StateMachine
 from .proposals import BATCH_MS_MAX, FairQueue
 from .watches import Watches
 
@@ -107,7 +116,7 @@ class WaitingRead(NamedTuple):
     """A clerk and what it asked."""
 
     client: bytes
-    request: Reads
+    request: ReadRequest
 
 
 class ReadQueue:
@@ -168,7 +177,7 @@ class ReadQueue:
         self.waiting -= len(readers)
         return readers
 
-    def answer(self, applied_index: int, look_up: Callable[[bytes, Reads], int]) -> None:
+    def answer(self, applied_index: int, look_up: Callable[[bytes, ReadRequest], int]) -> None:
         """Answer the ready reads, or an equal share for each client; look_up returns its steps."""
         found: deque[WaitingRead] = deque()
         while self._answerable and self._answerable[0][0] <= applied_index:
@@ -200,7 +209,7 @@ class ReadQueue:
 class Serving(Protocol):
     """The server that these reads are a part of."""
 
-    machine: Machine
+    machine: StateMachine
     counters: ServerCounters
 
     @property
@@ -235,7 +244,7 @@ class Reading:
         self.unsent = Unsent()
         self._server = server
         self._logins = logins
-        self._inspector = Inspector(OPERATIONS, sizes, READ)
+        self._inspector = Validator(OPERATIONS, sizes, READ)
         self._queue = ReadQueue(reads_max)
         self.watches = Watches()
         self._committed_before = committed
@@ -254,7 +263,7 @@ class Reading:
         return self.watches.are_due or self._queue.are_late
 
     @property
-    def _machine(self) -> Machine:
+    def _machine(self) -> StateMachine:
         return self._server.machine  # another one after a snapshot was installed
 
     def turn(self, now_ms: int) -> list[AskRead]:
@@ -266,17 +275,17 @@ class Reading:
         self._turn_watches()
         return questions
 
-    def on_reads(self, client: bytes, request: Reads) -> None:
+    def on_reads(self, client: bytes, request: ReadRequest) -> None:
         """Queue reads by level; a stale one waits for the commit index found at startup (R3)."""
         if self._inspector.first_too_large(request.operations) is not None:
-            self._server.refuse(client, 0, request.request_id, Reason.TOO_LARGE)
+            self._server.refuse(client, 0, request.request_id, ErrorCode.TOO_LARGE)
         elif request.level == WAIT:
             if self.watches.has_room(client):
                 self.watches.take(client, request, self._now_ms)
             else:
-                self._server.refuse(client, 0, request.request_id, Reason.OVERLOADED)
+                self._server.refuse(client, 0, request.request_id, ErrorCode.OVERLOADED)
         elif not self._queue.has_room(client):
-            self._server.refuse(client, 0, request.request_id, Reason.OVERLOADED)
+            self._server.refuse(client, 0, request.request_id, ErrorCode.OVERLOADED)
         elif request.level == STALE:
             self._queue.wait(WaitingRead(client, request), self._committed_before)
         else:
@@ -289,7 +298,7 @@ class Reading:
             return
         for client, request in self._queue.not_found(message.context):
             if self._server.is_leader:  # Raft has too many reads: to ask at once would not help
-                self._server.refuse(client, 0, request.request_id, Reason.OVERLOADED)
+                self._server.refuse(client, 0, request.request_id, ErrorCode.OVERLOADED)
             else:
                 self._server.refuse_or_park(client, 0, request.request_id)
 
@@ -311,13 +320,13 @@ class Reading:
         if self._now_ms - self._led_ms >= LEADERLESS_MS_MAX:
             for held in self.watches.leave():
                 self.watches.answered(held)
-                self._server.refuse(held.client, 0, held.request.request_id, Reason.NOT_LEADER)
+                self._server.refuse(held.client, 0, held.request.request_id, ErrorCode.NOT_LEADER)
             if not self.watches:
                 self._led_ms = self._now_ms
             return
         if self._machine.applied_index < self._committed_before:
             return
-        nothing = Reason.NONE, self._machine.revision, ()
+        nothing = ErrorCode.NONE, self._machine.revision, ()
         found: dict[tuple[Keys, Operation], tuple[Any, int]] = {}  # answers and their sizes
         for held in self.watches.due(self._machine, self._now_ms):
             asked = self._keys_of(held.client), held.operation
@@ -327,16 +336,16 @@ class Reading:
             value, size = found[asked]
             client, number = held.client, held.request.request_id
             is_late = held.until_ms <= self._now_ms
-            if not is_late and (value[0] == Reason.FUTURE or value == nothing):
+            if not is_late and (value[0] == ErrorCode.FUTURE_REVISION or value == nothing):
                 self.watches.hold(held)
                 continue
             self.watches.answered(held)
-            if value[0] == Reason.FUTURE:  # this node lags far behind
-                self._server.refuse(client, 0, number, Reason.NOT_LEADER)
+            if value[0] == ErrorCode.FUTURE_REVISION:  # this node lags far behind
+                self._server.refuse(client, 0, number, ErrorCode.NOT_LEADER)
             else:
                 self._answer_read(client, number, (value,), size)
 
-    def _look_up(self, client: bytes, request: Reads) -> int:
+    def _look_up(self, client: bytes, request: ReadRequest) -> int:
         """Answer all reads of a request from the same state, if they fit into one answer.
 
         Else the clerk asks for fewer at a time. Returns the steps that it took.
@@ -350,7 +359,7 @@ class Reading:
             value = self._find(keys, operation)
             size += len(value) if type(value) is bytes else weight(value)
             if size > ANSWER_BYTES_MAX or (self._machine.steps > STEPS_MAX and found):
-                self._server.refuse(client, 0, request.request_id, Reason.TOO_LARGE)
+                self._server.refuse(client, 0, request.request_id, ErrorCode.TOO_LARGE)
                 return self._machine.steps
             found.append(value)
         self._server.counters.reads += len(found)
@@ -359,11 +368,11 @@ class Reading:
 
     def _answer_read(self, client: bytes, request_id: int, found: Found, size: int) -> None:
         if size < LONG_BYTES:
-            self._server.reply(client, Values(request_id, self._machine.revision, 0, found))
+            self._server.reply(client, ReadResponse(request_id, self._machine.revision, 0, found))
         elif self.unsent.has_room(client, size):
             self._answer_in_parts(client, request_id, found, size)
         else:
-            self._server.refuse(client, 0, request_id, Reason.OVERLOADED)
+            self._server.refuse(client, 0, request_id, ErrorCode.OVERLOADED)
 
     def _keys_of(self, client: bytes) -> Keys:
         """What the user of this connection sees."""
@@ -373,11 +382,11 @@ class Reading:
         """What a read returns; an array opens with a reason."""
         try:
             value = keys.execute(operation)
-        except TooNew:
-            return Reason.NOT_YET, 0
+        except UnsupportedFeatureLevel:
+            return ErrorCode.UNSUPPORTED, 0
         except Rejected as rejected:
             return rejected.reason, rejected.limit
-        return (Reason.NONE, *value) if isinstance(value, tuple) else value
+        return (ErrorCode.NONE, *value) if isinstance(value, tuple) else value
 
     def _answer_in_parts(
         self, client: bytes, request_id: int, found: Found, size_of_all: int
@@ -386,4 +395,6 @@ class Reading:
         for first, values, size in parts(found, size_of_all):
             if size >= LONG_BYTES:
                 self.unsent.add(client, size)
-            self._server.reply(client, Values(request_id, self._machine.revision, first, values))
+            self._server.reply(
+                client, ReadResponse(request_id, self._machine.revision, first, values)
+            )

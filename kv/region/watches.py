@@ -11,13 +11,13 @@ from dataclasses import dataclass
 from itertools import chain, islice
 from typing import TypeVar
 
-from ...messages.client import Operation, Reads, WatchedRange
+from ...messages.client import Operation, ReadRequest, WatchedRange
 from ...messages.codec import CodecError
-from ...messages.meta import HOME
+from ...messages.meta import DEFAULT_SPACE
 from ..commands import CHANGES, IN_SPACE
 from ..commands.command import HEAVY, READ
 from ..commands.transaction import STEPS_MAX
-from ..state.machine import Machine
+from ..state.machine import StateMachine
 
 T = TypeVar("T")
 
@@ -43,7 +43,7 @@ class HeldRead:
     """One read that waits."""
 
     client: bytes
-    request: Reads
+    request: ReadRequest
     operation: Operation  # its `after` advances past revisions that did not change the range
     until_ms: int
     space: bytes
@@ -130,7 +130,7 @@ class Watches:
         if not self._of_client[held.client]:
             del self._of_client[held.client]
 
-    def take(self, client: bytes, request: Reads, now_ms: int) -> None:
+    def take(self, client: bytes, request: ReadRequest, now_ms: int) -> None:
         """Queue a new read; raise CodecError unless the request is a single Changes."""
         if len(request.operations) != 1:
             raise CodecError("not one read that waits")
@@ -145,7 +145,7 @@ class Watches:
         self._waiting[held] = None
         self._of_space.setdefault(held.space, Ranges()).add(held)
 
-    def due(self, machine: Machine, now_ms: int) -> Iterator[HeldRead]:
+    def due(self, machine: StateMachine, now_ms: int) -> Iterator[HeldRead]:
         """Yield the reads to examine in this turn: new ones, woken ones and expired ones."""
         if machine.revision != self._revision:
             for space, ranges in self._of_space.items():
@@ -186,10 +186,12 @@ def _remove(waiting: dict[T, InOrder], where: T, held: HeldRead) -> None:
         del waiting[where]
 
 
-def _concerned(ranges: Ranges, space: bytes, machine: Machine, since: int) -> Iterator[HeldRead]:
+def _concerned(
+    ranges: Ranges, space: bytes, machine: StateMachine, since: int
+) -> Iterator[HeldRead]:
     """The reads whose keys changed after that revision; all reads if the changes are unknown."""
     found = machine.spaces.get(space)
-    if found is None or found.created > since:
+    if found is None or found.create_revision > since:
         return ranges.all()
     keys = machine.stores[found.place].keys_after(since)
     return ranges.all() if keys is None else ranges.concerned(keys)
@@ -208,7 +210,7 @@ def _after(operation: Operation, revision: int) -> Operation:
 def _where(operation: Operation) -> tuple[bytes, bytes, bytes, int]:
     """The space and the range that a read asks about, and after which revision."""
     number, *fields = operation
-    space = HOME.name
+    space = DEFAULT_SPACE.name
     if number == READ + HEAVY + IN_SPACE:
         space, (number, *fields) = fields
     if number != CHANGES:

@@ -16,7 +16,7 @@ from ...messages.local import Marks, RoleIs
 from ...messages.meta import ENDPOINT, MemberAddress
 from ...messages.peer import Membership
 from ..region.watches import Watches
-from ..state.machine import Machine
+from ..state.machine import StateMachine
 from .disk_room import DiskRoom
 
 JOINING = "it has no data yet, and takes it over from the others before it takes part"
@@ -81,7 +81,9 @@ def welcome(
     )
 
 
-def status(about: About, role: RoleIs, machine: Machine, marks: Marks, request_id: int) -> Status:
+def status(
+    about: About, role: RoleIs, machine: StateMachine, marks: Marks, request_id: int
+) -> Status:
     """The answer to an AskStatus, once Raft has told how far the log is."""
     return Status(
         request_id=request_id,
@@ -111,7 +113,7 @@ def valid_endpoint(endpoint: str) -> str:
     return endpoint if ENDPOINT.fullmatch(endpoint) else ""
 
 
-def member_list(about: About, machine: Machine, request_id: int) -> MemberList:
+def member_list(about: About, machine: StateMachine, request_id: int) -> MemberList:
     """The answer to an AskMembers: what an operator wants, and what Raft has made of it."""
     voters, outgoing, *_ = machine.membership
     voting = {node_of(server) for server in (*voters, *outgoing)}
@@ -131,7 +133,9 @@ def member_list(about: About, machine: Machine, request_id: int) -> MemberList:
     return MemberList(request_id, tuple(listed))
 
 
-def client_list(machine: Machine, watches: Watches, ahead_ms: int, request_id: int) -> ClientList:
+def client_list(
+    machine: StateMachine, watches: Watches, ahead_ms: int, request_id: int
+) -> ClientList:
     """The answer to an AskClients.
 
     A client that knows a session's number can write in it, so only the number's end is listed.
@@ -144,7 +148,7 @@ def client_list(machine: Machine, watches: Watches, ahead_ms: int, request_id: i
     return ClientList(request_id, tuple(sessions), watches.listed())
 
 
-def gauges(machine: Machine, backlog: Backlog, watches: int, room: DiskRoom) -> Counted:
+def gauges(machine: StateMachine, backlog: Backlog, watches: int, room: DiskRoom) -> Counted:
     """What a node has now, in Counters: these may also fall."""
     return (
         ("operations", machine.operations_executed),
@@ -168,7 +172,7 @@ def _members(membership: Membership) -> Counted:
     return tuple((kind, node_of(server)) for kind, servers in kinds for server in sorted(servers))
 
 
-def _reason(about: About, machine: Machine) -> str:
+def _reason(about: About, machine: StateMachine) -> str:
     """Why the node does not take part.
 
     It does not stop by itself: until the others are a majority without it, they still need it.

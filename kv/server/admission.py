@@ -3,8 +3,8 @@
 from collections import Counter
 
 from ...messages.access import OPERATOR, PASSWORD_BYTES, SALT_DIGITS, digest_of, is_known
-from ...messages.client import LoggedIn, Login, Reason, Refused
-from ..state.machine import Machine
+from ...messages.client import ErrorCode, ErrorResponse, Login, LoginResponse
+from ..state.machine import StateMachine
 
 LOGINS_MAX = 65_536
 """Connections that are known; beyond it the oldest one has to log in again."""
@@ -26,7 +26,7 @@ class Logins:
         self._failures: Counter[bytes] = Counter()  # in this second, by the digest of the name
         self._second = 0
 
-    def user_of(self, client: bytes, machine: Machine) -> bytes | None:
+    def user_of(self, client: bytes, machine: StateMachine) -> bytes | None:
         """The user of this connection, None if it is unknown, or its secret was taken away."""
         found = self._users.get(client)
         if found is None:
@@ -42,12 +42,12 @@ class Logins:
         self._users.clear()
 
     def answer(
-        self, client: bytes, request: Login, machine: Machine, now_ms: int
-    ) -> LoggedIn | Refused:
+        self, client: bytes, request: Login, machine: StateMachine, now_ms: int
+    ) -> LoginResponse | ErrorResponse:
         """Let the connection speak for that user, if the secret is right."""
         name, number = request.user.encode(), request.request_id
         if not request.secret:
-            return LoggedIn(number, "", self._salt(name, machine))
+            return LoginResponse(number, "", self._salt(name, machine))
         if now_ms // SECOND_MS != self._second:
             self._failures.clear()
             self._second = now_ms // SECOND_MS
@@ -57,21 +57,21 @@ class Logins:
             secret = b""
         is_password = len(secret) == PASSWORD_BYTES and not is_known(secret, self._operator)
         if is_password and self._failures[digest_of(name)] >= FAILURES_MAX:
-            return Refused(0, number, Reason.OVERLOADED, "")
+            return ErrorResponse(0, number, ErrorCode.OVERLOADED, "")
         if not is_known(secret, self._digests(name, machine)):
             self._failures[digest_of(name)] += 1
-            return Refused(0, number, Reason.WRONG_LOGIN, "")
+            return ErrorResponse(0, number, ErrorCode.INVALID_CREDENTIALS, "")
         if len(self._users) >= LOGINS_MAX:
             del self._users[next(iter(self._users))]
         self._users[client] = name, secret
-        return LoggedIn(number, request.user, "")
+        return LoginResponse(number, request.user, "")
 
-    def _salt(self, name: bytes, machine: Machine) -> str:
+    def _salt(self, name: bytes, machine: StateMachine) -> str:
         """A user's salt; an unknown name gets a stable fake one, to hide which users exist."""
         user = machine.user(name)
         return user.salt if user else digest_of(self._operator[0] + name).hex()[:SALT_DIGITS]
 
-    def _digests(self, name: bytes, machine: Machine) -> tuple[bytes, ...]:
+    def _digests(self, name: bytes, machine: StateMachine) -> tuple[bytes, ...]:
         if name == OPERATOR:
             return self._operator
         user = machine.user(name)

@@ -6,7 +6,7 @@ history of the keys would keep the room of what is deleted, so a full disk keeps
 """
 
 from ...messages.local import DiskSpace
-from ...messages.payload import LogRequest, Opening
+from ...messages.payload import LogRequest, SessionOpen
 from ..commands import fits_reserve
 
 
@@ -31,5 +31,5 @@ class DiskRoom:
         """Whether a request may enter the log; opening a session may, as deletions need one."""
         if self.is_left:
             return True
-        is_small = isinstance(request, Opening) or all(map(fits_reserve, request.operations))
+        is_small = isinstance(request, SessionOpen) or all(map(fits_reserve, request.operations))
         return is_small and self.is_left_for_deletions

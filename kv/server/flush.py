@@ -28,7 +28,7 @@ from ...messages.local import (
     ToServer,
 )
 from ...messages.peer import Snapshot
-from ..state.machine import Machine
+from ..state.machine import StateMachine
 from ..state.stores import Stores
 from .server import Server
 
@@ -120,8 +120,8 @@ class ServerTurn(NamedTuple):
 
 
 def load_machine(
-    make: Callable[[Stores, Snapshot, bytes], Machine], store: DurableStore, base: Snapshot
-) -> Machine:
+    make: Callable[[Stores, Snapshot, bytes], StateMachine], store: DurableStore, base: Snapshot
+) -> StateMachine:
     """The state as it is on disk; where nothing was flushed yet, as the log says it began."""
     applied_index, meta = store.load()
     return make(store.keyspaces, store.last_included if applied_index else base, meta)
@@ -134,7 +134,7 @@ class FlushControl:
         self,
         server: Server,
         store: DurableStore,
-        load: Callable[[], Machine],
+        load: Callable[[], StateMachine],
         flush_at: FlushAt,
         now: float,
     ) -> None:

@@ -9,13 +9,13 @@ ten counts ten times, as it does in the mean of what clients see.
 from collections import Counter, deque
 from collections.abc import Callable
 
-from ...messages.client import Counted, Durations, Reason, TraceRow
+from ...messages.client import Counted, Durations, ErrorCode, TraceRow
 
-REASONS = {value: name.lower() for name, value in vars(Reason).items() if isinstance(value, int)}
+REASONS = {value: name.lower() for name, value in vars(ErrorCode).items() if isinstance(value, int)}
 """The names of reasons to refuse a request."""
 
 
-ALERTING = Reason.NOT_LEADER, Reason.OVERLOADED, Reason.DISK_FULL
+ALERTING = ErrorCode.NOT_LEADER, ErrorCode.OVERLOADED, ErrorCode.DISK_FULL
 """These are told from the start, as 0: Prometheus notices only counts that grow."""
 
 

@@ -11,26 +11,26 @@ from typing import Any, NamedTuple
 
 from ...messages.client import (
     VERSION,
-    AskClients,
-    AskCounters,
-    AskLive,
-    AskMembers,
-    AskSamples,
-    AskStatus,
     ClientReply,
+    ClientsRequest,
     Counted,
     Counters,
+    CountersRequest,
+    ErrorCode,
+    ErrorResponse,
     Hello,
-    Live,
     Login,
+    MembersRequest,
     OpenSession,
-    Reads,
-    Reason,
-    Refused,
+    RaftView,
+    RaftViewRequest,
+    ReadRequest,
     Samples,
+    SamplesRequest,
     SessionOpened,
-    Writes,
-    Wrote,
+    StatusRequest,
+    WriteRequest,
+    WriteResponse,
 )
 from ...messages.client_codec import decode_request
 from ...messages.codec import CodecError
@@ -55,21 +55,21 @@ from ...messages.meta import Members
 from ...messages.payload import (
     Execution,
     LogRequest,
-    Opening,
     Payload,
+    SessionOpen,
     UserExecution,
     encode_payload,
 )
 from ...messages.peer import AskStateHash, KnownLevel, StateHash
 from ..auth import GuardedKeys
 from ..commands import OPERATIONS, SINCE, level_of
-from ..commands.command import Inspector, SizeLimits, UnknownOperation
+from ..commands.command import SizeLimits, UnknownOperation, Validator
 from ..region.compaction import Retention
 from ..region.hash_check import HashCheck
 from ..region.proposals import OPERATION_COST, Gathered, Proposals, Waiting
 from ..region.reads import Reading
 from ..state.feature_level import FeatureLevel
-from ..state.machine import FIRST_REVISION, Answer, Machine
+from ..state.machine import FIRST_REVISION, Answer, StateMachine
 from .admin import (
     About,
     Backlog,
@@ -86,24 +86,32 @@ from .disk_room import DiskRoom
 from .metrics import LastMinutes, ServerCounters
 
 REASONS = {
-    "OVERLOADED": Reason.OVERLOADED,
-    "DISK_FULL": Reason.DISK_FULL,
-    "TOO_LARGE": Reason.TOO_LARGE,
-    "TRANSFERRING": Reason.OVERLOADED,  # over in a moment, here or at the next leader
+    "OVERLOADED": ErrorCode.OVERLOADED,
+    "DISK_FULL": ErrorCode.DISK_FULL,
+    "TOO_LARGE": ErrorCode.TOO_LARGE,
+    "TRANSFERRING": ErrorCode.OVERLOADED,  # over in a moment, here or at the next leader
 }
 """What a refused proposal means to a clerk; anything else is NOT_LEADER."""
 
-FOR_USERS = (Writes, Reads, OpenSession)
+FOR_USERS = (WriteRequest, ReadRequest, OpenSession)
 """These requests need a login where access is limited."""
 
-PublicRequest = Hello | AskStatus | AskCounters | AskMembers | AskLive | AskSamples | AskClients
+PublicRequest = (
+    Hello
+    | StatusRequest
+    | CountersRequest
+    | MembersRequest
+    | RaftViewRequest
+    | SamplesRequest
+    | ClientsRequest
+)
 """What anybody may send."""
 
 OPENINGS_MAX = 20
 """Sessions that a client may open in a second. At this rate it cannot fill the table of sessions
 in the hour after which they expire (kv/state/sessions.py)."""
 
-LongQuestion = AskLive | AskMembers | AskSamples | AskClients
+LongQuestion = RaftViewRequest | MembersRequest | SamplesRequest | ClientsRequest
 """What a node is asked about itself, and takes a while to answer."""
 
 QUESTIONS_MAX = 64
@@ -154,7 +162,7 @@ class Untold(NamedTuple):
 class Server:
     """One group's KVServer among the actors of its node."""
 
-    def __init__(self, about: About, limits: Limits, machine: Machine, committed: int) -> None:
+    def __init__(self, about: About, limits: Limits, machine: StateMachine, committed: int) -> None:
         """`committed` is what the log said of itself when the node started (R3)."""
         self.machine = machine
         self.counters = ServerCounters()
@@ -167,7 +175,7 @@ class Server:
         self._about = about
         self._limits = limits
         sizes = SizeLimits(limits.key_bytes_max, limits.value_bytes_max)
-        self._inspector = Inspector(OPERATIONS, sizes)
+        self._inspector = Validator(OPERATIONS, sizes)
         self._proposals = Proposals(limits.pending_bytes_max, limits.client_frames_max)
         self._logins = Logins(about.operator_digest)
         self.reading = Reading(self, self._logins, sizes, limits.reads_max, committed)
@@ -178,7 +186,7 @@ class Server:
         self._role = RoleIs("follower", 0, 0)
         self._number = 0  # of the last proposal or read context
         self._parked: list[tuple[int, bytes, int, int]] = []  # since when, client, what to refuse
-        self._status_asked: list[tuple[bytes, AskStatus | AskCounters]] = []
+        self._status_asked: list[tuple[bytes, StatusRequest | CountersRequest]] = []
         self._openings: Counter[bytes] = Counter()  # by client, in the present second
         self._second = 0
         self._asked: deque[tuple[bytes, LongQuestion]] = deque()
@@ -224,11 +232,13 @@ class Server:
             request = decode_request(frame)
             self._proposals.on_request(client)
             if isinstance(request, FOR_USERS) and self._is_stranger(client):
-                named = request[:2] if isinstance(request, Writes) else (0, request.request_id)
-                self.refuse(client, *named, Reason.NOT_LOGGED_IN)
-            elif isinstance(request, Writes):
+                named = (
+                    request[:2] if isinstance(request, WriteRequest) else (0, request.request_id)
+                )
+                self.refuse(client, *named, ErrorCode.UNAUTHENTICATED)
+            elif isinstance(request, WriteRequest):
                 self._on_writes(client, request, len(frame))
-            elif isinstance(request, Reads):
+            elif isinstance(request, ReadRequest):
                 self.reading.on_reads(client, request)
             elif isinstance(request, OpenSession):
                 self._on_opening(client, request, len(frame))
@@ -239,7 +249,7 @@ class Server:
                 self._on_question(client, request)
         except CodecError:
             self.bad_frames += 1
-            self.refuse(client, 0, 0, Reason.BAD_REQUEST)
+            self.refuse(client, 0, 0, ErrorCode.BAD_REQUEST)
 
     def on_disconnected(self) -> None:
         """All connections were closed; other clients may get their names."""
@@ -273,12 +283,12 @@ class Server:
         self._outgoing.to_raft.extend(self.reading.turn(now_ms))
         while self._parked and self._parked[0][0] <= now_ms - PARKED_MS_MAX:
             _, client, session, number = self._parked.pop(0)
-            self.refuse(client, session, number, Reason.NOT_LEADER)
+            self.refuse(client, session, number, ErrorCode.NOT_LEADER)
         self._answer_questions()
         if self._live_asked and not self._live_asker and now_ms - self._live_ms >= LIVE_MS:
             self._live_asker, question = self._live_asked.popleft()
             self._live_ms = now_ms
-            assert isinstance(question, AskLive)
+            assert isinstance(question, RaftViewRequest)
             self._outgoing.to_raft.append(question)
         if self._untold.through:
             self._tell_applied()
@@ -289,24 +299,24 @@ class Server:
         done, self._outgoing = self._outgoing, Outgoing([], [])
         return done
 
-    def _on_writes(self, client: bytes, request: Writes, size: int) -> None:
+    def _on_writes(self, client: bytes, request: WriteRequest, size: int) -> None:
         """Refuse what passes this node's limits before it is in the log."""
         session, first, _, operations = request
         try:
             too_large = self._inspector.first_too_large(operations)
         except UnknownOperation as unknown:
-            self.refuse(client, session, first + unknown.place, Reason.NOT_YET)
+            self.refuse(client, session, first + unknown.place, ErrorCode.UNSUPPORTED)
             return
         if too_large is not None:
-            self.refuse(client, session, first + too_large, Reason.TOO_LARGE)
+            self.refuse(client, session, first + too_large, ErrorCode.TOO_LARGE)
             return
         for place, operation in enumerate(operations) if SINCE else ():
             if level_of(operation) > self.machine.level:
-                self.refuse(client, session, first + place, Reason.NOT_YET)
+                self.refuse(client, session, first + place, ErrorCode.UNSUPPORTED)
                 return
         user = self._logins.user_of(client, self.machine)
         if user and (forbidden := self._first_forbidden(user, request)) is not None:
-            self.refuse(client, session, first + forbidden, Reason.NOT_ALLOWED)
+            self.refuse(client, session, first + forbidden, ErrorCode.PERMISSION_DENIED)
             return
         size += len(user or b"")  # the log entry holds the user's name, the frame does not
         cost = size + OPERATION_COST * len(operations)
@@ -314,7 +324,7 @@ class Server:
         writing = Execution(*request) if user is None else UserExecution(user, *request)
         self._let_in(Waiting(client, session, first, size, cost), writing)
 
-    def _first_forbidden(self, user: bytes, request: Writes) -> int | None:
+    def _first_forbidden(self, user: bytes, request: WriteRequest) -> int | None:
         """Only a leader that has applied an entry of its own term knows the latest roles."""
         keys, applied = self.machine.keys_of(user), self.machine.applied
         is_current = self.is_leader and applied.last_included_term == self._role.term
@@ -329,19 +339,19 @@ class Server:
             self._second = self.now_ms // SECOND_MS
         self._openings[client] += 1
         if self._openings[client] > OPENINGS_MAX:
-            self.refuse(client, 0, request.request_id, Reason.OVERLOADED)
+            self.refuse(client, 0, request.request_id, ErrorCode.OVERLOADED)
             return
         waiting = Waiting(client, 0, request.request_id, size, size + OPERATION_COST)
-        self._let_in(waiting, Opening(request.session, request.before_ms))
+        self._let_in(waiting, SessionOpen(request.session, request.before_ms))
 
     def _let_in(self, waiting: Waiting, request: LogRequest) -> None:
         """Let it into the log, if this node leads and there is room."""
         if not self.is_leader:
             self.refuse_or_park(waiting.client, waiting.session, waiting.number)
         elif not self.room.takes(request):
-            self.refuse(waiting.client, waiting.session, waiting.number, Reason.DISK_FULL)
+            self.refuse(waiting.client, waiting.session, waiting.number, ErrorCode.DISK_FULL)
         elif not self._proposals.has_room(waiting.client, waiting.size):
-            self.refuse(waiting.client, waiting.session, waiting.number, Reason.OVERLOADED)
+            self.refuse(waiting.client, waiting.session, waiting.number, ErrorCode.OVERLOADED)
         else:
             self._proposals.gather(waiting, request)
 
@@ -359,17 +369,17 @@ class Server:
 
     def _on_question(self, client: bytes, request: PublicRequest) -> None:
         if isinstance(request, LongQuestion):
-            waiting = self._live_asked if isinstance(request, AskLive) else self._asked
+            waiting = self._live_asked if isinstance(request, RaftViewRequest) else self._asked
             if len(waiting) < QUESTIONS_MAX:
                 waiting.append((client, request))
             else:
-                self.refuse(client, 0, request.request_id, Reason.OVERLOADED)
+                self.refuse(client, 0, request.request_id, ErrorCode.OVERLOADED)
         elif not isinstance(request, Hello):
             if not self._status_asked:
                 self._outgoing.to_raft.append(AskMarks())
             self._status_asked.append((client, request))
         elif request.version != VERSION:
-            self.refuse(client, 0, request.request_id, Reason.BAD_VERSION)
+            self.refuse(client, 0, request.request_id, ErrorCode.BAD_VERSION)
         else:
             leader, before_ms = self.leader_endpoint, self.machine.sessions.open_before_ms
             answer = welcome(self._about, self._limits, leader, before_ms, request.request_id)
@@ -379,22 +389,22 @@ class Server:
         """Answer a few of the questions with long answers; the next turn goes on."""
         for _ in range(min(ANSWERED_MAX, len(self._asked))):
             client, request = self._asked.popleft()
-            if isinstance(request, AskMembers):
+            if isinstance(request, MembersRequest):
                 self.reply(client, member_list(self._about, self.machine, request.request_id))
-            elif isinstance(request, AskSamples):
+            elif isinstance(request, SamplesRequest):
                 rows = self.last_minutes.rows(self.now_ms)
                 self.reply(client, Samples(request.request_id, rows))
-            elif isinstance(request, AskClients):
+            elif isinstance(request, ClientsRequest):
                 self._list_clients(client, request)
 
-    def _list_clients(self, client: bytes, request: AskClients) -> None:
+    def _list_clients(self, client: bytes, request: ClientsRequest) -> None:
         """List sessions and watches; they name keys, so a user with limited access is refused."""
         machine = self.machine
         if machine.keys_of(self._logins.user_of(client, machine)) is machine:
             watches, ahead_ms = self.reading.watches, self.ahead_ms
             self.reply(client, client_list(machine, watches, ahead_ms, request.request_id))
         else:
-            self.refuse(client, 0, request.request_id, Reason.NOT_ALLOWED)
+            self.refuse(client, 0, request.request_id, ErrorCode.PERMISSION_DENIED)
 
     def on_proposed(self, message: Proposed) -> None:
         """It has a place in the log; its answers come with that index."""
@@ -405,7 +415,7 @@ class Server:
         number, elapsed_ms = self._told_time
         if number == message.number:
             self._elapsed_ms += elapsed_ms
-        reason = REASONS.get(message.refusal, Reason.NOT_LEADER)
+        reason = REASONS.get(message.refusal, ErrorCode.NOT_LEADER)
         self._refuse_all(self._proposals.refused(message.number), reason)
 
     def on_committed(self, message: Committed) -> None:
@@ -420,7 +430,7 @@ class Server:
             if is_ours:
                 self._answer_all(requests, answers)
             else:
-                self._refuse_all(requests, Reason.NOT_LEADER)
+                self._refuse_all(requests, ErrorCode.NOT_LEADER)
             size += len(entry.payload)
         self._applied_bytes += max(size, self.machine.stores.stored_bytes - stored)
         self._untold = Untold(self.machine.applied_index, self._untold.size + size)
@@ -435,18 +445,18 @@ class Server:
         if self.is_leader and not led:
             self._elapsed_ms = 0
         if led and not self.is_leader:
-            self._refuse_all(self._proposals.drop_gathered(), Reason.NOT_LEADER)
-            self._refuse_all(self._proposals.abandon(), Reason.UNSEATED)
+            self._refuse_all(self._proposals.drop_gathered(), ErrorCode.NOT_LEADER)
+            self._refuse_all(self._proposals.abandon(), ErrorCode.LEADERSHIP_LOST)
         if self.leader_endpoint:
             for _, client, session, number in self._parked:
-                self.refuse(client, session, number, Reason.NOT_LEADER)
+                self.refuse(client, session, number, ErrorCode.NOT_LEADER)
             self._parked.clear()
 
     def on_marks(self, message: Marks) -> None:
         """The last part of a status, and of what was counted."""
         counted: Counted = ()
         for client, request in self._status_asked:
-            if isinstance(request, AskStatus):
+            if isinstance(request, StatusRequest):
                 found = status(self._about, self._role, self.machine, message, request.request_id)
                 self.reply(client, found)
                 continue
@@ -456,7 +466,7 @@ class Server:
             self.reply(client, Counters(request.request_id, counted))
         self._status_asked.clear()
 
-    def on_live(self, message: Live) -> None:
+    def on_live(self, message: RaftView) -> None:
         """Raft has answered the last question."""
         self.reply(self._live_asker, message)
         self._live_asker = b""
@@ -526,7 +536,7 @@ class Server:
     def refuse_or_park(self, client: bytes, session: int, number: int) -> None:
         """Name the leader; where there is none, wait for a while until there is one."""
         if self.leader_endpoint or len(self._parked) >= PARKED_MAX:
-            self.refuse(client, session, number, Reason.NOT_LEADER)
+            self.refuse(client, session, number, ErrorCode.NOT_LEADER)
         else:
             self._parked.append((self.now_ms, client, session, number))
 
@@ -534,7 +544,7 @@ class Server:
         """Of several Wrotes for one clerk the last says all: each holds what is unacknowledged."""
         wrote: dict[tuple[bytes, int], Answer] = {}
         for waiting, answer in zip(requests, answers, strict=False):
-            if type(answer) is Wrote:
+            if type(answer) is WriteResponse:
                 wrote[waiting.client, waiting.session] = answer
             else:
                 self._answer(waiting, answer)
@@ -546,7 +556,7 @@ class Server:
         if not waiting.session:
             if isinstance(answer, SessionOpened):
                 answer = answer._replace(request_id=waiting.number)
-            elif isinstance(answer, Refused):
+            elif isinstance(answer, ErrorResponse):
                 answer = answer._replace(number=waiting.number)
         self.reply(waiting.client, answer)
 
@@ -557,7 +567,7 @@ class Server:
     def refuse(self, client: bytes, session: int, number: int, reason: int) -> None:
         """Refuse a request, with the reason and the leader's address."""
         self.counters.refused[reason] += 1
-        self.reply(client, Refused(session, number, reason, self.leader_endpoint))
+        self.reply(client, ErrorResponse(session, number, reason, self.leader_endpoint))
 
     def reply(self, client: bytes, reply: ClientReply) -> None:
         """Answer a client at the end of this turn."""
@@ -572,7 +582,7 @@ HANDLERS: dict[type, Callable[[Server, Any], None]] = {
     RoleIs: Server.on_role,
     Marks: Server.on_marks,
     DiskSpace: Server.on_space,
-    Live: Server.on_live,
+    RaftView: Server.on_live,
     AskStateHash: lambda server, message: server.hash_check.on_question(message),
     StateHash: lambda server, message: server.hash_check.on_answer(message, server.machine),
     KnownLevel: lambda server, message: server.feature_level.on_told(message, server.now_ms),

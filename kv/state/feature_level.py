@@ -6,7 +6,7 @@ levels into the log. It never falls, so an older program cannot come back after 
 """
 
 from ...messages.peer import NOBODY, KnownLevel
-from .machine import Machine
+from .machine import StateMachine
 
 TELL_MS = 1_000
 """How often a node tells the leader its level."""
@@ -28,7 +28,7 @@ class FeatureLevel:
         """Another node has told its level."""
         self._told[message.source] = message.level, now_ms
 
-    def turn(self, now_ms: int, machine: Machine, leader: int) -> list[KnownLevel]:
+    def turn(self, now_ms: int, machine: StateMachine, leader: int) -> list[KnownLevel]:
         """Tell a new leader at once, and every leader again and again until the level rises."""
         if machine.known_level <= machine.level or leader in (NOBODY, self._server):
             return []
@@ -37,7 +37,7 @@ class FeatureLevel:
         self._leader, self._told_ms = leader, now_ms
         return [KnownLevel(0, self._server, leader, machine.known_level)]
 
-    def next_level(self, now_ms: int, machine: Machine) -> int:
+    def next_level(self, now_ms: int, machine: StateMachine) -> int:
         """The level that all members know; the present one, if a member has not told lately."""
         if machine.known_level <= machine.level:
             return machine.level

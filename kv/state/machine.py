@@ -11,12 +11,20 @@ from operator import itemgetter
 from typing import Any
 
 from ...messages.access import USERS, User
-from ...messages.client import Executed, Operation, Reason, Refused, Result, SessionOpened, Wrote
+from ...messages.client import (
+    BatchResult,
+    ErrorCode,
+    ErrorResponse,
+    Operation,
+    Result,
+    SessionOpened,
+    WriteResponse,
+)
 from ...messages.codec import MEMBERS_MAX, REMOVED_MAX, decode_membership
 from ...messages.hello import NODE_ID_MAX
 from ...messages.history import LATEST, Record, Transition
 from ...messages.meta import (
-    HOME,
+    DEFAULT_SPACE,
     SPACES_MAX,
     MemberAddress,
     Members,
@@ -25,7 +33,13 @@ from ...messages.meta import (
     decode_meta,
     encode_meta,
 )
-from ...messages.payload import Execution, Opening, TooNew, UserExecution, decode_payload
+from ...messages.payload import (
+    Execution,
+    SessionOpen,
+    UnsupportedFeatureLevel,
+    UserExecution,
+    decode_payload,
+)
 from ...messages.peer import COMMAND, MEMBERSHIP, NOOP, Entry, Membership, Snapshot
 from ..auth import keys_of, user_of
 from ..commands import LEVEL, OPERATIONS, WRITES, command_of
@@ -38,7 +52,7 @@ from .sessions import SESSION_IDLE_MS, Session, Sessions
 from .stores import Store, Stores
 from .work import FLUSHED_STEPS, EntryWork, counted, with_values
 
-Answer = SessionOpened | Wrote | Refused
+Answer = SessionOpened | WriteResponse | ErrorResponse
 
 
 FIRST_LEVEL = 1
@@ -49,7 +63,7 @@ FIRST_REVISION = 1
 """The revision of an empty store, as in etcd; each change makes the next one."""
 
 
-class Machine:
+class StateMachine:
     """All that the log has led to, up to applied.last_included_index."""
 
     known_level = LEVEL
@@ -65,7 +79,7 @@ class Machine:
     ) -> None:
         """Go on from stores as of `applied`, with what meta() gave there, b"" at first."""
         self.stores = stores
-        self.spaces: Mapping[bytes, Space] = {HOME.name: HOME}
+        self.spaces: Mapping[bytes, Space] = {DEFAULT_SPACE.name: DEFAULT_SPACE}
         self.leases = Leases()
         self.members: Members = {}  # replaced as a whole by each change
         self.wanted_leader: int | None = None  # until the server has seen it
@@ -89,7 +103,7 @@ class Machine:
         self.ahead_ms = 0  # time that passed and is not in the log yet; only reads may look at it
         self._keys_of: dict[bytes | None, Keys] = {}  # by user, as long as nobody changes them
         self._users: dict[bytes, User] = {}  # a cache, cleared together with _keys_of
-        self._enter(HOME)
+        self._enter(DEFAULT_SPACE)
         self.hashes = HashChain(scrub_ms, self.applied_index)
         if meta:
             known = decode_meta(meta)
@@ -97,14 +111,14 @@ class Machine:
             self._check_level()
             hashed = known.state_hash, known.scrubbed
             self.hashes = HashChain(scrub_ms, self.applied_index, *hashed)
-            self.spaces = {space.name: space for space in (HOME, *known.spaces)}
+            self.spaces = {space.name: space for space in (DEFAULT_SPACE, *known.spaces)}
             self.leases = Leases(known.leases)
             self.members = known.members
             self.sessions = Sessions.load(known.sessions, session_idle_ms)
 
     def _check_level(self) -> None:
         if self.level > self.known_level:
-            raise TooNew(
+            raise UnsupportedFeatureLevel(
                 f"the state needs feature level {self.level}, and this program knows"
                 f" {self.known_level}: install the version that the other nodes run"
             )
@@ -146,7 +160,7 @@ class Machine:
 
     def oldest(self, space: Space) -> int:
         """The first revision at which its keys can be read."""
-        return max(self.compacted, space.created, self.revision - space.history)
+        return max(self.compacted, space.create_revision, self.revision - space.history)
 
     def oldest_by_place(self) -> dict[int, int]:
         """What flushes need of the past, by the places of spaces."""
@@ -244,7 +258,7 @@ class Machine:
     def put(self, key: bytes, value: bytes, lease: int = 0) -> None:
         """Set the value, for an operation."""
         if len(value) > self.value_bytes_max:
-            raise Rejected(Reason.TOO_LARGE, self.value_bytes_max)
+            raise Rejected(ErrorCode.TOO_LARGE, self.value_bytes_max)
         if lease:
             self._attach(key, lease)
         self._changes += 1
@@ -265,7 +279,7 @@ class Machine:
         if self.leases.get(lease) is not None:
             return 0
         if len(self.leases) >= LEASES_MAX:
-            raise Rejected(Reason.TOO_MANY_LEASES, LEASES_MAX)
+            raise Rejected(ErrorCode.TOO_MANY_LEASES, LEASES_MAX)
         lease = lease or self.leases.next_number()
         self._put_lease(lease, LeaseRow(ttl_ms, self.sessions.clock_ms, []))
         return lease
@@ -305,19 +319,19 @@ class Machine:
         others = {other: found for other, found in self.members.items() if other != node}
         present = len(list(filter(None, others.values())))
         if node > NODE_ID_MAX or len(others) >= REMOVED_MAX or (member and present >= MEMBERS_MAX):
-            raise Rejected(Reason.TOO_LARGE, MEMBERS_MAX)
+            raise Rejected(ErrorCode.TOO_LARGE, MEMBERS_MAX)
         self.members = others | {node: member}
 
     def compact(self, revision: int) -> None:
         """Forget what was before that revision; the next flush removes it from the disk."""
         if revision > self.revision:
-            raise Rejected(Reason.FUTURE, self.revision)
+            raise Rejected(ErrorCode.FUTURE_REVISION, self.revision)
         self.compacted = max(self.compacted, revision)
 
     def raise_revision(self, revision: int) -> bool:
         """Go on from that revision when this operation ends; False if the store is beyond it."""
         if revision > REVISION_MAX:
-            raise Rejected(Reason.FUTURE, REVISION_MAX)
+            raise Rejected(ErrorCode.FUTURE_REVISION, REVISION_MAX)
         if revision <= self.revision:
             return False
         self._raised = max(self._raised, revision)
@@ -330,8 +344,8 @@ class Machine:
         taken = {space.place for space in self.spaces.values()}.union(self._dropped)
         place = next((place for place in range(SPACES_MAX) if place not in taken), None)
         if place is None:
-            raise Rejected(Reason.TOO_MANY_SPACES, SPACES_MAX - 1)
-        value_bytes_max = min(value_bytes_max, HOME.value_bytes_max)
+            raise Rejected(ErrorCode.TOO_MANY_SPACES, SPACES_MAX - 1)
+        value_bytes_max = min(value_bytes_max, DEFAULT_SPACE.value_bytes_max)
         space = Space(name, place, self.revision + 1, history, value_bytes_max)
         self.spaces = {**self.spaces, name: space}
         return True
@@ -349,7 +363,7 @@ class Machine:
     def space(self, name: bytes) -> Iterator[None]:
         """Until it is left, everything here is about the keys of that space."""
         if name not in self.spaces:
-            raise Rejected(Reason.NO_SPACE, 0)
+            raise Rejected(ErrorCode.SPACE_NOT_FOUND, 0)
         outer, changes = self._space, self._changes
         self._changes = 0
         self._enter(self.spaces[name])
@@ -390,7 +404,7 @@ class Machine:
         self._work, self._is_applying = EntryWork(), True
         self.counts_changes = self.level >= COUNTED_LEVEL
         answers = [
-            self._open(request) if isinstance(request, Opening) else self._write(request)
+            self._open(request) if isinstance(request, SessionOpen) else self._write(request)
             for request in requests
         ]
         self._is_applying = self.counts_changes = False
@@ -445,13 +459,13 @@ class Machine:
     def _attach(self, key: bytes, lease: int) -> None:
         found = self.leases.get(lease)
         if found is None:
-            raise Rejected(Reason.NO_LEASE, 0)
+            raise Rejected(ErrorCode.LEASE_NOT_FOUND, 0)
         record = self.store.record(key)
         self._measured += len(record.value) if record else 0
         if record is not None and record.lease == lease:
             return
         if not self.leases.add_key(lease, (self._space.place, key)):
-            raise Rejected(Reason.TOO_MANY_KEYS, KEYS_MAX)
+            raise Rejected(ErrorCode.TOO_MANY_KEYS, KEYS_MAX)
 
     def _first_key(self, lease: int) -> tuple[bytes, bytes] | None:
         """The space and the name of the first key that was attached to a lease."""
@@ -485,41 +499,41 @@ class Machine:
     def _check_revision(self, revision: int) -> None:
         oldest = self.oldest(self._space)
         if revision < oldest:
-            raise Rejected(Reason.COMPACTED, oldest)
+            raise Rejected(ErrorCode.COMPACTED, oldest)
         if revision > self.revision:
-            raise Rejected(Reason.FUTURE, self.revision)
+            raise Rejected(ErrorCode.FUTURE_REVISION, self.revision)
 
-    def _open(self, request: Opening) -> SessionOpened | Refused:
+    def _open(self, request: SessionOpen) -> SessionOpened | ErrorResponse:
         number, before_ms = request
         if self.sessions.open(number, before_ms):
             return SessionOpened(0, number)
-        return Refused(0, 0, Reason.SESSION_EXPIRED, "")
+        return ErrorResponse(0, 0, ErrorCode.SESSION_EXPIRED, "")
 
-    def _write(self, request: Execution | UserExecution) -> Wrote | Refused:
+    def _write(self, request: Execution | UserExecution) -> WriteResponse | ErrorResponse:
         """Execute what this session has not had executed yet (C2)."""
         *named, number, first, acknowledged_below, operations = request
         user = named[0] if named else None
         if user is None and self.keys_of(None) is not self:
-            return Refused(number, first, Reason.NOT_LOGGED_IN, "")
+            return ErrorResponse(number, first, ErrorCode.UNAUTHENTICATED, "")
         session = self.sessions.use(number)
         if session is None:
-            return Refused(number, first, Reason.SESSION_EXPIRED, "")
+            return ErrorResponse(number, first, ErrorCode.SESSION_EXPIRED, "")
         self.sessions.acknowledge(session, acknowledged_below)
         expected = session.last_sequence + 1
         if first > expected:
-            return Refused(number, expected, Reason.OUT_OF_ORDER, "")
+            return ErrorResponse(number, expected, ErrorCode.OUT_OF_ORDER, "")
         fresh = operations[expected - first :]
         if fresh:
             if not self.sessions.has_room(session, len(fresh)):
-                return Refused(number, expected, Reason.UNACKNOWLEDGED, "")
+                return ErrorResponse(number, expected, ErrorCode.UNACKNOWLEDGED, "")
             if self._work.left(number) <= 0:
-                return Refused(number, expected, Reason.OVERLOADED, "")
+                return ErrorResponse(number, expected, ErrorCode.OVERLOADED, "")
             self._execute(session, fresh, user)
             if session.last_sequence + 1 < expected + len(fresh):
                 # OVERLOADED would promise that nothing of the request was executed.
-                return Refused(number, session.last_sequence + 1, Reason.OUT_OF_ORDER, "")
+                return ErrorResponse(number, session.last_sequence + 1, ErrorCode.OUT_OF_ORDER, "")
         executed = tuple(session.executed) if operations else ()  # else it only acknowledges
-        return Wrote(number, session.last_sequence, self.revision, executed)
+        return WriteResponse(number, session.last_sequence, self.revision, executed)
 
     def _execute(
         self, session: Session, operations: tuple[Operation, ...], user: bytes | None
@@ -541,7 +555,7 @@ class Machine:
         results: tuple[Result, ...] = ()
         if self.revision != before + count or values.count(None) != count:
             results = tuple(map(_result, revisions, values))
-        executed = Executed(session.last_sequence + count, self.revision, results)
+        executed = BatchResult(session.last_sequence + count, self.revision, results)
         self.sessions.keep(session, executed)
 
     def _execute_one(self, operation: Operation, keys: Keys) -> Any:  # noqa: ANN401 - as defined
@@ -579,4 +593,4 @@ class Machine:
 def _result(revision: int, value: Any) -> Result:  # noqa: ANN401 - whatever was returned
     if type(value) is Rejected:
         return Result(revision, value.reason, value.limit)
-    return Result(revision, Reason.NONE, value)
+    return Result(revision, ErrorCode.NONE, value)

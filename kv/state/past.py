@@ -10,7 +10,7 @@ from heapq import merge
 from itertools import groupby, islice
 from operator import itemgetter
 
-from ...messages.client import Reason
+from ...messages.client import ErrorCode
 from ...messages.history import LATEST, Record
 from ..commands.command import PAST_STEPS, Keys, Rejected
 from ..commands.transaction import count_steps
@@ -43,7 +43,7 @@ class RecentChanges:
         """Yield a range as it was: scan the present, and look up each key that changed since."""
         changed = self._list(keys, store, revision)
         if changed is None:
-            raise Rejected(Reason.TOO_MANY_KEYS, CHANGES_MAX)
+            raise Rejected(ErrorCode.TOO_MANY_KEYS, CHANGES_MAX)
         places = _places(changed, first, last)[:: -1 if reverse else 1]
         sources: list[Iterator[tuple[bytes, Record | None]]] = [
             ((changed[place], None) for place in places),  # merge() yields this one first

@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from itertools import islice
 from typing import Any
 
-from ...messages.client import Executed, Result
+from ...messages.client import BatchResult, Result
 from ..commands.command import weight
 
 SESSIONS_MAX = 100_000
@@ -51,7 +51,7 @@ class Session:
     number: int
     used_at: int
     last_sequence: int = 0
-    executed: list[Executed] = field(default_factory=list)
+    executed: list[BatchResult] = field(default_factory=list)
     result_bytes: int = 0
 
 
@@ -117,7 +117,7 @@ class Sessions:
             len(session.executed) < EXECUTED_MAX and session.result_bytes + size <= RESULT_BYTES_MAX
         )
 
-    def keep(self, session: Session, executed: Executed) -> None:
+    def keep(self, session: Session, executed: BatchResult) -> None:
         """Remember what a request led to, until the clerk has heard of it."""
         size = size_of(executed)
         session.executed.append(executed)
@@ -181,7 +181,7 @@ class Sessions:
         sessions.clock_ms, sessions._forgot_at_ms, rows = table
         for number, used_at, last_sequence, raw in rows:
             executed = [
-                Executed(last, revision, tuple(Result(*result) for result in results))
+                BatchResult(last, revision, tuple(Result(*result) for result in results))
                 for last, revision, results in raw
             ]
             size = sum(map(size_of, executed))
@@ -191,7 +191,7 @@ class Sessions:
         return sessions
 
 
-def size_of(executed: Executed) -> int:
+def size_of(executed: BatchResult) -> int:
     """What it counts in the bounds."""
     results = executed.results
     return RESULT_BYTES * (1 + len(results)) + sum([weight(result.value) for result in results])

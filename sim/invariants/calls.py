@@ -17,7 +17,7 @@ from ...kv.commands.delete import Delete
 from ...kv.commands.get import Get
 from ...kv.commands.increment import Increment
 from ...kv.commands.put import Append, Put
-from ...messages.client import Operation, Reason, Result, Writes, Wrote
+from ...messages.client import ErrorCode, Operation, Result, WriteRequest, WriteResponse
 from . import linearizable
 from .linearizable import NEVER, Verdict
 from .model import Model, State
@@ -74,7 +74,7 @@ class ClientCalls:
         self._by_operation[id(operation)] = call
         return call
 
-    def on_writes(self, request: Writes) -> None:
+    def on_writes(self, request: WriteRequest) -> None:
         """A clerk sends these: from now on their session and number name them."""
         for sequence, operation in enumerate(request.operations, request.first_sequence):
             call = self._by_operation.get(id(operation))
@@ -82,11 +82,11 @@ class ClientCalls:
                 known = self._numbered.setdefault((request.session, sequence), call)
                 assert known is call, f"order: {known} and {call} have one number"
 
-    def on_wrote(self, reply: Wrote) -> None:
+    def on_wrote(self, reply: WriteResponse) -> None:
         """A server says what operations led to: the same as when they were executed."""
         for last_sequence, revision, results in reply.executed:
             call = self._numbered.get((reply.session, last_sequence))
-            told = results[-1] if results else Result(revision, Reason.NONE, None)
+            told = results[-1] if results else Result(revision, ErrorCode.NONE, None)
             if call is not None and call.executed is not None:
                 assert told == call.executed, f"result: {told}, not that of {call}"
 
@@ -103,7 +103,7 @@ class ClientCalls:
             call.returned = self._next()
             self._on_ok(call, outcome)
         elif isinstance(outcome, Failed):
-            changed = call.executed is not None and call.executed.reason == Reason.NONE
+            changed = call.executed is not None and call.executed.reason == ErrorCode.NONE
             assert not changed, f"outcome: failed, but it was executed: {call}"
 
     def abandon(self, clerk: str) -> None:
@@ -126,7 +126,7 @@ class ClientCalls:
         before = self.model.state  # of home; other spaces are checked against the model only
         expected = self.model.do(operation)
         assert told == expected, f"result: {told}, where {expected} is right: {call}"
-        if told.reason == Reason.NONE:
+        if told.reason == ErrorCode.NONE:
             self._effects += _effects(call, before, self.model.state)
 
     def pass_time(self, elapsed_ms: int) -> None:
@@ -145,15 +145,15 @@ class ClientCalls:
         past.forgets = asked[0] != CHANGES  # one that waited knows that nothing came meanwhile
         if type(value) is tuple:
             reason, *rest = value
-            if reason == Reason.NO_SPACE:
+            if reason == ErrorCode.SPACE_NOT_FOUND:
                 assert operation[1] not in past.spaces, f"no space: {operation} at {revision}"
                 return
-            if reason == Reason.COMPACTED:
+            if reason == ErrorCode.COMPACTED:
                 wanted = next(field for field in asked[1:] if type(field) is int)
                 oldest = max(self.model.compacted, revision)
                 assert wanted < rest[0] <= oldest, f"compacted: {operation}"
                 return
-            if reason == Reason.FUTURE:
+            if reason == ErrorCode.FUTURE_REVISION:
                 assert rest[0] == revision, f"future: {operation} at {revision}"
                 return
             value = tuple(rest)

@@ -11,9 +11,9 @@ from ...kv.commands.compact import REVISION_MAX
 from ...kv.commands.transaction import count_steps
 from ...kv.state.leases import CLEANING_MS, ENDED_KEYS_MAX, KEYS_MAX, LEASES_MAX
 from ...kv.state.past import CHANGES_A_STEP, CHANGES_MAX, COUNTED_LEVEL
-from ...messages.client import Operation, Reason, Result
+from ...messages.client import ErrorCode, Operation, Result
 from ...messages.history import Record, Transition
-from ...messages.meta import HOME, SPACES_MAX, MemberAddress, Members, Space
+from ...messages.meta import DEFAULT_SPACE, SPACES_MAX, MemberAddress, Members, Space
 
 State = dict[bytes, Record]
 
@@ -34,9 +34,9 @@ class Model:
         self.level = LEVEL
         self.counts_changes = False
         self._listed: set[tuple[int, int, int]] = set()  # changes that the operation has counted
-        self.spaces: Mapping[bytes, Space] = {HOME.name: HOME}
-        self.states: States = {HOME.created: {}}
-        self._space = HOME
+        self.spaces: Mapping[bytes, Space] = {DEFAULT_SPACE.name: DEFAULT_SPACE}
+        self.states: States = {DEFAULT_SPACE.create_revision: {}}
+        self._space = DEFAULT_SPACE
         self._dropped = 0  # spaces, by the operation that is executed now
         self._raised = 0  # the revision to go on from after it
         self.forgets = True  # revisions that a space does not keep
@@ -55,7 +55,7 @@ class Model:
     @property
     def state(self) -> State:
         """The keys of the space that all is about now."""
-        return self.states[self._space.created]
+        return self.states[self._space.create_revision]
 
     @property
     def value_bytes_max(self) -> int:
@@ -73,7 +73,9 @@ class Model:
             self._changed,
         )
         self.steps = self._dropped = self._raised = 0
-        self.states = {created: dict(state) for created, state in self.states.items()}
+        self.states = {
+            create_revision: dict(state) for create_revision, state in self.states.items()
+        }
         self.leases, self._listed = dict(self.leases), set()
         self.counts_changes = self.level >= COUNTED_LEVEL
         try:
@@ -90,7 +92,7 @@ class Model:
             self._past += [self._past[-1]] * skipped
             self.revision += skipped
             self.compacted = self.revision
-        return Result(self.revision, Reason.NONE, value)
+        return Result(self.revision, ErrorCode.NONE, value)
 
     def pass_time(self, elapsed_ms: int) -> None:
         """End the leases whose time is up, as many as one entry of the log does."""
@@ -104,7 +106,9 @@ class Model:
         for end, lease in ends:
             if end <= self.clock_ms and ended < ENDED_KEYS_MAX:
                 changed = self._changed
-                self.states = {created: dict(state) for created, state in self.states.items()}
+                self.states = {
+                    create_revision: dict(state) for create_revision, state in self.states.items()
+                }
                 ended += 1 + self._steps_of_lease(lease)
                 self.revoke(lease)
                 self._end(changed, is_changed=False)
@@ -117,8 +121,10 @@ class Model:
         """A revision ends, if anything was changed."""
         if self._changed is not changed or is_changed:
             self.revision += 1
-            live = [space.created for space in self.spaces.values()]
-            self.states = {created: self.states[created] for created in live}
+            live = [space.create_revision for space in self.spaces.values()]
+            self.states = {
+                create_revision: self.states[create_revision] for create_revision in live
+            }
             self._past.append((self.spaces, self.states))
 
     def at(self, revision: int) -> "Model":
@@ -137,11 +143,11 @@ class Model:
         if name in self.spaces:
             return False
         if len(self.spaces) + self._dropped >= SPACES_MAX:
-            raise Rejected(Reason.TOO_MANY_SPACES, SPACES_MAX - 1)
-        value_bytes_max = min(value_bytes_max, HOME.value_bytes_max)
+            raise Rejected(ErrorCode.TOO_MANY_SPACES, SPACES_MAX - 1)
+        value_bytes_max = min(value_bytes_max, DEFAULT_SPACE.value_bytes_max)
         space = Space(name, -1, self.revision + 1, history, value_bytes_max)
         self.spaces = {**self.spaces, name: space}
-        self.states[space.created] = {}
+        self.states[space.create_revision] = {}
         return True
 
     def drop_space(self, name: bytes) -> bool:
@@ -156,7 +162,7 @@ class Model:
     def space(self, name: bytes) -> Iterator[None]:
         """Until it is left, everything here is about the keys of that space."""
         if name not in self.spaces:
-            raise Rejected(Reason.NO_SPACE, 0)
+            raise Rejected(ErrorCode.SPACE_NOT_FOUND, 0)
         outer, self._space = self._space, self.spaces[name]
         try:
             yield
@@ -193,11 +199,11 @@ class Model:
     def _scan(
         self, first: bytes, last: bytes, revision: int, *, reverse: bool
     ) -> Iterator[tuple[bytes, Record]]:
-        state = self._past[revision][1][self._space.created] if revision else self.state
+        state = self._past[revision][1][self._space.create_revision] if revision else self.state
         is_counted = revision and self.counts_changes and last != first + b"\0"
         changed = self._changed_after(revision) if is_counted else []
         if len(changed) > CHANGES_MAX:
-            raise Rejected(Reason.TOO_MANY_KEYS, CHANGES_MAX)
+            raise Rejected(ErrorCode.TOO_MANY_KEYS, CHANGES_MAX)
         keys = [key for key in {*state, *changed} if key >= first and (not last or key < last)]
         for key in sorted(keys, reverse=reverse):
             if key in changed:
@@ -215,7 +221,7 @@ class Model:
         """What was changed in a range after that revision, in the order of revisions and keys."""
         self._check_revision(after)
         self.steps += PAST_STEPS
-        space = self._space.created
+        space = self._space.create_revision
         states = [found.get(space, {}) for _, found in self._past[after : self.revision + 1]]
         if self.states is not self._past[self.revision][1]:
             states.append(self.state)  # a transaction looks at its own changes
@@ -236,7 +242,7 @@ class Model:
 
     def _changed_after(self, since: int) -> list[bytes]:
         """The key of each later change in this space; an operation counts the same list once."""
-        here = self._space.created
+        here = self._space.create_revision
         changed = [key for space, key, at in self._changed if space == here and at > since]
         if self.counts_changes and (here, since, len(changed)) not in self._listed:
             self._listed.add((here, since, len(changed)))
@@ -252,7 +258,7 @@ class Model:
         if lease in self.leases:
             return 0
         if len(self.leases) >= LEASES_MAX:
-            raise Rejected(Reason.TOO_MANY_LEASES, LEASES_MAX)
+            raise Rejected(ErrorCode.TOO_MANY_LEASES, LEASES_MAX)
         lease = lease or self._last_lease + 1
         self._last_lease = max(self._last_lease, lease)
         self.leases[lease] = ttl_ms, self.clock_ms, []
@@ -270,9 +276,9 @@ class Model:
         if lease not in self.leases:
             return False
         self.steps += self._steps_of_lease(lease)
-        for created, key in self._attached(lease):
-            del self.states[created][key]
-            self._changed += ((created, key, self.revision + 1),)
+        for create_revision, key in self._attached(lease):
+            del self.states[create_revision][key]
+            self._changed += ((create_revision, key, self.revision + 1),)
         del self.leases[lease]
         return True
 
@@ -281,22 +287,24 @@ class Model:
         if lease not in self.leases:
             return None
         self.steps += self._steps_of_lease(lease)
-        names = {space.created: name for name, space in self.spaces.items()}
-        keys = [(names[created], key) for created, key in self._attached(lease)]
+        names = {space.create_revision: name for name, space in self.spaces.items()}
+        keys = [(names[create_revision], key) for create_revision, key in self._attached(lease)]
         left_ms = max(0, self._end_of(lease) - self.clock_ms)
         return self.leases[lease][0], left_ms, tuple(sorted(keys))
 
     def _attached(self, lease: int) -> list[tuple[int, bytes]]:
         return [
-            (space.created, key)
+            (space.create_revision, key)
             for space in self.spaces.values()
-            for key, record in self.states[space.created].items()
+            for key, record in self.states[space.create_revision].items()
             if record.lease == lease
         ]
 
     def _steps_of_lease(self, lease: int) -> int:
         keys = self.leases[lease][2]
-        records = [self.states.get(created, {}).get(key) for created, key in set(keys)]
+        records = [
+            self.states.get(create_revision, {}).get(key) for create_revision, key in set(keys)
+        ]
         return len(keys) + sum(len(record.value) // STEP_BYTES for record in records if record)
 
     def _end_of(self, lease: int) -> int:
@@ -306,23 +314,23 @@ class Model:
     def put(self, key: bytes, value: bytes, lease: int = 0) -> None:
         """Set the value."""
         if len(value) > self.value_bytes_max:
-            raise Rejected(Reason.TOO_LARGE, self.value_bytes_max)
+            raise Rejected(ErrorCode.TOO_LARGE, self.value_bytes_max)
         revision, old = self.revision + 1, self.state.get(key)
         if lease and lease not in self.leases:
-            raise Rejected(Reason.NO_LEASE, 0)
+            raise Rejected(ErrorCode.LEASE_NOT_FOUND, 0)
         is_new = old is None or old.lease != lease
         if lease and is_new:
             keys = self.leases[lease][2]
             if len(keys) >= KEYS_MAX:
                 self._full = self._full or lease
-                raise Rejected(Reason.TOO_MANY_KEYS, KEYS_MAX)
-            keys.append((self._space.created, key))
+                raise Rejected(ErrorCode.TOO_MANY_KEYS, KEYS_MAX)
+            keys.append((self._space.create_revision, key))
         if old is None:
             self.state[key] = Record(revision, revision, 1, value, lease)
         else:
-            version = old.version + (old.modified != revision)
-            self.state[key] = Record(old.created, revision, version, value, lease)
-        self._changed += ((self._space.created, key, revision),)
+            version = old.version + (old.mod_revision != revision)
+            self.state[key] = Record(old.create_revision, revision, version, value, lease)
+        self._changed += ((self._space.create_revision, key, revision),)
 
     def append(self, key: bytes, value: bytes) -> None:
         """Add to the end of the value."""
@@ -333,25 +341,25 @@ class Model:
     def delete(self, key: bytes) -> None:
         """Let there be no value."""
         del self.state[key]
-        self._changed += ((self._space.created, key, self.revision + 1),)
+        self._changed += ((self._space.create_revision, key, self.revision + 1),)
 
     def compact(self, revision: int) -> None:
         """Forget what was before that revision."""
         if revision > self.revision:
-            raise Rejected(Reason.FUTURE, self.revision)
+            raise Rejected(ErrorCode.FUTURE_REVISION, self.revision)
         self.compacted = max(self.compacted, revision)
 
     def raise_revision(self, revision: int) -> bool:
         """Go on from that revision when this operation ends; False if the store is beyond it."""
         if revision > REVISION_MAX:
-            raise Rejected(Reason.FUTURE, REVISION_MAX)
+            raise Rejected(ErrorCode.FUTURE_REVISION, REVISION_MAX)
         self._raised = max(self._raised, revision if revision > self.revision else 0)
         return revision > self.revision
 
     def _check_revision(self, revision: int) -> None:
         space = self._space
-        oldest = max(self.compacted, space.created, self.revision - space.history)
+        oldest = max(self.compacted, space.create_revision, self.revision - space.history)
         if revision < oldest and self.forgets:
-            raise Rejected(Reason.COMPACTED, oldest)
+            raise Rejected(ErrorCode.COMPACTED, oldest)
         if revision > self.revision:
-            raise Rejected(Reason.FUTURE, self.revision)
+            raise Rejected(ErrorCode.FUTURE_REVISION, self.revision)

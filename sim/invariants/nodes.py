@@ -8,10 +8,10 @@ a driver could break is looked at again.
 from collections import Counter
 from collections.abc import Sequence
 
-from ...kv.state.machine import Answer, Machine
+from ...kv.state.machine import Answer, StateMachine
 from ...kv.state.sessions import Session
 from ...kv.state.stores import Stores
-from ...messages.client import Operation, Reason, Result
+from ...messages.client import ErrorCode, Operation, Result
 from ...messages.codec import decode_membership
 from ...messages.peer import (
     MEMBERSHIP,
@@ -99,12 +99,12 @@ class NodeLaws:
         assert same, f"state machine safety: S{node} applies another entry at {index}"
         return False
 
-    def check_state(self, node: int, index: int, machine: Machine) -> None:
+    def check_state(self, node: int, index: int, machine: StateMachine) -> None:
         """Assert that every node at this index has this state, its sessions among it."""
         if index == 0 or node == self.wrong:
             return
         records = {
-            (space.created, key): machine.stores[space.place].record(key)
+            (space.create_revision, key): machine.stores[space.place].record(key)
             for space in machine.spaces.values()
             for key in self._keys
         }
@@ -137,7 +137,7 @@ class NodeLaws:
         assert entry is None or entry.term == term, f"snapshot: {index} is of another term"
 
 
-class Witnessed(Machine):
+class Witnessed(StateMachine):
     """A state machine that is watched."""
 
     def __init__(
@@ -191,7 +191,7 @@ class Witnessed(Machine):
             return
         operations = operations[: session.last_sequence + 1 - first]
         results = session.executed[-1].results or [
-            Result(before + place + 1, Reason.NONE, None) for place in range(len(operations))
+            Result(before + place + 1, ErrorCode.NONE, None) for place in range(len(operations))
         ]
         for place, operation in enumerate(operations):
             told = results[place]

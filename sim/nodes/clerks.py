@@ -22,7 +22,7 @@ from ...kv.commands.command import (
     Command,
     Key,
     Name,
-    Nothing,
+    Noop,
     Parts,
     Request,
     Value,
@@ -47,10 +47,10 @@ from ...messages.client import (
     ClientReply,
     OpenSession,
     Operation,
-    Reads,
-    Values,
-    Writes,
-    Wrote,
+    ReadRequest,
+    ReadResponse,
+    WriteRequest,
+    WriteResponse,
 )
 from ...messages.client_codec import decode_reply, encode
 from ..invariants.calls import ClientCall, ClientCalls
@@ -61,7 +61,7 @@ UNITS_PER_S = 100_000
 
 OF_OPERATORS = (SetMember, SetLearner, RemoveMember, Lead)
 WRITE_TYPES = [
-    command for command in WRITES.values() if command not in (Nothing, InSpace, *OF_OPERATORS)
+    command for command in WRITES.values() if command not in (Noop, InSpace, *OF_OPERATORS)
 ]
 OF_NO_REVISION = (TimeToLive, ListLeases)
 READ_TYPES = [command for command in READS.values() if command not in (InSpace, *OF_NO_REVISION)]
@@ -71,7 +71,7 @@ tells which leases there were."""
 IN_TRANSACTIONS = [
     command
     for command in OPERATIONS.values()
-    if command not in (Nothing, Transaction, Compact, InSpace, Changes, *OF_OPERATORS)
+    if command not in (Noop, Transaction, Compact, InSpace, Changes, *OF_OPERATORS)
 ]
 
 OF_ONE_KEY = [OPERATIONS[number] for number in sorted(of_one_key(OPERATIONS))]
@@ -269,9 +269,9 @@ class SimulatedClerk:
         for endpoint, request in requests:
             node = self._numbers[endpoint]
             self._timeline.note(0, f"{self.name} -> S{node}", request)
-            if isinstance(request, Writes):
+            if isinstance(request, WriteRequest):
                 self._calls.on_writes(request)
-            elif isinstance(request, Reads):
+            elif isinstance(request, ReadRequest):
                 is_stale = request.level in (STALE, WAIT)
                 floor = 0 if is_stale else self._calls.told_revision
                 self._asked[request.request_id] = floor, request.operations
@@ -288,10 +288,10 @@ class SimulatedClerk:
     def _check_age(self, reply: ClientReply) -> None:
         """R4: a read sees every write that any clerk knew to be done when the read began."""
         calls = self._calls
-        if isinstance(reply, Wrote):
+        if isinstance(reply, WriteResponse):
             calls.on_wrote(reply)
             calls.told_revision = max(calls.told_revision, reply.revision)
-        elif isinstance(reply, Values):
+        elif isinstance(reply, ReadResponse):
             floor, operations = self._asked[reply.request_id]
             old = f"read: answered from revision {reply.revision}, though {floor} was acknowledged"
             assert reply.revision >= floor, old

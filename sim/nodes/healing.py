@@ -7,9 +7,9 @@ from ...kv.commands.command import Key
 from ...kv.commands.get import Get
 from ...kv.commands.put import Put
 from ...kv.state.machine import FIRST_LEVEL
-from ...messages.client import LINEARIZABLE, Reads, Values
+from ...messages.client import LINEARIZABLE, ReadRequest, ReadResponse
 from ...messages.client_codec import decode_reply, encode
-from ...messages.meta import HOME
+from ...messages.meta import DEFAULT_SPACE
 from ...storage.mvcc.rows import RECORD
 from ..invariants.calls import ClientCall
 from ..members import Operator
@@ -49,13 +49,13 @@ class Prober:
         self.values = None
         self._number += 1
         gets = tuple([encode_operation(Get(Key(key))) for key in self._keys])
-        question = Reads(self._number, LINEARIZABLE, gets)
+        question = ReadRequest(self._number, LINEARIZABLE, gets)
         self._nodes.client_network.to_node(f"C{PROBER}.1", node, encode(question))
 
     def on_frame(self, _: str, __: int, frame: bytes) -> None:
         """A node has answered, perhaps an earlier request."""
         reply = decode_reply(frame)
-        if isinstance(reply, Values) and reply.request_id == self._number:
+        if isinstance(reply, ReadResponse) and reply.request_id == self._number:
             found = zip(self._keys, reply.values, strict=True)
             self.values = {key: value for key, value in found if value is not None}
             self.revision = reply.revision
@@ -187,7 +187,9 @@ class NodeHealing:
         disk = nodes.disks[victim.number].state
         victim.crash()
         stored = [
-            key for key in self._keys if RECORD + key in disk.durable.rows.get(HOME.place, {})
+            key
+            for key in self._keys
+            if RECORD + key in disk.durable.rows.get(DEFAULT_SPACE.place, {})
         ]
         if 2 * len(servers) <= len(nodes.disks) or not stored:
             return  # no majority is left to find it out

@@ -3,7 +3,7 @@
 from copy import deepcopy
 from typing import cast
 
-from ...messages.client import AskStatus
+from ...messages.client import StatusRequest
 from ...messages.client_codec import encode
 from ..core.cluster import SimulatedCluster
 from ..core.nemesis import Nemesis
@@ -107,4 +107,4 @@ class NodeNemesis(Nemesis):
     def _status(self) -> None:
         """An operator asks for a node's status; the answer goes to a clerk, which drops it."""
         client = self._clerks.pick().name.encode()
-        self._nodes.pick().on_client(client, encode(AskStatus(1)))
+        self._nodes.pick().on_client(client, encode(StatusRequest(1)))

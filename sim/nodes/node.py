@@ -9,12 +9,12 @@ from functools import partial
 from random import Random
 from typing import Any, NamedTuple, cast
 
-from ...kv.region.hash_check import HashCheck, StateDiffers
+from ...kv.region.hash_check import HashCheck, StateMismatch
 from ...kv.server.admin import About, Limits
 from ...kv.server.flush import FlushAt, FlushControl, load_machine
 from ...kv.server.server import OPERATION_OVERHEAD_BYTES, PARKED_MAX, Server
 from ...messages import local_codec
-from ...messages.client import ClientReply, Values, Writes
+from ...messages.client import ClientReply, ReadResponse, WriteRequest
 from ...messages.client_codec import decode_request, encode
 from ...messages.codec import CodecError
 from ...messages.envelope import opened, seal, unseal
@@ -137,7 +137,7 @@ class SimulatedNode(Process):
     def on_client(self, client: bytes, frame: bytes) -> None:
         """A clerk's frame has arrived."""
         request = decode_request(frame)
-        operations = len(request.operations) if isinstance(request, Writes) else 0
+        operations = len(request.operations) if isinstance(request, WriteRequest) else 0
         size = len(frame) + OPERATION_OVERHEAD_BYTES * operations
         self._request_bytes_max = max(self._request_bytes_max, size)
         self._server_actor.put(self._on_client, (client, frame))
@@ -316,7 +316,7 @@ class SimulatedNode(Process):
             self.timeline.note(self.number, "server <-", message)
             try:
                 self.flush_control.on_raft(message)
-            except StateDiffers as found:
+            except StateMismatch as found:
                 self._shared.laws.on_state_differs(self.number, str(found))
                 self.disk.is_given_up = True
                 self.crash()
@@ -355,7 +355,7 @@ class SimulatedNode(Process):
 
     def _check_reply(self, reply: ClientReply) -> None:
         """After a restart, no answer is older than what the node knew to be committed (R3)."""
-        if isinstance(reply, Values):
+        if isinstance(reply, ReadResponse):
             known = self._shared.laws.revisions.get(self._committed_before)
             is_whole = known is not None and reply.revision >= known
             assert is_whole, f"R3: answers as of revision {reply.revision}, not {known}: {reply}"

@@ -11,7 +11,7 @@ from typing import NamedTuple
 from zlib import crc32
 
 from ...messages.history import Record, decode_record, encode_record
-from ...messages.meta import HOME
+from ...messages.meta import DEFAULT_SPACE
 from ...messages.peer import InstallSnapshot, Membership, Snapshot
 from ...storage.mvcc.keyspaces import Keyspaces
 from ...storage.mvcc.rows import RECORD, Row, flushed, forgotten, order_rows
@@ -82,11 +82,11 @@ class StateDisk:
 
     def change_value(self, key: bytes) -> None:
         """Return another value from now on, in a way that its checksum does not show."""
-        home = self.durable.rows[HOME.place]
+        home = self.durable.rows[DEFAULT_SPACE.place]
         raw = home[RECORD + key]
         record = decode_record(key, raw)
         changed = encode_record(key, record._replace(value=record.value + b"?"))
-        rows = {**self.durable.rows, HOME.place: {**home, RECORD + key: changed}}
+        rows = {**self.durable.rows, DEFAULT_SPACE.place: {**home, RECORD + key: changed}}
         self.durable = self.durable._replace(rows=rows)
 
     def install(self, later: Durable) -> None:

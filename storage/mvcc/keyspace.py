@@ -14,9 +14,9 @@ from typing import NamedTuple
 
 from ...messages.history import (
     LATEST,
+    CorruptRecord,
     KeyHistory,
     Record,
-    RecordDamaged,
     Transition,
     What,
     changed,
@@ -286,7 +286,7 @@ class Keyspace:
         for revision, key in order:
             history = histories.get(key) or history_of(self.rows, flush, key)
             if history is None:
-                raise RecordDamaged(f"the history of revision {flush} lacks the key {key!r}")
+                raise CorruptRecord(f"the history of revision {flush} lacks the key {key!r}")
             place, before = known.get(key) or _until(history, revision)
             changes = history.changes
             behind = bisect_right(changes, revision, key=itemgetter(0))
@@ -324,7 +324,7 @@ class Keyspace:
     def _at(self, key: bytes, revision: int) -> Record | None:
         """A key's record at a flushed revision; the history of its next change has it, if any."""
         record = self._record_on_disk(key)
-        if record is None or record.modified > revision:
+        if record is None or record.mod_revision > revision:
             for flush in flushes_after(self.rows, revision):
                 history = history_of(self.rows, flush, key)
                 if history and history.changes[-1][0] > revision:
@@ -348,7 +348,7 @@ class Keyspace:
         before = BEHIND_RECORDS if reverse else b""
         for key, raw in self.rows.around(high if reverse else low, reverse=reverse):
             if (key > before) is reverse:
-                raise RecordDamaged(
+                raise CorruptRecord(
                     f"the keys around {key[len(RECORD) :]!r} are not in their order"
                 )
             before = key

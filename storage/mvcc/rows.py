@@ -17,8 +17,8 @@ from zlib import crc32
 
 from ...messages.history import (
     ChangedKeys,
+    CorruptRecord,
     KeyHistory,
-    RecordDamaged,
     bytes_of,
     changed,
     decode_changed_keys,
@@ -81,7 +81,7 @@ def check(key: bytes, raw: bytes) -> None:
     if key.startswith(RECORD):
         decode_record(key[len(RECORD) :], raw)
     elif crc32(raw[CRC_BYTES:], crc32(key)) != int.from_bytes(raw[:CRC_BYTES], "big"):
-        raise RecordDamaged(f"the history of revision {_flush_of(key)} does not match its checksum")
+        raise CorruptRecord(f"the history of revision {_flush_of(key)} does not match its checksum")
 
 
 def flushed(

@@ -14,7 +14,7 @@ from kvorum.backup.file import (
     BackupWriter,
     SavedSpace,
 )
-from kvorum.messages.meta import HOME
+from kvorum.messages.meta import DEFAULT_SPACE
 
 MADE = BackupHeader("5f3a91c2d07b", "kvorum", 812, "2026-11-20T21:27:38.076+00:00")
 BLOCKS = [
@@ -46,7 +46,9 @@ def test_a_backup_is_read_as_it_was_written(written):
     backup, blocks = read(written)
 
     assert (backup.header, blocks, backup.blocks_count) == (MADE, BLOCKS, 3)
-    home = SavedSpace(HOME.name, HOME.history, HOME.value_bytes_max, 2, 1_003)
+    home = SavedSpace(
+        DEFAULT_SPACE.name, DEFAULT_SPACE.history, DEFAULT_SPACE.value_bytes_max, 2, 1_003
+    )
     assert backup.summary.spaces == (home, SavedSpace(b"one", 5, 100, 1, 1))
     assert (backup.summary.keys, backup.summary.leased) == (3, 3)
 

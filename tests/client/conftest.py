@@ -4,7 +4,7 @@ import pytest
 
 from kvorum import Clerk, Cluster
 from kvorum.kv.client.router import Router
-from kvorum.messages.client import Executed, Writes, Wrote
+from kvorum.messages.client import BatchResult, WriteRequest, WriteResponse
 from tests.cluster.harness.raw_clerk import RawClerk
 
 
@@ -22,10 +22,12 @@ def clerk(cluster: Cluster):
         yield made
 
 
-def results_kept(router: Router) -> tuple[Executed, ...]:
+def results_kept(router: Router) -> tuple[BatchResult, ...]:
     """The results that the node keeps in the session of this clerk."""
     session = router._queue.session
     with RawClerk(router.endpoints[0]) as raw:
-        answer = raw.ask(Writes(session, first_sequence=1, acknowledged_below=1, operations=()))
-    assert isinstance(answer, Wrote) and answer.through > 0
+        answer = raw.ask(
+            WriteRequest(session, first_sequence=1, acknowledged_below=1, operations=())
+        )
+    assert isinstance(answer, WriteResponse) and answer.through > 0
     return answer.executed

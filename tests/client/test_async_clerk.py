@@ -10,7 +10,7 @@ from kvorum import AsyncClerk, BatchFailed, ClerkClosed, TooLarge, Unavailable, 
 from kvorum.actors.clerk.aio import LoopBatching
 from kvorum.actors.clerk.connections import Connections
 from kvorum.kv.commands.get import Item
-from kvorum.kv.commands.transaction import Done
+from kvorum.kv.commands.transaction import TxnResult
 from tests.client.conftest import results_kept
 from tests.cluster.harness.cluster import until
 
@@ -51,8 +51,8 @@ def test_every_verb_works(cluster):
             assert await clerk.lookup("no-verb") is None
             item = Item(b"verbs", b"ab", 2, revision, revision + 1)
             assert await clerk.lookup("verbs") == item
-            dated = await clerk.call(op.dated(op.delete("no-verb")))
-            assert dated == (revision + 1, False)
+            with_revision = await clerk.call(op.with_revision(op.delete("no-verb")))
+            assert with_revision == (revision + 1, False)
             status = await clerk.status()
             assert [found.name for found in status.values() if found] == ["node1"]
             with pytest.raises(TooLarge):
@@ -69,8 +69,8 @@ def test_transactions_batches_and_what_was_there_before(cluster):
             before = assert_type(await clerk.put("more", "1", previous=True), Item | None)
             assert before is None
             done = await clerk.txn(when=[op.value("more") == "1"], then=[op.increment("more")])
-            assert done == Done(succeeded=True, results=[2])
-            assert [item.key for item in await clerk.sort("mor", by="modified")] == [b"more"]
+            assert done == TxnResult(succeeded=True, results=[2])
+            assert [item.key for item in await clerk.sort("mor", by="mod_revision")] == [b"more"]
             assert await clerk.batch([op.increment("more"), op.append("more", "0")]) == [
                 3,
                 clerk.revision,

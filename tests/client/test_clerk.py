@@ -56,21 +56,21 @@ def test_a_default_tells_missing_from_empty(clerk):
 
 def test_lookup_tells_when_a_key_changed(clerk):
     """As revisions of the store; of a missing key there is nothing to tell."""
-    created = clerk.put("looked-up", "a")
-    modified = clerk.put("looked-up", "b")
+    create_revision = clerk.put("looked-up", "a")
+    mod_revision = clerk.put("looked-up", "b")
 
-    assert clerk.lookup("looked-up") == Item(b"looked-up", b"b", 2, created, modified)
+    assert clerk.lookup("looked-up") == Item(b"looked-up", b"b", 2, create_revision, mod_revision)
     assert clerk.lookup("never-there") is None
 
 
 def test_a_write_returns_what_was_there_before(clerk: Clerk):
     """If the caller asks for it; type checkers know."""
-    created = assert_type(clerk.put("replaced", "1"), int)
+    create_revision = assert_type(clerk.put("replaced", "1"), int)
     before = assert_type(clerk.increment("replaced", 2, previous=True), Item | None)
     after = assert_type(clerk.futures.delete("replaced", previous=True), Future[Item | None])
 
-    assert before == Item(b"replaced", b"1", 1, created, created)
-    assert after.result() == Item(b"replaced", b"3", 2, created, created + 1)
+    assert before == Item(b"replaced", b"1", 1, create_revision, create_revision)
+    assert after.result() == Item(b"replaced", b"3", 2, create_revision, create_revision + 1)
     assert clerk.put("replaced", "4", previous=True) is None
 
 
@@ -103,7 +103,7 @@ def test_an_error_in_a_batch_stops_no_other_operation(clerk):
 
     revision, no_number, too_large, total = failed.value.results
     assert (type(no_number), type(too_large)) == (NotANumber, TooLarge)
-    assert (revision, total) == (clerk.lookup("b1").created, 1)
+    assert (revision, total) == (clerk.lookup("b1").create_revision, 1)
     assert clerk.get("b3") == b"1"
 
 

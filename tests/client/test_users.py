@@ -9,7 +9,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from kvorum import Clerk, Cluster, NotAllowed
+from kvorum import Clerk, Cluster, PermissionDenied
 from kvorum.cli.clerk.transfer import replaced_by
 from kvorum.cli.kvorum import main as launcher
 from kvorum.client.users import Users
@@ -57,22 +57,22 @@ def test_only_users_are_served_once_access_is_limited(cluster, tmp_path):
         kvorum(cluster, "user", "add", "ann", "--role", "reader", "--key", str(key))
         kvorum(cluster, "user", "add", "bob", typed=("secret", "secret"))
         kvorum(cluster, "access", "limit")
-        with pytest.raises(NotAllowed, match="serves only users"):
+        with pytest.raises(PermissionDenied, match="serves only users"):
             anybody.get("users/7")
 
     assert key.stat().st_mode & 0o077 == 0
     with Clerk(cluster.endpoints, login=key) as ann:
         assert ann.get("users/7") == b"Ann"
-        with pytest.raises(NotAllowed, match="no role"):
+        with pytest.raises(PermissionDenied, match="no role"):
             ann.put("users/7", "Eve")
         kvorum(cluster, "keys", "make", "ann", str(newer))
         fingerprint = kvorum(cluster, "keys", "show").split()[1].strip(",")
         kvorum(cluster, "keys", "revoke", "ann", fingerprint)
-        with pytest.raises(NotAllowed, match="not its password"):
+        with pytest.raises(PermissionDenied, match="not its password"):
             ann.get("users/7")
     with Clerk(cluster.endpoints, login=str(newer)) as ann:
         assert ann.get("users/7") == b"Ann"
-    with Clerk(cluster.endpoints, login=("bob", "secret")) as bob, pytest.raises(NotAllowed):
+    with Clerk(cluster.endpoints, login=("bob", "secret")) as bob, pytest.raises(PermissionDenied):
         bob.get("users/7")
     assert json.loads(kvorum(cluster, "access", "open", "--json")) == {
         "told": ["everybody is served"]

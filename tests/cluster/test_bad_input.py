@@ -17,14 +17,14 @@ from kvorum import Clerk, TooLarge
 from kvorum.actors.net.keys import peer_port_keys
 from kvorum.messages.client import (
     LINEARIZABLE,
-    AskStatus,
     ClientRequest,
+    ErrorCode,
+    ErrorResponse,
     Hello,
-    Reads,
-    Reason,
-    Refused,
+    ReadRequest,
+    StatusRequest,
     Welcome,
-    Writes,
+    WriteRequest,
 )
 from kvorum.messages.client_codec import encode
 from kvorum.messages.envelope import seal
@@ -112,7 +112,7 @@ def test_idle_connections_cost_little(cluster):
 
 def requests(chance: Random) -> list[bytes]:
     """Frames that a broken clerk may send."""
-    good = encode(Writes(1, 1, 1, ((PUT, b"key", b"broken"),)))
+    good = encode(WriteRequest(1, 1, 1, ((PUT, b"key", b"broken"),)))
     deep = b"\x91" * 5000
     return [
         b"",
@@ -148,14 +148,14 @@ def test_broken_requests_are_refused(cluster):
                 for request in requests(chance):
                     clerk.send_bytes(request)
             clerk.send_bytes(b"two", b"frames")
-            clerk.send_bytes(b"", encode(AskStatus(1)))
+            clerk.send_bytes(b"", encode(StatusRequest(1)))
             answers = []
             clerk.send(Hello(4711, 1))
             while not (isinstance(found := clerk.hear(), Welcome) and found.request_id == 4711):
                 assert found is not None
                 answers.append(found)
-            reasons = {found.reason for found in answers if isinstance(found, Refused)}
-            assert Reason.BAD_REQUEST in reasons
+            reasons = {found.reason for found in answers if isinstance(found, ErrorResponse)}
+            assert ErrorCode.BAD_REQUEST in reasons
     for at in cluster.ids:
         until(partial(cluster.has_logged, at, "refused from clients"))
     with Clerk(cluster.endpoints(), timeout=30) as whole:
@@ -166,8 +166,8 @@ def test_another_version_is_refused(cluster):
     """A clerk gets a reason."""
     with RawClerk(cluster.nodes[1].endpoint) as clerk:
         reply = clerk.hello(version=2)
-        assert isinstance(reply, Refused)
-        assert reply.reason == Reason.BAD_VERSION
+        assert isinstance(reply, ErrorResponse)
+        assert reply.reason == ErrorCode.BAD_VERSION
 
 
 def envelopes(chance: Random, cluster: str, target: int) -> list[bytes]:
@@ -256,19 +256,19 @@ def test_too_many_writes_are_refused_and_use_no_memory(make_cluster):
     deadline = time.monotonic() + 5
     with RawClerk(leader.endpoint, timeout_s=0.05) as asker:
         while time.monotonic() < deadline and crowd.acknowledged < 3000:
-            reply = asker.ask(Writes(1, 1 << 40, 1, ((PUT, b"k", value),)))
+            reply = asker.ask(WriteRequest(1, 1 << 40, 1, ((PUT, b"k", value),)))
             reasons.add(getattr(reply, "reason", None))
             peak = max(peak, resident_bytes(leader.pid))
     crowd.stop()
     print(f"{crowd.acknowledged} writes of 100 kB; RSS {early >> 20}, at most {peak >> 20} MiB")
-    assert Reason.OVERLOADED in reasons
+    assert ErrorCode.OVERLOADED in reasons
     assert peak - early < 320 << 20
     assert put(cluster, b"key", b"value") == ACKNOWLEDGED
 
 
-LARGE = Writes(1, 1 << 40, 1, ((PUT, b"key", bytes(100_000)),))
+LARGE = WriteRequest(1, 1 << 40, 1, ((PUT, b"key", bytes(100_000)),))
 FLOODS: dict[str, ClientRequest] = {
-    "tiny": Reads(1, LINEARIZABLE, ((GET, b"key", 0),)),
+    "tiny": ReadRequest(1, LINEARIZABLE, ((GET, b"key", 0),)),
     "large": LARGE,
     "endless": LARGE,  # all of them are parts of one message
 }
@@ -306,13 +306,13 @@ def test_a_client_that_receives_nothing_costs_bounded_memory(make_cluster):
         deaf_clerk = RawClerk(node.endpoint, deaf=True)
         with deaf_clerk as deaf, RawClerk(node.endpoint, timeout_s=60) as asker:
             for number in range(100):
-                deaf.send(Reads(number, LINEARIZABLE, ((GET, b"long", 0),) * 15))
+                deaf.send(ReadRequest(number, LINEARIZABLE, ((GET, b"long", 0),) * 15))
             for _ in range(50):
                 assert isinstance(asker.hello(), Welcome)
                 peak = max(peak, resident_bytes(node.pid))
-            refusal = asker.ask(Reads(1, LINEARIZABLE, ((GET, b"long", 0),) * 100))
-            assert isinstance(refusal, Refused)
-            assert refusal.reason == Reason.TOO_LARGE
+            refusal = asker.ask(ReadRequest(1, LINEARIZABLE, ((GET, b"long", 0),) * 100))
+            assert isinstance(refusal, ErrorResponse)
+            assert refusal.reason == ErrorCode.TOO_LARGE
         print(f"RSS {early >> 20} MiB, at most {peak >> 20} MiB for 1500 MiB of answers")
         assert peak - early < 256 << 20
         with clerk.pipeline() as pipeline:

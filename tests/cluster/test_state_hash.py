@@ -5,7 +5,7 @@ import shutil
 import pytest
 
 from kvorum.messages.history import decode_record, encode_record
-from kvorum.messages.meta import HOME
+from kvorum.messages.meta import DEFAULT_SPACE
 from kvorum.storage.environment import Identity, open_environment
 from kvorum.storage.mvcc.rows import RECORD
 from kvorum.storage.saved import read_saved
@@ -60,7 +60,7 @@ def change_value(cluster, at, key, value):
     environment = open_environment(cluster.data(at) / "state", identity, must_exist=True)
     state = StateStore(environment)
     with state.disk.transaction() as txn:
-        keys = state.slots[read_saved(txn).slot][HOME.place]
+        keys = state.slots[read_saved(txn).slot][DEFAULT_SPACE.place]
         raw = txn.get(RECORD + key, db=keys)
         assert raw is not None
         record = decode_record(key, raw)

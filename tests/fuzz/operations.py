@@ -14,10 +14,18 @@ from kvorum.kv.commands.spaces import InSpace
 from kvorum.kv.commands.transaction import Transaction
 from kvorum.kv.server.flush import load_machine
 from kvorum.kv.server.server import Server
-from kvorum.kv.state.machine import Machine
+from kvorum.kv.state.machine import StateMachine
 from kvorum.messages import access
 from kvorum.messages.access import LIMITED, ROLE, USER, USERS, Permission, User, digest_of
-from kvorum.messages.client import STALE, WAIT, Login, Operation, Reads, Writes, Wrote
+from kvorum.messages.client import (
+    STALE,
+    WAIT,
+    Login,
+    Operation,
+    ReadRequest,
+    WriteRequest,
+    WriteResponse,
+)
 from kvorum.messages.client_codec import decode_reply, encode
 from kvorum.messages.history import LATEST
 from kvorum.sim.nodes.store import SimulatedStore, StateDisk
@@ -65,11 +73,11 @@ class LimitedNode(Node):
     def __init__(self) -> None:
         super().__init__()
         self._durable = SimulatedStore(StateDisk())
-        self.machine = load_machine(Machine, self._durable, self.machine.applied)
+        self.machine = load_machine(StateMachine, self._durable, self.machine.applied)
         about = ABOUT._replace(operator_digest=digest_of(OPERATOR))
         self.server = Server(about, LIMITS, self.machine, 0)
         self.server.on_local(LEADER)
-        self.run(OPERATOR, Writes(self.session(OPERATOR), 1, 1, SET_UP))
+        self.run(OPERATOR, WriteRequest(self.session(OPERATOR), 1, 1, SET_UP))
         self.says(OPERATOR, Login(1, "", OPERATOR.hex()))
         self.says(EVE, Login(1, EVE.decode(), EVE.hex()))
 
@@ -81,13 +89,15 @@ class LimitedNode(Node):
             durable.freeze(machine.meta(), machine.applied, machine.revision, oldest)
             durable.flush()
             durable.release()
-            self.machine = self.server.machine = load_machine(Machine, durable, machine.applied)
+            self.machine = self.server.machine = load_machine(
+                StateMachine, durable, machine.applied
+            )
 
     def answers(self, client: bytes, frame: bytes) -> list[Any]:
         """What clients hear after this frame."""
         self.now_ms += 5
-        replies = self._settle(client, encode(Writes(1, 1, 1, ())))  # leases end here
-        replies = [(to, reply) for to, reply in replies if type(reply) is not Wrote]
+        replies = self._settle(client, encode(WriteRequest(1, 1, 1, ())))  # leases end here
+        replies = [(to, reply) for to, reply in replies if type(reply) is not WriteResponse]
         before = self._not_hers()
         heard = [(to, encode(reply)) for to, reply in replies + self._settle(client, frame)]
         assert client != EVE or self._not_hers() == before
@@ -119,15 +129,15 @@ def execute(data: bytes) -> None:
         client, operation = EVE if flags & 1 else OPERATOR, _operation(choices, 0)
         level = WAIT if flags & 6 == 6 else STALE
         if operation[0] & READ:
-            frame = encode(Reads(1, level, (operation,)))
+            frame = encode(ReadRequest(1, level, (operation,)))
         else:
-            frame = encode(Writes(1, sequence, sequence, (operation,)))
+            frame = encode(WriteRequest(1, sequence, sequence, (operation,)))
         if flags & 8:
             restarted.restart()
         answers = steady.answers(client, frame)
         assert sorted(map(repr, restarted.answers(client, frame))) == sorted(map(repr, answers))
         assert steady.machine.meta() == restarted.machine.meta()
-        sequence += Wrote in map(type, answers)
+        sequence += WriteResponse in map(type, answers)
 
 
 def _choose(choices: Iterator[int], among: Sequence[T]) -> T:

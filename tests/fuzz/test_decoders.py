@@ -50,12 +50,18 @@ from kvorum.messages.access import (
     encode_role,
     encode_user,
 )
-from kvorum.messages.client import Executed, Result, Writes, Wrote
+from kvorum.messages.client import BatchResult, Result, WriteRequest, WriteResponse
 from kvorum.messages.codec import CodecError, decode, decode_membership, encode, encode_membership
 from kvorum.messages.envelope import hello_in, opened, seal, unseal
 from kvorum.messages.hello import LifeStage, PeerHello, decode_hello, encode_hello
-from kvorum.messages.history import Record, RecordDamaged, decode_record, encode_record
-from kvorum.messages.payload import Execution, Payload, TooNew, decode_payload, encode_payload
+from kvorum.messages.history import CorruptRecord, Record, decode_record, encode_record
+from kvorum.messages.payload import (
+    Execution,
+    Payload,
+    UnsupportedFeatureLevel,
+    decode_payload,
+    encode_payload,
+)
 from kvorum.messages.peer import COMMAND, AppendEntries, Entry, Heartbeat, Membership
 from kvorum.storage.saved import decode_place, encode_place
 from kvorum.storage.snapshot import SnapshotCorrupt, _split
@@ -138,7 +144,7 @@ def headers_of_grpc(data: bytes) -> None:
 
 
 MEMBERS = KnownMembers("id", nodes_at(7100, 2))
-REQUEST = client_codec.encode(Writes(1, len(SET_UP) + 1, 1, (WRITE,)))
+REQUEST = client_codec.encode(WriteRequest(1, len(SET_UP) + 1, 1, (WRITE,)))
 REFUSED = (CodecError,)
 DECODERS = {
     "a request": Decoder(client_codec.decode_request, REFUSED, REQUEST),
@@ -149,7 +155,7 @@ DECODERS = {
     "a reply": Decoder(
         client_codec.decode_reply,
         REFUSED,
-        client_codec.encode(Wrote(1, 2, 3, (Executed(2, 3, (Result(3, 0, b"v"),)),))),
+        client_codec.encode(WriteResponse(1, 2, 3, (BatchResult(2, 3, (Result(3, 0, b"v"),)),))),
     ),
     "an export": Decoder(
         lambda data: list(_chunks(io.BytesIO(data))),
@@ -181,13 +187,13 @@ DECODERS = {
     "a hello": Decoder(decode_hello, REFUSED, encode_hello(HELLO)),
     "a payload": Decoder(
         partial(decode_payload, level_max=1),
-        (CodecError, TooNew),
+        (CodecError, UnsupportedFeatureLevel),
         encode_payload(Payload(1, 5, 0, (Execution(1, 2, 3, ((1, b"a", b"b"),)),))),
     ),
     "a user": Decoder(decode_user, REFUSED, encode_user(User("00", (b"1",), (b"role",)))),
     "a role": Decoder(decode_role, REFUSED, encode_role((Permission(1, None, b"a", b"b"),))),
     "a record": Decoder(
-        partial(decode_record, b"a"), (RecordDamaged,), encode_record(b"a", Record(1, 2, 3, b"v"))
+        partial(decode_record, b"a"), (CorruptRecord,), encode_record(b"a", Record(1, 2, 3, b"v"))
     ),
     "a place in the log": Decoder(decode_place, (ValueError,), encode_place(place(5), 7, b"meta")),
     "a snapshot": Decoder(

@@ -10,7 +10,7 @@ import pytest
 from kvorum.actors.host.resources import measure
 from kvorum.gateways import metrics
 from kvorum.gateways.metrics import exposition
-from kvorum.messages.client import AskCounters, AskStatus
+from kvorum.messages.client import CountersRequest, StatusRequest
 from kvorum.messages.client_codec import encode
 from kvorum.messages.local import Marks
 from kvorum.raftstore.counters import RaftCounters
@@ -44,8 +44,8 @@ def promtool(*words: str, stdin=""):
 
 def told(node, raft):
     """The status and the counters of a node."""
-    node.server.on_frame(b"a", encode(AskStatus(1)))
-    node.server.on_frame(b"b", encode(AskCounters(2)))
+    node.server.on_frame(b"a", encode(StatusRequest(1)))
+    node.server.on_frame(b"b", encode(CountersRequest(2)))
     node.turn()
     node.server.on_local(Marks(0, 1, 0, raft.counted()))
     (_, status), (_, counters) = node.turn()

@@ -10,8 +10,14 @@ from kvorum.kv.commands.get import Get
 from kvorum.kv.commands.put import Put
 from kvorum.kv.server.admin import About, Limits
 from kvorum.kv.server.server import Server
-from kvorum.kv.state.machine import Machine
-from kvorum.messages.client import ClientRequest, OpenSession, Reads, SessionOpened, Writes
+from kvorum.kv.state.machine import StateMachine
+from kvorum.messages.client import (
+    ClientRequest,
+    OpenSession,
+    ReadRequest,
+    SessionOpened,
+    WriteRequest,
+)
 from kvorum.messages.client_codec import encode
 from kvorum.messages.local import AskRead, Committed, Propose, Proposed, ReadAt, RoleIs
 from kvorum.messages.peer import COMMAND, Entry, Membership, Snapshot
@@ -54,7 +60,7 @@ class Node:
     """A server's brain, and Raft played by hand: proposals lie in `log` until commit()."""
 
     def __init__(self, role=LEADER, limits=LIMITS, committed=0) -> None:
-        self.machine = Machine(stores_of(), Snapshot(0, 0, Membership((1, 2, 3))), b"")
+        self.machine = StateMachine(stores_of(), Snapshot(0, 0, Membership((1, 2, 3))), b"")
         self.store = self.machine.store
         self.server = Server(ABOUT, limits, self.machine, committed)
         self.server.on_local(role)
@@ -141,12 +147,12 @@ def opening(request_id, session):
 def put(session, number, key=b"k", value=b"v", below=1):
     """One put as a request of its own."""
     operation = encode_operation(Put(Key(key), Value(value)))
-    return Writes(session, number, below, (operation,))
+    return WriteRequest(session, number, below, (operation,))
 
 
 def get(request_id, *keys: bytes, level=0):
     """One question."""
-    return Reads(request_id, level, tuple(encode_operation(Get(Key(key))) for key in keys))
+    return ReadRequest(request_id, level, tuple(encode_operation(Get(Key(key))) for key in keys))
 
 
 def refusals(replies):

@@ -6,7 +6,7 @@ from typing import TypeVar
 from kvorum.kv.commands import encode
 from kvorum.kv.commands.command import READ, Rejected, Request
 from kvorum.kv.commands.put import put
-from kvorum.messages.client import Reason
+from kvorum.messages.client import ErrorCode
 from kvorum.sim.invariants.model import Model
 
 T = TypeVar("T")
@@ -19,7 +19,7 @@ def do(keys: Model, request: Request[T]) -> T:
         found: T = request.returns(keys.execute(operation))
         return found
     revision, reason, value = keys.do(operation)
-    if reason != Reason.NONE:
+    if reason != ErrorCode.NONE:
         raise Rejected(reason, value)
     done: T = request.returns(revision if value is None else value)
     return done

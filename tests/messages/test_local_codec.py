@@ -3,7 +3,7 @@
 import pytest
 
 from kvorum.messages import local
-from kvorum.messages.client import AskLive, Live
+from kvorum.messages.client import RaftView, RaftViewRequest
 from kvorum.messages.local_codec import TYPES, decode, encode
 from kvorum.messages.peer import (
     COMMAND,
@@ -55,8 +55,8 @@ MESSAGES = [
     AskStateHash(0, 1, 2, 9),
     StateHash(0, 1, 2, 9, 4711),
     KnownLevel(0, 1, 2, 3),
-    AskLive(1, 2, 3),
-    Live(1, 2, (("role", 3),), ((2, 1),), (), ()),
+    RaftViewRequest(1, 2, 3),
+    RaftView(1, 2, (("role", 3),), ((2, 1),), (), ()),
 ]
 
 

@@ -8,9 +8,9 @@ from kvorum.messages.payload import (
     EXECUTION,
     OPENING,
     Execution,
-    Opening,
     Payload,
-    TooNew,
+    SessionOpen,
+    UnsupportedFeatureLevel,
     decode_payload,
     encode_payload,
 )
@@ -21,7 +21,7 @@ PUT = (1, b"k", b"v")
 GOLDEN = [
     (Payload(LEVEL, 0, 0, ()), "94030000 90"),
     (
-        Payload(LEVEL, 60_000, 300, (Opening(INTEGER_MAX, 9),)),
+        Payload(LEVEL, 60_000, 300, (SessionOpen(INTEGER_MAX, 9),)),
         "9403cdea60cd012c 91 9301cf7fffffffffffffff09",
     ),
     (
@@ -40,7 +40,9 @@ def test_an_entry_has_the_bytes_it_always_had(payload, data):
 
 def test_an_entry_of_a_later_level_is_too_new():
     """Whatever follows its level: a later program may have changed all of it."""
-    with pytest.raises(TooNew, match="needs feature level 4, and this program knows 3: install"):
+    with pytest.raises(
+        UnsupportedFeatureLevel, match="needs feature level 4, and this program knows 3: install"
+    ):
         decode_payload(msgpack.packb([LEVEL + 1, {"any": "thing"}]), LEVEL)
 
 

@@ -6,7 +6,7 @@ from itertools import count
 
 import pytest
 
-from kvorum.messages.client import BECAME, HEARD, SAID, AskLive
+from kvorum.messages.client import RECEIVED, ROLE_CHANGED, SENT, RaftViewRequest
 from kvorum.messages.codec import TAGS
 from kvorum.messages.peer import (
     AppendEntries,
@@ -37,7 +37,7 @@ class TracedServer(Server):
 
     def do(self, event, *arguments, **named):  # noqa: ANN002, ANN003 - as those of the event
         if event is core.step:
-            self.trace.on_messages(HEARD, arguments)
+            self.trace.on_messages(RECEIVED, arguments)
         answer = super().do(event, *arguments, **named)
         if event is core.tick:
             self.trace.on_tick(self.raft)
@@ -45,11 +45,11 @@ class TracedServer(Server):
         return answer
 
     def _leave(self, *messages):  # noqa: ANN002 - those of Raft
-        self.trace.on_messages(SAID, messages)
+        self.trace.on_messages(SENT, messages)
         super()._leave(*messages)
 
     def live(self, after=0, every=ALL):
-        return self.trace.answer(AskLive(1, after, every), self.raft)
+        return self.trace.answer(RaftViewRequest(1, after, every), self.raft)
 
 
 @pytest.fixture
@@ -64,7 +64,7 @@ def network():
 def halves(network, way):
     """Each server's half of the messages, as both ends know them."""
     return Counter(
-        ((at, row[2]) if way == SAID else (row[2], at), row[3:])
+        ((at, row[2]) if way == SENT else (row[2], at), row[3:])
         for at, server in network.servers.items()
         for row in server.live().trace
         if row[1] == way
@@ -73,7 +73,7 @@ def halves(network, way):
 
 def kinds(server, after=0):
     """The tags of the messages in a server's trace."""
-    return {row[3] for row in server.live(after).trace if row[1] != BECAME}
+    return {row[3] for row in server.live(after).trace if row[1] != ROLE_CHANGED}
 
 
 def test_an_election_is_kept_though_nobody_watches(network):
@@ -82,7 +82,7 @@ def test_an_election_is_kept_though_nobody_watches(network):
     network.deliver()
 
     assert kinds(network.servers[1]) == {TAGS[RequestVote], TAGS[RequestVoteReply]}
-    became = [row[2:4] for row in network.servers[1].live().trace if row[1] == BECAME]
+    became = [row[2:4] for row in network.servers[1].live().trace if row[1] == ROLE_CHANGED]
     assert became[-1] == (LEADER, 1)
 
 
@@ -98,9 +98,9 @@ def test_both_ends_keep_the_same_messages(network, every):
         network.deliver()
     network.tick(20)
 
-    said = halves(network, SAID)
+    said = halves(network, SENT)
     appends = sum(count for (_, row), count in said.items() if row[0] == TAGS[AppendEntries])
-    assert said == halves(network, HEARD)
+    assert said == halves(network, RECEIVED)
     assert appends == (2 * 12 if every == 1 else 2 * 6)  # 24 entries after the first, each 4th
     assert {TAGS[kind] for kind in (AppendEntriesReply, Heartbeat, HeartbeatReply)} <= kinds(leader)
 
@@ -133,10 +133,10 @@ def test_a_refused_append_is_kept(network):
     refused = AppendEntriesReply(0, 2, 1, 1, False, 0, 5, 0)
     before = network.servers[1].live().trace[-1][0]
 
-    trace.on_messages(HEARD, [refused, ReadIndex(0, 2, 1, 1, 9)])
+    trace.on_messages(RECEIVED, [refused, ReadIndex(0, 2, 1, 1, 9)])
 
-    (row,) = trace.answer(AskLive(1, before, ALL), raft).trace
-    assert row[1:] == (HEARD, 2, TAGS[AppendEntriesReply], 0, 1, 0, 0, 5, 0)
+    (row,) = trace.answer(RaftViewRequest(1, before, ALL), raft).trace
+    assert row[1:] == (RECEIVED, 2, TAGS[AppendEntriesReply], 0, 1, 0, 0, 5, 0)
 
 
 def test_a_server_tells_its_marks_and_its_terms(network):
@@ -184,7 +184,7 @@ def test_a_snapshot_on_its_way_is_told(network):
     network.part()
     network.tick(10)
 
-    chunks = [row for row in leader.live().trace if row[1:4] == (SAID, 3, TAGS[InstallSnapshot])]
+    chunks = [row for row in leader.live().trace if row[1:4] == (SENT, 3, TAGS[InstallSnapshot])]
     assert chunks[0][4] == 1_000
     leader.raft.progress[3].become_snapshot(leader.disk.base)
     assert leader.live().snapshots == ((3, 0, 0),)

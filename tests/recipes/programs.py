@@ -11,7 +11,7 @@ import threading
 from contextlib import suppress
 from typing import TypeVar
 
-from kvorum import Clerk, Election, LeaseEnded, Lock, Queue, op
+from kvorum import Clerk, Election, LeaseExpired, Lock, Queue, op
 from kvorum.kv.commands.command import Request
 
 T = TypeVar("T")
@@ -48,7 +48,7 @@ def report(clerk: Clerk, name: str) -> None:
 def count(clerk: Clerk, name: str) -> None:
     """Under a lock, read a number, and write the next one; again and again."""
     while True:
-        with suppress(LeaseEnded), Lock(clerk, name, ttl=TTL_S) as lock:
+        with suppress(LeaseExpired), Lock(clerk, name, ttl=TTL_S) as lock:
             number = int(clerk.get(f"{name}/number", b"0"))
             following = op.put(f"{name}/number", str(number + 1))
             token = op.append(f"{name}/tokens", f"{lock.token} ")
@@ -64,7 +64,7 @@ def lead(clerk: Clerk, name: str) -> None:
 def work(clerk: Clerk, name: str) -> None:
     """Do jobs, each of which leaves its value in a list."""
     for job in Queue(clerk, name, ttl=TTL_S):
-        with suppress(LeaseEnded):
+        with suppress(LeaseExpired):
             job.done(op.append(f"{name}/done", job.value))
 
 

@@ -5,7 +5,7 @@ import signal
 
 import pytest
 
-from kvorum import Election, LeaseEnded
+from kvorum import Election, LeaseExpired
 
 MOMENTS = range(1, 5)
 """A program that leads makes four calls: a lease, its place in the line, proclaim, resign."""
@@ -50,7 +50,7 @@ def test_everybody_hears_of_each_leader(cluster):
             assert await anext(heard) == b"second"
             assert await next_leader > first.token
             cluster.start(leader)
-            with pytest.raises(LeaseEnded):
+            with pytest.raises(LeaseExpired):
                 await first.proclaim("too late")
             assert await first.leader() == b"second"
 

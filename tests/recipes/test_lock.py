@@ -8,7 +8,7 @@ from random import Random
 
 import pytest
 
-from kvorum import AsyncClerk, Clerk, LeaseEnded, Lock, op
+from kvorum import AsyncClerk, Clerk, LeaseExpired, Lock, op
 from kvorum.kv.commands.transaction import Transaction
 from tests.cluster.harness.cluster import until
 
@@ -130,7 +130,7 @@ def test_a_waiter_whose_lease_has_ended_does_not_get_the_lock(cluster, clerk):
             for item in clerk.scan("late//"):
                 if item.lease != lock.lease.number:
                     clerk.revoke(item.lease)
-        with pytest.raises(LeaseEnded):
+        with pytest.raises(LeaseExpired):
             waiting.result(60)
 
 

@@ -7,7 +7,7 @@ from contextlib import suppress
 
 import pytest
 
-from kvorum import Clerk, LeaseEnded, Queue, op
+from kvorum import Clerk, LeaseExpired, Queue, op
 from tests.cluster.harness.cluster import until
 
 MOMENTS = range(1, 8)
@@ -139,7 +139,7 @@ def test_a_job_whose_lease_has_ended_writes_nothing(clerk):
     late = queue.take()
     clerk.revoke(late.lease)
     with queue.take() as job:
-        with pytest.raises(LeaseEnded):
+        with pytest.raises(LeaseExpired):
             late.done(op.put("late/written", "late"))
         job.done(op.put("late/written", "in time"))
     assert clerk.get("late/written") == b"in time"

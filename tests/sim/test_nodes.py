@@ -13,8 +13,8 @@ from kvorum.kv.commands.command import Key, Value
 from kvorum.kv.commands.put import Append, Put
 from kvorum.kv.region.reads import ReadQueue
 from kvorum.kv.state.hash import HashChain
-from kvorum.kv.state.machine import Machine
-from kvorum.messages.client import Reason, Result, Writes, Wrote
+from kvorum.kv.state.machine import StateMachine
+from kvorum.messages.client import ErrorCode, Result, WriteRequest, WriteResponse
 from kvorum.messages.hello import LifeStage
 from kvorum.raftstore.bootstrap import Founding
 from kvorum.raftstore.peer import Driver
@@ -41,8 +41,8 @@ def test_a_world_sees_a_session_that_forgets(monkeypatch):
         session.last_sequence = min(session.last_sequence, request.first_sequence - 1)
         return write(machine, request)
 
-    write = Machine._write
-    monkeypatch.setattr(Machine, "_write", write_again)
+    write = StateMachine._write
+    monkeypatch.setattr(StateMachine, "_write", write_again)
 
     # It also refuses a clerk that goes on after a restart, which only a later law may notice.
     assert "exactly once" in first_failure(law="exactly once")
@@ -53,14 +53,14 @@ def test_a_world_sees_a_result_of_another_time(monkeypatch):
 
     def write_as_of_now(machine, request):
         answer = write(machine, request)
-        if isinstance(answer, Wrote) and answer.executed:
+        if isinstance(answer, WriteResponse) and answer.executed:
             *earlier, last = answer.executed
             last = last._replace(revision=machine.revision)
             return answer._replace(executed=(*earlier, last))
         return answer
 
-    write = Machine._write
-    monkeypatch.setattr(Machine, "_write", write_as_of_now)
+    write = StateMachine._write
+    monkeypatch.setattr(StateMachine, "_write", write_as_of_now)
     monkeypatch.setattr(world, "draw_nodes", many_repeated_writes)
 
     assert "result:" in first_failure()
@@ -147,13 +147,13 @@ def test_a_world_sees_a_wrong_state_that_nobody_finds(monkeypatch):
 
 def test_a_world_sees_a_right_node_that_gives_up(monkeypatch):
     """S6: here a node that has restarted has another hash than the others."""
-    hash_at = Machine.hash_at
+    hash_at = StateMachine.hash_at
 
     def hash_since_start(machine, index):
         found = hash_at(machine, index)
         return None if found is None else found + machine.hashes._first
 
-    monkeypatch.setattr(Machine, "hash_at", hash_since_start)
+    monkeypatch.setattr(StateMachine, "hash_at", hash_since_start)
 
     assert first_failure("though its state is right")
 
@@ -193,12 +193,12 @@ class OneClerk:
         """It asks for this, under the next number of its session."""
         call = self.calls.begin("C1.1", command)
         self._sent += 1
-        self.calls.on_writes(Writes(7, self._sent, 1, (call.operation,)))
+        self.calls.on_writes(WriteRequest(7, self._sent, 1, (call.operation,)))
         return call
 
     def execute(self, sequence, call):
         """The log has it under that number, and it makes the next revision."""
-        told = Result(self.calls.model.revision + 1, Reason.NONE, None)
+        told = Result(self.calls.model.revision + 1, ErrorCode.NONE, None)
         self.calls.on_executed(7, sequence, call.operation, told)
 
 

@@ -26,7 +26,7 @@ class Candidate(NamedTuple):
     """The key of a client that waits for a lock or an election, or has won it."""
 
     key: bytes
-    created: int
+    create_revision: int
     lease: int
     value: bytes
 
@@ -71,22 +71,22 @@ class Candidates:
         """Wait until the candidate is first; it leaves the queue if its client disconnects."""
         try:
             while True:
-                header, before = await self._last(name, candidate.created - 1)
+                header, before = await self._last(name, candidate.create_revision - 1)
                 if before is None:
                     break
                 await self.until_changed(before.key, header.revision)
             own = await self._kv.range(pb.RangeRequest(key=candidate.key), NO_CONTEXT)
         except BaseException:
-            await self.leave(candidate.key, candidate.created)
+            await self.leave(candidate.key, candidate.create_revision)
             raise
         if not own.kvs:
             raise failed(LEASE_NOT_FOUND)  # the lease has ended meanwhile
         return own.header
 
-    async def leave(self, key: bytes, created: int) -> pb.ResponseHeader:
+    async def leave(self, key: bytes, create_revision: int) -> pb.ResponseHeader:
         """Take the candidate out of its queue."""
         delete = pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(key=key))
-        return (await self.change_if_created(key, created, delete)).header
+        return (await self.change_if_created(key, create_revision, delete)).header
 
     async def first(self, name: bytes, revision: int = 0) -> Found:
         """The first candidate of the queue, now or at that revision."""
@@ -110,11 +110,15 @@ class Candidates:
             self._watches.end(waiting)
         return news.events[0].revision if news.events else news.revision
 
-    async def _last(self, name: bytes, created_max: int) -> Found:
-        return await self._one(name, pb.RangeRequest.DESCEND, created_max)
+    async def _last(self, name: bytes, max_create_revision: int) -> Found:
+        return await self._one(name, pb.RangeRequest.DESCEND, max_create_revision)
 
     async def _one(
-        self, name: bytes, order: pb.RangeRequest.SortOrder, created_max: int = 0, revision: int = 0
+        self,
+        name: bytes,
+        order: pb.RangeRequest.SortOrder,
+        max_create_revision: int = 0,
+        revision: int = 0,
     ) -> Found:
         prefix = name + b"/"
         request = pb.RangeRequest(
@@ -124,7 +128,7 @@ class Candidates:
             revision=revision,
             sort_target=pb.RangeRequest.CREATE,
             sort_order=order,
-            max_create_revision=created_max,
+            max_create_revision=max_create_revision,
         )
         found = await self._kv.range(request, NO_CONTEXT)
         return Found(found.header, found.kvs[0] if found.kvs else None)

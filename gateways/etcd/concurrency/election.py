@@ -21,7 +21,7 @@ class ElectionService:
         """Wait until this client leads, with that value."""
         found = await self._candidates.join(request.name, request.lease, request.value)
         leader = pb.LeaderKey(
-            name=request.name, key=found.key, rev=found.created, lease=found.lease
+            name=request.name, key=found.key, rev=found.create_revision, lease=found.lease
         )
         if found.value != request.value:
             await self._proclaim(leader, request.value)

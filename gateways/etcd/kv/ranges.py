@@ -26,8 +26,8 @@ _ORDERS = frozenset(RangeRequest.SortOrder.values())
 _FIELDS = {
     RangeRequest.KEY: attrgetter("key"),
     RangeRequest.VERSION: attrgetter("version"),
-    RangeRequest.CREATE: attrgetter("created"),
-    RangeRequest.MOD: attrgetter("modified"),
+    RangeRequest.CREATE: attrgetter("create_revision"),
+    RangeRequest.MOD: attrgetter("mod_revision"),
     RangeRequest.VALUE: attrgetter("value"),
 }
 
@@ -137,13 +137,13 @@ def answer(request: RangeRequest, items: list[Item], count: int | None = None) -
 
 def key_value(item: Item, *, keys_only: bool = False) -> KeyValue:
     """An item as etcd has it."""
-    key, value, version, created, modified, lease = item
+    key, value, version, create_revision, mod_revision, lease = item
     return KeyValue(
         key=key,
         value=b"" if keys_only else value,
         version=version,
-        create_revision=created,
-        mod_revision=modified,
+        create_revision=create_revision,
+        mod_revision=mod_revision,
         lease=lease,
     )
 
@@ -178,9 +178,9 @@ def _is_filtered(request: RangeRequest) -> bool:
 
 
 def _passes(request: RangeRequest, item: Item) -> bool:
-    created_max = request.max_create_revision or item.created
-    modified_max = request.max_mod_revision or item.modified
+    max_create_revision = request.max_create_revision or item.create_revision
+    max_mod_revision = request.max_mod_revision or item.mod_revision
     return (
-        request.min_create_revision <= item.created <= created_max
-        and request.min_mod_revision <= item.modified <= modified_max
+        request.min_create_revision <= item.create_revision <= max_create_revision
+        and request.min_mod_revision <= item.mod_revision <= max_mod_revision
     )

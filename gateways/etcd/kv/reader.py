@@ -4,7 +4,7 @@ from collections.abc import Callable, Sequence
 
 from ....client.async_clerk import AsyncClerk
 from ....kv.client import op
-from ....kv.commands.command import Dated
+from ....kv.commands.command import WithRevision
 from ....kv.commands.get import Item
 from ....kv.commands.scan import PAGE_KEYS, count_page
 from ..protobuf.etcdserverpb_pb2 import RangeRequest, RangeResponse
@@ -27,21 +27,21 @@ class RangeReader:
         self._memory = ranges.AnswerMemory()
         self._counts: dict[Span, int] = {}
 
-    async def read(self, request: RangeRequest, level: str) -> Dated[RangeResponse]:
+    async def read(self, request: RangeRequest, level: str) -> WithRevision[RangeResponse]:
         """The answer but for its header, and the revision of the store at that moment."""
         if ranges.is_one_key(request):
             lookup = op.lookup(request.key, max(0, request.revision), level)
-            now, item = await self._clerk.call(op.dated(lookup))
+            now, item = await self._clerk.call(op.with_revision(lookup))
             response = ranges.answer(request, [item] if item else [])
         else:
             now, response = await self.read_spans(request, [ranges.span_of(request)], level)
         if 0 < request.revision < now:
             await self._clerk.call(compaction.probe(*ranges.span_of(request), level))
-        return Dated(now, response)
+        return WithRevision(now, response)
 
     async def read_spans(
         self, request: RangeRequest, spans: Sequence[Span], level: str
-    ) -> Dated[RangeResponse]:
+    ) -> WithRevision[RangeResponse]:
         """Read a range whose parts have revisions of their own."""
         items: list[Item] = []
         now = count = 0
@@ -50,11 +50,11 @@ class RangeReader:
                 now, (some, of_span) = await self._read_span(request, span, level, hold)
                 items += some
                 count += of_span
-            return Dated(now, ranges.answer(request, items, count))
+            return WithRevision(now, ranges.answer(request, items, count))
 
     async def _read_span(
         self, request: RangeRequest, span: Span, level: str, hold: Callable[[list[Item]], None]
-    ) -> Dated[tuple[list[Item], int]]:
+    ) -> WithRevision[tuple[list[Item], int]]:
         """The keys that the answer needs, and how many there are in all."""
         first, last, revision = span
         rest: tuple[bytes, bytes] | None = first, last
@@ -64,7 +64,7 @@ class RangeReader:
         while rest is not None and (not now or len(items) < wanted):
             limit = min(PAGE_KEYS, wanted - len(items))
             page = op.page(*rest, revision, limit, keys_only=keys_only, level=level)
-            at, (revision, some, rest) = await self._clerk.call(op.dated(page))
+            at, (revision, some, rest) = await self._clerk.call(op.with_revision(page))
             now = now or at
             items += some
             hold(some)
@@ -74,7 +74,7 @@ class RangeReader:
         if rest is not None and items:
             next_page = Span(items[request.limit - 1].key + b"\0", last, revision)
             self._remember(next_page, count - request.limit)
-        return Dated(now, (items, count))
+        return WithRevision(now, (items, count))
 
     async def _count(self, rest: tuple[bytes, bytes] | None, revision: int, level: str) -> int:
         count = 0

@@ -93,9 +93,9 @@ class KeyValueService:
         if plan.sets_keys:
             await self._quota.take(request.ByteSize())
         try:
-            found = await self._clerk.call(op.dated(plan.request(reads=True)))
+            found = await self._clerk.call(op.with_revision(plan.request(reads=True)))
         except TooLarge:  # perhaps because of what it reads: that can be read later
-            found = await self._clerk.call(op.dated(plan.request(reads=False)))
+            found = await self._clerk.call(op.with_revision(plan.request(reads=False)))
         header = self._view.header(found.revision)
         response, has_changed, later = plan.answer(found, header)
         try:
@@ -111,7 +111,7 @@ class KeyValueService:
         """Forget what was before a revision; an error, if it is forgotten already."""
         if request.revision <= 0:
             raise failed(COMPACTED)
-        found = await self._clerk.call(op.dated(compaction.compact(request.revision)))
+        found = await self._clerk.call(op.with_revision(compaction.compact(request.revision)))
         return CompactionResponse(header=self._view.header(found.revision))
 
     async def _read_later(self, read: DeferredRead, revision: int, *, has_changed: bool) -> None:

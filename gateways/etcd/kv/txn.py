@@ -10,8 +10,8 @@ from typing import Any, NamedTuple
 
 from ....kv.client import op
 from ....kv.commands import transaction as kvorum
-from ....kv.commands.command import PARTS_MAX, Dated, Request
-from ....kv.commands.transaction import Done
+from ....kv.commands.command import PARTS_MAX, Request, WithRevision
+from ....kv.commands.transaction import TxnResult
 from ....messages.codec import INTEGER_MAX
 from ..calls import CallFailed, StatusCode
 from ..protobuf.etcdserverpb_pb2 import Compare, RequestOp, ResponseHeader, TxnRequest, TxnResponse
@@ -55,12 +55,12 @@ class Plan:
         self._txn = txn
         self._parts = 0
 
-    def request(self, *, reads: bool) -> Request[Done]:
+    def request(self, *, reads: bool) -> Request[TxnResult]:
         """The request that executes the plan; without `reads`, keys are read later."""
         self._parts = 0
         return self._decide((), self._txn, {}, reads=reads)
 
-    def answer(self, found: Dated[Done], header: ResponseHeader) -> Answered:
+    def answer(self, found: WithRevision[TxnResult], header: ResponseHeader) -> Answered:
         """What the results of that request say."""
         (revision, done), chosen = found, dict[Path, bool]()
         undecided: tuple[Path, TxnRequest] | None = ((), self._txn)
@@ -74,7 +74,9 @@ class Plan:
         _answer(self._txn, (), chosen, answers, response)
         return Answered(response, answers.has_changed, answers.later)
 
-    def _decide(self, path: Path, txn: TxnRequest, chosen: Chosen, *, reads: bool) -> Request[Done]:
+    def _decide(
+        self, path: Path, txn: TxnRequest, chosen: Chosen, *, reads: bool
+    ) -> Request[TxnResult]:
         """Branch on a transaction's compares; both branches go on with the undecided ones."""
         then = self._go_on({**chosen, path: True}, reads=reads)
         otherwise = self._go_on({**chosen, path: False}, reads=reads)

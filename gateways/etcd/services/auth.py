@@ -4,10 +4,10 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
 from ....client.async_clerk import AsyncClerk
-from ....client.errors import NotAllowed
+from ....client.errors import PermissionDenied
 from ....client.users import UserInfo, Users
 from ....messages.access import ADMIN, READ, WRITE, Permission
-from ....messages.meta import HOME
+from ....messages.meta import DEFAULT_SPACE
 from ..calls import Context
 from ..kv.ranges import NO_END, bounds
 from ..protobuf import etcdserverpb_pb2 as pb
@@ -164,7 +164,7 @@ class AuthService:
     ) -> pb.AuthRoleGrantPermissionResponse:
         """Let a role read or write a range, instead of what it was allowed there."""
         first, last = bounds(request.perm.key or NO_END, request.perm.range_end)
-        added = Permission(KINDS[request.perm.permType], HOME.name, first, last)
+        added = Permission(KINDS[request.perm.permType], DEFAULT_SPACE.name, first, last)
         await self._check_role(request.name)
         await self._users.change_role(
             request.name, lambda found: (*_without(found, first, last), added)
@@ -193,7 +193,7 @@ class AuthService:
     async def _is_enabled(self) -> bool:
         try:
             return bool(await self._users.is_limited())
-        except NotAllowed:
+        except PermissionDenied:
             return True
 
     async def _roles_of(self, name: str, missing: Fault) -> list[str]:
@@ -228,11 +228,11 @@ async def _translating_errors(fault: Fault) -> AsyncIterator[None]:
 
 
 def _without(found: tuple[Permission, ...], first: bytes, last: bytes) -> tuple[Permission, ...]:
-    return tuple(other for other in found if other[1:] != (HOME.name, first, last))
+    return tuple(other for other in found if other[1:] != (DEFAULT_SPACE.name, first, last))
 
 
 def _is_told(permission: Permission) -> bool:
-    return permission.space in (None, HOME.name)
+    return permission.space in (None, DEFAULT_SPACE.name)
 
 
 def _told(permission: Permission) -> EtcdPermission:

@@ -13,7 +13,7 @@ from typing import TypeVar
 
 from ....client.arguments import Target
 from ....client.async_clerk import AsyncClerk
-from ....client.errors import NotAllowed
+from ....client.errors import PermissionDenied
 from ....kv.client.server_choice import Credentials
 from ....kv.commands.command import Request
 from ..calls import Context
@@ -28,7 +28,7 @@ CALLERS_MAX = 100
 LOGIN: ContextVar[str] = ContextVar("login", default="")
 """The login of the current call; empty if it has none."""
 
-WRONG_LOGIN = ".00"
+INVALID_CREDENTIALS = ".00"
 """The login of every forged or expired token. The nodes refuse it where a call needs a user;
 Authenticate needs none, and some clients send their expired token with it."""
 
@@ -61,7 +61,7 @@ class CallerClerk(AsyncClerk):
         metadata = context.metadata
         token = metadata.get("token") or metadata.get("authorization", "")
         if token:
-            LOGIN.set(self._tokens.use(token, time()) or WRONG_LOGIN)
+            LOGIN.set(self._tokens.use(token, time()) or INVALID_CREDENTIALS)
         elif context.certified and self._operator:
             LOGIN.set(f"{context.certified}.{self._operator.secret.hex()}")
         else:
@@ -92,7 +92,7 @@ class CallerClerk(AsyncClerk):
         async with AsyncClerk(self.target, login=(name, password)) as clerk:
             try:
                 await clerk.spaces()  # any question that every user may ask
-            except NotAllowed:
+            except PermissionDenied:
                 raise failed(AUTH_FAILED) from None
             return f"{name}.{clerk.secret.hex()}"
 

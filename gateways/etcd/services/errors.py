@@ -8,9 +8,9 @@ from ....client.errors import (
     DiskFull,
     FutureRevision,
     KvorumError,
-    LeaseEnded,
-    NotAllowed,
+    LeaseExpired,
     Overloaded,
+    PermissionDenied,
     TooLarge,
     WrongVersion,
 )
@@ -88,9 +88,9 @@ USER_NOT_FOUND = _fault(StatusCode.FAILED_PRECONDITION, "user name not found")
 ROLE_NOT_FOUND = _fault(StatusCode.FAILED_PRECONDITION, "role name not found")
 
 _BY_REASON = {
-    Why.NO_VALUE.value: KEY_NOT_FOUND,
-    Why.NOT_LOGGED_IN.value: USER_EMPTY,
-    Why.WRONG_LOGIN.value: INVALID_TOKEN,
+    Why.KEY_NOT_FOUND.value: KEY_NOT_FOUND,
+    Why.UNAUTHENTICATED.value: USER_EMPTY,
+    Why.INVALID_CREDENTIALS.value: INVALID_TOKEN,
 }
 
 _BY_ERROR: dict[type[KvorumError], Fault] = {
@@ -98,8 +98,8 @@ _BY_ERROR: dict[type[KvorumError], Fault] = {
     Compacted: COMPACTED,
     DiskFull: NO_SPACE,
     FutureRevision: FUTURE_REVISION,
-    LeaseEnded: LEASE_NOT_FOUND,
-    NotAllowed: PERMISSION_DENIED,
+    LeaseExpired: LEASE_NOT_FOUND,
+    PermissionDenied: PERMISSION_DENIED,
     Overloaded: TOO_MANY_REQUESTS,
     TooLarge: REQUEST_TOO_LARGE,
     WrongVersion: NOT_CAPABLE,

@@ -43,16 +43,16 @@ class LeaseService:
             raise failed(LEASE_TTL_TOO_LARGE)
         if request.ID < 0:
             raise CallFailed(StatusCode.INVALID_ARGUMENT, "the id of a lease may not be negative")
-        dated = await self._clerk.call(op.dated(op.grant(ttl, request.ID)))
-        revision, lease = dated
+        with_revision = await self._clerk.call(op.with_revision(op.grant(ttl, request.ID)))
+        revision, lease = with_revision
         if not lease:
             raise failed(LEASE_EXISTS)
         return LeaseGrantResponse(header=self._view.header(revision), ID=lease, TTL=ttl)
 
     async def revoke(self, request: LeaseRevokeRequest, _: Context) -> LeaseRevokeResponse:
         """End a lease, and its keys with it."""
-        dated = await self._clerk.call(op.dated(op.revoke(max(0, request.ID))))
-        revision, was_there = dated
+        with_revision = await self._clerk.call(op.with_revision(op.revoke(max(0, request.ID))))
+        revision, was_there = with_revision
         if not was_there:
             raise failed(LEASE_NOT_FOUND)
         return LeaseRevokeResponse(header=self._view.header(revision))
@@ -64,7 +64,8 @@ class LeaseService:
         async for request in self._view.unless_leaderless(requests, context):
             lease = max(0, request.ID)
             (revision, (is_alive,)), found = await asyncio.gather(
-                self._clerk.call(op.dated(op.keep_alive(lease))), self._operator.time_to_live(lease)
+                self._clerk.call(op.with_revision(op.keep_alive(lease))),
+                self._operator.time_to_live(lease),
             )
             ttl = int(found.ttl) if is_alive and found else 0
             yield LeaseKeepAliveResponse(header=self._view.header(revision), ID=request.ID, TTL=ttl)
@@ -73,8 +74,10 @@ class LeaseService:
         self, request: LeaseTimeToLiveRequest, _: Context
     ) -> LeaseTimeToLiveResponse:
         """How much time a lease has left; -1: it has ended."""
-        dated = await self._clerk.call(op.dated(op.time_to_live(max(0, request.ID))))
-        revision, found = dated
+        with_revision = await self._clerk.call(
+            op.with_revision(op.time_to_live(max(0, request.ID)))
+        )
+        revision, found = with_revision
         header = self._view.header(revision)
         if found is None:
             return LeaseTimeToLiveResponse(header=header, ID=request.ID, TTL=-1)
@@ -88,8 +91,8 @@ class LeaseService:
 
     async def leases(self, _: LeaseLeasesRequest, __: Context) -> LeaseLeasesResponse:
         """All leases."""
-        dated = await self._clerk.call(op.dated(op.leases()))
-        revision, page = dated
+        with_revision = await self._clerk.call(op.with_revision(op.leases()))
+        revision, page = with_revision
         found = list(page)
         while len(page) == PAGE_LEASES:
             page = await self._clerk.leases(page[-1])

@@ -5,9 +5,9 @@ import math
 from collections.abc import AsyncGenerator, AsyncIterator, Iterator
 from typing import Any
 
-from ....client.errors import Compacted, KvorumError, NotAllowed, TooLarge
+from ....client.errors import Compacted, KvorumError, PermissionDenied, TooLarge
 from ....kv.client import op
-from ....kv.commands.command import Dated, Request
+from ....kv.commands.command import Request, WithRevision
 from ....kv.commands.get import Item
 from ..calls import CallFailed, Context
 from ..kv import compaction, ranges
@@ -138,7 +138,7 @@ class WatchService:
         if self.clerk.login:
             try:
                 await self.clerk.changes(*_range_of(request), now)
-            except NotAllowed:
+            except PermissionDenied:
                 return PERMISSION_DENIED.sentence
         return ""
 
@@ -318,13 +318,13 @@ class OneWatch:
         )
         return request._replace(result=None)  # etcd tells more of a key than Kvorum's events
 
-    def _wait(self) -> asyncio.Future[Dated[Any]]:
-        return self.waiting.clerk.call(op.dated(self._ask("wait")))
+    def _wait(self) -> asyncio.Future[WithRevision[Any]]:
+        return self.waiting.clerk.call(op.with_revision(self._ask("wait")))
 
-    def _call(self, request: Request[Any]) -> asyncio.Future[Dated[Any]]:
-        return self._stream.service.clerk.call(op.dated(request))
+    def _call(self, request: Request[Any]) -> asyncio.Future[WithRevision[Any]]:
+        return self._stream.service.clerk.call(op.with_revision(request))
 
-    async def _take(self, found: Dated[Any]) -> None:
+    async def _take(self, found: WithRevision[Any]) -> None:
         """Send what was not sent yet; two questions may have overlapped."""
         async with self._telling:
             now, (told, changes) = found
@@ -359,7 +359,7 @@ class OneWatch:
         """Say why the watch has ended, once."""
         if not self._stream.forget(self):
             return
-        if not isinstance(error, Compacted | NotAllowed | TooLarge):
+        if not isinstance(error, Compacted | PermissionDenied | TooLarge):
             # Clients resume the watches of a stream that has failed, but never a cancelled watch.
             self._stream.fail(failed(TIMED_OUT))
             return
@@ -405,5 +405,5 @@ def _event(
 
 
 def _key_value(key: bytes, record: tuple[Any, ...]) -> KeyValue:
-    created, modified, version, value, lease = record
-    return ranges.key_value(Item(key, value, version, created, modified, lease))
+    create_revision, mod_revision, version, value, lease = record
+    return ranges.key_value(Item(key, value, version, create_revision, mod_revision, lease))

@@ -11,7 +11,15 @@ from typing import Any
 
 from ....cluster.control import Report
 from ....config import Config, NodeAddress, address_of
-from ....messages.client import BECAME, HEARD, ROLES, ListedMember, Live, Status, TraceRow
+from ....messages.client import (
+    RECEIVED,
+    ROLE_CHANGED,
+    ROLES,
+    ListedMember,
+    RaftView,
+    Status,
+    TraceRow,
+)
 from ....messages.codec import TAGS
 from ....messages.hello import node_of
 from ....messages.peer import PreVote, PreVoteReply, RequestVote, RequestVoteReply
@@ -107,7 +115,7 @@ class ClusterPicture:
         """Go on after a time without viewers: no node was asked, so none counts as silent."""
         self._since = now
 
-    def on_live(self, name: str, live: Live, asked_at: int, now: int) -> None:
+    def on_live(self, name: str, live: RaftView, asked_at: int, now: int) -> None:
         """A node's answer to AskLive."""
         news = self.news[name]
         offset = _offset(news, live.clock_us, asked_at, now)
@@ -116,10 +124,10 @@ class ClusterPicture:
         self._on_snapshot(name, self.time(now))
         at = next(node.node_id for node in self.nodes if node.name == name)
         for row in live.trace:
-            if row[1] == BECAME:
+            if row[1] == ROLE_CHANGED:
                 self._on_role(name, row, offset)
                 continue
-            if row[1] == HEARD and row[3] == GRANTED and row[-1]:
+            if row[1] == RECEIVED and row[3] == GRANTED and row[-1]:
                 news.votes.setdefault(row[5], set()).add(node_of(row[2]))
             self._dialogue.add(at, row, now, offset)
         news.traced = max(news.traced, live.trace[-1][0]) if live.trace else news.traced

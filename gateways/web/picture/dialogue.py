@@ -8,7 +8,7 @@ from collections import deque
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from ....messages.client import HEARD, SAID, TraceRow
+from ....messages.client import RECEIVED, SENT, TraceRow
 from ....messages.hello import node_of
 
 ALONE_US = 300_000
@@ -52,12 +52,12 @@ class Dialogue:
     def add(self, node: int, row: TraceRow, now: int, offset: int) -> None:
         """Add one half; `offset` converts that node's clock to the gateway's."""
         at, way, peer, *rest = row
-        ends = (node, node_of(peer)) if way == SAID else (node_of(peer), node)
+        ends = (node, node_of(peer)) if way == SENT else (node_of(peer), node)
         half = _Half(at + offset, now, way, (*ends, *rest))
-        others = self._alone.get((HEARD if way == SAID else SAID, half.what))
+        others = self._alone.get((RECEIVED if way == SENT else SENT, half.what))
         if others:
             said, heard = half.time, self._pop(others).time
-            if way == HEARD:
+            if way == RECEIVED:
                 said, heard = heard, said
             self._whole.append(_message(half.what, said, max(said, heard)))
         else:
@@ -73,7 +73,7 @@ class Dialogue:
             self._waiting.popleft()
             if half.is_alone:
                 self._pop(self._alone[half.way, half.what])
-                heard_at = half.time if half.way == HEARD else None
+                heard_at = half.time if half.way == RECEIVED else None
                 self._whole.append(_message(half.what, half.time, heard_at))
         found, self._whole = sorted(self._whole, key=lambda message: message.at), []
         return found

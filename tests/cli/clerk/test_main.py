@@ -63,11 +63,13 @@ def test_a_range_may_be_sorted(run, stdin):
         run("put", f"cli-sort/{key}", f"v{key}")
     latest = b"cli-sort/3\tv3\ncli-sort/1\tv1\n"
 
-    assert run("scan", "cli-sort/", "--sort", "modified", "--reverse", "--limit", "2")[1] == latest
-    assert run("get", "cli-sort/", "--prefix", "--sort-by", "created", "--keys-only")[1] == (
-        b"cli-sort/2\ncli-sort/1\ncli-sort/3\n"
+    assert (
+        run("scan", "cli-sort/", "--sort", "mod_revision", "--reverse", "--limit", "2")[1] == latest
     )
-    stdin(b"\nscan cli-sort/ --sort modified --reverse --limit 2\n")
+    assert run("get", "cli-sort/", "--prefix", "--sort-by", "create_revision", "--keys-only")[
+        1
+    ] == (b"cli-sort/2\ncli-sort/1\ncli-sort/3\n")
+    stdin(b"\nscan cli-sort/ --sort mod_revision --reverse --limit 2\n")
     assert run("txn") == (DONE, b"SUCCESS\n" + latest, b"")
 
 
@@ -89,7 +91,7 @@ def test_a_range_is_printed_line_by_line(run):
     _, told, _ = run("--json", "scan", "--first", "cli-range/3", "--last", "cli-range/4")
     found = json.loads(told)
     assert (found["key"], found["value"], found["version"]) == ("cli-range/3", "v3", 1)
-    assert found["created"] == found["modified"] > 1
+    assert found["create_revision"] == found["mod_revision"] > 1
     assert run("count", "cli-range/")[1] == b"3\n"
     assert run("delete_range", "cli-range/")[1] == b"3\n"
     assert run("count", "cli-range/") == (DONE, b"0\n", b"")
@@ -338,7 +340,7 @@ def test_no_option_is_ignored(run):
     count = "get", "cli-options/", "--prefix", "--count-only"
 
     assert run("get", "cli-options/3", "--default", "") == (DONE, b"", b"")
-    assert run(*count, "--created-min", str(revision))[1] == b"1\n"
+    assert run(*count, "--min-create-revision", str(revision))[1] == b"1\n"
 
 
 def test_a_transaction_says_that_a_scan_ends_before_its_limit(run, stdin, clerk):

@@ -54,7 +54,7 @@ def test_spaces_are_created_listed_and_dropped(run, monkeypatch):
     """With a table for a person, and names for a script."""
     options = ("--history", "7", "--value-bytes-max", "9")
     _, told, _ = run("space", "create", "small", *options, "--json")
-    created = json.loads(told)["revision"]
+    create_revision = json.loads(told)["revision"]
     run("space", "create", "large")
     taken = b"clerk: space small exists already\n"
     assert run("space", "create", "small") == (NOT_APPLIED, b"", taken)
@@ -63,11 +63,16 @@ def test_spaces_are_created_listed_and_dropped(run, monkeypatch):
 
     assert run("space", "list")[1] == b"small\nlarge\n"
     found = json.loads(run("space", "list", "--json")[1].splitlines()[0])
-    assert found == {"space": "small", "created": created, "history": 7, "value_bytes_max": 9}
+    assert found == {
+        "space": "small",
+        "create_revision": create_revision,
+        "history": 7,
+        "value_bytes_max": 9,
+    }
     monkeypatch.setattr("sys.stdout.isatty", lambda: True)
     titles, small, large = run("space", "list")[1].decode().splitlines()
-    assert titles.split() == ["space", "created", "history", "value_bytes_max"]
-    assert small.split() == ["small", str(created), "7", "9"]
+    assert titles.split() == ["space", "create_revision", "history", "value_bytes_max"]
+    assert small.split() == ["small", str(create_revision), "7", "9"]
     assert (large.split()[2], len(large)) == ("all", len(titles))
 
     for name in ("small", "large"):

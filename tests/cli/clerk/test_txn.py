@@ -74,7 +74,12 @@ def test_json_has_the_objects_of_all_operations(run, tmp_path):
         {"key": "txn-none", "ok": False, "revision": revision},
         key | {"value": "x", "revision": revision},
     ]
-    assert item == key | {"value": "x", "version": 1, "created": revision, "modified": revision}
+    assert item == key | {
+        "value": "x",
+        "version": 1,
+        "create_revision": revision,
+        "mod_revision": revision,
+    }
 
 
 @pytest.mark.parametrize(

@@ -18,17 +18,17 @@ from kvorum.actors.host.logging import EventLog
 from kvorum.actors.net.keys import read_key
 from kvorum.config import Config
 from kvorum.messages.client import (
-    AskCounters,
-    AskMembers,
-    AskStatus,
     Counters,
+    CountersRequest,
     ListedMember,
-    LoggedIn,
     Login,
+    LoginResponse,
     MemberList,
-    Reads,
+    MembersRequest,
+    ReadRequest,
+    ReadResponse,
     Status,
-    Values,
+    StatusRequest,
 )
 from kvorum.messages.client_codec import decode_request, encode
 
@@ -62,16 +62,16 @@ def run(config: Config, name: str, data: Path, _: threading.Event) -> int:
 
 def answer(config, name, data, request):
     """The reply to a request that launchers make."""
-    if isinstance(request, Reads):
-        return Values(request.request_id, 1, 0, (None,))
+    if isinstance(request, ReadRequest):
+        return ReadResponse(request.request_id, 1, 0, (None,))
     if isinstance(request, Login):
-        return LoggedIn(request.request_id, "", "")
-    if isinstance(request, AskMembers):
+        return LoginResponse(request.request_id, "", "")
+    if isinstance(request, MembersRequest):
         told = json.loads(read(data / "told.json") or "[]")
         return MemberList(request.request_id, tuple(ListedMember(*raw) for raw in told))
-    if isinstance(request, AskCounters):
+    if isinstance(request, CountersRequest):
         return Counters(request.request_id, (("memory_bytes", 61_300_000), ("behind_3", 70)))
-    assert isinstance(request, AskStatus)
+    assert isinstance(request, StatusRequest)
     leader, term = map(int, (read(data / "leads") or "1 1").split())
     node = config.node(name).node_id
     role = "leader" if node == leader else "follower"

@@ -72,7 +72,7 @@ def test_a_restore_that_was_killed_goes_on(make_cluster, tmp_path, capsys):
 
         assert "are restored already" in capsys.readouterr().err
         assert [item[:2] for item in restored.scan()] == [item[:2] for item in clerk.scan()]
-        revisions = {item.created for item in restored.scan(keys_only=True)}
+        revisions = {item.create_revision for item in restored.scan(keys_only=True)}
         assert max(revisions) - min(revisions) + 1 == len(revisions) == KEYS // 1_000
 
 

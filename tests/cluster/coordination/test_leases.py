@@ -2,7 +2,7 @@
 
 import pytest
 
-from kvorum import Clerk, LeaseEnded
+from kvorum import Clerk, LeaseExpired
 from tests.cluster.harness.cluster import stays, until
 
 TTL_S = 4.0
@@ -31,5 +31,5 @@ def test_a_lease_lasts_as_long_as_its_clerk(make_cluster):
             cluster.restart(cluster.leader())
             stays(lambda: clerk.get("worker") == b"ready" and not lease.is_lost, 1.5 * TTL_S)
         assert clerk.get("worker", None) is None
-        with pytest.raises(LeaseEnded):
+        with pytest.raises(LeaseExpired):
             lease.check()

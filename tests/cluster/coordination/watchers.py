@@ -11,8 +11,8 @@ from kvorum.kv.client.watch import Watching
 from kvorum.kv.commands import encode
 from kvorum.kv.commands.command import Request
 from kvorum.kv.commands.scan import range_of
-from kvorum.kv.commands.watch import News
-from kvorum.messages.client import WAIT, Reads, Reason, Values
+from kvorum.kv.commands.watch import WatchResponse
+from kvorum.messages.client import WAIT, ErrorCode, ReadRequest, ReadResponse
 from kvorum.sim.invariants.watches import WatchReport
 from tests.cluster.harness.raw_clerk import RawClerk
 
@@ -21,7 +21,7 @@ PREFIX = "watched/"
 PATIENCE_S = 1.0
 """After so long without an answer a watcher asks again, and one of a single node asks the next."""
 
-Ask = Callable[[Request[News]], News | int | None]
+Ask = Callable[[Request[WatchResponse]], WatchResponse | int | None]
 """Returns the oldest revision left, if the one asked about is forgotten; None without an answer."""
 
 
@@ -124,7 +124,7 @@ class Writer(Repeated):
 def asking_clerk(clerk: Clerk) -> Ask:
     """As programs do; the clerk chooses the node."""
 
-    def ask(request: Request[News]) -> News | int | None:
+    def ask(request: Request[WatchResponse]) -> WatchResponse | int | None:
         try:
             return clerk.call(request._replace(timeout=PATIENCE_S))
         except Compacted as error:
@@ -142,17 +142,17 @@ def asking_nodes(endpoints: Sequence[str], first: int) -> Iterator[Ask]:
     clerk = RawClerk(next(order), PATIENCE_S)
     numbers = count(1)
 
-    def ask(request: Request[News]) -> News | int | None:
+    def ask(request: Request[WatchResponse]) -> WatchResponse | int | None:
         nonlocal clerk
         number = next(numbers)
-        answer = clerk.ask(Reads(number, WAIT, (encode(request.command),)))
-        if isinstance(answer, Values):
+        answer = clerk.ask(ReadRequest(number, WAIT, (encode(request.command),)))
+        if isinstance(answer, ReadResponse):
             assert answer.request_id == number
             reason, *told = answer.values[0]
-            if reason == Reason.NONE:
-                news: News = request.returns(tuple(told))
+            if reason == ErrorCode.NONE:
+                news: WatchResponse = request.returns(tuple(told))
                 return news
-            assert reason == Reason.COMPACTED
+            assert reason == ErrorCode.COMPACTED
             return int(told[0])
         clerk.close()
         clerk = RawClerk(next(order), PATIENCE_S)

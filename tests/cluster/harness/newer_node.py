@@ -11,13 +11,13 @@ from kvorum.cluster.parent import end_with_parent
 from kvorum.config import load
 from kvorum.kv.commands import LEVEL, SINCE, encode
 from kvorum.kv.commands.increment import increment
-from kvorum.kv.state.machine import Machine
+from kvorum.kv.state.machine import StateMachine
 
 NEWER = LEVEL + 1
 
 if __name__ == "__main__":
     name, config, data, parent = sys.argv[1:]
     end_with_parent(int(parent))
-    Machine.known_level = NEWER
+    StateMachine.known_level = NEWER
     SINCE[encode(increment("key").command)[0]] = NEWER
     sys.exit(run(load(Path(config)), name, Path(data)))

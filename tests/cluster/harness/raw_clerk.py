@@ -18,11 +18,11 @@ from kvorum.messages.client import (
     Hello,
     OpenSession,
     Operation,
-    Reads,
+    ReadRequest,
+    ReadResponse,
     SessionOpened,
-    Values,
     Welcome,
-    Writes,
+    WriteRequest,
 )
 from kvorum.messages.client_codec import decode_reply, encode
 
@@ -108,7 +108,7 @@ class RawClerk:
 
     def write(self, sequence: int, *operations: Operation) -> ClientReply | None:
         """Write operations in this session, numbered from `sequence` on."""
-        return self.ask(Writes(self.session, sequence, sequence, operations))
+        return self.ask(WriteRequest(self.session, sequence, sequence, operations))
 
     def put(self, sequence: int, key: bytes, value: bytes) -> ClientReply | None:
         """Write one value."""
@@ -117,10 +117,10 @@ class RawClerk:
     def read(self, *keys: bytes, level: int = STALE) -> tuple[Any, ...] | None:
         """The values on this node, by default however old; None if it does not answer."""
         number = self._next()
-        reply = self.ask(Reads(number, level, tuple((GET, key, 0) for key in keys)))
+        reply = self.ask(ReadRequest(number, level, tuple((GET, key, 0) for key in keys)))
         deadline = time.monotonic() + self._timeout_s
         while reply is not None and time.monotonic() < deadline:
-            if isinstance(reply, Values) and reply.request_id == number:
+            if isinstance(reply, ReadResponse) and reply.request_id == number:
                 return reply.values
             reply = self.hear()
         return None

@@ -63,7 +63,7 @@ sys.exit(not any(wanted in line.decode() for line in answer))
 """Reads what a web server answers, to a POST if there is a body, until a line has that text."""
 
 
-class Machine:
+class Host:
     """A network of its own; it ends with this process."""
 
     def __init__(self) -> None:
@@ -98,10 +98,10 @@ class Machine:
 
 
 @pytest.fixture
-def machines() -> Iterator[tuple[Machine, Machine]]:
+def machines() -> Iterator[tuple[Host, Host]]:
     """One for nodes and one for clients, joined by a wire."""
     with ExitStack() as stack:
-        servers, clients = Machine(), Machine()
+        servers, clients = Host(), Host()
         stack.callback(servers.close)
         stack.callback(clients.close)
         wire = "ip link add wire type veth peer name wire netns"
@@ -116,7 +116,7 @@ def machines() -> Iterator[tuple[Machine, Machine]]:
 class ServedCluster:
     """Three nodes on one machine, and clients on another that have not the cluster's key."""
 
-    def __init__(self, directory: Path, machines: tuple[Machine, Machine]) -> None:
+    def __init__(self, directory: Path, machines: tuple[Host, Host]) -> None:
         self._servers, self._clients = machines
         config = directory / "config.yaml"
         config.write_text(CONFIG)
@@ -145,7 +145,7 @@ class ServedCluster:
 
 
 @contextmanager
-def sniffed(machine: Machine, file: Path) -> Iterator[None]:
+def sniffed(machine: Host, file: Path) -> Iterator[None]:
     """Write to a file all that passes the wire while the block runs."""
     command = machine.command(sys.executable, "-c", SNIFFER, str(file))
     with subprocess.Popen(command, stdout=subprocess.PIPE) as sniffer:

@@ -3,7 +3,7 @@
 import time
 
 from kvorum import Clerk
-from kvorum.messages.client import LINEARIZABLE, Wrote
+from kvorum.messages.client import LINEARIZABLE, WriteResponse
 from tests.cluster.harness.clients import (
     ACKNOWLEDGED,
     Client,
@@ -73,11 +73,11 @@ def test_leader_partition_4a(make_cluster):
         leader = next(at for at in cluster.ids if cluster.nodes[at].endpoint == raw.endpoint)
         with raw:
             cluster.cut_off(leader)
-            assert not isinstance(raw.put(1, b"lost", b"1"), Wrote)
+            assert not isinstance(raw.put(1, b"lost", b"1"), WriteResponse)
             assert raw.read(b"count", level=LINEARIZABLE) is None
             cluster.leader(among=[at for at in cluster.ids if at != leader])
             increment(clerk, 10)
-            assert not isinstance(raw.hear(timeout_s=0), Wrote)
+            assert not isinstance(raw.hear(timeout_s=0), WriteResponse)
             cluster.heal()
     assert_agreed(cluster, b"count", b"+" * 11)
 

@@ -7,7 +7,15 @@ from kvorum import Cluster, op
 from kvorum.kv.commands import encode
 from kvorum.kv.commands.scan import count_page
 from kvorum.kv.server.server import OPENINGS_MAX
-from kvorum.messages.client import STALE, OpenSession, Reads, Reason, Refused, Writes, Wrote
+from kvorum.messages.client import (
+    STALE,
+    ErrorCode,
+    ErrorResponse,
+    OpenSession,
+    ReadRequest,
+    WriteRequest,
+    WriteResponse,
+)
 from kvorum.messages.client_codec import OPERATIONS_MAX
 from tests.cluster.harness.raw_clerk import APPEND, RawClerk
 
@@ -48,8 +56,8 @@ def test_a_costly_request_is_executed_in_parts(greedy, costly):
     """K6: every node would apply it for seconds, and again after each restart."""
     answer = greedy.write(1, *[encode(costly.command)] * 400)
 
-    assert isinstance(answer, Refused)
-    assert answer.reason == Reason.OUT_OF_ORDER
+    assert isinstance(answer, ErrorResponse)
+    assert answer.reason == ErrorCode.OUT_OF_ORDER
     assert 1 < answer.number <= 400
 
 
@@ -69,7 +77,7 @@ def test_a_modest_reader_passes_a_greedy_one(cluster, greedy):
     with cluster.clerk(TIMEOUT_S) as modest:
         before = modest.put("modest", "before")
         for number in range(200):
-            greedy.send(Reads(number, STALE, (encode(COUNT.command),)))
+            greedy.send(ReadRequest(number, STALE, (encode(COUNT.command),)))
         answers = [greedy.hear() for _ in range(10)]
         modest.get("modest")
         modest.put("modest", "meanwhile")
@@ -80,14 +88,14 @@ def test_a_modest_reader_passes_a_greedy_one(cluster, greedy):
 
 def test_appends_to_a_long_value_are_executed_together(greedy):
     """They do not copy it."""
-    assert isinstance(greedy.write(1, *[(APPEND, b"long", b"1")] * OPERATIONS_MAX), Wrote)
+    assert isinstance(greedy.write(1, *[(APPEND, b"long", b"1")] * OPERATIONS_MAX), WriteResponse)
 
 
 def test_a_frame_full_of_nested_arrays_is_refused(greedy):
     """And the node goes on."""
     greedy.send_bytes(msgpack.packb([[[[]]] * 4_000] * 250))
 
-    assert greedy.hear().reason == Reason.BAD_REQUEST
+    assert greedy.hear().reason == ErrorCode.BAD_REQUEST
 
 
 def test_nobody_writes_in_a_session_by_counting(cluster, greedy):
@@ -95,8 +103,8 @@ def test_nobody_writes_in_a_session_by_counting(cluster, greedy):
     with cluster.clerk(TIMEOUT_S) as other:
         other.put("own", "value")
         for session in (*range(1, 20), greedy.session + 1):
-            answer = greedy.ask(Writes(session, 2, 1, ((APPEND, b"own", b"!"),)))
-            assert answer.reason == Reason.SESSION_EXPIRED
+            answer = greedy.ask(WriteRequest(session, 2, 1, ((APPEND, b"own", b"!"),)))
+            assert answer.reason == ErrorCode.SESSION_EXPIRED
 
 
 def test_a_connection_opens_few_sessions(greedy):
@@ -105,4 +113,4 @@ def test_a_connection_opens_few_sessions(greedy):
     for number in range(count):
         greedy.send(OpenSession(number, 1_000 + number, before_ms))
 
-    assert sum(isinstance(greedy.hear(), Refused) for _ in range(count)) > count // 2
+    assert sum(isinstance(greedy.hear(), ErrorResponse) for _ in range(count)) > count // 2

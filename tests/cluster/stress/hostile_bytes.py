@@ -11,7 +11,14 @@ from typing import Any, get_args, get_type_hints
 from kvorum.kv.commands import OPERATIONS
 from kvorum.kv.commands.command import READ, Amount, Bound, Key, Name, Parts, Value
 from kvorum.kv.commands.members import Lead, RemoveMember
-from kvorum.messages.client import ClientReply, ClientRequest, Login, OpenSession, Operation, Writes
+from kvorum.messages.client import (
+    ClientReply,
+    ClientRequest,
+    Login,
+    OpenSession,
+    Operation,
+    WriteRequest,
+)
 from kvorum.messages.client_codec import TAGS, encode
 from kvorum.messages.codec import INTEGER_MAX
 
@@ -99,7 +106,7 @@ def clerks(random: Random) -> Iterator[bytes]:
             session = random.randrange(1, INTEGER_MAX)
             yield zmtp_frame(random, encode(OpenSession(1, session, INTEGER_MAX)), 0)
             writes = tuple(operation(random, 0, 0) for _ in range(random.choice((1, 1, 20))))
-            yield zmtp_frame(random, encode(Writes(session, 1, 1, writes)), 0)
+            yield zmtp_frame(random, encode(WriteRequest(session, 1, 1, writes)), 0)
         frame = bytearray(request(random))
         if random.random() < 0.3 and frame:
             for _ in range(random.randint(1, 3)):

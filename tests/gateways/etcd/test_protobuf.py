@@ -26,8 +26,7 @@ def test_generated_modules_are_up_to_date(module, tmp_path):
     """Each version of protoc writes other Python, but the same description."""
     name = module.__name__.rpartition(".")[2].removesuffix("_pb2")
     output = tmp_path / "descriptors"
-    source = f"{FOLDER}/{name}.proto"
-    command = ["protoc", "-I", "build/editable", f"--descriptor_set_out={output}", source]
+    command = [
         "protoc",
         "-I",
         "build/editable",

@@ -9,9 +9,9 @@ from kvorum.gateways.etcd.protobuf.etcdserverpb_pb2 import RangeRequest
 from kvorum.kv.commands.get import Item
 
 ITEMS = [
-    Item(b"a", b"3", version=1, created=5, modified=5),
-    Item(b"b", b"1", version=2, created=2, modified=6),
-    Item(b"c", b"2", version=1, created=4, modified=4),
+    Item(b"a", b"3", version=1, create_revision=5, mod_revision=5),
+    Item(b"b", b"1", version=2, create_revision=2, mod_revision=6),
+    Item(b"c", b"2", version=1, create_revision=4, mod_revision=4),
 ]
 
 

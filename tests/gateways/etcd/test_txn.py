@@ -15,7 +15,7 @@ from kvorum.gateways.etcd.protobuf.etcdserverpb_pb2 import (
     ResponseHeader,
     TxnRequest,
 )
-from kvorum.kv.commands.command import Dated, Rejected
+from kvorum.kv.commands.command import Rejected, WithRevision
 from kvorum.sim.invariants.model import Model
 from tests.kv.requests import do, fill, values_of
 
@@ -59,7 +59,7 @@ def answered(keys, asked, *, reads=True):
     """What a store makes of it."""
     plan = Plan(asked, ops_max=128)
     done = do(keys, plan.request(reads=reads))
-    return plan.answer(Dated(keys.revision, done), ResponseHeader())
+    return plan.answer(WithRevision(keys.revision, done), ResponseHeader())
 
 
 def test_all_compares_come_before_the_first_change(keys):

@@ -6,7 +6,7 @@ import pytest
 
 from kvorum.actors.net.keys import make_key
 from kvorum.client.async_clerk import AsyncClerk
-from kvorum.client.errors import KvorumError, NotAllowed
+from kvorum.client.errors import KvorumError, PermissionDenied
 from kvorum.config import load
 from kvorum.gateways.http import HttpRequest, HttpResponse
 from kvorum.gateways.web.guard import token_of
@@ -70,7 +70,7 @@ def test_a_cluster_of_known_users_shows_no_keys_and_obeys_no_button(settings, pa
     """The page has no user: it must not become a way around their rights."""
 
     async def refuse(*_: object) -> None:
-        raise NotAllowed(b"", "log in first")
+        raise PermissionDenied(b"", "log in first")
 
     monkeypatch.setattr(AsyncClerk, "call", refuse)
     supervised = settings._replace(supervisor="ipc:///nowhere")

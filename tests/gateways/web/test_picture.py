@@ -5,7 +5,7 @@ import pytest
 from kvorum.config import load
 from kvorum.gateways.web.picture.cluster import SILENT_US, ClusterPicture
 from kvorum.gateways.web.picture.replay import replay
-from kvorum.messages.client import BECAME, HEARD, SAID, ListedMember, Live, Status
+from kvorum.messages.client import RECEIVED, ROLE_CHANGED, SENT, ListedMember, RaftView, Status
 from kvorum.messages.codec import TAGS
 from kvorum.messages.peer import RequestVote, RequestVoteReply
 
@@ -21,11 +21,11 @@ def picture() -> ClusterPicture:
     return ClusterPicture(config, config.nodes[0], 0.0)
 
 
-def live(role=FOLLOWER, term=1, applied=9, commit=9, trace=(), clock=0) -> Live:
+def live(role=FOLLOWER, term=1, applied=9, commit=9, trace=(), clock=0) -> RaftView:
     """What a node says of its Raft."""
     numbers = {"role": role, "term": term, "leader": 2, "voted_for": 2, "timeout_permille": 400}
     numbers |= {"first": 1, "last": 9, "commit": commit, "applied": applied, "rounds": 0}
-    return Live(1, clock, tuple(numbers.items()), ((1, 1),), (), trace)
+    return RaftView(1, clock, tuple(numbers.items()), ((1, 1),), (), trace)
 
 
 def status(name="node2", pid=7) -> Status:
@@ -83,13 +83,13 @@ def test_an_election_is_told_with_its_votes(picture):
     """In the time of this node, though node2 has another clock; and it can be seen again."""
     asks, gives = TAGS[RequestVote], TAGS[RequestVoteReply]
     trace = (
-        (CLOCK + 10, SAID, 3, asks, 0, 2, 9, 1, 0),
-        (CLOCK + 20, HEARD, 3, gives, 0, 2, 1),
-        (CLOCK + 30, BECAME, LEADER, 2, 2, 2, 9, 9),
+        (CLOCK + 10, SENT, 3, asks, 0, 2, 9, 1, 0),
+        (CLOCK + 20, RECEIVED, 3, gives, 0, 2, 1),
+        (CLOCK + 30, ROLE_CHANGED, LEADER, 2, 2, 2, 9, 9),
     )
     now = 5 * SECOND
     picture.on_live("node2", live(LEADER, 2, trace=trace, clock=CLOCK + 1_000), now, now)
-    picture.on_live("node3", live(trace=((now, HEARD, 2, asks, 0, 2, 9, 1, 0),)), now, now)
+    picture.on_live("node3", live(trace=((now, RECEIVED, 2, asks, 0, 2, 9, 1, 0),)), now, now)
 
     (event,) = picture.events.after(0)
     assert event.text == "node2 leads term 2; with the votes of node2 and node3"
@@ -104,7 +104,7 @@ def test_an_election_is_told_with_its_votes(picture):
     assert (vote["from"], vote["reply"]) == ("node3", True)
     assert replay(picture, 99, now) is None
 
-    picture.on_live("node2", live(trace=((CLOCK + 40, BECAME, 0, 3, 0, 0, 9, 9),)), now, now)
+    picture.on_live("node2", live(trace=((CLOCK + 40, ROLE_CHANGED, 0, 3, 0, 0, 9, 9),)), now, now)
     assert told(picture)[-1] == "node2 stepped down; term 3 has begun"
 
 
@@ -146,12 +146,12 @@ def test_the_supervisor_knows_why_a_node_is_away(picture, state, shown, sentence
 
 def test_a_dead_leader_that_comes_back_has_not_stepped_down(picture):
     """Its new process begins as a follower."""
-    leads = live(LEADER, trace=((SECOND, BECAME, LEADER, 1, 2, 2, 9, 9),), clock=SECOND)
+    leads = live(LEADER, trace=((SECOND, ROLE_CHANGED, LEADER, 1, 2, 2, 9, 9),), clock=SECOND)
     picture.on_live("node2", leads, SECOND, SECOND)
     for state in ("running", "killed", "running"):
         picture.on_report({"node2": {"state": state, "pid": 7, "reason": ""}})
         picture.frame(SECOND)
-    follows = ((SECOND + 1, BECAME, FOLLOWER, 1, 0, 2, 9, 9),)
+    follows = ((SECOND + 1, ROLE_CHANGED, FOLLOWER, 1, 0, 2, 9, 9),)
     picture.on_live("node2", live(trace=follows, clock=SECOND), SECOND, SECOND)
 
     assert told(picture) == ["node2 leads term 1", "node2 was killed", "node2 is back"]

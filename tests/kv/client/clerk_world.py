@@ -20,7 +20,7 @@ from kvorum.kv.commands.put import Append
 from kvorum.kv.commands.scan import Scan
 from kvorum.kv.server.admin import About, Limits
 from kvorum.kv.server.server import Server
-from kvorum.kv.state.machine import Machine
+from kvorum.kv.state.machine import StateMachine
 from kvorum.kv.state.sessions import SESSION_IDLE_MS
 from kvorum.kv.state.stores import Stores
 from kvorum.messages.client import LINEARIZABLE, ClientReply
@@ -91,7 +91,7 @@ class Group:
             node: Server(
                 About("world", node, f"node{node}", node, endpoints, server=node),
                 LIMITS,
-                Machine(
+                StateMachine(
                     cast("Stores", OneSpace({0: store})), Snapshot(0, 0, Membership(NODES)), b""
                 ),
                 committed=0,

@@ -13,7 +13,7 @@ from kvorum.kv.commands.get import get
 from kvorum.kv.commands.increment import Increment
 from kvorum.kv.commands.put import Append, Put, put
 from kvorum.kv.commands.spaces import create_space, in_space
-from kvorum.messages.client import Reason
+from kvorum.messages.client import ErrorCode
 from kvorum.sim.invariants.model import Model
 from tests.kv.requests import do, fill, values_of
 
@@ -84,7 +84,7 @@ def test_a_write_that_is_impossible_is_found_by_reading(keys, draft):
     with pytest.raises(Rejected) as rejected:
         ask(keys, draft.get("a", None))
 
-    assert rejected.value.reason == Reason.NOT_A_NUMBER
+    assert rejected.value.reason == ErrorCode.NOT_A_NUMBER
 
 
 def test_without_writes_nothing_is_sent_at_the_end(keys, draft):
@@ -147,7 +147,7 @@ def test_a_transaction_that_takes_too_long_hears_that_its_state_is_forgotten(key
     for dialogue in (draft.get("b", None), draft.commit()):
         with pytest.raises(Rejected) as rejected:
             ask(keys, dialogue)
-        assert rejected.value.reason == Reason.COMPACTED
+        assert rejected.value.reason == ErrorCode.COMPACTED
 
 
 def test_a_transaction_reaches_into_spaces(keys, draft):

@@ -6,16 +6,24 @@ from kvorum.kv.client.outcomes import Failed, Ok, Why
 from kvorum.kv.client.router import Router
 from kvorum.kv.client.server_choice import Credentials
 from kvorum.messages.access import secret_of
-from kvorum.messages.client import Hello, LoggedIn, Login, Reads, Reason, Refused, Values
+from kvorum.messages.client import (
+    ErrorCode,
+    ErrorResponse,
+    Hello,
+    Login,
+    LoginResponse,
+    ReadRequest,
+    ReadResponse,
+)
 from tests.kv.client.test_router import Talk
 
 
-def talk(credentials: Credentials | None) -> tuple[Talk, str, Reads]:
+def talk(credentials: Credentials | None) -> tuple[Talk, str, ReadRequest]:
     """A clerk whose first question was refused: it is to log in."""
     made = Talk()
     made.router = Router(("a", "b"), Random(1), made.now, credentials)
     endpoint, question = made.question()
-    made.hears(endpoint, Refused(0, question.request_id, Reason.NOT_LOGGED_IN, ""))
+    made.hears(endpoint, ErrorResponse(0, question.request_id, ErrorCode.UNAUTHENTICATED, ""))
     return made, endpoint, question
 
 
@@ -25,15 +33,15 @@ def test_a_password_goes_nowhere():
 
     ((_, hello), (_, asked)) = made.asks()
     assert isinstance(hello, Hello) and isinstance(asked, Login) and not asked.secret
-    made.hears(endpoint, LoggedIn(asked.request_id, "", "salt"))
+    made.hears(endpoint, LoginResponse(asked.request_id, "", "salt"))
     ((_, hello), (at, login)) = made.asks()
 
     assert isinstance(hello, Hello) and isinstance(login, Login)
     assert (at, login.secret) == (endpoint, secret_of("password", "salt").hex())
-    made.hears(endpoint, LoggedIn(login.request_id, "ann", ""))
+    made.hears(endpoint, LoginResponse(login.request_id, "ann", ""))
     ((_, question),) = made.asks()
-    assert isinstance(question, Reads)
-    made.hears(endpoint, Values(question.request_id, 1, 0, (b"v",)))
+    assert isinstance(question, ReadRequest)
+    made.hears(endpoint, ReadResponse(question.request_id, 1, 0, (b"v",)))
     made.asks()
     assert made.settled == [("k", Ok(b"v", 1))]
 
@@ -43,7 +51,7 @@ def test_without_a_user_the_calls_end():
     made, _, _ = talk(None)
     made.asks()
 
-    assert made.settled == [("k", Failed(Why.NOT_LOGGED_IN))]
+    assert made.settled == [("k", Failed(Why.UNAUTHENTICATED))]
 
 
 def test_a_wrong_password_ends_the_calls():
@@ -51,9 +59,9 @@ def test_a_wrong_password_ends_the_calls():
     made, endpoint, _ = talk(Credentials("ann", secret=b"wrong"))
     ((_, _), (_, login)) = made.asks()
     assert isinstance(login, Login)
-    made.hears(endpoint, Refused(0, login.request_id, Reason.WRONG_LOGIN, ""))
+    made.hears(endpoint, ErrorResponse(0, login.request_id, ErrorCode.INVALID_CREDENTIALS, ""))
     made.asks()
 
-    assert made.settled == [("k", Failed(Why.WRONG_LOGIN))]
+    assert made.settled == [("k", Failed(Why.INVALID_CREDENTIALS))]
 
     made.question()  # without a login: by now the cluster may serve everybody

@@ -6,7 +6,7 @@ import pytest
 
 from kvorum import op
 from kvorum.kv.commands import OPERATIONS, encode
-from kvorum.kv.commands.command import Inspector, Request, SizeLimits
+from kvorum.kv.commands.command import Request, SizeLimits, Validator
 from kvorum.kv.commands.get import Item
 from kvorum.kv.commands.transaction import Compare
 from tests.kv.requests import do, fill, values_of
@@ -14,8 +14,8 @@ from tests.kv.requests import do, fill, values_of
 COMPARES = [
     (op.value("a") == "x", Compare(0, 0, b"a", b"a\0", b"x")),
     (op.version("a") != 3, Compare(1, 1, b"a", b"a\0", 3)),
-    (op.created(prefix="a") < 3, Compare(2, 2, b"a", b"b", 3)),
-    (op.modified(first="a", last="c") > 3, Compare(3, 3, b"a", b"c", 3)),
+    (op.create_revision(prefix="a") < 3, Compare(2, 2, b"a", b"b", 3)),
+    (op.mod_revision(first="a", last="c") > 3, Compare(3, 3, b"a", b"c", 3)),
     (op.value("a") > b"x", Compare(0, 3, b"a", b"a\0", b"x")),
     (op.exists("a"), Compare(1, 3, b"a", b"a\0", 0)),
     (op.missing(prefix="a"), Compare(1, 0, b"a", b"b", 0)),
@@ -60,7 +60,7 @@ def test_every_operation_can_be_a_part_of_a_transaction():
         *(op.delete_range("a"), op.create("a", "1"), op.compare_and_set("a", None, "1")),
         *(op.get("a"), op.lookup("a"), op.page(), op.sort(), op.compact(1), op.txn()),
     ]
-    inspector = Inspector(OPERATIONS, SizeLimits())
+    inspector = Validator(OPERATIONS, SizeLimits())
 
     assert inspector.first_too_large((encode(op.txn(then=parts).command),)) is None
 
@@ -85,7 +85,7 @@ def test_a_transaction_keeps_its_own_list_of_operations(keys):
 def test_a_part_of_a_transaction_cannot_be_dated():
     """It would get the revision 0, which a watch takes for the present."""
     with pytest.raises(ValueError, match="the whole transaction"):
-        op.txn(then=[op.dated(op.get("a"))])
+        op.txn(then=[op.with_revision(op.get("a"))])
 
 
 def test_compares_and_previous_values_reach_into_a_space(keys):

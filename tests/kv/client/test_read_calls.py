@@ -11,7 +11,15 @@ from kvorum.kv.commands.command import Key
 from kvorum.kv.commands.get import Get
 from kvorum.kv.commands.scan import count_page
 from kvorum.kv.commands.watch import changes
-from kvorum.messages.client import LINEARIZABLE, STALE, WAIT, Operation, Reads, Reason, Values
+from kvorum.messages.client import (
+    LINEARIZABLE,
+    STALE,
+    WAIT,
+    ErrorCode,
+    Operation,
+    ReadRequest,
+    ReadResponse,
+)
 from kvorum.messages.client_codec import OPERATIONS_MAX
 
 WINDOW = 8_192
@@ -36,12 +44,12 @@ def test_all_that_wait_share_a_question():
     reads.submit(STALE, ReadCall(b"c", get(b"c"), 1.0))
 
     assert reads.requests(5, WINDOW) == [
-        Reads(5, LINEARIZABLE, (get(b"a"), get(b"b"))),
-        Reads(6, STALE, (get(b"c"),)),
+        ReadRequest(5, LINEARIZABLE, (get(b"a"), get(b"b"))),
+        ReadRequest(6, STALE, (get(b"c"),)),
     ]
     assert reads.requests(7, WINDOW) == []
-    assert reads.on_values(Values(6, 1, 0, (None,))) == [(b"c", Ok(None, 1))]
-    assert reads.on_values(Values(5, 1, 0, (b"1", None))) == [
+    assert reads.on_values(ReadResponse(6, 1, 0, (None,))) == [(b"c", Ok(None, 1))]
+    assert reads.on_values(ReadResponse(5, 1, 0, (b"1", None))) == [
         (b"a", Ok(b"1", 1)),
         (b"b", Ok(None, 1)),
     ]
@@ -54,17 +62,23 @@ def test_watches_of_the_same_range_share_a_question():
     reads = ReadCalls(10)
     for token, operation in (("a", news), ("b", news), ("c", older)):
         reads.submit(WAIT, ReadCall(token, operation, NEVER))
-    assert reads.requests(1, WINDOW) == [Reads(1, WAIT, (news,)), Reads(2, WAIT, (older,))]
+    assert reads.requests(1, WINDOW) == [
+        ReadRequest(1, WAIT, (news,)),
+        ReadRequest(2, WAIT, (older,)),
+    ]
     reads.submit(WAIT, ReadCall("d", news, NEVER))
     assert reads.requests(3, WINDOW) == []
 
-    answer = Values(1, 8, 0, ((Reason.NONE, 8, ()),))
+    answer = ReadResponse(1, 8, 0, ((ErrorCode.NONE, 8, ()),))
     told = Ok((8, ()), 8)
     assert reads.on_values(answer) == [("a", told), ("b", told), ("d", told)]
     assert (reads.live, reads.on_way) == (1, 1)
     reads.submit(WAIT, ReadCall("a", news, NEVER))
     reads.ask_all_again()
-    assert reads.requests(4, WINDOW) == [Reads(4, WAIT, (news,)), Reads(5, WAIT, (older,))]
+    assert reads.requests(4, WINDOW) == [
+        ReadRequest(4, WAIT, (news,)),
+        ReadRequest(5, WAIT, (older,)),
+    ]
 
 
 def test_answers_come_in_pieces():
@@ -72,11 +86,11 @@ def test_answers_come_in_pieces():
     reads = reads_of(b"a", b"b", b"c")
     reads.requests(1, WINDOW)
 
-    assert reads.on_values(Values(1, 1, 2, (b"3",))) == []
-    assert reads.on_values(Values(1, 1, 2, (b"3", b"4", b"5"))) == []
-    assert reads.on_values(Values(1, 1, 9, (b"9",))) == []
-    assert reads.on_values(Values(1, 1, 0, ())) == []
-    found = reads.on_values(Values(1, 1, 0, (b"1", b"2")))
+    assert reads.on_values(ReadResponse(1, 1, 2, (b"3",))) == []
+    assert reads.on_values(ReadResponse(1, 1, 2, (b"3", b"4", b"5"))) == []
+    assert reads.on_values(ReadResponse(1, 1, 9, (b"9",))) == []
+    assert reads.on_values(ReadResponse(1, 1, 0, ())) == []
+    found = reads.on_values(ReadResponse(1, 1, 0, (b"1", b"2")))
     assert found == [(b"a", Ok(b"1", 1)), (b"b", Ok(b"2", 1)), (b"c", Ok(b"3", 1))]
 
 
@@ -86,11 +100,11 @@ def test_a_question_is_asked_again_under_another_id():
     reads.requests(1, WINDOW)
     reads.ask_all_again()
 
-    assert reads.on_values(Values(1, 1, 0, (b"1",))) == []
-    assert reads.requests(2, WINDOW) == [Reads(2, LINEARIZABLE, (get(b"a"),))]
+    assert reads.on_values(ReadResponse(1, 1, 0, (b"1",))) == []
+    assert reads.requests(2, WINDOW) == [ReadRequest(2, LINEARIZABLE, (get(b"a"),))]
     reads.ask_again(99)
     assert reads.requests(3, WINDOW) == []
-    assert reads.on_values(Values(2, 1, 0, (b"1",))) == [(b"a", Ok(b"1", 1))]
+    assert reads.on_values(ReadResponse(2, 1, 0, (b"1",))) == [(b"a", Ok(b"1", 1))]
 
 
 def test_questions_are_bounded():
@@ -111,7 +125,7 @@ def test_a_deadline_is_kept_wherever_the_read_is():
     assert reads.expire(0.5, Why.UNAVAILABLE) == []
     assert reads.expire(1.0, Why.UNAVAILABLE) == [(b"a", Failed(Why.UNAVAILABLE))]
     assert reads.due == 2.0
-    assert reads.on_values(Values(1, 1, 0, (b"1", b"2"))) == [(b"b", Ok(b"2", 1))]
+    assert reads.on_values(ReadResponse(1, 1, 0, (b"1", b"2"))) == [(b"b", Ok(b"2", 1))]
     assert reads.expire(3.0, Why.UNAVAILABLE) == [(b"c", Failed(Why.UNAVAILABLE))]
     assert reads.requests(2, WINDOW) == []
     assert reads.due == NEVER
@@ -134,10 +148,10 @@ def test_an_older_state_is_no_answer_unless_it_was_asked_for():
     for asked in (reads, stale):
         asked.requests(1, WINDOW)
 
-    assert reads.is_older(Values(1, 9, 0, (b"1",)), revision=10)
-    assert not reads.is_older(Values(1, 10, 0, (b"1",)), revision=10)
-    assert not reads.is_older(Values(2, 9, 0, (b"1",)), revision=10)
-    assert not stale.is_older(Values(1, 9, 0, (b"1",)), revision=10)
+    assert reads.is_older(ReadResponse(1, 9, 0, (b"1",)), revision=10)
+    assert not reads.is_older(ReadResponse(1, 10, 0, (b"1",)), revision=10)
+    assert not reads.is_older(ReadResponse(2, 9, 0, (b"1",)), revision=10)
+    assert not stale.is_older(ReadResponse(1, 9, 0, (b"1",)), revision=10)
 
 
 def test_at_the_bound_no_more_are_taken():
@@ -154,7 +168,7 @@ def test_its_counts_are_those_of_what_it_holds(seed):
     """Whatever happens to questions and reads: a count that drifts closes the window for good."""
     random = Random(seed)
     reads = ReadCalls(50)
-    asked: dict[int, Reads] = {}
+    asked: dict[int, ReadRequest] = {}
     for now in range(500):
         match random.randrange(6):
             case 0 | 1:
@@ -165,7 +179,7 @@ def test_its_counts_are_those_of_what_it_holds(seed):
             case 3 if asked:
                 question = random.choice(list(asked.values()))
                 first, count = random.randrange(4), random.randrange(9)
-                reads.on_values(Values(question.request_id, 1, first, (b"v",) * count))
+                reads.on_values(ReadResponse(question.request_id, 1, first, (b"v",) * count))
             case 4:
                 reads.ask_again(random.choice([0, *asked]))
             case 5:
@@ -197,7 +211,9 @@ def test_an_answer_that_is_an_array_opens_with_a_reason():
     reads = reads_of(b"a", b"b", b"c")
     reads.requests(1, WINDOW)
 
-    found = reads.on_values(Values(1, 9, 0, ((Reason.NONE, 5, b"x"), (Reason.COMPACTED, 7), b"v")))
+    found = reads.on_values(
+        ReadResponse(1, 9, 0, ((ErrorCode.NONE, 5, b"x"), (ErrorCode.COMPACTED, 7), b"v"))
+    )
 
     assert found == [
         (b"a", Ok((5, b"x"), 9)),

@@ -18,23 +18,23 @@ from kvorum.messages.client import (
     LINEARIZABLE,
     STALE,
     WAIT,
-    AskMembers,
+    BatchResult,
     ClientReply,
     ClientRequest,
-    Executed,
+    ErrorCode,
+    ErrorResponse,
     Hello,
     ListedMember,
     MemberList,
+    MembersRequest,
     OpenSession,
-    Reads,
-    Reason,
-    Refused,
+    ReadRequest,
+    ReadResponse,
     Result,
     SessionOpened,
-    Values,
     Welcome,
-    Writes,
-    Wrote,
+    WriteRequest,
+    WriteResponse,
 )
 from tests.kv.client.clerk_world import World, check
 
@@ -126,10 +126,10 @@ class Talk:
         operation = encode(Put(Key(name.encode()), Value(value)))
         self.router.write(name, operation, self.now + timeout_s)
 
-    def question(self) -> tuple[str, Reads]:
+    def question(self) -> tuple[str, ReadRequest]:
         """A read, the server that is asked it, and the question."""
         self.get("k")
-        found = [(at, request) for at, request in self.asks() if isinstance(request, Reads)]
+        found = [(at, request) for at, request in self.asks() if isinstance(request, ReadRequest)]
         (asked,) = found
         return asked
 
@@ -148,7 +148,7 @@ class Talk:
         endpoint, opening = self.opening("first")
         self.session = opening.session
         self.hears(endpoint, SessionOpened(opening.request_id, opening.session))
-        assert self.asks_whom() == [(endpoint, Writes)]
+        assert self.asks_whom() == [(endpoint, WriteRequest)]
         self.wrote(endpoint, 1)
         self.asks()
         return endpoint
@@ -158,26 +158,26 @@ class Talk:
         endpoint = self.open()
         self.put("second")
         self.asks()
-        self.wrote(endpoint, 2, Executed(2, 2, (Result(2, Reason.NONE, True),)))
+        self.wrote(endpoint, 2, BatchResult(2, 2, (Result(2, ErrorCode.NONE, True),)))
         return endpoint
 
-    def wrote(self, endpoint: str, through: int, *executed: Executed, revision: int = 1) -> None:
+    def wrote(self, endpoint: str, through: int, *executed: BatchResult, revision: int = 1) -> None:
         """A server has executed everything up to a number; each made a revision, if none say."""
-        executed = executed or (Executed(through, through, ()),)
-        self.hears(endpoint, Wrote(self.session, through, revision, executed))
+        executed = executed or (BatchResult(through, through, ()),)
+        self.hears(endpoint, WriteResponse(self.session, through, revision, executed))
 
     def refused(self, endpoint: str, number: int, reason: int, leader: str = "") -> None:
         """A server refuses a write."""
-        self.hears(endpoint, Refused(self.session, number, reason, leader))
+        self.hears(endpoint, ErrorResponse(self.session, number, reason, leader))
 
 
 def test_a_hint_is_followed_at_once():
     """And the leader it names is remembered, though it was not in the list."""
     talk = Talk()
     asked, question = talk.question()
-    talk.hears(asked, Refused(0, question.request_id, Reason.NOT_LEADER, "leader"))
+    talk.hears(asked, ErrorResponse(0, question.request_id, ErrorCode.NOT_LEADER, "leader"))
 
-    assert talk.asks_whom() == [("leader", Hello), ("leader", Reads)]
+    assert talk.asks_whom() == [("leader", Hello), ("leader", ReadRequest)]
     assert "leader" in talk.router.endpoints
 
 
@@ -185,7 +185,7 @@ def test_a_clerk_learns_which_members_there_are_while_it_works():
     """All nodes that it was given may be replaced one by one, and then the last of them fails."""
     talk = Talk(("a",))
     talk.get("k", timeout_s=60)
-    asked = [request for _, request in talk.asks() if isinstance(request, AskMembers)]
+    asked = [request for _, request in talk.asks() if isinstance(request, MembersRequest)]
     members = ListedMember(1, "removed", "", "a", ""), ListedMember(4, "voter", "node4", "d", "")
     talk.hears("a", MemberList(asked[0].request_id, members))
 
@@ -193,7 +193,7 @@ def test_a_clerk_learns_which_members_there_are_while_it_works():
 
     assert {endpoint for endpoint, _ in talk.asks(1.0)} == {"d"}
     later = [request for _ in range(60) for _, request in talk.asks(MEMBERS_S / 50)]
-    assert AskMembers in map(type, later)
+    assert MembersRequest in map(type, later)
 
 
 def test_servers_that_name_each_other_are_not_asked_without_end():
@@ -204,12 +204,12 @@ def test_servers_that_name_each_other_are_not_asked_without_end():
     while rounds < 20:
         rounds += 1
         other = "b" if endpoint == "a" else "a"
-        talk.hears(endpoint, Refused(0, question.request_id, Reason.NOT_LEADER, other))
+        talk.hears(endpoint, ErrorResponse(0, question.request_id, ErrorCode.NOT_LEADER, other))
         requests = talk.asks()
         if not requests:
             break
         endpoint, again = requests[-1]
-        assert isinstance(again, Reads)
+        assert isinstance(again, ReadRequest)
         question = again
 
     assert rounds <= 5
@@ -226,11 +226,11 @@ def test_many_refusals_at_once_are_acted_on_once():
         questions += talk.asks()
     again = []
     for _, question in questions:
-        assert isinstance(question, OpenSession | Reads)
-        talk.hears(asked, Refused(0, question.request_id, Reason.NOT_LEADER, asked))
+        assert isinstance(question, OpenSession | ReadRequest)
+        talk.hears(asked, ErrorResponse(0, question.request_id, ErrorCode.NOT_LEADER, asked))
         again += talk.asks_whom()
 
-    assert again == [(asked, Hello), (asked, OpenSession), (asked, Reads)]
+    assert again == [(asked, Hello), (asked, OpenSession), (asked, ReadRequest)]
 
 
 def test_many_refused_writes_are_sent_again_once():
@@ -242,12 +242,12 @@ def test_many_refused_writes_are_sent_again_once():
         talk.asks()
     again = []
     for number in (2, 3, 4, 5):
-        talk.refused(leader, number, Reason.NOT_LEADER, leader)
+        talk.refused(leader, number, ErrorCode.NOT_LEADER, leader)
         again += talk.asks_whom()
-    assert again == [(leader, Hello), (leader, Writes)]
+    assert again == [(leader, Hello), (leader, WriteRequest)]
 
-    talk.refused(leader, 2, Reason.UNSEATED, "other")
-    assert talk.asks_whom() == [("other", Hello), ("other", Writes)]
+    talk.refused(leader, 2, ErrorCode.LEADERSHIP_LOST, "other")
+    assert talk.asks_whom() == [("other", Hello), ("other", WriteRequest)]
 
 
 def test_a_session_is_asked_for_again_under_its_number():
@@ -260,11 +260,11 @@ def test_a_session_is_asked_for_again_under_its_number():
     assert (second.session, second.before_ms) == (opening.session, BEFORE_MS)
     talk.hears(asked, SessionOpened(opening.request_id, opening.session))
 
-    assert talk.asks_whom() == [(elsewhere, Writes)]
+    assert talk.asks_whom() == [(elsewhere, WriteRequest)]
     talk.hears(elsewhere, SessionOpened(second.request_id, second.session))
     talk.put("k2")
     ((_, writes),) = talk.asks()
-    assert isinstance(writes, Writes)
+    assert isinstance(writes, WriteRequest)
     assert (writes.session, writes.first_sequence) == (opening.session, 2)
 
 
@@ -282,7 +282,7 @@ def test_a_session_that_was_asked_for_too_late_is_asked_for_anew():
     """C2: a server has refused to open it; the next Welcome tells until when it may be opened."""
     talk = Talk()
     asked, opening = talk.opening("k")
-    talk.hears(asked, Refused(0, opening.request_id, Reason.SESSION_EXPIRED, ""))
+    talk.hears(asked, ErrorResponse(0, opening.request_id, ErrorCode.SESSION_EXPIRED, ""))
 
     ((_, hello),) = talk.asks()
     assert isinstance(hello, Hello)
@@ -299,10 +299,10 @@ def test_a_write_that_is_sent_again_gets_the_result_of_its_one_execution():
     talk.asks()
     talk.router.on_unreachable(leader, talk.now)
     elsewhere, again = talk.asks(0.02)[-1]
-    assert isinstance(again, Writes) and again.first_sequence == 2
+    assert isinstance(again, WriteRequest) and again.first_sequence == 2
 
-    talk.wrote(elsewhere, 2, Executed(2, 17, ()), revision=99)
-    talk.wrote(leader, 2, Executed(2, 17, ()), revision=17)
+    talk.wrote(elsewhere, 2, BatchResult(2, 17, ()), revision=99)
+    talk.wrote(leader, 2, BatchResult(2, 17, ()), revision=17)
     talk.asks()
 
     assert talk.settled == [("first", Ok(1, 1)), ("k", Ok(17, 17))]
@@ -314,11 +314,11 @@ def test_a_late_welcome_is_not_followed():
     talk = Talk()
     talk.get("k")
     (asked, hello), (_, question) = talk.asks()
-    assert isinstance(hello, Hello) and isinstance(question, Reads)
+    assert isinstance(hello, Hello) and isinstance(question, ReadRequest)
     for endpoint, hint in ((asked, "leader"), ("leader", asked)):
-        talk.hears(endpoint, Refused(0, question.request_id, Reason.NOT_LEADER, hint))
+        talk.hears(endpoint, ErrorResponse(0, question.request_id, ErrorCode.NOT_LEADER, hint))
         question = talk.asks()[-1][1]
-        assert isinstance(question, Reads)
+        assert isinstance(question, ReadRequest)
     talk.hears(asked, welcome(hello.request_id, "leader"))
 
     assert talk.asks() == []
@@ -334,7 +334,7 @@ def test_a_server_that_hangs_is_left():
     assert talk.asks(0.1) == []
     assert talk.asks(0.25) == []  # it moves, and waits a moment
     elsewhere = talk.asks_whom(0.02)
-    assert elsewhere[-1][1] is Reads and elsewhere[-1][0] != asked
+    assert elsewhere[-1][1] is ReadRequest and elsewhere[-1][0] != asked
     talk.router.on_unreachable(elsewhere[-1][0], talk.now)
     third = talk.asks_whom(0.02)
     assert {asked, elsewhere[0][0], third[0][0]} == {"a", "b", "c"}
@@ -362,7 +362,7 @@ def test_others_tell_of_the_next_leader():
     other = next(endpoint for endpoint, _ in talk.asks(0.3) if endpoint != asked)
     talk.hears(other, welcome(1, other))
 
-    assert talk.asks_whom() == [(other, Hello), (other, Reads)]
+    assert talk.asks_whom() == [(other, Hello), (other, ReadRequest)]
 
 
 def test_a_slow_server_is_not_asked_twice_soon():
@@ -372,7 +372,7 @@ def test_a_slow_server_is_not_asked_twice_soon():
     asked = talk.asks()[0][0]
     times = []
     for _ in range(200):
-        if (asked, Reads) in talk.asks_whom(0.125):
+        if (asked, ReadRequest) in talk.asks_whom(0.125):
             times.append(talk.now)
         talk.hears(asked, welcome(1, asked))
 
@@ -390,8 +390,8 @@ def test_an_overloaded_server_is_given_time():
         while not (requests := talk.asks()):
             talk.now = talk.router.due(talk.now)
         waits.append(talk.now - refused)
-        assert [type(request) for _, request in requests] == [Writes]
-        talk.refused(leader, 2, Reason.OVERLOADED)
+        assert [type(request) for _, request in requests] == [WriteRequest]
+        talk.refused(leader, 2, ErrorCode.OVERLOADED)
 
     assert waits[0] == 0
     assert waits[1] < 0.006 < waits[4] < 0.05 < waits[7] <= 0.2
@@ -408,10 +408,10 @@ def test_results_that_fill_a_session_are_asked_for_again():
     talk.put("next")
     talk.asks()
 
-    talk.refused(leader, 3, Reason.UNACKNOWLEDGED)
+    talk.refused(leader, 3, ErrorCode.UNACKNOWLEDGED)
     ((_, again),) = talk.asks(0.2)
 
-    assert isinstance(again, Writes)
+    assert isinstance(again, WriteRequest)
     assert again.first_sequence == 2
 
 
@@ -421,19 +421,21 @@ def test_reads_whose_answers_are_too_long_are_asked_for_in_smaller_parts():
     for number in range(16):
         talk.get(f"k{number}")
     asked, question = talk.asks()[-1]
-    assert isinstance(question, Reads)
+    assert isinstance(question, ReadRequest)
     lengths = []
     for _ in range(5):
-        talk.hears(asked, Refused(0, question.request_id, Reason.TOO_LARGE, asked))
+        talk.hears(asked, ErrorResponse(0, question.request_id, ErrorCode.TOO_LARGE, asked))
         _, question = talk.asks()[-1]
-        assert isinstance(question, Reads)
+        assert isinstance(question, ReadRequest)
         lengths.append(len(question.operations))
     assert lengths == [16, 16, 8, 4, 2]  # of a window of 64, which is halved each time
 
-    talk.hears(asked, Values(question.request_id, 9, 0, (b"v",)))
-    talk.hears(asked, Values(question.request_id, 9, 1, (b"v",) * (len(question.operations) - 1)))
+    talk.hears(asked, ReadResponse(question.request_id, 9, 0, (b"v",)))
+    talk.hears(
+        asked, ReadResponse(question.request_id, 9, 1, (b"v",) * (len(question.operations) - 1))
+    )
     _, later = talk.asks()[-1]
-    assert isinstance(later, Reads)
+    assert isinstance(later, ReadRequest)
     assert len(later.operations) == 2 * len(question.operations)
 
 
@@ -443,15 +445,15 @@ def test_a_full_disk_fails_writes_and_not_reads():
     leader = talk.open()
     talk.put("k")
     talk.asks()
-    talk.refused(leader, 2, Reason.DISK_FULL)
+    talk.refused(leader, 2, ErrorCode.DISK_FULL)
     talk.get("k")
 
-    assert talk.asks_whom() == [(leader, Reads)]
+    assert talk.asks_whom() == [(leader, ReadRequest)]
     assert talk.settled == [("first", Ok(1, 1)), ("k", Failed(Why.DISK_FULL))]
     talk.put("k2")
-    assert talk.asks_whom(0.01) == [(leader, Writes)]
-    results = (Result(8, Reason.NONE, None), Result(9, Reason.NONE, None))
-    talk.wrote(leader, 3, Executed(3, 9, results))
+    assert talk.asks_whom(0.01) == [(leader, WriteRequest)]
+    results = (Result(8, ErrorCode.NONE, None), Result(9, ErrorCode.NONE, None))
+    talk.wrote(leader, 3, BatchResult(3, 9, results))
     talk.asks()
     assert talk.settled[2:] == [("k2", Ok(9, 9))]
 
@@ -460,14 +462,15 @@ def test_a_full_disk_at_the_first_write():
     """There is not even a session yet."""
     talk = Talk()
     asked, opening = talk.opening("k")
-    talk.hears(asked, Refused(0, opening.request_id, Reason.DISK_FULL, ""))
+    talk.hears(asked, ErrorResponse(0, opening.request_id, ErrorCode.DISK_FULL, ""))
     talk.asks()
 
     assert talk.settled == [("k", Failed(Why.DISK_FULL))]
 
 
 @pytest.mark.parametrize(
-    ("reason", "why"), [(Reason.TOO_LARGE, Why.TOO_LARGE), (Reason.NOT_YET, Why.NOT_YET)]
+    ("reason", "why"),
+    [(ErrorCode.TOO_LARGE, Why.TOO_LARGE), (ErrorCode.UNSUPPORTED, Why.UNSUPPORTED)],
 )
 def test_an_operation_that_is_refused_for_good_does_not_hold_up_the_others(reason, why):
     """It fails, and Nothing takes its number."""
@@ -479,7 +482,7 @@ def test_an_operation_that_is_refused_for_good_does_not_hold_up_the_others(reaso
     talk.refused(leader, 3, reason)
 
     ((_, again),) = talk.asks()
-    assert isinstance(again, Writes)
+    assert isinstance(again, WriteRequest)
     assert [number for number, *_ in again.operations] == [1, 0, 1]
     assert talk.settled[-1] == ("b", Failed(why))
 
@@ -492,12 +495,12 @@ def test_writes_out_of_order_are_sent_again_once():
         talk.put(name)
         talk.asks()
     for _ in range(2):
-        talk.refused(leader, 2, Reason.OUT_OF_ORDER)
+        talk.refused(leader, 2, ErrorCode.OUT_OF_ORDER)
 
     ((_, again),) = talk.asks()
-    assert isinstance(again, Writes)
+    assert isinstance(again, WriteRequest)
     assert (again.first_sequence, len(again.operations)) == (2, 3)
-    talk.refused(leader, 2, Reason.OUT_OF_ORDER)
+    talk.refused(leader, 2, ErrorCode.OUT_OF_ORDER)
     assert talk.asks() == []
 
 
@@ -508,7 +511,7 @@ def test_another_version_ends_every_call():
     talk.get("k")
     (asked, hello), *_ = talk.asks()
     assert isinstance(hello, Hello)
-    talk.hears(asked, Refused(0, hello.request_id, Reason.BAD_VERSION, ""))
+    talk.hears(asked, ErrorResponse(0, hello.request_id, ErrorCode.BAD_VERSION, ""))
     talk.asks()
 
     assert {outcome for _, outcome in talk.settled} == {Failed(Why.BAD_VERSION)}
@@ -521,11 +524,11 @@ def test_an_older_state_is_asked_for_again_elsewhere():
     leader = talk.open()
     talk.wrote(leader, 1, revision=50)
     asked, question = talk.question()
-    talk.hears(asked, Values(question.request_id, 49, 0, (b"old",)))
+    talk.hears(asked, ReadResponse(question.request_id, 49, 0, (b"old",)))
 
     assert talk.router.older_answers == 1
     elsewhere, again = talk.asks(0.02)[-1]
-    assert isinstance(again, Reads)
+    assert isinstance(again, ReadRequest)
     assert elsewhere != asked and again.request_id != question.request_id
 
 
@@ -536,7 +539,7 @@ def test_an_old_session_is_not_used_again():
     talk.now += 1_700
     talk.put("late")
 
-    assert talk.asks_whom()[0] == (leader, Writes)
+    assert talk.asks_whom()[0] == (leader, WriteRequest)
     talk.wrote(leader, 2)
     talk.asks()
     talk.now += 1_900
@@ -592,7 +595,7 @@ def test_what_no_server_takes_ends_at_once_and_alone():
     talk.router.read(LINEARIZABLE, ReadCall("no revision", (64, b"k", -1), 5.0))
     talk.put("k")
 
-    assert talk.asks_whom() == [(leader, Writes)]
+    assert talk.asks_whom() == [(leader, WriteRequest)]
     names = ("no amount", "no revision")
     assert talk.settled[1:] == [(name, Failed(Why.NO_OPERATION)) for name in names]
 
@@ -604,8 +607,8 @@ def test_an_idle_clerk_acknowledges_within_a_second():
     assert talk.router.due(talk.now) == talk.now + ACKNOWLEDGE_S <= talk.now + 1
 
     assert talk.asks(ACKNOWLEDGE_S - 0.01) == []
-    assert talk.asks(0.01) == [(leader, Writes(talk.session, 2, 3, ()))]
-    talk.hears(leader, Wrote(talk.session, 2, 2, ()))
+    assert talk.asks(0.01) == [(leader, WriteRequest(talk.session, 2, 3, ()))]
+    talk.hears(leader, WriteResponse(talk.session, 2, 2, ()))
 
     assert talk.asks(1_000) == []
     assert talk.router.due(talk.now) == NEVER
@@ -619,15 +622,15 @@ def test_a_clerk_that_goes_on_reading_acknowledges_too():
     for _ in range(20):
         talk.get("k")
         for endpoint, request in talk.asks(0.1):
-            if isinstance(request, Reads):
-                talk.hears(endpoint, Values(request.request_id, 1, 0, (b"v",)))
+            if isinstance(request, ReadRequest):
+                talk.hears(endpoint, ReadResponse(request.request_id, 1, 0, (b"v",)))
             else:
                 acknowledgements.append((endpoint, request))
 
-    assert acknowledgements == [(leader, Writes(talk.session, 2, 3, ()))]
+    assert acknowledgements == [(leader, WriteRequest(talk.session, 2, 3, ()))]
 
 
-@pytest.mark.parametrize("reason", [Reason.NOT_LEADER, Reason.OVERLOADED])
+@pytest.mark.parametrize("reason", [ErrorCode.NOT_LEADER, ErrorCode.OVERLOADED])
 def test_an_acknowledgement_that_is_refused_is_sent_again(reason):
     """The next leader keeps the results as well."""
     talk = Talk()
@@ -636,7 +639,7 @@ def test_an_acknowledgement_that_is_refused_is_sent_again(reason):
     talk.refused(leader, 2, reason, "b")
 
     assert talk.router.due(talk.now) <= talk.now + 2 * ACKNOWLEDGE_S
-    assert Writes(talk.session, 2, 3, ()) in [
+    assert WriteRequest(talk.session, 2, 3, ()) in [
         request for _ in range(20) for _, request in talk.asks(ACKNOWLEDGE_S / 10)
     ]
 
@@ -648,7 +651,7 @@ def test_a_busy_clerk_acknowledges_with_its_writes():
     for number in range(2, 10):
         talk.put("k")
         (_, writes), *_ = talk.asks(0.9)
-        assert isinstance(writes, Writes)
+        assert isinstance(writes, WriteRequest)
         assert writes.acknowledged_below == writes.first_sequence == number
         talk.wrote(leader, number)
 
@@ -670,7 +673,7 @@ def test_a_lost_question_of_a_watch_is_asked_again():
         for _, request in talk.asks():
             if isinstance(request, Hello):
                 talk.hears("a", welcome(request.request_id, "a"))
-            elif isinstance(request, Reads):
+            elif isinstance(request, ReadRequest):
                 asked_at.append(talk.now)
         talk.now = talk.router.due(talk.now)
 

@@ -1,7 +1,7 @@
 """Progress marks beside the read that waits."""
 
 from kvorum.kv.client.watch import Watching
-from kvorum.kv.commands.watch import Event, News
+from kvorum.kv.commands.watch import Event, WatchResponse
 
 
 def test_a_mark_follows_all_pages_and_leaves_no_waiting_read_behind():
@@ -11,11 +11,11 @@ def test_a_mark_follows_all_pages_and_leaves_no_waiting_read_behind():
     (waiting,) = watching.questions(0)
     assert watching.questions(9) == []
 
-    for news in News(5, []), News(2, [second]), News(5, [third]):
+    for news in WatchResponse(5, []), WatchResponse(2, [second]), WatchResponse(5, [third]):
         (question,) = watching.questions(10)
         assert question.level == "linearizable"
         watching.on_answer(question, news)
-    watching.on_answer(waiting, News(2, [second]))
+    watching.on_answer(waiting, WatchResponse(2, [second]))
 
     assert list(watching.events) == [second, third, Event(b"", None, 5, 0, None)]
     assert (watching.revision, watching.after) == (1, 5)
@@ -26,11 +26,11 @@ def test_a_mark_does_not_end_a_quiet_watch_whose_revision_is_forgotten():
     watching = Watching(after=1)
     watching.want_mark()
     waiting, question = watching.questions(0)
-    watching.on_answer(question, News(9, []))
+    watching.on_answer(question, WatchResponse(9, []))
 
     assert watching.on_compacted(watching.questions(0)[0], oldest=8)
     assert watching.questions(0) == []
-    watching.on_answer(waiting, News(9, []))
-    watching.on_answer(watching.questions(0)[1], News(9, []))
+    watching.on_answer(waiting, WatchResponse(9, []))
+    watching.on_answer(watching.questions(0)[1], WatchResponse(9, []))
 
     assert list(watching.events) == [Event(b"", None, 9, 0, None)]

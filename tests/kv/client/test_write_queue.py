@@ -17,7 +17,7 @@ from kvorum.kv.commands.command import LONG_MAX, Key, Value, weight
 from kvorum.kv.commands.delete import delete_range
 from kvorum.kv.commands.put import Append, put
 from kvorum.kv.commands.transaction import create
-from kvorum.messages.client import Executed, Operation, Reason, Result, Writes
+from kvorum.messages.client import BatchResult, ErrorCode, Operation, Result, WriteRequest
 from kvorum.messages.client_codec import OPERATIONS_MAX
 
 WINDOW = 8_192
@@ -29,9 +29,9 @@ def append(value: bytes = b"v") -> Operation:
     return encode(Append(Key(b"k"), Value(value)))
 
 
-def executed(last: int, revision: int | None = None) -> tuple[Executed, ...]:
+def executed(last: int, revision: int | None = None) -> tuple[BatchResult, ...]:
     """All up to this number, each of which made a revision, its own number if none is named."""
-    return (Executed(last, last if revision is None else revision, ()),)
+    return (BatchResult(last, last if revision is None else revision, ()),)
 
 
 def queue_of(count: int, value: bytes = b"v", **bounds: int) -> WriteQueue:
@@ -87,9 +87,9 @@ def test_each_call_gets_the_result_of_its_own_operation():
     queue = queue_of(6)
     sizes(queue)
     told = (
-        Executed(2, 12, ()),
-        Executed(4, 13, (Result(12, Reason.TOO_LARGE, 99), Result(13, Reason.NONE, None))),
-        Executed(6, 14, (Result(14, Reason.NONE, True), Result(14, Reason.NONE, False))),
+        BatchResult(2, 12, ()),
+        BatchResult(4, 13, (Result(12, ErrorCode.TOO_LARGE, 99), Result(13, ErrorCode.NONE, None))),
+        BatchResult(6, 14, (Result(14, ErrorCode.NONE, True), Result(14, ErrorCode.NONE, False))),
     )
 
     assert queue.on_wrote(1, told[:1]) == [(1, Ok(11, 11))]
@@ -109,7 +109,7 @@ def test_without_its_result_no_call_ends():
 
     assert queue.on_wrote(3, executed(2)) == []
     assert queue.on_wrote(3, ()) == []
-    assert queue.on_wrote(3, (Executed(3, 3, (Result(3, Reason.NONE, None),)),)) == []
+    assert queue.on_wrote(3, (BatchResult(3, 3, (Result(3, ErrorCode.NONE, None),)),)) == []
     assert queue.live == 3
 
 
@@ -125,7 +125,7 @@ def test_results_that_have_arrived_are_acknowledged():
     queue.on_wrote(3, with_results(3))
     assert queue.has_unacknowledged
 
-    assert queue.acknowledgement() == Writes(7, 3, 4, ())
+    assert queue.acknowledgement() == WriteRequest(7, 3, 4, ())
     assert queue.has_unacknowledged, "until a server confirms it"
     queue.on_wrote(3, ())
     assert not queue.has_unacknowledged
@@ -157,7 +157,7 @@ def test_a_refused_acknowledgement_is_no_refusal_of_the_next_write():
 
 def with_results(through):
     """What a server says of operations that have something to tell."""
-    return (Executed(through, through, (Result(through, Reason.NONE, True),)),)
+    return (BatchResult(through, through, (Result(through, ErrorCode.NONE, True),)),)
 
 
 def test_an_answer_to_what_was_never_sent_is_no_answer():

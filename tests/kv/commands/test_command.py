@@ -11,14 +11,14 @@ from kvorum.kv.commands.command import (
     READ,
     Bound,
     Command,
-    Inspector,
     Key,
     Name,
-    Nothing,
+    Noop,
     Parts,
     Request,
     SizeLimits,
     UnknownOperation,
+    Validator,
     Value,
     key_of,
     value_of,
@@ -50,7 +50,7 @@ def examples_of_other_files() -> list[tuple[Command, Operation]]:
 
 
 GOLDEN = [
-    (Nothing(), (0,)),
+    (Noop(), (0,)),
     (SetMember(4, VALUE, VALUE, VALUE), (11, 4, b"v", b"v", b"v")),
     (RemoveMember(4), (12, 4)),
     (SetLearner(4, VALUE, VALUE, VALUE), (15, 4, b"v", b"v", b"v")),
@@ -87,7 +87,7 @@ def test_no_operation_is_newer_than_the_program():
 @pytest.fixture
 def inspector():
     """Of replicated operations, in a cluster with small limits."""
-    return Inspector(OPERATIONS, SizeLimits(key_bytes_max=3, value_bytes_max=5))
+    return Validator(OPERATIONS, SizeLimits(key_bytes_max=3, value_bytes_max=5))
 
 
 def test_the_first_operation_over_a_limit_is_named(inspector):
@@ -161,7 +161,7 @@ NO_READS = [
 @pytest.mark.parametrize("operation", NO_READS)
 def test_what_is_no_read_is_a_clients_fault(operation):
     """Reads have numbers of their own."""
-    inspector = Inspector(OPERATIONS, SizeLimits(), READ)
+    inspector = Validator(OPERATIONS, SizeLimits(), READ)
 
     assert inspector.first_too_large(((64, b"k", 0), (65, b"k", 9))) is None
     with pytest.raises(CodecError):
@@ -170,7 +170,7 @@ def test_what_is_no_read_is_a_clients_fault(operation):
 
 def test_an_unknown_read_has_an_answer_of_its_own():
     """A clerk of a later version asks for it; the reads beside it must not suffer."""
-    inspector = Inspector(OPERATIONS, SizeLimits(), READ)
+    inspector = Validator(OPERATIONS, SizeLimits(), READ)
 
     assert inspector.first_too_large(((64, b"k", 0), (126, b"k"))) is None
 

@@ -10,7 +10,7 @@ from kvorum.kv.commands.get import get
 from kvorum.kv.commands.put import put
 from kvorum.kv.commands.transaction import transaction
 from kvorum.kv.commands.watch import changes
-from kvorum.messages.client import Reason
+from kvorum.messages.client import ErrorCode
 from tests.kv.requests import do, fill
 
 GOLDEN = [(Compact(7), (5, 7)), (RaiseRevision(7), (14, 7))]
@@ -44,7 +44,7 @@ def test_the_future_cannot_be_forgotten(keys):
     with pytest.raises(Rejected) as rejected:
         do(keys, compact(2))
 
-    assert (rejected.value.reason, rejected.value.limit) == (Reason.FUTURE, 1)
+    assert (rejected.value.reason, rejected.value.limit) == (ErrorCode.FUTURE_REVISION, 1)
     assert keys.compacted == 0
 
 
@@ -66,7 +66,7 @@ def test_a_client_that_remembers_an_earlier_revision_is_told_so(keys):
     for request in requests:
         with pytest.raises(Rejected) as rejected:
             do(keys, request)
-        assert (rejected.value.reason, rejected.value.limit) == (Reason.COMPACTED, 1_000)
+        assert (rejected.value.reason, rejected.value.limit) == (ErrorCode.COMPACTED, 1_000)
 
 
 def test_a_store_never_goes_back(keys):
@@ -83,7 +83,7 @@ def test_a_transaction_raises_it_at_its_end(keys):
     do(keys, transaction(then=[put("a", "1"), raise_revision(1_000), put("b", "2")]))
 
     assert keys.revision == 1_000
-    assert {record.modified for record in keys.state.values()} == {2}
+    assert {record.mod_revision for record in keys.state.values()} == {2}
 
 
 def test_revisions_never_run_out(keys):
@@ -91,4 +91,4 @@ def test_revisions_never_run_out(keys):
     with pytest.raises(Rejected) as rejected:
         do(keys, raise_revision(REVISION_MAX + 1))
 
-    assert (rejected.value.reason, keys.revision) == (Reason.FUTURE, 1)
+    assert (rejected.value.reason, keys.revision) == (ErrorCode.FUTURE_REVISION, 1)

@@ -6,7 +6,7 @@ from kvorum.kv.commands import command as definition
 from kvorum.kv.commands import delete as delete_file
 from kvorum.kv.commands.command import Bound, Key, Rejected
 from kvorum.kv.commands.delete import Delete, DeleteRange, delete, delete_range
-from kvorum.messages.client import Reason
+from kvorum.messages.client import ErrorCode
 from tests.kv.requests import do, fill, values_of
 
 GOLDEN = [(Delete(Key(b"k")), (3, b"k")), (DeleteRange(Bound(b"a"), Bound(b"b")), (32, b"a", b"b"))]
@@ -59,7 +59,7 @@ def test_a_range_with_too_many_keys_stays_whole(keys, monkeypatch):
     with pytest.raises(Rejected) as rejected:
         do(keys, delete_range(""))
 
-    assert (rejected.value.reason, rejected.value.limit) == (Reason.TOO_MANY_KEYS, 2)
+    assert (rejected.value.reason, rejected.value.limit) == (ErrorCode.TOO_MANY_KEYS, 2)
     assert values_of(keys) == {b"a": b"1", b"b": b"2", b"c": b"3"}
     assert do(keys, delete_range(last="c")) == 2
 

@@ -6,7 +6,7 @@ from kvorum.kv.commands.command import Key, Rejected
 from kvorum.kv.commands.compact import compact
 from kvorum.kv.commands.delete import delete
 from kvorum.kv.commands.get import Get, Item, Lookup, get, lookup
-from kvorum.messages.client import Reason
+from kvorum.messages.client import ErrorCode
 from tests.kv.requests import do, fill
 
 GOLDEN = [(Get(Key(b"k"), 5), (64, b"k", 5)), (Lookup(Key(b"k"), 5), (65, b"k", 5))]
@@ -27,12 +27,12 @@ def test_a_lookup_tells_when_a_key_changed(keys):
     """The revisions of its creation and last change; deleted and set again, it begins anew."""
     fill(keys, {"k": "a", "other": "b"})
     fill(keys, {"k": "c"})
-    assert do(keys, lookup("k")) == Item(b"k", b"c", version=2, created=2, modified=4)
+    assert do(keys, lookup("k")) == Item(b"k", b"c", version=2, create_revision=2, mod_revision=4)
 
     do(keys, delete("k"))
     fill(keys, {"k": "d"})
 
-    assert do(keys, lookup("k")) == Item(b"k", b"d", version=1, created=6, modified=6)
+    assert do(keys, lookup("k")) == Item(b"k", b"d", version=1, create_revision=6, mod_revision=6)
 
 
 def test_a_key_is_read_as_it_was(keys):
@@ -48,7 +48,9 @@ def test_a_key_is_read_as_it_was(keys):
         b"b",
         None,
     ]
-    assert do(keys, lookup("k", 4)) == Item(b"k", b"b", version=2, created=3, modified=4)
+    assert do(keys, lookup("k", 4)) == Item(
+        b"k", b"b", version=2, create_revision=3, mod_revision=4
+    )
     assert do(keys, lookup("k", 5)) is None
 
 
@@ -59,7 +61,7 @@ def test_what_is_forgotten_or_to_come_cannot_be_read(keys, read):
     do(keys, compact(3))
     do(keys, read("a", revision=3))
 
-    for revision, reason, limit in ((2, Reason.COMPACTED, 3), (5, Reason.FUTURE, 4)):
+    for revision, reason, limit in ((2, ErrorCode.COMPACTED, 3), (5, ErrorCode.FUTURE_REVISION, 4)):
         with pytest.raises(Rejected) as rejected:
             do(keys, read("a", revision=revision))
         assert (rejected.value.reason, rejected.value.limit) == (reason, limit)

@@ -4,7 +4,7 @@ import pytest
 
 from kvorum.kv.commands.command import Amount, Key, Rejected
 from kvorum.kv.commands.increment import Increment, increment
-from kvorum.messages.client import Reason
+from kvorum.messages.client import ErrorCode
 from kvorum.messages.codec import INTEGER_MAX
 from tests.kv.requests import do, fill, values_of
 
@@ -28,7 +28,7 @@ def test_what_is_no_number_is_not_incremented(keys, value):
     with pytest.raises(Rejected) as rejected:
         do(keys, increment("k"))
 
-    assert rejected.value.reason == Reason.NOT_A_NUMBER
+    assert rejected.value.reason == ErrorCode.NOT_A_NUMBER
     assert values_of(keys) == {b"k": value.encode()}
 
 
@@ -41,5 +41,5 @@ def test_a_sum_has_64_bits(keys, sign):
     with pytest.raises(Rejected) as rejected:
         do(keys, increment("k", sign))
 
-    assert rejected.value.reason == Reason.NOT_A_NUMBER
+    assert rejected.value.reason == ErrorCode.NOT_A_NUMBER
     assert values_of(keys) == {b"k": b"%d" % (sign * INTEGER_MAX)}

@@ -5,7 +5,7 @@ from functools import partial
 import pytest
 
 from kvorum.kv.commands import OPERATIONS
-from kvorum.kv.commands.command import Inspector, Key, Parts, Rejected, Request, SizeLimits, Value
+from kvorum.kv.commands.command import Key, Parts, Rejected, Request, SizeLimits, Validator, Value
 from kvorum.kv.commands.get import get, lookup
 from kvorum.kv.commands.increment import increment
 from kvorum.kv.commands.leases import (
@@ -26,7 +26,7 @@ from kvorum.kv.commands.leases import (
 from kvorum.kv.commands.put import append, put
 from kvorum.kv.commands.spaces import create_space, in_space
 from kvorum.kv.commands.transaction import transaction
-from kvorum.messages.client import Reason
+from kvorum.messages.client import ErrorCode
 from kvorum.messages.codec import CodecError
 from tests.kv import requests
 
@@ -89,7 +89,7 @@ def test_a_lease_that_is_kept_alive_does_not_end(keys, do):
     assert do(time_to_live(lease)) is None
     with pytest.raises(Rejected) as rejected:
         do(leased(b"a", lease))
-    assert rejected.value.reason == Reason.NO_LEASE
+    assert rejected.value.reason == ErrorCode.LEASE_NOT_FOUND
 
 
 def test_a_new_leader_gives_leases_their_full_time(keys, do):
@@ -137,7 +137,7 @@ def test_what_a_put_keeps(do):
     assert found() == (b"6", 1)
     with pytest.raises(Rejected) as rejected:
         do(leased(b"none", 1, options=KEEP_VALUE))
-    assert rejected.value.reason == Reason.NO_VALUE
+    assert rejected.value.reason == ErrorCode.KEY_NOT_FOUND
 
 
 def test_a_put_may_bring_its_own_lease(keys, do):
@@ -159,4 +159,4 @@ def test_a_lease_lasts_for_a_time():
         with pytest.raises(ValueError, match="seconds"):
             grant(ttl)
     with pytest.raises(CodecError):
-        Inspector(OPERATIONS, SizeLimits()).first_too_large(((9, (b"7",)),))
+        Validator(OPERATIONS, SizeLimits()).first_too_large(((9, (b"7",)),))

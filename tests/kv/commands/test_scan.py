@@ -12,7 +12,7 @@ from kvorum.kv.commands.compact import compact
 from kvorum.kv.commands.delete import delete
 from kvorum.kv.commands.get import Item
 from kvorum.kv.commands.scan import Count, Page, Scan, count_page, page, range_of, sort
-from kvorum.messages.client import Reason
+from kvorum.messages.client import ErrorCode
 from tests.kv.requests import do, fill
 
 GOLDEN = [
@@ -90,12 +90,12 @@ def test_only_keys_are_told_where_only_keys_are_asked_for(keys):
 
 
 FILTERS = [
-    ({"created_min": 3}, "bcd"),
-    ({"created_max": 3}, "ab"),
-    ({"created_min": 3, "created_max": 4}, "bc"),
-    ({"modified_min": 6}, "a"),
-    ({"created_max": 4, "modified_max": 5}, "bc"),
-    ({"modified_min": 7}, ""),
+    ({"min_create_revision": 3}, "bcd"),
+    ({"max_create_revision": 3}, "ab"),
+    ({"min_create_revision": 3, "max_create_revision": 4}, "bc"),
+    ({"min_mod_revision": 6}, "a"),
+    ({"max_create_revision": 4, "max_mod_revision": 5}, "bc"),
+    ({"min_mod_revision": 7}, ""),
 ]
 
 
@@ -114,10 +114,15 @@ def test_a_page_ends_also_where_no_key_passes_its_filters(keys, monkeypatch):
     monkeypatch.setattr(scan, "COUNTED_KEYS", 2)
     fill(keys, ABCD)
 
-    assert do(keys, page(created_min=9)) == Page(5, [], (b"c", b""))
+    assert do(keys, page(min_create_revision=9)) == Page(5, [], (b"c", b""))
 
 
-ORDERS = [("key", "abcd"), ("created", "cadb"), ("modified", "adbc"), ("version", "abdc")]
+ORDERS = [
+    ("key", "abcd"),
+    ("create_revision", "cadb"),
+    ("mod_revision", "adbc"),
+    ("version", "abdc"),
+]
 
 
 @pytest.mark.parametrize(("by", "order"), [*ORDERS, ("value", "adcb")])
@@ -142,8 +147,8 @@ def test_a_range_is_too_long_to_sort(keys, monkeypatch):
             patch.setattr(scan, name, value)
             with pytest.raises(Rejected) as rejected:
                 do(keys, sort())
-        assert (rejected.value.reason, rejected.value.limit) == (Reason.TOO_MANY_KEYS, limit)
-    with pytest.raises(ValueError, match="sorted by key, created, modified, version, value"):
+        assert (rejected.value.reason, rejected.value.limit) == (ErrorCode.TOO_MANY_KEYS, limit)
+    with pytest.raises(ValueError, match="sorted by key, create_revision, mod_revision"):
         sort(by="size")  # type: ignore[arg-type]
 
 
@@ -160,7 +165,7 @@ def test_a_range_is_read_as_it_was(keys):
     do(keys, compact(4))
     reads: list[Callable[..., Request[Any]]] = [page, count_page]
     for read in reads:
-        for revision, reason in ((3, Reason.COMPACTED), (9, Reason.FUTURE)):
+        for revision, reason in ((3, ErrorCode.COMPACTED), (9, ErrorCode.FUTURE_REVISION)):
             with pytest.raises(Rejected) as rejected:
                 do(keys, read(revision=revision))
             assert rejected.value.reason == reason

@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from kvorum.kv.commands import OPERATIONS
-from kvorum.kv.commands.command import HEAVY, READ, Inspector, Name, Rejected, Request, SizeLimits
+from kvorum.kv.commands.command import HEAVY, READ, Name, Rejected, Request, SizeLimits, Validator
 from kvorum.kv.commands.delete import delete
 from kvorum.kv.commands.get import get, lookup
 from kvorum.kv.commands.put import append, put
@@ -21,7 +21,7 @@ from kvorum.kv.commands.spaces import (
     spaces,
 )
 from kvorum.kv.commands.transaction import Compare, transaction
-from kvorum.messages.client import Reason
+from kvorum.messages.client import ErrorCode
 from kvorum.messages.codec import CodecError
 from kvorum.messages.meta import SPACES_MAX
 from tests.kv import requests
@@ -59,7 +59,7 @@ def test_all_spaces_share_one_revision(do):
     revisions = do(put("k", "")), do(in_space(b"jobs", put("k", ""))), do(put("k", ""))
 
     assert revisions == (3, 4, 5)
-    assert do(in_space(b"jobs", lookup("k"))).modified == 4
+    assert do(in_space(b"jobs", lookup("k"))).mod_revision == 4
 
 
 def test_a_space_is_created_once(do):
@@ -80,7 +80,7 @@ def test_a_dropped_space_leaves_nothing(do):
     assert not do(drop_space("jobs"))
     with pytest.raises(Rejected) as rejected:
         do(in_space(b"jobs", get("k")))
-    assert rejected.value.reason == Reason.NO_SPACE
+    assert rejected.value.reason == ErrorCode.SPACE_NOT_FOUND
     assert do(create_space("jobs"))
     assert do(in_space(b"jobs", get("k", None))) is None
 
@@ -90,13 +90,13 @@ def test_the_past_of_an_earlier_space_cannot_be_read(do):
     do(create_space("jobs"))
     begun = do(in_space(b"jobs", put("k", "v")))
     do(drop_space("jobs"))
-    created = do(put("k", "")) + 1
+    create_revision = do(put("k", "")) + 1
     do(create_space("jobs"))
 
     with pytest.raises(Rejected) as rejected:
         do(in_space(b"jobs", page(revision=begun)))
 
-    assert (rejected.value.reason, rejected.value.limit) == (Reason.COMPACTED, created)
+    assert (rejected.value.reason, rejected.value.limit) == (ErrorCode.COMPACTED, create_revision)
 
 
 def test_a_space_keeps_as_much_history_as_it_was_created_with(do):
@@ -110,7 +110,7 @@ def test_a_space_keeps_as_much_history_as_it_was_created_with(do):
 
     with pytest.raises(Rejected) as rejected:
         do(in_space(b"jobs", get("k", revision=revision - 1)))
-    assert (rejected.value.reason, rejected.value.limit) == (Reason.COMPACTED, revision)
+    assert (rejected.value.reason, rejected.value.limit) == (ErrorCode.COMPACTED, revision)
 
 
 def test_a_space_has_a_limit_for_its_values(do):
@@ -121,7 +121,7 @@ def test_a_space_has_a_limit_for_its_values(do):
     for too_long in (put("k", "123"), append("k", "3")):
         with pytest.raises(Rejected) as rejected:
             do(in_space(b"flags", too_long))
-        assert (rejected.value.reason, rejected.value.limit) == (Reason.TOO_LARGE, 2)
+        assert (rejected.value.reason, rejected.value.limit) == (ErrorCode.TOO_LARGE, 2)
 
 
 def test_a_transaction_reaches_into_all_spaces(do):
@@ -139,7 +139,11 @@ def test_a_transaction_reaches_into_all_spaces(do):
     assert do(transaction([is_new], move)).succeeded
 
     assert not do(transaction([is_new], move)).succeeded
-    assert do(in_space(b"done", lookup("job"))).created == do(lookup("moved")).created == 4
+    assert (
+        do(in_space(b"done", lookup("job"))).create_revision
+        == do(lookup("moved")).create_revision
+        == 4
+    )
 
 
 def test_a_transaction_in_a_space_is_undone_everywhere(do):
@@ -166,7 +170,10 @@ def test_there_are_not_more_spaces_than_databases(do):
     with pytest.raises(Rejected) as rejected:
         do(create_space("another"))
 
-    assert (rejected.value.reason, rejected.value.limit) == (Reason.TOO_MANY_SPACES, SPACES_MAX - 1)
+    assert (rejected.value.reason, rejected.value.limit) == (
+        ErrorCode.TOO_MANY_SPACES,
+        SPACES_MAX - 1,
+    )
 
 
 @pytest.mark.parametrize("name", ["", "n" * 65])
@@ -179,7 +186,7 @@ def test_a_name_has_1_to_64_bytes(name):
 @pytest.mark.parametrize("number", [31, 31 + HEAVY, 31 + READ, 31 + READ + HEAVY])
 def test_an_operation_hides_no_other_kind(number):
     """A write that comes as a read would change one server only."""
-    inspector = Inspector(OPERATIONS, SizeLimits(), number & READ)
+    inspector = Validator(OPERATIONS, SizeLimits(), number & READ)
     inside = {0: (1, b"k", b"v"), 32: (32, b"", b""), 64: (64, b"k", 0), 96: (97, b"", b"", 0)}
 
     for kind, operation in inside.items():

@@ -15,12 +15,12 @@ from kvorum.kv.commands.command import (
     NESTED_MAX,
     PARTS_MAX,
     Bound,
-    Inspector,
     Key,
     Parts,
     Rejected,
     Request,
     SizeLimits,
+    Validator,
     Value,
     weight,
 )
@@ -38,13 +38,19 @@ from kvorum.kv.commands.transaction import (
     VALUE,
     VERSION,
     Compare,
-    Done,
     Transaction,
+    TxnResult,
     compare_and_set,
     create,
     transaction,
 )
-from kvorum.messages.client import KEY_BYTES_LIMIT, VALUE_BYTES_LIMIT, Operation, Reason, Writes
+from kvorum.messages.client import (
+    KEY_BYTES_LIMIT,
+    VALUE_BYTES_LIMIT,
+    ErrorCode,
+    Operation,
+    WriteRequest,
+)
 from kvorum.messages.client_codec import encode as encode_message
 from kvorum.messages.codec import INTEGER_MAX, CodecError
 from tests.kv.requests import do, fill, values_of
@@ -146,7 +152,7 @@ def test_a_range_counts_as_changed_when_nobody_can_know(keys, monkeypatch):
     assert holds(keys, UNCHANGED, EQUAL, 2, b"x", b"y")
     assert not holds(keys, UNCHANGED, EQUAL, 1, b"x", b"y")
     do(keys, compact(3))
-    for revision, reason in ((2, Reason.COMPACTED), (5, Reason.FUTURE)):
+    for revision, reason in ((2, ErrorCode.COMPACTED), (5, ErrorCode.FUTURE_REVISION)):
         with pytest.raises(Rejected) as rejected:
             holds(keys, UNCHANGED, EQUAL, revision, b"x", b"y")
         assert rejected.value.reason == reason
@@ -178,7 +184,7 @@ def test_the_work_of_a_transaction_has_a_bound(keys, monkeypatch, name):
     with pytest.raises(Rejected) as rejected:
         do(keys, transaction(when, then))
 
-    assert (rejected.value.reason, rejected.value.limit) == (Reason.TOO_MANY_KEYS, 5)
+    assert (rejected.value.reason, rejected.value.limit) == (ErrorCode.TOO_MANY_KEYS, 5)
     assert values_of(keys) == before
 
 
@@ -189,8 +195,8 @@ def test_if_one_compare_does_not_hold_the_others_operations_are_done(keys):
     then: Requests = [put("k", "2"), get("k"), get("missing"), increment("k", 5)]
     otherwise: Requests = [lookup("missing"), delete("k")]
 
-    assert do(keys, transaction([yes], then, otherwise)) == Done(True, [3, b"2", b"", 7])
-    assert do(keys, transaction([no, yes], then, otherwise)) == Done(False, [None, True])
+    assert do(keys, transaction([yes], then, otherwise)) == TxnResult(True, [3, b"2", b"", 7])
+    assert do(keys, transaction([no, yes], then, otherwise)) == TxnResult(False, [None, True])
 
 
 def test_a_transaction_is_one_revision(keys):
@@ -226,7 +232,7 @@ def test_a_transaction_may_hold_another_one(keys):
 
     done = do(keys, transaction(then=[put("k", "a"), inner, get("k")]))
 
-    assert done.results == [2, Done(True, [2]), b"ab"]
+    assert done.results == [2, TxnResult(True, [2]), b"ab"]
     assert keys.revision == 2
 
 
@@ -241,7 +247,7 @@ def test_a_part_that_is_rejected_undoes_everything(keys, is_nested):
     with pytest.raises(Rejected) as rejected:
         do(keys, transaction(then=[*parts, increment("b")]))
 
-    assert rejected.value.reason == Reason.NOT_A_NUMBER
+    assert rejected.value.reason == ErrorCode.NOT_A_NUMBER
     assert values_of(keys) == {b"a": b"1", b"b": b"x"}
     assert (keys.revision, keys.compacted) == (3, 0)
 
@@ -255,7 +261,7 @@ def test_the_results_of_a_transaction_have_a_bound(keys, monkeypatch):
     with pytest.raises(Rejected) as rejected:
         do(keys, transaction(then=[put("l", "1"), get("k"), get("k")]))
 
-    assert (rejected.value.reason, rejected.value.limit) == (Reason.TOO_LARGE, 100)
+    assert (rejected.value.reason, rejected.value.limit) == (ErrorCode.TOO_LARGE, 100)
     assert b"l" not in values_of(keys)
 
 
@@ -323,7 +329,7 @@ GARBAGE: dict[str, Operation] = {
 def test_what_is_no_transaction_is_not_let_into_the_log(name):
     """C5, K5: there it would stop every node."""
     with pytest.raises(CodecError):
-        Inspector(OPERATIONS, SizeLimits()).first_too_large((GARBAGE[name],))
+        Validator(OPERATIONS, SizeLimits()).first_too_large((GARBAGE[name],))
 
 
 ONE_KEY = (VERSION, EQUAL, b"k", b"k\0", 0, None)
@@ -346,7 +352,7 @@ KINDS = {
 def test_a_transaction_may_not_pass_for_a_lighter_one(name):
     """K6: a request may hold thousands of light ones; a heavier number than needed does no harm."""
     kind, *parts = KINDS[name]
-    inspector = Inspector(OPERATIONS, SizeLimits())
+    inspector = Validator(OPERATIONS, SizeLimits())
     taken = []
     for number in (LIGHT, LONG + LIGHT, HEAVY + 1):
         with suppress(CodecError):
@@ -371,7 +377,7 @@ WITHIN: dict[str, Callable[[int], Operation]] = {
 @pytest.mark.parametrize("name", WITHIN)
 def test_the_limits_hold_within_a_transaction(name):
     """What is as long as its limit passes; one byte or one part more is refused as too large."""
-    inspector = Inspector(OPERATIONS, LIMITS)
+    inspector = Validator(OPERATIONS, LIMITS)
 
     assert inspector.first_too_large((WITHIN[name](0),)) is None
     assert inspector.first_too_large((WITHIN[name](1),)) == 0
@@ -380,7 +386,7 @@ def test_the_limits_hold_within_a_transaction(name):
 def test_a_transaction_fits_into_a_request():
     """A server does not even read a longer one, so its clerk would wait in vain."""
     some = [put(f"{number}", bytes(VALUE_BYTES_LIMIT // 2)) for number in range(4)]
-    inspector = Inspector(OPERATIONS, SizeLimits())
+    inspector = Validator(OPERATIONS, SizeLimits())
     wholes = [encode(transaction(then=some[:count]).command) for count in (2, 3)]
 
     places = [inspector.first_too_large((whole,)) for whole in wholes]
@@ -388,13 +394,13 @@ def test_a_transaction_fits_into_a_request():
     assert places == [None, 0]
     for operations in ((PUT,) * PARTS_MAX, tuple(encode(found.command) for found in some[:2])):
         whole = (33, (COMPARE,), operations, ())
-        length = len(encode_message(Writes(INTEGER_MAX, INTEGER_MAX, INTEGER_MAX, (whole,))))
+        length = len(encode_message(WriteRequest(INTEGER_MAX, INTEGER_MAX, INTEGER_MAX, (whole,))))
         assert length <= weight(whole) + 100
 
 
 def test_transactions_may_lie_in_each_other_to_a_bound():
     """So deep and no deeper; the next one is among the garbage above."""
-    assert Inspector(OPERATIONS, SizeLimits()).first_too_large((nested(NESTED_MAX - 1),)) is None
+    assert Validator(OPERATIONS, SizeLimits()).first_too_large((nested(NESTED_MAX - 1),)) is None
 
 
 def test_what_callers_make_is_a_transaction():
@@ -403,11 +409,11 @@ def test_what_callers_make_is_a_transaction():
 
     operation = encode(transaction(then=[inner, create("k", "v")]).command)
 
-    assert Inspector(OPERATIONS, SizeLimits()).first_too_large((operation,)) is None
+    assert Validator(OPERATIONS, SizeLimits()).first_too_large((operation,)) is None
 
 
 def test_a_compare_of_too_long_a_key_is_too_large():
     """It does not get into the log, and the caller is told the limit."""
     operation = compared(last=bytes(KEY_BYTES_LIMIT + 2))
 
-    assert Inspector(OPERATIONS, SizeLimits()).first_too_large((operation,)) == 0
+    assert Validator(OPERATIONS, SizeLimits()).first_too_large((operation,)) == 0

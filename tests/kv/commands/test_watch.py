@@ -11,8 +11,8 @@ from kvorum.kv.commands.compact import compact
 from kvorum.kv.commands.delete import delete, delete_range
 from kvorum.kv.commands.put import put
 from kvorum.kv.commands.transaction import transaction
-from kvorum.kv.commands.watch import Changes, Event, News, changes
-from kvorum.messages.client import Reason
+from kvorum.kv.commands.watch import Changes, Event, WatchResponse, changes
+from kvorum.messages.client import ErrorCode
 from tests.kv import requests
 
 GOLDEN = [(Changes(Bound(b"a"), Bound(b"b"), 5, 3), (98, b"a", b"b", 5, 3))]
@@ -40,8 +40,8 @@ def test_an_event_tells_what_became_of_a_key(do):
             Event(b"a", None, 5, 0, b"2"),
         ],
     )
-    created, changed, deleted = news.events
-    assert (created.is_create, changed.is_create, deleted.is_create) == (True, False, False)
+    create_revision, changed, deleted = news.events
+    assert (create_revision.is_create, changed.is_create, deleted.is_create) == (True, False, False)
     assert (changed.is_delete, deleted.is_delete) == (False, True)
 
 
@@ -68,7 +68,7 @@ def test_a_revision_is_told_as_a_whole(do, monkeypatch):
     monkeypatch.setattr(watch, "REVISION_BYTES_MAX", 14)
     with pytest.raises(Rejected) as rejected:
         do(changes(after=1))
-    assert (rejected.value.reason, rejected.value.limit) == (Reason.TOO_LARGE, 14)
+    assert (rejected.value.reason, rejected.value.limit) == (ErrorCode.TOO_LARGE, 14)
 
 
 def test_an_answer_names_no_revision_behind_its_events(do, monkeypatch):
@@ -90,7 +90,7 @@ def test_a_long_past_is_searched_in_parts(do, monkeypatch):
     do(delete("a"))
 
     watching = Watching(after=1, puts=False)
-    found: list[News] = []
+    found: list[WatchResponse] = []
     while not found or found[-1].revision < 7:
         found.append(do(watching.next()))
         watching.take(found[-1])
@@ -110,7 +110,7 @@ def test_a_slow_client_misses_nothing_or_is_told(do):
 
     with pytest.raises(Rejected) as rejected:
         do(watching.next())
-    assert (rejected.value.reason, rejected.value.limit) == (Reason.COMPACTED, 5)
+    assert (rejected.value.reason, rejected.value.limit) == (ErrorCode.COMPACTED, 5)
 
 
 def test_a_watch_begins_now(do):

@@ -5,7 +5,7 @@ import pytest
 from kvorum.kv.client import op
 from kvorum.kv.commands import LEVEL, encode
 from kvorum.kv.region.compaction import MARKS_MAX, Retention
-from kvorum.messages.client import Writes
+from kvorum.messages.client import WriteRequest
 from kvorum.messages.local import Committed
 from kvorum.messages.payload import decode_payload
 from kvorum.messages.peer import COMMAND, Entry
@@ -99,6 +99,6 @@ def test_the_history_counts_the_bytes_that_a_write_stores(write, forgets):
     node.run(b"clerk", put(session, 1, value=bytes(1_000)))
 
     for number in range(2, 30):
-        node.run(b"clerk", Writes(session, number, number, (encode(write.command),)))
+        node.run(b"clerk", WriteRequest(session, number, number, (encode(write.command),)))
 
     assert bool(node.machine.compacted) is forgets

@@ -2,8 +2,8 @@
 
 import pytest
 
-from kvorum.kv.region.hash_check import CHECK_MS, HashCheck, StateDiffers
-from kvorum.kv.state.machine import Machine
+from kvorum.kv.region.hash_check import CHECK_MS, HashCheck, StateMismatch
+from kvorum.kv.state.machine import StateMachine
 from kvorum.messages.peer import NOOP, AskStateHash, Entry, Membership, Snapshot, StateHash
 from tests.kv.conftest import stores_of
 
@@ -15,7 +15,7 @@ class Checked:
     """Node 1 and its state machine, which has applied one entry."""
 
     def __init__(self, membership) -> None:
-        self.machine = Machine(stores_of(), Snapshot(0, 0, membership), b"")
+        self.machine = StateMachine(stores_of(), Snapshot(0, 0, membership), b"")
         self.check = HashCheck(1)
         self.now_ms = 0
         self.apply()
@@ -72,7 +72,7 @@ def test_a_node_that_a_majority_contradicts_stops(node):
     node.turn()
     node.hear(2, OTHER)
 
-    with pytest.raises(StateDiffers, match="1 is not that of the majority, nodes 2 and 3: `kv"):
+    with pytest.raises(StateMismatch, match="1 is not that of the majority, nodes 2 and 3: `kv"):
         node.hear(3, OTHER)
 
 
@@ -115,7 +115,7 @@ def test_while_the_membership_is_joint_both_majorities_count():
     for other in (2, 3, 4):
         node.hear(other, OTHER)
 
-    with pytest.raises(StateDiffers):
+    with pytest.raises(StateMismatch):
         node.hear(5, OTHER)
 
 
@@ -127,7 +127,7 @@ def test_a_learner_is_checked_too():
     assert node.turn(CHECK_MS) == questions(1, 2, 3)
 
     node.hear(2, OTHER)
-    with pytest.raises(StateDiffers):
+    with pytest.raises(StateMismatch):
         node.hear(3, OTHER)
 
 
@@ -158,6 +158,6 @@ def test_what_is_forgotten_is_not_answered(node):
     """The other node asks again about a later entry."""
     node.turn()
     node.check.on_question(AskStateHash(0, 2, 1, 0))
-    restarted = Machine(node.machine.stores, node.machine.applied, node.machine.meta())
+    restarted = StateMachine(node.machine.stores, node.machine.applied, node.machine.meta())
 
     assert node.check.turn(0, restarted) == []

@@ -4,7 +4,7 @@ from collections import Counter
 
 from kvorum.kv.commands import LEVEL
 from kvorum.kv.region.proposals import BATCH_COST_MAX, BATCH_MS_MAX, Proposals, Waiting
-from kvorum.messages.client import Reason
+from kvorum.messages.client import ErrorCode
 from kvorum.messages.client_codec import encode
 from kvorum.messages.payload import PAYLOAD_BYTES_MAX, REQUESTS_MAX, Execution, decode_payload
 from tests.kv.conftest import FOLLOWER, LEADER, LIMITS, Node, get, put, refusals
@@ -123,7 +123,7 @@ def test_no_batch_waits_for_clients_whose_entry_was_replaced(node):
     """They are told that this node does not lead, and ask elsewhere."""
     sessions = four_answered(node)
     all_write(node, sessions, 3)
-    assert {reply.reason for _, reply in node.commit(term=4)} == {Reason.NOT_LEADER}
+    assert {reply.reason for _, reply in node.commit(term=4)} == {ErrorCode.NOT_LEADER}
     node.says(b"\0", put(sessions[0], 3))
     assert not node.server.is_delayed
 
@@ -238,7 +238,7 @@ def test_a_client_has_no_more_requests_waiting_than_its_bound(node):
     session = node.session()
     requests = [put(session, number) for number in range(1, 5)]
 
-    assert refusals(node.says(b"clerk", *requests)) == [(Reason.OVERLOADED, "one:1")]
+    assert refusals(node.says(b"clerk", *requests)) == [(ErrorCode.OVERLOADED, "one:1")]
     assert node.says(b"other", put(session, 4)) == []
     node.place()
     node.commit()
@@ -254,7 +254,7 @@ def test_no_more_bytes_wait_than_their_bound(node):
         reply for at, found in enumerate(requests) for reply in node.says(bytes([at]), found)
     ]
 
-    assert refusals(replies) == [(Reason.OVERLOADED, "one:1")] * 3
+    assert refusals(replies) == [(ErrorCode.OVERLOADED, "one:1")] * 3
 
 
 def test_small_operations_count_for_what_they_take_in_memory(node):
@@ -265,4 +265,4 @@ def test_small_operations_count_for_what_they_take_in_memory(node):
     assert len(encode(many)) < LIMITS.pending_bytes_max // 10
 
     assert node.says(b"clerk", many) == []
-    assert refusals(node.says(b"other", many)) == [(Reason.OVERLOADED, "one:1")]
+    assert refusals(node.says(b"other", many)) == [(ErrorCode.OVERLOADED, "one:1")]

@@ -4,7 +4,7 @@ from kvorum.kv.commands.command import STEP_BYTES
 from kvorum.kv.region import reads as reading
 from kvorum.kv.region.proposals import BATCH_MS_MAX
 from kvorum.kv.region.reads import TURN_READS_MAX
-from kvorum.messages.client import LEASE, STALE, Reason, Refused, Values
+from kvorum.messages.client import LEASE, STALE, ErrorCode, ErrorResponse, ReadResponse
 from kvorum.messages.client_codec import encode
 from tests.kv.conftest import FOLLOWER, LIMITS, Node, get, opening, put, refusals
 
@@ -40,13 +40,13 @@ def test_a_read_waits_until_its_index_is_applied(node):
 
     assert node.answer_reads(2) == []
     node.place()
-    assert node.commit()[1] == (b"reader", Values(7, 2, 0, (b"v",)))
+    assert node.commit()[1] == (b"reader", ReadResponse(7, 2, 0, (b"v",)))
 
 
 def test_a_stale_read_is_answered_from_what_is_here(follower):
     """Opt-in: it asks nobody."""
     assert follower.says(b"clerk", get(7, b"k", level=STALE)) == [
-        (b"clerk", Values(7, 1, 0, (None,)))
+        (b"clerk", ReadResponse(7, 1, 0, (None,)))
     ]
 
 
@@ -75,7 +75,7 @@ def test_a_turn_ends_after_long_reads_and_their_client_is_refused_first(monkeypa
     long = get(1, b"long", level=STALE)
 
     assert len(follower.says(b"greedy", long, long, long)) == 1
-    assert follower.says(b"greedy", long)[0][1].reason == Reason.OVERLOADED
+    assert follower.says(b"greedy", long)[0][1].reason == ErrorCode.OVERLOADED
 
 
 def test_a_restarted_node_answers_nothing_older_than_what_it_knew():
@@ -86,7 +86,7 @@ def test_a_restarted_node_answers_nothing_older_than_what_it_knew():
     assert node.says(b"reader", get(7, b"k", level=STALE)) == []
     node.run(b"clerk", put(session, 1))
     assert node.says(b"reader", get(8, b"k", level=STALE)) == [
-        (b"reader", Values(8, 2, 0, (b"v",)))
+        (b"reader", ReadResponse(8, 2, 0, (b"v",)))
     ]
 
 
@@ -97,7 +97,7 @@ def test_stale_reads_that_waited_are_answered_once_it_caught_up():
 
     replies = node.run(b"clerk", opening(1, 1))
 
-    assert (b"reader", Values(7, 1, 0, (None,))) in replies
+    assert (b"reader", ReadResponse(7, 1, 0, (None,))) in replies
     assert not any(node.server.backlog)
 
 
@@ -107,20 +107,22 @@ def test_no_more_stale_reads_wait_than_their_bound():
 
     replies = node.says(b"reader", *(get(number, b"k", level=STALE) for number in range(4)))
 
-    assert refusals(replies) == [(Reason.OVERLOADED, "one:1")]
+    assert refusals(replies) == [(ErrorCode.OVERLOADED, "one:1")]
 
 
 def test_a_read_without_an_index_is_told_to_ask_again(follower):
     """Leadership moved while it waited."""
     follower.says(b"clerk", get(7, b"k"))
 
-    assert follower.answer_reads(None) == [(b"clerk", Refused(0, 7, Reason.NOT_LEADER, "two:2"))]
+    assert follower.answer_reads(None) == [
+        (b"clerk", ErrorResponse(0, 7, ErrorCode.NOT_LEADER, "two:2"))
+    ]
 
 
 def test_no_more_reads_wait_than_their_bound(node):
     """O3: and those that were answered make room."""
     questions = [get(number, b"k") for number in range(4)]
 
-    assert refusals(node.says(b"clerk", *questions)) == [(Reason.OVERLOADED, "one:1")]
+    assert refusals(node.says(b"clerk", *questions)) == [(ErrorCode.OVERLOADED, "one:1")]
     node.answer_reads(0)
     assert node.says(b"clerk", questions[3]) == []

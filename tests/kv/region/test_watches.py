@@ -13,7 +13,15 @@ from kvorum.kv.commands.spaces import create_space, drop_space, in_space
 from kvorum.kv.commands.watch import changes
 from kvorum.kv.region import watches
 from kvorum.kv.server.server import PARKED_MS_MAX
-from kvorum.messages.client import WAIT, AskClients, Reads, Reason, Refused, Values, Writes
+from kvorum.messages.client import (
+    WAIT,
+    ClientsRequest,
+    ErrorCode,
+    ErrorResponse,
+    ReadRequest,
+    ReadResponse,
+    WriteRequest,
+)
 from kvorum.messages.local import RoleIs
 from tests.kv.conftest import FOLLOWER, Node, get, refusals
 
@@ -31,7 +39,7 @@ class Writer:
     def do(self, request: Request[Any]):
         """The answers that this leads to, without the writer's own."""
         self.number += 1
-        writes = Writes(self.session, self.number, self.number, (encode(request.command),))
+        writes = WriteRequest(self.session, self.number, self.number, (encode(request.command),))
         return [reply for reply in self.node.run(b"writer", writes) if reply[0] != b"writer"]
 
 
@@ -43,9 +51,9 @@ def writer(node):
 
 def asks(
     number: int, first: Text = b"", last: Text = b"", after: int = 1, *, puts: bool = True
-) -> Reads:
+) -> ReadRequest:
     """A read that waits for a change in a range."""
-    return Reads(number, WAIT, (encode(changes(first, last, after, puts=puts).command),))
+    return ReadRequest(number, WAIT, (encode(changes(first, last, after, puts=puts).command),))
 
 
 def keys_of(replies):
@@ -72,7 +80,7 @@ def test_what_is_watched_can_be_listed(node, writer):
     writer.do(put("x", "1"))
     writer.do(put("x", "2"))
 
-    ((_, told),) = node.says(b"page", AskClients(7))
+    ((_, told),) = node.says(b"page", ClientsRequest(7))
 
     assert told.watches == ((b"", b"a", b"c", 2), (b"", b"a", b"a\0", 1))
     assert told.sessions == ((writer.session, 0, 2),)
@@ -86,7 +94,7 @@ def test_what_has_happened_is_told_at_once(node, writer):
     ((client, answer),) = node.says(b"late", asks(7, after=2))
 
     assert (client, answer.request_id, answer.revision) == (b"late", 7, 3)
-    assert answer.values == ((Reason.NONE, 3, ((3, b"a", (2, 3, 2, b"2", 0), None),)),)
+    assert answer.values == ((ErrorCode.NONE, 3, ((3, b"a", (2, 3, 2, b"2", 0), None),)),)
 
 
 def test_a_change_that_is_filtered_wakes_nobody(node, writer):
@@ -107,7 +115,7 @@ def test_a_watch_whose_keys_do_not_change_stays_up_to_date(node, writer):
 
     node.machine.compacted = node.machine.revision
 
-    nothing = ((Reason.NONE, node.machine.revision, ()),)
+    nothing = ((ErrorCode.NONE, node.machine.revision, ()),)
     assert [(client, reply.values) for client, reply in node.turn()] == [
         (b"quiet", nothing),
         (b"filtered", nothing),
@@ -122,7 +130,7 @@ def test_a_wait_has_an_end(node):
 
     node.now_ms += 1
 
-    assert node.turn() == [(b"clerk", Values(1, 1, 0, ((Reason.NONE, 1, ()),)))]
+    assert node.turn() == [(b"clerk", ReadResponse(1, 1, 0, ((ErrorCode.NONE, 1, ()),)))]
     assert node.turn() == []
 
 
@@ -136,7 +144,7 @@ def test_a_revision_to_come_is_waited_for(node, writer):
 
     node.says(b"clerk", asks(2, after=9))
     node.now_ms += watches.HELD_MS_MAX
-    assert node.turn() == [(b"clerk", Refused(0, 2, Reason.NOT_LEADER, "one:1"))]
+    assert node.turn() == [(b"clerk", ErrorResponse(0, 2, ErrorCode.NOT_LEADER, "one:1"))]
 
 
 def test_a_node_without_a_leader_sends_its_watchers_elsewhere(node):
@@ -150,7 +158,7 @@ def test_a_node_without_a_leader_sends_its_watchers_elsewhere(node):
     node.now_ms += 1
 
     assert node.turn() == [
-        (client, Refused(0, number, Reason.NOT_LEADER, ""))
+        (client, ErrorResponse(0, number, ErrorCode.NOT_LEADER, ""))
         for client, number in ((b"clerk", 1), (b"late", 2))
     ]
     assert node.says(b"clerk", asks(3)) == [], "they do not go round in circles for no leader"
@@ -163,7 +171,7 @@ def test_a_forgotten_revision_is_an_error(node, writer):
 
     answers = node.says(b"clerk", asks(1, after=1))
 
-    assert answers == [(b"clerk", Values(1, 2, 0, ((Reason.COMPACTED, 2),)))]
+    assert answers == [(b"clerk", ReadResponse(1, 2, 0, ((ErrorCode.COMPACTED, 2),)))]
 
 
 def test_a_node_that_installs_a_snapshot_goes_on(node, writer):
@@ -187,14 +195,14 @@ def test_a_watched_space_may_be_dropped(node, writer):
 
     def ask(number, after):
         command = in_space(b"jobs", changes(after=after)).command
-        return node.says(b"clerk", Reads(number, WAIT, (encode(command),)))
+        return node.says(b"clerk", ReadRequest(number, WAIT, (encode(command),)))
 
     assert ask(1, after=2) == []
     assert keys_of(writer.do(in_space(b"jobs", put("k", "")))) == [(b"clerk", b"k")]
     assert ask(2, after=3) == []
     ((_, told),) = writer.do(drop_space("jobs"))
-    assert told.values == ((Reason.NO_SPACE, 0),)
-    assert [reply.values for _, reply in ask(3, after=3)] == [((Reason.NO_SPACE, 0),)]
+    assert told.values == ((ErrorCode.SPACE_NOT_FOUND, 0),)
+    assert [reply.values for _, reply in ask(3, after=3)] == [((ErrorCode.SPACE_NOT_FOUND, 0),)]
 
 
 def test_many_answers_take_several_turns(node, writer, monkeypatch):
@@ -216,29 +224,29 @@ def test_only_so_many_may_wait(node, monkeypatch):
     monkeypatch.setattr(watches, "HELD_MAX", 1)
     assert node.says(b"one", asks(1)) == []
 
-    assert refusals(node.says(b"two", asks(1))) == [(Reason.OVERLOADED, "one:1")]
+    assert refusals(node.says(b"two", asks(1))) == [(ErrorCode.OVERLOADED, "one:1")]
 
 
 def test_not_every_read_can_wait(node):
     """There is always something to tell of a value."""
     assert refusals(node.says(b"clerk", get(7, b"k", level=WAIT))) == [
-        (Reason.BAD_REQUEST, "one:1")
+        (ErrorCode.BAD_REQUEST, "one:1")
     ]
 
 
 @pytest.mark.parametrize("operations", [(), ((223,),), ((-1,),), (COUNT, COUNT), (COUNT,)])
 def test_what_cannot_wait_is_refused(node, operations):
     """C5: a frame of four bytes must not end a node."""
-    ((_, refused),) = node.says(b"clerk", Reads(7, WAIT, operations))
+    ((_, refused),) = node.says(b"clerk", ReadRequest(7, WAIT, operations))
 
-    assert refused.reason == Reason.BAD_REQUEST
+    assert refused.reason == ErrorCode.BAD_REQUEST
 
 
 def test_one_client_does_not_take_all_places(node, writer, monkeypatch):
     """K6: and a place is free again with the answer."""
     monkeypatch.setattr(watches, "HELD_OF_CLIENT_MAX", 1)
     node.says(b"one", asks(1))
-    assert refusals(node.says(b"one", asks(2))) == [(Reason.OVERLOADED, "one:1")]
+    assert refusals(node.says(b"one", asks(2))) == [(ErrorCode.OVERLOADED, "one:1")]
     assert node.says(b"two", asks(1)) == []
 
     writer.do(put("a", "1"))

@@ -20,15 +20,15 @@ from kvorum.messages.access import (
 )
 from kvorum.messages.client import (
     STALE,
-    AskClients,
-    AskStatus,
-    LoggedIn,
+    ClientsRequest,
+    ErrorCode,
+    ErrorResponse,
     Login,
-    Reads,
-    Reason,
-    Refused,
-    Values,
-    Writes,
+    LoginResponse,
+    ReadRequest,
+    ReadResponse,
+    StatusRequest,
+    WriteRequest,
 )
 from kvorum.messages.payload import REQUESTS_MAX
 from tests.kv.conftest import ABOUT, LIMITS, Node, get, opening, put
@@ -65,17 +65,17 @@ def change(node, session, number, request, client=b"clerk"):
 
 def test_strangers_are_told_to_log_in(node):
     """Whatever they ask for but how the node is; and a connection speaks for itself only."""
-    assert node.says(ANN, Login(1, "ann", SECRET.hex())) == [(ANN, LoggedIn(1, "ann", ""))]
+    assert node.says(ANN, Login(1, "ann", SECRET.hex())) == [(ANN, LoginResponse(1, "ann", ""))]
 
     for request in (get(5, b"k"), get(5, b"k", level=STALE), opening(5, 9), put(9, 5)):
         ((_, answer),) = node.says(OTHER, request)
-        assert isinstance(answer, Refused)
-        assert (answer.reason, answer.number) == (Reason.NOT_LOGGED_IN, 5)
+        assert isinstance(answer, ErrorResponse)
+        assert (answer.reason, answer.number) == (ErrorCode.UNAUTHENTICATED, 5)
     for client in (OTHER, ANN):  # names of keys, and Ann may not read all of them
-        ((_, answer),) = node.says(client, AskClients(5))
-        assert (answer.reason, answer.number) == (Reason.NOT_ALLOWED, 5)
-    assert node.says(OTHER, AskStatus(6)) == []  # Raft is asked for the marks
-    assert node.says(ANN, get(7, b"k", level=STALE)) == [(ANN, Values(7, 5, 0, (None,)))]
+        ((_, answer),) = node.says(client, ClientsRequest(5))
+        assert (answer.reason, answer.number) == (ErrorCode.PERMISSION_DENIED, 5)
+    assert node.says(OTHER, StatusRequest(6)) == []  # Raft is asked for the marks
+    assert node.says(ANN, get(7, b"k", level=STALE)) == [(ANN, ReadResponse(7, 5, 0, (None,)))]
 
 
 def test_the_operator_may_do_everything(node):
@@ -84,18 +84,18 @@ def test_the_operator_may_do_everything(node):
 
     change(node, 1, 5, op.in_space(USERS, op.delete(LIMITED)), OTHER)
 
-    answer = Values(1, 6, 0, (None,))
+    answer = ReadResponse(1, 6, 0, (None,))
     assert node.says(b"anybody", get(1, b"k", level=STALE)) == [(b"anybody", answer)]
 
 
 def test_the_operator_may_speak_for_a_user(node):
     """With its rights: a gateway knows clients by their certificates. Nobody is no user."""
     assert node.says(OTHER, Login(1, "ann", OPERATOR_SECRET.hex())) == [
-        (OTHER, LoggedIn(1, "ann", ""))
+        (OTHER, LoginResponse(1, "ann", ""))
     ]
-    assert node.says(OTHER, get(7, b"k", level=STALE)) == [(OTHER, Values(7, 5, 0, (None,)))]
+    assert node.says(OTHER, get(7, b"k", level=STALE)) == [(OTHER, ReadResponse(7, 5, 0, (None,)))]
     ((_, answer),) = node.says(ANN, Login(1, "nobody", OPERATOR_SECRET.hex()))
-    assert answer.reason == Reason.WRONG_LOGIN
+    assert answer.reason == ErrorCode.INVALID_CREDENTIALS
 
 
 @pytest.mark.parametrize("secret", ["", "00", "no digits", SECRET.hex() + "00"])
@@ -105,12 +105,12 @@ def test_a_wrong_secret_logs_nobody_in(node, user, secret):
     ((_, answer),) = node.says(OTHER, Login(1, user, secret))
 
     if secret:
-        assert answer == Refused(0, 1, Reason.WRONG_LOGIN, "")
+        assert answer == ErrorResponse(0, 1, ErrorCode.INVALID_CREDENTIALS, "")
     else:
-        assert answer == LoggedIn(1, "", answer.salt) and answer.salt
+        assert answer == LoginResponse(1, "", answer.salt) and answer.salt
         assert node.says(OTHER, Login(1, user, secret)) == [(OTHER, answer)]
     ((_, answer),) = node.says(OTHER, get(2, b"k"))
-    assert answer.reason == Reason.NOT_LOGGED_IN
+    assert answer.reason == ErrorCode.UNAUTHENTICATED
 
 
 def test_guesses_are_slowed_down(node):
@@ -118,10 +118,10 @@ def test_guesses_are_slowed_down(node):
     guesses = [Login(number, "ann", GUESS) for number in range(FAILURES_MAX)]
     node.says(OTHER, *guesses)
 
-    assert node.says(ANN, Login(1, "ann", SECRET.hex()))[0][1].reason == Reason.OVERLOADED
+    assert node.says(ANN, Login(1, "ann", SECRET.hex()))[0][1].reason == ErrorCode.OVERLOADED
     node.now_ms += SECOND_MS
     node.turn()
-    assert node.says(ANN, Login(1, "ann", SECRET.hex())) == [(ANN, LoggedIn(1, "ann", ""))]
+    assert node.says(ANN, Login(1, "ann", SECRET.hex())) == [(ANN, LoginResponse(1, "ann", ""))]
 
 
 def test_logins_end_when_the_node_disconnects_all(node):
@@ -130,7 +130,7 @@ def test_logins_end_when_the_node_disconnects_all(node):
 
     node.server.on_disconnected()
 
-    assert node.says(ANN, get(2, b"k"))[0][1].reason == Reason.NOT_LOGGED_IN
+    assert node.says(ANN, get(2, b"k"))[0][1].reason == ErrorCode.UNAUTHENTICATED
 
 
 def test_a_connection_ends_with_the_secret_that_it_has_used(node):
@@ -141,16 +141,16 @@ def test_a_connection_ends_with_the_secret_that_it_has_used(node):
 
     change(node, 1, 5, op.in_space(USERS, op.put(USER + b"ann", other)), OTHER)
 
-    assert node.says(ANN, get(2, b"k"))[0][1].reason == Reason.NOT_LOGGED_IN
+    assert node.says(ANN, get(2, b"k"))[0][1].reason == ErrorCode.UNAUTHENTICATED
 
 
 def test_a_user_may_ask_for_a_read_of_a_later_version(node):
     """It is told so, as everybody is, and the node goes on."""
     node.says(ANN, Login(1, "ann", SECRET.hex()))
 
-    ((_, answer),) = node.says(ANN, Reads(2, STALE, ((90,),)))
+    ((_, answer),) = node.says(ANN, ReadRequest(2, STALE, ((90,),)))
 
-    assert answer.values == ((Reason.NOT_YET, 0),)
+    assert answer.values == ((ErrorCode.UNSUPPORTED, 0),)
 
 
 @pytest.mark.parametrize(("user", "secret"), [("", OPERATOR_SECRET), ("ann", KEY)])
@@ -158,7 +158,7 @@ def test_guesses_lock_out_neither_the_operator_nor_keys(node, user, secret):
     """Nobody can guess these, so nothing has to slow them down."""
     node.says(OTHER, *[Login(1, user, GUESS)] * FAILURES_MAX)
 
-    assert node.says(ANN, Login(1, user, secret.hex())) == [(ANN, LoggedIn(1, user, ""))]
+    assert node.says(ANN, Login(1, user, secret.hex())) == [(ANN, LoginResponse(1, user, ""))]
 
 
 def test_guesses_do_not_tell_who_is_a_user(node):
@@ -175,7 +175,7 @@ def test_the_name_of_a_user_counts_in_the_size_of_an_entry(node):
     change(node, 1, 5, op.in_space(USERS, op.put(USER + name.encode(), user)), OTHER)
     node.says(ANN, Login(1, name, KEY.hex()))
 
-    node.says(ANN, *[Writes(2**62, 2**62, 2**62, ())] * REQUESTS_MAX)
+    node.says(ANN, *[WriteRequest(2**62, 2**62, 2**62, ())] * REQUESTS_MAX)
 
     assert len(node.log) > 1
 
@@ -184,7 +184,7 @@ def test_the_name_of_a_user_counts_in_the_size_of_an_entry(node):
 def test_a_forbidden_write_does_not_enter_the_log(node, write):
     """Ann may only read."""
     node.says(ANN, Login(1, "ann", SECRET.hex()))
-    ((_, answer),) = node.says(ANN, Writes(9, 5, 5, ((0,), encode(write.command))))
+    ((_, answer),) = node.says(ANN, WriteRequest(9, 5, 5, ((0,), encode(write.command))))
 
-    assert isinstance(answer, Refused)
-    assert (answer.reason, answer.number, node.log) == (Reason.NOT_ALLOWED, 6, [])
+    assert isinstance(answer, ErrorResponse)
+    assert (answer.reason, answer.number, node.log) == (ErrorCode.PERMISSION_DENIED, 6, [])

@@ -7,7 +7,7 @@ import pytest
 from kvorum.kv.server import flush as flush_control
 from kvorum.kv.server.flush import FULL_DISK_S, FlushAt, FlushControl, load_machine
 from kvorum.kv.server.server import Server
-from kvorum.kv.state.machine import Machine
+from kvorum.kv.state.machine import StateMachine
 from kvorum.messages.client_codec import encode
 from kvorum.messages.local import (
     Applied,
@@ -39,7 +39,7 @@ class Shop:
     def __init__(self) -> None:
         self.disk = StateDisk()
         self.store = SimulatedStore(self.disk)
-        load = partial(load_machine, Machine, self.store, Snapshot(0, 0, MEMBERS))
+        load = partial(load_machine, StateMachine, self.store, Snapshot(0, 0, MEMBERS))
         server = Server(ABOUT, LIMITS, load(), committed=0)
         self.control = FlushControl(server, self.store, load, FLUSH_AT, now=0.0)
 

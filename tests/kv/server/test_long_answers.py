@@ -1,7 +1,7 @@
 """kv/server/long_answers.py: answers in parts, and how many bytes of them may wait."""
 
 from kvorum.kv.region.reads import ANSWER_BYTES_MAX, UNSENT_BYTES_MAX_OF_ALL, bytes_of
-from kvorum.messages.client import STALE, Reason, Refused, Values
+from kvorum.messages.client import STALE, ErrorCode, ErrorResponse, ReadResponse
 from tests.kv.conftest import fill, get, refusals
 
 
@@ -31,7 +31,7 @@ def test_an_answer_beyond_the_bound_is_refused(node):
     too_many = node.says(b"clerk", get(7, *keys, level=STALE))
     fewer = node.says(b"clerk", get(8, *keys[:-1], level=STALE))
 
-    assert too_many == [(b"clerk", Refused(0, 7, Reason.TOO_LARGE, "one:1"))]
+    assert too_many == [(b"clerk", ErrorResponse(0, 7, ErrorCode.TOO_LARGE, "one:1"))]
     assert sum(len(reply.values) for _, reply in fewer) == len(keys) - 1
 
 
@@ -42,8 +42,10 @@ def test_a_client_that_takes_no_answers_gets_no_more_of_them(node):
 
     answers = [reply for _ in range(2) for _, reply in node.says(b"deaf", question)]
 
-    assert refusals(node.says(b"deaf", question)) == [(Reason.OVERLOADED, "one:1")]
-    assert node.says(b"deaf", get(8, b"none", level=STALE)) == [(b"deaf", Values(8, 1, 0, (None,)))]
+    assert refusals(node.says(b"deaf", question)) == [(ErrorCode.OVERLOADED, "one:1")]
+    assert node.says(b"deaf", get(8, b"none", level=STALE)) == [
+        (b"deaf", ReadResponse(8, 1, 0, (None,)))
+    ]
     assert refusals_among(node.says(b"other", question)) == []
     for answer in answers:
         node.server.unsent.left(b"deaf", bytes_of(answer.values))
@@ -61,4 +63,4 @@ def test_all_long_answers_together_have_a_bound(node):
 
 def refusals_among(replies):
     """Those that are refusals."""
-    return [reply for _, reply in replies if isinstance(reply, Refused)]
+    return [reply for _, reply in replies if isinstance(reply, ErrorResponse)]

@@ -3,7 +3,7 @@
 import pytest
 
 from kvorum.kv.server.metrics import SAMPLES_MAX, ServerCounters
-from kvorum.messages.client import AskSamples
+from kvorum.messages.client import SamplesRequest
 from tests.kv.conftest import put
 
 
@@ -147,7 +147,7 @@ def test_a_node_remembers_its_figures_of_each_second(node):
         node.now_ms = now_ms
         node.run(b"clerk", put(session, now_ms, below=now_ms))
 
-    ((_, told),) = node.says(b"page", AskSamples(7))
+    ((_, told),) = node.says(b"page", SamplesRequest(7))
 
     assert told.request_id == 7
     assert [row[0] for row in told.rows] == [2_030, 1_020, 0]
@@ -161,7 +161,7 @@ def test_a_node_forgets_what_is_older_than_ten_minutes(node):
         node.now_ms = second * 1_000
         node.turn()
 
-    ((_, told),) = node.says(b"page", AskSamples(7))
+    ((_, told),) = node.says(b"page", SamplesRequest(7))
 
     assert len(told.rows) == SAMPLES_MAX
     assert told.rows[0][0] == (SAMPLES_MAX - 1) * 1_000

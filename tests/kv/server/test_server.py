@@ -32,23 +32,23 @@ from kvorum.kv.state.sessions import CLOCK_STEPS, SESSION_IDLE_MS, SESSIONS_MAX
 from kvorum.messages.client import (
     STALE,
     VERSION,
-    AskCounters,
-    AskLive,
-    AskMembers,
-    AskSamples,
-    AskStatus,
-    Executed,
+    BatchResult,
+    CountersRequest,
+    ErrorCode,
+    ErrorResponse,
     Hello,
-    Live,
+    MembersRequest,
     OpenSession,
-    Reason,
-    Refused,
+    RaftView,
+    RaftViewRequest,
+    ReadResponse,
+    SamplesRequest,
     SessionOpened,
     Status,
-    Values,
+    StatusRequest,
     Welcome,
-    Writes,
-    Wrote,
+    WriteRequest,
+    WriteResponse,
 )
 from kvorum.messages.client_codec import encode
 from kvorum.messages.local import (
@@ -87,7 +87,7 @@ def test_a_write_is_answered_when_it_is_committed(node):
 
     assert node.says(b"clerk", put(session, 1)) == []
     node.place()
-    assert node.commit() == [(b"clerk", Wrote(session, 1, 2, (Executed(1, 2, ()),)))]
+    assert node.commit() == [(b"clerk", WriteResponse(session, 1, 2, (BatchResult(1, 2, ()),)))]
     assert values_of(node.store) == {b"k": b"v"}
 
 
@@ -123,8 +123,8 @@ def test_raft_hears_at_once_when_much_is_applied(node):
 def test_a_follower_names_the_leader(follower):
     """Mission row 1: the clerk goes there."""
     assert refusals(follower.says(b"clerk", put(1, 1), opening(5, 1))) == [
-        (Reason.NOT_LEADER, "two:2"),
-        (Reason.NOT_LEADER, "two:2"),
+        (ErrorCode.NOT_LEADER, "two:2"),
+        (ErrorCode.NOT_LEADER, "two:2"),
     ]
 
 
@@ -135,7 +135,7 @@ def test_while_nobody_leads_a_clerk_hears_of_the_next_leader_at_once():
 
     node.server.on_local(FOLLOWER)
 
-    assert node.turn() == [(b"clerk", Refused(1, 1, Reason.NOT_LEADER, "two:2"))]
+    assert node.turn() == [(b"clerk", ErrorResponse(1, 1, ErrorCode.NOT_LEADER, "two:2"))]
     assert node.turn() == []
 
 
@@ -148,7 +148,7 @@ def test_while_nobody_leads_for_long_a_clerk_is_told_so():
 
     node.now_ms = PARKED_MS_MAX
 
-    assert refusals(node.turn()) == [(Reason.NOT_LEADER, "")]
+    assert refusals(node.turn()) == [(ErrorCode.NOT_LEADER, "")]
 
 
 def test_no_more_clerks_wait_for_a_leader_than_their_bound():
@@ -157,7 +157,7 @@ def test_no_more_clerks_wait_for_a_leader_than_their_bound():
 
     replies = node.says(b"clerk", *(put(1, number + 1) for number in range(PARKED_MAX + 1)))
 
-    assert refusals(replies) == [(Reason.NOT_LEADER, "")]
+    assert refusals(replies) == [(ErrorCode.NOT_LEADER, "")]
 
 
 def test_a_node_that_loses_leadership_tells_its_clerks_to_retry(node):
@@ -172,8 +172,8 @@ def test_a_node_that_loses_leadership_tells_its_clerks_to_retry(node):
     node.server.on_local(FOLLOWER)
 
     never_proposed, *proposed = refusals(node.turn())
-    assert never_proposed == (Reason.NOT_LEADER, "two:2")
-    assert proposed == [(Reason.UNSEATED, "two:2")] * 2
+    assert never_proposed == (ErrorCode.NOT_LEADER, "two:2")
+    assert proposed == [(ErrorCode.LEADERSHIP_LOST, "two:2")] * 2
     del node.log[1:]
     assert node.commit() == []  # applied, and answered no more
     assert values_of(node.store) == {b"k": b"v"}
@@ -188,7 +188,7 @@ def test_a_write_whose_entry_was_overwritten_is_told_to_retry(node):
 
     replies = node.commit(term=4)
 
-    assert refusals(replies) == [(Reason.NOT_LEADER, "one:1")]
+    assert refusals(replies) == [(ErrorCode.NOT_LEADER, "one:1")]
     assert values_of(node.store) == {}
 
 
@@ -204,11 +204,11 @@ def test_a_proposal_that_raft_refuses_was_not_executed(node):
         node.server.on_local(ProposalRefused(message.number, name))
 
     assert [reason for reason, _ in refusals(node.turn())] == [
-        Reason.OVERLOADED,
-        Reason.DISK_FULL,
-        Reason.TOO_LARGE,
-        Reason.OVERLOADED,
-        Reason.NOT_LEADER,
+        ErrorCode.OVERLOADED,
+        ErrorCode.DISK_FULL,
+        ErrorCode.TOO_LARGE,
+        ErrorCode.OVERLOADED,
+        ErrorCode.NOT_LEADER,
     ]
 
 
@@ -221,8 +221,8 @@ def test_what_passes_a_limit_is_refused_before_the_log(node):
     replies = node.says(b"clerk", put(session, 2, key=bytes(101)), two)
 
     assert [reply for _, reply in replies] == [
-        Refused(session, 2, Reason.TOO_LARGE, "one:1"),
-        Refused(session, 4, Reason.TOO_LARGE, "one:1"),
+        ErrorResponse(session, 2, ErrorCode.TOO_LARGE, "one:1"),
+        ErrorResponse(session, 4, ErrorCode.TOO_LARGE, "one:1"),
     ]
     assert node.log == []
 
@@ -232,9 +232,9 @@ def test_a_full_disk_refuses_changes_and_answers_reads(node):
     session = node.session()
     node.server.on_local(DiskSpace(is_left=False))
 
-    assert refusals(node.says(b"clerk", put(session, 1))) == [(Reason.DISK_FULL, "one:1")]
+    assert refusals(node.says(b"clerk", put(session, 1))) == [(ErrorCode.DISK_FULL, "one:1")]
     node.says(b"clerk", get(9, b"k"))
-    assert node.answer_reads(1) == [(b"clerk", Values(9, 1, 0, (None,)))]
+    assert node.answer_reads(1) == [(b"clerk", ReadResponse(9, 1, 0, (None,)))]
     node.server.on_local(DiskSpace(is_left=True))
     assert node.says(b"clerk", put(session, 1)) == []
 
@@ -256,13 +256,13 @@ def test_a_full_disk_takes_what_makes_room(node, request_, is_taken):
     """O1: also in a new session; but nothing at all when even the reserve is used up."""
     node.server.on_local(DiskSpace(is_left=False))
     session = node.session()
-    write = Writes(session, 1, 1, (encode_operation(request_.command),))
+    write = WriteRequest(session, 1, 1, (encode_operation(request_.command),))
 
     assert is_taken != bool(refusals(node.says(b"clerk", write)))
     assert [proposal.fits_reserve for proposal in node.log] == [True] * is_taken
 
     node.server.on_local(DiskSpace(is_left=False, is_left_for_deletions=False))
-    assert refusals(node.says(b"other", write)) == [(Reason.DISK_FULL, "one:1")]
+    assert refusals(node.says(b"other", write)) == [(ErrorCode.DISK_FULL, "one:1")]
 
 
 def test_a_full_disk_keeps_no_history(node):
@@ -275,7 +275,7 @@ def test_a_full_disk_keeps_no_history(node):
     node.commit()
     assert node.machine.compacted == node.machine.revision == 3
 
-    node.run(b"clerk", Writes(session, 3, 3, (encode_operation(delete("k").command),)))
+    node.run(b"clerk", WriteRequest(session, 3, 3, (encode_operation(delete("k").command),)))
     node.place()
     node.commit()
 
@@ -290,13 +290,13 @@ def test_a_hello_is_welcomed_with_what_a_clerk_must_know(follower):
     assert replies[0][1] == Welcome(
         1, VERSION, "kvorum", 1, "two:2", 100, 1_000, SESSION_IDLE_MS // 2
     )
-    assert replies[1][1] == Refused(0, 2, Reason.BAD_VERSION, "two:2")
+    assert replies[1][1] == ErrorResponse(0, 2, ErrorCode.BAD_VERSION, "two:2")
 
 
 def test_a_status_tells_how_the_node_is(node):
     """Raft is asked once for all clients that ask."""
-    node.says(b"a", AskStatus(1))
-    node.says(b"b", AskStatus(2))
+    node.says(b"a", StatusRequest(1))
+    node.says(b"b", StatusRequest(2))
     node.server.on_local(Marks(9, 10, 4))
 
     replies = node.turn()
@@ -309,11 +309,11 @@ def test_a_status_tells_how_the_node_is(node):
 def test_long_answers_take_several_turns(node):
     """K6: 2,000 questions of ten bytes held up all other clients for 2 s."""
     for number in range(QUESTIONS_MAX + 1):
-        node.server.on_frame(b"page", encode(AskSamples(number)))
+        node.server.on_frame(b"page", encode(SamplesRequest(number)))
     first, second = node.turn(), node.turn()
 
     refused, *answers = [answer for _, answer in first]
-    assert (refused.number, refused.reason) == (QUESTIONS_MAX, Reason.OVERLOADED)
+    assert (refused.number, refused.reason) == (QUESTIONS_MAX, ErrorCode.OVERLOADED)
     assert [answer.request_id for answer in answers] == [*range(ANSWERED_MAX)]
     assert [answer.request_id for _, answer in second] == [*range(ANSWERED_MAX, 2 * ANSWERED_MAX)]
     assert node.server.is_delayed
@@ -321,26 +321,29 @@ def test_long_answers_take_several_turns(node):
 
 def test_web_pages_leave_raft_its_time(node):
     """O4: an answer takes 2 ms; 20 kB of questions in one turn held up all heartbeats."""
-    questions = [AskLive(number, 0, 1) for number in range(QUESTIONS_MAX + 1)]
+    questions = [RaftViewRequest(number, 0, 1) for number in range(QUESTIONS_MAX + 1)]
     for question in questions:
         node.server.on_frame(b"page", encode(question))
     ((_, refusal),), first = node.server.turn(1_000)
     _, nothing = node.server.turn(2_000)
-    node.server.on_local(Live(0, 1, (), (), (), ()))
+    node.server.on_local(RaftView(0, 1, (), (), (), ()))
     (answer,), second = node.server.turn(3_000)
 
-    assert (refusal.number, refusal.reason) == (QUESTIONS_MAX, Reason.OVERLOADED)
-    asked = [[each for each in some if type(each) is AskLive] for some in (first, nothing, second)]
+    assert (refusal.number, refusal.reason) == (QUESTIONS_MAX, ErrorCode.OVERLOADED)
+    asked = [
+        [each for each in some if type(each) is RaftViewRequest]
+        for some in (first, nothing, second)
+    ]
     assert asked == [questions[:1], [], questions[1:2]]
-    assert answer == (b"page", Live(0, 1, (), (), (), ()))
+    assert answer == (b"page", RaftView(0, 1, (), (), (), ()))
 
 
 def test_what_was_counted_is_told_with_what_raft_counted(node):
     """One question to Raft serves all clients that ask for one or the other."""
     node.says(b"c", get(1, b"k", b"l", b"m", level=STALE))
     node.server.on_frame(b"d", b"no request")
-    node.server.on_frame(b"a", encode(AskCounters(1)))
-    node.says(b"b", AskStatus(2))
+    node.server.on_frame(b"a", encode(CountersRequest(1)))
+    node.says(b"b", StatusRequest(2))
     node.server.on_local(Marks(9, 10, 4, (("writes", 5),)))
 
     (_, told), (_, status) = node.turn()
@@ -366,9 +369,9 @@ def test_what_is_no_operation_is_not_let_into_the_log(node, name):
     session = node.session()
     good = put(session, 1).operations
 
-    replies = node.says(b"clerk", Writes(session, 1, 1, (*good, NO_OPERATIONS[name])))
+    replies = node.says(b"clerk", WriteRequest(session, 1, 1, (*good, NO_OPERATIONS[name])))
 
-    assert refusals(replies) == [(Reason.BAD_REQUEST, "one:1")]
+    assert refusals(replies) == [(ErrorCode.BAD_REQUEST, "one:1")]
     assert (node.server.bad_frames, node.log) == (1, [])
 
 
@@ -390,9 +393,9 @@ def test_an_operation_of_a_later_version_is_refused_alone(node):
     session = node.session()
     (good,) = put(session, 1).operations
 
-    replies = node.says(b"clerk", Writes(session, 1, 1, (good, (30, b"k"))))
+    replies = node.says(b"clerk", WriteRequest(session, 1, 1, (good, (30, b"k"))))
 
-    assert replies == [(b"clerk", Refused(session, 2, Reason.NOT_YET, "one:1"))]
+    assert replies == [(b"clerk", ErrorResponse(session, 2, ErrorCode.UNSUPPORTED, "one:1"))]
     assert node.log == []
 
 
@@ -403,8 +406,8 @@ def test_a_read_of_a_later_version_is_refused_alone(node):
     node.says(b"clerk", asked._replace(operations=(*asked.operations, *unknown)))
 
     ((_, values),) = node.answer_reads(0)
-    assert values.values == (None, (Reason.NOT_YET, 0), (Reason.NOT_YET, 0))
-    assert rejected(*values.values[1]) == Failed(Why.NOT_YET)
+    assert values.values == (None, (ErrorCode.UNSUPPORTED, 0), (ErrorCode.UNSUPPORTED, 0))
+    assert rejected(*values.values[1]) == Failed(Why.UNSUPPORTED)
 
 
 def test_a_leader_refuses_an_operation_above_the_clusters_level(node, monkeypatch):
@@ -416,14 +419,14 @@ def test_a_leader_refuses_an_operation_above_the_clusters_level(node, monkeypatc
 
     replies = node.says(b"clerk", old._replace(operations=(*old.operations, append)))
 
-    assert replies == [(b"clerk", Refused(session, 5, Reason.NOT_YET, "one:1"))]
+    assert replies == [(b"clerk", ErrorResponse(session, 5, ErrorCode.UNSUPPORTED, "one:1"))]
     assert node.log == []
     assert node.says(b"clerk", old) == []
     for whole in (33, (), (append,), ()), (33, (), (), ((33, (), ((0,), append), ()),)):
-        replies = node.says(b"clerk", Writes(session, 5, 1, (whole,)))
-        assert replies == [(b"clerk", Refused(session, 5, Reason.NOT_YET, "one:1"))]
+        replies = node.says(b"clerk", WriteRequest(session, 5, 1, (whole,)))
+        assert replies == [(b"clerk", ErrorResponse(session, 5, ErrorCode.UNSUPPORTED, "one:1"))]
     node.machine.level = LEVEL + 1
-    assert node.says(b"clerk", Writes(session, 5, 1, (append,))) == []
+    assert node.says(b"clerk", WriteRequest(session, 5, 1, (append,))) == []
 
 
 def test_the_answer_about_a_session_names_its_request(node):
@@ -436,7 +439,7 @@ def test_the_answer_about_a_session_names_its_request(node):
 
     assert replies == [
         (b"clerk", SessionOpened(5, 1)),
-        (b"clerk", Refused(0, 6, Reason.SESSION_EXPIRED, "")),
+        (b"clerk", ErrorResponse(0, 6, ErrorCode.SESSION_EXPIRED, "")),
     ]
 
 
@@ -451,7 +454,7 @@ def test_a_client_cannot_end_the_sessions_of_others_by_opening_many(node):
     for number in range(OPENINGS_MAX):
         assert node.run(b"greedy", opening(number, number + 1))[0][1].session == number + 1
 
-    assert refusals(node.says(b"greedy", opening(7, 1000)))[0][0] == Reason.OVERLOADED
+    assert refusals(node.says(b"greedy", opening(7, 1000)))[0][0] == ErrorCode.OVERLOADED
     assert node.run(b"other", opening(7, 1001))[0][1].session == 1001
     node.now_ms += 1000
     node.turn()
@@ -500,7 +503,7 @@ def test_a_lease_that_is_due_ends_with_one_entry(node):
     """S4: while that is on its way there is no use for another one."""
     session = node.session()
     granting = encode_operation(grant(10).command)
-    node.run(b"clerk", Writes(session, 1, 1, (granting,)))
+    node.run(b"clerk", WriteRequest(session, 1, 1, (granting,)))
     pass_time(node, 10_000)
     assert elapsed(node) == [10_000]
 
@@ -516,7 +519,7 @@ def test_a_lease_that_is_due_ends_with_one_entry(node):
 def test_the_time_of_a_full_disk_ends_no_lease(node):
     """S4: nobody could renew one meanwhile; and what Raft refuses brings no time into the log."""
     session = node.session()
-    node.run(b"clerk", Writes(session, 1, 1, (encode_operation(grant(10).command),)))
+    node.run(b"clerk", WriteRequest(session, 1, 1, (encode_operation(grant(10).command),)))
     node.server.on_local(DiskSpace(is_left=False))
     pass_time(node, 60_000)
     node.server.on_local(DiskSpace(is_left=True))
@@ -594,7 +597,7 @@ def told_to_raft(node, *wanted: Request[bool]):
     session = node.session()
     node.turn()
     operations = tuple(encode_operation(request.command) for request in wanted)
-    node.says(b"clerk", Writes(session, 1, 1, operations))
+    node.says(b"clerk", WriteRequest(session, 1, 1, operations))
     node.place()
     entries = tuple(Entry(node.term, COMMAND, message.payload) for message in node.log)
     node.server.on_local(Committed(node.machine.applied_index + 1, entries))
@@ -619,7 +622,7 @@ def test_a_member_is_not_looked_for_where_nothing_can_be(node, nonsense):
     """Any client may write an address, and one that no socket takes would end each node."""
     assert Wanted(((2, ""),), ()) in told_to_raft(node, set_member(2, "node2", nonsense, nonsense))
 
-    ((_, told),) = node.says(b"clerk", AskMembers(7))
+    ((_, told),) = node.says(b"clerk", MembersRequest(7))
     assert told.members[1] == (2, "voter", "node2", "two:2", nonsense)
 
 
@@ -634,9 +637,9 @@ def test_a_node_lists_the_members(node):
         remove_member(6),
     ]
     operations = tuple(encode_operation(request.command) for request in wanted)
-    node.run(b"clerk", Writes(session, 1, 1, operations))
+    node.run(b"clerk", WriteRequest(session, 1, 1, operations))
 
-    ((_, told),) = node.says(b"clerk", AskMembers(7))
+    ((_, told),) = node.says(b"clerk", MembersRequest(7))
 
     assert told.members == (
         (1, "voter", "", "one:1", ""),
@@ -652,11 +655,11 @@ def test_a_node_that_was_removed_says_so(node):
     """It goes on: the others may still need it."""
     session = node.session()
     operation = encode_operation(remove_member(1).command)
-    node.run(b"clerk", Writes(session, 1, 1, (operation,)))
+    node.run(b"clerk", WriteRequest(session, 1, 1, (operation,)))
 
     node.server.on_local(RoleIs("follower", 0, 4))
 
-    node.server.on_frame(b"clerk", encode(AskStatus(1)))
+    node.server.on_frame(b"clerk", encode(StatusRequest(1)))
     node.server.on_local(Marks(1, 1, 0, ()))
     replies = node.server.turn(0).replies
     assert "was removed" in replies[-1][1].reason

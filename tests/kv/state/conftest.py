@@ -5,8 +5,8 @@ import pytest
 from kvorum.kv.commands import LEVEL, encode
 from kvorum.kv.commands.command import Command, Key, Value
 from kvorum.kv.commands.put import Append, Put
-from kvorum.kv.state.machine import Machine
-from kvorum.messages.payload import Execution, Opening, Payload, encode_payload
+from kvorum.kv.state.machine import StateMachine
+from kvorum.messages.payload import Execution, Payload, SessionOpen, encode_payload
 from kvorum.messages.peer import COMMAND, Entry, Membership, Snapshot
 from tests.kv.conftest import stores_of
 
@@ -18,12 +18,12 @@ EARLY = 10**9
 @pytest.fixture
 def machine():
     """One in which session 7 is open, and nothing else has happened."""
-    made = Machine(stores_of(), FIRST, b"")
-    apply(made, Opening(7, EARLY))
+    made = StateMachine(stores_of(), FIRST, b"")
+    apply(made, SessionOpen(7, EARLY))
     return made
 
 
-def apply(machine, *requests: Opening | Execution, elapsed_ms=0, compact=0):
+def apply(machine, *requests: SessionOpen | Execution, elapsed_ms=0, compact=0):
     """Apply one entry that holds these requests: its answers."""
     payload = encode_payload(Payload(LEVEL, elapsed_ms, compact, requests))
     return machine.apply(machine.applied_index + 1, Entry(1, COMMAND, payload))

@@ -3,7 +3,7 @@
 import pytest
 
 from kvorum.kv.state.feature_level import TELL_MS, VALID_MS, FeatureLevel
-from kvorum.kv.state.machine import FIRST_LEVEL, Machine
+from kvorum.kv.state.machine import FIRST_LEVEL, StateMachine
 from kvorum.messages.peer import KnownLevel, Membership, Snapshot
 from tests.kv.conftest import stores_of
 
@@ -13,7 +13,7 @@ NEXT = FIRST_LEVEL + 1
 @pytest.fixture
 def machine():
     """The state of a cluster of three nodes; this one has a newer program."""
-    machine = Machine(stores_of(), Snapshot(0, 0, Membership((1, 2, 3))), b"")
+    machine = StateMachine(stores_of(), Snapshot(0, 0, Membership((1, 2, 3))), b"")
     machine.known_level = NEXT + 1
     return machine
 

@@ -8,8 +8,8 @@ from kvorum.kv.commands import LEVEL
 from kvorum.kv.server.flush import load_machine
 from kvorum.kv.state import hash as hash_chain
 from kvorum.kv.state.hash import BUSY_CHANGES, BUSY_INTERVALS, RECENT_MAX, SCRUB_MS
-from kvorum.kv.state.machine import Machine
-from kvorum.messages.payload import Execution, Opening, Payload, encode_payload
+from kvorum.kv.state.machine import StateMachine
+from kvorum.messages.payload import Execution, Payload, SessionOpen, encode_payload
 from kvorum.messages.peer import COMMAND, NOOP, Entry
 from kvorum.sim.nodes.store import SimulatedStore, StateDisk
 from tests.kv.conftest import fill, stores_of
@@ -37,7 +37,7 @@ class Replica:
         """The state as it is on disk."""
 
         def make(store, applied, meta):
-            return Machine(store, applied, meta, scrub_ms=INTERVAL_MS)
+            return StateMachine(store, applied, meta, scrub_ms=INTERVAL_MS)
 
         self.machine = load_machine(make, self.store, FIRST)
         self.check()
@@ -109,7 +109,7 @@ def test_whenever_it_is_flushed_lost_or_sent_a_state_has_one_hash(entries, steps
 
 def add_entries(log, first, entries):
     """The first replica applies each entry at once: what may be compacted depends on it."""
-    payload = Payload(LEVEL, 0, 0, (Opening(7, EARLY),))
+    payload = Payload(LEVEL, 0, 0, (SessionOpen(7, EARLY),))
     log.append(Entry(1, COMMAND, encode_payload(payload)))
     first.apply_one()
     sequence = 1
@@ -124,8 +124,8 @@ def add_entries(log, first, entries):
 
 def two_machines(machine):
     """Another one that has done the same."""
-    other = Machine(stores_of(), FIRST, b"")
-    apply(other, Opening(7, EARLY))
+    other = StateMachine(stores_of(), FIRST, b"")
+    apply(other, SessionOpen(7, EARLY))
     assert hash_of(other) == hash_of(machine)
     return machine, other
 
@@ -186,6 +186,6 @@ def test_the_hash_is_known_of_the_last_entries_only(machine):
     assert machine.hash_at(RECENT_MAX + 3) is None
     machine.apply(RECENT_MAX + 3, Entry(1, NOOP, b""))
     assert machine.hash_at(2) is None
-    restarted = Machine(machine.stores, machine.applied, machine.meta())
+    restarted = StateMachine(machine.stores, machine.applied, machine.meta())
     assert restarted.hash_at(RECENT_MAX + 3) == hash_of(machine)
     assert restarted.hash_at(RECENT_MAX + 2) is None

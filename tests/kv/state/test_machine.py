@@ -7,7 +7,7 @@ import pytest
 
 from kvorum.kv.client.dialogues import Pages
 from kvorum.kv.commands import LEVEL, encode
-from kvorum.kv.commands.command import Bound, Key, Nothing, Rejected, Request
+from kvorum.kv.commands.command import Bound, Key, Noop, Rejected, Request
 from kvorum.kv.commands.compact import compact
 from kvorum.kv.commands.get import Get
 from kvorum.kv.commands.increment import increment
@@ -17,19 +17,25 @@ from kvorum.kv.commands.scan import Scan, count_page, page
 from kvorum.kv.commands.transaction import transaction
 from kvorum.kv.state import work
 from kvorum.kv.state.leases import Leases
-from kvorum.kv.state.machine import Machine
+from kvorum.kv.state.machine import StateMachine
 from kvorum.messages.client import (
     VALUE_BYTES_LIMIT,
-    Executed,
-    Reason,
-    Refused,
+    BatchResult,
+    ErrorCode,
+    ErrorResponse,
     Result,
-    Wrote,
+    WriteResponse,
 )
 from kvorum.messages.codec import MEMBERS_MAX, CodecError, encode_membership
 from kvorum.messages.hello import NODE_ID_MAX
 from kvorum.messages.meta import Meta, encode_meta
-from kvorum.messages.payload import Execution, Opening, Payload, TooNew, encode_payload
+from kvorum.messages.payload import (
+    Execution,
+    Payload,
+    SessionOpen,
+    UnsupportedFeatureLevel,
+    encode_payload,
+)
 from kvorum.messages.peer import COMMAND, MEMBERSHIP, NOOP, Entry, Membership, Snapshot
 from tests.kv.conftest import stores_of, values_of
 from tests.kv.state.conftest import EARLY, FIRST, append, apply, put, write
@@ -44,15 +50,15 @@ def test_operations_are_executed_in_their_order(machine):
     (answer,) = apply(machine, write(1, *commands))
 
     assert values_of(machine.store) == {b"k": b"ab", b"l": b"y"}
-    assert answer == Wrote(7, 4, 5, (Executed(4, 5, ()),))
+    assert answer == WriteResponse(7, 4, 5, (BatchResult(4, 5, ()),))
 
 
 def test_each_operation_that_changes_something_makes_one_revision(machine):
     """Sessions, time and what changes nothing make none."""
     apply(machine, write(1, put(LONGEST), put(b"v", b"l")))
-    apply(machine, Opening(8, EARLY), elapsed_ms=5)
+    apply(machine, SessionOpen(8, EARLY), elapsed_ms=5)
 
-    (answer,) = apply(machine, write(3, Nothing(), append(b"x"), put(b"w", b"l"), below=3))
+    (answer,) = apply(machine, write(3, Noop(), append(b"x"), put(b"w", b"l"), below=3))
 
     assert [result.revision for result in answer.executed[0].results] == [3, 3, 4]
     assert machine.revision == answer.executed[0].revision == 4
@@ -61,13 +67,13 @@ def test_each_operation_that_changes_something_makes_one_revision(machine):
 def test_a_repeated_write_is_answered_and_not_executed_again(machine):
     """Mission row 3, C2: exactly once, also for a request that overlaps what was executed."""
     (first,) = apply(machine, write(1, append(b"a"), append(b"b")))
-    apply(machine, write(1, put(b"other"), session=8), Opening(8, EARLY))
+    apply(machine, write(1, put(b"other"), session=8), SessionOpen(8, EARLY))
 
     (again,) = apply(machine, write(1, append(b"a")))
     (overlapping,) = apply(machine, write(2, append(b"b"), append(b"c")))
 
     assert again == first
-    assert overlapping == Wrote(7, 3, 4, (*first.executed, Executed(3, 4, ())))
+    assert overlapping == WriteResponse(7, 3, 4, (*first.executed, BatchResult(3, 4, ())))
     assert machine.store.get(b"k") == b"abc"
 
 
@@ -75,12 +81,12 @@ def test_a_repeated_write_gets_the_result_of_its_one_execution(machine):
     """Though it would have another one now: the value has become short meanwhile."""
     apply(machine, write(1, put(LONGEST)))
     (rejected,) = apply(machine, write(2, append(b"x"), below=2))
-    apply(machine, Opening(8, EARLY), write(1, put(b"short"), session=8))
+    apply(machine, SessionOpen(8, EARLY), write(1, put(b"short"), session=8))
 
     (again,) = apply(machine, write(2, append(b"x"), below=2))
 
     assert again.executed == rejected.executed
-    assert again.executed[0].results == (Result(2, Reason.TOO_LARGE, VALUE_BYTES_LIMIT),)
+    assert again.executed[0].results == (Result(2, ErrorCode.TOO_LARGE, VALUE_BYTES_LIMIT),)
     assert machine.store.get(b"k") == b"short"
 
 
@@ -88,7 +94,7 @@ def test_a_write_that_runs_ahead_is_not_executed(machine):
     """Writes of a session take effect in their order, so a lost request holds up the next."""
     (answer,) = apply(machine, write(2, put(b"v")))
 
-    assert answer == Refused(7, 1, Reason.OUT_OF_ORDER, "")
+    assert answer == ErrorResponse(7, 1, ErrorCode.OUT_OF_ORDER, "")
     assert values_of(machine.store) == {}
 
 
@@ -97,7 +103,7 @@ def test_without_its_number_nobody_writes_in_a_session(machine, guessed):
     """C2, K3: nor is anything executed whose session is gone, as nobody knows whether it was."""
     (answer,) = apply(machine, write(1, put(b"v"), session=guessed))
 
-    assert answer == Refused(guessed, 1, Reason.SESSION_EXPIRED, "")
+    assert answer == ErrorResponse(guessed, 1, ErrorCode.SESSION_EXPIRED, "")
     assert values_of(machine.store) == {}
 
 
@@ -105,12 +111,12 @@ def test_an_operation_that_is_rejected_changes_nothing_and_says_so(machine):
     """Its neighbours are executed."""
     apply(machine, write(1, put(LONGEST)))
 
-    (answer,) = apply(machine, write(2, append(b"x"), Nothing(), put(b"v", b"l"), below=2))
+    (answer,) = apply(machine, write(2, append(b"x"), Noop(), put(b"v", b"l"), below=2))
 
     assert answer.executed[0].results == (
-        Result(2, Reason.TOO_LARGE, VALUE_BYTES_LIMIT),
-        Result(2, Reason.NONE, None),
-        Result(3, Reason.NONE, None),
+        Result(2, ErrorCode.TOO_LARGE, VALUE_BYTES_LIMIT),
+        Result(2, ErrorCode.NONE, None),
+        Result(3, ErrorCode.NONE, None),
     )
     assert values_of(machine.store) == {b"k": LONGEST, b"l": b"v"}
     assert answer.through == 4
@@ -124,10 +130,10 @@ def test_the_members_have_a_bound(machine):
     (answer,) = apply(machine, write(1, *[request.command for request in (*added, *others)]))
 
     reasons = [result.reason for result in answer.executed[0].results]
-    assert reasons == [Reason.NONE] * MEMBERS_MAX + [
-        Reason.TOO_LARGE,
-        Reason.NONE,
-        Reason.TOO_LARGE,
+    assert reasons == [ErrorCode.NONE] * MEMBERS_MAX + [
+        ErrorCode.TOO_LARGE,
+        ErrorCode.NONE,
+        ErrorCode.TOO_LARGE,
     ]
     assert len(machine.members) == MEMBERS_MAX
 
@@ -138,14 +144,14 @@ def test_what_an_operation_changed_before_it_was_rejected_is_taken_back(machine,
     def half_done(_, keys):
         keys.put(b"k", b"half")
         keys.put(b"new", b"half")
-        raise Rejected(Reason.TOO_LARGE, 1)
+        raise Rejected(ErrorCode.TOO_LARGE, 1)
 
     apply(machine, write(1, put(b"whole")))
     monkeypatch.setattr(Put, "apply", half_done)
 
     (answer,) = apply(machine, write(2, put(b"v"), below=2))
 
-    assert answer.executed[0].results == (Result(2, Reason.TOO_LARGE, 1),)
+    assert answer.executed[0].results == (Result(2, ErrorCode.TOO_LARGE, 1),)
     assert values_of(machine.store) == {b"k": b"whole"}
     assert machine.revision == 2
 
@@ -161,7 +167,7 @@ def test_results_are_kept_until_they_are_acknowledged(machine):
 
     assert [executed.last_sequence for executed in in_part.executed] == [2, 3, 4]
     assert [executed.last_sequence for executed in all_but_last.executed] == [4]
-    assert nothing_left == Wrote(7, 4, 5, ())
+    assert nothing_left == WriteResponse(7, 4, 5, ())
     assert machine.sessions.result_bytes == 0
 
 
@@ -194,7 +200,9 @@ def test_an_entry_of_a_later_level_stops_the_node(machine):
     """K5: it may hold what this program would execute in another way."""
     payload = encode_payload(Payload(LEVEL + 1, 0, 0, (write(1, put(b"v")),)))
 
-    with pytest.raises(TooNew, match=f"needs feature level {LEVEL + 1}, and this program knows"):
+    with pytest.raises(
+        UnsupportedFeatureLevel, match=f"needs feature level {LEVEL + 1}, and this program knows"
+    ):
         machine.apply(2, Entry(1, COMMAND, payload))
     assert values_of(machine.store) == {}
 
@@ -202,7 +210,9 @@ def test_an_entry_of_a_later_level_stops_the_node(machine):
 def test_an_unknown_operation_stops_the_node(machine):
     """K5: to leave it out would make another state, and another revision, of it."""
     for unknown in ((30, b"k"), (33, (), ((30, b"k"),), ())):
-        with pytest.raises(TooNew, match="operation 30, which this program does not know"):
+        with pytest.raises(
+            UnsupportedFeatureLevel, match="operation 30, which this program does not know"
+        ):
             apply(machine, Execution(7, 1, 1, (unknown,)))
 
 
@@ -210,8 +220,8 @@ def test_a_state_of_a_later_level_is_not_loaded():
     """It may have come as a snapshot from a node that was upgraded."""
     later = encode_meta(Meta(LEVEL + 1, 1, 0, 0, (b"", b""), (), Leases().dump(), {}, (0, 0, ())))
 
-    with pytest.raises(TooNew, match="the state needs feature level"):
-        Machine(stores_of(), FIRST, later)
+    with pytest.raises(UnsupportedFeatureLevel, match="the state needs feature level"):
+        StateMachine(stores_of(), FIRST, later)
 
 
 def test_an_empty_store_is_at_revision_1(machine):
@@ -226,7 +236,7 @@ def test_a_rejected_operation_takes_back_what_it_has_forgotten(machine):
 
     (answer,) = apply(machine, write(3, forgets.command, below=3))
 
-    assert answer.executed[0].results == (Result(3, Reason.NOT_A_NUMBER, 0),)
+    assert answer.executed[0].results == (Result(3, ErrorCode.NOT_A_NUMBER, 0),)
     assert machine.compacted == 0
     assert machine.execute(encode(Get(Key(b"k"), 2))) == b"a"
 
@@ -242,7 +252,7 @@ def test_the_past_can_be_read_until_the_log_says_that_it_is_forgotten(machine):
 
     assert machine.compacted == 3
     assert [machine.execute(read) for read in past[1:]] == [b"b", b"c"]
-    assert rejection(machine, past[0]) == (Reason.COMPACTED, 3)
+    assert rejection(machine, past[0]) == (ErrorCode.COMPACTED, 3)
 
 
 def test_the_future_cannot_be_read(machine):
@@ -250,7 +260,7 @@ def test_the_future_cannot_be_read(machine):
     apply(machine, write(1, put(b"a")))
 
     for read in (Get(Key(b"k"), 3), Scan(Bound(b""), Bound(b""), 3, 1, 0)):
-        assert rejection(machine, encode(read)) == (Reason.FUTURE, 2)
+        assert rejection(machine, encode(read)) == (ErrorCode.FUTURE_REVISION, 2)
 
 
 def test_a_transaction_that_is_sent_again_gets_its_results_again(machine):
@@ -258,11 +268,11 @@ def test_a_transaction_that_is_sent_again_gets_its_results_again(machine):
     apply(machine, write(1, put(b"then")))
     reads = transaction(then=[Request(Get(Key(b"k"))), Request(append(b"!"))]).command
     (first,) = apply(machine, write(2, reads, below=2))
-    apply(machine, Opening(8, EARLY), write(1, put(b"now"), session=8))
+    apply(machine, SessionOpen(8, EARLY), write(1, put(b"now"), session=8))
 
     (again,) = apply(machine, write(2, reads, below=2))
 
-    assert first.executed[0].results == (Result(3, Reason.NONE, (True, (b"then", 3))),)
+    assert first.executed[0].results == (Result(3, ErrorCode.NONE, (True, (b"then", 3))),)
     assert again.executed == first.executed
     (acknowledged,) = apply(machine, write(3, below=3))
     assert acknowledged.executed == ()
@@ -280,10 +290,10 @@ def test_a_machine_that_was_saved_and_loaded_goes_on_the_same(seed):
     """S1, S7: state, sessions, clock, revision and answers are those of one never stopped."""
     random = Random(seed)
     stores = [stores_of({b"full": LONGEST}) for _ in range(2)]
-    steady, moved = (Machine(store, FIRST, b"") for store in stores)
+    steady, moved = (StateMachine(store, FIRST, b"") for store in stores)
     for _ in range(60):
         if random.random() < 0.2:
-            moved = Machine(stores[1], moved.applied, moved.meta())
+            moved = StateMachine(stores[1], moved.applied, moved.meta())
         requests = [drawn(random) for _ in range(random.randint(0, 3))]
         elapsed_ms = random.choice([0, 5, 60_000, 1_800_000])
         answers = [apply(found, *requests, elapsed_ms=elapsed_ms) for found in (steady, moved)]
@@ -298,9 +308,9 @@ def test_a_machine_that_was_saved_and_loaded_goes_on_the_same(seed):
 def drawn(random):
     """A request of any kind that may lie in the log, often repeated or out of order."""
     if random.random() < 0.2:
-        return Opening(random.randint(1, 3), random.choice([0, EARLY]))
+        return SessionOpen(random.randint(1, 3), random.choice([0, EARLY]))
     commands = [
-        random.choice([put(value), append(value), append(value, b"full"), Nothing()])
+        random.choice([put(value), append(value), append(value, b"full"), Noop()])
         for value in (bytes(random.randint(0, 3)) for _ in range(random.randint(1, 4)))
     ]
     first = random.randint(1, 12)

@@ -12,12 +12,12 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, pr
 
 from kvorum.kv.commands import LEVEL, OPERATIONS, WRITES, delete, scan, transaction, watch
 from kvorum.kv.commands import command as definition
-from kvorum.kv.commands.command import READ, Amount, Inspector, Key, Rejected, SizeLimits, Value
+from kvorum.kv.commands.command import READ, Amount, Key, Rejected, SizeLimits, Validator, Value
 from kvorum.kv.state import hash as hash_chain
 from kvorum.kv.state import leases, machine, past, work
-from kvorum.kv.state.machine import Answer, Machine
-from kvorum.messages.client import Operation, Reason, Result, Wrote
-from kvorum.messages.payload import Execution, Opening, Payload, encode_payload
+from kvorum.kv.state.machine import Answer, StateMachine
+from kvorum.messages.client import ErrorCode, Operation, Result, WriteResponse
+from kvorum.messages.payload import Execution, Payload, SessionOpen, encode_payload
 from kvorum.messages.peer import COMMAND, NOOP, Entry, Membership, Snapshot
 from kvorum.sim.invariants import model
 from kvorum.sim.invariants.model import Model
@@ -197,13 +197,13 @@ class AgainstModel(RuleBasedStateMachine):
         self.place = TemporaryDirectory(dir=fast_place())
         self.lives = 0
         self.model = Model()
-        self.inspector = Inspector(OPERATIONS, SizeLimits())
-        self.steady = Machine(stores_of(), BEGINNING, b"")
+        self.inspector = Validator(OPERATIONS, SizeLimits())
+        self.steady = StateMachine(stores_of(), BEGINNING, b"")
         self.log: list[Entry] = []
         self.answers: list[list[Answer]] = []
         self.sequence = 0
         self.open()
-        self.commit(Opening(SESSION, EARLY))
+        self.commit(SessionOpen(SESSION, EARLY))
 
     def open(self) -> None:
         self.environment = open_environment(Path(self.place.name) / str(self.lives), IDENTITY)
@@ -218,11 +218,13 @@ class AgainstModel(RuleBasedStateMachine):
         """Go on from what is on disk, and apply the rest of the log once more."""
         index, meta = self.state.load()
         base = self.state.last_included if index else BEGINNING
-        self.machine = Machine(self.state.keyspaces, base, meta)
+        self.machine = StateMachine(self.state.keyspaces, base, meta)
         for at in range(index, len(self.log)):
             assert self.machine.apply(at + 1, self.log[at]) == self.answers[at]
 
-    def commit(self, request: Opening | Execution, compact: int = 0, elapsed_ms: int = 0) -> Answer:
+    def commit(
+        self, request: SessionOpen | Execution, compact: int = 0, elapsed_ms: int = 0
+    ) -> Answer:
         """Both replicas apply it, and answer the same; each entry of the log may end leases."""
         self.model.pass_time(elapsed_ms)
         payload = encode_payload(Payload(LEVEL, elapsed_ms, compact, (request,)))
@@ -242,11 +244,11 @@ class AgainstModel(RuleBasedStateMachine):
         self.sequence += len(operations)
         answer = self.commit(Execution(SESSION, first, first, operations))
         expected = [self.model.do(operation) for operation in operations]
-        assert isinstance(answer, Wrote)
+        assert isinstance(answer, WriteResponse)
         ((last, revision, results),) = answer.executed
         if not results:
             made = range(revision + 1 - len(operations), revision + 1)
-            results = tuple([Result(each, Reason.NONE, None) for each in made])
+            results = tuple([Result(each, ErrorCode.NONE, None) for each in made])
         assert (last, revision, list(results)) == (self.sequence, self.model.revision, expected)
 
     @rule(data=st.data())
@@ -271,13 +273,13 @@ class AgainstModel(RuleBasedStateMachine):
     def forget(self, kept: int) -> None:
         """The leader has the past forgotten."""
         oldest = max(0, self.model.revision - kept)
-        self.commit(Opening(SESSION, EARLY), compact=oldest)
+        self.commit(SessionOpen(SESSION, EARLY), compact=oldest)
         self.model.compacted = max(self.model.compacted, oldest)
 
     @rule(elapsed_ms=a_time)
     def pass_time(self, elapsed_ms: int) -> None:
         """Leases may end."""
-        self.commit(Opening(SESSION, EARLY), elapsed_ms=elapsed_ms)
+        self.commit(SessionOpen(SESSION, EARLY), elapsed_ms=elapsed_ms)
 
     @rule()
     def change_leader(self) -> None:
@@ -337,7 +339,7 @@ class AgainstModel(RuleBasedStateMachine):
             assert replica.members == self.model.members
             for space in replica.spaces.values():
                 records = list(replica.stores[space.place].scan(b"", None, 2**63 - 1))
-                assert records == sorted(self.model.states[space.created].items())
+                assert records == sorted(self.model.states[space.create_revision].items())
             found = (replica.revision, replica.compacted)
             assert found == (self.model.revision, self.model.compacted)
         assert self.machine.meta() == self.steady.meta()
@@ -348,7 +350,7 @@ class AgainstModel(RuleBasedStateMachine):
         self.patch.undo()
 
 
-def told(keys: Machine | Model, operation: Operation) -> object:
+def told(keys: StateMachine | Model, operation: Operation) -> object:
     """What a read returns, or why it returns nothing."""
     try:
         return keys.execute(operation)

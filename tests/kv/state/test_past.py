@@ -10,10 +10,10 @@ from kvorum.kv.client import op
 from kvorum.kv.commands import LEVEL, encode
 from kvorum.kv.commands.transaction import STEPS_MAX
 from kvorum.kv.state import past
-from kvorum.kv.state.machine import FIRST_LEVEL, Machine
-from kvorum.messages.client import Reason
+from kvorum.kv.state.machine import FIRST_LEVEL, StateMachine
+from kvorum.messages.client import ErrorCode
 from kvorum.messages.history import decode_histories
-from kvorum.messages.payload import Opening, Payload, encode_payload
+from kvorum.messages.payload import Payload, SessionOpen, encode_payload
 from kvorum.messages.peer import COMMAND, Entry
 from kvorum.sim.invariants import model
 from kvorum.storage.environment import open_environment
@@ -27,7 +27,7 @@ from tests.storage.fakes import IDENTITY
 def do(machine, request, level=LEVEL):
     """Apply a request in an entry and a session of its own; return its result."""
     index = machine.applied_index + 1
-    requests = Opening(100 + index, EARLY), write(1, request.command, session=100 + index)
+    requests = SessionOpen(100 + index, EARLY), write(1, request.command, session=100 + index)
     payload = encode_payload(Payload(level, 0, 0, requests))
     _, wrote = machine.apply(index, Entry(1, COMMAND, payload))
     return wrote.executed[-1].results[0]
@@ -40,12 +40,12 @@ def puts(count):
 
 def test_a_scan_counts_the_keys_that_were_created_later_from_level_2_on():
     """At level 1 the outcome must stay that of older nodes."""
-    machine = Machine(stores_of(), FIRST, b"")
+    machine = StateMachine(stores_of(), FIRST, b"")
     do(machine, puts(1_000), FIRST_LEVEL)
     scans = op.txn(then=[op.page(revision=1)] * 21)
 
-    assert do(machine, scans, FIRST_LEVEL)[1] == Reason.NONE
-    assert do(machine, scans)[1:] == (Reason.TOO_MANY_KEYS, STEPS_MAX)
+    assert do(machine, scans, FIRST_LEVEL)[1] == ErrorCode.NONE
+    assert do(machine, scans)[1:] == (ErrorCode.TOO_MANY_KEYS, STEPS_MAX)
 
 
 def test_all_ranges_of_one_revision_count_the_changes_once(machine):
@@ -54,8 +54,8 @@ def test_all_ranges_of_one_revision_count_the_changes_once(machine):
     ranges = [op.unchanged(1, prefix=f"quiet{number}") for number in range(1_000)]
     revisions = [op.unchanged(since, prefix="quiet") for since in range(1, 200)]
 
-    assert do(machine, op.txn(ranges))[1:] == (Reason.NONE, (True, ()))
-    assert do(machine, op.txn(revisions))[1:] == (Reason.TOO_MANY_KEYS, STEPS_MAX)
+    assert do(machine, op.txn(ranges))[1:] == (ErrorCode.NONE, (True, ()))
+    assert do(machine, op.txn(revisions))[1:] == (ErrorCode.TOO_MANY_KEYS, STEPS_MAX)
 
 
 def test_beyond_the_bound_a_range_counts_as_changed_and_cannot_be_scanned(machine, monkeypatch):
@@ -65,14 +65,14 @@ def test_beyond_the_bound_a_range_counts_as_changed_and_cannot_be_scanned(machin
     small = op.txn(then=[op.get("k0", revision=1), op.page("a", "z", 1, limit=0)])
 
     assert do(machine, op.txn([op.unchanged(1, prefix="quiet")]))[2] == (False, ())
-    assert do(machine, op.txn(then=[op.page(revision=1)]))[1:] == (Reason.TOO_MANY_KEYS, 2)
+    assert do(machine, op.txn(then=[op.page(revision=1)]))[1:] == (ErrorCode.TOO_MANY_KEYS, 2)
     assert do(machine, small)[2] == (True, (None, (1, b"a", ())))
-    assert do(machine, op.txn(then=[op.page(revision=9, limit=0)]))[1] == Reason.FUTURE
+    assert do(machine, op.txn(then=[op.page(revision=9, limit=0)]))[1] == ErrorCode.FUTURE_REVISION
 
 
 def test_a_future_revision_earns_no_steps(machine):
     """Negative steps would lift the bound of the whole entry."""
-    assert do(machine, op.txn([op.unchanged(2**60)]))[1] == Reason.FUTURE
+    assert do(machine, op.txn([op.unchanged(2**60)]))[1] == ErrorCode.FUTURE_REVISION
     assert machine.steps > 0
 
 
@@ -108,7 +108,7 @@ def test_flushes_change_neither_results_nor_steps(keys, tmp_path, monkeypatch, h
         closing(open_environment(tmp_path / "state", IDENTITY)) as disk,
         closing(StateStore(disk)) as state,
     ):
-        machine = Machine(state.keyspaces, FIRST, b"")
+        machine = StateMachine(state.keyspaces, FIRST, b"")
         for _ in range(300):
             request = random_transaction(random, keys.compacted, keys.revision)
 
@@ -131,7 +131,7 @@ def test_a_look_at_one_key_reads_no_flush_behind_its_next_change(tmp_path, monke
         closing(open_environment(tmp_path / "state", IDENTITY)) as disk,
         closing(StateStore(disk)) as state,
     ):
-        machine = Machine(state.keyspaces, FIRST, b"")
+        machine = StateMachine(state.keyspaces, FIRST, b"")
         for _ in range(5):
             do(machine, op.increment("busy"))
             state.freeze(machine.meta(), machine.applied, machine.revision, {0: 0})

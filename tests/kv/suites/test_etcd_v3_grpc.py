@@ -31,7 +31,12 @@ def test_v3_put_overwrite(clerk):
 
     item = clerk.lookup("foo")
     assert second > first
-    assert (item.value, item.created, item.modified, item.version) == (b"baz", first, second, 2)
+    assert (item.value, item.create_revision, item.mod_revision, item.version) == (
+        b"baz",
+        first,
+        second,
+        2,
+    )
 
 
 def test_v3_put_restart():
@@ -95,7 +100,7 @@ def test_v3_txn_revision(clerk):
 
 def test_v3_txn_cmp_header_rev(clerk):
     """Whether a compare holds agrees with the revision that the transaction tells of."""
-    is_missing = [op.created("foo") == 0]
+    is_missing = [op.create_revision("foo") == 0]
 
     assert clerk.txn(when=is_missing).succeeded
     before = clerk.revision
@@ -114,7 +119,7 @@ def test_v3_txn_range_compare(clerk):
         op.value(prefix="/a/") == "x",
         op.value(first="/a/", last="/b") == "x",
         op.value(first="/a/1") > "w",
-        op.created(prefix="/a/") < 4,
+        op.create_revision(prefix="/a/") < 4,
         op.version(prefix="/c/") == 0,
         op.missing(prefix="/c/"),
         op.exists(prefix="/a/"),
@@ -122,7 +127,7 @@ def test_v3_txn_range_compare(clerk):
         assert clerk.txn(when=[holds]).succeeded, holds
     for fails in (
         op.value(first="/a/") == "x",
-        op.created(prefix="/a/") < 3,
+        op.create_revision(prefix="/a/") < 3,
         op.value(prefix="/c/") != "x",
         op.exists(prefix="/c/"),
     ):
@@ -203,14 +208,14 @@ def test_v3_range_request(clerk):
     assert versions == {"a": 2, "b": 2, "c": 2, "d": 1}
     assert names(clerk.scan(first="b", last="d")) == "bc"
     assert names(clerk.scan(first="b", reverse=True, limit=2)) == "dc"
-    assert names(clerk.scan(created_min=3, created_max=4)) == "ab"
-    assert names(clerk.scan(modified_max=6)) == "cd"
-    assert names(clerk.scan(created_max=4, modified_min=7, limit=1)) == "a"
-    assert names(clerk.sort(by="created")) == "cabd"
-    assert names(clerk.sort(by="modified")) == "dcab"
-    assert names(clerk.sort(by="modified", reverse=True, limit=1)) == "b"
+    assert names(clerk.scan(min_create_revision=3, max_create_revision=4)) == "ab"
+    assert names(clerk.scan(max_mod_revision=6)) == "cd"
+    assert names(clerk.scan(max_create_revision=4, min_mod_revision=7, limit=1)) == "a"
+    assert names(clerk.sort(by="create_revision")) == "cabd"
+    assert names(clerk.sort(by="mod_revision")) == "dcab"
+    assert names(clerk.sort(by="mod_revision", reverse=True, limit=1)) == "b"
     assert names(clerk.sort(by="version")) == "dabc"
-    assert names(clerk.sort(by="value", reverse=True, modified_min=6)) == "cba"
+    assert names(clerk.sort(by="value", reverse=True, min_mod_revision=6)) == "cba"
     assert [item.value for item in clerk.sort(by="value", keys_only=True, limit=1)] == [b""]
 
 

@@ -39,7 +39,7 @@ class Watched:
         return getattr(self.environment, name)
 
 
-class Machine:
+class Host:
     """A log on a disk of which a power cut takes what no sync has told of."""
 
     environment: Watched
@@ -97,7 +97,7 @@ def torn(before: bytes, after: bytes, random: Random) -> bytes:
 def test_a_power_cut_takes_nothing_that_was_acknowledged(seed, directory):
     """D1, D2: cut in a write or behind it, and in the start after that, again and again."""
     random = Random(seed)
-    machine, model = Machine(directory), MemoryLog()
+    machine, model = Host(directory), MemoryLog()
     for _ in range(40):
         old = told(model)
         writes = [next_write(model, random, group) for group in random.choice(CHOICES)]
@@ -121,7 +121,7 @@ def test_a_power_cut_takes_nothing_that_was_acknowledged(seed, directory):
 CHOICES = ((0,), (0,), (7,), GROUPS)
 
 
-def start_again(machine: Machine, disk: bytes, random: Random) -> None:
+def start_again(machine: Host, disk: bytes, random: Random) -> None:
     """Start, or be cut off while what was lost is written again, and start then."""
     kept = []
 
@@ -145,7 +145,7 @@ def told(log: LogStore | MemoryLog) -> list[object]:
 @pytest.mark.parametrize("size", [1, 300, 20_000, TAIL_BYTES_MAX - 200])
 def test_a_short_append_is_found_without_its_meta_page(size, directory):
     """Wherever LMDB puts it: on its root's page, or on pages of its own."""
-    machine = Machine(directory)
+    machine = Host(directory)
     machine.log.write(0, HARD_STATE, None, 1, entries_of(1, b"a"))
     _, after, _ = machine.do(
         lambda log: log.write(0, HARD_STATE, None, 2, entries_of(1, b"b" * size))
@@ -168,7 +168,7 @@ MORE: dict[str, Callable[[LogStore], None]] = {
 @pytest.mark.parametrize("act", MORE.values(), ids=MORE.keys())
 def test_more_than_a_short_append_is_synced_twice(act, directory):
     """What could not be repeated must not need it."""
-    machine = Machine(directory)
+    machine = Host(directory)
     machine.log.write(0, HARD_STATE, None, 1, entries_of(1, b"a", b"b"))
 
     machine.do(act)
@@ -178,7 +178,7 @@ def test_more_than_a_short_append_is_synced_twice(act, directory):
 
 def test_of_two_attempts_the_later_one_counts(directory):
     """A full disk undoes a write whose tail may be whole: what was written in its stead is it."""
-    machine = Machine(directory)
+    machine = Host(directory)
     machine.log.write(0, HARD_STATE, None, 1, entries_of(1, b"a"))
     txn = machine.environment.begin(write=True)
     machine.log._tails.put(txn, [tail.Row(b"hard_state", b"of the first attempt", True)])
@@ -196,7 +196,7 @@ def test_of_two_attempts_the_later_one_counts(directory):
 @pytest.mark.parametrize("size", [300, 20_000])
 def test_what_a_program_without_tails_wrote_is_not_undone(size, directory):
     """D1: a write that was not acknowledged is cut off, and an older program goes on from there."""
-    machine = Machine(directory)
+    machine = Host(directory)
     machine.log.write(0, HARD_STATE, None, 1, entries_of(1, b"a"))
     _, after, _ = machine.do(
         lambda log: log.write(0, HARD_STATE, None, 2, entries_of(1, b"b" * size))
@@ -222,7 +222,7 @@ def test_what_a_program_without_tails_wrote_is_not_undone(size, directory):
 
 def test_a_start_puts_the_meta_pages_that_it_sees_on_the_disk(directory, monkeypatch):
     """D5: after a sync that failed the system shows what is not there, and never tries again."""
-    machine = Machine(directory)
+    machine = Host(directory)
     machine.log.write(0, HARD_STATE, None, 1, entries_of(1, b"a"))
     disk = machine.disk()
     done: list[object] = []
@@ -264,7 +264,7 @@ def test_what_is_lost_is_written_again_on_a_full_disk(small_disk):
 
 def test_a_value_that_looks_like_a_tail_is_none(directory):
     """A user may store what a log's file holds: that of another node, or of an earlier life."""
-    machine = Machine(directory)
+    machine = Host(directory)
     machine.log.write(0, HARD_STATE, None, 1, entries_of(1, b"a"))
     machine.log.write(0, HARD_STATE, None, 2, entries_of(1, b"b"))
     with machine.environment.begin() as txn:
@@ -281,7 +281,7 @@ def test_a_value_that_looks_like_a_tail_is_none(directory):
 
 def test_a_damaged_tail_is_refused(directory):
     """D6: without it nobody knows what is lost behind it."""
-    machine = Machine(directory)
+    machine = Host(directory)
     machine.log.write(0, HARD_STATE, None, 1, entries_of(1, b"a"))
     with machine.environment.begin(write=True) as txn:
         raw = txn.get(tail.KEY)

@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Any
 
 from kvorum.kv.server.flush import load_machine
-from kvorum.kv.state.machine import Machine
+from kvorum.kv.state.machine import StateMachine
 from kvorum.storage.boot import load_saved
 from kvorum.storage.environment import Identity, open_node
 from kvorum.storage.log import LogStore
@@ -14,13 +14,13 @@ from kvorum.storage.state import StateStore
 
 
 @contextmanager
-def opened_node(directory: Path, cluster: str) -> Iterator[Machine]:
+def opened_node(directory: Path, cluster: str) -> Iterator[StateMachine]:
     """The state of node 1 of that cluster, after its last durable entry."""
     opened = open_node(directory, Identity(cluster, 1))
     state = StateStore(opened.state)
     try:
         _, base, entries, applied = load_saved(LogStore(opened.log), state, 0)
-        machine = load_machine(Machine, state, base)
+        machine = load_machine(StateMachine, state, base)
         for index, entry in enumerate(entries, base.last_included_index + 1):
             if index > applied:
                 machine.apply(index, entry)
@@ -30,7 +30,7 @@ def opened_node(directory: Path, cluster: str) -> Iterator[Machine]:
         opened.close()
 
 
-def contents_of(machine: Machine) -> dict[str, Any]:
+def contents_of(machine: StateMachine) -> dict[str, Any]:
     """All that clients and operators can see of a state; JSON gives it back as it is."""
     return {
         "applied": machine.applied_index,
@@ -50,7 +50,7 @@ def contents_of(machine: Machine) -> dict[str, Any]:
     }
 
 
-def _keys_in(machine: Machine, name: bytes) -> list[Any]:
+def _keys_in(machine: StateMachine, name: bytes) -> list[Any]:
     """The keys of a space at each revision that can be read."""
     space = machine.spaces[name]
     with machine.space(name):

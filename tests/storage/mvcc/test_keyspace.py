@@ -13,7 +13,7 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
-from kvorum.messages.history import KeyHistory, Record, RecordDamaged, decode_histories
+from kvorum.messages.history import CorruptRecord, KeyHistory, Record, decode_histories
 from kvorum.storage import state as state_file
 from kvorum.storage.environment import StorageRefused, open_environment
 from kvorum.storage.mvcc import keyspace as keyspace_file
@@ -59,9 +59,9 @@ def after(keys: Keys, revision: int, changes: list[tuple[bytes, str, bytes]]) ->
         if old is None:
             keys[key] = Record(revision, revision, 1, value)
         else:
-            version = old.version + (old.modified != revision)
+            version = old.version + (old.mod_revision != revision)
             whole = old.value + value if what == "append" else value
-            keys[key] = Record(old.created, revision, version, whole)
+            keys[key] = Record(old.create_revision, revision, version, whole)
     return keys
 
 
@@ -258,9 +258,9 @@ def test_a_damaged_record_is_not_served(at, state):
     again = opened_again(state)
 
     for ask in (again.keyspaces[0].get, again.keyspaces[0].record, again.keyspaces[0].size):
-        with pytest.raises(RecordDamaged, match="b'a'"):
+        with pytest.raises(CorruptRecord, match="b'a'"):
             ask(b"a")
-    with pytest.raises(RecordDamaged, match="b'a'"):
+    with pytest.raises(CorruptRecord, match="b'a'"):
         pairs(again)
     again.close()
 
@@ -275,7 +275,7 @@ def test_a_record_in_another_ones_place_is_not_served(environment, state):
     again = opened_again(state)
 
     for key in (b"a", b"b"):
-        with pytest.raises(RecordDamaged):
+        with pytest.raises(CorruptRecord):
             again.keyspaces[0].get(key)
     again.close()
 
@@ -302,7 +302,7 @@ def test_a_flipped_bit_hides_no_key(bit, directory, state):
                         for reverse in (False, True):
                             scanned = keyspace.scan(low, high, reverse=reverse)
                             assert {other: record.value for other, record in scanned} == near
-                    except RecordDamaged:
+                    except CorruptRecord:
                         refused += 1
                     os.pwrite(file.fileno(), whole[at : at + 1], at)
     assert refused
@@ -323,7 +323,7 @@ def test_a_damaged_state_is_sent_to_nobody(state):
     """K8: the digest of the stream would vouch for it, and the followers would have the damage."""
     fill(state, 1, {b"a": b"12345678"})
     damage(state, RECORD, -1)
-    with pytest.raises(RecordDamaged, match="b'a'"):
+    with pytest.raises(CorruptRecord, match="b'a'"):
         read(state)
 
 
@@ -353,9 +353,9 @@ def test_damaged_history_is_not_served(at, state):
     again = opened_again(state)
 
     assert pairs(again) == [(b"a", b"12345678"), (b"b", b"12345678")]
-    with pytest.raises(RecordDamaged, match="history of revision 1"):
+    with pytest.raises(CorruptRecord, match="history of revision 1"):
         pairs(again, 0)
-    with pytest.raises(RecordDamaged, match="history of revision 1"):
+    with pytest.raises(CorruptRecord, match="history of revision 1"):
         again.keyspaces[0].is_changed(b"a", None, 0)
     again.close()
 
@@ -368,7 +368,7 @@ def test_a_flush_does_not_build_on_a_damaged_record(state):
         state.keyspaces[0].put(2, key, b"2")
     state.freeze(b"", place(2), 2, {0: 0})
 
-    with pytest.raises(RecordDamaged):
+    with pytest.raises(CorruptRecord):
         state.flush()
 
     again = opened_again(state)

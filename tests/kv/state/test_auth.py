@@ -26,7 +26,7 @@ from kvorum.messages.access import (
     encode_role,
     encode_user,
 )
-from kvorum.messages.client import Reason, Refused
+from kvorum.messages.client import ErrorCode, ErrorResponse
 from kvorum.messages.payload import UserExecution
 from tests.kv.conftest import values_of
 from tests.kv.state.conftest import apply, write
@@ -60,7 +60,7 @@ class Cluster:
         if user is not None:
             request = UserExecution(user, *request)
         (answer,) = apply(self.machine, request)
-        if isinstance(answer, Refused):
+        if isinstance(answer, ErrorResponse):
             return [answer.reason]
         self._number += len(requests)
         return [result.reason for result in answer.executed[0].results] or [0] * len(requests)
@@ -76,7 +76,7 @@ def cluster(machine):
     return Cluster(machine)
 
 
-NO = Reason.NOT_ALLOWED
+NO = ErrorCode.PERMISSION_DENIED
 
 
 @pytest.mark.parametrize(
@@ -111,8 +111,8 @@ def test_users_do_what_their_roles_allow(cluster, request_, allowed):
             assert cluster.does(user, request_) == [NO], user
     assert cluster.machine.revision == before
     for user in sorted(allowed):
-        assert cluster.does(user, request_) == [Reason.NONE], user
-    assert cluster.does(b"ada", request_) == [Reason.NONE]
+        assert cluster.does(user, request_) == [ErrorCode.NONE], user
+    assert cluster.does(b"ada", request_) == [ErrorCode.NONE]
 
 
 def test_a_transaction_that_is_allowed_in_part_changes_nothing(cluster):
@@ -125,8 +125,8 @@ def test_a_transaction_that_is_allowed_in_part_changes_nothing(cluster):
 
 def test_who_is_not_known_is_told_to_log_in(cluster):
     """And nothing of the request counts, so that it can be sent again."""
-    assert cluster.does(None, op.put("a/1", "v")) == [Reason.NOT_LOGGED_IN]
-    assert cluster.does(b"walt", op.put("a/1", "v")) == [Reason.NONE]
+    assert cluster.does(None, op.put("a/1", "v")) == [ErrorCode.UNAUTHENTICATED]
+    assert cluster.does(b"walt", op.put("a/1", "v")) == [ErrorCode.NONE]
 
 
 def test_a_change_of_roles_holds_for_the_next_operation(cluster):
@@ -134,20 +134,20 @@ def test_a_change_of_roles_holds_for_the_next_operation(cluster):
     promote = op.in_space(USERS, op.put(USER + b"ada", encode_user(User("", (), ()))))
     undone = op.txn(then=[promote, op.increment("a/1")])  # its value is no number
 
-    assert cluster.does(b"ada", undone, op.compact(2)) == [Reason.NOT_A_NUMBER, Reason.NONE]
-    assert cluster.does(b"ada", promote, op.compact(3)) == [Reason.NONE, NO]
+    assert cluster.does(b"ada", undone, op.compact(2)) == [ErrorCode.NOT_A_NUMBER, ErrorCode.NONE]
+    assert cluster.does(b"ada", promote, op.compact(3)) == [ErrorCode.NONE, NO]
 
 
 def test_a_user_ends_with_the_lease_of_its_record(cluster):
     """No operation changes the users then, and still the machine must forget what it has cached."""
     record = encode_user(User("", (), (b"writer",)))
     cluster.does(OPERATOR, op.in_space(USERS, op.put(USER + b"guest", record, ttl=1)))
-    assert cluster.does(b"guest", op.put("a/1", "y")) == [Reason.NONE]
+    assert cluster.does(b"guest", op.put("a/1", "y")) == [ErrorCode.NONE]
     assert cluster.machine.user(b"guest")
 
     apply(cluster.machine, elapsed_ms=1_000)
 
-    assert cluster.does(b"guest", op.put("a/1", "z")) == [Reason.NOT_ALLOWED]
+    assert cluster.does(b"guest", op.put("a/1", "z")) == [ErrorCode.PERMISSION_DENIED]
     assert cluster.machine.user(b"guest") is None
 
 
@@ -167,7 +167,7 @@ def test_a_lease_ends_only_with_all_of_its_keys(cluster):
     assert cluster.does(b"rita", op.revoke(5)) == [NO]
     cluster.does(OPERATOR, op.put("c/l", "", lease=5))
     assert cluster.does(b"both", op.revoke(5)) == [NO]
-    assert cluster.does(b"both", op.keep_alive(5)) == [Reason.NONE]
+    assert cluster.does(b"both", op.keep_alive(5)) == [ErrorCode.NONE]
 
 
 def test_no_user_attaches_a_key_to_the_lease_of_others(cluster):
@@ -176,7 +176,7 @@ def test_no_user_attaches_a_key_to_the_lease_of_others(cluster):
     assert cluster.does(b"walt", op.put("a/l", "", lease=5)) == [NO]
 
     cluster.does(OPERATOR, op.delete("c/l"))
-    assert cluster.does(b"walt", op.put("a/l", "", lease=5)) == [Reason.NONE]
+    assert cluster.does(b"walt", op.put("a/l", "", lease=5)) == [ErrorCode.NONE]
 
 
 def test_no_user_makes_others_share_a_lease(cluster):
@@ -200,7 +200,7 @@ def test_without_a_limit_everybody_is_served(cluster):
     """The users stay, and count again later."""
     cluster.does(OPERATOR, op.in_space(USERS, op.delete(LIMITED)))
 
-    assert cluster.does(None, op.put("c/1", "v")) == [Reason.NONE]
+    assert cluster.does(None, op.put("c/1", "v")) == [ErrorCode.NONE]
 
 
 KEYS = st.binary(max_size=2)
