@@ -27,8 +27,8 @@ from ..messages.history import CorruptRecord
 from ..messages.payload import UnsupportedFeatureLevel
 from ..messages.peer import HardState, Membership, Snapshot
 from ..raft.core import start
-from ..raft.replication import LogIsOlder
-from ..raft.state.record import Saved
+from ..raft.replication import LogRegressionError
+from ..raft.state.record import PersistentState
 from ..raftstore.bootstrap import Founding
 from ..raftstore.peer import Driver
 from ..storage.boot import load_saved
@@ -151,7 +151,7 @@ class Node:
         self._is_stopping = False
         self._state = StateStore(opened.state, config.disk_reserve_bytes // 2)
         self._log_store = LogStore(opened.log, config.disk_reserve_bytes)
-        self._saved = Saved(*load_saved(self._log_store, self._state, GROUP))
+        self._saved = PersistentState(*load_saved(self._log_store, self._state, GROUP))
 
     def run(self) -> int:
         """Run the node until a signal or a failure stops it; returns the exit code.
@@ -217,7 +217,7 @@ class Node:
     def _exit_code(self, threads: list[ActorThread]) -> int:
         """Log the failures; a refusal needs one sentence and no traceback."""
         failures = {thread.name: thread.failure for thread in threads if thread.failure}
-        if isinstance(failures.get("raft"), LogIsOlder):
+        if isinstance(failures.get("raft"), LogRegressionError):
             self._log.event("data_is_older", "warning", reason=failures["raft"])
             return OLDER_DATA
         refusals = [failure for failure in failures.values() if isinstance(failure, REFUSALS)]

@@ -118,7 +118,7 @@ class RaftActor(Actor):
             self._to_kvserver.clear()
         raft = self._driver.raft
         last_index = raft.log.last_index if raft.role is Role.LEADER else 0
-        self._counters.on_end(time.monotonic_ns(), last_index, raft.handed_index)
+        self._counters.on_end(time.monotonic_ns(), last_index, raft.applying_index)
         self._is_election_due = self._driver.would_campaign
         self._trace.on_end(raft)
 

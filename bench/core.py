@@ -29,7 +29,7 @@ from ..messages.peer import (
 )
 from ..raft import core
 from ..raft.election import campaign
-from ..raft.state.record import ProposedAt, Raft, RaftConfig, Saved
+from ..raft.state.record import PersistentState, ProposedAt, Raft, RaftConfig
 
 PAYLOAD = bytes(256)
 BATCHES = (1, 64, 1000)
@@ -58,7 +58,7 @@ class InProcessCluster:
 
     def __init__(self) -> None:
         initial = Snapshot(0, 0, Membership(voters=SERVERS))
-        saved = Saved(HardState(0, 0, 0), initial, (), 0)
+        saved = PersistentState(HardState(0, 0, 0), initial, (), 0)
         self.servers = {
             server: core.start(0, server, RaftConfig(), Random(server), saved) for server in SERVERS
         }

@@ -32,7 +32,7 @@ INTO = HERE / "docs/benchmarks"
 FIGURES = "scale.json"
 
 Found = dict[str, list[Point]]
-Saved = dict[str, dict[str, Any]]
+PersistentState = dict[str, dict[str, Any]]
 """By the name of the sweep: its notes and its points."""
 
 
@@ -80,20 +80,20 @@ def _summary(label: str, point: Point) -> str:
     return f"{point.x:,.10g} {label}: {figures}, {point.memory_mb:,.0f} MB of memory"
 
 
-def _read_saved(into: Path) -> Saved:
+def _read_saved(into: Path) -> PersistentState:
     """The figures of earlier runs; a damaged file is refused before anything is measured."""
     figures = into / FIGURES
     if not figures.exists():
         return {}
     try:
-        saved: Saved = json.loads(figures.read_text())
+        saved: PersistentState = json.loads(figures.read_text())
         _page(saved)
     except (ValueError, TypeError, KeyError, AttributeError):
         sys.exit(f"{figures} was not saved by bench.scale: move it away, or use another --into")
     return saved
 
 
-def _save(saved: Saved, found: Mapping[str, Sequence[Point]], into: Path) -> None:
+def _save(saved: PersistentState, found: Mapping[str, Sequence[Point]], into: Path) -> None:
     """Save these sweeps with their notes; other sweeps keep their earlier figures."""
     into.mkdir(parents=True, exist_ok=True)
     command = " ".join(["python -m kvorum.bench.scale", *sys.argv[1:]])
@@ -106,7 +106,7 @@ def _save(saved: Saved, found: Mapping[str, Sequence[Point]], into: Path) -> Non
     print(f"saved in {into}")
 
 
-def _page(saved: Saved) -> str:
+def _page(saved: PersistentState) -> str:
     page = ["# How Kvorum scales"]
     for name in [known for known in SWEEPS if known in saved]:
         label = SWEEPS[name].label

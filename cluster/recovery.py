@@ -26,7 +26,7 @@ from ..messages.payload import (
     encode_payload,
 )
 from ..messages.peer import COMMAND, MEMBERSHIP, Entry, Membership
-from ..raft.membership import found_in
+from ..raft.membership import memberships_in
 from ..storage.boot import Booted, load_saved
 from ..storage.environment import (
     REBUILD,
@@ -119,7 +119,7 @@ def _begin_anew(copy: Opened, server: int) -> None:
     log, state = LogStore(copy.log), StateStore(copy.state)
     saved = load_saved(log, state, GROUP)
     hard_state, base, entries, _ = saved
-    _, members = found_in(base, entries)[-1]
+    _, members = memberships_in(base, entries)[-1]
     learners = tuple(sorted(at for at in members.servers() if node_of(at) != node_of(server)))
     alone = Membership((server,), learners=learners)
     write = _first_write(state, saved, node_of(server))

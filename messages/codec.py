@@ -17,15 +17,13 @@ from .peer import (
     NOOP,
     AppendEntries,
     AppendEntriesReply,
-    AskStateHash,
     Entry,
     Heartbeat,
     HeartbeatReply,
     InstallSnapshot,
     InstallSnapshotReply,
-    KnownLevel,
-    ListensAt,
     Membership,
+    PeerAddress,
     PeerMessage,
     PreVote,
     PreVoteReply,
@@ -33,7 +31,9 @@ from .peer import (
     ReadIndexReply,
     RequestVote,
     RequestVoteReply,
-    StateHash,
+    StateHashReply,
+    StateHashRequest,
+    SupportedLevel,
     TimeoutNow,
     TransferLeader,
 )
@@ -75,10 +75,10 @@ TAGS: dict[type, int] = {  # on wire: append, never renumber
     InstallSnapshotReply: 12,
     TransferLeader: 13,
     TimeoutNow: 14,
-    AskStateHash: 16,  # 15 is the PeerHello's (messages/hello.py)
-    StateHash: 17,
-    KnownLevel: 18,
-    ListensAt: 19,
+    StateHashRequest: 16,  # 15 is the PeerHello's (messages/hello.py)
+    StateHashReply: 17,
+    SupportedLevel: 18,
+    PeerAddress: 19,
 }
 
 
@@ -121,7 +121,7 @@ def decode(data: bytes) -> PeerMessage:
 
 def encode_membership(membership: Membership) -> bytes:
     """The payload of a MEMBERSHIP entry, and a membership's form on disk."""
-    fault = membership_fault(membership)
+    fault = membership_error(membership)
     assert not fault, fault
     payload: bytes = msgpack.packb(membership)
     return payload
@@ -132,7 +132,7 @@ def decode_membership(data: bytes) -> Membership:
     return _read_membership(_parse(data))
 
 
-def membership_fault(membership: Membership) -> str:
+def membership_error(membership: Membership) -> str:
     """The first reason why these servers cannot make a membership; empty if they can."""
     voters, outgoing, learners, learners_next, removed = map(set, membership)
     if any(list(ids) != sorted(set(ids)) for ids in membership):
@@ -230,7 +230,7 @@ def _read_membership(value: object) -> Membership:
     if type(value) is not tuple or len(value) != len(Membership._fields):
         raise CodecError("a membership is not five arrays")
     membership = Membership(*map(_read_server_ids, value))
-    if fault := membership_fault(membership):
+    if fault := membership_error(membership):
         raise CodecError(fault)
     return membership
 

@@ -17,7 +17,7 @@ import msgpack
 
 from .codec import ENTRIES_MAX, FRAME_BYTES_MAX, CodecError, decode, encode
 from .hello import PeerHello, decode_hello, encode_hello, is_hello
-from .peer import KnownLevel, ListensAt, PeerMessage
+from .peer import PeerAddress, PeerMessage, SupportedLevel
 
 VERSION = 1
 """The version of the protocol between nodes; a frame of another version is refused."""
@@ -53,13 +53,13 @@ def seal(
 ) -> list[bytes]:
     """The frames that carry these messages, in order; nearly always one.
 
-    KnownLevel and ListensAt travel alone: a program that lacks them refuses their whole frame.
+    SupportedLevel and PeerAddress travel alone: an older version would reject the whole frame.
     """
     frames: list[bytes] = []
     gathered: list[bytes] = []
     size = 0
     for message in messages:
-        is_alone = type(message) in (KnownLevel, ListensAt)
+        is_alone = type(message) in (SupportedLevel, PeerAddress)
         if gathered and is_alone:
             frames.append(_pack((VERSION, cluster, source, target, births, gathered)))
             gathered, size = [], 0

@@ -2,11 +2,11 @@
 
 KVServer -> Raft       Propose AskRead AskMarks Applied StateSaved Handover Wanted
                        ChunkRead SnapshotUnavailable Staged StagingFailed StateInstalled
-                       AskStateHash StateHash KnownLevel, for other nodes
+                       StateHashRequest StateHash SupportedLevel, for other nodes
                        AskLive, of a client
 Raft -> KVServer       Proposed ProposalRefused Committed ReadAt RoleIs Marks DiskSpace
                        ReadChunk StageChunk InstallState
-                       AskStateHash StateHash KnownLevel, from other nodes
+                       StateHashRequest StateHash SupportedLevel, from other nodes
                        Live, for that client
 Raft -> LogWriter      WriteLog
 LogWriter -> Raft      Written DiskSpace
@@ -33,7 +33,7 @@ class Proposed(NamedTuple):
 
     number: int
     term: int
-    index_in_log: int
+    log_index: int
 
 
 class ProposalRefused(NamedTuple):

@@ -13,14 +13,14 @@ import msgpack
 from . import local
 from .client import RaftView, RaftViewRequest
 from .peer import (
-    AskStateHash,
     Entry,
     HardState,
     InstallSnapshot,
-    KnownLevel,
     Membership,
     Snapshot,
-    StateHash,
+    StateHashReply,
+    StateHashRequest,
+    SupportedLevel,
 )
 
 TYPES: tuple[type[Any], ...] = (
@@ -51,9 +51,9 @@ TYPES: tuple[type[Any], ...] = (
     local.FlushState,
     local.StateFlushed,
     local.StateNotFlushed,
-    AskStateHash,
-    StateHash,
-    KnownLevel,
+    StateHashRequest,
+    StateHashReply,
+    SupportedLevel,
     RaftViewRequest,
     RaftView,
 )

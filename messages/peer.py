@@ -14,7 +14,7 @@ Departures from the paper, each with its reason:
 - RequestVote says whether the leader itself asked for this election (thesis §3.10): then servers
   vote even if they have just heard from the leader.
 - InstallSnapshot names the membership at its last index, and offsets count opaque bytes.
-- AskStateHash, StateHash, KnownLevel and ListensAt are not Raft's; they only share its connections.
+- The messages after TimeoutNow are not part of Raft; they only share its connections.
 """
 
 from typing import NamedTuple
@@ -220,26 +220,26 @@ class TimeoutNow(NamedTuple):
     term: int
 
 
-class AskStateHash(NamedTuple):
+class StateHashRequest(NamedTuple):
     """What is the hash of your state after this entry? State machines compare theirs (S6)."""
 
     group: int
     source: int
     target: int
-    index_in_log: int
+    log_index: int
 
 
-class StateHash(NamedTuple):
-    """The answer to AskStateHash; a node that no longer knows that hash does not answer."""
+class StateHashReply(NamedTuple):
+    """The answer to StateHashRequest; a node that no longer knows that hash does not answer."""
 
     group: int
     source: int
     target: int
-    index_in_log: int
+    log_index: int
     state_hash: int
 
 
-class KnownLevel(NamedTuple):
+class SupportedLevel(NamedTuple):
     """A node tells the leader which feature level its program knows.
 
     Programs before this message do not know it, so it travels in a frame of its own.
@@ -251,7 +251,7 @@ class KnownLevel(NamedTuple):
     level: int
 
 
-class ListensAt(NamedTuple):
+class PeerAddress(NamedTuple):
     """The sender's address for other nodes, from its state; it travels in a frame of its own."""
 
     group: int
@@ -279,8 +279,8 @@ Message = (
 )
 """What Raft says."""
 
-ServerMessage = AskStateHash | StateHash | KnownLevel
+ServerMessage = StateHashRequest | StateHashReply | SupportedLevel
 """What KVServers say to each other."""
 
-PeerMessage = Message | ServerMessage | ListensAt
+PeerMessage = Message | ServerMessage | PeerAddress
 """All that nodes which take part send each other."""

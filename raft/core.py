@@ -39,20 +39,20 @@ from . import election, membership, reads, replication, snapshot, transfer
 from .invariants import check, checked
 from .membership import Action, Change
 from .ready import applied, persisted, ready
-from .roles import become_follower, follow_nobody
+from .roles import become_follower, reset_to_follower
 from .state.log import Log
-from .state.progress import Sending
+from .state.progress import ProgressState
 from .state.record import (
     LEADER,
-    Because,
-    Cause,
+    PersistentState,
     ProposedAt,
     Raft,
     RaftConfig,
-    Randomness,
+    RandomSource,
     Refusal,
     Role,
-    Saved,
+    RoleChangeCause,
+    RoleChangeReason,
 )
 
 __all__ = [
@@ -88,7 +88,9 @@ state_saved = checked(snapshot.state_saved)
 transfer_leader = checked(transfer.transfer_leader)
 
 
-def start(group: int, server_id: int, config: RaftConfig, random: Randomness, saved: Saved) -> Raft:
+def start(
+    group: int, server_id: int, config: RaftConfig, random: RandomSource, saved: PersistentState
+) -> Raft:
     """Start a server from what its disk holds; every server starts as a follower (§5.2)."""
     config.check()
     hard_state, base, entries, last_applied = saved
@@ -106,16 +108,16 @@ def start(group: int, server_id: int, config: RaftConfig, random: Randomness, sa
         log=log,
         commit_index=commit_index,
         last_applied=last_applied,
-        handed_index=last_applied,
+        applying_index=last_applied,
         saved_index=last_applied,
-        memberships=membership.found_in(base, entries),
+        memberships=membership.memberships_in(base, entries),
         durable_term=hard_state.current_term,
         durable_vote=hard_state.voted_for,
         durable_base=base.last_included_index,
         no_vote_before=config.election_ticks_min,
         read_number=random.getrandbits(48),
     )
-    follow_nobody(raft)
+    reset_to_follower(raft)
     check(raft)
     return raft
 
@@ -148,7 +150,7 @@ def propose(raft: Raft, payloads: Sequence[bytes]) -> ProposedAt | Refusal:
 def unreachable(raft: Raft, peer: int) -> None:
     """The driver lost the connection: messages in flight are probably lost, so probe first."""
     progress = raft.progress.get(peer)
-    if progress and progress.sending is Sending.REPLICATE:
+    if progress and progress.state is ProgressState.REPLICATE:
         progress.become_probe()
 
 
@@ -163,13 +165,13 @@ def step(raft: Raft, message: Message) -> None:
         return
     if message.term > raft.current_term:
         if raft.role is not Role.FOLLOWER:
-            raft.because = _why_unseated(raft, message)
+            raft.role_change_reason = _step_down_reason(raft, message)
         become_follower(raft, message.term, NOBODY)  # §5.1
     elif message.term < raft.current_term:
-        _answer_stale(raft, message)
+        _reject_stale(raft, message)
         return
     if isinstance(message, FROM_LEADER):
-        _hear_leader(raft, message.source)
+        _on_leader_contact(raft, message.source)
     elif isinstance(message, TO_LEADER):
         if not replication.is_leader_of(raft, message.source):
             return
@@ -211,31 +213,31 @@ def _is_disruptive(raft: Raft, message: RequestVote | PreVote) -> bool:
         return True  # not while it still votes: it may be the only one that wins both majorities
     if isinstance(message, RequestVote) and message.leadership_transfer:
         return False
-    return election.hears_leader(raft)
+    return election.has_active_leader(raft)
 
 
-def _why_unseated(raft: Raft, message: Message) -> Because:
+def _step_down_reason(raft: Raft, message: Message) -> RoleChangeReason:
     """Why a leader steps down for a later term: its disk stalled, it handed over, or neither."""
     if raft.write_elapsed >= raft.config.disk_stall_ticks_max:
-        return Because(Cause.DISK, raft.write_elapsed)
+        return RoleChangeReason(RoleChangeCause.DISK_STALLED, raft.write_elapsed)
     if raft.transferee != NOBODY:
-        return Because(Cause.HANDED_OVER, server=raft.transferee)
-    return Because(Cause.LATER_TERM, server=message.source)
+        return RoleChangeReason(RoleChangeCause.TRANSFERRED, server=raft.transferee)
+    return RoleChangeReason(RoleChangeCause.HIGHER_TERM, server=message.source)
 
 
-def _answer_stale(raft: Raft, message: Message) -> None:
+def _reject_stale(raft: Raft, message: Message) -> None:
     """Tell a leader or candidate of an old term the current one (§5.1); drop all other messages.
 
     Silence would be wrong: a server whose campaign in a later term failed could never rejoin. It
     refuses the leader's old term, and the followers do not vote for it while they hear the leader.
     """
     if isinstance(message, FROM_LEADER):
-        replication.refuse_leader(raft, message.source)
+        replication.reject_stale_leader(raft, message.source)
     elif isinstance(message, CAMPAIGNS):
-        election.refuse_campaign(raft, message)
+        election.reject_stale_candidate(raft, message)
 
 
-def _hear_leader(raft: Raft, leader: int) -> None:
+def _on_leader_contact(raft: Raft, leader: int) -> None:
     """Follow the leader of this term (§5.2), and restart the election timeout."""
     assert raft.role is not LEADER, "two leaders in one term"
     if raft.role is not Role.FOLLOWER or raft.leader_id != leader:

@@ -2,9 +2,9 @@
 
 from ..messages.peer import NOBODY, PreVote, PreVoteReply, RequestVote, RequestVoteReply, TimeoutNow
 from . import membership, reads, snapshot, transfer
-from .roles import become_candidate, become_leader, become_pre_candidate, follow_nobody
+from .roles import become_candidate, become_leader, become_pre_candidate, reset_to_follower
 from .state.quorum import VoteResult, joint_vote_result
-from .state.record import Because, Cause, Raft, Refusal, Role, header, send
+from .state.record import Raft, Refusal, Role, RoleChangeCause, RoleChangeReason, header, send
 
 
 def on_tick(raft: Raft) -> None:
@@ -15,8 +15,10 @@ def on_tick(raft: Raft) -> None:
     else:
         reads.expire(raft)
         if raft.election_elapsed >= raft.election_timeout:
-            raft.because = Because(Cause.SILENCE, raft.election_elapsed)
-            follow_nobody(raft)
+            raft.role_change_reason = RoleChangeReason(
+                RoleChangeCause.ELECTION_TIMEOUT, raft.election_elapsed
+            )
+            reset_to_follower(raft)
             campaign(raft)
 
 
@@ -24,7 +26,7 @@ def campaign(raft: Raft, *, leadership_transfer: bool = False) -> None:
     """Start an election, unless this server could not win or should not lead now."""
     if raft.role is Role.LEADER or not _may_campaign(raft):
         return
-    if _honours_lease(raft) and not leadership_transfer:
+    if _must_honor_lease(raft) and not leadership_transfer:
         return
     if raft.config.pre_vote and not leadership_transfer:
         become_pre_candidate(raft)
@@ -38,16 +40,18 @@ def campaign(raft: Raft, *, leadership_transfer: bool = False) -> None:
 def on_timeout_now(raft: Raft, message: TimeoutNow) -> None:
     """The leader asks this server to take over (thesis §3.10): campaign at once."""
     if raft.role is Role.FOLLOWER and raft.leader_id == message.source:
-        raft.because = Because(Cause.ASKED, server=message.source)
+        raft.role_change_reason = RoleChangeReason(
+            RoleChangeCause.TIMEOUT_NOW, server=message.source
+        )
         campaign(raft, leadership_transfer=True)
 
 
-def hears_leader(raft: Raft) -> bool:
+def has_active_leader(raft: Raft) -> bool:
     """Whether a leader was heard within the shortest timeout: then give no votes (thesis §4.2.3).
 
     A leader hears itself: check_quorum makes it step down, not another server's campaign.
     """
-    if _honours_lease(raft):
+    if _must_honor_lease(raft):
         return True  # even if a later term made us forget the leader
     if not raft.config.check_quorum or raft.leader_id == NOBODY:
         return False
@@ -70,7 +74,7 @@ def on_request_vote(raft: Raft, message: RequestVote) -> None:
     send(raft, RequestVoteReply(*header(raft, message.source), granted))
 
 
-def refuse_campaign(raft: Raft, message: RequestVote | PreVote) -> None:
+def reject_stale_candidate(raft: Raft, message: RequestVote | PreVote) -> None:
     """Tell a candidate of an old term that there is a later one (§5.1)."""
     reply = RequestVoteReply if isinstance(message, RequestVote) else PreVoteReply
     send(raft, reply(*header(raft, message.source), False))
@@ -101,11 +105,11 @@ def count_votes(raft: Raft) -> None:
     """Become leader, give up, or go on waiting; a leader's own vote must be durable."""
     result = _ballot(raft)
     if result is VoteResult.WON and raft.votes.get(raft.server_id):
-        raft.because = Because(Cause.ELECTED)
+        raft.role_change_reason = RoleChangeReason(RoleChangeCause.ELECTED)
         become_leader(raft)
     elif result is VoteResult.LOST:
-        raft.because = Because(Cause.NO_VOTES)
-        follow_nobody(raft)
+        raft.role_change_reason = RoleChangeReason(RoleChangeCause.ELECTION_LOST)
+        reset_to_follower(raft)
 
 
 def forget_leader(raft: Raft) -> Refusal | None:
@@ -113,7 +117,7 @@ def forget_leader(raft: Raft) -> Refusal | None:
     if raft.config.lease_reads:
         return Refusal.LEASE_READS
     if raft.role is Role.FOLLOWER and raft.leader_id != NOBODY:
-        follow_nobody(raft)
+        reset_to_follower(raft)
     return None
 
 
@@ -123,12 +127,16 @@ def _tick_leader(raft: Raft) -> None:
     snapshot.on_tick(raft)
     if raft.election_elapsed >= raft.config.election_ticks_max:
         raft.election_elapsed = 0
-        hears_quorum = _hears_quorum(raft)  # also without check_quorum: it resets recent_active
-        if raft.config.check_quorum and not hears_quorum:
-            raft.because = Because(Cause.NO_MAJORITY, raft.config.election_ticks_max)
-            follow_nobody(raft)
+        quorum_active = _is_quorum_active(
+            raft
+        )  # also without check_quorum: it resets recent_active
+        if raft.config.check_quorum and not quorum_active:
+            raft.role_change_reason = RoleChangeReason(
+                RoleChangeCause.QUORUM_LOST, raft.config.election_ticks_max
+            )
+            reset_to_follower(raft)
             return
-    if raft.write_elapsed >= raft.config.disk_stall_ticks_max and _hand_over_or_quit(raft):
+    if raft.write_elapsed >= raft.config.disk_stall_ticks_max and _handle_disk_stall(raft):
         return
     raft.heartbeat_elapsed += 1
     if raft.heartbeat_elapsed >= raft.config.heartbeat_ticks:
@@ -137,12 +145,12 @@ def _tick_leader(raft: Raft) -> None:
         transfer.try_timeout_now(raft)
 
 
-def _hand_over_or_quit(raft: Raft) -> bool:
+def _handle_disk_stall(raft: Raft) -> bool:
     """M8: a leader whose disk stalls transfers leadership, or steps down if that takes too long."""
     overdue = raft.config.disk_stall_ticks_max + raft.config.transfer_ticks_max
     if raft.write_elapsed >= overdue:
-        raft.because = Because(Cause.DISK, raft.write_elapsed)
-        follow_nobody(raft)  # even without a successor
+        raft.role_change_reason = RoleChangeReason(RoleChangeCause.DISK_STALLED, raft.write_elapsed)
+        reset_to_follower(raft)  # even without a successor
         return True
     if not raft.transferee:
         successor = transfer.best_successor(raft)
@@ -151,7 +159,7 @@ def _hand_over_or_quit(raft: Raft) -> bool:
     return False
 
 
-def _hears_quorum(raft: Raft) -> bool:
+def _is_quorum_active(raft: Raft) -> bool:
     """Whether a majority has answered since the last call."""
     heard = {server: progress.recent_active for server, progress in raft.progress.items()}
     heard[raft.server_id] = True
@@ -161,7 +169,7 @@ def _hears_quorum(raft: Raft) -> bool:
     return joint_vote_result(voters, outgoing, heard) is VoteResult.WON
 
 
-def _honours_lease(raft: Raft) -> bool:
+def _must_honor_lease(raft: Raft) -> bool:
     """R2: whether a leader may hold a lease that relies on this server to elect no other."""
     return raft.config.lease_reads and raft.clock < raft.no_vote_before
 
@@ -184,8 +192,8 @@ def _count_pre_votes(raft: Raft) -> None:
     if result is VoteResult.WON:
         _request_votes(raft, leadership_transfer=False)
     elif result is VoteResult.LOST:
-        raft.because = Because(Cause.NO_VOTES)
-        follow_nobody(raft)
+        raft.role_change_reason = RoleChangeReason(RoleChangeCause.ELECTION_LOST)
+        reset_to_follower(raft)
 
 
 def _request_votes(raft: Raft, *, leadership_transfer: bool) -> None:

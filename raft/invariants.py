@@ -36,7 +36,7 @@ def check(raft: Raft) -> None:
     """
     log, role = raft.log, raft.role
     truncated, stable, last = log.truncated_index, log.stable_index, log.last_index
-    applied, handed, commit = raft.last_applied, raft.handed_index, raft.commit_index
+    applied, handed, commit = raft.last_applied, raft.applying_index, raft.commit_index
     assert truncated <= raft.saved_index <= applied, "compacted past the state"
     assert applied <= handed <= commit, "applied past the commit"
     assert commit <= last, "committed past the log"

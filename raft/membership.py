@@ -19,7 +19,7 @@ from ..messages.codec import (
     encode_membership,
 )
 from ..messages.peer import MEMBERSHIP, AppendEntriesReply, Entry, Membership, Snapshot
-from .state.progress import Progress, Sending
+from .state.progress import Progress, ProgressState
 from .state.quorum import joint_committed_index
 from .state.record import ProposedAt, Raft, Refusal, Role, match_indexes
 
@@ -57,7 +57,7 @@ def changed(membership: Membership, changes: Sequence[Change]) -> Membership | R
     servers = voters | learners | set(membership.voters)
     if len(servers) > MEMBERS_MAX or len(removed) > REMOVED_MAX:
         return Refusal.TOO_MANY
-    return _step_or_joint(membership, voters, learners, removed)
+    return _simple_or_joint(membership, voters, learners, removed)
 
 
 def left(membership: Membership) -> Membership:
@@ -69,7 +69,7 @@ def left(membership: Membership) -> Membership:
 
 def propose_membership(raft: Raft, changes: Sequence[Change]) -> ProposedAt | Refusal:
     """Append the changed membership; refused while another change is not committed (M4)."""
-    refusal = _refusal_now(raft)
+    refusal = _check_can_change(raft)
     if refusal:
         return refusal
     membership = changed(raft.membership, changes)
@@ -108,7 +108,7 @@ def append(raft: Raft, entries: Sequence[Entry]) -> None:
     for offset, entry in enumerate(entries):
         if entry.kind == MEMBERSHIP:
             raft.memberships.append((first + offset, decode_membership(entry.payload)))
-            _follow_membership(raft)
+            _update_progress(raft)
 
 
 def truncate_from(raft: Raft, first: int) -> None:
@@ -123,7 +123,7 @@ def truncate_from(raft: Raft, first: int) -> None:
             del raft.after_write[key]  # it acknowledges entries that are gone
 
 
-def found_in(base: Snapshot, entries: Sequence[Entry]) -> list[tuple[int, Membership]]:
+def memberships_in(base: Snapshot, entries: Sequence[Entry]) -> list[tuple[int, Membership]]:
     """All memberships of a log, beginning with the one of its base."""
     first = base.last_included_index + 1
     return [(base.last_included_index, base.membership)] + [
@@ -138,7 +138,7 @@ def membership_at(raft: Raft, index: int) -> Membership:
     return next(found for at, found in reversed(raft.memberships) if at <= index)
 
 
-def forget_until(raft: Raft, index: int) -> None:
+def compact_to(raft: Raft, index: int) -> None:
     """Drop memberships before index that no truncation can bring back."""
     keep = max(at for at, _ in raft.memberships if at <= index)
     raft.memberships = [(at, found) for at, found in raft.memberships if at >= keep]
@@ -173,7 +173,7 @@ def quorum_index(raft: Raft) -> int:
     return joint_committed_index(membership.voters, membership.outgoing, match_indexes(raft))
 
 
-def _refusal_now(raft: Raft) -> Refusal | None:
+def _check_can_change(raft: Raft) -> Refusal | None:
     if raft.role is not Role.LEADER:
         return Refusal.NOT_LEADER
     if raft.transferee:
@@ -190,7 +190,11 @@ def _is_caught_up(raft: Raft, voter: int) -> bool:
     if voter in raft.membership.voters:
         return True
     progress = raft.progress.get(voter)
-    if progress is None or not progress.recent_active or progress.sending is not Sending.REPLICATE:
+    if (
+        progress is None
+        or not progress.recent_active
+        or progress.state is not ProgressState.REPLICATE
+    ):
         return False
     return raft.log.last_index - progress.match_index <= raft.config.promote_lag_entries_max
 
@@ -224,7 +228,7 @@ def _change(
         removed.add(server)
 
 
-def _step_or_joint(
+def _simple_or_joint(
     old: Membership, voters: set[int], learners: set[int], removed: set[int]
 ) -> Membership:
     """A voter that is demoted in a joint membership becomes a learner when that is left."""
@@ -241,7 +245,7 @@ def _step_or_joint(
     )
 
 
-def _follow_membership(raft: Raft) -> None:
+def _update_progress(raft: Raft) -> None:
     """The leader tracks the progress of all members and of itself, and of no other server."""
     if raft.role is not Role.LEADER:
         return

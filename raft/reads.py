@@ -9,7 +9,7 @@ from collections.abc import Iterable
 
 from ..messages.peer import NOBODY, Heartbeat, HeartbeatReply, ReadIndex, ReadIndexReply
 from .state.quorum import joint_committed_index
-from .state.record import Forwarded, Raft, ReadRound, ReadState, Refusal, Role, header, send
+from .state.record import ForwardedReads, Raft, ReadRound, ReadState, Refusal, Role, header, send
 
 
 def read(raft: Raft, context: int, *, lease: bool = False) -> Refusal | None:
@@ -32,7 +32,7 @@ def has_lease(raft: Raft) -> bool:
     return (
         raft.config.lease_reads
         and raft.clock < raft.lease_until
-        and not raft.lease_barred
+        and not raft.lease_disabled
         and _has_committed_in_term(raft)
     )
 
@@ -49,7 +49,7 @@ def begin_round(raft: Raft) -> None:
     raft.reads_waiting.clear()
     raft.reads_in_rounds += len(reads)
     raft.read_rounds.append(ReadRound(raft.round_number, raft.commit_index, reads))
-    _confirm_alone(raft)
+    _confirm_single_voter(raft)
 
 
 def broadcast_heartbeat(raft: Raft) -> None:
@@ -64,7 +64,7 @@ def broadcast_heartbeat(raft: Raft) -> None:
     for server in raft.progress:
         if server != raft.server_id:
             send_heartbeat(raft, server, raft.round_number)
-    _confirm_alone(raft)
+    _confirm_single_voter(raft)
 
 
 def send_heartbeat(raft: Raft, server: int, number: int) -> None:
@@ -92,7 +92,7 @@ def forward(raft: Raft) -> None:
         return
     assert raft.leader_id != NOBODY
     raft.read_number += 1
-    raft.forwarded[raft.read_number] = Forwarded(tuple(raft.reads_to_forward), raft.clock)
+    raft.forwarded[raft.read_number] = ForwardedReads(tuple(raft.reads_to_forward), raft.clock)
     raft.reads_forwarded += len(raft.reads_to_forward)
     raft.reads_to_forward.clear()
     send(raft, ReadIndex(*header(raft, raft.leader_id), raft.read_number))
@@ -114,7 +114,7 @@ def on_read_index_reply(raft: Raft, message: ReadIndexReply) -> None:
 def expire(raft: Raft) -> None:
     """Give up forwarded reads whose answer is overdue; a retry gets an id of its own (R1)."""
     overdue = raft.clock - raft.config.election_ticks_max
-    for number in [at for at, asked in raft.forwarded.items() if asked.asked_at <= overdue]:
+    for number in [at for at, asked in raft.forwarded.items() if asked.sent_at <= overdue]:
         _give_up(raft, _take_forwarded(raft, number))
 
 
@@ -134,10 +134,10 @@ def abandon(raft: Raft) -> None:
     raft.rounds_sent.clear()
     raft.reads_in_rounds = 0
     raft.lease_until = 0
-    raft.lease_barred = False
+    raft.lease_disabled = False
 
 
-def _confirm_alone(raft: Raft) -> None:
+def _confirm_single_voter(raft: Raft) -> None:
     """A single voter is its own majority: no other server's answer can confirm its rounds."""
     if len(raft.membership.voters) == 1:
         _confirm(raft)

@@ -14,7 +14,7 @@ def ready(raft: Raft) -> Ready:
         if raft.reads_waiting:
             reads.begin_round(raft)
         replication.send_appends(raft)
-        wanted = snapshot.wanted_chunks(raft)
+        wanted = snapshot.chunks_to_send(raft)
     elif raft.reads_to_forward:
         reads.forward(raft)
     write = _next_write(raft)
@@ -22,20 +22,20 @@ def ready(raft: Raft) -> Ready:
     # A follower writes before it applies: the leader waits for the write, and few clients wait for
     # the follower's state. Entries are postponed only once, so they are applied under load too.
     may_postpone = write is not None and raft.role is not LEADER and not raft.apply_postponed
-    has_committed = raft.handed_index < raft.commit_index
+    has_committed = raft.applying_index < raft.commit_index
     raft.apply_postponed = has_committed and may_postpone
     duties = Ready(
         _report(raft, soft_state) if soft_state != raft.soft_state_reported else None,
         tuple(raft.outbox),
         write,
-        tuple(raft.received),
+        tuple(raft.chunks_received),
         tuple(wanted),
         _next_committed(raft) if has_committed and not raft.apply_postponed else None,
         tuple(raft.read_states),
     )
-    raft.because = None
+    raft.role_change_reason = None
     raft.outbox.clear()
-    raft.received.clear()
+    raft.chunks_received.clear()
     raft.read_states.clear()
     return duties
 
@@ -66,7 +66,7 @@ def persisted(raft: Raft, write: Write) -> None:
 @checked
 def applied(raft: Raft, index: int) -> None:
     """The state machine has applied entries up to index; a late report changes nothing."""
-    assert index <= raft.handed_index, "applied what was never handed out"
+    assert index <= raft.applying_index, "applied what was never handed out"
     raft.last_applied = max(raft.last_applied, index)
 
 
@@ -113,17 +113,17 @@ def _next_committed(raft: Raft) -> CommittedEntries | None:
         return None
     log = raft.log
     last = min(raft.commit_index, log.stable_index)
-    if last <= raft.handed_index:
+    if last <= raft.applying_index:
         return None
-    pending = log.bytes_between(raft.last_applied, raft.handed_index)
+    pending = log.bytes_between(raft.last_applied, raft.applying_index)
     if pending >= raft.config.apply_bytes_max:
         return None
-    first = raft.handed_index + 1
+    first = raft.applying_index + 1
     last = log.last_within(first, last, raft.config.apply_bytes_max - pending)
-    raft.handed_index = last
+    raft.applying_index = last
     return CommittedEntries(first, log.between(first, last))
 
 
 def _report(raft: Raft, soft_state: tuple[Role, int, int]) -> SoftState:
     raft.soft_state_reported = soft_state
-    return SoftState(*soft_state, raft.because)
+    return SoftState(*soft_state, raft.role_change_reason)

@@ -7,12 +7,12 @@ Handlers only update the progress of followers. Appends are sent when the driver
 from ..messages.codec import ENTRIES_MAX
 from ..messages.peer import AppendEntries, AppendEntriesReply, Entry, Heartbeat, HeartbeatReply
 from . import membership, reads, snapshot, transfer
-from .roles import follow_nobody
-from .state.progress import REPLICATE, Progress, Sending
-from .state.record import LEADER, Because, Cause, Raft, header, send
+from .roles import reset_to_follower
+from .state.progress import REPLICATE, Progress, ProgressState
+from .state.record import LEADER, Raft, RoleChangeCause, RoleChangeReason, header, send
 
 
-class LogIsOlder(Exception):  # noqa: N818 - named as it is said
+class LogRegressionError(Exception):
     """This server has forgotten what it acknowledged: it must not vote, or say anything else."""
 
     def __init__(self, last_index: int, acknowledged: int) -> None:
@@ -30,7 +30,7 @@ def send_appends(raft: Raft) -> None:
         if progress.probe_due or progress.next_index <= last:
             _send_to(raft, server, progress)
         committed = min(progress.match_index, commit)
-        if progress.commit_sent < committed and progress.sending is REPLICATE:
+        if progress.commit_sent < committed and progress.state is REPLICATE:
             reads.send_heartbeat(raft, server, 0)
 
 
@@ -45,7 +45,7 @@ def _send_to(raft: Raft, server: int, progress: Progress) -> None:
         last = min(raft.log.last_index, progress.next_index + ENTRIES_MAX - 1)
         last = raft.log.last_within(progress.next_index, last, config.append_bytes_max)
         _send_append(raft, server, progress, last)
-    if progress.probe_due and progress.sending is not Sending.SNAPSHOT:
+    if progress.probe_due and progress.state is not ProgressState.SNAPSHOT:
         # Nothing new, or a full window that may be lost: an empty append finds out.
         _send_append(raft, server, progress, progress.next_index - 1)
 
@@ -95,7 +95,7 @@ def _merge(raft: Raft, first: int, entries: tuple[Entry, ...]) -> None:
 
 def _refuse(raft: Raft, message: AppendEntries) -> None:
     """Name the last index that could match, so that the leader skips whole terms (§5.3)."""
-    agreeing = raft.log.last_agreeing(message.prev_log_index, message.prev_log_term)
+    agreeing = raft.log.last_possible_match(message.prev_log_index, message.prev_log_term)
     hint = max(agreeing, raft.commit_index)  # committed entries match every leader's log
     hint_term = raft.log.term_at(hint)
     assert hint_term is not None
@@ -108,14 +108,16 @@ def on_append_entries_reply(raft: Raft, message: AppendEntriesReply) -> None:
     progress = raft.progress[message.source]
     if message.success:
         _on_success(raft, progress, message.match_index)
-    elif progress.sending is Sending.REPLICATE:
+    elif progress.state is ProgressState.REPLICATE:
         if message.prev_log_index > progress.match_index:
             progress.become_probe()
-    elif progress.sending is Sending.PROBE and message.prev_log_index == progress.next_index - 1:
+    elif (
+        progress.state is ProgressState.PROBE and message.prev_log_index == progress.next_index - 1
+    ):
         # Both sides skip terms (§5.3): the hint is the last entry of the follower that can match
         # our prev_log_term, and from there we go to our last entry that can match the hint's term.
         # If that is before the start of our log, the follower gets a snapshot.
-        agreeing = raft.log.last_agreeing(message.match_index, message.hint_term)
+        agreeing = raft.log.last_possible_match(message.match_index, message.hint_term)
         progress.next_index = max(progress.match_index, agreeing) + 1
         progress.probe_due = True
 
@@ -125,7 +127,7 @@ def _on_success(raft: Raft, progress: Progress, match_index: int) -> None:
         return  # the peer is at fault: it cannot hold entries that we never sent
     is_new = progress.on_match(match_index)
     agreed = match_index == progress.match_index >= raft.log.truncated_index
-    if agreed and progress.sending is not REPLICATE:
+    if agreed and progress.state is not REPLICATE:
         progress.become_replicate()
     elif progress.install and progress.install.snapshot.last_included_index <= match_index:
         progress.become_probe()  # it has the snapshot, but our log no longer starts there
@@ -140,7 +142,7 @@ def on_heartbeat(raft: Raft, message: Heartbeat) -> None:
     If our log ends before that, it has lost what it acknowledged: a disk from a backup, mostly.
     """
     if message.leader_commit > raft.log.last_index:
-        raise LogIsOlder(raft.log.last_index, message.leader_commit)
+        raise LogRegressionError(raft.log.last_index, message.leader_commit)
     raft.commit_index = max(raft.commit_index, message.leader_commit)
     if message.read_round:
         send(raft, HeartbeatReply(*header(raft, message.source), message.read_round))
@@ -153,7 +155,7 @@ def on_heartbeat_reply(raft: Raft, message: HeartbeatReply) -> None:
     """
     reads.on_heartbeat_reply(raft, message)
     progress = raft.progress[message.source]
-    if progress.match_index < raft.log.last_index or progress.sending is Sending.PROBE:
+    if progress.match_index < raft.log.last_index or progress.state is ProgressState.PROBE:
         progress.probe_due = True
 
 
@@ -179,12 +181,12 @@ def _step_down_removed(raft: Raft) -> None:
     election timeout.
     """
     send_appends(raft)
-    transfer.name_successor(raft)
-    raft.because = Because(Cause.REMOVED)
-    follow_nobody(raft)
+    transfer.hand_over_to_successor(raft)
+    raft.role_change_reason = RoleChangeReason(RoleChangeCause.REMOVED)
+    reset_to_follower(raft)
 
 
-def refuse_leader(raft: Raft, source: int) -> None:
+def reject_stale_leader(raft: Raft, source: int) -> None:
     """Tell the leader of an old term that there is a later one (§5.1)."""
     send(raft, AppendEntriesReply(*header(raft, source), False, 0, 0, 0))
 

@@ -28,7 +28,7 @@ def become_follower(raft: Raft, term: int, leader_id: int) -> None:
         raft.election_elapsed, raft.election_timeout = waited, timeout
 
 
-def follow_nobody(raft: Raft) -> None:
+def reset_to_follower(raft: Raft) -> None:
     """Step down, give up a campaign, or forget the leader; this term's leader will be heard."""
     become_follower(raft, raft.current_term, NOBODY)
 

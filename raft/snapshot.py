@@ -13,8 +13,8 @@ from ..messages.peer import (
     Snapshot,
 )
 from . import membership
-from .state.progress import Progress, Sending
-from .state.record import Raft, Receiving, Role, header, send, send_when_durable
+from .state.progress import Progress, ProgressState
+from .state.record import IncomingSnapshot, Raft, Role, header, send, send_when_durable
 
 
 def state_saved(raft: Raft, index: int) -> None:
@@ -25,7 +25,7 @@ def state_saved(raft: Raft, index: int) -> None:
     raft.saved_index = index
     until = min(index, _compactable_index(raft))
     if until > raft.log.truncated_index:
-        membership.forget_until(raft, until)
+        membership.compact_to(raft, until)
         raft.log.compact_to(until)
 
 
@@ -37,7 +37,7 @@ def base(raft: Raft) -> Snapshot:
 
 def begin_sending(raft: Raft, progress: Progress) -> None:
     """Start a snapshot for a follower that needs compacted entries, if it is answering."""
-    if progress.sending is Sending.SNAPSHOT or not progress.recent_active:
+    if progress.state is ProgressState.SNAPSHOT or not progress.recent_active:
         return
     index = raft.saved_index
     term, found = raft.log.term_at(index), membership.membership_at(raft, index)
@@ -46,15 +46,15 @@ def begin_sending(raft: Raft, progress: Progress) -> None:
         progress.become_snapshot(Snapshot(index, term, found))
 
 
-def wanted_chunks(raft: Raft) -> list[InstallSnapshot]:
+def chunks_to_send(raft: Raft) -> list[InstallSnapshot]:
     """The chunks that the driver should read and send now: one for each follower with room."""
     wanted = []
     for server, progress in raft.progress.items():
         install = progress.install
-        if install is None or install.wanted or install.all_sent:
+        if install is None or install.chunk_requested or install.all_sent:
             continue
         if install.sent_offset - install.acked_offset < raft.config.snapshot_window_bytes:
-            install.wanted = True
+            install.chunk_requested = True
             offset = install.sent_offset
             chunk = InstallSnapshot(*header(raft, server), *install.snapshot, offset, b"", False)
             wanted.append(chunk)
@@ -65,13 +65,13 @@ def snapshot_sent(raft: Raft, message: InstallSnapshot, expected_bytes: int = 0)
     """The driver sent this chunk; a chunk of an earlier term or snapshot changes nothing."""
     progress = raft.progress.get(message.target)
     install = progress.install if progress else None
-    if install is None or not install.wanted or message.term != raft.current_term:
+    if install is None or not install.chunk_requested or message.term != raft.current_term:
         return
     known = (install.snapshot.last_included_index, install.sent_offset)
     if (message.last_included_index, message.offset) == known:
         install.sent_offset += len(message.data)
         install.all_sent = message.done
-        install.wanted = False
+        install.chunk_requested = False
         install.expected_bytes = expected_bytes
         if message.done:
             install.total_bytes = install.sent_offset
@@ -80,7 +80,7 @@ def snapshot_sent(raft: Raft, message: InstallSnapshot, expected_bytes: int = 0)
 def snapshot_failed(raft: Raft, peer: int) -> None:
     """The driver can no longer read this snapshot: probe the peer, and send a newer one."""
     progress = raft.progress.get(peer)
-    if progress and progress.sending is Sending.SNAPSHOT:
+    if progress and progress.state is ProgressState.SNAPSHOT:
         progress.become_probe()
 
 
@@ -107,7 +107,7 @@ def on_tick(raft: Raft) -> None:
         install = progress.install
         if install is not None and progress.recent_active:
             install.idle_ticks += 1
-            if install.idle_ticks >= install.patience * raft.config.snapshot_retry_ticks:
+            if install.idle_ticks >= install.backoff * raft.config.snapshot_retry_ticks:
                 install.resume()
 
 
@@ -128,7 +128,7 @@ def on_install_snapshot(raft: Raft, message: InstallSnapshot) -> None:
     if receiving is None or message.offset != receiving.next_offset or receiving.complete:
         _reply(raft, message.source, index, receiving.staged_offset if receiving else 0)
         return
-    raft.received.append(message)
+    raft.chunks_received.append(message)
     receiving.next_offset += len(message.data)
     receiving.complete = message.done
 
@@ -158,7 +158,7 @@ def finish_install(raft: Raft, snapshot: Snapshot) -> None:
     raft.receiving = None
     raft.log.reset(index, snapshot.last_included_term)
     membership.restart_from(raft, snapshot)
-    raft.commit_index = raft.handed_index = raft.last_applied = raft.saved_index = index
+    raft.commit_index = raft.applying_index = raft.last_applied = raft.saved_index = index
     raft.writing_last = index
     if raft.leader_id != NOBODY and raft.role is not Role.LEADER:
         acknowledge(raft, raft.leader_id, index)
@@ -207,7 +207,7 @@ def _drop_outdated(raft: Raft) -> None:
         raft.receiving = None
 
 
-def _receiving_for(raft: Raft, message: InstallSnapshot) -> Receiving | None:
+def _receiving_for(raft: Raft, message: InstallSnapshot) -> IncomingSnapshot | None:
     """The snapshot that this chunk belongs to; a first chunk starts a new one.
 
     A late first chunk of an earlier snapshot must not: it would discard all that arrived since.
@@ -222,11 +222,11 @@ def _receiving_for(raft: Raft, message: InstallSnapshot) -> Receiving | None:
     )
     if message.offset or is_late:
         return None
-    raft.receiving = Receiving(message.source, snapshot)
+    raft.receiving = IncomingSnapshot(message.source, snapshot)
     return raft.receiving
 
 
-def _reported(raft: Raft, source: int, last_included_index: int) -> Receiving | None:
+def _reported(raft: Raft, source: int, last_included_index: int) -> IncomingSnapshot | None:
     """The snapshot that the driver reports about; None if it is outdated or already verified."""
     receiving = raft.receiving
     if receiving is None or receiving.verified or receiving.source != source:
@@ -234,7 +234,7 @@ def _reported(raft: Raft, source: int, last_included_index: int) -> Receiving | 
     return receiving if receiving.snapshot.last_included_index == last_included_index else None
 
 
-def _on_verified(raft: Raft, receiving: Receiving) -> None:
+def _on_verified(raft: Raft, receiving: IncomingSnapshot) -> None:
     """Let the next write install the snapshot, unless the log has caught up with it meanwhile."""
     index, last_included_term, _ = receiving.snapshot
     if index <= raft.commit_index or raft.log.term_at(index) == last_included_term:

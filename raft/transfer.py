@@ -34,11 +34,11 @@ def try_timeout_now(raft: Raft) -> None:
         return
     # This message may arrive at any later time and make voters elect another leader although they
     # hear this one, so no lease is safe for the rest of this term (R2).
-    raft.lease_barred = True
+    raft.lease_disabled = True
     send(raft, TimeoutNow(*header(raft, raft.transferee)))
 
 
-def name_successor(raft: Raft) -> None:
+def hand_over_to_successor(raft: Raft) -> None:
     """Let the best successor campaign at once, although it may lack uncommitted entries."""
     successor = best_successor(raft)
     assert successor != NOBODY, "the follower that completed the majority has just answered"

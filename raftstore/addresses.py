@@ -8,7 +8,7 @@ from ..messages.codec import MEMBERS_MAX
 from ..messages.hello import node_of
 from ..messages.local import Wanted
 from ..messages.meta import ENDPOINT
-from ..messages.peer import ListensAt
+from ..messages.peer import PeerAddress
 from ..raft.membership import membership_at
 from ..raft.state.record import Raft
 
@@ -34,7 +34,7 @@ class Addresses:
         self._removed = set(wanted.removed)
         self._announced.clear()
 
-    def on_announcement(self, message: ListensAt) -> None:
+    def on_announcement(self, message: PeerAddress) -> None:
         """Believe only a sender that is ahead of this node: a late message must not undo a move."""
         node, endpoint = node_of(message.source), message.endpoint.decode(errors="replace")
         is_news = message.applied_index > self._raft.commit_index
@@ -42,12 +42,14 @@ class Addresses:
         if is_news and has_room and ENDPOINT.fullmatch(endpoint):
             self._announced[node] = endpoint, self._raft.clock + BELIEVED_TICKS
 
-    def announcements(self) -> list[ListensAt]:
+    def announcements(self) -> list[PeerAddress]:
         """What to tell the other members; nothing if only the configurations have this node."""
         raft = self._raft
         own = self._replicated.get(node_of(raft.server_id), "").encode()
         others = sorted(raft.membership.servers() - {raft.server_id}) if own else []
-        return [ListensAt(raft.group, raft.server_id, to, raft.last_applied, own) for to in others]
+        return [
+            PeerAddress(raft.group, raft.server_id, to, raft.last_applied, own) for to in others
+        ]
 
     def endpoints(self) -> dict[int, str]:
         """Where to connect now, by node; a removed node is needed until Raft has removed it too."""

@@ -23,7 +23,7 @@ from collections.abc import Iterable
 from ..messages.codec import MEMBERS_MAX
 from ..messages.hello import Births, Life, LifeStage, PeerHello, server_of
 from ..messages.peer import NOBODY
-from ..raft.state.record import Randomness
+from ..raft.state.record import RandomSource
 
 NUMBER_BITS = 62
 """A round's number has this many random bits, so no two rounds have the same one."""
@@ -33,7 +33,7 @@ class Founding:
     """One node's side of the founding. It sends nothing while its decision is not durable."""
 
     def __init__(
-        self, node: int, others: Iterable[int], nodes: int, life: Life, random: Randomness
+        self, node: int, others: Iterable[int], nodes: int, life: Life, random: RandomSource
     ) -> None:
         """`nodes` is a digest of the configuration: all founders must have the same."""
         self.life = life

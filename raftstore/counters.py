@@ -55,13 +55,13 @@ class RaftCounters:
             self._syncs.add(took_ns)
             self._write_began = 0
 
-    def on_end(self, now: int, last_index: int, handed_index: int) -> None:
+    def on_end(self, now: int, last_index: int, applying_index: int) -> None:
         """The turn is over; last_index is the end of the leader's log, or 0 on a follower."""
         if self._turn_began:
             self._turns += 1
             self._busy_ns += now - self._turn_began
             self._turn_began = 0
-        if self._append_last and handed_index >= self._append_last:
+        if self._append_last and applying_index >= self._append_last:
             self._commits.add(now - self._append_began)
             self._append_last = 0
         if last_index > self._last_index and not self._append_last:

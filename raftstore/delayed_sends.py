@@ -86,7 +86,7 @@ class DelayedSends:
         if not self._prompt or raft.role is not LEADER or raft.transferee:
             return NONE
         progress = raft.progress
-        following = frozenset([peer for peer in progress if progress[peer].sending is REPLICATE])
+        following = frozenset([peer for peer in progress if progress[peer].state is REPLICATE])
         return following - self._prompt if self._prompt <= following else NONE
 
 
@@ -126,4 +126,4 @@ def _prompt_followers(
 def _is_replicating(raft: Raft, peer: int) -> bool:
     """Whether the follower's log is known to agree with the leader's."""
     progress = raft.progress.get(peer)
-    return progress is not None and progress.sending is REPLICATE
+    return progress is not None and progress.state is REPLICATE

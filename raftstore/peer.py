@@ -38,15 +38,24 @@ from ..messages.local import (
 )
 from ..messages.peer import (
     NOBODY,
-    AskStateHash,
-    KnownLevel,
-    ListensAt,
+    PeerAddress,
     PeerMessage,
     ServerMessage,
-    StateHash,
+    StateHashReply,
+    StateHashRequest,
+    SupportedLevel,
 )
 from ..raft import core, transfer
-from ..raft.state.record import LEADER, Because, Cause, ProposedAt, Raft, Ready, Role, Write
+from ..raft.state.record import (
+    LEADER,
+    ProposedAt,
+    Raft,
+    Ready,
+    Role,
+    RoleChangeCause,
+    RoleChangeReason,
+    Write,
+)
 from .addresses import Addresses
 from .counters import RaftCounters
 from .delayed_sends import DelayedSends
@@ -95,7 +104,7 @@ class Driver:
             return
         if isinstance(message, ServerMessage):
             self._turn.to_server.append(message)
-        elif isinstance(message, ListensAt):
+        elif isinstance(message, PeerAddress):
             self.addresses.on_announcement(message)
         else:
             core.step(self.raft, message)
@@ -169,13 +178,13 @@ class Driver:
             to_server.append(Committed(*committed))
         to_server += [ReadAt(context, read_index) for context, read_index in reads]
 
-    def _why(self, because: Because | None) -> str:
+    def _why(self, because: RoleChangeReason | None) -> str:
         """Why the role changed, as a sentence; empty if this server only followed another one."""
         if because is None:
             return ""
         cause, ticks, server = because
         sentence = cause.value.format(ms=ticks * self._tick_ms, node=node_of(server))
-        is_asked = cause is Cause.HANDED_OVER and self._handover_reason
+        is_asked = cause is RoleChangeCause.TRANSFERRED and self._handover_reason
         return f"{sentence}: {self._handover_reason}" if is_asked else sentence
 
     def on_propose(self, message: Propose) -> None:
@@ -276,9 +285,9 @@ HANDLERS: dict[type, Callable[[Driver, Any], None]] = {
     StateInstalled: Driver.on_state_installed,
     Written: Driver.on_written,
     DiskSpace: Driver.on_space,
-    AskStateHash: Driver.on_server_message,
-    StateHash: Driver.on_server_message,
-    KnownLevel: Driver.on_server_message,
+    StateHashRequest: Driver.on_server_message,
+    StateHashReply: Driver.on_server_message,
+    SupportedLevel: Driver.on_server_message,
     Applied: lambda driver, message: core.applied(driver.raft, message.applied_index),
     StateSaved: Driver.on_state_saved,
     SnapshotUnavailable: lambda driver, message: core.snapshot_failed(driver.raft, message.peer),

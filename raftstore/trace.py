@@ -181,6 +181,6 @@ def _terms(log: Log) -> tuple[TraceRow, ...]:
     last = log.last_index
     while last > log.truncated_index and len(terms) < TERMS_MAX:
         term = log.entry_at(last).term
-        last = max(log.truncated_index, log.last_agreeing(last, term - 1))
+        last = max(log.truncated_index, log.last_possible_match(last, term - 1))
         terms.append((term, last + 1))
     return tuple(reversed(terms))

@@ -25,7 +25,7 @@ from kvorum.messages.peer import (
 )
 from kvorum.raft import core
 from kvorum.raft.election import campaign
-from kvorum.raft.state.record import Raft, RaftConfig, ReadState, Role, Saved, Write
+from kvorum.raft.state.record import PersistentState, Raft, RaftConfig, ReadState, Role, Write
 
 PAPER = RaftConfig(pre_vote=False, check_quorum=False)
 """Raft as in the extended paper, without the additions of the thesis."""
@@ -103,7 +103,7 @@ class Server:
         self.staged = b""
         self.state = self.disk.state
         disk, random = self.disk, Random(100 * self.server_id + self.lives)
-        saved = Saved(disk.hard_state, disk.base, tuple(disk.entries), disk.state_index)
+        saved = PersistentState(disk.hard_state, disk.base, tuple(disk.entries), disk.state_index)
         self.raft = core.start(0, self.server_id, self.config, random, saved)
         self._work()
 
@@ -190,9 +190,9 @@ class Server:
             if duties.write:
                 assert self.writing is None, "two writes in flight"
                 self.writing = duties.write
-            for chunk in duties.received:
+            for chunk in duties.chunks_received:
                 self._stage(chunk)
-            for chunk in duties.wanted:
+            for chunk in duties.chunks_to_send:
                 self._send_chunk(chunk)
             if duties.committed:
                 self.state += b"".join(

@@ -21,7 +21,7 @@ from ...messages.envelope import (
 )
 from ...messages.hello import LifeStage, PeerHello, birth_of, node_of, server_of
 from ...messages.meta import ENDPOINT
-from ...messages.peer import NOBODY, InstallSnapshot, ListensAt, PeerMessage
+from ...messages.peer import NOBODY, InstallSnapshot, PeerAddress, PeerMessage
 from ...raftstore.bootstrap import Founding
 from ..loop import send
 from .keys import ClusterKey, CurveKeys, peer_port_keys
@@ -188,7 +188,7 @@ class Peers:
         if is_unknown and self._life.stage is not LifeStage.FOUNDER:
             self._founding.on_member(node)
             for message in opened(envelope):
-                if type(message) is ListensAt:
+                if type(message) is PeerAddress:
                     endpoint = message.endpoint.decode(errors="replace")
                     if ENDPOINT.fullmatch(endpoint):
                         self.learn({node: endpoint})

@@ -9,7 +9,7 @@ it asks nothing until its state changes, so an idle cluster is silent.
 """
 
 from ...messages.hello import node_of
-from ...messages.peer import AskStateHash, Membership, StateHash
+from ...messages.peer import Membership, StateHashReply, StateHashRequest
 from ..state.machine import StateMachine
 
 CHECK_MS = 5_000
@@ -35,14 +35,14 @@ class HashCheck:
         self._agreed_index = 0  # up to here a majority has this node's state
         self._waiting: dict[int, int] = {}  # by node, the latest index that it asked about
 
-    def on_question(self, message: AskStateHash) -> None:
+    def on_question(self, message: StateHashRequest) -> None:
         """Another node asks; it may be ahead, so the answer waits until that entry is applied."""
-        self._waiting[message.source] = message.index_in_log
+        self._waiting[message.source] = message.log_index
 
-    def on_answer(self, message: StateHash, machine: StateMachine) -> None:
+    def on_answer(self, message: StateHashReply, machine: StateMachine) -> None:
         """Another node has answered; StateDiffers if this node is wrong."""
         own = machine.hash_at(self._asked_index)
-        if message.index_in_log != self._asked_index or own is None:
+        if message.log_index != self._asked_index or own is None:
             return
         self._answers[message.source] = message.state_hash
         same = {node for node, found in self._answers.items() if found == message.state_hash}
@@ -58,22 +58,22 @@ class HashCheck:
                 " others"
             )
 
-    def turn(self, now_ms: int, machine: StateMachine) -> list[AskStateHash | StateHash]:
+    def turn(self, now_ms: int, machine: StateMachine) -> list[StateHashRequest | StateHashReply]:
         """The answers that are due, and a question if it is time."""
-        messages: list[AskStateHash | StateHash] = []
+        messages: list[StateHashRequest | StateHashReply] = []
         for node, index in list(self._waiting.items()) if self._waiting else ():
             if index <= machine.applied_index:
                 del self._waiting[node]
                 found = machine.hash_at(index)
                 if found is not None:
-                    messages.append(StateHash(0, self._node, node, index, found))
+                    messages.append(StateHashReply(0, self._node, node, index, found))
         is_new = machine.applied_index > self._agreed_index
         if is_new and now_ms - self._asked_ms >= self._check_ms:
             self._asked_ms = now_ms
             messages += self._ask(machine)
         return messages
 
-    def _ask(self, machine: StateMachine) -> list[AskStateHash]:
+    def _ask(self, machine: StateMachine) -> list[StateHashRequest]:
         self.disagreement = ""
         if self._differing and self._agreed_index < self._asked_index:
             self.disagreement = (
@@ -83,7 +83,7 @@ class HashCheck:
         self._asked_index, self._answers, self._differing = machine.applied_index, {}, set()
         voters, outgoing, *_ = machine.membership
         others = sorted({*voters, *outgoing} - {self._node})
-        return [AskStateHash(0, self._node, node, self._asked_index) for node in others]
+        return [StateHashRequest(0, self._node, node, self._asked_index) for node in others]
 
 
 def _listed(servers: set[int]) -> str:

@@ -60,7 +60,7 @@ from ...messages.payload import (
     UserExecution,
     encode_payload,
 )
-from ...messages.peer import AskStateHash, KnownLevel, StateHash
+from ...messages.peer import StateHashReply, StateHashRequest, SupportedLevel
 from ..auth import GuardedKeys
 from ..commands import OPERATIONS, SINCE, level_of
 from ..commands.command import SizeLimits, UnknownOperation, Validator
@@ -408,7 +408,7 @@ class Server:
 
     def on_proposed(self, message: Proposed) -> None:
         """It has a place in the log; its answers come with that index."""
-        self._proposals.place(message.number, message.term, message.index_in_log)
+        self._proposals.place(message.number, message.term, message.log_index)
 
     def on_proposal_refused(self, message: ProposalRefused) -> None:
         """It never reached the log: tell its clients, nothing was executed, no time has passed."""
@@ -583,7 +583,7 @@ HANDLERS: dict[type, Callable[[Server, Any], None]] = {
     Marks: Server.on_marks,
     DiskSpace: Server.on_space,
     RaftView: Server.on_live,
-    AskStateHash: lambda server, message: server.hash_check.on_question(message),
-    StateHash: lambda server, message: server.hash_check.on_answer(message, server.machine),
-    KnownLevel: lambda server, message: server.feature_level.on_told(message, server.now_ms),
+    StateHashRequest: lambda server, message: server.hash_check.on_question(message),
+    StateHashReply: lambda server, message: server.hash_check.on_answer(message, server.machine),
+    SupportedLevel: lambda server, message: server.feature_level.on_told(message, server.now_ms),
 }

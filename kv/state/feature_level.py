@@ -5,7 +5,7 @@ has, it tells the leader. When all members have done so, the leader writes the l
 levels into the log. It never falls, so an older program cannot come back after that (K5).
 """
 
-from ...messages.peer import NOBODY, KnownLevel
+from ...messages.peer import NOBODY, SupportedLevel
 from .machine import StateMachine
 
 TELL_MS = 1_000
@@ -24,18 +24,18 @@ class FeatureLevel:
         self._leader = NOBODY  # the leader that was told last, and when
         self._told_ms = 0
 
-    def on_told(self, message: KnownLevel, now_ms: int) -> None:
+    def on_told(self, message: SupportedLevel, now_ms: int) -> None:
         """Another node has told its level."""
         self._told[message.source] = message.level, now_ms
 
-    def turn(self, now_ms: int, machine: StateMachine, leader: int) -> list[KnownLevel]:
+    def turn(self, now_ms: int, machine: StateMachine, leader: int) -> list[SupportedLevel]:
         """Tell a new leader at once, and every leader again and again until the level rises."""
         if machine.known_level <= machine.level or leader in (NOBODY, self._server):
             return []
         if leader == self._leader and now_ms - self._told_ms < TELL_MS:
             return []
         self._leader, self._told_ms = leader, now_ms
-        return [KnownLevel(0, self._server, leader, machine.known_level)]
+        return [SupportedLevel(0, self._server, leader, machine.known_level)]
 
     def next_level(self, now_ms: int, machine: StateMachine) -> int:
         """The level that all members know; the present one, if a member has not told lately."""

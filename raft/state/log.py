@@ -122,7 +122,7 @@ class Log:
         self.truncated_index = self.stable_index = self.last_index = index
         self.truncated_term = term
 
-    def last_agreeing(self, index: int, term: int) -> int:
+    def last_possible_match(self, index: int, term: int) -> int:
         """The last index up to `index` whose term is not above `term`: nothing later can match.
 
         The follower applies it to the append that it refuses, the leader to the follower's hint, so

@@ -11,11 +11,11 @@ from enum import Enum
 
 from ...messages.peer import Snapshot
 
-PATIENCE_MAX = 16
+BACKOFF_MAX = 16
 """Chunks are sent again after at most this many times snapshot_retry_ticks without an answer."""
 
 
-class Sending(Enum):
+class ProgressState(Enum):
     """The three states of a follower's progress."""
 
     PROBE = "probe"
@@ -23,30 +23,30 @@ class Sending(Enum):
     SNAPSHOT = "snapshot"
 
 
-REPLICATE = Sending.REPLICATE
+REPLICATE = ProgressState.REPLICATE
 """An alias for speed: looking a member up in its enum takes 60 ns."""
 
 
 @dataclass(slots=True)
-class SnapshotSending:
+class OutgoingSnapshot:
     """How much of one snapshot one follower has; acked_offset <= sent_offset."""
 
     snapshot: Snapshot
     next_offset: int = 0  # what the follower asked for in its last answer, even if that was late
     acked_offset: int = 0
     sent_offset: int = 0
-    wanted: bool = False  # the driver was asked for the chunk at sent_offset
+    chunk_requested: bool = False  # the driver was asked for the chunk at sent_offset
     all_sent: bool = False
     total_bytes: int = 0  # of all chunks, once the last one was sent
     expected_bytes: int = 0  # the driver's estimate of total_bytes; only for display
     idle_ticks: int = 0  # since the last acknowledgement
-    patience: int = 1  # chunks are sent again after so many times snapshot_retry_ticks
+    backoff: int = 1  # chunks are sent again after so many times snapshot_retry_ticks
 
     def on_acknowledged(self, next_offset: int) -> None:
         """The follower has all bytes before next_offset."""
         self.acked_offset = next_offset
         self.idle_ticks = 0
-        self.patience = 1
+        self.backoff = 1
 
     def resume(self) -> None:
         """Send again from the follower's offset, and wait twice as long before the next time.
@@ -57,9 +57,9 @@ class SnapshotSending:
         if self.next_offset == self.total_bytes:
             self.next_offset = 0
         self.acked_offset = self.sent_offset = self.next_offset
-        self.wanted = self.all_sent = False
+        self.chunk_requested = self.all_sent = False
         self.idle_ticks = 0
-        self.patience = min(2 * self.patience, PATIENCE_MAX)
+        self.backoff = min(2 * self.backoff, BACKOFF_MAX)
 
 
 @dataclass(slots=True)
@@ -68,41 +68,41 @@ class Progress:
 
     next_index: int
     match_index: int = 0
-    sending: Sending = Sending.PROBE
+    state: ProgressState = ProgressState.PROBE
     probe_due: bool = True  # send an append even if it has no new entries
     recent_active: bool = False  # the server has answered since the last quorum check
     commit_sent: int = 0
     read_round: int = 0  # the latest round of heartbeats that it has answered (reads.py)
     inflight: deque[tuple[int, int]] = field(default_factory=deque)  # (last index, bytes)
     inflight_bytes: int = 0
-    install: SnapshotSending | None = None
+    install: OutgoingSnapshot | None = None
 
     def become_probe(self) -> None:
         """Go back to the last index that is known to match, and ask from there."""
         self.next_index = self.match_index + 1
-        self._become(Sending.PROBE)
+        self._become(ProgressState.PROBE)
         self.probe_due = True
 
     def become_replicate(self) -> None:
         """The logs agree at match_index: stream what follows."""
         self.next_index = self.match_index + 1
-        self._become(Sending.REPLICATE)
+        self._become(ProgressState.REPLICATE)
 
     def become_snapshot(self, snapshot: Snapshot) -> None:
         """Send a snapshot instead of appends, until the follower has it or it fails."""
-        self._become(Sending.SNAPSHOT)
-        self.install = SnapshotSending(snapshot)
+        self._become(ProgressState.SNAPSHOT)
+        self.install = OutgoingSnapshot(snapshot)
 
     def is_paused(self, messages_max: int, bytes_max: int) -> bool:
         """Whether the leader must not send another append now."""
-        if self.sending is REPLICATE:
+        if self.state is REPLICATE:
             return len(self.inflight) >= messages_max or self.inflight_bytes >= bytes_max
-        return self.sending is Sending.SNAPSHOT or not self.probe_due
+        return self.state is ProgressState.SNAPSHOT or not self.probe_due
 
     def on_sent(self, last: int, size: int) -> None:
         """An append with entries up to last was sent."""
         self.probe_due = False
-        if self.sending is REPLICATE and last >= self.next_index:
+        if self.state is REPLICATE and last >= self.next_index:
             self.next_index = last + 1
             self.inflight.append((last, size))
             self.inflight_bytes += size
@@ -117,8 +117,8 @@ class Progress:
         self.match_index = index
         return True
 
-    def _become(self, sending: Sending) -> None:
-        self.sending = sending
+    def _become(self, state: ProgressState) -> None:
+        self.state = state
         self.probe_due = False
         self.inflight.clear()
         self.inflight_bytes = 0

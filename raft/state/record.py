@@ -24,7 +24,7 @@ from .log import Log
 from .progress import Progress
 
 
-class Randomness(Protocol):
+class RandomSource(Protocol):
     """What Raft needs of random.Random; the caller passes it, so a seed decides every run."""
 
     def randrange(self, start: int, stop: int, /) -> int:
@@ -51,20 +51,20 @@ class Refusal(Enum):
     """Why a request was refused; it changed nothing, so the caller may try again."""
 
     NOT_LEADER = "not the leader"
-    OVERLOADED = "too much is waiting already"
-    TOO_LARGE = "a payload is larger than any server takes"
-    TRANSFERRING = "leadership is being handed over"
-    NOT_READY = "this term has not committed anything yet"
+    OVERLOADED = "too many pending requests"
+    TOO_LARGE = "payload exceeds the maximum entry size"
+    TRANSFERRING = "leadership transfer in progress"
+    NOT_READY = "no entry committed in this term yet"
     CHANGE_PENDING = "another membership change is not committed yet"
     NO_CHANGE = "the change has no effect"
-    INVALID_ID = "a server id is a positive integer"
-    REMOVED_ID = "a removed server's id is never used again"
-    UNKNOWN_SERVER = "no such server is a member"
+    INVALID_ID = "server ID must be a positive integer"
+    REMOVED_ID = "the ID of a removed server cannot be reused"
+    UNKNOWN_SERVER = "server is not a member"
     NOT_CAUGHT_UP = "the learner has not caught up yet"
     NO_VOTERS = "at least one voter must remain"
-    TOO_MANY = "the membership cannot hold more ids"
-    NOT_A_VOTER = "only a voter other than the leader can take over"
-    LEASE_READS = "a lease relies on the leader not being forgotten"
+    TOO_MANY = "too many members or removed IDs"
+    NOT_A_VOTER = "the transferee must be a voter other than the leader"
+    LEASE_READS = "cannot forget the leader while lease reads are enabled"
 
 
 class RaftConfig(NamedTuple):
@@ -112,7 +112,7 @@ class RaftConfig(NamedTuple):
         return (self.election_ticks_min - 2) * (100 - self.lease_drift_percent) // 100
 
 
-class Saved(NamedTuple):
+class PersistentState(NamedTuple):
     """What a server finds on its disk when it starts."""
 
     hard_state: HardState
@@ -121,24 +121,24 @@ class Saved(NamedTuple):
     last_applied: int
 
 
-class Cause(Enum):
+class RoleChangeCause(Enum):
     """Why a server's role changed, or it lost its leader: a sentence for its log."""
 
-    SILENCE = "it heard no leader for {ms} ms"
-    ELECTED = "a majority voted for it"
-    NO_VOTES = "no majority votes for it"
-    ASKED = "its leader, node {node}, asked it to take over"
-    HANDED_OVER = "it handed leadership over to node {node}"
-    LATER_TERM = "node {node} is in a later term"
-    NO_MAJORITY = "no majority answered for {ms} ms"
-    DISK = "its disk stands still for {ms} ms"
-    REMOVED = "it was removed from the cluster"
+    ELECTION_TIMEOUT = "no contact with a leader for {ms} ms"
+    ELECTED = "won the election"
+    ELECTION_LOST = "lost the election"
+    TIMEOUT_NOW = "leadership transfer from node {node}"
+    TRANSFERRED = "transferred leadership to node {node}"
+    HIGHER_TERM = "node {node} has a higher term"
+    QUORUM_LOST = "no response from a quorum for {ms} ms"
+    DISK_STALLED = "disk write stalled for {ms} ms"
+    REMOVED = "removed from the cluster"
 
 
-class Because(NamedTuple):
+class RoleChangeReason(NamedTuple):
     """A cause, for how many ticks it lasted, and the other server that had a part in it."""
 
-    cause: Cause
+    cause: RoleChangeCause
     ticks: int = 0
     server: int = NOBODY
 
@@ -149,7 +149,7 @@ class SoftState(NamedTuple):
     role: Role
     leader_id: int
     current_term: int
-    because: Because | None = None  # None if this server only followed another one
+    reason: RoleChangeReason | None = None  # None if this server only followed another one
 
 
 class Write(NamedTuple):
@@ -208,14 +208,18 @@ class Ready(NamedTuple):
     soft_state: SoftState | None  # show it to users
     messages: tuple[Message, ...]  # send at once, even while a write is in flight
     write: Write | None  # make durable; the next one comes only after persisted()
-    received: tuple[InstallSnapshot, ...]  # stage each chunk, verify the last: snapshot_staged()
-    wanted: tuple[InstallSnapshot, ...]  # fill in data and done, send, report snapshot_sent()
+    chunks_received: tuple[
+        InstallSnapshot, ...
+    ]  # stage each chunk, verify the last: snapshot_staged()
+    chunks_to_send: tuple[
+        InstallSnapshot, ...
+    ]  # fill in data and done, send, report snapshot_sent()
     committed: CommittedEntries | None  # apply
     reads: tuple[ReadState, ...]  # answer as soon as their index is applied
 
 
 @dataclass(slots=True)
-class Receiving:
+class IncomingSnapshot:
     """A snapshot that arrives in chunks. A new term keeps it: the same leader may win again."""
 
     source: int
@@ -234,11 +238,11 @@ class ReadRound(NamedTuple):
     reads: tuple[tuple[int, int], ...]  # (server that asked, its id for the read)
 
 
-class Forwarded(NamedTuple):
+class ForwardedReads(NamedTuple):
     """Reads of a follower that wait for one ReadIndexReply of the leader."""
 
     contexts: tuple[int, ...]
-    asked_at: int
+    sent_at: int
 
 
 @dataclass(slots=True, eq=False)
@@ -248,7 +252,7 @@ class Raft:
     group: int
     server_id: int
     config: RaftConfig
-    random: Randomness
+    random: RandomSource
     # Figure 2, persistent
     current_term: int
     voted_for: int
@@ -256,7 +260,7 @@ class Raft:
     # Figure 2, volatile; truncated <= saved <= last_applied <= handed <= commit_index <= last
     commit_index: int
     last_applied: int
-    handed_index: int  # the driver got the committed entries up to here, to apply them
+    applying_index: int  # the driver got the committed entries up to here, to apply them
     saved_index: int  # the state machine is durable up to here
     # membership.py
     memberships: list[tuple[int, Membership]]  # (index, membership); the last one is in force
@@ -281,14 +285,14 @@ class Raft:
     reads_in_rounds: int = 0
     rounds_sent: deque[tuple[int, int]] = field(default_factory=deque)  # (round, tick), for leases
     lease_until: int = 0
-    lease_barred: bool = False  # a transfer was tried: no lease in this term
+    lease_disabled: bool = False  # a transfer was tried: no lease in this term
     # reads.py, on a follower
     read_number: int = 0  # of the last ReadIndex; starts at random, so a restart reuses none
     reads_to_forward: list[int] = field(default_factory=list)  # with the next ReadIndex
-    forwarded: dict[int, Forwarded] = field(default_factory=dict)  # by read_number
+    forwarded: dict[int, ForwardedReads] = field(default_factory=dict)  # by read_number
     reads_forwarded: int = 0
     # snapshot.py
-    receiving: Receiving | None = None
+    receiving: IncomingSnapshot | None = None
     # ready.py: what is durable, the write in flight, and the driver's next duties
     durable_term: int = 0
     durable_vote: int = NOBODY
@@ -299,10 +303,10 @@ class Raft:
     write_elapsed: int = 0
     outbox: list[Message] = field(default_factory=list)
     after_write: dict[tuple[type, int], Message] = field(default_factory=dict)  # by kind and target
-    received: list[InstallSnapshot] = field(default_factory=list)
+    chunks_received: list[InstallSnapshot] = field(default_factory=list)
     read_states: list[ReadState] = field(default_factory=list)
     soft_state_reported: tuple[Role, int, int] | None = None
-    because: Because | None = None  # what changed the role since the last Ready
+    role_change_reason: RoleChangeReason | None = None  # what changed the role since the last Ready
     apply_postponed: bool = False  # the last Ready had a write instead of committed entries
     # invariants.py
     checked: tuple[int, ...] = ()  # term, commit, applied and vote at the last check

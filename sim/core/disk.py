@@ -5,7 +5,7 @@ state, then the log.
 """
 
 from ...messages.peer import NOBODY, Entry, HardState, Snapshot
-from ...raft.state.record import Saved, Write
+from ...raft.state.record import PersistentState, Write
 from .machine import SimulatedState
 
 
@@ -55,7 +55,7 @@ class SimulatedDisk:
             self.base = write.base
         self.hard_state = write.hard_state
 
-    def load(self) -> Saved:
+    def load(self) -> PersistentState:
         """What a server finds when it starts; an interrupted install is finished first.
 
         This loses no vote: if the server had voted in the snapshot's term, that term would be
@@ -68,7 +68,9 @@ class SimulatedDisk:
                 current_term, voted_for = term, NOBODY
             self.hard_state = HardState(current_term, voted_for, index)
             self._start_log_behind(self.installing)
-        return Saved(self.hard_state, self.base, tuple(self.entries), self.state.last_applied)
+        return PersistentState(
+            self.hard_state, self.base, tuple(self.entries), self.state.last_applied
+        )
 
     def _start_log_behind(self, snapshot: Snapshot) -> None:
         self.base, self.entries, self.installing = snapshot, [], None

@@ -349,6 +349,6 @@ class Laws:
 
 def pending_effects(raft: Raft) -> object:
     """What a server will do and send in its next turn, as far as a tick can change it."""
-    sending = [(each.sending, each.probe_due) for each in raft.progress.values()]
+    sending = [(each.state, each.probe_due) for each in raft.progress.values()]
     messages = [*raft.outbox, *raft.after_write.values()]
     return raft.role, raft.leader_id, raft.current_term, sending, messages, list(raft.read_states)

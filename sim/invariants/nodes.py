@@ -18,8 +18,8 @@ from ...messages.peer import (
     NOOP,
     AppendEntriesReply,
     Entry,
-    ListensAt,
     Membership,
+    PeerAddress,
     PeerMessage,
     PreVote,
     PreVoteReply,
@@ -61,7 +61,7 @@ class NodeLaws:
     def on_send(self, log: LogDisk, messages: Sequence[PeerMessage]) -> None:
         """D1, D2: what a message tells of its sender is on the sender's disk."""
         for message in messages:
-            if isinstance(message, PreVote | PreVoteReply | ServerMessage | ListensAt):
+            if isinstance(message, PreVote | PreVoteReply | ServerMessage | PeerAddress):
                 continue  # they tell of wishes, or of what is committed
             term, voted_for, _ = log.hard_state
             assert message.term <= term, f"D1: told a term too early: {message}"

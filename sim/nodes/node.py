@@ -22,8 +22,8 @@ from ...messages.hello import birth_of, node_of, server_of
 from ...messages.local import Handover, RoleIs
 from ...messages.peer import PeerMessage, PreVote, PreVoteReply, RequestVote, RequestVoteReply
 from ...raft import core
-from ...raft.replication import LogIsOlder
-from ...raft.state.record import Role, Saved
+from ...raft.replication import LogRegressionError
+from ...raft.state.record import PersistentState, Role
 from ...raftstore.peer import Driver
 from ...storage.boot import load_saved
 from ...storage.log import LogStore
@@ -171,7 +171,7 @@ class SimulatedNode(Process):
     def _start_raft(self) -> Driver:
         """As actors/node.py does: log and state are checked against each other (D10)."""
         log, state = cast("LogStore", self.disk.log), cast("StateStore", self._store)
-        saved = Saved(*load_saved(log, state, 0))
+        saved = PersistentState(*load_saved(log, state, 0))
         random = Random(self.timeline.random.getrandbits(32))
         config = self.timeline.swarm.config
         return Driver(core.start(0, self.raft_id, config, random, saved))
@@ -227,7 +227,7 @@ class SimulatedNode(Process):
         self.timeline.note(self.number, "<-", message)
         try:
             self.driver.on_peer(message)
-        except LogIsOlder as found:
+        except LogRegressionError as found:
             self._shared.laws.on_older(self.number, str(found), is_right=self.disk.is_forgetful)
             self._give_up_copy()
 

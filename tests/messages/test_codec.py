@@ -24,7 +24,7 @@ from kvorum.messages.codec import (
     decode_membership,
     encode,
     encode_membership,
-    membership_fault,
+    membership_error,
 )
 from kvorum.messages.hello import TAG as HELLO
 from kvorum.messages.peer import (
@@ -33,15 +33,13 @@ from kvorum.messages.peer import (
     NOOP,
     AppendEntries,
     AppendEntriesReply,
-    AskStateHash,
     Entry,
     Heartbeat,
     HeartbeatReply,
     InstallSnapshot,
     InstallSnapshotReply,
-    KnownLevel,
-    ListensAt,
     Membership,
+    PeerAddress,
     PeerMessage,
     PreVote,
     PreVoteReply,
@@ -49,7 +47,9 @@ from kvorum.messages.peer import (
     ReadIndexReply,
     RequestVote,
     RequestVoteReply,
-    StateHash,
+    StateHashReply,
+    StateHashRequest,
+    SupportedLevel,
     TimeoutNow,
     TransferLeader,
 )
@@ -79,10 +79,10 @@ GOLDEN: list[tuple[PeerMessage, str]] = [
     (InstallSnapshotReply(0, 1, 2, 3, 9, 70003), "970c00010203 09ce00011173"),
     (TransferLeader(0, 1, 2, 3, 2), "960d00010203 02"),
     (TimeoutNow(0, 1, 2, 3), "950e00010203"),
-    (AskStateHash(0, 1, 2, 9), "951000010209"),
-    (StateHash(0, 1, 2, 9, 256), "961100010209cd0100"),
-    (KnownLevel(0, 1, 2, 3), "951200010203"),
-    (ListensAt(0, 1, 2, 3, b"a:1"), "961300010203 c403613a31"),
+    (StateHashRequest(0, 1, 2, 9), "951000010209"),
+    (StateHashReply(0, 1, 2, 9, 256), "961100010209cd0100"),
+    (SupportedLevel(0, 1, 2, 3), "951200010203"),
+    (PeerAddress(0, 1, 2, 3, b"a:1"), "961300010203 c403613a31"),
 ]
 MESSAGES = [message for message, _ in GOLDEN]
 
@@ -400,7 +400,7 @@ def test_an_illegal_membership_is_refused(membership, fault):
     """Thesis §4.3 and docs/wire.md, membership: who may be what at the same time."""
     snapshot = InstallSnapshot(0, 1, 2, 3, 9, 2, membership, 0, b"", done=True)
 
-    assert fault in membership_fault(membership)
+    assert fault in membership_error(membership)
     refused(encode(snapshot), fault)
     refused(append([2, MEMBERSHIP, msgpack.packb(membership)]), fault)
 
@@ -409,7 +409,7 @@ def test_too_many_tombstones_are_refused():
     """docs/wire.md, bounds: at most REMOVED_MAX servers were ever removed."""
     membership = Membership((REMOVED_MAX + 2,), removed=tuple(range(1, REMOVED_MAX + 2)))
 
-    assert "REMOVED_MAX" in membership_fault(membership)
+    assert "REMOVED_MAX" in membership_error(membership)
     with pytest.raises(CodecError, match="bounds"):
         decode_membership(msgpack.packb(membership))
 
@@ -418,7 +418,7 @@ def test_a_server_on_its_way_out_may_be_removed_already():
     """Thesis §4.3: until the joint membership is left, its old majority still counts."""
     membership = Membership(voters=(1, 2), outgoing=(1, 2, 3), removed=(3,))
 
-    assert not membership_fault(membership)
+    assert not membership_error(membership)
 
 
 def test_encoding_what_no_peer_accepts_is_our_bug():

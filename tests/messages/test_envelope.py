@@ -9,7 +9,7 @@ import pytest
 from kvorum.messages.codec import ENTRIES_MAX, FRAME_BYTES_MAX, CodecError
 from kvorum.messages.envelope import CRC_BYTES, ENVELOPE_BYTES_MAX, VERSION, opened, seal, unseal
 from kvorum.messages.hello import BIRTH_MAX
-from kvorum.messages.peer import COMMAND, AppendEntries, Entry, Heartbeat, KnownLevel
+from kvorum.messages.peer import COMMAND, AppendEntries, Entry, Heartbeat, SupportedLevel
 
 HEARTBEAT = Heartbeat(0, 1, 2, 3, 4, 5)
 BIRTHS = (BIRTH_MAX, 1)
@@ -40,7 +40,7 @@ def test_a_turn_without_messages_is_no_frame():
 
 def test_what_older_programs_do_not_know_travels_alone():
     """They refuse its whole frame, and must not lose Raft's messages with it."""
-    level = KnownLevel(0, 1, 2, 3)
+    level = SupportedLevel(0, 1, 2, 3)
 
     frames = seal("kvorum", 1, 2, BIRTHS, [HEARTBEAT, level, HEARTBEAT])
 

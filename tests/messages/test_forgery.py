@@ -10,7 +10,7 @@ from kvorum.messages.codec import CodecError, decode, encode, encode_membership
 from kvorum.messages.peer import COMMAND, MEMBERSHIP, Entry, Heartbeat, Membership, Message
 from kvorum.raft import core
 from kvorum.raft.election import campaign
-from kvorum.raft.replication import LogIsOlder
+from kvorum.raft.replication import LogRegressionError
 from kvorum.raft.state.record import Raft, RaftConfig
 from tests.network import Server
 
@@ -72,7 +72,7 @@ def hear(server: Server, message: Message) -> None:
         return
     try:
         server.do(core.step, decoded)
-    except LogIsOlder:  # no assertion: a real node joins as new (decision 0030)
+    except LogRegressionError:  # no assertion: a real node joins as new (decision 0030)
         assert isinstance(decoded, Heartbeat) and decoded.leader_commit > server.raft.log.last_index
         server.restart()
 

@@ -8,14 +8,14 @@ from kvorum.messages.local_codec import TYPES, decode, encode
 from kvorum.messages.peer import (
     COMMAND,
     NOOP,
-    AskStateHash,
     Entry,
     HardState,
     InstallSnapshot,
-    KnownLevel,
     Membership,
     Snapshot,
-    StateHash,
+    StateHashReply,
+    StateHashRequest,
+    SupportedLevel,
 )
 
 MEMBERSHIP = Membership((1, 2), (3,), (4,), (), (5,))
@@ -52,9 +52,9 @@ MESSAGES = [
     local.FlushState(),
     local.StateFlushed(),
     local.StateNotFlushed(),
-    AskStateHash(0, 1, 2, 9),
-    StateHash(0, 1, 2, 9, 4711),
-    KnownLevel(0, 1, 2, 3),
+    StateHashRequest(0, 1, 2, 9),
+    StateHashReply(0, 1, 2, 9, 4711),
+    SupportedLevel(0, 1, 2, 3),
     RaftViewRequest(1, 2, 3),
     RaftView(1, 2, (("role", 3),), ((2, 1),), (), ()),
 ]

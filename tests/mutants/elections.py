@@ -74,7 +74,7 @@ MUTANTS = (
         "stale-candidate-not-told",
         "§5.1",
         "raft/core.py",
-        "election.refuse_campaign(raft, message)",
+        "election.reject_stale_candidate(raft, message)",
         "return",
         "A candidate of an old term never learns the current one.",
         "tests/paper/test_5_1_terms.py"
@@ -84,7 +84,7 @@ MUTANTS = (
         "stale-leader-not-told",
         "M7",
         "raft/core.py",
-        "replication.refuse_leader(raft, message.source)",
+        "replication.reject_stale_leader(raft, message.source)",
         "return",
         "A server whose campaign failed in a later term never rejoins.",
         "tests/paper/test_5_1_terms.py"
@@ -134,7 +134,7 @@ MUTANTS = (
         "leader-without-quorum-check",
         "M2",
         "raft/election.py",
-        "if raft.config.check_quorum and not hears_quorum:",
+        "if raft.config.check_quorum and not quorum_active:",
         "if raft.config.check_quorum and not raft.progress:",
         "A leader cut off from its majority keeps its clients waiting for ever.",
         "tests/paper/test_6_membership.py::test_a_leader_that_hears_no_majority_steps_down",
@@ -165,7 +165,7 @@ MUTANTS = (
         "M8",
         "raft/election.py",
         "    if raft.write_elapsed >= raft.config.disk_stall_ticks_max and"
-        " _hand_over_or_quit(raft):\n"
+        " _handle_disk_stall(raft):\n"
         "        return\n",
         "",
         "A leader whose disk stalls keeps its followers and commits nothing.",

@@ -115,7 +115,8 @@ MUTANTS = (
         "lost-append-never-resent",
         "§5.3",
         "raft/replication.py",
-        "    if progress.match_index < raft.log.last_index or progress.sending is Sending.PROBE:\n"
+        "    if progress.match_index < raft.log.last_index or progress.state is"
+        " ProgressState.PROBE:\n"
         "        progress.probe_due = True\n",
         "",
         "A follower whose last append was lost lags until the next proposal.",
@@ -143,7 +144,7 @@ MUTANTS = (
         "follower-skips-nothing",
         "§5.3",
         "raft/replication.py",
-        "agreeing = raft.log.last_agreeing(message.prev_log_index, message.prev_log_term)",
+        "agreeing = raft.log.last_possible_match(message.prev_log_index, message.prev_log_term)",
         "agreeing = min(message.prev_log_index - 1, raft.log.last_index)",
         "A long diverged log is brought back one entry at a time.",
         "tests/paper/test_5_3_replication.py::test_a_refusal_skips_whole_terms",

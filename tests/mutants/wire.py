@@ -79,7 +79,7 @@ MUTANTS = (
         "membership-of-contradictions",
         "C5",
         "messages/codec.py",
-        "    if fault := membership_fault(membership):\n        raise CodecError(fault)\n",
+        "    if fault := membership_error(membership):\n        raise CodecError(fault)\n",
         "",
         "A server that is voter and learner at once reaches the core.",
         "tests/messages/test_codec.py::test_an_illegal_membership_is_refused",

@@ -6,7 +6,7 @@ import pytest
 
 from kvorum.messages.peer import AppendEntries, AppendEntriesReply, Heartbeat, HeartbeatReply
 from kvorum.raft.core import applied, propose
-from kvorum.raft.replication import LogIsOlder
+from kvorum.raft.replication import LogRegressionError
 from tests.network import PAPER, Network, Server, commands, trio
 
 FIGURE_7_LEADER = (1, 1, 1, 4, 4, 5, 5, 6, 6, 6)
@@ -130,7 +130,9 @@ def test_a_server_notices_that_its_log_is_older_than_what_it_acknowledged():
     follower.hear(Heartbeat, 1, leader_commit=2)
     assert follower.raft.commit_index == 2
 
-    with pytest.raises(LogIsOlder, match="ends at index 2, and it has acknowledged index 3"):
+    with pytest.raises(
+        LogRegressionError, match="ends at index 2, and it has acknowledged index 3"
+    ):
         follower.hear(Heartbeat, 1, leader_commit=3)
 
 

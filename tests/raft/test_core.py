@@ -23,8 +23,8 @@ from kvorum.messages.peer import (
 from kvorum.raft import core
 from kvorum.raft.core import Action, Change
 from kvorum.raft.state.log import ENTRY_OVERHEAD_BYTES
-from kvorum.raft.state.progress import Sending
-from kvorum.raft.state.record import ProposedAt, RaftConfig, Refusal, Role, Saved
+from kvorum.raft.state.progress import ProgressState
+from kvorum.raft.state.record import PersistentState, ProposedAt, RaftConfig, Refusal, Role
 from tests.network import PAPER, Server, commands
 
 TRIO = Membership((1, 2, 3))
@@ -48,7 +48,7 @@ def test_a_state_ahead_of_the_saved_commit_index_raises_it():
     """D3: commit_index on disk may be old; everything that was applied was committed."""
     raft = start(HardState(7, 0, 0), MARK, (2, 3), last_applied=6)
 
-    assert (raft.commit_index, raft.handed_index, raft.saved_index) == (6, 6, 6)
+    assert (raft.commit_index, raft.applying_index, raft.saved_index) == (6, 6, 6)
 
 
 @pytest.mark.parametrize(
@@ -303,7 +303,7 @@ def test_a_lost_connection_makes_the_leader_probe():
 
     leader.do(core.unreachable, 2)
 
-    assert leader.raft.progress[2].sending is Sending.PROBE
+    assert leader.raft.progress[2].state is ProgressState.PROBE
     assert [append.prev_log_index for append in leader.sent(AppendEntries)] == [1]
 
 
@@ -330,5 +330,5 @@ def test_a_chunk_of_an_old_term_is_refused():
 
 def start(hard_state, base, terms, last_applied, seed=0):
     """Start server 1 with this on its disk."""
-    saved = Saved(hard_state, base, commands(*terms), last_applied)
+    saved = PersistentState(hard_state, base, commands(*terms), last_applied)
     return core.start(0, 1, RaftConfig(), Random(seed), saved)

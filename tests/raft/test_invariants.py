@@ -16,8 +16,8 @@ from tests.network import PAPER, Server, commands
         ("saved_index", 1, "compacted past the state"),
         ("saved_index", 4, "compacted past the state"),
         ("last_applied", 5, "applied past the commit"),
-        ("handed_index", 2, "applied past the commit"),
-        ("handed_index", 6, "applied past the commit"),
+        ("applying_index", 2, "applied past the commit"),
+        ("applying_index", 6, "applied past the commit"),
         ("commit_index", 3, "applied past the commit"),
         ("commit_index", 9, "committed past the log"),
     ],
@@ -151,6 +151,6 @@ def marked() -> Raft:
     server.save()
     assert raft.log.truncated_index == 2
     raft.log.append(commands(3))
-    raft.handed_index, raft.commit_index, raft.log.stable_index = 4, 5, 5
+    raft.applying_index, raft.commit_index, raft.log.stable_index = 4, 5, 5
     check(raft)
     return raft

@@ -10,7 +10,7 @@ from kvorum.messages.codec import (
     REMOVED_MAX,
     decode_membership,
     encode_membership,
-    membership_fault,
+    membership_error,
 )
 from kvorum.messages.peer import (
     MEMBERSHIP,
@@ -23,7 +23,7 @@ from kvorum.messages.peer import (
 )
 from kvorum.raft import core
 from kvorum.raft.core import Action, Change
-from kvorum.raft.membership import changed, found_in, left
+from kvorum.raft.membership import changed, left, memberships_in
 from kvorum.raft.state.quorum import majority
 from kvorum.raft.state.record import ProposedAt, RaftConfig, Refusal, Role
 from tests.network import PAPER, Network, Server, commands
@@ -44,7 +44,7 @@ def test_a_series_of_changes_keeps_the_membership_legal(steps):
         if isinstance(after, Refusal):
             continue
         for following in [after, left(after)] if after.outgoing else [after]:
-            assert membership_fault(following) == ""
+            assert membership_error(following) == ""
             assert decode_membership(encode_membership(following)) == following
             assert spent <= set(following.removed), "a removed server stays removed (M6)"
             membership, spent = following, set(following.removed)
@@ -317,9 +317,9 @@ def test_a_log_is_read_for_its_memberships():
     behind = Snapshot(4, 1, TRIO)
     wider = Membership((1, 2, 3), learners=(4,))
 
-    assert found_in(behind, []) == [(4, TRIO)]
+    assert memberships_in(behind, []) == [(4, TRIO)]
     entries = [*commands(1), entry(1, wider)]
-    assert found_in(behind, entries) == [(4, TRIO), (6, wider)]
+    assert memberships_in(behind, entries) == [(4, TRIO), (6, wider)]
 
 
 def test_compaction_keeps_the_membership_that_is_still_needed():

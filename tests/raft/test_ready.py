@@ -155,7 +155,7 @@ def test_only_entries_on_the_own_disk_are_applied():
     follower = Server(1, term=1)
     follower.disk_held = True
     follower.hear(AppendEntries, 2, entries=commands(1), leader_commit=1)
-    assert (follower.raft.commit_index, follower.raft.handed_index) == (1, 0)
+    assert (follower.raft.commit_index, follower.raft.applying_index) == (1, 0)
 
     follower.finish_write()
 
@@ -173,7 +173,7 @@ def test_a_follower_writes_before_it_applies_but_only_once():
             core.persisted(raft, write)
         write = core.ready(raft).write
         assert write is not None
-        behind.append(raft.commit_index - raft.handed_index)
+        behind.append(raft.commit_index - raft.applying_index)
 
     assert behind == [0, 1, 0, 1, 0, 1]
 
@@ -222,7 +222,7 @@ def test_no_entries_are_applied_during_an_install():
     follower.hear(InstallSnapshot, 2, **MARK._asdict(), data=b"state", done=True)
 
     follower.hear(Heartbeat, 2, leader_commit=1)
-    assert (follower.raft.commit_index, follower.raft.handed_index) == (1, 0)
+    assert (follower.raft.commit_index, follower.raft.applying_index) == (1, 0)
 
     follower.finish_write()
     assert (follower.raft.last_applied, follower.state) == (5, b"state")

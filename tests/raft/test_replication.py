@@ -14,7 +14,7 @@ from kvorum.messages.peer import (
 )
 from kvorum.raft import core
 from kvorum.raft.state.log import ENTRY_OVERHEAD_BYTES
-from kvorum.raft.state.progress import Sending
+from kvorum.raft.state.progress import ProgressState
 from kvorum.raft.state.record import RaftConfig
 from tests.network import PAPER, Network, Server, commands, trio
 
@@ -238,7 +238,7 @@ def test_an_old_refusal_does_not_break_the_pipeline():
 
     leader.hear(AppendEntriesReply, 2, success=False, prev_log_index=2, match_index=0)
 
-    assert leader.raft.progress[2].sending is Sending.REPLICATE
+    assert leader.raft.progress[2].state is ProgressState.REPLICATE
 
 
 def test_a_refusal_of_an_earlier_probe_changes_nothing():

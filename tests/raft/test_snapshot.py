@@ -16,7 +16,7 @@ from kvorum.messages.peer import (
 )
 from kvorum.raft import core
 from kvorum.raft.state.log import ENTRY_OVERHEAD_BYTES
-from kvorum.raft.state.progress import SnapshotSending
+from kvorum.raft.state.progress import OutgoingSnapshot
 from kvorum.raft.state.record import RaftConfig
 from tests.network import PAPER, Server, commands
 
@@ -185,7 +185,7 @@ def test_chunks_are_sent_again_after_growing_pauses():
     leader.tick(SHORT_LOG.snapshot_retry_ticks)
 
     assert sent_at == [5, 15, 35, 75]
-    assert offsets(leader) == [2], "patience ends with news"
+    assert offsets(leader) == [2], "backoff ends with news"
 
 
 def test_a_follower_that_reports_no_install_gets_the_snapshot_again():
@@ -266,13 +266,13 @@ def test_a_report_of_another_chunk_changes_nothing(other):
     leader = sending_leader(snapshot_window_bytes=4)
     install = sending_to_third(leader)
     install.resume()
-    (wanted,) = core.ready(leader.raft).wanted
+    (wanted,) = core.ready(leader.raft).chunks_to_send
 
     core.snapshot_sent(leader.raft, wanted._replace(data=b"ab", **other))
-    assert (install.sent_offset, install.wanted) == (0, True)
+    assert (install.sent_offset, install.chunk_requested) == (0, True)
 
     core.snapshot_sent(leader.raft, wanted._replace(data=b"ab"))
-    assert (install.sent_offset, install.wanted) == (2, False)
+    assert (install.sent_offset, install.chunk_requested) == (2, False)
 
 
 def test_a_snapshot_that_cannot_be_read_is_replaced_by_a_newer_one():
@@ -289,12 +289,12 @@ def test_a_report_without_a_snapshot_changes_nothing():
     """§7: nothing is sent to server 2, nothing received from it, and 9 is no member."""
     leader = sending_leader(snapshot_window_bytes=4)
     leader.sent(InstallSnapshot)
-    before = [progress.sending for progress in leader.raft.progress.values()]
+    before = [progress.state for progress in leader.raft.progress.values()]
 
     for peer in (2, 9):
         leader.do(core.snapshot_failed, peer)
 
-    assert [progress.sending for progress in leader.raft.progress.values()] == before
+    assert [progress.state for progress in leader.raft.progress.values()] == before
     assert offsets(leader) == []
 
 
@@ -366,7 +366,7 @@ def hear_of_third(leader: Server) -> None:
     leader.hear(AppendEntriesReply, 3, success=False, prev_log_index=near)
 
 
-def sending_to_third(leader: Server) -> SnapshotSending:
+def sending_to_third(leader: Server) -> OutgoingSnapshot:
     """The progress of the snapshot for server 3."""
     install = leader.raft.progress[3].install
     assert install is not None
@@ -393,7 +393,7 @@ def test_a_chunk_is_acknowledged_when_it_is_staged():
     for offset in (0, 2):
         core.step(follower.raft, InstallSnapshot(0, 2, 1, 1, *MARK, offset, b"ab", done=False))
     duties = core.ready(follower.raft)
-    assert ([chunk.offset for chunk in duties.received], duties.messages) == ([0, 2], ())
+    assert ([chunk.offset for chunk in duties.chunks_received], duties.messages) == ([0, 2], ())
 
     follower.do(core.snapshot_staged, 2, 5, 2)
     follower.do(core.snapshot_staged, 2, 5, 4)
@@ -408,7 +408,7 @@ def test_a_complete_snapshot_takes_no_more_chunks():
     follower.hear(InstallSnapshot, 2, **CHUNK, offset=2, done=True)
 
     (reply,) = follower.sent(InstallSnapshotReply)
-    assert (reply.next_offset, core.ready(follower.raft).received) == (0, ())
+    assert (reply.next_offset, core.ready(follower.raft).chunks_received) == (0, ())
 
 
 @pytest.mark.parametrize("of_another", [(3, 5), (2, 4)])
@@ -579,6 +579,6 @@ def unverified(*, done: bool = True) -> Server:
     follower = Server(1, term=1)
     core.step(follower.raft, InstallSnapshot(0, 2, 1, 1, *MARK, 0, b"ab", done))
     duties = core.ready(follower.raft)
-    assert duties.received[-1].done is done
+    assert duties.chunks_received[-1].done is done
     follower.staged = b"ab"
     return follower

@@ -33,7 +33,6 @@ from kvorum.messages.peer import (
     COMMAND,
     AppendEntries,
     AppendEntriesReply,
-    AskStateHash,
     Entry,
     HardState,
     Heartbeat,
@@ -44,12 +43,13 @@ from kvorum.messages.peer import (
     PreVoteReply,
     RequestVoteReply,
     Snapshot,
-    StateHash,
+    StateHashReply,
+    StateHashRequest,
     TimeoutNow,
 )
 from kvorum.raft.core import Action, Change, propose_membership, start
-from kvorum.raft.state.progress import Progress, Sending
-from kvorum.raft.state.record import RaftConfig, Role, Saved
+from kvorum.raft.state.progress import Progress, ProgressState
+from kvorum.raft.state.record import PersistentState, RaftConfig, Role
 from kvorum.raftstore.counters import RaftCounters
 from kvorum.raftstore.peer import DISMISS_TICKS, Driver
 
@@ -61,7 +61,7 @@ NOTHING_COUNTED = RaftCounters().counted()
 def driver(voters=(1,), entries=(), applied=0):
     """A server's driver, started from a disk that holds these entries."""
     base = Snapshot(0, 0, Membership(voters))
-    saved = Saved(HardState(1 if entries else 0, 0, applied), base, entries, applied)
+    saved = PersistentState(HardState(1 if entries else 0, 0, applied), base, entries, applied)
     return Driver(start(0, 1, CONFIG, Random(1), saved))
 
 
@@ -317,17 +317,17 @@ def test_a_server_says_why_leadership_changed():
 
     deposed, silent, stalled = (driver((1, 2, 3)) for _ in range(3))
     waited = ticks_until(silent, lambda: silent.raft.role is Role.PRE_CANDIDATE)
-    assert reasons(written(silent)) == [f"it heard no leader for {10 * waited} ms"]
+    assert reasons(written(silent)) == [f"no contact with a leader for {10 * waited} ms"]
 
     leads(deposed)
     deposed.on_local(Handover(2, "it stops"))
     deposed.on_peer(Heartbeat(0, 2, 1, deposed.raft.current_term + 1, 0, 0))
-    assert reasons(written(deposed)) == ["it handed leadership over to node 2: it stops"]
+    assert reasons(written(deposed)) == ["transferred leadership to node 2: it stops"]
 
     leads(silent)
     written(silent)
     ticks_until(silent, lambda: silent.raft.role is Role.FOLLOWER)
-    assert reasons(written(silent)) == ["no majority answered for 300 ms"]
+    assert reasons(written(silent)) == ["no response from a quorum for 300 ms"]
 
     leads(stalled)
     stalled.on_local(Propose(1, b"x"))
@@ -336,7 +336,7 @@ def test_a_server_says_why_leadership_changed():
         stalled.tick()
         for follower in 2, 3:
             stalled.on_peer(HeartbeatReply(0, follower, 1, stalled.raft.current_term, 0))
-    assert reasons(stalled.turn()) == ["its disk stands still for 1300 ms"]
+    assert reasons(stalled.turn()) == ["disk write stalled for 1300 ms"]
 
 
 def ticks_until(found, condition):
@@ -370,7 +370,7 @@ def test_a_snapshot_that_cannot_be_read_is_given_up():
 
     found.on_local(SnapshotUnavailable(2))
 
-    assert found.raft.progress[2].sending is Sending.PROBE
+    assert found.raft.progress[2].state is ProgressState.PROBE
 
 
 CHUNK = InstallSnapshot(0, 2, 1, 1, 9, 1, THREE, 0, b"bytes", done=True)
@@ -436,7 +436,7 @@ def cut_leader():
 
 def test_state_hashes_pass_through_in_both_directions(follower):
     """S6: Raft itself does not see them."""
-    question, answer = AskStateHash(0, 1, 2, 7), StateHash(0, 2, 1, 7, 4711)
+    question, answer = StateHashRequest(0, 1, 2, 7), StateHashReply(0, 2, 1, 7, 4711)
     follower.on_local(question)
     follower.on_peer(answer)
 

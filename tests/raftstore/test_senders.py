@@ -15,7 +15,7 @@ from kvorum.messages.peer import (
     Snapshot,
 )
 from kvorum.raft.core import start
-from kvorum.raft.state.record import LEADER, RaftConfig, Saved
+from kvorum.raft.state.record import LEADER, PersistentState, RaftConfig
 from kvorum.raftstore.peer import Driver
 from kvorum.raftstore.senders import SILENT_TIMEOUTS
 from tests.raftstore.test_peer import written
@@ -28,7 +28,7 @@ MEMBERS = Membership((1, 2, 3), learners=(LEARNER,), removed=(REMOVED,))
 
 def started(membership: Membership) -> Driver:
     """Server 1."""
-    saved = Saved(HardState(0, 0, 0), Snapshot(0, 0, membership), (), 0)
+    saved = PersistentState(HardState(0, 0, 0), Snapshot(0, 0, membership), (), 0)
     return Driver(start(0, 1, CONFIG, Random(1), saved))
 
 

@@ -22,11 +22,11 @@ from kvorum.messages.peer import (
 from kvorum.raft import core
 from kvorum.raft.state.record import (
     CommittedEntries,
+    PersistentState,
     Raft,
     RaftConfig,
     ReadState,
     Ready,
-    Saved,
     Write,
 )
 from tests.scenarios import wording
@@ -60,7 +60,7 @@ class Server:
     """One server: its disk, and all that a crash loses."""
 
     number: int
-    saved: Saved
+    saved: PersistentState
     image: bytes = b""  # the durable state, applied up to saved.last_applied
     raft: Raft | None = None
     state: list[str] = field(default_factory=list)  # the commands applied
@@ -90,7 +90,7 @@ class Cluster:
         self.lines: list[str] = []
         self.history: dict[int, Entry] = {}  # by index: the entry that servers have applied
 
-    def place(self, number: int, saved: Saved) -> None:
+    def place(self, number: int, saved: PersistentState) -> None:
         """Start a server with this disk."""
         self.servers[number] = Server(number, saved)
         self.start(number)
@@ -183,9 +183,9 @@ class Cluster:
         self._send(duties.messages)
         if duties.write:
             self._write(server, duties.write)
-        for chunk in duties.received:
+        for chunk in duties.chunks_received:
             self._stage(server, raft, chunk)
-        for chunk in duties.wanted:
+        for chunk in duties.chunks_to_send:
             self._send_chunk(server, raft, chunk)
         if duties.committed:
             server.applying.append(duties.committed)
@@ -245,7 +245,7 @@ class Cluster:
         self.lines.append(f"S{server.number} {what}")
 
 
-def written(saved: Saved, write: Write) -> Saved:
+def written(saved: PersistentState, write: Write) -> PersistentState:
     """The disk after a write; see the contract of Write."""
     _, base, entries, last_applied = saved
     if write.snapshot:
@@ -255,13 +255,13 @@ def written(saved: Saved, write: Write) -> Saved:
     if write.base:
         entries = entries[write.base.last_included_index - base.last_included_index :]
         base = write.base
-    return Saved(write.hard_state, base, entries, last_applied)
+    return PersistentState(write.hard_state, base, entries, last_applied)
 
 
-def born(membership: Membership, terms: tuple[int, ...] = ()) -> Saved:
+def born(membership: Membership, terms: tuple[int, ...] = ()) -> PersistentState:
     """The disk of a new server, with entries of these terms, named a, b, c and so on."""
     entries = tuple(
         Entry(term, COMMAND, name.encode())
         for term, name in zip(terms, ascii_lowercase, strict=False)
     )
-    return Saved(HardState(0, 0, 0), Snapshot(0, 0, membership), entries, 0)
+    return PersistentState(HardState(0, 0, 0), Snapshot(0, 0, membership), entries, 0)

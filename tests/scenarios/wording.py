@@ -25,7 +25,7 @@ from kvorum.messages.peer import (
 )
 from kvorum.raft.state.log import Log
 from kvorum.raft.state.progress import Progress
-from kvorum.raft.state.record import Raft, Role, Saved, SoftState, Write
+from kvorum.raft.state.record import PersistentState, Raft, Role, SoftState, Write
 
 
 def of_message(message: Message) -> str:
@@ -68,7 +68,7 @@ def of_soft_state(state: SoftState) -> str:
     return f"{state.role.value}{leader} t{state.current_term}"
 
 
-def of_write(write: Write, saved: Saved) -> str:
+def of_write(write: Write, saved: PersistentState) -> str:
     """What this write changes on the disk."""
     held = saved.base.last_included_index + len(saved.entries)
     parts = []
@@ -103,7 +103,7 @@ def of_status(raft: Raft) -> str:
 
 def of_progress(progress: Progress) -> str:
     """A follower's progress, with the messages in flight to it."""
-    known = f"{progress.sending.value} match={progress.match_index} next={progress.next_index}"
+    known = f"{progress.state.value} match={progress.match_index} next={progress.next_index}"
     if progress.inflight:
         known += f" inflight={len(progress.inflight)}"
     if progress.install:

@@ -19,7 +19,14 @@ from kvorum.messages.peer import (
 )
 from kvorum.raft import election, membership
 from kvorum.raft.core import Action, Change
-from kvorum.raft.state.record import CommittedEntries, ReadState, Ready, Saved, Write, match_indexes
+from kvorum.raft.state.record import (
+    CommittedEntries,
+    PersistentState,
+    ReadState,
+    Ready,
+    Write,
+    match_indexes,
+)
 from kvorum.sim import __main__ as simulate
 from kvorum.sim.core import fuse, machine
 from kvorum.sim.core.disk import SimulatedDisk
@@ -117,7 +124,7 @@ WANTED = [
     *("crashes", "logs cut", "snapshots installed", "snapshots refused", "snapshots given up"),
     *("memberships", "promotions", "demotions", "joint memberships", "joint memberships left"),
     *("reads answered", "reads given up", "reads under a lease", "installs cut off"),
-    *("refused: too much is waiting already", "refused: leadership is being handed over"),
+    *("refused: too many pending requests", "refused: leadership transfer in progress"),
     *("refused: the learner has not caught up yet", "refused: not the leader"),
     *("refused: another membership change is not committed yet",),
     *(f"strikes: {kind}" for kind in ("crash", "crash_all", "pause", "partition", "clock")),
@@ -134,7 +141,7 @@ def test_a_crash_keeps_a_transaction_or_nothing():
     disk.install(Snapshot(5, 3, TRIO), SimulatedState(5, 50))
     found = disk.load()
 
-    assert found == Saved(HardState(3, 0, 5), Snapshot(5, 3, TRIO), (), 5)
+    assert found == PersistentState(HardState(3, 0, 5), Snapshot(5, 3, TRIO), (), 5)
 
 
 def test_a_planned_crash_keeps_the_first_duties():
@@ -144,8 +151,8 @@ def test_a_planned_crash_keeps_the_first_duties():
         None,
         messages=(one, two),
         write=Write(1, HardState(1, 1, 0), None, None, 1, (), ()),
-        received=(InstallSnapshot(0, 1, 2, 1, 7, 1, TRIO, 0, b"", done=True),),
-        wanted=(),
+        chunks_received=(InstallSnapshot(0, 1, 2, 1, 7, 1, TRIO, 0, b"", done=True),),
+        chunks_to_send=(),
         committed=CommittedEntries(1, (Entry(1, COMMAND, b"one"),)),
         reads=(ReadState(1, 1),),
     )

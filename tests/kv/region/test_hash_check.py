@@ -4,7 +4,7 @@ import pytest
 
 from kvorum.kv.region.hash_check import CHECK_MS, HashCheck, StateMismatch
 from kvorum.kv.state.machine import StateMachine
-from kvorum.messages.peer import NOOP, AskStateHash, Entry, Membership, Snapshot, StateHash
+from kvorum.messages.peer import NOOP, Entry, Membership, Snapshot, StateHashReply, StateHashRequest
 from tests.kv.conftest import stores_of
 
 OTHER = 4711
@@ -33,7 +33,7 @@ class Checked:
         """A node tells its hash, without one the same as here."""
         own = self.machine.hash_at(index)
         assert own is not None
-        message = StateHash(0, source, 1, index, own if found is None else found)
+        message = StateHashReply(0, source, 1, index, own if found is None else found)
         self.check.on_answer(message, self.machine)
 
 
@@ -45,7 +45,7 @@ def node():
 
 def questions(index, *nodes: int):
     """What node 1 asks these."""
-    return [AskStateHash(0, 1, node, index) for node in nodes]
+    return [StateHashRequest(0, 1, node, index) for node in nodes]
 
 
 def test_a_node_asks_all_other_voters(node):
@@ -144,20 +144,20 @@ def test_an_answer_waits_until_the_entry_is_applied(node):
     """The node that asks may be ahead; of several questions the latest counts."""
     node.turn()
     for index in (2, 3):
-        node.check.on_question(AskStateHash(0, 2, 1, index))
+        node.check.on_question(StateHashRequest(0, 2, 1, index))
     node.apply()
     assert node.turn() == []
 
     node.apply()
     own = node.machine.hash_at(3)
-    assert node.turn() == [StateHash(0, 1, 2, 3, own)]
+    assert node.turn() == [StateHashReply(0, 1, 2, 3, own)]
     assert node.turn() == []
 
 
 def test_what_is_forgotten_is_not_answered(node):
     """The other node asks again about a later entry."""
     node.turn()
-    node.check.on_question(AskStateHash(0, 2, 1, 0))
+    node.check.on_question(StateHashRequest(0, 2, 1, 0))
     restarted = StateMachine(node.machine.stores, node.machine.applied, node.machine.meta())
 
     assert node.check.turn(0, restarted) == []

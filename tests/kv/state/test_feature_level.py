@@ -4,7 +4,7 @@ import pytest
 
 from kvorum.kv.state.feature_level import TELL_MS, VALID_MS, FeatureLevel
 from kvorum.kv.state.machine import FIRST_LEVEL, StateMachine
-from kvorum.messages.peer import KnownLevel, Membership, Snapshot
+from kvorum.messages.peer import Membership, Snapshot, SupportedLevel
 from tests.kv.conftest import stores_of
 
 NEXT = FIRST_LEVEL + 1
@@ -21,10 +21,10 @@ def machine():
 def test_the_level_is_what_all_members_know(machine):
     """S2: the oldest program decides."""
     level = FeatureLevel(1)
-    level.on_told(KnownLevel(0, 2, 1, NEXT), now_ms=0)
+    level.on_told(SupportedLevel(0, 2, 1, NEXT), now_ms=0)
     assert level.next_level(0, machine) == FIRST_LEVEL
 
-    level.on_told(KnownLevel(0, 3, 1, NEXT + 1), now_ms=0)
+    level.on_told(SupportedLevel(0, 3, 1, NEXT + 1), now_ms=0)
     assert level.next_level(0, machine) == NEXT
 
     machine.level = NEXT
@@ -35,8 +35,8 @@ def test_the_level_is_what_all_members_know(machine):
 def test_a_node_that_is_silent_may_be_an_old_one_again(machine):
     """An upgrade may be taken back as long as the level has not risen."""
     level = FeatureLevel(1)
-    level.on_told(KnownLevel(0, 2, 1, NEXT), now_ms=0)
-    level.on_told(KnownLevel(0, 3, 1, NEXT), now_ms=VALID_MS)
+    level.on_told(SupportedLevel(0, 2, 1, NEXT), now_ms=0)
+    level.on_told(SupportedLevel(0, 3, 1, NEXT), now_ms=VALID_MS)
 
     assert level.next_level(VALID_MS, machine) == FIRST_LEVEL
 
@@ -46,10 +46,10 @@ def test_a_node_tells_each_leader_until_the_level_has_risen(machine):
     level = FeatureLevel(1)
     assert level.turn(0, machine, leader=0) == []
     assert level.turn(0, machine, leader=1) == []
-    assert level.turn(0, machine, leader=2) == [KnownLevel(0, 1, 2, NEXT + 1)]
+    assert level.turn(0, machine, leader=2) == [SupportedLevel(0, 1, 2, NEXT + 1)]
     assert level.turn(TELL_MS - 1, machine, leader=2) == []
-    assert level.turn(TELL_MS - 1, machine, leader=3) == [KnownLevel(0, 1, 3, NEXT + 1)]
-    assert level.turn(2 * TELL_MS, machine, leader=3) == [KnownLevel(0, 1, 3, NEXT + 1)]
+    assert level.turn(TELL_MS - 1, machine, leader=3) == [SupportedLevel(0, 1, 3, NEXT + 1)]
+    assert level.turn(2 * TELL_MS, machine, leader=3) == [SupportedLevel(0, 1, 3, NEXT + 1)]
 
     machine.level = machine.known_level
     assert level.turn(9 * TELL_MS, machine, leader=3) == []

@@ -101,14 +101,15 @@ class LogAgainstAList(RuleBasedStateMachine):
 
     @rule(data=st.data(), term=st.integers(0, 30))
     def look_for_agreement(self, data: st.DataObject, term: int) -> None:
-        """last_agreeing() finds the last entry whose term is not above, or an index before them."""
         index = data.draw(st.integers(self.truncated, len(self.model) + 5))
         agreeing = [
             place
             for place in range(self.truncated, min(index, len(self.model)) + 1)
             if self.terms[place] <= term
         ]
-        assert self.log.last_agreeing(index, term) == max(agreeing, default=self.truncated - 1)
+        assert self.log.last_possible_match(index, term) == max(
+            agreeing, default=self.truncated - 1
+        )
 
 
 LogAgainstAList.TestCase.settings = settings(max_examples=60, stateful_step_count=25)
@@ -143,9 +144,9 @@ def test_a_hint_skips_a_whole_term():
     follower = log(1, 1, 2, 2, 2, 2, 2)
     leader = log(1, 1, 1, 1, 3, 3, 3, 3)
 
-    hint = follower.last_agreeing(7, 3)
-    assert leader.last_agreeing(hint, 2) == 4, "the last place whose term is not above 2"
-    assert follower.last_agreeing(4, 1) == 2, "where both hold term 1"
+    hint = follower.last_possible_match(7, 3)
+    assert leader.last_possible_match(hint, 2) == 4, "the last place whose term is not above 2"
+    assert follower.last_possible_match(4, 1) == 2, "where both hold term 1"
 
 
 @pytest.mark.parametrize("term", [0, 1])

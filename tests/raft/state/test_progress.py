@@ -6,7 +6,7 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 
 from kvorum.messages.peer import Membership, Snapshot
-from kvorum.raft.state.progress import PATIENCE_MAX, Progress, Sending, SnapshotSending
+from kvorum.raft.state.progress import BACKOFF_MAX, OutgoingSnapshot, Progress, ProgressState
 
 MESSAGES_MAX, BYTES_MAX = 4, 100
 SNAPSHOT = Snapshot(7, 2, Membership((1, 2, 3)))
@@ -28,7 +28,7 @@ class ProgressAgainstALedger(RuleBasedStateMachine):
             return
         last = self.progress.next_index + entries - 1
         self.progress.on_sent(last, size)
-        if self.progress.sending is Sending.REPLICATE and entries:
+        if self.progress.state is ProgressState.REPLICATE and entries:
             self.ledger.append((last, size))
 
     @rule(index=st.integers(0, 40))
@@ -40,12 +40,12 @@ class ProgressAgainstALedger(RuleBasedStateMachine):
         while self.ledger and self.ledger[0][0] <= index:
             self.ledger.pop(0)
 
-    @rule(to=st.sampled_from(Sending))
-    def become(self, to: Sending) -> None:
+    @rule(to=st.sampled_from(ProgressState))
+    def become(self, to: ProgressState) -> None:
         """A change of state forgets the appends in flight."""
-        if to is Sending.SNAPSHOT:
+        if to is ProgressState.SNAPSHOT:
             self.progress.become_snapshot(SNAPSHOT)
-        elif to is Sending.PROBE:
+        elif to is ProgressState.PROBE:
             self.progress.become_probe()
         else:
             self.progress.become_replicate()
@@ -61,12 +61,14 @@ class ProgressAgainstALedger(RuleBasedStateMachine):
     @invariant()
     def is_bounded(self) -> None:
         """A pipeline is paused exactly while the ledger is full; a snapshot stops all appends."""
-        if self.progress.sending is Sending.REPLICATE:
+        if self.progress.state is ProgressState.REPLICATE:
             size = sum(size for _, size in self.ledger)
             assert self.paused() == (len(self.ledger) >= MESSAGES_MAX or size >= BYTES_MAX)
-        elif self.progress.sending is Sending.SNAPSHOT:
+        elif self.progress.state is ProgressState.SNAPSHOT:
             assert self.paused()
-        assert (self.progress.install is not None) == (self.progress.sending is Sending.SNAPSHOT)
+        assert (self.progress.install is not None) == (
+            self.progress.state is ProgressState.SNAPSHOT
+        )
 
     def paused(self) -> bool:
         """Whether this test's bounds allow no further append."""
@@ -160,29 +162,35 @@ def test_a_late_reply_changes_nothing():
 
 def test_resuming_a_snapshot_requests_its_chunk_again():
     """Figure 13: the driver's answer to the earlier request no longer counts."""
-    sending = SnapshotSending(
-        SNAPSHOT, 5, acked_offset=10, sent_offset=30, wanted=True, all_sent=True, idle_ticks=9
+    sending = OutgoingSnapshot(
+        SNAPSHOT,
+        5,
+        acked_offset=10,
+        sent_offset=30,
+        chunk_requested=True,
+        all_sent=True,
+        idle_ticks=9,
     )
 
     sending.resume()
 
     assert (sending.acked_offset, sending.sent_offset) == (5, 5)
-    assert (sending.wanted, sending.all_sent, sending.idle_ticks) == (False, False, 0)
+    assert (sending.chunk_requested, sending.all_sent, sending.idle_ticks) == (False, False, 0)
 
 
 def test_patience_grows_without_replies_and_resets_with_one():
     """Figure 13: a slow network may still carry the first copies, and more would choke it."""
-    sending = SnapshotSending(SNAPSHOT)
+    sending = OutgoingSnapshot(SNAPSHOT)
     grown = []
     for _ in range(6):
         sending.resume()
-        grown.append(sending.patience)
-    assert grown == [2, 4, 8, 16, PATIENCE_MAX, PATIENCE_MAX]
+        grown.append(sending.backoff)
+    assert grown == [2, 4, 8, 16, BACKOFF_MAX, BACKOFF_MAX]
 
     sending.idle_ticks = 3
     sending.on_acknowledged(7)
 
-    assert (sending.acked_offset, sending.patience, sending.idle_ticks) == (7, 1, 0)
+    assert (sending.acked_offset, sending.backoff, sending.idle_ticks) == (7, 1, 0)
 
 
 def replicating(match_index: int = 0) -> Progress:
