@@ -8,7 +8,7 @@ from ..messages import local_codec
 from ..messages.client import ReadResponse
 from ..messages.client_codec import REQUEST_BYTES_MAX, encode
 from ..messages.hello import node_of
-from ..messages.local import ProposalRefused, Propose, RoleIs
+from ..messages.local import ProposalRefused, Propose, RoleChanged
 from .host.logging import EventLog
 from .loop import PARTS_MAX, Actor, Handler, send, send_local
 from .net.keys import CurveKeys
@@ -28,7 +28,7 @@ KVSERVER = b"kvserver"
 LONG_REPLY_CHECK_MS = 10
 """How often to check whether a long answer was sent: other answers wait for its memory."""
 
-ENDS_BATCH = {RoleIs, ProposalRefused}
+ENDS_BATCH = {RoleChanged, ProposalRefused}
 """After these messages, the batch that was proposed may never be committed."""
 
 
@@ -71,8 +71,8 @@ class KVServerActor(Actor):
         self._flush_control.freeze_if_due(time.monotonic())
         if self._listener.end_flood():
             self.has_new_sockets = True
-        if self._server.room.is_left != self._had_space:
-            self._had_space = self._server.room.is_left
+        if self._server.room.has_space != self._had_space:
+            self._had_space = self._server.room.has_space
             self._log.event("disk_has_space" if self._had_space else "disk_full", "warning")
         self._log.report_growth("refused_from_clients", {"bad_frames": self._server.bad_frames})
         self._log.report_growth("flooded_by_clients", {"floods": self._listener.floods})
@@ -146,14 +146,14 @@ class KVServerActor(Actor):
         for message in local_codec.decode(frames[-1]):
             if type(message) in ENDS_BATCH:
                 self._counters.abandon()
-            if type(message) is RoleIs:
+            if type(message) is RoleChanged:
                 self._log_role(message)
             self._flush_control.on_raft(message)
         if self._counters.left_at and self._server.machine.applied_index > applied_index:
             self._counters.on_applied(began, time.monotonic_ns())
 
-    def _log_role(self, message: RoleIs) -> None:
-        role, leader, term, because = message
+    def _log_role(self, message: RoleChanged) -> None:
+        _, role, leader, term, because = message
         followed = node_of(leader) or None
         self._log.event("became", role=role, leader=followed, term=term, because=because or None)
 

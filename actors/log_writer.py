@@ -4,7 +4,8 @@ from collections.abc import Callable
 from contextlib import suppress
 
 from ..messages import local_codec
-from ..messages.local import DiskSpace, WriteLog, Written
+from ..messages.local import DiskSpace, LogWritten, WriteLog
+from ..messages.peer import SYSTEM_REGION
 from ..storage.environment import OutOfSpace
 from ..storage.log import LogStore
 from ..storage.reserve import Reserve
@@ -35,7 +36,7 @@ class LogWriterActor(Actor):
         self._socket = local_router(context, INPROC_LOGWRITER)
         self._raft = b""
         self._delayed: WriteLog | None = None  # until the disk has space
-        self._space = DiskSpace(is_left=True)
+        self._space = DiskSpace(has_space=True)
 
     def sockets(self) -> dict[Socket, Handler]:
         """The writes that Raft asks for."""
@@ -44,9 +45,11 @@ class LogWriterActor(Actor):
     def tick(self) -> None:
         """Check the free space, retry a write that had none (O1), and release memory."""
         unused, reserve = self._store.unused_bytes(), self._reserve
-        self._tell_space(DiskSpace(reserve.is_left(unused), reserve.is_left_for_deletions(unused)))
+        self._tell_space(
+            DiskSpace(reserve.has_space(unused), reserve.has_space_for_deletions(unused))
+        )
         self._store.let_pages_go()
-        if not self._space.is_left:
+        if not self._space.has_space:
             with suppress(OutOfSpace):
                 self._store.delete_compacted()
         if self._delayed is not None:
@@ -67,19 +70,19 @@ class LogWriterActor(Actor):
         except OutOfSpace:
             # Nothing was written, so this is not the retry of a failed sync that D5 forbids.
             was_released = self._reserve.release()
-            self._tell_space(DiskSpace(is_left=False, is_left_for_deletions=was_released))
+            self._tell_space(DiskSpace(has_space=False, has_space_for_deletions=was_released))
             if was_released:
                 self._write(message)
             else:
                 self._delayed = message
             return
-        written = Written(message.number, int((self._clock() - began) * 1e9))
-        if written.took_ns > SLOW_NS:
-            self._log.event("slow_disk", "warning", write_ms=written.took_ns // 1_000_000)
+        written = LogWritten(SYSTEM_REGION, message.number, int((self._clock() - began) * 1e9))
+        if written.duration_ns > SLOW_NS:
+            self._log.event("slow_disk", "warning", write_ms=written.duration_ns // 1_000_000)
         send_local(self._socket, [self._raft, local_codec.encode([written])])
 
     def _execute(self, message: WriteLog) -> None:
-        _, hard_state, snapshot, base, first_index, entries = message
+        _, _, hard_state, snapshot, base, first_index, entries = message
         if snapshot is not None:
             self._store.reset(GROUP, hard_state, snapshot)
         else:

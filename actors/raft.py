@@ -5,7 +5,7 @@ import time
 from ..messages import local_codec
 from ..messages.client import RECEIVED, SENT, RaftViewRequest
 from ..messages.hello import node_of
-from ..messages.local import ToServer, Wanted, Written
+from ..messages.local import DesiredMembers, LogWritten, ToServer
 from ..messages.peer import PeerMessage
 from ..raft.core import unreachable
 from ..raft.state.record import Role
@@ -137,8 +137,8 @@ class RaftActor(Actor):
         now = time.monotonic_ns()
         self._counters.on_message(now)
         for message in local_codec.decode(frames[-1]):
-            if isinstance(message, Written):
-                self._counters.on_written(now, message.took_ns)
+            if isinstance(message, LogWritten):
+                self._counters.on_written(now, message.duration_ns)
             self._driver.on_local(message)
 
     def _on_kvserver(self, frames: list[bytes]) -> None:
@@ -149,7 +149,7 @@ class RaftActor(Actor):
                 self._to_kvserver.append(self._trace.answer(message, self._driver.raft))
                 continue
             self._driver.on_local(message)
-            if isinstance(message, Wanted):
+            if isinstance(message, DesiredMembers):
                 self._peers.set_endpoints(self._driver.addresses.endpoints())
 
     def _on_peers(self, frames: list[bytes]) -> None:

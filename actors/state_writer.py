@@ -10,18 +10,18 @@ from typing import Any
 from ..messages import local_codec
 from ..messages.local import (
     ChunkRead,
+    ChunkStaged,
+    FlushFailed,
     FlushState,
     InstallState,
     ReadChunk,
     SnapshotUnavailable,
     StageChunk,
-    Staged,
     StagingFailed,
     StateFlushed,
     StateInstalled,
-    StateNotFlushed,
 )
-from ..messages.peer import InstallSnapshot, Snapshot
+from ..messages.peer import SYSTEM_REGION, InstallSnapshot, Snapshot
 from ..storage.environment import OutOfSpace
 from ..storage.snapshot import SnapshotCorrupt, SnapshotReader, SnapshotWriter, UnknownOffset
 from ..storage.state import StateStore
@@ -81,10 +81,10 @@ class StateWriterActor(Actor):
         try:
             self._state.flush()
         except OutOfSpace:
-            self._reply(StateNotFlushed())
+            self._reply(FlushFailed(SYSTEM_REGION))
             return
         self._log.event("state_flushed", "debug", flush_ms=round((self._clock() - began) * 1000))
-        self._reply(StateFlushed())
+        self._reply(StateFlushed(SYSTEM_REGION))
 
     def _on_read_chunk(self, message: ReadChunk) -> None:
         chunk = message.chunk
@@ -96,11 +96,11 @@ class StateWriterActor(Actor):
             found = None
         if found is None:
             self._close_reader(chunk.target)
-            self._reply(SnapshotUnavailable(chunk.target))
+            self._reply(SnapshotUnavailable(SYSTEM_REGION, chunk.target))
         else:
             data, done = found
             expected = reader.expected_bytes(chunk.offset + len(data)) if reader and not done else 0
-            self._reply(ChunkRead(chunk._replace(data=data, done=done), expected))
+            self._reply(ChunkRead(SYSTEM_REGION, chunk._replace(data=data, done=done), expected))
 
     def _reader_for(self, chunk: InstallSnapshot) -> SnapshotReader | None:
         """The snapshot that this follower receives; its first chunk opens the latest state."""
@@ -128,9 +128,11 @@ class StateWriterActor(Actor):
             self._writer.stage(chunk.offset, chunk.data, chunk.done)
         except (SnapshotCorrupt, OutOfSpace) as error:
             self._log.event("snapshot_refused", "warning", peer=chunk.source, reason=error)
-            self._reply(StagingFailed(chunk.source, index))
+            self._reply(StagingFailed(SYSTEM_REGION, chunk.source, index))
         else:
-            self._reply(Staged(chunk.source, index, chunk.offset + len(chunk.data)))
+            self._reply(
+                ChunkStaged(SYSTEM_REGION, chunk.source, index, chunk.offset + len(chunk.data))
+            )
 
     def _on_install(self, message: InstallState) -> None:
         writer = self._writer
@@ -142,7 +144,7 @@ class StateWriterActor(Actor):
             return
         self._writer = self._delayed_install = None
         self._log.event("snapshot_installed", index=message.snapshot.last_included_index)
-        self._reply(StateInstalled(message.snapshot.last_included_index))
+        self._reply(StateInstalled(SYSTEM_REGION, message.snapshot.last_included_index))
 
 
 HANDLERS: dict[type, Callable[[StateWriterActor, Any], None]] = {

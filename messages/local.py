@@ -1,17 +1,19 @@
-"""What the actors of one node say to one another; they trust each other, so nothing is checked.
+"""Messages between the actors of one node. The actors trust each other, so nothing is validated.
 
-KVServer -> Raft       Propose AskRead AskMarks Applied StateSaved Handover Wanted
-                       ChunkRead SnapshotUnavailable Staged StagingFailed StateInstalled
-                       StateHashRequest StateHash SupportedLevel, for other nodes
-                       AskLive, of a client
-Raft -> KVServer       Proposed ProposalRefused Committed ReadAt RoleIs Marks DiskSpace
-                       ReadChunk StageChunk InstallState
-                       StateHashRequest StateHash SupportedLevel, from other nodes
-                       Live, for that client
-Raft -> LogWriter      WriteLog
-LogWriter -> Raft      Written DiskSpace
+Every message that concerns one region has the region's ID as its first field.
 
-The KVServer passes the work on snapshots on to the StateWriter, and also sends it FlushState.
+    KVServer -> Raft         Propose, ReadIndexRequest, LogStatusRequest, Applied, StateSaved,
+                             TransferLeadership, DesiredMembers
+    Raft -> KVServer         Proposed, ProposalRefused, Committed, ReadIndexResponse, RoleChanged,
+                             LogStatus, DiskSpace
+    Raft -> LogWriter        WriteLog
+    LogWriter -> Raft        LogWritten, DiskSpace
+    KVServer -> StateWriter  FlushState, ReadChunk, StageChunk, InstallState
+    StateWriter -> KVServer  StateFlushed, FlushFailed, ChunkRead, SnapshotUnavailable,
+                             ChunkStaged, StagingFailed, StateInstalled
+
+The KVServer relays the snapshot messages between Raft and the StateWriter. Raft relays the messages
+that KVServers on different nodes exchange (`ServerMessage`), and answers `RaftViewRequest`.
 """
 
 from typing import NamedTuple
@@ -21,201 +23,247 @@ from .peer import Entry, HardState, InstallSnapshot, ServerMessage, Snapshot
 
 
 class Propose(NamedTuple):
-    """Put this payload into the log; answered by Proposed or ProposalRefused of that number."""
+    """Append a payload to the log. The response is `Proposed` or `ProposalRefused`."""
 
-    number: int
+    region: int
+    number: int  # echoed in the response
     payload: bytes
-    fits_reserve: bool = False  # a full disk takes it too, as it makes room
+    fits_reserve: bool = False  # it frees space, so it is accepted even when the disk is full
 
 
 class Proposed(NamedTuple):
-    """It lies at index, unless a later term overwrites it."""
+    """The proposal was appended at `log_index`. A later leader may still overwrite it."""
 
+    region: int
     number: int
     term: int
     log_index: int
 
 
 class ProposalRefused(NamedTuple):
-    """It is not in the log: not the leader, or no room (Refusal.name)."""
+    """The proposal was not appended to the log."""
 
+    region: int
     number: int
-    refusal: str
+    code: int  # an ErrorCode
 
 
 class Committed(NamedTuple):
-    """Apply these, the first of them at first_index, and say Applied."""
+    """Committed entries, starting at `first_index`. The KVServer acknowledges with `Applied`."""
 
+    region: int
     first_index: int
     entries: tuple[Entry, ...]
 
 
 class Applied(NamedTuple):
-    """The state machine has applied up to here."""
+    """The state machine has applied all entries up to `applied_index`."""
 
+    region: int
     applied_index: int
 
 
 class StateSaved(NamedTuple):
-    """The state machine is durable up to here."""
+    """The state machine is durable up to `saved_index`, so the log may be compacted."""
 
+    region: int
     saved_index: int
 
 
-class AskRead(NamedTuple):
-    """Find an index for the reads of this context; answered by ReadAt."""
+class ReadIndexRequest(NamedTuple):
+    """Request a read index for the batch of reads identified by `context` (thesis §6.4)."""
 
+    region: int
     context: int
-    lease: bool
+    lease: bool  # whether the leader may rely on its lease instead of a heartbeat round
 
 
-class ReadAt(NamedTuple):
-    """Answer the reads of context from a state applied that far; None: they must ask again."""
+class ReadIndexResponse(NamedTuple):
+    """The reads of `context` may be served once `read_index` is applied."""
 
+    region: int
     context: int
-    read_index: int | None
+    read_index: int | None  # None if the request was refused and must be retried
 
 
-class RoleIs(NamedTuple):
-    """This node's role now, and the leader that it follows (0: none)."""
+class RoleChanged(NamedTuple):
+    """The peer's role, leader or term has changed."""
 
+    region: int
     role: str
-    leader_id: int
+    leader_id: int  # 0 if no leader is known
     term: int
-    because: str = ""  # a sentence, where this node had a part in the change
+    reason: str = ""  # empty if the peer only followed another leader
 
 
-class AskMarks(NamedTuple):
-    """Asks Raft for its Marks."""
+class LogStatusRequest(NamedTuple):
+    """Request a `LogStatus`."""
+
+    region: int
 
 
-class Marks(NamedTuple):
-    """The indexes of this node's log, and what its actors counted (raftstore/counters.py)."""
+class LogStatus(NamedTuple):
+    """The peer's log indexes and the Raft actor's counters."""
 
+    region: int
     commit_index: int
     last_index: int
     truncated_index: int
-    counted: Counted = ()
+    counters: Counted = ()
 
 
-class Handover(NamedTuple):
-    """Transfer leadership to the target; 0: to the best successor."""
+class TransferLeadership(NamedTuple):
+    """Transfer leadership to `target`, or to the most up-to-date voter if it is 0."""
 
+    region: int
     target: int
-    reason: str = ""  # for the log
+    reason: str = ""  # appears in the event log
 
 
-class Wanted(NamedTuple):
-    """The nodes that operators have added, moved or removed since the cluster was founded."""
+class DesiredMembers(NamedTuple):
+    """The nodes that operators have added, moved or removed since the cluster was bootstrapped."""
 
-    endpoints: tuple[tuple[int, str], ...]  # host:port for other nodes, by node
+    region: int
+    endpoints: tuple[tuple[int, str], ...]  # (node ID, peer address as host:port)
     removed: tuple[int, ...]
-    learners: tuple[int, ...] = ()  # the members that shall not vote
+    learners: tuple[int, ...] = ()  # the members that must not vote
 
 
 class ReadChunk(NamedTuple):
-    """Fill in data and done of this chunk: ChunkRead, or SnapshotUnavailable for its target."""
+    """Fill in a snapshot chunk's `data` and `done`.
 
+    The response is `ChunkRead` or `SnapshotUnavailable`.
+    """
+
+    region: int
     chunk: InstallSnapshot
 
 
 class ChunkRead(NamedTuple):
-    """The chunk with its bytes."""
+    """A snapshot chunk that is ready to be sent."""
 
+    region: int
     chunk: InstallSnapshot
-    expected_bytes: int = 0  # of all chunks, judged by those that were read; 0: unknown
+    expected_bytes: int = 0  # the estimated size of the whole snapshot; 0 if unknown
 
 
 class SnapshotUnavailable(NamedTuple):
-    """No snapshot of exactly that index can be read here (any more)."""
+    """The snapshot that `peer` is receiving cannot be read at the requested index or offset."""
 
+    region: int
     peer: int
 
 
 class StageChunk(NamedTuple):
-    """Store this chunk of the leader's snapshot, and verify all after the last; answer Staged."""
+    """Store a chunk of the leader's snapshot, and verify the snapshot after the last chunk.
 
+    The response is `ChunkStaged` or `StagingFailed`.
+    """
+
+    region: int
     chunk: InstallSnapshot
 
 
-class Staged(NamedTuple):
-    """All bytes of that snapshot before next_offset are here; if there are no more: verified."""
+class ChunkStaged(NamedTuple):
+    """The snapshot is stored up to `next_offset`, and verified if that is its end."""
 
+    region: int
     source: int
     last_included_index: int
     next_offset: int
 
 
 class StagingFailed(NamedTuple):
-    """The received chunks were discarded: they are damaged, or the disk is full."""
+    """The received chunks were discarded because they are corrupt or the disk is full."""
 
+    region: int
     source: int
     last_included_index: int
 
 
 class InstallState(NamedTuple):
-    """Replace the state by the staged snapshot, durably; then StateInstalled."""
+    """Durably replace the state with the staged snapshot. The response is `StateInstalled`."""
 
+    region: int
     snapshot: Snapshot
 
 
 class StateInstalled(NamedTuple):
-    """The state is that of the snapshot, and will be after a crash."""
+    """The snapshot is installed and durable."""
 
+    region: int
     last_included_index: int
 
 
 class WriteLog(NamedTuple):
-    """One synced transaction, then Written; see Write in raft/state/record.py for the order."""
+    """Persist one of Raft's writes atomically. The response is `LogWritten`."""
 
+    region: int
     number: int
     hard_state: HardState
-    snapshot: Snapshot | None
-    base: Snapshot | None
-    first_index: int
+    snapshot: Snapshot | None  # discard the whole log and restart it after this snapshot
+    base: Snapshot | None  # compact the log up to here
+    first_index: int  # `entries` replace everything from this index on
     entries: tuple[Entry, ...]
 
 
-class Written(NamedTuple):
-    """The write of that number is durable, and how long that took."""
+class LogWritten(NamedTuple):
+    """The write with this number is durable."""
 
+    region: int
     number: int
-    took_ns: int = 0
+    duration_ns: int = 0
 
 
 class DiskSpace(NamedTuple):
-    """Whether the disk has room for clients' writes, beyond its reserve (storage/reserve.py)."""
+    """Whether the node's disk has free space beyond its reserve (see storage/reserve.py)."""
 
-    is_left: bool
-    is_left_for_deletions: bool = True  # and for all that makes room
+    has_space: bool
+    has_space_for_deletions: bool = True  # commands that free space may use the reserve
 
 
 class FlushState(NamedTuple):
-    """Make the frozen memtable durable; then StateFlushed."""
+    """Write the frozen memtable to disk. The response is `StateFlushed` or `FlushFailed`."""
+
+    region: int
 
 
 class StateFlushed(NamedTuple):
     """The frozen memtable is durable."""
 
-
-class StateNotFlushed(NamedTuple):
-    """The disk has no room for the frozen memtable, and nothing was written."""
+    region: int
 
 
-ToRaft = (
-    Propose
-    | AskRead
-    | AskMarks
-    | Applied
-    | StateSaved
-    | Handover
-    | Wanted
+class FlushFailed(NamedTuple):
+    """The disk has no space for the frozen memtable. Nothing was written."""
+
+    region: int
+
+
+ToStateWriter = FlushState | ReadChunk | StageChunk | InstallState
+FromStateWriter = (
+    StateFlushed
+    | FlushFailed
     | ChunkRead
     | SnapshotUnavailable
-    | Staged
+    | ChunkStaged
     | StagingFailed
     | StateInstalled
-    | Written
+)
+ToRaft = (
+    Propose
+    | ReadIndexRequest
+    | LogStatusRequest
+    | Applied
+    | StateSaved
+    | TransferLeadership
+    | DesiredMembers
+    | ChunkRead
+    | SnapshotUnavailable
+    | ChunkStaged
+    | StagingFailed
+    | StateInstalled
+    | LogWritten
     | DiskSpace
     | ServerMessage
     | RaftViewRequest
@@ -224,9 +272,9 @@ ToServer = (
     Proposed
     | ProposalRefused
     | Committed
-    | ReadAt
-    | RoleIs
-    | Marks
+    | ReadIndexResponse
+    | RoleChanged
+    | LogStatus
     | DiskSpace
     | ReadChunk
     | StageChunk

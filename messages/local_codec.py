@@ -1,12 +1,13 @@
-"""Encode and decode messages between the actors of one node: a msgpack array of [tag, *fields].
+"""Encodes messages between the actors of one node as msgpack arrays of `[tag, *fields]`.
 
-Both ends are this process, so nothing is checked. One frame holds a turn's messages to one actor.
+Both ends are in the same process, so nothing is validated. One frame carries all messages that one
+actor sends to another in one turn.
 """
 
 from collections.abc import Callable, Sequence
 from functools import partial
 from itertools import repeat
-from typing import Any, cast
+from typing import Any
 
 import msgpack
 
@@ -30,53 +31,51 @@ TYPES: tuple[type[Any], ...] = (
     local.Committed,
     local.Applied,
     local.StateSaved,
-    local.AskRead,
-    local.ReadAt,
-    local.RoleIs,
-    local.AskMarks,
-    local.Marks,
-    local.Handover,
-    local.Wanted,
+    local.ReadIndexRequest,
+    local.ReadIndexResponse,
+    local.RoleChanged,
+    local.LogStatusRequest,
+    local.LogStatus,
+    local.TransferLeadership,
+    local.DesiredMembers,
     local.ReadChunk,
     local.ChunkRead,
     local.SnapshotUnavailable,
     local.StageChunk,
-    local.Staged,
+    local.ChunkStaged,
     local.StagingFailed,
     local.InstallState,
     local.StateInstalled,
     local.WriteLog,
-    local.Written,
+    local.LogWritten,
     local.DiskSpace,
     local.FlushState,
     local.StateFlushed,
-    local.StateNotFlushed,
+    local.FlushFailed,
     StateHashRequest,
     StateHashReply,
     SupportedLevel,
     RaftViewRequest,
     RaftView,
 )
-"""A message's tag is its position here; tags mean nothing outside this process."""
+"""A message's tag is its index in this tuple. Tags have no meaning outside the process."""
 
 _TAGS = {message_type: tag for tag, message_type in enumerate(TYPES)}
 
 
 def encode(messages: Sequence[Any]) -> bytes:
-    """One frame for all of them."""
-    frame: bytes = msgpack.packb([(_TAGS[type(found)], *found) for found in messages])
+    """Encode messages into one frame."""
+    frame: bytes = msgpack.packb([(_TAGS[type(message)], *message) for message in messages])
     return frame
 
 
 def decode(frame: bytes) -> list[Any]:
-    """The messages of a frame that encode made."""
-    found = msgpack.unpackb(frame, use_list=False)
-    return [_MAKERS[tag](fields) for tag, *fields in found]
+    """Decode a frame that `encode` produced."""
+    rows = msgpack.unpackb(frame, use_list=False)
+    return [_DECODERS[tag](fields) for tag, *fields in rows]
 
 
-def _snapshot(fields: Any) -> Snapshot | None:
-    if fields is None:
-        return None
+def _snapshot(fields: Any) -> Snapshot:
     index, term, membership = fields
     return Snapshot(index, term, Membership(*membership))
 
@@ -86,41 +85,36 @@ def _chunk(fields: Any) -> InstallSnapshot:
     return chunk._replace(membership=Membership(*chunk.membership))
 
 
-def _entries(raw: Any) -> tuple[Entry, ...]:
-    return tuple(map(tuple.__new__, repeat(Entry), raw))  # as in codec.py
+def _entries(rows: Any) -> tuple[Entry, ...]:
+    return tuple(map(tuple.__new__, repeat(Entry), rows))  # avoids a Python call per entry
 
 
 def _committed(fields: Any) -> local.Committed:
-    first_index, entries = fields
-    return local.Committed(first_index, _entries(entries))
+    region, first_index, entries = fields
+    return local.Committed(region, first_index, _entries(entries))
 
 
 def _write_log(fields: Any) -> local.WriteLog:
-    number, hard_state, snapshot, base, first_index, entries = fields
+    region, number, hard_state, snapshot, base, first_index, entries = fields
     return local.WriteLog(
+        region,
         number,
         HardState(*hard_state),
-        _snapshot(snapshot),
-        _snapshot(base),
+        snapshot and _snapshot(snapshot),
+        base and _snapshot(base),
         first_index,
         _entries(entries),
     )
 
 
-def _maker(message_type: type[Any]) -> Callable[[Any], Any]:
-    """The function that makes a message from its fields.
+_NESTED: dict[type[Any], Callable[[Any], Any]] = {
+    local.Committed: _committed,
+    local.WriteLog: _write_log,
+    local.InstallState: lambda fields: local.InstallState(fields[0], _snapshot(fields[1])),
+    local.ReadChunk: lambda fields: local.ReadChunk(fields[0], _chunk(fields[1])),
+    local.ChunkRead: lambda fields: local.ChunkRead(fields[0], _chunk(fields[1]), fields[2]),
+    local.StageChunk: lambda fields: local.StageChunk(fields[0], _chunk(fields[1])),
+}
 
-    Most messages hold only plain values. They need no Python function, which saves 0.1 us each.
-    """
-    nested: dict[type[Any], Callable[[Any], Any]] = {
-        local.Committed: _committed,
-        local.WriteLog: _write_log,
-        local.InstallState: lambda fields: local.InstallState(cast("Snapshot", _snapshot(*fields))),
-        local.ReadChunk: lambda fields: local.ReadChunk(_chunk(*fields)),
-        local.ChunkRead: lambda fields: local.ChunkRead(_chunk(fields[0]), fields[1]),
-        local.StageChunk: lambda fields: local.StageChunk(_chunk(*fields)),
-    }
-    return nested.get(message_type, partial(tuple.__new__, message_type))
-
-
-_MAKERS = [_maker(message_type) for message_type in TYPES]
+# Flat messages are built without calling a Python function, which saves 0.1 us each.
+_DECODERS = [_NESTED.get(cls, partial(tuple.__new__, cls)) for cls in TYPES]

@@ -22,6 +22,9 @@ from typing import NamedTuple
 NOBODY = 0
 """No server has this id. It means: no vote given, or no leader known."""
 
+SYSTEM_REGION = 0
+"""The ID of the Raft group that every node replicates. It holds the cluster's metadata."""
+
 COMMAND, NOOP, MEMBERSHIP = 0, 1, 2
 """Kinds of entries: a client's command, a leader's first entry, a membership. Never renumber."""
 

@@ -6,7 +6,7 @@ could never answer that leader, and so would never get the entry with the leader
 
 from ..messages.codec import MEMBERS_MAX
 from ..messages.hello import node_of
-from ..messages.local import Wanted
+from ..messages.local import DesiredMembers
 from ..messages.meta import ENDPOINT
 from ..messages.peer import PeerAddress
 from ..raft.membership import membership_at
@@ -28,7 +28,7 @@ class Addresses:
         self._removed: set[int] = set()
         self._announced: dict[int, tuple[str, int]] = {}  # by node: the endpoint, and until when
 
-    def on_wanted(self, wanted: Wanted) -> None:
+    def on_wanted(self, wanted: DesiredMembers) -> None:
         """The replicated state has these addresses."""
         self._replicated.update(wanted.endpoints)
         self._removed = set(wanted.removed)

@@ -7,37 +7,39 @@ write at a time, its messages only when it is durable, a snapshot's state before
 from collections.abc import Callable
 from typing import Any, NamedTuple
 
+from ..messages.client import ErrorCode
 from ..messages.hello import node_of
 from ..messages.local import (
     Applied,
-    AskMarks,
-    AskRead,
     ChunkRead,
+    ChunkStaged,
     Committed,
+    DesiredMembers,
     DiskSpace,
-    Handover,
     InstallState,
-    Marks,
+    LogStatus,
+    LogStatusRequest,
+    LogWritten,
     ProposalRefused,
     Propose,
     Proposed,
-    ReadAt,
     ReadChunk,
-    RoleIs,
+    ReadIndexRequest,
+    ReadIndexResponse,
+    RoleChanged,
     SnapshotUnavailable,
     StageChunk,
-    Staged,
     StagingFailed,
     StateInstalled,
     StateSaved,
     ToRaft,
     ToServer,
-    Wanted,
+    TransferLeadership,
     WriteLog,
-    Written,
 )
 from ..messages.peer import (
     NOBODY,
+    SYSTEM_REGION,
     PeerAddress,
     PeerMessage,
     ServerMessage,
@@ -51,6 +53,7 @@ from ..raft.state.record import (
     ProposedAt,
     Raft,
     Ready,
+    Refusal,
     Role,
     RoleChangeCause,
     RoleChangeReason,
@@ -66,6 +69,13 @@ from .senders import Senders
 FULL_TRAILING_BYTES = 262_144
 """What a full disk keeps of the flushed log. This node may lead next, and a follower that lacks a
 few entries needs them: if its disk is full too, it cannot take a snapshot."""
+
+ERROR_CODES = {
+    Refusal.OVERLOADED: ErrorCode.OVERLOADED,
+    Refusal.TOO_LARGE: ErrorCode.TOO_LARGE,
+    Refusal.TRANSFERRING: ErrorCode.OVERLOADED,  # a transfer is brief, so the client should retry
+}
+"""The error code for each reason to refuse a proposal. All other reasons map to NOT_LEADER."""
 
 DISMISS_TICKS = 10
 """The time between two attempts to remove a server: the last removal may not be committed yet."""
@@ -89,7 +99,7 @@ class Driver:
         self.counters = RaftCounters()
         self.senders = Senders(raft)
         self.addresses = Addresses(raft)
-        self._space = DiskSpace(is_left=True)
+        self._space = DiskSpace(has_space=True)
         self._log_trailing_bytes = raft.config.log_trailing_bytes
         self._has_ticked = False
         self._added: set[int] = set()  # nodes that an operator has added,
@@ -164,19 +174,25 @@ class Driver:
         to_peers, to_server, to_writer = self._turn
         if soft_state is not None:
             role, leader_id, term, because = soft_state
-            to_server.append(RoleIs(role.value, leader_id, term, self._why(because)))
+            to_server.append(
+                RoleChanged(SYSTEM_REGION, role.value, leader_id, term, self._why(because))
+            )
         to_peers += messages
         if write is not None and write.snapshot is not None:
-            to_server.append(InstallState(write.snapshot))  # on_state_installed() writes the log
+            to_server.append(
+                InstallState(SYSTEM_REGION, write.snapshot)
+            )  # on_state_installed() writes the log
         elif write is not None:
             to_writer.append(_write_log(write))
         for chunk in received:
             self.counters.on_chunk(len(chunk.data))
-            to_server.append(StageChunk(chunk))
-        to_server += map(ReadChunk, wanted)
+            to_server.append(StageChunk(SYSTEM_REGION, chunk))
+        to_server += [ReadChunk(SYSTEM_REGION, chunk) for chunk in wanted]
         if committed is not None:
-            to_server.append(Committed(*committed))
-        to_server += [ReadAt(context, read_index) for context, read_index in reads]
+            to_server.append(Committed(SYSTEM_REGION, *committed))
+        to_server += [
+            ReadIndexResponse(SYSTEM_REGION, context, read_index) for context, read_index in reads
+        ]
 
     def _why(self, because: RoleChangeReason | None) -> str:
         """Why the role changed, as a sentence; empty if this server only followed another one."""
@@ -190,22 +206,28 @@ class Driver:
     def on_propose(self, message: Propose) -> None:
         """Append the command to the log, or say why not."""
         space = self._space
-        if not (space.is_left or (message.fits_reserve and space.is_left_for_deletions)):
-            self._turn.to_server.append(ProposalRefused(message.number, "DISK_FULL"))
+        if not (space.has_space or (message.fits_reserve and space.has_space_for_deletions)):
+            self._turn.to_server.append(
+                ProposalRefused(SYSTEM_REGION, message.number, ErrorCode.DISK_FULL)
+            )
             return
         outcome = core.propose(self.raft, (message.payload,))
         if isinstance(outcome, ProposedAt):
-            answer = Proposed(message.number, outcome.term, outcome.first_index)
+            answer = Proposed(SYSTEM_REGION, message.number, outcome.term, outcome.first_index)
             self._turn.to_server.append(answer)
         else:
-            self._turn.to_server.append(ProposalRefused(message.number, outcome.name))
+            self._turn.to_server.append(
+                ProposalRefused(
+                    SYSTEM_REGION, message.number, ERROR_CODES.get(outcome, ErrorCode.NOT_LEADER)
+                )
+            )
 
-    def on_ask_read(self, message: AskRead) -> None:
+    def on_ask_read(self, message: ReadIndexRequest) -> None:
         """Ask for a read index; a refused read gets None at once, and the KVServer asks again."""
         if core.read(self.raft, message.context, lease=message.lease):
-            self._turn.to_server.append(ReadAt(message.context, None))
+            self._turn.to_server.append(ReadIndexResponse(SYSTEM_REGION, message.context, None))
 
-    def on_ask_marks(self, _: AskMarks) -> None:
+    def on_ask_marks(self, _: LogStatusRequest) -> None:
         """Report commit index, last index and truncated index, and the counters.
 
         The leader also reports how many entries of its log each other node does not have yet.
@@ -217,9 +239,11 @@ class Driver:
             for server, progress in raft.progress.items()
             if raft.role is LEADER and server != raft.server_id
         )
-        self._turn.to_server.append(Marks(*marks, (*self.counters.counted(), *behind)))
+        self._turn.to_server.append(
+            LogStatus(SYSTEM_REGION, *marks, (*self.counters.counted(), *behind))
+        )
 
-    def on_handover(self, message: Handover) -> None:
+    def on_handover(self, message: TransferLeadership) -> None:
         """Transfer leadership to the target, or to the best successor if none is named."""
         self._handover_reason = message.reason
         voters = {node_of(server): server for server in self.raft.membership.voters}
@@ -227,7 +251,7 @@ class Driver:
         if target != NOBODY:
             core.transfer_leader(self.raft, target)
 
-    def on_wanted(self, message: Wanted) -> None:
+    def on_wanted(self, message: DesiredMembers) -> None:
         """The members that an operator wants."""
         self.addresses.on_wanted(message)
         self._added = {node for node, _ in message.endpoints}
@@ -237,7 +261,7 @@ class Driver:
     def on_chunk_read(self, message: ChunkRead) -> None:
         """The chunk is complete: send it."""
         self._turn.to_peers.append(message.chunk)
-        core.snapshot_sent(self.raft, *message)
+        core.snapshot_sent(self.raft, *message[1:])
 
     def on_state_installed(self, _: StateInstalled) -> None:
         """Write the log that starts after the snapshot: any earlier, a crash would lose state."""
@@ -250,7 +274,7 @@ class Driver:
         core.applied(self.raft, message.saved_index)
         core.state_saved(self.raft, message.saved_index)
 
-    def on_written(self, message: Written) -> None:
+    def on_written(self, message: LogWritten) -> None:
         """The write is durable: its messages may leave, and Raft may count it."""
         write = self.raft.writing
         assert write is not None and write.number == message.number
@@ -265,25 +289,27 @@ class Driver:
         """A full disk takes only what makes room; replication, votes and heartbeats go on (O1)."""
         self._space = message
         trailing = self._log_trailing_bytes
-        if not message.is_left:
+        if not message.has_space:
             trailing = min(trailing, FULL_TRAILING_BYTES)
         self.raft.config = self.raft.config._replace(log_trailing_bytes=trailing)
         self._turn.to_server.append(message)
 
 
 def _write_log(write: Write) -> WriteLog:
-    return WriteLog(*write[:-1])  # all but its messages: they leave when it is durable
+    return WriteLog(
+        SYSTEM_REGION, *write[:-1]
+    )  # all but its messages: they leave when it is durable
 
 
 HANDLERS: dict[type, Callable[[Driver, Any], None]] = {
     Propose: Driver.on_propose,
-    AskRead: Driver.on_ask_read,
-    AskMarks: Driver.on_ask_marks,
-    Handover: Driver.on_handover,
-    Wanted: Driver.on_wanted,
+    ReadIndexRequest: Driver.on_ask_read,
+    LogStatusRequest: Driver.on_ask_marks,
+    TransferLeadership: Driver.on_handover,
+    DesiredMembers: Driver.on_wanted,
     ChunkRead: Driver.on_chunk_read,
     StateInstalled: Driver.on_state_installed,
-    Written: Driver.on_written,
+    LogWritten: Driver.on_written,
     DiskSpace: Driver.on_space,
     StateHashRequest: Driver.on_server_message,
     StateHashReply: Driver.on_server_message,
@@ -291,6 +317,6 @@ HANDLERS: dict[type, Callable[[Driver, Any], None]] = {
     Applied: lambda driver, message: core.applied(driver.raft, message.applied_index),
     StateSaved: Driver.on_state_saved,
     SnapshotUnavailable: lambda driver, message: core.snapshot_failed(driver.raft, message.peer),
-    Staged: lambda driver, message: core.snapshot_staged(driver.raft, *message),
-    StagingFailed: lambda driver, message: core.snapshot_refused(driver.raft, *message),
+    ChunkStaged: lambda driver, message: core.snapshot_staged(driver.raft, *message[1:]),
+    StagingFailed: lambda driver, message: core.snapshot_refused(driver.raft, *message[1:]),
 }

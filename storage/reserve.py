@@ -25,7 +25,7 @@ class Reserve:
             size // 2 if file.exists() and file.stat().st_blocks * 512 >= size // 2 else 0
         )
 
-    def is_left(self, unused: int = 0) -> bool:
+    def has_space(self, unused: int = 0) -> bool:
         """Whether clients may write: five eighths of the reserve are left, the file included.
 
         After a release, twice the reserve must be free: else, of two nodes on one disk, each would
@@ -37,7 +37,7 @@ class Reserve:
             return free >= 2 * self._size or (unused >= 2 * eighth and free >= eighth)
         return free + unused >= 5 * eighth
 
-    def is_left_for_deletions(self, unused: int = 0) -> bool:
+    def has_space_for_deletions(self, unused: int = 0) -> bool:
         """Whether a quarter of the reserve is left: requests that make room may use the rest."""
         return self._free_bytes + unused >= self._size // 4
 

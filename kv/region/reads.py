@@ -21,8 +21,9 @@ from ...messages.client import (
     ReadRequest,
     ReadResponse,
 )
-from ...messages.local import AskRead, ReadAt
+from ...messages.local import ReadIndexRequest, ReadIndexResponse
 from ...messages.payload import UnsupportedFeatureLevel
+from ...messages.peer import SYSTEM_REGION
 from ..commands import OPERATIONS
 from ..commands.command import HEAVY, READ, Keys, Rejected, SizeLimits, Validator, weight
 from ..commands.transaction import STEPS_MAX
@@ -266,10 +267,10 @@ class Reading:
     def _machine(self) -> StateMachine:
         return self._server.machine  # another one after a snapshot was installed
 
-    def turn(self, now_ms: int) -> list[AskRead]:
+    def turn(self, now_ms: int) -> list[ReadIndexRequest]:
         """Answer what can be answered now; returns the questions for Raft."""
         self._now_ms = now_ms
-        questions: list[AskRead] = []
+        questions: list[ReadIndexRequest] = []
         if self._queue.waiting:
             self._turn_reads(questions)
         self._turn_watches()
@@ -291,7 +292,7 @@ class Reading:
         else:
             self._queue.gather(WaitingRead(client, request), lease=request.level == LEASE)
 
-    def on_read_at(self, message: ReadAt) -> None:
+    def on_read_at(self, message: ReadIndexResponse) -> None:
         """R4: the reads wait until this state is applied that far."""
         if message.read_index is not None:
             self._queue.found(message.context, message.read_index)
@@ -302,11 +303,11 @@ class Reading:
             else:
                 self._server.refuse_or_park(client, 0, request.request_id)
 
-    def _turn_reads(self, questions: list[AskRead]) -> None:
+    def _turn_reads(self, questions: list[ReadIndexRequest]) -> None:
         for lease in self._queue.next_batch(self._now_ms):
             self._number += 1
             self._queue.ask(self._number, self._now_ms, lease=lease)
-            questions.append(AskRead(self._number, lease))
+            questions.append(ReadIndexRequest(SYSTEM_REGION, self._number, lease))
         self._queue.answer(self._machine.applied_index, self._look_up)
 
     def _turn_watches(self) -> None:

@@ -12,7 +12,7 @@ from ...messages.client import (
     Welcome,
 )
 from ...messages.hello import node_of
-from ...messages.local import Marks, RoleIs
+from ...messages.local import LogStatus, RoleChanged
 from ...messages.meta import ENDPOINT, MemberAddress
 from ...messages.peer import Membership
 from ..region.watches import Watches
@@ -82,7 +82,7 @@ def welcome(
 
 
 def status(
-    about: About, role: RoleIs, machine: StateMachine, marks: Marks, request_id: int
+    about: About, role: RoleChanged, machine: StateMachine, marks: LogStatus, request_id: int
 ) -> Status:
     """The answer to an AskStatus, once Raft has told how far the log is."""
     return Status(
@@ -161,7 +161,7 @@ def gauges(machine: StateMachine, backlog: Backlog, watches: int, room: DiskRoom
         ("waiting_write_bytes", backlog.request_bytes),
         ("waiting_reads", backlog.reads),
         ("waiting_for_leader", backlog.parked),
-        ("disk_full", int(not room.is_left)),
+        ("disk_full", int(not room.has_space)),
     )
 
 

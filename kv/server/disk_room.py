@@ -14,22 +14,22 @@ class DiskRoom:
     """Room for the log, as the LogWriter tells, and for the state."""
 
     def __init__(self) -> None:
-        self.log = DiskSpace(is_left=True)
+        self.log = DiskSpace(has_space=True)
         self.state_has_room = True  # for what is in memory, and for some more
 
     @property
-    def is_left(self) -> bool:
+    def has_space(self) -> bool:
         """Whether there is room for every request."""
-        return self.log.is_left and self.state_has_room
+        return self.log.has_space and self.state_has_room
 
     @property
-    def is_left_for_deletions(self) -> bool:
+    def has_space_for_deletions(self) -> bool:
         """Whether requests that make room fit into the reserve: that has a bound, for votes."""
-        return self.log.is_left_for_deletions
+        return self.log.has_space_for_deletions
 
     def takes(self, request: LogRequest) -> bool:
         """Whether a request may enter the log; opening a session may, as deletions need one."""
-        if self.is_left:
+        if self.has_space:
             return True
         is_small = isinstance(request, SessionOpen) or all(map(fits_reserve, request.operations))
-        return is_small and self.is_left_for_deletions
+        return is_small and self.has_space_for_deletions

@@ -11,34 +11,34 @@ from typing import NamedTuple, Protocol
 from ...messages.client import ClientReply
 from ...messages.local import (
     ChunkRead,
+    ChunkStaged,
     Committed,
+    FlushFailed,
     FlushState,
-    Handover,
     InstallState,
     ReadChunk,
     SnapshotUnavailable,
     StageChunk,
-    Staged,
     StagingFailed,
     StateFlushed,
     StateInstalled,
-    StateNotFlushed,
     StateSaved,
     ToRaft,
     ToServer,
+    TransferLeadership,
 )
-from ...messages.peer import Snapshot
+from ...messages.peer import SYSTEM_REGION, Snapshot
 from ..state.machine import StateMachine
 from ..state.stores import Stores
 from .server import Server
 
 FromStateWriter = (
     StateFlushed
-    | StateNotFlushed
+    | FlushFailed
     | StateInstalled
     | ChunkRead
     | SnapshotUnavailable
-    | Staged
+    | ChunkStaged
     | StagingFailed
 )
 ToStateWriter = FlushState | InstallState | ReadChunk | StageChunk
@@ -166,8 +166,8 @@ class FlushControl:
 
     def on_state_writer(self, message: FromStateWriter) -> None:
         """Something is done; Raft is told of everything but flushes as it is."""
-        if isinstance(message, StateFlushed | StateNotFlushed):
-            self._found_no_room = isinstance(message, StateNotFlushed)
+        if isinstance(message, StateFlushed | FlushFailed):
+            self._found_no_room = isinstance(message, FlushFailed)
             if self._found_no_room:
                 self._store.thaw()
             else:
@@ -199,7 +199,7 @@ class FlushControl:
 
     def stop(self) -> None:
         """Bring leadership and the state into safe hands."""
-        self._to_raft.append(Handover(0, "it stops"))
+        self._to_raft.append(TransferLeadership(SYSTEM_REGION, 0, "it stops"))
         self._freeze()
 
     def turn(self, now_ms: int) -> ServerTurn:
@@ -221,7 +221,7 @@ class FlushControl:
         was_flushing = self._store.is_flushing
         self._store.release()
         if was_flushing and not self._store.is_flushing:
-            self._to_raft.append(StateSaved(self._store.applied_index))
+            self._to_raft.append(StateSaved(SYSTEM_REGION, self._store.applied_index))
 
     def _freeze(self) -> None:
         machine = self.server.machine
@@ -229,4 +229,4 @@ class FlushControl:
             self._log_bytes = 0
             place, oldest = machine.applied, machine.oldest_by_place()
             self._store.freeze(machine.meta(), place, machine.revision, oldest)
-            self._to_state_writer.append(FlushState())
+            self._to_state_writer.append(FlushState(SYSTEM_REGION))

@@ -37,19 +37,19 @@ from ...messages.codec import CodecError
 from ...messages.hello import node_of
 from ...messages.local import (
     Applied,
-    AskMarks,
     Committed,
+    DesiredMembers,
     DiskSpace,
-    Handover,
-    Marks,
+    LogStatus,
+    LogStatusRequest,
     ProposalRefused,
     Propose,
     Proposed,
-    ReadAt,
-    RoleIs,
+    ReadIndexResponse,
+    RoleChanged,
     ToRaft,
     ToServer,
-    Wanted,
+    TransferLeadership,
 )
 from ...messages.meta import Members
 from ...messages.payload import (
@@ -60,7 +60,7 @@ from ...messages.payload import (
     UserExecution,
     encode_payload,
 )
-from ...messages.peer import StateHashReply, StateHashRequest, SupportedLevel
+from ...messages.peer import SYSTEM_REGION, StateHashReply, StateHashRequest, SupportedLevel
 from ..auth import GuardedKeys
 from ..commands import OPERATIONS, SINCE, level_of
 from ..commands.command import SizeLimits, UnknownOperation, Validator
@@ -84,14 +84,6 @@ from .admin import (
 from .admission import SECOND_MS, Logins
 from .disk_room import DiskRoom
 from .metrics import LastMinutes, ServerCounters
-
-REASONS = {
-    "OVERLOADED": ErrorCode.OVERLOADED,
-    "DISK_FULL": ErrorCode.DISK_FULL,
-    "TOO_LARGE": ErrorCode.TOO_LARGE,
-    "TRANSFERRING": ErrorCode.OVERLOADED,  # over in a moment, here or at the next leader
-}
-"""What a refused proposal means to a clerk; anything else is NOT_LEADER."""
 
 FOR_USERS = (WriteRequest, ReadRequest, OpenSession)
 """These requests need a login where access is limited."""
@@ -183,7 +175,7 @@ class Server:
         self._members: Members = {}  # as Raft was told
         self._retention = Retention(limits.history_ms, limits.history_bytes)
         self._applied_bytes = 0  # since the last turn
-        self._role = RoleIs("follower", 0, 0)
+        self._role = RoleChanged(SYSTEM_REGION, "follower", 0, 0)
         self._number = 0  # of the last proposal or read context
         self._parked: list[tuple[int, bytes, int, int]] = []  # since when, client, what to refuse
         self._status_asked: list[tuple[bytes, StatusRequest | CountersRequest]] = []
@@ -262,7 +254,7 @@ class Server:
     def turn(self, now_ms: int) -> Outgoing:
         """Everything to be sent now; call it after all that waited was handed in."""
         passed_ms = now_ms - self.now_ms
-        if passed_ms <= STANDSTILL_MS and self.room.is_left:  # else no lease could be renewed
+        if passed_ms <= STANDSTILL_MS and self.room.has_space:  # else no lease could be renewed
             self._elapsed_ms += passed_ms
         self.now_ms = now_ms
         self._retention.note(now_ms, self.machine.revision, self._applied_bytes)
@@ -376,7 +368,7 @@ class Server:
                 self.refuse(client, 0, request.request_id, ErrorCode.OVERLOADED)
         elif not isinstance(request, Hello):
             if not self._status_asked:
-                self._outgoing.to_raft.append(AskMarks())
+                self._outgoing.to_raft.append(LogStatusRequest(SYSTEM_REGION))
             self._status_asked.append((client, request))
         elif request.version != VERSION:
             self.refuse(client, 0, request.request_id, ErrorCode.BAD_VERSION)
@@ -415,8 +407,7 @@ class Server:
         number, elapsed_ms = self._told_time
         if number == message.number:
             self._elapsed_ms += elapsed_ms
-        reason = REASONS.get(message.refusal, ErrorCode.NOT_LEADER)
-        self._refuse_all(self._proposals.refused(message.number), reason)
+        self._refuse_all(self._proposals.refused(message.number), message.code)
 
     def on_committed(self, message: Committed) -> None:
         """Apply, and answer the clients that wait here.
@@ -435,7 +426,7 @@ class Server:
         self._applied_bytes += max(size, self.machine.stores.stored_bytes - stored)
         self._untold = Untold(self.machine.applied_index, self._untold.size + size)
 
-    def on_role(self, message: RoleIs) -> None:
+    def on_role(self, message: RoleChanged) -> None:
         """A node that no longer leads does not know what becomes of its proposals.
 
         So its clients ask again: sessions make that safe, for an operation that did commit is
@@ -452,7 +443,7 @@ class Server:
                 self.refuse(client, session, number, ErrorCode.NOT_LEADER)
             self._parked.clear()
 
-    def on_marks(self, message: Marks) -> None:
+    def on_marks(self, message: LogStatus) -> None:
         """The last part of a status, and of what was counted."""
         counted: Counted = ()
         for client, request in self._status_asked:
@@ -462,7 +453,7 @@ class Server:
                 continue
             if not counted:  # once for all that ask: it takes a while
                 has = gauges(self.machine, self.backlog, len(self.reading.watches), self.room)
-                counted = *has, *self.counters.counted(), *message.counted
+                counted = *has, *self.counters.counted(), *message.counters
             self.reply(client, Counters(request.request_id, counted))
         self._status_asked.clear()
 
@@ -484,9 +475,9 @@ class Server:
         machine = self.machine
         if not (self.is_leader and self._proposals.is_idle):
             return False
-        if not self.room.is_left:
+        if not self.room.has_space:
             is_changed = machine.revision > max(machine.compacted, FIRST_REVISION)
-            return is_changed and self.room.is_left_for_deletions
+            return is_changed and self.room.has_space_for_deletions
         waits_ms = machine.waits_ms
         is_time_due = waits_ms is not None and self._elapsed_ms >= waits_ms
         return is_time_due or self.feature_level.next_level(self.now_ms, machine) > machine.level
@@ -496,7 +487,7 @@ class Server:
         machine = self.machine
         wanted, machine.wanted_leader = machine.wanted_leader, None
         if wanted is not None and self.is_leader:
-            self._outgoing.to_raft.append(Handover(wanted, BY_OPERATOR))
+            self._outgoing.to_raft.append(TransferLeadership(SYSTEM_REGION, wanted, BY_OPERATOR))
         if machine.members == self._members:
             return
         self._members = machine.members
@@ -504,7 +495,7 @@ class Server:
         peers = tuple((node, valid_endpoint(member.peer)) for node, member in found.items())
         removed = tuple(self._members.keys() - found.keys())
         learners = tuple(node for node, member in found.items() if not member.votes)
-        self._outgoing.to_raft.append(Wanted(peers, removed, learners))
+        self._outgoing.to_raft.append(DesiredMembers(SYSTEM_REGION, peers, removed, learners))
         clients = {
             node: at for node, member in found.items() if (at := valid_endpoint(member.client))
         }
@@ -513,7 +504,7 @@ class Server:
     def _tell_applied(self) -> None:
         index, size = self._untold
         if size >= UNTOLD_BYTES_MAX or self.now_ms - self._told_ms >= UNTOLD_MS_MAX:
-            self._outgoing.to_raft.append(Applied(index))
+            self._outgoing.to_raft.append(Applied(SYSTEM_REGION, index))
             self._untold = Untold(0, 0)
             self._told_ms = self.now_ms
 
@@ -522,7 +513,7 @@ class Server:
         self._number += 1
         self._proposals.propose(self._number, entry)
         requests = tuple([request for _, request in entry])
-        has_room = self.room.is_left
+        has_room = self.room.has_space
         oldest = self._retention.oldest if has_room else self.machine.revision
         compact = oldest if oldest > self.machine.compacted else 0
         level = self.feature_level.next_level(self.now_ms, self.machine)
@@ -531,7 +522,7 @@ class Server:
             self._told_time = self._number, self._elapsed_ms
         self._elapsed_ms = 0
         is_small = not has_room and all(map(self.room.takes, requests))
-        self._outgoing.to_raft.append(Propose(self._number, payload, is_small))
+        self._outgoing.to_raft.append(Propose(SYSTEM_REGION, self._number, payload, is_small))
 
     def refuse_or_park(self, client: bytes, session: int, number: int) -> None:
         """Name the leader; where there is none, wait for a while until there is one."""
@@ -578,9 +569,9 @@ HANDLERS: dict[type, Callable[[Server, Any], None]] = {
     Proposed: Server.on_proposed,
     ProposalRefused: Server.on_proposal_refused,
     Committed: Server.on_committed,
-    ReadAt: lambda server, message: server.reading.on_read_at(message),
-    RoleIs: Server.on_role,
-    Marks: Server.on_marks,
+    ReadIndexResponse: lambda server, message: server.reading.on_read_at(message),
+    RoleChanged: Server.on_role,
+    LogStatus: Server.on_marks,
     DiskSpace: Server.on_space,
     RaftView: Server.on_live,
     StateHashRequest: lambda server, message: server.hash_check.on_question(message),

@@ -143,7 +143,7 @@ class NodeHealing:
 
     def _have_room(self) -> bool:
         """A node whose flush found the disk full refuses writes until the next one succeeds."""
-        return all(node.server.room.is_left for node in self._nodes.servers.values())
+        return all(node.server.room.has_space for node in self._nodes.servers.values())
 
     def _check_done(self, asked: list[ClientCall]) -> None:
         for call in asked:

@@ -33,7 +33,7 @@ class LogDisk:
 
     def write(self, message: WriteLog) -> None:
         """One synced transaction."""
-        _, hard_state, snapshot, base, first_index, entries = message
+        _, _, hard_state, snapshot, base, first_index, entries = message
         if snapshot is not None:
             self.reset(0, hard_state, snapshot)
             return

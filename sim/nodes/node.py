@@ -19,8 +19,15 @@ from ...messages.client_codec import decode_request, encode
 from ...messages.codec import CodecError
 from ...messages.envelope import opened, seal, unseal
 from ...messages.hello import birth_of, node_of, server_of
-from ...messages.local import Handover, RoleIs
-from ...messages.peer import PeerMessage, PreVote, PreVoteReply, RequestVote, RequestVoteReply
+from ...messages.local import RoleChanged, TransferLeadership
+from ...messages.peer import (
+    SYSTEM_REGION,
+    PeerMessage,
+    PreVote,
+    PreVoteReply,
+    RequestVote,
+    RequestVoteReply,
+)
 from ...raft import core
 from ...raft.replication import LogRegressionError
 from ...raft.state.record import PersistentState, Role
@@ -144,7 +151,7 @@ class SimulatedNode(Process):
 
     def hand_over(self, target: int) -> None:
         """An operator asks for another leader."""
-        self._raft_actor.put(self._on_local, [Handover(target)])
+        self._raft_actor.put(self._on_local, [TransferLeadership(SYSTEM_REGION, target)])
 
     def abort_snapshots(self) -> None:
         """The states it sends can no longer be read, and what it stages is lost."""
@@ -311,7 +318,7 @@ class SimulatedNode(Process):
 
     def _on_raft(self, messages: list[Any]) -> None:
         for message in messages:
-            if isinstance(message, RoleIs) and message.role == Role.LEADER.value:
+            if isinstance(message, RoleChanged) and message.role == Role.LEADER.value:
                 self._shared.laws.on_leader(self.number, message.term)
             self.timeline.note(self.number, "server <-", message)
             try:

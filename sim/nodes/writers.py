@@ -11,21 +11,21 @@ from typing import Any, NamedTuple
 from ...messages.hello import Life
 from ...messages.local import (
     ChunkRead,
+    ChunkStaged,
     DiskSpace,
+    FlushFailed,
     FlushState,
     InstallState,
+    LogWritten,
     ReadChunk,
     SnapshotUnavailable,
     StageChunk,
-    Staged,
     StagingFailed,
     StateFlushed,
     StateInstalled,
-    StateNotFlushed,
     WriteLog,
-    Written,
 )
-from ...messages.peer import HardState, Membership, Snapshot
+from ...messages.peer import SYSTEM_REGION, HardState, Membership, Snapshot
 from .log import LogDisk, needs_space
 from .process import Process
 from .store import SimulatedStore, Staging, StateDisk, as_bytes
@@ -70,7 +70,7 @@ class LogWriter:
         self._answer = answer
         self._writing: WriteLog | None = None
         self._unwritten: WriteLog | None = None
-        self._told_space = DiskSpace(is_left=True)
+        self._told_space = DiskSpace(has_space=True)
 
     def handle(self, messages: list[WriteLog]) -> None:
         """Raft's requests."""
@@ -101,11 +101,11 @@ class LogWriter:
         if self._disk.is_full and needs_space(message):
             self._unwritten = message
             self._process.timeline.facts["writes that found the disk full"] += 1
-            self._tell_space(DiskSpace(is_left=False, is_left_for_deletions=False))
+            self._tell_space(DiskSpace(has_space=False, has_space_for_deletions=False))
             return
         self._store(message)
         self._process.timeline.note(self._process.number, "has written", message)
-        self._answer(Written(message.number))
+        self._answer(LogWritten(SYSTEM_REGION, message.number))
 
     def _store(self, message: WriteLog) -> None:
         if message.base is not None:
@@ -193,11 +193,11 @@ class StateWriter:
     def _on_flush(self, _: FlushState) -> None:
         if self._disk.is_full:
             self._process.timeline.facts["flushes that found the disk full"] += 1
-            self._answer(StateNotFlushed())
+            self._answer(FlushFailed(SYSTEM_REGION))
             return
         self._store.flush()
         self._process.timeline.facts["flushes"] += 1
-        self._answer(StateFlushed())
+        self._answer(StateFlushed(SYSTEM_REGION))
 
     def _on_read_chunk(self, message: ReadChunk) -> None:
         """The first chunk opens the latest state; the follower may want an earlier one."""
@@ -211,12 +211,12 @@ class StateWriter:
         if reader.last_included_index != index or offset >= len(reader.data):
             del self._readers[chunk.target]
             self._process.timeline.facts["snapshots given up"] += 1
-            self._answer(SnapshotUnavailable(chunk.target))
+            self._answer(SnapshotUnavailable(SYSTEM_REGION, chunk.target))
             return
         end = min(offset + self._chunk_bytes, len(reader.data))
         data, done = reader.data[offset:end], end == len(reader.data)
         self._process.timeline.facts["chunks sent"] += 1
-        self._answer(ChunkRead(chunk._replace(data=data, done=done)))
+        self._answer(ChunkRead(SYSTEM_REGION, chunk._replace(data=data, done=done)))
 
     def _on_stage_chunk(self, message: StageChunk) -> None:
         chunk = message.chunk
@@ -225,10 +225,10 @@ class StateWriter:
             self._staging = Staging(snapshot)
         if self._disk.is_full or not self._staging.stage(chunk):
             self._process.timeline.facts["snapshots refused"] += 1
-            self._answer(StagingFailed(chunk.source, chunk.last_included_index))
+            self._answer(StagingFailed(SYSTEM_REGION, chunk.source, chunk.last_included_index))
         else:
             end = chunk.offset + len(chunk.data)
-            self._answer(Staged(chunk.source, chunk.last_included_index, end))
+            self._answer(ChunkStaged(SYSTEM_REGION, chunk.source, chunk.last_included_index, end))
 
     def _on_install(self, message: InstallState) -> None:
         self._install(message)
@@ -237,7 +237,7 @@ class StateWriter:
         if timeline.random.random() < timeline.swarm.crash_installing:
             timeline.facts["installs cut off"] += 1
             self._process.crash()
-        self._answer(StateInstalled(message.snapshot.last_included_index))
+        self._answer(StateInstalled(SYSTEM_REGION, message.snapshot.last_included_index))
 
     def _install(self, message: InstallState) -> None:
         staging = self._staging

@@ -8,7 +8,7 @@ from kvorum.actors.net.sockets import INPROC_STATEWRITER, local_dealer
 from kvorum.actors.state_writer import SNAPSHOT_IDLE_S_MAX, StateWriterActor
 from kvorum.messages.local import ChunkRead, ReadChunk, SnapshotUnavailable
 from kvorum.messages.local_codec import decode, encode
-from kvorum.messages.peer import InstallSnapshot
+from kvorum.messages.peer import SYSTEM_REGION, InstallSnapshot
 from kvorum.storage.environment import open_environment
 from kvorum.storage.state import StateStore
 from tests.storage.fakes import IDENTITY, MEMBERS, place
@@ -29,7 +29,7 @@ class Writer:
     def read_chunk(self):
         """Ask for the snapshot of index 9; returns the type of the answer."""
         (requests, handle), *_ = self.actor.sockets().items()
-        self._server.send(encode([ReadChunk(CHUNK)]))
+        self._server.send(encode([ReadChunk(SYSTEM_REGION, CHUNK)]))
         handle(requests.recv_multipart())
         return type(decode(self._server.recv())[0])
 

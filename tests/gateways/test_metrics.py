@@ -12,7 +12,8 @@ from kvorum.gateways import metrics
 from kvorum.gateways.metrics import exposition
 from kvorum.messages.client import CountersRequest, StatusRequest
 from kvorum.messages.client_codec import encode
-from kvorum.messages.local import Marks
+from kvorum.messages.local import LogStatus
+from kvorum.messages.peer import SYSTEM_REGION
 from kvorum.raftstore.counters import RaftCounters
 from tests import ROOT
 from tests.kv.conftest import Node
@@ -47,7 +48,7 @@ def told(node, raft):
     node.server.on_frame(b"a", encode(StatusRequest(1)))
     node.server.on_frame(b"b", encode(CountersRequest(2)))
     node.turn()
-    node.server.on_local(Marks(0, 1, 0, raft.counted()))
+    node.server.on_local(LogStatus(SYSTEM_REGION, 0, 1, 0, raft.counted()))
     (_, status), (_, counters) = node.turn()
     return status, dict(counters.counted)
 

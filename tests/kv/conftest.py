@@ -19,13 +19,23 @@ from kvorum.messages.client import (
     WriteRequest,
 )
 from kvorum.messages.client_codec import encode
-from kvorum.messages.local import AskRead, Committed, Propose, Proposed, ReadAt, RoleIs
-from kvorum.messages.peer import COMMAND, Entry, Membership, Snapshot
+from kvorum.messages.local import (
+    Committed,
+    Propose,
+    Proposed,
+    ReadIndexRequest,
+    ReadIndexResponse,
+    RoleChanged,
+)
+from kvorum.messages.peer import COMMAND, SYSTEM_REGION, Entry, Membership, Snapshot
 from kvorum.sim.invariants.model import Model
 from kvorum.storage.mvcc.keyspace import Keyspace
 from kvorum.storage.mvcc.keyspaces import Keyspaces, NoRows
 
-LEADER, FOLLOWER = RoleIs("leader", 1, 3), RoleIs("follower", 2, 3)
+LEADER, FOLLOWER = (
+    RoleChanged(SYSTEM_REGION, "leader", 1, 3),
+    RoleChanged(SYSTEM_REGION, "follower", 2, 3),
+)
 ABOUT = About("kvorum", 1, "node1", 4711, {1: "one:1", 2: "two:2"}, server=1)
 LIMITS = Limits(
     key_bytes_max=100,
@@ -65,7 +75,7 @@ class Node:
         self.server = Server(ABOUT, limits, self.machine, committed)
         self.server.on_local(role)
         self.log: list[Propose] = []
-        self.asked: list[AskRead] = []
+        self.asked: list[ReadIndexRequest] = []
         self.now_ms = 0
         self.term = 3
         self._sessions = 0
@@ -76,7 +86,7 @@ class Node:
         for message in to_raft:
             if isinstance(message, Propose):
                 self.log.append(message)
-            elif isinstance(message, AskRead):
+            elif isinstance(message, ReadIndexRequest):
                 self.asked.append(message)
         return replies
 
@@ -90,14 +100,14 @@ class Node:
         """Raft takes every proposal into its log."""
         first = self.machine.applied_index + 1
         for index, message in enumerate(self.log, first):
-            self.server.on_local(Proposed(message.number, self.term, index))
+            self.server.on_local(Proposed(SYSTEM_REGION, message.number, self.term, index))
 
     def commit(self, term=None):
         """Raft commits what lies in the log; the replies."""
         first = self.machine.applied_index + 1
         entries = [Entry(term or self.term, COMMAND, message.payload) for message in self.log]
         self.log.clear()
-        self.server.on_local(Committed(first, tuple(entries)))
+        self.server.on_local(Committed(SYSTEM_REGION, first, tuple(entries)))
         return self.turn()
 
     def run(self, client, *requests: ClientRequest):
@@ -116,7 +126,7 @@ class Node:
     def answer_reads(self, index):
         """Raft finds this index for every question."""
         for question in self.asked:
-            self.server.on_local(ReadAt(question.context, index))
+            self.server.on_local(ReadIndexResponse(SYSTEM_REGION, question.context, index))
         self.asked.clear()
         return self.turn()
 

@@ -3,8 +3,8 @@
 from random import Random
 
 from kvorum.messages.codec import MEMBERS_MAX
-from kvorum.messages.local import Wanted
-from kvorum.messages.peer import HardState, Membership, PeerAddress, Snapshot
+from kvorum.messages.local import DesiredMembers
+from kvorum.messages.peer import SYSTEM_REGION, HardState, Membership, PeerAddress, Snapshot
 from kvorum.raft.core import start
 from kvorum.raft.state.record import PersistentState, RaftConfig
 from kvorum.raftstore.addresses import BELIEVED_TICKS
@@ -24,7 +24,7 @@ def test_only_a_node_that_was_added_or_moved_tells_its_address():
     driver = driver_at(5)
     assert driver.addresses.announcements() == []
 
-    driver.on_local(Wanted(((1, "here:1"),), (), ()))
+    driver.on_local(DesiredMembers(SYSTEM_REGION, ((1, "here:1"),), (), ()))
     assert driver.addresses.announcements() == [PeerAddress(0, 1, 2, 5, b"here:1")]
 
 
@@ -43,8 +43,8 @@ def test_an_address_is_believed_only_if_it_is_newer_than_the_own_log():
 def test_a_removed_node_is_forgotten_when_raft_has_removed_it():
     """Until then it may be needed for a majority; afterwards its sockets would only reconnect."""
     driver = driver_at(5)
-    driver.on_local(Wanted(((2, "member:2"), (3, "no-member:3")), (), ()))
-    driver.on_local(Wanted((), (2, 3), ()))
+    driver.on_local(DesiredMembers(SYSTEM_REGION, ((2, "member:2"), (3, "no-member:3")), (), ()))
+    driver.on_local(DesiredMembers(SYSTEM_REGION, (), (2, 3), ()))
 
     assert driver.addresses.endpoints() == {2: "member:2"}
 

@@ -18,10 +18,10 @@ def test_half_of_the_reserve_outlives_a_disk_that_others_fill(small_disk, opened
     log = LogStore(opened.log, NO_RESERVE)
     reserve = Reserve(small_disk / "reserve", SIZE)
     reserve.refill()
-    assert reserve.is_left()
+    assert reserve.has_space()
 
     use_up(small_disk)
-    assert not reserve.is_left()
+    assert not reserve.has_space()
     assert reserve.release()
     log.write(0, HARD_STATE, None, 1, entries_of(1, *[bytes(10_000)] * 100))
 
@@ -34,15 +34,15 @@ def test_an_eighth_beside_the_file_is_enough(directory, monkeypatch):
     free = SIZE
     monkeypatch.setattr(reserve_file, "free_bytes", lambda _: free)
     reserve = Reserve(directory / "reserve", SIZE)
-    assert reserve.is_left()
+    assert reserve.has_space()
 
     reserve.refill()
     free = SIZE // 8
-    assert reserve.is_left()
+    assert reserve.has_space()
     free -= 1
-    assert not reserve.is_left()
-    assert reserve.is_left(unused=1), "inside the log's file"
-    assert reserve.is_left_for_deletions()
+    assert not reserve.has_space()
+    assert reserve.has_space(unused=1), "inside the log's file"
+    assert reserve.has_space_for_deletions()
 
 
 def test_it_is_refilled_only_when_all_of_it_is_free(directory, monkeypatch):
@@ -69,11 +69,11 @@ def test_what_was_released_is_not_space_that_somebody_made(directory, monkeypatc
 
     free = 2 * SIZE - 1
     reserve.refill()
-    assert not reserve.is_left()
-    assert reserve.is_left(unused=SIZE // 4)
+    assert not reserve.has_space()
+    assert reserve.has_space(unused=SIZE // 4)
     free = 2 * SIZE
     reserve.refill()
-    assert reserve.is_left()
+    assert reserve.has_space()
     assert reserve.release()
 
 

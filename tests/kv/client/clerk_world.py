@@ -23,20 +23,20 @@ from kvorum.kv.server.server import Server
 from kvorum.kv.state.machine import StateMachine
 from kvorum.kv.state.sessions import SESSION_IDLE_MS
 from kvorum.kv.state.stores import Stores
-from kvorum.messages.client import LINEARIZABLE, ClientReply
+from kvorum.messages.client import LINEARIZABLE, ClientReply, ErrorCode
 from kvorum.messages.client_codec import decode_reply, encode
 from kvorum.messages.local import (
-    AskRead,
     Committed,
     DiskSpace,
     ProposalRefused,
     Propose,
     Proposed,
-    ReadAt,
-    RoleIs,
+    ReadIndexRequest,
+    ReadIndexResponse,
+    RoleChanged,
 )
 from kvorum.messages.payload import Payload, encode_payload
-from kvorum.messages.peer import COMMAND, NOOP, Entry, Membership, Snapshot
+from kvorum.messages.peer import COMMAND, NOOP, SYSTEM_REGION, Entry, Membership, Snapshot
 from kvorum.sim.nodes.store import DictRows
 from kvorum.storage.mvcc.keyspace import Keyspace
 
@@ -117,7 +117,7 @@ class Group:
         for node, server in self.servers.items():
             role = "leader" if node == leader else "follower"
             known = leader if node == leader or self._random.random() < 0.7 else 0
-            server.on_local(RoleIs(role, known, self.term))
+            server.on_local(RoleChanged(SYSTEM_REGION, role, known, self.term))
 
     def commit(self, count: int) -> None:
         """The first proposals are on a majority now."""
@@ -138,11 +138,11 @@ class Group:
         for message in to_raft:
             if isinstance(message, Propose):
                 self._on_propose(node, message)
-            elif isinstance(message, AskRead):
+            elif isinstance(message, ReadIndexRequest):
                 index = len(self.log) if self.leader else None
                 if self._random.random() < 0.1:
                     index = None
-                server.on_local(ReadAt(message.context, index))
+                server.on_local(ReadIndexResponse(SYSTEM_REGION, message.context, index))
         return replies
 
     def apply(self, node: int, count: int) -> None:
@@ -151,18 +151,18 @@ class Group:
         entries = tuple(self.log[first - 1 : first - 1 + count])
         if entries:
             self._applied[node] += len(entries)
-            self.servers[node].on_local(Committed(first, entries))
+            self.servers[node].on_local(Committed(SYSTEM_REGION, first, entries))
 
     def _on_propose(self, node: int, message: Propose) -> None:
         server = self.servers[node]
         if node != self.leader:
-            server.on_local(ProposalRefused(message.number, "NOT_LEADER"))
+            server.on_local(ProposalRefused(SYSTEM_REGION, message.number, ErrorCode.NOT_LEADER))
         elif self._random.random() < 0.05:
-            server.on_local(ProposalRefused(message.number, "OVERLOADED"))
+            server.on_local(ProposalRefused(SYSTEM_REGION, message.number, ErrorCode.OVERLOADED))
         else:
             self._proposals.append(Proposal(node, message.number, message.payload))
             index = len(self.log) + len(self._proposals)
-            server.on_local(Proposed(message.number, self.term, index))
+            server.on_local(Proposed(SYSTEM_REGION, message.number, self.term, index))
 
 
 class Token(NamedTuple):
@@ -253,7 +253,7 @@ class World:
         """From now on everything works, at its pace."""
         self.loss, self.late_s = 0.0, 0.01
         for server in self.group.servers.values():
-            server.on_local(DiskSpace(is_left=True))
+            server.on_local(DiskSpace(has_space=True))
         self.group.change_leader(self.random.choice(NODES))
 
     def settle(self, settled: list[Settled]) -> None:

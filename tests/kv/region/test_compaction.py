@@ -8,7 +8,7 @@ from kvorum.kv.region.compaction import MARKS_MAX, Retention
 from kvorum.messages.client import WriteRequest
 from kvorum.messages.local import Committed
 from kvorum.messages.payload import decode_payload
-from kvorum.messages.peer import COMMAND, Entry
+from kvorum.messages.peer import COMMAND, SYSTEM_REGION, Entry
 from tests.kv.conftest import LIMITS, Node, opening, put
 
 HOUR_MS = 3_600_000
@@ -75,7 +75,7 @@ def test_what_a_node_applies_at_its_start_is_not_taken_for_old():
     before.says(b"clerk", opening(1, 1))
     node = Node()
     replayed = tuple([Entry(1, COMMAND, message.payload) for message in before.log])
-    node.server.on_local(Committed(1, replayed))
+    node.server.on_local(Committed(SYSTEM_REGION, 1, replayed))
     node.now_ms = 10 * HOUR_MS
     node.turn()
 

@@ -22,7 +22,8 @@ from kvorum.messages.client import (
     ReadResponse,
     WriteRequest,
 )
-from kvorum.messages.local import RoleIs
+from kvorum.messages.local import RoleChanged
+from kvorum.messages.peer import SYSTEM_REGION
 from tests.kv.conftest import FOLLOWER, Node, get, refusals
 
 COUNT = encode(count_page().command)
@@ -150,7 +151,7 @@ def test_a_revision_to_come_is_waited_for(node, writer):
 def test_a_node_without_a_leader_sends_its_watchers_elsewhere(node):
     """It may be cut off, and hear of nothing; the others go on."""
     node.says(b"clerk", asks(1))
-    node.server.on_local(RoleIs("follower", 0, 4))
+    node.server.on_local(RoleChanged(SYSTEM_REGION, "follower", 0, 4))
     assert node.turn() == []
     node.now_ms += PARKED_MS_MAX - 1
     assert node.says(b"late", asks(2)) == []

@@ -11,20 +11,20 @@ from kvorum.kv.state.machine import StateMachine
 from kvorum.messages.client_codec import encode
 from kvorum.messages.local import (
     Applied,
+    ChunkStaged,
     Committed,
+    FlushFailed,
     FlushState,
-    Handover,
     InstallState,
     Propose,
     ReadChunk,
-    RoleIs,
-    Staged,
+    RoleChanged,
     StateFlushed,
     StateInstalled,
-    StateNotFlushed,
     StateSaved,
+    TransferLeadership,
 )
-from kvorum.messages.peer import NOOP, Entry, InstallSnapshot, Membership, Snapshot
+from kvorum.messages.peer import NOOP, SYSTEM_REGION, Entry, InstallSnapshot, Membership, Snapshot
 from kvorum.sim.nodes.store import Durable, SimulatedStore, StateDisk
 from tests.kv.conftest import ABOUT, LEADER, LIMITS, fill, opening, values_of
 
@@ -47,7 +47,7 @@ class Shop:
         """Raft commits so many entries, and this turn's word of it leaves."""
         first = self.control.server.machine.applied_index + 1
         entries = (Entry(3, NOOP, b""),) * (through + 1 - first)
-        self.control.on_raft(Committed(first, entries))
+        self.control.on_raft(Committed(SYSTEM_REGION, first, entries))
         self.turn()
 
     def turn(self):
@@ -75,10 +75,10 @@ def test_raft_hears_of_a_flush_when_it_is_durable(shop):
     """D11: what it may cut from the log is what the state holds after a crash."""
     shop.applies(through=5)
 
-    assert shop.ages() == ([], [FlushState()])
+    assert shop.ages() == ([], [FlushState(SYSTEM_REGION)])
     shop.store.flush()
-    shop.control.on_state_writer(StateFlushed())
-    assert shop.turn() == ([StateSaved(5)], [])
+    shop.control.on_state_writer(StateFlushed(SYSTEM_REGION))
+    assert shop.turn() == ([StateSaved(SYSTEM_REGION, 5)], [])
 
 
 def test_a_flush_is_due_when_there_is_much(shop):
@@ -90,30 +90,30 @@ def test_a_flush_is_due_when_there_is_much(shop):
     shop.applies(through=1)
 
     shop.control.freeze_if_due(0.0)
-    assert shop.turn()[1] == [FlushState()]
+    assert shop.turn()[1] == [FlushState(SYSTEM_REGION)]
 
     shop.store.flush()
-    shop.control.on_state_writer(StateFlushed())
+    shop.control.on_state_writer(StateFlushed(SYSTEM_REGION))
     shop.store.keyspaces[0].put(3, b"long", bytes(FLUSH_AT.bytes_max))
     shop.applies(through=2)
     shop.control.freeze_if_due(0.0)
-    assert shop.turn()[1] == [FlushState()]
+    assert shop.turn()[1] == [FlushState(SYSTEM_REGION)]
 
 
 def test_a_flush_is_due_when_the_log_is_long(shop):
     """One key overwritten for ever is little to flush, and all of it to keep and to replay."""
     entry = Entry(3, NOOP, bytes(FLUSH_AT.bytes_max // 2))
-    shop.control.on_raft(Committed(1, (entry,)))
+    shop.control.on_raft(Committed(SYSTEM_REGION, 1, (entry,)))
     shop.control.freeze_if_due(0.0)
     assert shop.turn()[1] == []
 
-    shop.control.on_raft(Committed(2, (entry,)))
+    shop.control.on_raft(Committed(SYSTEM_REGION, 2, (entry,)))
     shop.control.freeze_if_due(0.0)
-    assert shop.turn()[1] == [FlushState()]
+    assert shop.turn()[1] == [FlushState(SYSTEM_REGION)]
 
     shop.store.flush()
-    shop.control.on_state_writer(StateFlushed())
-    shop.control.on_raft(Committed(3, (entry,)))
+    shop.control.on_state_writer(StateFlushed(SYSTEM_REGION))
+    shop.control.on_raft(Committed(SYSTEM_REGION, 3, (entry,)))
     shop.control.freeze_if_due(0.0)
     assert shop.turn()[1] == [], "it counts anew"
 
@@ -127,21 +127,21 @@ def test_a_flush_without_room_is_taken_back(shop):
     shop.store.keyspaces[0].put(4, b"b", b"2")
     shop.applies(through=2)
 
-    shop.control.on_state_writer(StateNotFlushed())
+    shop.control.on_state_writer(FlushFailed(SYSTEM_REGION))
     began_s = FLUSH_AT.age_s_max
     shop.control.freeze_if_due(began_s)
     assert shop.turn() == ([], []), "not all the time"
-    assert not shop.control.server.room.is_left
+    assert not shop.control.server.room.has_space
     assert values_of(shop.store.keyspaces[0]) == {b"b": b"2"}
 
     shop.control.freeze_if_due(began_s + FULL_DISK_S)
-    assert shop.turn() == ([], [FlushState()])
+    assert shop.turn() == ([], [FlushState(SYSTEM_REGION)])
     shop.store.flush()
-    shop.control.on_state_writer(StateFlushed())
+    shop.control.on_state_writer(StateFlushed(SYSTEM_REGION))
     shop.control.freeze_if_due(began_s + FULL_DISK_S)
 
-    assert shop.turn() == ([StateSaved(2)], [])
-    assert shop.control.server.room.is_left
+    assert shop.turn() == ([StateSaved(SYSTEM_REGION, 2)], [])
+    assert shop.control.server.room.has_space
     assert values_of(SimulatedStore(shop.disk).keyspaces[0]) == {b"b": b"2"}
 
 
@@ -163,15 +163,18 @@ def test_of_a_snapshot_raft_hears_only_that_it_is_installed(shop):
     The flush was frozen before the snapshot was adopted, and is answered after it.
     """
     shop.applies(through=5)
-    shop.control.on_raft(InstallState(Snapshot(9, 3, MEMBERS)))
-    assert shop.ages()[1] == [InstallState(Snapshot(9, 3, MEMBERS)), FlushState()]
+    shop.control.on_raft(InstallState(SYSTEM_REGION, Snapshot(9, 3, MEMBERS)))
+    assert shop.ages()[1] == [
+        InstallState(SYSTEM_REGION, Snapshot(9, 3, MEMBERS)),
+        FlushState(SYSTEM_REGION),
+    ]
 
     shop.install(9)
-    shop.control.on_state_writer(StateInstalled(9))
+    shop.control.on_state_writer(StateInstalled(SYSTEM_REGION, 9))
     shop.store.flush()
-    shop.control.on_state_writer(StateFlushed())
+    shop.control.on_state_writer(StateFlushed(SYSTEM_REGION))
 
-    assert shop.turn()[0] == [StateInstalled(9)]
+    assert shop.turn()[0] == [StateInstalled(SYSTEM_REGION, 9)]
     assert shop.control.server.machine.applied_index == 9
 
 
@@ -182,20 +185,23 @@ def test_a_flush_that_a_snapshot_overtook_is_not_told(shop):
 
     shop.install(9)
     shop.store.flush()
-    shop.control.on_state_writer(StateFlushed())
+    shop.control.on_state_writer(StateFlushed(SYSTEM_REGION))
     assert shop.turn()[0] == []
     assert shop.control.server.machine.applied_index == 5
 
-    shop.control.on_state_writer(StateInstalled(9))
-    assert shop.turn()[0] == [StateInstalled(9)]
+    shop.control.on_state_writer(StateInstalled(SYSTEM_REGION, 9))
+    assert shop.turn()[0] == [StateInstalled(SYSTEM_REGION, 9)]
 
 
 def test_snapshots_pass_through_in_both_directions(shop):
     """Raft's wishes reach the StateWriter behind what was frozen; its answers reach Raft as is."""
-    shop.control.on_raft(ReadChunk(CHUNK))
-    shop.control.on_state_writer(Staged(2, 9, 100))
+    shop.control.on_raft(ReadChunk(SYSTEM_REGION, CHUNK))
+    shop.control.on_state_writer(ChunkStaged(SYSTEM_REGION, 2, 9, 100))
 
-    assert shop.turn() == ([Staged(2, 9, 100)], [ReadChunk(CHUNK)])
+    assert shop.turn() == (
+        [ChunkStaged(SYSTEM_REGION, 2, 9, 100)],
+        [ReadChunk(SYSTEM_REGION, CHUNK)],
+    )
 
 
 def test_a_node_that_stops_hands_over_leadership_and_flushes_its_state(shop):
@@ -205,11 +211,14 @@ def test_a_node_that_stops_hands_over_leadership_and_flushes_its_state(shop):
 
     shop.control.stop()
 
-    assert shop.turn() == ([Handover(0, "it stops")], [FlushState()])
+    assert shop.turn() == (
+        [TransferLeadership(SYSTEM_REGION, 0, "it stops")],
+        [FlushState(SYSTEM_REGION)],
+    )
     shop.store.flush()
-    shop.control.on_state_writer(StateFlushed())
+    shop.control.on_state_writer(StateFlushed(SYSTEM_REGION))
     assert not shop.control.is_safe, "it still leads"
-    shop.control.on_raft(RoleIs("follower", 2, 4))
+    shop.control.on_raft(RoleChanged(SYSTEM_REGION, "follower", 2, 4))
     assert shop.control.is_safe
 
 

@@ -54,17 +54,17 @@ from kvorum.messages.client_codec import encode
 from kvorum.messages.local import (
     Applied,
     Committed,
+    DesiredMembers,
     DiskSpace,
-    Handover,
-    Marks,
+    LogStatus,
     ProposalRefused,
     Proposed,
-    ReadAt,
-    RoleIs,
-    Wanted,
+    ReadIndexResponse,
+    RoleChanged,
+    TransferLeadership,
 )
 from kvorum.messages.payload import Payload, decode_payload, encode_payload
-from kvorum.messages.peer import COMMAND, NOOP, Entry
+from kvorum.messages.peer import COMMAND, NOOP, SYSTEM_REGION, Entry
 from tests.kv.conftest import (
     ABOUT,
     FOLLOWER,
@@ -78,7 +78,7 @@ from tests.kv.conftest import (
     values_of,
 )
 
-NOBODY_LEADS = RoleIs("follower", 0, 3)
+NOBODY_LEADS = RoleChanged(SYSTEM_REGION, "follower", 0, 3)
 
 
 def test_a_write_is_answered_when_it_is_committed(node):
@@ -100,12 +100,12 @@ def applied_told(node):
 def test_raft_hears_now_and_then_of_what_is_applied(node):
     """A message with every write would be a part of every turn."""
     entry = Entry(3, NOOP, b"")
-    node.server.on_local(Committed(1, (entry,)))
+    node.server.on_local(Committed(SYSTEM_REGION, 1, (entry,)))
     assert applied_told(node) == []
     node.now_ms += UNTOLD_MS_MAX
     assert applied_told(node) == [1]
 
-    node.server.on_local(Committed(2, (entry,)))
+    node.server.on_local(Committed(SYSTEM_REGION, 2, (entry,)))
     node.server.on_frame(b"clerk", encode(get(1, b"k")))
     assert applied_told(node) == []
     node.now_ms += UNTOLD_MS_MAX
@@ -115,7 +115,7 @@ def test_raft_hears_now_and_then_of_what_is_applied(node):
 
 def test_raft_hears_at_once_when_much_is_applied(node):
     """It hands out no more than a bound before that."""
-    node.server.on_local(Committed(1, (Entry(3, NOOP, bytes(UNTOLD_BYTES_MAX)),)))
+    node.server.on_local(Committed(SYSTEM_REGION, 1, (Entry(3, NOOP, bytes(UNTOLD_BYTES_MAX)),)))
 
     assert applied_told(node) == [1]
 
@@ -195,13 +195,19 @@ def test_a_write_whose_entry_was_overwritten_is_told_to_retry(node):
 def test_a_proposal_that_raft_refuses_was_not_executed(node):
     """C1: each refusal has its meaning for a clerk."""
     session = node.session()
-    names = ["OVERLOADED", "DISK_FULL", "TOO_LARGE", "TRANSFERRING", "NOT_LEADER"]
+    names = [
+        ErrorCode.OVERLOADED,
+        ErrorCode.DISK_FULL,
+        ErrorCode.TOO_LARGE,
+        ErrorCode.OVERLOADED,
+        ErrorCode.NOT_LEADER,
+    ]
     for number, _ in enumerate(names, 1):
         node.now_ms += BATCH_MS_MAX
         node.says(bytes([number]), put(session, number))
 
     for message, name in zip(node.log, names, strict=True):
-        node.server.on_local(ProposalRefused(message.number, name))
+        node.server.on_local(ProposalRefused(SYSTEM_REGION, message.number, name))
 
     assert [reason for reason, _ in refusals(node.turn())] == [
         ErrorCode.OVERLOADED,
@@ -230,12 +236,12 @@ def test_what_passes_a_limit_is_refused_before_the_log(node):
 def test_a_full_disk_refuses_changes_and_answers_reads(node):
     """O1: and when there is space again, writes work again."""
     session = node.session()
-    node.server.on_local(DiskSpace(is_left=False))
+    node.server.on_local(DiskSpace(has_space=False))
 
     assert refusals(node.says(b"clerk", put(session, 1))) == [(ErrorCode.DISK_FULL, "one:1")]
     node.says(b"clerk", get(9, b"k"))
     assert node.answer_reads(1) == [(b"clerk", ReadResponse(9, 1, 0, (None,)))]
-    node.server.on_local(DiskSpace(is_left=True))
+    node.server.on_local(DiskSpace(has_space=True))
     assert node.says(b"clerk", put(session, 1)) == []
 
 
@@ -254,14 +260,14 @@ def test_a_full_disk_refuses_changes_and_answers_reads(node):
 )
 def test_a_full_disk_takes_what_makes_room(node, request_, is_taken):
     """O1: also in a new session; but nothing at all when even the reserve is used up."""
-    node.server.on_local(DiskSpace(is_left=False))
+    node.server.on_local(DiskSpace(has_space=False))
     session = node.session()
     write = WriteRequest(session, 1, 1, (encode_operation(request_.command),))
 
     assert is_taken != bool(refusals(node.says(b"clerk", write)))
     assert [proposal.fits_reserve for proposal in node.log] == [True] * is_taken
 
-    node.server.on_local(DiskSpace(is_left=False, is_left_for_deletions=False))
+    node.server.on_local(DiskSpace(has_space=False, has_space_for_deletions=False))
     assert refusals(node.says(b"other", write)) == [(ErrorCode.DISK_FULL, "one:1")]
 
 
@@ -297,7 +303,7 @@ def test_a_status_tells_how_the_node_is(node):
     """Raft is asked once for all clients that ask."""
     node.says(b"a", StatusRequest(1))
     node.says(b"b", StatusRequest(2))
-    node.server.on_local(Marks(9, 10, 4))
+    node.server.on_local(LogStatus(SYSTEM_REGION, 9, 10, 4))
 
     replies = node.turn()
 
@@ -344,7 +350,7 @@ def test_what_was_counted_is_told_with_what_raft_counted(node):
     node.server.on_frame(b"d", b"no request")
     node.server.on_frame(b"a", encode(CountersRequest(1)))
     node.says(b"b", StatusRequest(2))
-    node.server.on_local(Marks(9, 10, 4, (("writes", 5),)))
+    node.server.on_local(LogStatus(SYSTEM_REGION, 9, 10, 4, (("writes", 5),)))
 
     (_, told), (_, status) = node.turn()
 
@@ -520,16 +526,16 @@ def test_the_time_of_a_full_disk_ends_no_lease(node):
     """S4: nobody could renew one meanwhile; and what Raft refuses brings no time into the log."""
     session = node.session()
     node.run(b"clerk", WriteRequest(session, 1, 1, (encode_operation(grant(10).command),)))
-    node.server.on_local(DiskSpace(is_left=False))
+    node.server.on_local(DiskSpace(has_space=False))
     pass_time(node, 60_000)
-    node.server.on_local(DiskSpace(is_left=True))
+    node.server.on_local(DiskSpace(has_space=True))
     pass_time(node, 9_000)
     assert node.log == []
 
     pass_time(node, 1_000)
     (proposal,) = node.log
     node.log.clear()
-    node.server.on_local(ProposalRefused(proposal.number, "TRANSFERRING"))
+    node.server.on_local(ProposalRefused(SYSTEM_REGION, proposal.number, ErrorCode.OVERLOADED))
     node.turn()
 
     assert elapsed(node) == [10_000]
@@ -562,7 +568,10 @@ def test_time_does_not_pass_while_the_leader_stands_still(node):
 def test_only_a_leader_that_has_space_writes_the_time(node):
     """O1: nobody else may write, and a full disk must not be filled with it."""
     node.session()
-    for change, back in ((FOLLOWER, LEADER), (DiskSpace(is_left=False), DiskSpace(is_left=True))):
+    for change, back in (
+        (FOLLOWER, LEADER),
+        (DiskSpace(has_space=False), DiskSpace(has_space=True)),
+    ):
         node.server.on_local(change)
         pass_time(node, SESSION_IDLE_MS)
         assert node.log == []
@@ -576,8 +585,8 @@ def test_a_proposal_placed_after_leadership_was_lost_is_of_no_interest(node):
     node.server.on_local(FOLLOWER)
     node.turn()
 
-    node.server.on_local(Proposed(node.log[0].number, 3, 2))
-    node.server.on_local(ProposalRefused(node.log[0].number, "NOT_LEADER"))
+    node.server.on_local(Proposed(SYSTEM_REGION, node.log[0].number, 3, 2))
+    node.server.on_local(ProposalRefused(SYSTEM_REGION, node.log[0].number, ErrorCode.NOT_LEADER))
 
     assert node.turn() == []
     assert isinstance(LIMITS, Limits)
@@ -586,7 +595,7 @@ def test_a_proposal_placed_after_leadership_was_lost_is_of_no_interest(node):
 def test_an_unknown_context_is_our_bug(node):
     """Raft answers what it was asked, once."""
     try:
-        node.server.on_local(ReadAt(99, 1))
+        node.server.on_local(ReadIndexResponse(SYSTEM_REGION, 99, 1))
     except KeyError:
         return
     raise AssertionError
@@ -600,7 +609,7 @@ def told_to_raft(node, *wanted: Request[bool]):
     node.says(b"clerk", WriteRequest(session, 1, 1, operations))
     node.place()
     entries = tuple(Entry(node.term, COMMAND, message.payload) for message in node.log)
-    node.server.on_local(Committed(node.machine.applied_index + 1, entries))
+    node.server.on_local(Committed(SYSTEM_REGION, node.machine.applied_index + 1, entries))
     return node.server.turn(0).to_raft
 
 
@@ -609,18 +618,20 @@ def test_raft_hears_of_the_members_that_are_wanted(node):
     wanted = [set_member(2, "node2", "new:2", "new:12"), remove_member(3), lead(2)]
 
     assert told_to_raft(node, *wanted)[:2] == [
-        Handover(2, BY_OPERATOR),
-        Wanted(((2, "new:12"),), (3,)),
+        TransferLeadership(SYSTEM_REGION, 2, BY_OPERATOR),
+        DesiredMembers(SYSTEM_REGION, ((2, "new:12"),), (3,)),
     ]
 
-    node.server.on_local(RoleIs("follower", 2, 4))
+    node.server.on_local(RoleChanged(SYSTEM_REGION, "follower", 2, 4))
     assert node.server.leader_endpoint == "new:2"
 
 
 @pytest.mark.parametrize("nonsense", ["", "elsewhere", "tcp://two:2", "two:2\0", "two :2"])
 def test_a_member_is_not_looked_for_where_nothing_can_be(node, nonsense):
     """Any client may write an address, and one that no socket takes would end each node."""
-    assert Wanted(((2, ""),), ()) in told_to_raft(node, set_member(2, "node2", nonsense, nonsense))
+    assert DesiredMembers(SYSTEM_REGION, ((2, ""),), ()) in told_to_raft(
+        node, set_member(2, "node2", nonsense, nonsense)
+    )
 
     ((_, told),) = node.says(b"clerk", MembersRequest(7))
     assert told.members[1] == (2, "voter", "node2", "two:2", nonsense)
@@ -657,9 +668,9 @@ def test_a_node_that_was_removed_says_so(node):
     operation = encode_operation(remove_member(1).command)
     node.run(b"clerk", WriteRequest(session, 1, 1, (operation,)))
 
-    node.server.on_local(RoleIs("follower", 0, 4))
+    node.server.on_local(RoleChanged(SYSTEM_REGION, "follower", 0, 4))
 
     node.server.on_frame(b"clerk", encode(StatusRequest(1)))
-    node.server.on_local(Marks(1, 1, 0, ()))
+    node.server.on_local(LogStatus(SYSTEM_REGION, 1, 1, 0, ()))
     replies = node.server.turn(0).replies
     assert "was removed" in replies[-1][1].reason
