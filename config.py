@@ -1,50 +1,50 @@
-"""config.yaml: its values, their defaults and limits, and the sentences that refuse any other.
+"""Typed settings for config.yaml, with their defaults and validation.
 
-The reason of each value stands beside it in config.yaml; a test keeps the defaults equal.
+config.yaml documents each setting; a test keeps its values equal to the defaults here.
 """
 
 import difflib
 import json
 import re
-from collections.abc import Collection, Hashable
-from contextlib import suppress
-from dataclasses import dataclass, field, fields, replace
+from collections.abc import Collection, Hashable, Iterable, Mapping
 from ipaddress import IPv4Address
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Annotated, Any, Literal, NamedTuple, Self
 
+import msgspec
 import yaml
+from msgspec import Meta, Struct, field, inspect
+from msgspec.structs import fields, replace
 
 from .messages.client import KEY_BYTES_LIMIT, VALUE_BYTES_LIMIT, ListedMember
 from .messages.codec import MEMBERS_MAX
 from .messages.hello import NODE_ID_MAX
 from .raft.state.record import RaftConfig
 
+KIB, MIB = 2**10, 2**20
 MS_MAX = 3_600_000
 BYTES_MAX = 2**40
-
-CLIENT_PORT_OFFSET = 1
-PEER_PORT_OFFSET = 101
-"""Node 1 has the ports base + 1 and base + 101, node 2 the next ones, and so on."""
-
-LAG_MAX = 1_000
-"""A learner that lacks at most this many entries has caught up, and may vote."""
-
-BASE_PORT = 7100
-BASE_PORT_MAX = 65_535 - PEER_PORT_OFFSET - MEMBERS_MAX
 PORT_MAX = 65_535
 
+BASE_PORT = 7100
+PEER_PORT_OFFSET = 100
+"""In a local cluster, node N serves clients on base + N and peers on base + 100 + N."""
+
+LAG_MAX = 1_000
+"""A learner has caught up, and can be promoted, once it is at most this many entries behind."""
 
 OLDER, DAMAGED = ".older", ".damaged"
-"""Suffixes of a directory that was set aside: its data was outdated, or its node was rebuilt."""
+"""Suffixes of a node directory that was moved aside because it was outdated or being rebuilt."""
+
+CONFIG_FILE = Path("config.yaml")
 
 
 class ConfigError(Exception):
-    """A value that the user wrote is not possible; the sentence says which, and what is allowed."""
+    """A setting or argument is invalid. The message names it and says how to fix it."""
 
 
 class NodeAddress(NamedTuple):
-    """The name of a node, and where it listens."""
+    """A node's name, ID and listening ports."""
 
     name: str
     node_id: int
@@ -54,148 +54,222 @@ class NodeAddress(NamedTuple):
 
     @property
     def client(self) -> str:
-        """Where clerks connect, host:port."""
+        """The `host:port` that clients connect to."""
         return f"{self.host}:{self.client_port}"
 
     @property
     def peer(self) -> str:
-        """Where the other nodes connect, host:port."""
+        """The `host:port` that other nodes connect to."""
         return f"{self.host}:{self.peer_port}"
 
 
-def _whole(default: int, low: int, high: int) -> int:
-    """A field that takes whole numbers from low to high."""
-    found: int = field(default=default, metadata={"low": low, "high": high})
-    return found
+def _pattern(regex: str, description: str) -> Meta:
+    return Meta(pattern=rf"\A(?:{regex})\Z", description=description)
 
 
-def _choice(*names: str) -> str:
-    """A field that takes one of these names; the first is the default."""
-    found: str = field(default=names[0], metadata={"choices": names})
-    return found
+_HOST = "a host name or IPv4 address that clients and other nodes can connect to"
+
+# Node names become directory names and table cells, so they are restricted to a single word.
+Name = Annotated[
+    str, _pattern(r"[A-Za-z0-9][A-Za-z0-9_-]{0,62}", "1 to 63 letters, digits, - or _")
+]
+Host = Annotated[str, _pattern(r"[A-Za-z0-9]([A-Za-z0-9.-]{0,251}[A-Za-z0-9])?", _HOST)]
+PublicKey = Annotated[
+    str, _pattern("[0-9a-f]{64}", "the 64 hex digits printed by `kvorum key show`")
+]
+Port = Annotated[int, Meta(ge=1, le=PORT_MAX)]
+Delay = Annotated[int, Meta(ge=1, le=MS_MAX)]
+Timeout = Annotated[int, Meta(ge=10, le=MS_MAX)]
+Size = Annotated[int, Meta(ge=0, le=BYTES_MAX)]
+Window = Annotated[int, Meta(ge=KIB, le=BYTES_MAX)]
+EntryCount = Annotated[int, Meta(ge=0, le=10**9)]
 
 
-@dataclass(frozen=True)
-class Config:
-    """Every setting of a cluster."""
+class RaftSettings(Struct, frozen=True):
+    """Elections and leadership."""
 
-    cluster: str = "kvorum"
-    data_directory: Path = Path("data")
-    nodes: tuple[NodeAddress, ...] = field(default_factory=lambda: nodes_at(BASE_PORT, 3))
-
-    tick_ms: int = _whole(10, 1, 100)
-    election_timeout_ms_min: int = _whole(150, 10, MS_MAX)
-    election_timeout_ms_max: int = _whole(300, 20, MS_MAX)
-    heartbeat_ms: int = _whole(50, 1, MS_MAX)
-    transfer_timeout_ms: int = _whole(300, 10, MS_MAX)
-    disk_stall_ms: int = _whole(1_000, 10, MS_MAX)
+    tick_ms: Annotated[int, Meta(ge=1, le=100)] = 10
+    election_timeout_ms_min: Timeout = 150
+    election_timeout_ms_max: Annotated[int, Meta(ge=20, le=MS_MAX)] = 300
+    heartbeat_ms: Delay = 50
+    transfer_timeout_ms: Timeout = 300
+    disk_stall_ms: Timeout = 1_000
     pre_vote: bool = True
     check_quorum: bool = True
     lease_reads: bool = False
-    lease_drift_percent: int = _whole(10, 0, 90)
+    lease_drift_percent: Annotated[int, Meta(ge=0, le=90)] = 10
+
+
+class ReplicationSettings(Struct, frozen=True):
+    """Flow control, log compaction and snapshots."""
 
     majority_first: bool = True
-    append_bytes_max: int = _whole(1_048_576, 1_024, 4_194_304)
-    inflight_messages_max: int = _whole(64, 1, 4_096)
-    inflight_bytes_max: int = _whole(8_388_608, 1_024, BYTES_MAX)
-    unapplied_bytes_max: int = _whole(67_108_864, 1_024, BYTES_MAX)
-    apply_bytes_max: int = _whole(4_194_304, 1_024, BYTES_MAX)
+    append_bytes_max: Annotated[int, Meta(ge=KIB, le=4 * MIB)] = MIB
+    inflight_messages_max: Annotated[int, Meta(ge=1, le=4_096)] = 64
+    inflight_bytes_max: Window = 8 * MIB
+    unapplied_bytes_max: Window = 64 * MIB
+    apply_bytes_max: Window = 4 * MIB
+    log_trailing_entries: EntryCount = 10_000
+    log_trailing_bytes: Size = 32 * MIB
+    log_behind_bytes_max: Size = 128 * MIB
+    snapshot_window_bytes: Annotated[int, Meta(ge=64 * KIB, le=BYTES_MAX)] = 4 * MIB
+    snapshot_retry_ms: Timeout = 200
+    promote_lag_entries_max: EntryCount = LAG_MAX
 
-    log_trailing_entries: int = _whole(10_000, 0, 10**9)
-    log_trailing_bytes: int = _whole(33_554_432, 0, BYTES_MAX)
-    log_behind_bytes_max: int = _whole(134_217_728, 0, BYTES_MAX)
-    snapshot_window_bytes: int = _whole(4_194_304, 65_536, BYTES_MAX)
-    snapshot_retry_ms: int = _whole(200, 10, MS_MAX)
-    promote_lag_entries_max: int = _whole(LAG_MAX, 0, 10**9)
 
-    key_bytes_max: int = _whole(KEY_BYTES_LIMIT, 1, KEY_BYTES_LIMIT)
-    value_bytes_max: int = _whole(1_048_576, 1, VALUE_BYTES_LIMIT)
-    pending_bytes_max: int = _whole(67_108_864, 65_536, BYTES_MAX)
-    client_inflight_max: int = _whole(4_096, 1, 10**6)
-    reads_max: int = _whole(65_536, 1, 10**7)
+class LimitSettings(Struct, frozen=True):
+    """Limits on client requests."""
 
-    flush_bytes: int = _whole(67_108_864, 4_096, BYTES_MAX)
-    flush_keys: int = _whole(100_000, 1, 10**8)
-    flush_ms: int = _whole(5_000, 10, MS_MAX)
-    history_ms: int = _whole(600_000, 0, 10**12)
-    history_bytes: int = _whole(268_435_456, 0, BYTES_MAX)
-    disk_reserve_bytes: int = _whole(67_108_864, 1_048_576, BYTES_MAX)
+    key_bytes_max: Annotated[int, Meta(ge=1, le=KEY_BYTES_LIMIT)] = KEY_BYTES_LIMIT
+    value_bytes_max: Annotated[int, Meta(ge=1, le=VALUE_BYTES_LIMIT)] = 1536 * KIB
+    pending_bytes_max: Annotated[int, Meta(ge=64 * KIB, le=BYTES_MAX)] = 64 * MIB
+    client_inflight_max: Annotated[int, Meta(ge=1, le=10**6)] = 4_096
+    reads_max: Annotated[int, Meta(ge=1, le=10**7)] = 65_536
 
-    client_encryption: str = _choice("auto", "always", "never")
-    public_key: str | None = None
 
-    web_access: str = _choice("loopback", "network", "metrics", "nobody")
-    web_port_offset: int = _whole(200, 1, 65_535)
+class StorageSettings(Struct, frozen=True):
+    """Flushing, history retention and disk space."""
 
-    etcd_port: int = _whole(0, 0, PORT_MAX)
-    etcd_cert: Path | None = None
-    etcd_key: Path | None = None
-    etcd_client_ca: Path | None = None
-    etcd_quota_bytes: int = _whole(0, 0, BYTES_MAX)
+    flush_bytes: Annotated[int, Meta(ge=4 * KIB, le=BYTES_MAX)] = 64 * MIB
+    flush_keys: Annotated[int, Meta(ge=1, le=10**8)] = 100_000
+    flush_ms: Timeout = 5_000
+    history_ms: Annotated[int, Meta(ge=0, le=10**12)] = 600_000
+    history_bytes: Size = 256 * MIB
+    disk_reserve_bytes: Annotated[int, Meta(ge=MIB, le=BYTES_MAX)] = 64 * MIB
+    quota_bytes: Size = 0
 
-    system_tuning: bool = True
-    stop_timeout_ms: int = _whole(10_000, 100, MS_MAX)
-    restart_delay_ms_min: int = _whole(200, 1, MS_MAX)
-    restart_delay_ms_max: int = _whole(10_000, 1, MS_MAX)
-    restart_healthy_ms: int = _whole(10_000, 1, MS_MAX)
-    log_file_bytes_max: int = _whole(16_777_216, 4_096, BYTES_MAX)
 
-    log_level: str = _choice("info", "debug", "warning", "error")
-    log_format: str = _choice("human", "json")
+class SecuritySettings(Struct, frozen=True):
+    """Encryption between clients and nodes."""
+
+    client_encryption: Literal["auto", "always", "never"] = "auto"
+    public_key: PublicKey | None = None
+
+
+class WebSettings(Struct, frozen=True):
+    """Each node's metrics endpoint and web page."""
+
+    access: Literal["loopback", "network", "metrics", "none"] = "loopback"
+    port_offset: Port = 200
+
+
+class EtcdSettings(Struct, frozen=True):
+    """The etcd gateway that runs next to each node."""
+
+    port: Annotated[int, Meta(ge=0, le=PORT_MAX)] = 0
+    node_ports: dict[Name, Port] = field(default_factory=dict)
+    cert: Path | None = None
+    key: Path | None = None
+    client_ca: Path | None = None
+
+
+class HostSettings(Struct, frozen=True):
+    """How a node uses its machine."""
+
+    cpu_affinity: bool = True
+
+
+class SupervisorSettings(Struct, frozen=True):
+    """How `kvorum up` stops and restarts nodes."""
+
+    stop_timeout_ms: Annotated[int, Meta(ge=100, le=MS_MAX)] = 10_000
+    restart_delay_ms_min: Delay = 200
+    restart_delay_ms_max: Delay = 10_000
+    restart_healthy_ms: Delay = 10_000
+
+
+class LoggingSettings(Struct, frozen=True):
+    """The nodes' event logs."""
+
+    level: Literal["debug", "info", "warning", "error"] = "info"
+    format: Literal["human", "json"] = "human"
+    file_bytes_max: Annotated[int, Meta(ge=4 * KIB, le=BYTES_MAX)] = 16 * MIB
+
+
+class Config(Struct, frozen=True):
+    """All settings of a cluster. Use `load` to read and validate them."""
+
+    cluster: Name = "kvorum"
+    data_directory: Path = Path("data")
+    nodes: tuple[NodeAddress, ...] = field(default_factory=lambda: local_nodes(BASE_PORT, 3))
+    raft: RaftSettings = RaftSettings()
+    replication: ReplicationSettings = ReplicationSettings()
+    limits: LimitSettings = LimitSettings()
+    storage: StorageSettings = StorageSettings()
+    security: SecuritySettings = SecuritySettings()
+    web: WebSettings = WebSettings()
+    etcd: EtcdSettings = field(default_factory=EtcdSettings)
+    host: HostSettings = HostSettings()
+    supervisor: SupervisorSettings = SupervisorSettings()
+    logging: LoggingSettings = LoggingSettings()
 
     def node(self, name: str) -> NodeAddress:
-        """The node of that name."""
+        """Return the node with this name, or raise `ConfigError` if there is none."""
         for node in self.nodes:
             if node.name == name:
                 return node
         names = ", ".join(node.name for node in self.nodes)
-        raise ConfigError(f"no node is called {name}: there are {names}")
+        raise ConfigError(f"unknown node {name}: the nodes are {names}")
+
+    def with_nodes(self, nodes: Iterable[NodeAddress]) -> Self:
+        """Return a copy with a different list of nodes."""
+        return replace(self, nodes=tuple(nodes))
+
+    # A node's ports must be a function of that node alone. Otherwise a membership change would
+    # move them at the next restart, or make them collide with those of a node that is running.
 
     def web_port(self, node: NodeAddress) -> int | None:
-        """Where this node serves its metrics, and its web page if it has one; None: nowhere."""
-        port = node.client_port + self.web_port_offset
-        taken = {port for other in self.nodes for port in other[-2:] if other.host == node.host}
-        is_open = self.web_access != "nobody" and port <= PORT_MAX and port not in taken
-        return port if is_open else None
+        """Return the port of the node's metrics and web page, or None if both are disabled."""
+        port = node.client_port + self.web.port_offset
+        return port if self.web.access != "none" and port <= PORT_MAX else None
+
+    def etcd_port(self, node: NodeAddress) -> int | None:
+        """Return the port of the node's etcd gateway, or None if the gateway is disabled.
+
+        Nodes on 127.0.0.1 share that address, so they are offset by their IDs, which are never
+        reused. Any other node uses `etcd.port` itself. `etcd.node_ports` overrides both rules.
+        """
+        if not self.etcd.port:
+            return None
+        offset = node.node_id - 1 if node.host in {"127.0.0.1", "localhost"} else 0
+        port = self.etcd.node_ports.get(node.name, self.etcd.port + offset)
+        return port if port <= PORT_MAX else None
+
+    def ports(self, node: NodeAddress) -> dict[str, int]:
+        """Return every port that the node listens on, keyed by purpose."""
+        ports = {
+            "client": node.client_port,
+            "peer": node.peer_port,
+            "web": self.web_port(node),
+            "etcd": self.etcd_port(node),
+        }
+        return {purpose: port for purpose, port in ports.items() if port}
 
     def has_page(self, node: NodeAddress) -> bool:
-        """Whether this node serves the web page, with which one can read every key."""
+        """Whether the node serves the web page, which can show every key."""
         allowed = {"loopback": is_loopback(node.host), "network": True}
-        return allowed.get(self.web_access, False) and self.web_port(node) is not None
+        return allowed.get(self.web.access, False) and self.web_port(node) is not None
 
-    def etcd(self, node: NodeAddress) -> str:
-        """The URL where this node serves etcd's API; empty if it does not.
-
-        On one host, these ports are as far from each other as the nodes' client ports.
-        """
-        here = [other.client_port for other in self.nodes if other.host == node.host]
-        first = min(here, default=node.client_port)  # a node that has joined since may be alone
-        port = self.etcd_port + node.client_port - first
-        scheme = "https" if self.etcd_cert else "http"
-        return f"{scheme}://{node.host}:{port}" if self.etcd_port and port <= PORT_MAX else ""
-
-    def web(self, node: NodeAddress) -> str:
-        """Where the page is, as host:port; empty if there is none."""
+    def page_address(self, node: NodeAddress) -> str:
+        """Return the `host:port` of the node's web page, or "" if it has none."""
         return f"{node.host}:{self.web_port(node)}" if self.has_page(node) else ""
 
-
-def is_loopback(host: str) -> bool:
-    """Whether only processes of this machine can connect there."""
-    try:
-        return host == "localhost" or IPv4Address(host).is_loopback
-    except ValueError:
-        return False
+    def etcd_url(self, node: NodeAddress) -> str:
+        """Return the URL of the node's etcd gateway, or "" if it has none."""
+        port, scheme = self.etcd_port(node), "https" if self.etcd.cert else "http"
+        return f"{scheme}://{node.host}:{port}" if port else ""
 
 
-FIELDS = {entry.name: entry for entry in fields(Config)}
-
-PATHS = {
-    "data_directory": "the path of a directory",
-    "etcd_cert": "the path of a file, or null",
-    "etcd_key": "the path of a file, or null",
-    "etcd_client_ca": "the path of a file, or null",
+SECTIONS: dict[str, type[Struct]] = {
+    section.name: section.type
+    for section in fields(Config)
+    if isinstance(section.type, type) and issubclass(section.type, Struct)
 }
-"""The fields that are paths, and what they may be; in a file, they are relative to it."""
+
+SECTION_BY_SETTING = {
+    setting: name for name, section in SECTIONS.items() for setting in section.__struct_fields__
+}
+"""The section that each setting belongs to. Setting names are unique across sections."""
 
 
 def load(
@@ -207,282 +281,369 @@ def load(
     log_format: str | None = None,
     etcd_port: int | None = None,
 ) -> Config:
-    """The settings in a file, or the defaults without a file; all other arguments override them.
+    """Read and validate a config file, then apply overrides from the command line.
 
-    The file's data directory is relative to the file. With nodes or base_port, the cluster consists
-    of node1, node2, ... on this machine instead of the file's nodes.
+    Args:
+        path: The file, or None for the defaults. Relative paths in it are relative to the file.
+        data: Overrides `data_directory`.
+        nodes: Replaces `nodes` with this many local nodes: node1, node2, ...
+        base_port: Replaces `nodes` with local nodes whose client ports start at `base_port + 1`.
+        log_format: Overrides `logging.format`.
+        etcd_port: Overrides `etcd.port`.
+
+    Raises:
+        ConfigError: The file cannot be read, or a value is invalid.
     """
     config = _read(path) if path else Config()
     if data is not None:
         config = replace(config, data_directory=data)
     if log_format is not None:
-        choices = FIELDS["log_format"].metadata["choices"]
-        config = replace(config, log_format=choice("log_format", log_format, choices))
+        log_format = _convert("the log format", log_format, Literal["human", "json"])
+        config = replace(config, logging=replace(config.logging, format=log_format))
     if etcd_port is not None:
-        config = replace(
-            config,
-            etcd_port=integer("the port of etcd's API", etcd_port, 0, PORT_MAX),
-        )
+        etcd_port = _convert("the etcd port", etcd_port, Annotated[int, Meta(ge=0, le=PORT_MAX)])
+        config = replace(config, etcd=replace(config.etcd, port=etcd_port))
     if nodes is not None or base_port is not None:
         count = len(config.nodes) if nodes is None else nodes
-        first = BASE_PORT if base_port is None else base_port
-        config = replace(config, nodes=nodes_at(first, count))
+        config = config.with_nodes(
+            local_nodes(BASE_PORT if base_port is None else base_port, count)
+        )
+    check_ports(config)
     return config
 
 
+def find_config() -> Path | None:
+    """Return ./config.yaml, unless it is missing or belongs to another program.
+
+    An invalid file still counts as ours if it uses one of Kvorum's distinctive keys, so that a typo
+    is reported instead of silently selecting the default cluster.
+    """
+    try:
+        text = CONFIG_FILE.read_text(encoding="utf-8", errors="replace")
+    except OSError:
+        return None
+    try:
+        _read(CONFIG_FILE)
+    except ConfigError:
+        distinctive = {key for key in SECTION_BY_SETTING if "_" in key} - {
+            "public_key",
+            "client_ca",
+        }
+        if not {"data_directory", "peer_port", *distinctive} & set(re.findall(r"(\w+):", text)):
+            return None
+    return CONFIG_FILE
+
+
 def raft_config(config: Config) -> RaftConfig:
-    """The settings of Raft, with times in ticks."""
+    """Return the settings of the Raft core, with durations converted to ticks."""
+    raft, replication = config.raft, config.replication
 
     def ticks(milliseconds: int) -> int:
-        return max(1, milliseconds // config.tick_ms)
+        return max(1, milliseconds // raft.tick_ms)
 
-    unchanged = {name: getattr(config, name) for name in RaftConfig._fields if name in FIELDS}
     return RaftConfig(
-        election_ticks_min=ticks(config.election_timeout_ms_min),
-        election_ticks_max=ticks(config.election_timeout_ms_max),
-        heartbeat_ticks=ticks(config.heartbeat_ms),
-        snapshot_retry_ticks=ticks(config.snapshot_retry_ms),
-        transfer_ticks_max=ticks(config.transfer_timeout_ms),
-        disk_stall_ticks_max=ticks(config.disk_stall_ms),
-        **unchanged,
+        election_ticks_min=ticks(raft.election_timeout_ms_min),
+        election_ticks_max=ticks(raft.election_timeout_ms_max),
+        heartbeat_ticks=ticks(raft.heartbeat_ms),
+        transfer_ticks_max=ticks(raft.transfer_timeout_ms),
+        disk_stall_ticks_max=ticks(raft.disk_stall_ms),
+        pre_vote=raft.pre_vote,
+        check_quorum=raft.check_quorum,
+        lease_reads=raft.lease_reads,
+        lease_drift_percent=raft.lease_drift_percent,
+        majority_first=replication.majority_first,
+        append_bytes_max=replication.append_bytes_max,
+        inflight_messages_max=replication.inflight_messages_max,
+        inflight_bytes_max=replication.inflight_bytes_max,
+        unapplied_bytes_max=replication.unapplied_bytes_max,
+        apply_bytes_max=replication.apply_bytes_max,
+        log_trailing_entries=replication.log_trailing_entries,
+        log_trailing_bytes=replication.log_trailing_bytes,
+        log_behind_bytes_max=replication.log_behind_bytes_max,
+        snapshot_window_bytes=replication.snapshot_window_bytes,
+        snapshot_retry_ticks=ticks(replication.snapshot_retry_ms),
+        promote_lag_entries_max=replication.promote_lag_entries_max,
+        reads_max=config.limits.reads_max,
     )
 
 
-def nodes_at(base_port: int, count: int) -> tuple[NodeAddress, ...]:
-    """The nodes of a cluster on this machine alone: node1, node2, ..."""
-    integer("the number of nodes", count, 1, MEMBERS_MAX)
-    integer("the base port", base_port, 1, BASE_PORT_MAX)
-    first_client, first_peer = base_port + CLIENT_PORT_OFFSET, base_port + PEER_PORT_OFFSET
+def local_nodes(base_port: int, count: int) -> tuple[NodeAddress, ...]:
+    """Return the addresses of node1 to node`count` on 127.0.0.1."""
+    base_port_max = PORT_MAX - PEER_PORT_OFFSET - MEMBERS_MAX
+    _convert("the number of nodes", count, Annotated[int, Meta(ge=1, le=MEMBERS_MAX)])
+    _convert("the base port", base_port, Annotated[int, Meta(ge=1, le=base_port_max)])
     return tuple(
-        NodeAddress(f"node{place + 1}", place + 1, "127.0.0.1", first_client + place, peer_port)
-        for place, peer_port in enumerate(range(first_peer, first_peer + count))
+        NodeAddress(f"node{n}", n, "127.0.0.1", base_port + n, base_port + PEER_PORT_OFFSET + n)
+        for n in range(1, count + 1)
     )
+
+
+def is_loopback(host: str) -> bool:
+    """Whether only processes on this machine can connect to the host."""
+    try:
+        return host == "localhost" or IPv4Address(host).is_loopback
+    except ValueError:
+        return False
+
+
+def check_ports(config: Config) -> None:
+    """Raise `ConfigError` if two listeners on the same host would use the same port."""
+    fixes = {"web": "change web.port_offset", "etcd": "set another in etcd.node_ports"}
+    owners: dict[tuple[str, int], tuple[str, str]] = {}
+    for node in config.nodes:
+        for purpose, port in config.ports(node).items():
+            owner = owners.setdefault((node.host.casefold(), port), (node.name, purpose))
+            if owner != (node.name, purpose):
+                fix = fixes.get(purpose) or fixes.get(owner[1], "change one of them")
+                raise ConfigError(
+                    f"the {owner[1]} port of {owner[0]} and the {purpose} port of {node.name}"
+                    f" are both {port}: {fix}"
+                )
+
+
+def parse_public_key(value: object) -> str:
+    """Return the value if it is a well-formed cluster public key, or raise `ConfigError`."""
+    public_key: str = _convert("public_key", value, PublicKey)
+    return public_key
+
+
+def seconds(name: str, value: float) -> float:
+    """Return the value if it is a positive, finite duration, or raise `ConfigError`."""
+    if 0 < value < float("inf"):
+        return value
+    raise ConfigError(f"{name} is {value:g}: it must be a positive number of seconds")
+
+
+_NODE_KEYS = {
+    "name": Name,
+    "id": Annotated[int, Meta(ge=1, le=NODE_ID_MAX)],
+    "host": Host,
+    "client_port": Port,
+    "peer_port": Port,
+}
+
+
+def parse_node(label: str, raw: object) -> NodeAddress:
+    """Validate one entry of `nodes`. Error messages refer to it as `label`."""
+    keys = ", ".join(_NODE_KEYS)
+    if not isinstance(raw, dict):
+        raise _invalid(label, raw, f"a mapping with the keys {keys}")
+    for key in raw:
+        if key not in _NODE_KEYS:
+            raise ConfigError(f"unknown key {label}.{key}: {_suggest(key, _NODE_KEYS)}")
+    if missing := [key for key in _NODE_KEYS if key not in raw]:
+        raise ConfigError(f"{label} is missing {', '.join(missing)}: a node needs {keys}")
+    node = NodeAddress(
+        *(
+            _convert(f"{label}.{key}", raw[key], annotation)
+            for key, annotation in _NODE_KEYS.items()
+        )
+    )
+    if node.name.casefold() == "launcher":  # launcher.log is in the same directory
+        raise _invalid(f"{label}.name", node.name, "another name, because this one is reserved")
+    if node.client_port == node.peer_port:
+        raise _invalid(f"{label}.peer_port", node.peer_port, "different from client_port")
+    if node.host.replace(".", "").isdigit() and not _is_connectable(node.host):
+        raise _invalid(f"{label}.host", node.host, _HOST)
+    return node
+
+
+def member_address(member: ListedMember) -> NodeAddress | None:
+    """Return a member's address, or None if the cluster has no valid address for it.
+
+    A client may have written the record and its name becomes a directory, so it is validated as
+    strictly as the config file.
+    """
+    host, _, client_port = member.client.rpartition(":")
+    peer_port = member.peer.rpartition(":")[2]
+    if not (client_port.isdecimal() and peer_port.isdecimal()):
+        return None
+    ports = {"client_port": int(client_port), "peer_port": int(peer_port)}
+    try:
+        return parse_node("member", {"name": member.name, "id": member.node, "host": host} | ports)
+    except ConfigError:
+        return None
+
+
+def _is_connectable(address: str) -> bool:
+    try:
+        return not IPv4Address(address).is_unspecified
+    except ValueError:
+        return False
 
 
 def _read(path: Path) -> Config:
-    """The file's values and the defaults for all others; each error names the file."""
     try:
-        config = _parse(path.read_text(encoding="utf-8"))
+        return _parse(path.read_text(encoding="utf-8"), path.parent)
     except OSError as error:
         raise ConfigError(f"{path} cannot be read: {error.strerror}") from None
     except UnicodeDecodeError:
         raise ConfigError(f"{path} is not UTF-8 text") from None
-    except yaml.YAMLError as error:
-        raise ConfigError(f"{path} is not YAML: {_in_one_line(error)}") from None
-    except ValueError as error:  # a malformed date or number
-        raise ConfigError(f"{path} is not YAML: {error}") from None
+    except (yaml.YAMLError, ValueError) as error:  # ValueError: a malformed date or number
+        raise ConfigError(f"{path} is not valid YAML: {_one_line(error)}") from None
     except RecursionError:
         raise ConfigError(f"{path} is nested too deeply") from None
     except ConfigError as error:
         raise ConfigError(f"{path}: {error}") from None
-    paths = {name: getattr(config, name) for name in PATHS}
-    return replace(config, **{name: path.parent / at for name, at in paths.items() if at})
 
 
-def _parse(content: str) -> Config:
-    found = _Loader(content).get_single_data() or {}  # a file may be nothing but comments
-    if not isinstance(found, dict):
-        raise ConfigError("it must be a table of `key: value` lines")
-    values: dict[str, Any] = {known_key(key, FIELDS): _value(key, found[key]) for key in found}
-    config = Config(**values)
-    _check_order(config)
-    return config
+def _parse(text: str, directory: Path) -> Config:
+    document = _Loader(text).get_single_data() or {}  # the file may contain only comments
+    if not isinstance(document, dict):
+        raise ConfigError("the top level must be a mapping of `key: value` lines")
+    config = Config(**_parse_fields(Config, "", document))
+    _check_dependent_settings(config)
+    check_ports(config)
+    etcd = config.etcd
+    return replace(
+        config,
+        data_directory=directory / config.data_directory,
+        etcd=replace(
+            etcd,
+            cert=etcd.cert and directory / etcd.cert,
+            key=etcd.key and directory / etcd.key,
+            client_ca=etcd.client_ca and directory / etcd.client_ca,
+        ),
+    )
 
 
-class _Loader(yaml.SafeLoader):
-    """YAML that refuses a key that is written twice: PyYAML silently takes the last one."""
+def _parse_fields(struct: type[Struct], prefix: str, raw: Mapping[Any, object]) -> dict[str, Any]:
+    """Convert one setting at a time, so that an error can name the key and the value."""
+    annotations = {setting.name: setting.type for setting in fields(struct)}
+    values: dict[str, Any] = {}
+    for key, value in raw.items():
+        if key not in annotations:
+            raise _unknown_setting(prefix, key, annotations)
+        if key == "nodes":
+            values[key] = _parse_nodes(value)
+        elif section := SECTIONS.get(prefix + key):
+            if not isinstance(value, dict | None):
+                raise _invalid(key, value, "a section of indented `key: value` lines")
+            values[key] = section(**_parse_fields(section, f"{key}.", value or {}))
+        else:
+            values[key] = _convert(prefix + key, value, annotations[key])
+    return values
 
 
-def _mapping(loader: _Loader, node: yaml.MappingNode) -> dict[Hashable, Any]:
-    keys = [key.value for key, _ in node.value if isinstance(key, yaml.ScalarNode)]
-    for key in keys:
-        if keys.count(key) > 1:
-            raise ConfigError(f"{key} is written twice: one of the two must go")
-    return loader.construct_mapping(node, deep=True)
-
-
-_Loader.add_constructor(yaml.resolver.BaseResolver.DEFAULT_MAPPING_TAG, _mapping)
-
-
-def _in_one_line(error: yaml.YAMLError) -> str:
-    """PyYAML's error in one line instead of four."""
-    if isinstance(error, yaml.MarkedYAMLError) and error.problem_mark:
-        return f"line {error.problem_mark.line + 1}: {error.problem or error.context}"
-    return " ".join(str(error).split())
-
-
-def _value(key: str, value: object) -> object:
-    """The value of a key, checked."""
-    entry = FIELDS[key]
-    if key == "nodes":
-        return _read_nodes(value)
-    if key in PATHS:
-        is_none = value is None and entry.default is None
-        return None if is_none else Path(text(key, value, r"[^\0]+", PATHS[key])).expanduser()
-    if key == "public_key":
-        return None if value is None else public_key_of(value)
-    if key == "cluster":
-        return text(key, value, WORD, "letters, digits, - and _, at most 63 of them")
-    if entry.type is bool:
-        return boolean(key, value)
-    if "choices" in entry.metadata:
-        return choice(key, value, entry.metadata["choices"])
-    return integer(key, value, entry.metadata["low"], entry.metadata["high"])
-
-
-def _check_order(config: Config) -> None:
-    """Check the settings that limit each other."""
-    for low_key, high_key, gap in (
-        ("tick_ms", "heartbeat_ms", 0),
-        ("heartbeat_ms", "election_timeout_ms_min", config.tick_ms),
-        ("election_timeout_ms_min", "election_timeout_ms_max", config.tick_ms),
-        ("restart_delay_ms_min", "restart_delay_ms_max", 0),
-    ):
-        low, high = getattr(config, low_key), getattr(config, high_key)
-        if high < low + gap:
-            least = f"{low_key} + tick_ms" if gap else low_key
-            raise ConfigError(f"{high_key} is {high}: it must be at least {least}, {low + gap}")
-    if config.lease_reads and not config.check_quorum:
-        raise ConfigError("lease_reads is true: that needs check_quorum to be true as well")
-
-
-def public_key_of(value: object) -> str:
-    """The value, if it can be the public key of a cluster."""
-    allowed = "the 64 digits that `kvorum key --public` prints"
-    return text("public_key", value, "[0-9a-f]{64}", allowed)
-
-
-HOST = r"[A-Za-z0-9]([A-Za-z0-9.-]{0,251}[A-Za-z0-9])?"
-RESERVED_NAMES = {"launcher"}
-"""Not for nodes: the launcher's files, which have this name, are in the same directory."""
-
-KEYS = ("name", "id", "host", "client_port", "peer_port")
-
-
-def _read_nodes(value: object) -> tuple[NodeAddress, ...]:
-    """The nodes; no two may share a name, an id or a port."""
-    if not isinstance(value, list) or not 1 <= len(value) <= MEMBERS_MAX:
-        raise ConfigError(f"nodes is {shown(value)}: it must be a list of 1 to {MEMBERS_MAX} nodes")
-    nodes = tuple(read_node(f"node {place} of nodes", raw) for place, raw in enumerate(value, 1))
-    owners: dict[tuple[str, object], NodeAddress] = {}
+def _parse_nodes(raw: object) -> tuple[NodeAddress, ...]:
+    if not isinstance(raw, list) or not 1 <= len(raw) <= MEMBERS_MAX:
+        raise _invalid("nodes", raw, f"a list of 1 to {MEMBERS_MAX} nodes")
+    nodes = tuple(parse_node(f"nodes[{index}]", entry) for index, entry in enumerate(raw))
+    owners: dict[tuple[str, str], NodeAddress] = {}
     for node in nodes:
-        host = node.host.casefold()
-        for what, which, claim in (
-            ("name", node.name, node.name.casefold()),  # some file systems ignore case
-            ("id", node.node_id, node.node_id),
-            ("port", node.client_port, (host, node.client_port)),
-            ("port", node.peer_port, (host, node.peer_port)),
-        ):
-            owner = owners.setdefault((what, claim), node)
+        for key, value in (("name", node.name), ("id", str(node.node_id))):
+            owner = owners.setdefault((key, value.casefold()), node)  # file systems may ignore case
             if owner is not node:
-                raise ConfigError(f"{owner.name} and {node.name} have the same {what}, {which}")
+                raise ConfigError(
+                    f"{owner.name} and {node.name} have the same {key}, {value}: change one of them"
+                )
     return nodes
 
 
-def read_node(what: str, raw: object) -> NodeAddress:
-    """A node from a table of KEYS, checked; `what` names the table in the error."""
-    if not isinstance(raw, dict):
-        raise ConfigError(f"{what} is {shown(raw)}: it must be a table of {', '.join(KEYS)}")
+def _check_dependent_settings(config: Config) -> None:
+    raft, supervisor = config.raft, config.supervisor
+    for key, value, bound, minimum in (
+        ("raft.heartbeat_ms", raft.heartbeat_ms, "tick_ms", raft.tick_ms),
+        (
+            "raft.election_timeout_ms_min",
+            raft.election_timeout_ms_min,
+            "heartbeat_ms + tick_ms",
+            raft.heartbeat_ms + raft.tick_ms,
+        ),
+        (
+            "raft.election_timeout_ms_max",
+            raft.election_timeout_ms_max,
+            "election_timeout_ms_min + tick_ms",
+            raft.election_timeout_ms_min + raft.tick_ms,
+        ),
+        (
+            "supervisor.restart_delay_ms_max",
+            supervisor.restart_delay_ms_max,
+            "restart_delay_ms_min",
+            supervisor.restart_delay_ms_min,
+        ),
+    ):
+        if value < minimum:
+            raise _invalid(key, value, f"at least {bound} ({minimum})")
+    if raft.lease_reads and not raft.check_quorum:
+        raise ConfigError("raft.lease_reads is true: raft.check_quorum must be true as well")
+
+
+def _convert(key: str, value: object, annotation: Any) -> Any:  # noqa: ANN401 - any setting
     try:
-        values = {known_key(key, KEYS): value for key, value in raw.items()}
-    except ConfigError as error:
-        raise ConfigError(f"{what}: {error}") from None
-    if missing := [key for key in KEYS if key not in values]:
-        raise ConfigError(f"{what} has no {', '.join(missing)}: it must have {', '.join(KEYS)}")
-    name = text(f"name of {what}", values["name"], WORD, "letters, digits, - and _, at most 63")
-    if name.casefold() in RESERVED_NAMES:
-        raise ConfigError(f"name of {what} is {name!r}: it must be another, the launcher has that")
-    client_port = integer(f"client_port of {name}", values["client_port"], 1, PORT_MAX)
-    peer_port = integer(f"peer_port of {name}", values["peer_port"], 1, PORT_MAX)
-    if client_port == peer_port:
-        raise ConfigError(f"peer_port of {name} is {peer_port}: it must differ from client_port")
-    node_id = integer(f"id of {name}", values["id"], 1, NODE_ID_MAX)
-    return NodeAddress(name, node_id, _read_host(name, values["host"]), client_port, peer_port)
+        return msgspec.convert(value, annotation, dec_hook=_decode_path)
+    except (msgspec.ValidationError, UnicodeError):
+        raise _invalid(key, value, _describe(inspect.type_info(annotation))) from None
 
 
-def address_of(member: ListedMember) -> NodeAddress | None:
-    """Where a member is; None if only the configuration tells it.
-
-    Any client may have written it, and its name becomes a directory: so it is checked as if it
-    stood in the configuration.
-    """
-    host, _, client_port = member.client.rpartition(":")
-    ports = client_port, member.peer.rpartition(":")[2]
-    if not all(port.isdecimal() for port in ports):
-        return None
-    client, peer = map(int, ports)
-    values = {"name": member.name, "id": member.node, "host": host}
-    with suppress(ConfigError):
-        return read_node("a member", values | {"client_port": client, "peer_port": peer})
-    return None
-
-
-def _read_host(name: str, value: object) -> str:
-    """A host to connect to: without port or scheme, and neither `*` nor 0.0.0.0."""
-    allowed = "a host name or an IPv4 address that clerks and nodes connect to"
-    host = text(f"host of {name}", value, HOST, allowed)
-    if not host.replace(".", "").isdigit():
-        return host
+def _decode_path(_: type, value: object) -> Path:
+    if not isinstance(value, str) or not value or "\0" in value:
+        raise ValueError("not a path")
     try:
-        if not IPv4Address(host).is_unspecified:
-            return host
-    except ValueError:
-        pass
-    raise ConfigError(f"host of {name} is {host!r}: it must be {allowed}")
+        return Path(value).expanduser()
+    except RuntimeError:
+        raise ValueError("unknown user") from None
 
 
-SHOWN_MAX = 60
-"""Characters of a refused value in its error."""
-
-WORD = r"[A-Za-z0-9][A-Za-z0-9_-]{0,62}"
-"""Names become directories, and words in tables."""
-
-
-def integer(what: str, value: object, low: int, high: int) -> int:
-    """The value, if it is a whole number within bounds; true and false are not."""
-    if type(value) is int and low <= value <= high:
-        return value
-    raise ConfigError(f"{what} is {shown(value)}: it must be a whole number from {low} to {high}")
-
-
-def seconds(what: str, value: float) -> float:
-    """The value, if it is a positive number of seconds."""
-    if 0 < value < float("inf"):
-        return value
-    raise ConfigError(f"{what} is {value:g}: it must be a number of seconds above 0")
-
-
-def boolean(what: str, value: object) -> bool:
-    """The value, if it is true or false."""
-    if isinstance(value, bool):
-        return value
-    raise ConfigError(f"{what} is {shown(value)}: it must be true or false")
+def _describe(expected: inspect.Type) -> str:
+    """Describe the allowed values, to complete the sentence "it must be ..."."""
+    match expected:
+        case inspect.Metadata(extra_json_schema={"description": description}):
+            return str(description)
+        case inspect.IntType():
+            return f"an integer from {expected.ge} to {expected.le}"
+        case inspect.BoolType():
+            return "true or false"
+        case inspect.LiteralType():
+            return f"one of {', '.join(map(str, expected.values))}"
+        case inspect.UnionType():
+            return " or ".join(map(_describe, expected.types))
+        case inspect.NoneType():
+            return "null"
+        case inspect.DictType():
+            return "a mapping from node names to ports"
+    return "a path"
 
 
-def text(what: str, value: object, pattern: str, allowed: str) -> str:
-    """The value, if it is text that matches the pattern, which `allowed` describes."""
-    if isinstance(value, str) and re.fullmatch(pattern, value):
-        return value
-    raise ConfigError(f"{what} is {shown(value)}: it must be {allowed}")
+def _invalid(key: str, value: object, expected: str) -> ConfigError:
+    shown = json.dumps(value) if value is None or isinstance(value, bool) else repr(value)
+    shown = shown if len(shown) <= 60 else f"{shown[:60]}..."
+    return ConfigError(f"{key} is {shown}: it must be {expected}")
 
 
-def choice(what: str, value: object, choices: Collection[str]) -> str:
-    """The value, if it is one of the choices."""
-    if isinstance(value, str) and value in choices:
-        return value
-    raise ConfigError(f"{what} is {shown(value)}: it must be one of {', '.join(choices)}")
+def _unknown_setting(prefix: str, key: object, allowed: Collection[str]) -> ConfigError:
+    if section := SECTION_BY_SETTING.get(str(key)):
+        return ConfigError(f"{prefix}{key} is misplaced: move it to the `{section}:` section")
+    if key in Config.__struct_fields__:
+        return ConfigError(f"{prefix}{key} is misplaced: move it to the top level")
+    if prefix:
+        return ConfigError(f"unknown setting {prefix}{key}: {_suggest(key, allowed)}")
+    nested = [f"{section}.{setting}" for setting, section in SECTION_BY_SETTING.items()]
+    return ConfigError(f"unknown setting {key}: {_suggest(key, allowed, nested)}")
 
 
-def known_key(key: object, keys: Collection[str]) -> str:
-    """The key, if it exists; the error suggests similar ones."""
-    if isinstance(key, str) and key in keys:
-        return key
-    near = difflib.get_close_matches(str(key), keys, n=3, cutoff=0.5)
-    hint = f"did you mean {' or '.join(near)}?" if near else f"the keys are {', '.join(keys)}"
-    raise ConfigError(f"{key} is not a key here: {hint}")
+def _suggest(key: object, allowed: Collection[str], nested: Collection[str] = ()) -> str:
+    if similar := difflib.get_close_matches(str(key), [*allowed, *nested], n=1, cutoff=0.55):
+        return f"did you mean {similar[0]}?"
+    return f"the valid keys are {', '.join(allowed)}"
 
 
-def shown(value: object) -> str:
-    """A value as in its file, shortened if it is long."""
-    words = json.dumps(value) if value is None or isinstance(value, bool) else repr(value)
-    return words if len(words) <= SHOWN_MAX else f"{words[:SHOWN_MAX]}..."
+class _Loader(yaml.SafeLoader):
+    """Rejects duplicate keys. PyYAML would silently keep the last one."""
+
+
+def _construct_mapping(loader: _Loader, node: yaml.MappingNode) -> dict[Hashable, Any]:
+    keys = [key.value for key, _ in node.value if isinstance(key, yaml.ScalarNode)]
+    for key in keys:
+        if keys.count(key) > 1:
+            raise ConfigError(f"{key} appears twice: remove one of them")
+    return loader.construct_mapping(node, deep=True)
+
+
+_Loader.add_constructor(yaml.resolver.BaseResolver.DEFAULT_MAPPING_TAG, _construct_mapping)
+
+
+def _one_line(error: Exception) -> str:
+    if isinstance(error, yaml.MarkedYAMLError) and error.problem_mark:
+        return f"line {error.problem_mark.line + 1}: {error.problem or error.context}"
+    return " ".join(str(error).split())

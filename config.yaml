@@ -1,79 +1,82 @@
-# A Kvorum cluster. Every value here is the default: a line left out means the same.
-# A unit ends each name: _ms are milliseconds, _bytes are bytes; _min and _max are bounds.
-# Every node of a cluster reads the same file. docs/operating.md tells how to change it.
+# Configuration of a Kvorum cluster. Every value shown is the default, so any line can be omitted.
+# Names end in their unit: _ms for milliseconds, _bytes for bytes.
+# Use the same file on every host. See docs/operating.md for how to change it.
 
-cluster: kvorum         # nodes and clerks that name another cluster are refused
-data_directory: data    # each node has a directory in it; relative to this file
+cluster: kvorum       # nodes and clients that use a different cluster name are rejected
+data_directory: data  # holds one subdirectory per node; relative to this file
 
-nodes:                  # never change or reuse an id; host: where the other nodes reach the node
+nodes:  # the initial members; never change or reuse an id; other nodes must be able to reach host
   - {name: node1, id: 1, host: 127.0.0.1, client_port: 7101, peer_port: 7201}
   - {name: node2, id: 2, host: 127.0.0.1, client_port: 7102, peer_port: 7202}
   - {name: node3, id: 3, host: 127.0.0.1, client_port: 7103, peer_port: 7203}
 
-# Elections and leadership
-tick_ms: 10                    # Raft's unit of time; shorter costs CPU, longer costs precision
-election_timeout_ms_min: 150   # §5.6: ten times a heartbeat's round trip, disk included
-election_timeout_ms_max: 300   # §9.3: twice the minimum rarely splits a vote among five
-heartbeat_ms: 50               # a third of the shortest timeout: two may get lost
-transfer_timeout_ms: 300       # thesis §3.10: a handover that takes longer is given up
-disk_stall_ms: 1000            # a leader hands over if a write to its disk takes this long
-pre_vote: true                 # thesis §9.6: a node that was cut off does not unseat the leader
-check_quorum: true             # thesis §6.2: a leader that reaches no majority stops leading
-lease_reads: false             # thesis §6.4.1: reads need no heartbeats, but trust the clocks
-lease_drift_percent: 10        # how much faster another node's clock may run than the leader's
+raft:  # elections and leadership; § refers to the Raft paper
+  tick_ms: 10                   # timer resolution; a shorter tick costs more CPU
+  election_timeout_ms_min: 150  # about ten heartbeat round trips, including the disk (§5.6)
+  election_timeout_ms_max: 300  # twice the minimum makes split votes rare (§9.3)
+  heartbeat_ms: 50              # a third of the minimum timeout, so two heartbeats can be lost
+  transfer_timeout_ms: 300      # abort a leadership transfer after this long (thesis §3.10)
+  disk_stall_ms: 1000           # a leader transfers leadership if a disk write takes this long
+  pre_vote: true                # a rejoining node does not disrupt the leader (thesis §9.6)
+  check_quorum: true            # a leader steps down if it cannot reach a quorum (thesis §6.2)
+  lease_reads: false            # skip the heartbeat round on reads; trusts clocks (thesis §6.4.1)
+  lease_drift_percent: 10       # clock drift between nodes that lease reads tolerate
 
-# Replication
-majority_first: true           # send to a majority at once, to the rest with the next heartbeat
-append_bytes_max: 1048576      # one message: 10 ms of a gigabit link, so heartbeats wait little
-inflight_messages_max: 64      # unanswered appends to one follower: enough to fill a round trip
-inflight_bytes_max: 8388608    # their bytes: the memory that a hung follower costs the leader
-unapplied_bytes_max: 67108864  # entries not yet committed or applied; beyond it writes are refused
-apply_bytes_max: 4194304       # handed to the state machine at once: keeps one turn short
+replication:  # flow control, log compaction and snapshots
+  majority_first: true             # replicate to a quorum at once, to the rest on the next heartbeat
+  append_bytes_max: 1048576        # largest AppendEntries; delays a heartbeat 10 ms at 1 Gbit/s
+  inflight_messages_max: 64        # unacknowledged AppendEntries per follower
+  inflight_bytes_max: 8388608      # their total size; bounds the memory a stalled follower costs
+  unapplied_bytes_max: 67108864    # reject writes while this much of the log is unapplied
+  apply_bytes_max: 4194304         # largest batch passed to the state machine
+  log_trailing_entries: 10000      # entries kept after a flush, so a short outage needs no snapshot
+  log_trailing_bytes: 33554432     # their maximum size; they stay in memory and are read on restart
+  log_behind_bytes_max: 134217728  # log kept for a lagging follower before it is sent a snapshot
+  snapshot_window_bytes: 4194304   # unacknowledged snapshot data per follower
+  snapshot_retry_ms: 200           # resend unacknowledged snapshot chunks after this long
+  promote_lag_entries_max: 1000    # a learner can be promoted once it is at most this far behind
 
-# Log compaction and snapshots
-log_trailing_entries: 10000    # entries kept after a flush: a short absence needs no snapshot
-log_trailing_bytes: 33554432   # their bytes at most: they take memory, and a restart reads them
-log_behind_bytes_max: 134217728   # for a follower that lags; beyond it a snapshot is cheaper
-snapshot_window_bytes: 4194304    # unacknowledged bytes of a snapshot, for each follower
-snapshot_retry_ms: 200         # no answer for so long: send again from what was acknowledged
-promote_lag_entries_max: 1000  # a learner that lacks at most this many entries may become a voter
+limits:  # client requests; exceeding one of the last three fails with Overloaded
+  key_bytes_max: 500           # LMDB allows 511 bytes, including Kvorum's prefix
+  value_bytes_max: 1572864     # 1.5 MiB, as in etcd; at most 1835008, to fit in one log entry
+  pending_bytes_max: 67108864  # total size of the writes in progress on a node
+  client_inflight_max: 4096    # write requests in progress per connection
+  reads_max: 65536             # reads waiting for a read index
 
-# Limits on the requests of clerks (Kvorum's clients)
-key_bytes_max: 500             # LMDB takes 511, a prefix included
-value_bytes_max: 1048576       # one value: must fit into one entry of the log, at most 1835008
-pending_bytes_max: 67108864    # unanswered writes of all clerks; beyond it: Overloaded
-client_inflight_max: 4096      # unanswered write requests of one connection; beyond it: Overloaded
-reads_max: 65536               # reads that wait for their read index; beyond it: Overloaded
+storage:  # flushes only bound memory and restart time: the log is synced before a write succeeds
+  flush_bytes: 67108864         # flush the state to disk when unflushed changes use this much memory
+  flush_keys: 100000            # ... or when this many keys have changed
+  flush_ms: 5000                # ... or when the oldest change is this old
+  history_ms: 600000            # how long old revisions stay readable by scans, watches and backups
+  history_bytes: 268435456      # compact earlier if the history grows beyond this size
+  disk_reserve_bytes: 67108864  # free space reserved so that a full disk can still vote and delete
+  quota_bytes: 0                # raise a NOSPACE alarm when the data exceeds this size; 0: no quota
 
-# When the state is written to disk; the log is synced before every acknowledgement anyway
-flush_bytes: 67108864          # flush when changes and their pages take this much memory
-flush_keys: 100000             # or at this many changes: bounds what a restart replays
-flush_ms: 5000                 # or when the changes are this old
-history_ms: 600000             # how long the past can be read: enough for a scan or a backup
-history_bytes: 268435456       # the history is shorter if this much was written in that time
-disk_reserve_bytes: 67108864   # left free: a full disk still takes votes, terms and deletions
+security:  # encryption between clients and nodes; see docs/security.md
+  client_encryption: auto  # auto (except within one machine), always or never
+  public_key: null         # for clients that do not have cluster.key; printed by `kvorum key show`
 
-# Encryption between clients and nodes; docs/security.md tells more
-client_encryption: auto        # auto (all but connections within one machine), always or never
-public_key: null               # for clients without cluster.key: `kvorum key --public` prints it
+web:  # each node's metrics and web page; the page shows every key until `kvorum auth enable`
+  access: loopback  # loopback (page on loopback hosts only), network, metrics (no page) or none
+  port_offset: 200  # added to the node's client port
 
-# Metrics and the web page of each node; the page shows every key until `kvorum access limit`
-web_access: loopback           # loopback or network: where the page is; metrics: no page; nobody
-web_port_offset: 200           # added to a node's client port; if that port is taken, no page
+etcd:  # the etcd gateway; needs kvorum[etcd]; clients have full access until `kvorum auth enable`
+  port: 0          # for example 2379; a node on 127.0.0.1 uses port + id - 1; 0: disabled
+  node_ports: {}   # overrides by name, for nodes that share another host, e.g. {node2: 2380}
+  cert: null       # TLS certificate file; if set, clients must use TLS
+  key: null        # its private key file, unless the certificate file includes the key
+  client_ca: null  # CA certificate file; if set, clients must present a certificate signed by it
 
-# etcd's API; its clients may do everything until `kvorum access limit`
-etcd_port: 0                   # such as 2379; further nodes of a host get the next ports; 0: off
-etcd_cert: null                # a file with a certificate: clients must use TLS
-etcd_key: null                 # the file with its private key, unless etcd_cert has it too
-etcd_client_ca: null           # an authority's certificate: clients must show one signed by it
-etcd_quota_bytes: 0            # etcd's clients cannot put beyond this size of all data; 0: no quota
+host:  # how a node uses its machine
+  cpu_affinity: true  # pin a node's threads to one core, which lowers latency (Linux only)
 
-# The launcher, and the nodes' log files
-system_tuning: true            # asks Linux for cores that wake sooner: a lone put takes a third less
-stop_timeout_ms: 10000         # a node that has not stopped by then is killed, and loses nothing
-restart_delay_ms_min: 200      # before a node that died is started again; doubles each time
-restart_delay_ms_max: 10000    # the longest such delay
-restart_healthy_ms: 10000      # a node that ran for so long begins with the shortest delay again
-log_file_bytes_max: 16777216   # a node's log file is rotated at this size; one older file is kept
-log_level: info                # debug, info, warning or error
-log_format: human              # human, or json: one object a line
+supervisor:  # how `kvorum up` manages node processes
+  stop_timeout_ms: 10000       # kill a node that has not stopped after this long; no data is lost
+  restart_delay_ms_min: 200    # delay before restarting a crashed node; doubles after each crash
+  restart_delay_ms_max: 10000  # upper bound for that delay
+  restart_healthy_ms: 10000    # reset the delay once a node has run for this long
+
+logging:  # the nodes' event logs
+  level: info               # debug, info, warning or error
+  format: human             # human, or json for one object per line
+  file_bytes_max: 16777216  # rotate a log file at this size; one old file is kept

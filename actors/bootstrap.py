@@ -11,7 +11,7 @@ from zlib import crc32
 
 from ..client.status import StatusPoller
 from ..cluster.members_file import latest_members
-from ..config import Config, NodeAddress, address_of, is_loopback
+from ..config import Config, NodeAddress, is_loopback, member_address
 from ..messages.client import (
     ClientReply,
     ClientRequest,
@@ -74,7 +74,7 @@ class FoundingActor(Actor):
         self._listener = Listener(context, *bind, REQUEST_BYTES_MAX, CLIENT_DOMAIN, keys)
         self._names = {node.node_id: node.name for node in config.nodes}
         others = {node.name: node.client for node in config.nodes if node is not address}
-        encryption = Encryption(config.client_encryption, client_port_keys(key).public)
+        encryption = Encryption(config.security.client_encryption, client_port_keys(key).public)
         self._status_poller = StatusPoller(others, STATUS_INTERVAL_S, encryption)
         self._others = {at: name for name, at in others.items() if encryption.covers(at)}
         self._first_contact = FirstContact(context, encryption)
@@ -174,7 +174,9 @@ class MemberSearch:
 
     def __init__(self, config: Config, key: ClusterKey) -> None:
         self._endpoints = {node.name: node.client for node in config.nodes}
-        self._encryption = Encryption(config.client_encryption, client_port_keys(key).public)
+        self._encryption = Encryption(
+            config.security.client_encryption, client_port_keys(key).public
+        )
         self._cluster_id = key.cluster
         self._poller: StatusPoller | None = None
 
@@ -187,7 +189,7 @@ class MemberSearch:
         _, members = latest_members(
             at for at in answers if at.status.cluster_id == self._cluster_id
         )
-        return {node.node_id: node.peer for node in map(address_of, members) if node}
+        return {node.node_id: node.peer for node in map(member_address, members) if node}
 
     def close(self) -> None:
         """Ask no more."""

@@ -93,7 +93,7 @@ def run(config: Config, name: str, data: Path, cut_off: Event | None = None) -> 
     """
     sys.setswitchinterval(SWITCH_INTERVAL_S)
     allow_descriptors()
-    log = EventLog(name, config.log_level, config.log_format)
+    log = EventLog(name, config.logging.level, config.logging.format)
     address = config.node(name)
     try:
         key = read_key(data)
@@ -149,8 +149,8 @@ class Node:
         self._cut_off = cut_off
         self._events: queue.SimpleQueue[str] = queue.SimpleQueue()
         self._is_stopping = False
-        self._state = StateStore(opened.state, config.disk_reserve_bytes // 2)
-        self._log_store = LogStore(opened.log, config.disk_reserve_bytes)
+        self._state = StateStore(opened.state, config.storage.disk_reserve_bytes // 2)
+        self._log_store = LogStore(opened.log, config.storage.disk_reserve_bytes)
         self._saved = PersistentState(*load_saved(self._log_store, self._state, GROUP))
 
     def run(self) -> int:
@@ -166,7 +166,7 @@ class Node:
             ended, code = self._run_actors(self._founding_plans)
         if ended == FOUNDED and code == CLEAN:
             self._write_first_membership()
-            if self._config.system_tuning:
+            if self._config.host.cpu_affinity:
                 cpu_affinity.start(self._address.node_id)
             _, code = self._run_actors(self._plans)
         self._state.close()
@@ -194,7 +194,7 @@ class Node:
         ended = self._events.get()
         if ended != FOUNDED:
             self._log.event("stopping", because=ended)
-        stop_s = self._config.stop_timeout_ms / 1000
+        stop_s = self._config.supervisor.stop_timeout_ms / 1000
         stopped = [thread.stop(stop_s) for thread in reversed(threads)]
         code = self._exit_code(threads)
         if not all(stopped):
@@ -251,11 +251,11 @@ class Node:
 
     def _plans(self) -> list[Plan]:
         """All other actors, in the order they start: each finds the ones that it sends to."""
-        tick_s = self._config.tick_ms / 1000
+        tick_s = self._config.raft.tick_ms / 1000
         # Writes that were accepted before the disk was full go into the half of the reserve that is
         # a file: if they waited for space, the votes behind them would wait too (O1). The last
         # eighth is left for votes.
-        reserve_bytes = self._config.disk_reserve_bytes
+        reserve_bytes = self._config.storage.disk_reserve_bytes
         store = LogStore(self._opened.log, reserve_bytes // 8)
         reserve = Reserve(Path(self._opened.log.path()) / RESERVE, reserve_bytes)
         clock = time.monotonic
@@ -326,7 +326,12 @@ class Node:
         raft = start(GROUP, self._server, raft_config(config), random.SystemRandom(), self._saved)
         peers, search = self._peers(self._founding()), MemberSearch(config, self._key)
         return RaftActor(
-            self._context, Driver(raft, config.tick_ms), peers, search, config.tick_ms, self._log
+            self._context,
+            Driver(raft, config.raft.tick_ms),
+            peers,
+            search,
+            config.raft.tick_ms,
+            self._log,
         )
 
     def _kvserver(self) -> KVServerActor:
@@ -343,25 +348,27 @@ class Node:
             digest_of_secret(operator_secret(self._key.secret)),
         )
         limits = Limits(
-            config.key_bytes_max,
-            config.value_bytes_max,
-            config.pending_bytes_max,
-            config.client_inflight_max,
-            config.reads_max,
-            config.history_ms,
-            config.history_bytes,
+            config.limits.key_bytes_max,
+            config.limits.value_bytes_max,
+            config.limits.pending_bytes_max,
+            config.limits.client_inflight_max,
+            config.limits.reads_max,
+            config.storage.history_ms,
+            config.storage.history_bytes,
         )
         load = partial(load_machine, StateMachine, self._state, self._saved.base)
         data = self._opened.directory
         server = Server(about, limits, load(), self._saved.hard_state.commit_index)
         server.counters.measure = partial(measure, data, int(time.time()))
         server.last_minutes.measure = partial(sizes, data)
-        flush_at = FlushAt(config.flush_bytes, config.flush_keys, config.flush_ms / 1000)
+        flush_at = FlushAt(
+            config.storage.flush_bytes, config.storage.flush_keys, config.storage.flush_ms / 1000
+        )
         return KVServerActor(
             self._context,
             FlushControl(server, self._state, load, flush_at, time.monotonic()),
             (address.host, address.client_port),
             port_keys(config, address, self._key),
-            config.transfer_timeout_ms / 1000,
+            config.raft.transfer_timeout_ms / 1000,
             self._log,
         )

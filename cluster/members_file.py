@@ -15,7 +15,7 @@ from zlib import crc32
 
 from ..actors.net.keys import cluster_known_in, sync_directory
 from ..client.status import Answer
-from ..config import ConfigError, NodeAddress, address_of
+from ..config import ConfigError, NodeAddress, member_address
 from ..messages.client import ListedMember
 from ..messages.codec import MEMBERS_MAX
 
@@ -56,7 +56,7 @@ class KnownMembers(NamedTuple):
                     removed[node] = known[node]
             else:
                 removed.pop(node, None)
-                address = address_of(member)
+                address = member_address(member)
                 if address and (node in present or len(present) < MEMBERS_MAX):
                     present[node] = address
         return self._replace(present=tuple(present.values()), removed=tuple(removed.values()))

@@ -4,7 +4,6 @@ import socket
 import time
 from collections import deque
 from collections.abc import Callable, Sequence
-from dataclasses import replace
 from datetime import UTC, datetime
 from typing import NamedTuple
 
@@ -101,10 +100,10 @@ class Supervisor:
     def _child(self, name: str) -> Child:
         config = self._config
         times = RestartTimes(
-            config.stop_timeout_ms / 1000,
-            config.restart_delay_ms_min / 1000,
-            config.restart_delay_ms_max / 1000,
-            config.restart_healthy_ms / 1000,
+            config.supervisor.stop_timeout_ms / 1000,
+            config.supervisor.restart_delay_ms_min / 1000,
+            config.supervisor.restart_delay_ms_max / 1000,
+            config.supervisor.restart_healthy_ms / 1000,
         )
         return Child(name, self._command(name), log_of(config.data_directory, name), times)
 
@@ -153,7 +152,7 @@ class Supervisor:
             self._log_check_due_at = now + LOG_CHECK_S
             for name in (*self.children, "launcher"):
                 log = log_of(self._config.data_directory, name)
-                bound_log(log, self._config.log_file_bytes_max)
+                bound_log(log, self._config.logging.file_bytes_max)
 
     def _stop(self, now: float) -> None:
         self._stops += 1
@@ -194,7 +193,7 @@ class Supervisor:
             write_known(self._config.data_directory, known)  # the nodes' processes read it
             self._known_members = known
             before = self._config
-            self._config = replace(before, nodes=known.nodes(before.nodes))
+            self._config = before.with_nodes(known.nodes(before.nodes))
             self._status_poller.find(_endpoints(self._config))
             self._follow_members(set(before.nodes), now)
 

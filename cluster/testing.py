@@ -22,7 +22,7 @@ from ..client.async_clerk import AsyncClerk
 from ..client.clerk import Clerk
 from ..client.errors import KvorumError
 from ..client.status import ask_all, leadership
-from ..config import ConfigError, load, nodes_at
+from ..config import ConfigError, load, local_nodes
 from .child import REFUSED_CODE
 from .logs import log_of
 
@@ -70,7 +70,7 @@ class Cluster:
     @property
     def endpoints(self) -> list[str]:
         """The client ports of the nodes, host:port."""
-        return [node.client for node in nodes_at(self._base_port, self._count)]
+        return [node.client for node in local_nodes(self._base_port, self._count)]
 
     @property
     def _target(self) -> Target:
@@ -147,7 +147,7 @@ class Cluster:
         """Start all nodes on free ports; retry if another process takes one of them meanwhile."""
         for _ in range(ATTEMPTS_MAX):
             self._base_port = free_base_port(self._count)
-            names = [node.name for node in nodes_at(self._base_port, self._count)]
+            names = [node.name for node in local_nodes(self._base_port, self._count)]
             for name in names:
                 self._spawn(name)
             if self._serves(deadline):
@@ -222,7 +222,7 @@ def free_base_port(count: int) -> int:
     """A random base port for which the ports of all nodes are free."""
     bases = random.SystemRandom().sample(PORTS, 100)
     for base in bases:
-        nodes = nodes_at(base, count)
+        nodes = local_nodes(base, count)
         if all(is_free(port) for node in nodes for port in (node.client_port, node.peer_port)):
             return base
     raise ClusterFailed("no ports could be had")

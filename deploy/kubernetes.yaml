@@ -9,7 +9,7 @@ data:
       - {name: kvorum-0, id: 1, host: kvorum-0.kvorum.default.svc.cluster.local, client_port: 7101, peer_port: 7201}
       - {name: kvorum-1, id: 2, host: kvorum-1.kvorum.default.svc.cluster.local, client_port: 7101, peer_port: 7201}
       - {name: kvorum-2, id: 3, host: kvorum-2.kvorum.default.svc.cluster.local, client_port: 7101, peer_port: 7201}
-    log_format: json
+    logging: {format: json}
 ---
 apiVersion: v1
 kind: Service

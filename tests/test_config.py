@@ -1,73 +1,99 @@
-"""config.yaml has the same defaults as the code, and an impossible value is refused."""
+"""Loading and validating config.yaml."""
 
 import re
-from dataclasses import fields
 from pathlib import Path
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kvorum.config import Config, ConfigError, NodeAddress, _parse, load, raft_config
+from kvorum.config import (
+    SECTION_BY_SETTING,
+    SECTIONS,
+    Config,
+    ConfigError,
+    NodeAddress,
+    WebSettings,
+    _parse,
+    find_config,
+    load,
+    local_nodes,
+    raft_config,
+)
 from tests import ROOT
 
 NODE = "{name: a, id: 1, host: h, client_port: 1, peer_port: 2}"
+OTHER = "{name: b, id: 2, host: h, client_port: 3, peer_port: 4}"
+TICK = "it must be an integer from 1 to 100"
 
-REFUSED = {
-    "a: [": "is not YAML: line 1: expected the node content, but found '<stream end>'",
-    "tick_ms: 2020-13-45": "is not YAML: month must be in 1..12",
-    "hello": ": it must be a table of `key: value` lines",
-    "heartbeat: 5": ": heartbeat is not a key here: did you mean heartbeat_ms",
-    "tick_ms: 1\ntick_ms: 2": ": tick_ms is written twice: one of the two must go",
-    "tick_ms: true": ": tick_ms is true: it must be a whole number from 1 to 100",
-    "tick_ms:": ": tick_ms is null: it must be a whole number from 1 to 100",
-    "tick_ms: 0": ": tick_ms is 0: it must be a whole number from 1 to 100",
-    "tick_ms: 1.5": ": tick_ms is 1.5: it must be a whole number from 1 to 100",
-    "pre_vote: 1": ": pre_vote is 1: it must be true or false",
-    f"cluster: {'x' * 64}": f": cluster is '{'x' * 59}...: it must be letters,",
-    "cluster: a b": ": cluster is 'a b': it must be letters, digits, - and _, at most 63 of them",
-    "log_level: loud": ": log_level is 'loud': it must be one of info, debug, warning, error",
-    "data_directory: 3": ": data_directory is 3: it must be the path of a directory",
-    "heartbeat_ms: 150": (
-        ": election_timeout_ms_min is 150: it must be at least heartbeat_ms + tick_ms, 160"
+ERRORS = {
+    "a: [": "is not valid YAML: line 1: expected the node content, but found '<stream end>'",
+    "cluster: 2020-13-45": "is not valid YAML: month must be in 1..12",
+    "hello": ": the top level must be a mapping",
+    "raft: {heartbeat: 5}": ": unknown setting raft.heartbeat: did you mean heartbeat_ms?",
+    "heartbeat: 5": ": unknown setting heartbeat: did you mean raft.heartbeat_ms?",
+    "etcd_port: 2379": ": unknown setting etcd_port: did you mean etcd.port?",
+    "web: {xyz: 1}": ": unknown setting web.xyz: the valid keys are access, port_offset",
+    "tick_ms: 5": ": tick_ms is misplaced: move it to the `raft:` section",
+    "raft: {flush_ms: 50}": ": raft.flush_ms is misplaced: move it to the `storage:` section",
+    "raft: {cluster: a}": ": raft.cluster is misplaced: move it to the top level",
+    "raft: 5": ": raft is 5: it must be a section",
+    "raft: {tick_ms: 1, tick_ms: 2}": ": tick_ms appears twice: remove one of them",
+    "raft: {tick_ms: true}": f": raft.tick_ms is true: {TICK}",
+    "raft: {tick_ms: }": f": raft.tick_ms is null: {TICK}",
+    "raft: {tick_ms: 0}": f": raft.tick_ms is 0: {TICK}",
+    "raft: {tick_ms: 1.5}": f": raft.tick_ms is 1.5: {TICK}",
+    "raft: {pre_vote: 1}": ": raft.pre_vote is 1: it must be true or false",
+    f"cluster: {'x' * 64}": f": cluster is '{'x' * 59}...: it must be 1 to 63 letters,",
+    "cluster: a b": ": cluster is 'a b': it must be 1 to 63 letters, digits, - or _",
+    'cluster: "a\\n"': ": cluster is 'a\\n': it must be 1 to 63 letters",
+    "logging: {level: loud}": ": logging.level is 'loud': it must be one of debug, error, info,",
+    "data_directory: 3": ": data_directory is 3: it must be a path",
+    "etcd: {cert: 3}": ": etcd.cert is 3: it must be a path or null",
+    "etcd: {node_ports: [1]}": ": etcd.node_ports is [1]: it must be a mapping from node names",
+    "security: {public_key: abc}": ": security.public_key is 'abc': it must be the 64 hex digits",
+    "raft: {heartbeat_ms: 150}": (
+        ": raft.election_timeout_ms_min is 150: it must be at least heartbeat_ms + tick_ms (160)"
     ),
-    "election_timeout_ms_max: 150": (
-        ": election_timeout_ms_max is 150: it must be at least"
-        " election_timeout_ms_min + tick_ms, 160"
+    "raft: {election_timeout_ms_max: 150}": (
+        ": raft.election_timeout_ms_max is 150: it must be at least"
+        " election_timeout_ms_min + tick_ms (160)"
     ),
-    "lease_reads: true\ncheck_quorum: false": ": lease_reads is true: that needs check_quorum",
+    "raft: {lease_reads: true, check_quorum: false}": "raft.check_quorum must be true as well",
     "nodes: []": ": nodes is []: it must be a list of 1 to 64 nodes",
-    "nodes: [4]": ": node 1 of nodes is 4: it must be a table of name, id, host,",
-    "nodes: [{name: a}]": ": node 1 of nodes has no id, host, client_port, peer_port",
-    f"nodes: [{NODE.replace('host', 'hots')}]": ": hots is not a key here: did you mean host?",
-    f"nodes: [{NODE.replace('h,', 'tcp://h,')}]": ": host of a is 'tcp://h': it must be a host",
-    f"nodes: [{NODE.replace('h,', '0.0.0.0,')}]": ": host of a is '0.0.0.0': it must be a host",
-    f"nodes: [{NODE.replace('h,', '1.2.3.444,')}]": ": host of a is '1.2.3.444': it must be a host",
-    f"nodes: [{NODE.replace('id: 1', 'id: 0')}]": ": id of a is 0: it must be a whole number",
-    f"nodes: [{NODE.replace('2}', '1}')}]": ": peer_port of a is 1: it must differ from client",
-    f"nodes: [{NODE.replace('2}', '65536}')}]": ": peer_port of a is 65536: it must be a whole",
-    f"nodes: [{NODE.replace('a,', 'launcher,')}]": ": name of node 1 of nodes is 'launcher'",
+    "nodes: [4]": ": nodes[0] is 4: it must be a mapping with the keys name, id, host,",
+    "nodes: [{name: a}]": ": nodes[0] is missing id, host, client_port, peer_port",
+    f"nodes: [{NODE.replace('host', 'hots')}]": ": unknown key nodes[0].hots: did you mean host?",
+    f"nodes: [{NODE.replace('h,', 'tcp://h,')}]": ": nodes[0].host is 'tcp://h': it must be a host",
+    f"nodes: [{NODE.replace('h,', '0.0.0.0,')}]": ": nodes[0].host is '0.0.0.0': it must be a host",
+    f"nodes: [{NODE.replace('h,', '1.2.3.444,')}]": ": nodes[0].host is '1.2.3.444': it must be",
+    f"nodes: [{NODE.replace('id: 1', 'id: 0')}]": ": nodes[0].id is 0: it must be an integer",
+    f"nodes: [{NODE.replace('2}', '1}')}]": ": nodes[0].peer_port is 1: it must be different",
+    f"nodes: [{NODE.replace('2}', '65536')}}}]": ": nodes[0].peer_port is 65536: it must be an",
+    f"nodes: [{NODE.replace('a,', 'launcher,')}]": ": nodes[0].name is 'launcher'",
     f"nodes: [{NODE}, {NODE.replace('a,', 'A,')}]": ": a and A have the same name, A",
     f"nodes: [{NODE}, {NODE.replace('id: 1', 'id: 2')}]": ": a and a have the same name, a",
     f"nodes: [{NODE}, {NODE.replace('a,', 'b,')}]": ": a and b have the same id, 1",
-    f"nodes: [{NODE}, {NODE.replace('a, id: 1', 'b, id: 2')}]": ": a and b have the same port, 1",
+    f"nodes: [{NODE}, {NODE.replace('a, id: 1', 'b, id: 2')}]": (
+        ": the client port of a and the client port of b are both 1"
+    ),
+    f"nodes: [{NODE}, {OTHER}]\nweb: {{port_offset: 2}}": "are both 3: change web.port_offset",
+    f"nodes: [{NODE}, {OTHER}]\netcd: {{port: 2379}}": "2379: set another in etcd.node_ports",
 }
 
 
-@pytest.mark.parametrize(("content", "sentence"), REFUSED.items())
-def test_an_impossible_value_is_refused(tmp_path, content, sentence):
-    """One line names the file, the key, its value, and what is allowed."""
+@pytest.mark.parametrize(("content", "message"), ERRORS.items())
+def test_error_is_one_line_that_names_the_file_the_key_and_the_fix(tmp_path, content, message):
     file = tmp_path / "cluster.yaml"
     file.write_text(content)
-    with pytest.raises(ConfigError) as refused:
+    with pytest.raises(ConfigError) as raised:
         load(file)
-    assert str(refused.value).startswith(str(file))
-    assert sentence in str(refused.value)
-    assert "\n" not in str(refused.value)
+    assert str(raised.value).startswith(str(file))
+    assert message in str(raised.value)
+    assert "\n" not in str(raised.value)
 
 
-def test_a_missing_or_binary_file_is_refused(tmp_path):
-    """With one sentence."""
+def test_unreadable_file_is_rejected(tmp_path):
     with pytest.raises(ConfigError, match=r"nothing\.yaml cannot be read: No such file"):
         load(tmp_path / "nothing.yaml")
     (tmp_path / "binary.yaml").write_bytes(b"\xff\xfe\x00")
@@ -78,90 +104,114 @@ def test_a_missing_or_binary_file_is_refused(tmp_path):
         load(tmp_path / "deep.yaml")
 
 
-def test_the_file_that_ships_holds_the_defaults():
-    """A user without a config file gets the same cluster."""
+def test_shipped_file_matches_the_defaults():
     assert load(ROOT / "config.yaml", data=Path("data")) == Config()
 
 
-def test_every_key_of_the_file_has_its_reason_beside_it():
-    """And the file has all keys."""
+def test_shipped_file_documents_every_setting():
     lines = (ROOT / "config.yaml").read_text().splitlines()
-    keys = [line for line in lines if re.match(r"\w", line)]
-    assert [line.partition(":")[0] for line in keys] == [field.name for field in fields(Config)]
-    assert [line for line in keys if "  # " not in line] == []
+    settings = [line.strip() for line in lines if re.match(r" *\w", line)]
+    expected: list[str] = []
+    for key in Config.__struct_fields__:
+        expected += [key, *(SECTIONS[key].__struct_fields__ if key in SECTIONS else ())]
+    assert [line.partition(":")[0] for line in settings] == expected
+    assert [line for line in settings if "  # " not in line] == []
 
 
-def test_every_number_names_its_unit_or_counts_something():
-    """A reader must not have to guess the unit."""
-    units = ("_ms", "_ms_min", "_ms_max", "_bytes", "_bytes_max", "_percent")
-    counts = (
-        "_entries",
-        "_entries_max",
-        "_messages_max",
-        "_inflight_max",
-        "reads_max",
-        "_keys",
-        "_offset",
-        "_port",
-    )
-    numbers = [field.name for field in fields(Config) if field.type is int]
-    assert [name for name in numbers if not name.endswith(units + counts)] == []
+def test_setting_names_are_unique_across_sections():
+    """The error for a misplaced setting relies on this to name its section."""
+    count = sum(len(section.__struct_fields__) for section in SECTIONS.values())
+    assert len(SECTION_BY_SETTING) == count
 
 
-def test_the_data_directory_is_relative_to_the_config_file(tmp_path):
-    """A directory from the command line is relative to the current one."""
+def test_paths_are_relative_to_the_config_file(tmp_path):
     file = tmp_path / "cluster.yaml"
-    file.write_text("data_directory: here")
+    file.write_text("data_directory: here\netcd: {cert: server.pem}")
     assert load(file).data_directory == tmp_path / "here"
+    assert load(file).etcd.cert == tmp_path / "server.pem"
     assert load(file, data=Path("there")).data_directory == Path("there")
     file.write_text("data_directory: /far/away")
     assert load(file).data_directory == Path("/far/away")
 
 
-def test_nodes_and_base_port_replace_the_nodes_of_the_file(tmp_path):
-    """All other settings of the file are used."""
+def test_nodes_and_base_port_override_only_the_nodes(tmp_path):
     file = tmp_path / "cluster.yaml"
-    file.write_text("flush_ms: 77")
+    file.write_text("storage: {flush_ms: 77}")
     config = load(file, nodes=2, base_port=9000)
-    assert config.flush_ms == 77
+    assert config.storage.flush_ms == 77
     assert [(node.name, node.node_id) for node in config.nodes] == [("node1", 1), ("node2", 2)]
     assert [node.client for node in config.nodes] == ["127.0.0.1:9001", "127.0.0.1:9002"]
     assert [node.peer for node in config.nodes] == ["127.0.0.1:9101", "127.0.0.1:9102"]
     assert len(load(file, base_port=9000).nodes) == 3
     assert load(file, nodes=3).nodes == Config().nodes
     for count, base_port in ((0, 9000), (65, 9000), (3, 65_400), (3, 0)):
-        with pytest.raises(ConfigError, match="it must be a whole number from 1 to"):
+        with pytest.raises(ConfigError, match="it must be an integer from 1 to"):
             load(file, nodes=count, base_port=base_port)
 
 
-def test_a_node_on_a_network_has_metrics_and_no_page():
-    """Unless the config says so: with the page one can read every key."""
-    near = NodeAddress("node1", 1, "127.0.0.1", 7101, 7201)
-    far = near._replace(host="10.0.0.1")
-    served = {
-        access: [
-            (config.web_port(node), config.has_page(node))
-            for node in (near, far)
-            if (config := Config(web_access=access))
-        ]
-        for access in ("loopback", "network", "metrics", "nobody")
-    }
+@pytest.mark.parametrize(
+    ("access", "on_loopback", "on_network"),
+    [
+        ("loopback", (7301, True), (7301, False)),
+        ("network", (7301, True), (7301, True)),
+        ("metrics", (7301, False), (7301, False)),
+        ("none", (None, False), (None, False)),
+    ],
+)
+def test_web_access_controls_the_port_and_the_page(access, on_loopback, on_network):
+    config = Config(web=WebSettings(access=access))
+    local = config.nodes[0]
+    remote = local._replace(host="10.0.0.1")
+    assert (config.web_port(local), config.has_page(local)) == on_loopback
+    assert (config.web_port(remote), config.has_page(remote)) == on_network
 
-    assert served == {
-        "loopback": [(7301, True), (7301, False)],
-        "network": [(7301, True), (7301, True)],
-        "metrics": [(7301, False), (7301, False)],
-        "nobody": [(None, False), (None, False)],
-    }
+
+def test_ports_do_not_depend_on_the_other_members():
+    config = load(None, etcd_port=2379)
+    node1, node2, node3, node4 = local_nodes(7100, 4)
+    before = [config.etcd_url(node) for node in (node1, node2, node3)]
+    assert before == [f"http://127.0.0.1:{port}" for port in (2379, 2380, 2381)]
+
+    changed = config.with_nodes([node2, node3, node4])
+
+    assert [changed.etcd_url(node) for node in (node2, node3)] == before[1:]
+    assert changed.etcd_url(node4) == "http://127.0.0.1:2382"
+    intruder = node4._replace(client_port=7302)
+    assert config.with_nodes([node2, intruder]).ports(node2) == config.ports(node2)
+
+
+def test_every_host_can_use_the_same_etcd_port(tmp_path):
+    file = tmp_path / "cluster.yaml"
+    file.write_text("etcd: {port: 2379, node_ports: {n4: 2479}}")
+    config = load(file)
+    nodes = [NodeAddress(f"n{n}", n, f"10.0.0.{n}", 7100 + n, 7200) for n in (1, 2, 3, 4)]
+    assert [config.etcd_port(node) for node in nodes] == [2379, 2379, 2379, 2479]
+
+
+@pytest.mark.parametrize(
+    ("content", "is_ours"),
+    [
+        ("cluster: prod", True),
+        ("raft: {tick_ms: 0}", True),
+        (f"nodes: [{NODE}", True),
+        ("database: {url: postgres://db}\nlogging: {level: INFO}", False),
+        ("- a\n- b", False),
+        ("{{ template }}: [", False),
+    ],
+)
+def test_find_config_ignores_the_file_of_another_program(tmp_path, monkeypatch, content, is_ours):
+    monkeypatch.chdir(tmp_path)
+    assert find_config() is None
+    Path("config.yaml").write_text(content)
+    assert (find_config() is not None) == is_ours
 
 
 @given(st.data())
-def test_raft_takes_every_config_that_is_accepted(data):
-    """Raft checks its settings by assertions, which a user must never see."""
-    times = ("tick_ms", "heartbeat_ms", "election_timeout_ms_min", "election_timeout_ms_max")
-    content = "\n".join(f"{name}: {data.draw(st.integers(1, 400))}" for name in times)
+def test_every_accepted_config_passes_the_assertions_of_raft(data):
+    timers = ("tick_ms", "heartbeat_ms", "election_timeout_ms_min", "election_timeout_ms_max")
+    lines = [f"  {name}: {data.draw(st.integers(1, 400))}" for name in timers]
     try:
-        config = _parse(content)
+        config = _parse("\n".join(["raft:", *lines]), Path())
     except ConfigError:
         return
     raft_config(config).check()

@@ -11,7 +11,7 @@ from typing import NamedTuple
 import zmq
 from zmq.utils.monitor import parse_monitor_message
 
-from ...config import Config, ConfigError, NodeAddress, is_loopback, public_key_of
+from ...config import Config, ConfigError, NodeAddress, is_loopback, parse_public_key
 from ...kv.client.outcomes import Failed, Settled, Why
 from .keys import ClusterKey, CurveKeys, client_port_keys, read_key
 from .sockets import Context, tcp_dealer
@@ -76,7 +76,7 @@ WITHOUT_KEY = Encryption()
 def port_keys(config: Config, node: NodeAddress, key: ClusterKey) -> CurveKeys | None:
     """The keys of a node's port for clients; None if the port is not encrypted."""
     keys = client_port_keys(key)
-    encryption = Encryption(config.client_encryption, keys.public)
+    encryption = Encryption(config.security.client_encryption, keys.public)
     return keys if encryption.covers(node.client) else None
 
 
@@ -85,15 +85,15 @@ def encryption_of(config: Config) -> Encryption:
     try:
         public_key = client_port_keys(read_key(config.data_directory)).public
     except ConfigError:
-        public_key = bytes.fromhex(config.public_key or "")
-    return Encryption(config.client_encryption, public_key)
+        public_key = bytes.fromhex(config.security.public_key or "")
+    return Encryption(config.security.client_encryption, public_key)
 
 
 def encryption_by(public_key: str) -> Encryption:
     """The encryption of a client that has only the public key, or NONE; for all addresses."""
     if public_key == NONE:
         return Encryption(NEVER)
-    return Encryption(ALWAYS, bytes.fromhex(public_key_of(public_key)))
+    return Encryption(ALWAYS, bytes.fromhex(parse_public_key(public_key)))
 
 
 class Handshake:

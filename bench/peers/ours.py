@@ -76,7 +76,7 @@ class SecuredKvorum(Kvorum):
         super().__init__(name="secured")
         self._config = self.directory / "secured.yaml"
         self._login = self.directory / "load.key"
-        self._config.write_text("client_encryption: always\n")
+        self._config.write_text("security: {client_encryption: always}\n")
         self.encryption = Encryption("always", client_port_keys(read_key(self.directory)).public)
 
     def run(self, load: Load) -> LoadResult:

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import NamedTuple, Self, TypeVar
 
 from ...cluster.testing import free_base_port
-from ...config import NodeAddress, nodes_at
+from ...config import NodeAddress, local_nodes
 from ..tally import LoadResult
 
 STOP_S = 10.0
@@ -76,7 +76,7 @@ class System(ABC):
     """After its last write, the time in which background work may still disturb other stores."""
 
     def __init__(self, count: int = 3) -> None:
-        self.nodes = nodes_at(free_base_port(count), count)
+        self.nodes = local_nodes(free_base_port(count), count)
         self.names = tuple(node.name for node in self.nodes)
         self._temporary = tempfile.TemporaryDirectory(prefix=f"bench-{self.name}-")
         self.directory = Path(self._temporary.name)

@@ -26,11 +26,11 @@ def run(arguments: Namespace, config: Config) -> int:
 
 def _serve_beside(config: Config, name: str, listener: int, stopping: int) -> None:
     """Serve the port that the node has opened, until the node ends."""
-    cluster = ServedCluster(config.nodes, config.etcd, config.node(name).node_id)
-    tls = _tls(config.etcd_cert, config.etcd_key, config.etcd_client_ca)
+    cluster = ServedCluster(config.nodes, config.etcd_url, config.node(name).node_id)
+    tls = _tls(config.etcd.cert, config.etcd.key, config.etcd.client_ca)
     sockets = socket.socket(fileno=listener), socket.socket(fileno=stopping)
     asyncio.run(
-        serve(sockets[0], cluster, operator_of(config), tls, sockets[1], config.etcd_quota_bytes)
+        serve(sockets[0], cluster, operator_of(config), tls, sockets[1], config.storage.quota_bytes)
     )
 
 
@@ -49,7 +49,7 @@ def _serve_apart(arguments: Namespace, config: Config) -> None:
     print(f"etcd's API is served at {url}", flush=True)
     operator = operator_of(config)
     cluster = cluster_at(endpoints, url, operator.encryption)
-    asyncio.run(serve(listener, cluster, operator, tls, None, config.etcd_quota_bytes))
+    asyncio.run(serve(listener, cluster, operator, tls, None, config.storage.quota_bytes))
 
 
 def _tls(certificate: Path | None, key: Path | None, client_ca: Path | None) -> SSLContext | None:

@@ -26,7 +26,7 @@ from ...cluster.members import MembersPoller
 from ...cluster.members_file import read_known
 from ...cluster.parent import end_with_parent, obey_parent
 from ...cluster.supervisor import StartGoal, Supervisor, is_local
-from ...config import ConfigError, integer, seconds
+from ...config import ConfigError, seconds
 from ...gateways.etcd.sidecar import etcd_gateway
 from ...gateways.web.settings import web_gateway
 from .. import interrupt as ctrl_c
@@ -141,7 +141,7 @@ def up(arguments: argparse.Namespace) -> int:
         return _up_detached(cluster, arguments)
     page = _page_of(cluster)
     if not sys.stdout.isatty():
-        lines = screen.LineScreen(cluster.config.log_format)
+        lines = screen.LineScreen(cluster.config.logging.format)
         if page and not arguments.result_fd:
             lines.add_event(f"see it at {page}")
         return _supervise(cluster, lines, arguments)
@@ -186,7 +186,7 @@ def down(arguments: argparse.Namespace) -> int:
     with suppress(NoSupervisor, ProcessLookupError):
         os.kill(kept.pid, signal.SIGCONT)  # Ctrl-Z may have suspended it
         ask_supervisor(cluster, "down")
-    deadline = time.monotonic() + cluster.config.stop_timeout_ms / 1000 + STOP_S
+    deadline = time.monotonic() + cluster.config.supervisor.stop_timeout_ms / 1000 + STOP_S
     with waiting_for("the nodes write their state, and stop"):
         while data_directory.has_supervisor(cluster.data) and time.monotonic() < deadline:
             time.sleep(0.02)
@@ -239,7 +239,8 @@ def _act(cluster: SelectedCluster, verb: str, name: str, which: str = "", *, as_
 
 def logs(arguments: argparse.Namespace) -> int:
     """Print the end of the logs; with --follow also all that is written later."""
-    integer("--lines", arguments.lines, 0, LOG_LINES_MAX)
+    if arguments.lines < 0:
+        raise ConfigError("--lines must not be negative")
     cluster = select(arguments)
     every = [*(node.name for node in cluster.config.nodes), "launcher"]
     names = [arguments.node] if arguments.node else every
@@ -286,7 +287,7 @@ def node(arguments: argparse.Namespace) -> int:
         *etcd_gateway(config, name, _gateway_command(cluster, name)),
     ]
     module = importlib.import_module("kvorum.actors.node")  # only this verb needs LMDB
-    log, cut_off = EventLog(name, config.log_level, config.log_format), threading.Event()
+    log, cut_off = EventLog(name, config.logging.level, config.logging.format), threading.Event()
     if arguments.supervisor:
         obey_parent(cut_off, log)
     with beside(gateways, log):
@@ -348,7 +349,7 @@ def _up_detached(cluster: SelectedCluster, arguments: argparse.Namespace) -> int
     lines = []
     if not all(report["waits"] for report in nodes.values()):
         lines.append(f"{cluster.config.cluster} takes writes at {clients}")
-    if urls := ",".join(filter(None, map(cluster.config.etcd, cluster.config.nodes))):
+    if urls := ",".join(filter(None, map(cluster.config.etcd_url, cluster.config.nodes))):
         lines.append(f"etcd's clients use it at {urls}")
     if page := _page_of(cluster):
         lines.append(f"see it at {page}")
@@ -362,7 +363,7 @@ def _has_node_here(cluster: SelectedCluster) -> bool:
 def _page_of(cluster: SelectedCluster) -> str:
     """The link to the first node's web page; every node has one, if any has."""
     config = cluster.config
-    places = (config.web(node) for node in config.nodes if is_local(node.host))
+    places = (config.page_address(node) for node in config.nodes if is_local(node.host))
     return next((f"http://{place}/" for place in places if place), "")
 
 

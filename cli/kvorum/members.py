@@ -17,7 +17,7 @@ from ...cluster.data_directory import changing_members, has_running_node, has_su
 from ...cluster.members import MembersPoller, PresentMembers
 from ...cluster.supervisor import is_local
 from ...cluster.testing import is_free
-from ...config import DAMAGED, LAG_MAX, ConfigError, NodeAddress, is_loopback, read_node
+from ...config import DAMAGED, LAG_MAX, ConfigError, NodeAddress, is_loopback, parse_node
 from .catch_up import CatchingUp
 from .selection import (
     CommandFailed,
@@ -459,7 +459,7 @@ def _new_node(change: MemberChange, name: str) -> NodeAddress:
         ports.append(port)
     number = max(*nodes, *change.present.listed) + 1
     values = {"name": name, "id": number, "host": host}
-    return read_node("the new node", values | {"client_port": ports[0], "peer_port": ports[1]})
+    return parse_node("the new node", values | {"client_port": ports[0], "peer_port": ports[1]})
 
 
 def _check_host(present: PresentMembers, node: NodeAddress) -> None:
@@ -500,6 +500,6 @@ def _moved(node: NodeAddress, address: str) -> NodeAddress:
         "client_port": client_port,
         "peer_port": client_port + node.peer_port - node.client_port,
     }
-    return read_node(
+    return parse_node(
         "the new address", {"name": node.name, "id": node.node_id, "host": host} | ports
     )

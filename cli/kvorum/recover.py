@@ -1,8 +1,9 @@
 """`kvorum rescue`: a new cluster from what one node has, when the majority is lost for good."""
 
 import argparse
-from dataclasses import replace
 from pathlib import Path
+
+from msgspec.structs import replace
 
 from ...actors.net.curve import encryption_of
 from ...actors.net.keys import FILE, client_port_keys, read_key

@@ -3,7 +3,6 @@
 import time
 from argparse import ArgumentParser, Namespace
 from collections.abc import Iterator, Mapping
-from dataclasses import replace
 from pathlib import Path
 from typing import NamedTuple
 
@@ -102,7 +101,7 @@ def select(arguments: Namespace, *, as_recorded: bool = True) -> SelectedCluster
     _, nodes, base_port = options
     starting = {name: getattr(arguments, name, None) for name in ("log_format", "etcd_port")}
     config = load(file, data=data, nodes=nodes, base_port=base_port, **starting)
-    config = replace(config, nodes=read_known(data).nodes(config.nodes))
+    config = config.with_nodes(read_known(data).nodes(config.nodes))
     return SelectedCluster(config, file, nodes, base_port, **starting)
 
 

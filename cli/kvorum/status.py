@@ -5,12 +5,13 @@ import sys
 import time
 from collections.abc import Mapping
 from contextlib import nullcontext
-from dataclasses import replace
+
+from msgspec.structs import replace
 
 from ...actors.net.curve import encryption_of
 from ...client.status import Answer, StatusPoller, ask_all
 from ...cluster.members_file import KnownMembers, read_known
-from ...config import address_of
+from ...config import member_address
 from . import screen
 from .selection import (
     NoSupervisor,
@@ -76,7 +77,7 @@ def _with_members(
 ) -> SelectedCluster:
     """The cluster with all nodes that were added or moved, as the asked nodes list them."""
     listed = view_of(asked, {}, answers).listed
-    addresses = (address_of(member) for member in listed if member.kind != "removed")
+    addresses = (member_address(member) for member in listed if member.kind != "removed")
     known = KnownMembers("", tuple(filter(None, addresses)))
     return _with_known(cluster, known) if listed else asked
 

@@ -23,7 +23,7 @@ def etcd_gateway(config: Config, name: str, command: Sequence[str]) -> list[Gate
     The command starts a gateway; it is given the numbers of two sockets, as `serve` has them.
     """
     node = config.node(name)
-    port = urlsplit(config.etcd(node)).port
+    port = urlsplit(config.etcd_url(node)).port
     if port is None:
         return []
     return [Gateway("etcd", node.host, port, __name__, command, waits=False)]

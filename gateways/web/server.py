@@ -98,7 +98,7 @@ class PageServer:
         if found := await self._monitoring.answer(request):
             return found
         if not self._has_page:
-            return refusal(403, "this node has no page: see web_access in its config.yaml")
+            return refusal(403, "this node has no page: see web.access in its config.yaml")
         if fault := fault_of(request, self._hosts):
             return refusal(403, fault)
         path, is_read = request.path, request.method in ("GET", "HEAD")

@@ -89,7 +89,7 @@ def test_others_are_told_the_public_key(tmp_path, public_key):
     assert target_of(THERE, login).encryption.public_key == told
     assert target_of(THERE, None, public_key).encryption.public_key == told
     assert target_of(HERE, None, public_key).encryption.covers(HERE)  # the end of a tunnel
-    config.write_text(f"data_directory: nowhere\npublic_key: {public_key}\n{CONFIG}")
+    config.write_text(f"data_directory: nowhere\nsecurity:\n  public_key: {public_key}\n{CONFIG}")
     assert target_of(config).encryption == Encryption("auto", told)
 
 
@@ -97,7 +97,7 @@ def test_plain_text_must_be_wanted_in_words(tmp_path):
     """As the nodes must have it in their configuration."""
     assert not target_of(THERE, None, NONE).encryption.covers(THERE)
     config = tmp_path / "config.yaml"
-    config.write_text(f"client_encryption: never\n{CONFIG}")
+    config.write_text(f"security:\n  client_encryption: never\n{CONFIG}")
     assert not target_of(config).encryption.covers(THERE)
     for wrong in ("", "ab", 64 * "g"):
         with pytest.raises(ConfigError, match="64 digits"):

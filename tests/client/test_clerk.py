@@ -185,7 +185,7 @@ def test_a_pipeline_raises_the_first_error_and_does_the_rest(clerk):
     """An error of one call ends no other."""
     pipeline = clerk.pipeline()
     pipeline.put("fits", "1")
-    pipeline.put("too long", bytes(1_048_577))
+    pipeline.put("too long", bytes(1_572_865))
     pipeline.put("fits too", "2")
     with pytest.raises(TooLarge):
         pipeline.wait()
@@ -356,15 +356,15 @@ def _ended_elsewhere(clerk: Clerk) -> BaseException | None:
 def test_errors_name_the_limit_that_was_exceeded(clerk):
     """Before and after the clerk has received the limits from a server."""
     for _ in range(2):
-        with pytest.raises(TooLarge, match=r"value is larger .* takes: at most 1048576 bytes"):
-            clerk.put("k", bytes(1_500_000))
+        with pytest.raises(TooLarge, match=r"value is larger .* takes: at most 1572864 bytes"):
+            clerk.put("k", bytes(1_700_000))
         with pytest.raises(TooLarge, match=r"key is larger .* takes: at most 500 bytes"):
             clerk.get(bytes(501))
         clerk.get("k")
     with pytest.raises(TooLarge, match=r"transaction is .* most \d+ bytes and 1024 operations"):
         clerk.txn(then=[op.put("k", bytes(1_000_000))] * 3)
-    with pytest.raises(TooLarge, match=r"value is larger .* takes: at most 1048576 bytes"):
-        clerk.txn(then=[op.txn(then=[op.put("k", bytes(1_048_577))])])
+    with pytest.raises(TooLarge, match=r"value is larger .* takes: at most 1572864 bytes"):
+        clerk.txn(then=[op.txn(then=[op.put("k", bytes(1_572_865))])])
     clerk.put("long", bytes(262_145))
     with pytest.raises(TooLarge, match=r"result is larger .* takes: at most 262144 bytes"):
         clerk.delete("long", previous=True)

@@ -229,8 +229,8 @@ def test_oversized_frames_end_their_connection(cluster):
     with Clerk(cluster.endpoints(), timeout=30) as clerk:
         with pytest.raises(TooLarge, match="500 bytes"):
             clerk.put(bytes(501), b"")
-        with pytest.raises(TooLarge, match="1048576"):
-            clerk.put(b"key", bytes((1 << 20) + 1))
+        with pytest.raises(TooLarge, match="1572864"):
+            clerk.put(b"key", bytes(1_572_865))
         with pytest.raises(ValueError, match="empty"):
             clerk.put(b"", b"")
         clerk.put(bytes(500), bytes(1 << 20))

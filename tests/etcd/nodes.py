@@ -17,7 +17,7 @@ from kvorum.actors.net.keys import make_key
 from kvorum.cli.kvorum import main as launcher
 from kvorum.cluster.logs import log_of
 from kvorum.cluster.testing import free_base_port
-from kvorum.config import NodeAddress, nodes_at
+from kvorum.config import NodeAddress, local_nodes
 from kvorum.kv.client.server_choice import Credentials
 from kvorum.messages.access import operator_secret
 from tests.etcd import gateways
@@ -34,9 +34,9 @@ class Nodes:
         key = make_key(self._directory)
         self.operator = Credentials(secret=operator_secret(key.secret))
         self._config = self._directory / "config.yaml"
-        self._config.write_text("system_tuning: false\n")  # other clusters run beside it
+        self._config.write_text("host: {cpu_affinity: false}\n")  # other clusters run beside it
         self._base_port = free_base_port(size)
-        self.addresses: tuple[NodeAddress, ...] = nodes_at(self._base_port, size)
+        self.addresses: tuple[NodeAddress, ...] = local_nodes(self._base_port, size)
         self._running: dict[int, int] = {}
 
     def start(self, place: int) -> None:

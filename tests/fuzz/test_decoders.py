@@ -32,7 +32,7 @@ from kvorum.backup.file import (
 from kvorum.cli.clerk.transfer import _chunks
 from kvorum.client.arguments import target_of
 from kvorum.cluster.members_file import KnownMembers, read_known, write_known
-from kvorum.config import ConfigError, load, nodes_at
+from kvorum.config import ConfigError, load, local_nodes
 from kvorum.gateways.etcd.calls import CallFailed
 from kvorum.gateways.etcd.protobuf.etcdserverpb_pb2 import RangeRequest, RequestOp, TxnRequest
 from kvorum.gateways.etcd.transport.authority import with_plain_authority
@@ -143,7 +143,7 @@ def headers_of_grpc(data: bytes) -> None:
     read_headers([line.partition(b" ")[::2] for line in data.splitlines()])
 
 
-MEMBERS = KnownMembers("id", nodes_at(7100, 2))
+MEMBERS = KnownMembers("id", local_nodes(7100, 2))
 REQUEST = client_codec.encode(WriteRequest(1, len(SET_UP) + 1, 1, (WRITE,)))
 REFUSED = (CodecError,)
 DECODERS = {
@@ -165,7 +165,7 @@ DECODERS = {
     "config.yaml": Decoder(
         partial(in_file, "c", lambda at: load(at / "c")),
         (ConfigError,),
-        b"tick_ms: 10\nlog_format: json\ndata_directory: data\nnodes:\n"
+        b"raft: {tick_ms: 10}\nlogging:\n  format: json\ndata_directory: data\nnodes:\n"
         b"- {name: a, id: 1, host: localhost, client_port: 7101, peer_port: 7201}\n",
     ),
     "the key of a user": Decoder(

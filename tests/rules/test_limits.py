@@ -2,10 +2,11 @@
 
 import re
 from importlib import import_module
+from operator import attrgetter
 
 import pytest
 
-from kvorum.config import Config
+from kvorum.config import SECTION_BY_SETTING, Config
 from tests import ROOT
 
 ROWS = re.findall(
@@ -19,7 +20,7 @@ ROWS = re.findall(
 def test_a_limit_is_as_the_page_tells(told, setting, constant, file):
     """Settings as they are by default."""
     if setting:
-        limit = getattr(Config(), setting)
+        limit = attrgetter(f"{SECTION_BY_SETTING[setting]}.{setting}")(Config())
     else:
         limit = getattr(import_module(f"kvorum.{file.replace('/', '.')}"), constant)
 

@@ -7,7 +7,7 @@ from typing import TypeVar
 
 from ....actors.net.curve import Encryption
 from ....client.status import StatusPoller
-from ....config import NodeAddress, address_of
+from ....config import NodeAddress, member_address
 from ....messages.client import ListedMember, Status
 from ..calls import Context
 from ..protobuf.etcdserverpb_pb2 import ResponseHeader
@@ -178,7 +178,7 @@ class ClusterView:
 
     def _find_nodes(self) -> None:
         """Ask also the nodes that have joined since, or have moved."""
-        addresses = map(address_of, self.members())
+        addresses = map(member_address, self.members())
         found = self.nodes | {node.node_id: node for node in addresses if node}
         if found != self.nodes:
             self.nodes = found

@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from ....cluster.control import Report
-from ....config import Config, NodeAddress, address_of
+from ....config import Config, NodeAddress, member_address
 from ....messages.client import (
     RECEIVED,
     ROLE_CHANGED,
@@ -159,7 +159,7 @@ class ClusterPicture:
         known, self._kinds = self._kinds, {member.node: member.kind for member in members}
         new = []
         for member in members:
-            if member.node not in self.names and (address := address_of(member)):
+            if member.node not in self.names and (address := member_address(member)):
                 new.append(address)
                 self.names[member.node] = address.name
                 self.news[address.name] = NodeNews()
@@ -228,7 +228,7 @@ class ClusterPicture:
         return {
             "name": node.name,
             "address": node.client,
-            "web": self._config.web(node),
+            "web": self._config.page_address(node),
             "member": self._kinds.get(node.node_id, "unknown"),
             "state": self.state(node.name, now),
             "heard_ms": None if news.heard_at is None else (now - news.heard_at) // 1000,

@@ -41,7 +41,7 @@ def run(config: Config, name: str, data: Path, _: threading.Event) -> int:
         signal.signal(signal.SIGTERM, signal.SIG_IGN)
     else:
         signal.signal(signal.SIGTERM, lambda *_: stopping.set())
-    log = EventLog(name, config.log_level, config.log_format)
+    log = EventLog(name, config.logging.level, config.logging.format)
     log.event("starting")
     if does.startswith("refuse"):
         log.event("refused", "error", reason=does[7:])

@@ -13,7 +13,7 @@ from kvorum.cli.kvorum import main as launcher
 from kvorum.cli.kvorum.selection import select
 from kvorum.cluster.detach import start_detached
 from kvorum.cluster.members import MembersPoller
-from kvorum.config import nodes_at
+from kvorum.config import local_nodes
 from kvorum.messages.client import ListedMember
 from tests.cli.kvorum.sandbox import DEADLINE_S, until
 from tests.cli.kvorum.test_members import listed, tell
@@ -141,7 +141,7 @@ def test_verbs_about_users_take_the_cluster_before_or_after_their_action():
 def test_a_machine_without_a_supervisor_sees_all_members_and_rebuilds_its_node(sandbox, capsys):
     """K9: its configuration has neither the leader nor the learner, whose data is there."""
     assert sandbox.up(nodes=2) == 0
-    kinds = zip(nodes_at(sandbox.base_port, 3), ("voter", "voter", "learner"), strict=True)
+    kinds = zip(local_nodes(sandbox.base_port, 3), ("voter", "voter", "learner"), strict=True)
     (sandbox.data / "node3.does").write_text("refuse it is damaged")
     tell(sandbox, *(listed(*pair) for pair in kinds))
     (sandbox.data / "leads").write_text("2 2")

@@ -13,12 +13,12 @@ from kvorum.cluster import safety as risks
 from kvorum.cluster.data_directory import changing_members
 from kvorum.cluster.members import MembersPoller, PresentMembers
 from kvorum.cluster.members_file import KnownMembers, read_known, write_known
-from kvorum.config import ConfigError, NodeAddress, nodes_at
+from kvorum.config import ConfigError, NodeAddress, local_nodes
 from kvorum.kv.server.admin import JOINING
 from kvorum.messages.client import ListedMember, Status
 from tests.cli.kvorum.sandbox import Sandbox, until
 
-FOUNDERS = nodes_at(7100, 3)
+FOUNDERS = local_nodes(7100, 3)
 NODE4 = NodeAddress("node4", 4, "127.0.0.1", 7104, 7204)
 
 
@@ -128,7 +128,7 @@ def test_changes_that_cannot_work_are_refused(sandbox, capsys):
 
 def test_a_cluster_starts_without_its_learners(sandbox):
     """Else nobody could remove a node whose addition has failed."""
-    learner = nodes_at(sandbox.base_port, 2)[1]
+    learner = local_nodes(sandbox.base_port, 2)[1]
     sandbox.set_behaviour("node2", "refuse its port is taken")
     write_known(sandbox.data, KnownMembers(make_key(sandbox.data).cluster, (learner,)))
     tell(sandbox, listed(learner, "joining"))
@@ -155,7 +155,7 @@ def test_status_shows_the_members_that_raft_has():
 
 def present(voters: int, *answering: int) -> PresentMembers:
     """A cluster of so many voters, of which these answer."""
-    nodes = {node.node_id: node for node in nodes_at(7100, voters)}
+    nodes = {node.node_id: node for node in local_nodes(7100, voters)}
     kinds = {number: listed(node) for number, node in nodes.items()}
     head = (0, "kvorum")
     statuses = {

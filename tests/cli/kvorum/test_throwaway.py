@@ -91,6 +91,8 @@ def test_a_thread_that_makes_a_cluster_may_end():
 def test_a_bad_config_is_reported(tmp_path):
     """With the sentence in the log of the node."""
     config = tmp_path / "config.yaml"
-    config.write_text("tick_ms: 0\n")
-    with pytest.raises(ClusterFailed, match=r"refused to start: /\S+config.yaml: tick_ms is 0"):
+    config.write_text("raft: {tick_ms: 0}\n")
+    with pytest.raises(
+        ClusterFailed, match=r"refused to start: /\S+config.yaml: raft.tick_ms is 0"
+    ):
         Cluster(nodes=1, config=config)

@@ -303,7 +303,7 @@ def test_logs_can_be_followed(sandbox):
 
 def test_logs_are_kept_within_their_bound(sandbox):
     """Of the nodes and the launcher; one older file of each is kept."""
-    (sandbox.data.parent / "config.yaml").write_text("log_file_bytes_max: 4096")
+    (sandbox.data.parent / "config.yaml").write_text("logging: {file_bytes_max: 4096}")
     sandbox.data.mkdir()
     logs = [sandbox.data / f"{name}.log" for name in ("node1", "launcher")]
     for log in logs:
@@ -363,7 +363,7 @@ def test_up_without_a_terminal_prints_lines_until_ctrl_c(sandbox):
 
 def test_a_node_that_does_not_stop_is_killed(sandbox):
     """After stop_timeout_ms of the config."""
-    (sandbox.data.parent / "config.yaml").write_text("stop_timeout_ms: 300")
+    (sandbox.data.parent / "config.yaml").write_text("supervisor: {stop_timeout_ms: 300}")
     sandbox.set_behaviour("node1", "ignore SIGTERM")
     assert sandbox.up() == 0
     assert sandbox.run("down") == 0
@@ -508,7 +508,7 @@ def test_logs_can_be_json(sandbox, capsys):
     assert {event["node"] for event in events} == {"launcher", "node1", "node2", "node3"}
     assert all(list(event)[:4] == ["time", "level", "node", "event"] for event in events)
     assert sandbox.up("--log-format", "loud") == 2
-    assert "log_format is 'loud': it must be one of human, json" in capsys.readouterr().err
+    assert "the log format is 'loud': it must be one of human, json" in capsys.readouterr().err
 
 
 def test_impossible_numbers_are_refused(sandbox, capsys):
@@ -523,11 +523,11 @@ def test_impossible_numbers_are_refused(sandbox, capsys):
 
 def test_a_bad_config_is_refused(sandbox, tmp_path, capsys):
     """One sentence names the file, the key and what is allowed."""
-    (tmp_path / "bad.yaml").write_text("heartbeat_ms: soon")
+    (tmp_path / "bad.yaml").write_text("raft: {heartbeat_ms: soon}")
     assert sandbox.run("status", "--config", str(tmp_path / "bad.yaml")) == 2
     error = capsys.readouterr().err
     assert error == (
-        f"kvorum: {tmp_path / 'bad.yaml'}: heartbeat_ms is 'soon': it must be a whole number"
+        f"kvorum: {tmp_path / 'bad.yaml'}: raft.heartbeat_ms is 'soon': it must be an integer"
         " from 1 to 3600000\n"
     )
 

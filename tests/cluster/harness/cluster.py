@@ -17,7 +17,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator
 from contextlib import suppress
 from pathlib import Path
 from random import Random
-from typing import TypeVar
+from typing import Any, TypeVar
 
 import yaml
 
@@ -25,6 +25,7 @@ from kvorum.actors.net.curve import Encryption
 from kvorum.actors.net.keys import client_port_keys, make_key
 from kvorum.client.arguments import Target
 from kvorum.client.status import ask_all
+from kvorum.config import SECTION_BY_SETTING
 from kvorum.messages.client import Status
 from tests import ROOT
 from tests.cluster.harness.links import Links, client_link, peer_link
@@ -152,7 +153,7 @@ class Cluster:
     def __init__(
         self, directory: Path, nodes: int = 3, module: str = ONE_NODE, **settings: object
     ) -> None:
-        """Start nothing yet; `module` runs a node, and settings are keys of config.yaml."""
+        """Start nothing yet; `module` runs a node. Settings are named without their section."""
         self.directory = directory
         self.key = make_key(directory)
         self.data_directories: dict[int, Path] = {}  # of nodes with a directory of their own
@@ -355,7 +356,11 @@ class Cluster:
             }
             for other, node in self.nodes.items()
         ]
-        return {"nodes": nodes, **self._settings}
+        config: dict[str, Any] = {"nodes": nodes, "web": {"access": "none"}}
+        for key, value in self._settings.items():
+            section = SECTION_BY_SETTING.get(key)
+            (config.setdefault(section, {}) if section else config)[key] = value
+        return config
 
     def _seen_from(self, at: int, other: int, link: str, port: int) -> int:
         return port if at == other else self.links.ports[link]

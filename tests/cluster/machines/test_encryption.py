@@ -28,8 +28,10 @@ KVORUM = (sys.executable, str(LAUNCHER))
 SERVERS, CLIENTS = "10.77.0.1", "10.77.0.2"
 
 CONFIG = f"""
-etcd_port: 2379
-web_access: network
+etcd:
+  port: 2379
+web:
+  access: network
 nodes:
   - {{name: node1, id: 1, host: {SERVERS}, client_port: 7101, peer_port: 7201}}
   - {{name: node2, id: 2, host: {SERVERS}, client_port: 7102, peer_port: 7202}}
@@ -168,7 +170,7 @@ def test_nobody_on_the_way_can_read_what_clients_say(tmp_path, machines):
             cluster.clerk("put", "secret", VALUE, *at, "--login", str(login))
             assert VALUE in cluster.clerk("get", "secret", *at, "--public-key", public_key)
         config = tmp_path / "elsewhere.yaml"
-        config.write_text(f"data_directory: none\npublic_key: {public_key}\n{CONFIG}")
+        config.write_text(f"data_directory: none\nsecurity:\n  public_key: {public_key}\n{CONFIG}")
         assert VALUE in cluster.clerk("get", "secret", "--config", str(config))
 
         told = cluster.clerk("get", "secret", *at, code=2)

@@ -20,7 +20,7 @@ from random import Random
 from typing import NamedTuple
 
 from kvorum.cluster.testing import Cluster, is_free
-from kvorum.config import nodes_at
+from kvorum.config import local_nodes
 from tests.cluster.stress.hostile_bytes import (
     ZMTP_READY,
     browsers,
@@ -91,7 +91,7 @@ def run(frames: int, seed: int, *, may_elect: bool = False) -> list[str]:
     with tempfile.TemporaryDirectory(prefix="kvorum-hostile-") as directory:
         config = Path(directory) / "config.yaml"
         etcd_port = next(port for port in range(32_001, 32_600, 10) if is_free(port))
-        config.write_text(f"etcd_port: {etcd_port}\n")
+        config.write_text(f"etcd:\n  port: {etcd_port}\n")
         with Cluster(NODES, config=config) as cluster:
             witness = Witness(cluster, may_elect=may_elect)
             faults = _run(cluster, witness, _ports(cluster, etcd_port), frames, seed)
@@ -141,7 +141,7 @@ def _ports(cluster: Cluster, etcd_port: int) -> list[AttackedPort]:
     """All ports of all nodes."""
     base = int(cluster.endpoints[0].rpartition(":")[2]) - 1
     ports = []
-    for node in nodes_at(base, NODES):
+    for node in local_nodes(base, NODES):
         place = node.client_port - base - 1
         ports += [
             AttackedPort("clients", node.client_port, clerks),

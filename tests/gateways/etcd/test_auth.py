@@ -11,7 +11,7 @@ from google.protobuf.message import Message
 
 from kvorum import AsyncClerk, Cluster
 from kvorum.actors.net.keys import read_key
-from kvorum.config import nodes_at
+from kvorum.config import local_nodes
 from kvorum.gateways.etcd.calls import CallFailed, Context
 from kvorum.gateways.etcd.protobuf import authpb_pb2
 from kvorum.gateways.etcd.protobuf import etcdserverpb_pb2 as pb
@@ -31,7 +31,7 @@ Ask = Callable[..., Coroutine[Any, Any, Any]]
 @asynccontextmanager
 async def gateway(cluster: Cluster) -> AsyncIterator[tuple[Ask, Ask]]:
     """What gives the answer to a request, and what gives the sentence of its refusal."""
-    (node,) = nodes_at(int(cluster.endpoints[0].rpartition(":")[2]) - 1, 1)
+    (node,) = local_nodes(int(cluster.endpoints[0].rpartition(":")[2]) - 1, 1)
     operator = Credentials(secret=operator_secret(read_key(cluster.directory).secret))
     async with (
         AsyncClerk(cluster.endpoints, login=operator) as clerk,

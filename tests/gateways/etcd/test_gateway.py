@@ -44,7 +44,7 @@ PORT = free_port()
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     """One node with a gateway."""
     config = tmp_path_factory.mktemp("gateway") / "config.yaml"
-    config.write_text(f"etcd_port: {PORT}\n")
+    config.write_text(f"etcd:\n  port: {PORT}\n")
     with Cluster(nodes=1, config=config) as cluster:
         yield cluster
 

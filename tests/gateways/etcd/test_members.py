@@ -20,7 +20,7 @@ ETCD_PORT = free_port()
 def cluster(tmp_path: Path) -> Iterator[Cluster]:
     """One node with a gateway."""
     config = tmp_path / "config.yaml"
-    config.write_text(f"etcd_port: {ETCD_PORT}\n")
+    config.write_text(f"etcd:\n  port: {ETCD_PORT}\n")
     with Cluster(nodes=1, config=config) as cluster:
         yield cluster
 
@@ -52,7 +52,7 @@ def test_a_member_has_no_name_until_it_comes(cluster: Cluster, tmp_path: Path):
     assert "in sync" in ask(ETCD_PORT, "/v3/cluster/member/promote", ID="2")["error"]
 
     config = tmp_path / "both.yaml"
-    config.write_text(yaml.safe_dump({"nodes": nodes, "etcd_port": ETCD_PORT}))
+    config.write_text(yaml.safe_dump({"nodes": nodes, "etcd": {"port": ETCD_PORT}}))
     command = [sys.executable, str(ROOT / "launcher.py"), "node", "node2"]
     command += ["--config", str(config), "--data", str(cluster.directory)]
     with subprocess.Popen(command) as process:

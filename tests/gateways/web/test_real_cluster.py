@@ -15,7 +15,7 @@ import pytest
 
 from kvorum import Clerk
 from kvorum.cluster.testing import free_base_port
-from kvorum.config import nodes_at
+from kvorum.config import local_nodes
 from tests import ROOT
 from tests.cluster.harness.cluster import until
 
@@ -102,7 +102,7 @@ def test_monitoring_needs_no_token_and_tells_why_a_node_is_not_ready(cluster):
 def test_the_page_knows_what_status_knows_and_sees_a_leader_die(cluster):
     """Frames are as `status --json`; the button kills the leader, and a successor is shown."""
     data, base = cluster
-    with Clerk([node.client for node in nodes_at(base, NODES)]) as clerk:
+    with Clerk([node.client for node in local_nodes(base, NODES)]) as clerk:
         clerk.put("greeting", "hello")
     status = json.loads(run("status", "--json", "--data", str(data)))
     pages = {node["name"]: Page(base + 200 + node["id"]) for node in status["nodes"]}

@@ -6,12 +6,12 @@ from rich.console import Console
 from kvorum.cli.kvorum.screen import NodeView, View, table
 from kvorum.client.status import Leadership
 from kvorum.cluster.child import ChildState
-from kvorum.config import nodes_at
+from kvorum.config import local_nodes
 
 VIEW = View(
     "kvorum",
     Leadership("node1", 3),
-    tuple(NodeView(node, ChildState.KILLED, 4711, None) for node in nodes_at(7100, 3)),
+    tuple(NodeView(node, ChildState.KILLED, 4711, None) for node in local_nodes(7100, 3)),
     (),
 )
 
