@@ -4,7 +4,6 @@ import getpass
 import json
 from collections.abc import Iterable
 from contextlib import suppress
-from dataclasses import replace
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -76,7 +75,7 @@ def target_in(file: Path | None) -> Target:
     """The cluster of a configuration, with the members that its data directory knows of."""
     config = load(file)
     with suppress(ConfigError, OSError):  # only the operator may read that directory
-        config = replace(config, nodes=read_known(config.data_directory).nodes(config.nodes))
+        config = config.with_nodes(read_known(config.data_directory).nodes(config.nodes))
     return operator_of(config)
 
 
