@@ -9,8 +9,7 @@ import time
 from collections.abc import Callable, Collection, Iterable, Mapping
 from zlib import crc32
 
-from ..client.status import StatusPoller
-from ..cluster.members_file import latest_members
+from ..client.status import StatusPoller, latest_members
 from ..config import Config, NodeAddress, is_loopback, member_address
 from ..messages.client import (
     ClientReply,

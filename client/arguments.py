@@ -7,9 +7,9 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from ..actors.host.members_file import read_members_file
 from ..actors.net.curve import WITHOUT_KEY, Encryption, encryption_by, encryption_of
 from ..actors.net.keys import read_key
-from ..cluster.members_file import read_known
 from ..config import Config, ConfigError, load
 from ..kv.client.server_choice import Credentials
 from ..kv.commands.command import Request
@@ -75,7 +75,7 @@ def target_in(file: Path | None) -> Target:
     """The cluster of a configuration, with the members that its data directory knows of."""
     config = load(file)
     with suppress(ConfigError, OSError):  # only the operator may read that directory
-        config = config.with_nodes(read_known(config.data_directory).nodes(config.nodes))
+        config = config.with_nodes(read_members_file(config.data_directory).nodes(config.nodes))
     return operator_of(config)
 
 

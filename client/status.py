@@ -198,6 +198,12 @@ def leadership(statuses: Iterable[Status]) -> Leadership:
     return Leadership(leaders[0] if leaders else None, term)
 
 
+def latest_members(answers: Iterable[Answer]) -> tuple[int, tuple[ListedMember, ...]]:
+    """Return the applied index and the member list of the most up-to-date node."""
+    lists = [(answer.status.applied_index, answer.members) for answer in answers if answer.members]
+    return max(lists, key=lambda entry: entry[0], default=(0, ()))
+
+
 def is_from(status: Status, cluster: str, cluster_id: str, node: NodeAddress) -> bool:
     """Whether this node sent the status; the id is empty where the cluster's key is unknown."""
     is_ours = cluster_id in ("", status.cluster_id)

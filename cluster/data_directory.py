@@ -11,9 +11,9 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import NamedTuple
 
+from ..actors.host import members_file as known_members
 from ..actors.net import keys as cluster_key
 from ..config import DAMAGED, OLDER, ConfigError
-from . import members_file as known_members
 
 RECORD = "launcher.json"
 LOCK = "launcher.lock"

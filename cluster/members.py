@@ -4,14 +4,14 @@ import time
 from collections.abc import Callable, Iterator, Mapping
 from typing import NamedTuple, Self
 
+from ..actors.host.members_file import read_members_file, write_members_file
 from ..actors.net.curve import encryption_of
 from ..actors.net.keys import cluster_known_in
 from ..cli.kvorum.selection import SelectedCluster
-from ..client.status import Answer, StatusPoller, is_from, leadership
+from ..client.status import Answer, StatusPoller, is_from, latest_members, leadership
 from ..config import NodeAddress
 from ..messages.client import ListedMember, Status
 from ..messages.hello import LifeStage
-from .members_file import latest_members, read_known, write_known
 
 TURN_S = 0.1
 ANSWER_S = 1.0
@@ -75,7 +75,7 @@ class MembersPoller:
     def __init__(self, cluster: SelectedCluster) -> None:
         self._cluster = cluster
         self._cluster_id = cluster_known_in(cluster.data)
-        self._known = read_known(cluster.data)
+        self._known = read_members_file(cluster.data)
         self._nodes = cluster.config.nodes
         self._poller = StatusPoller(self._endpoints(), TURN_S, encryption_of(cluster.config))
 
@@ -102,7 +102,7 @@ class MembersPoller:
 
     def remember(self) -> None:
         """Note what is known now, as a supervisor would that runs here."""
-        write_known(self._cluster.data, self._known)
+        write_members_file(self._cluster.data, self._known)
 
     def lasting(self, risk: Callable[[PresentMembers], str]) -> str:
         """The risk, if it still holds after LATE_S; else empty."""
@@ -123,7 +123,7 @@ class MembersPoller:
         """The current members, after a short wait for answers."""
         self._poller.turn(wait_s=TURN_S)
         _, listed = latest_members(filter(None, map(self._answer, self._nodes)))
-        self._known = self._known.learn(listed, self._nodes)
+        self._known = self._known.merge(listed, self._nodes)
         if (nodes := self._known.nodes(self._nodes)) != self._nodes:
             self._nodes = nodes
             self._poller.find(self._endpoints())  # one that has moved has not answered there yet

@@ -4,6 +4,7 @@ import shutil
 from contextlib import closing
 from pathlib import Path
 
+from ..actors.host.members_file import KnownMembers, read_members_file, write_members_file
 from ..actors.log_writer import GROUP
 from ..actors.net.keys import make_key, read_key
 from ..actors.net.member_key import make_member_key
@@ -42,7 +43,6 @@ from ..storage.environment import (
 )
 from ..storage.log import LogStore
 from ..storage.state import StateStore
-from .members_file import KnownMembers, read_known, write_known
 
 REVISIONS_SKIPPED = 10**9
 """The lost nodes may have made revisions that this one does not know, and clients saw them."""
@@ -66,7 +66,7 @@ def copy_as_new_cluster(data: Path, name: str, node: int, into: Path | None) -> 
             if stage is LifeStage.WAITING or (end := _end_of(_saved(opened))) == (0, 0):
                 raise ConfigError(f"{name} has no data in {data}")
             if into is not None:
-                _copy(opened, name, node, into, read_known(data))
+                _copy(opened, name, node, into, read_members_file(data))
             return end
     except (StorageRefused, OutOfSpace, DiskFailed, UnsupportedFeatureLevel) as error:
         raise ConfigError(str(error).replace(REBUILD, INSTEAD)) from None
@@ -98,7 +98,7 @@ def _copy(opened: Opened, name: str, node: int, into: Path, known: KnownMembers)
     unfinished.mkdir(mode=0o700, parents=True)
     try:
         identity = Identity(make_key(unfinished).cluster, node)
-        write_known(unfinished, known._replace(cluster_id=identity.cluster))
+        write_members_file(unfinished, known._replace(cluster_id=identity.cluster))
         copy_node(opened, unfinished / name, identity, make_member_key)
         with closing(open_node(unfinished / name, identity)) as copy:
             _begin_anew(copy, server_of(node, copy.member.life))

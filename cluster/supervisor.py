@@ -7,10 +7,11 @@ from collections.abc import Callable, Sequence
 from datetime import UTC, datetime
 from typing import NamedTuple
 
+from ..actors.host.members_file import read_members_file, write_members_file
 from ..actors.net.curve import encryption_of
 from ..actors.net.keys import read_key
 from ..cli.kvorum.screen import NodeView, Screen, View, reason_of
-from ..client.status import Answer, Leadership, StatusPoller, is_from, leadership
+from ..client.status import Answer, Leadership, StatusPoller, is_from, latest_members, leadership
 from ..config import Config, NodeAddress
 from ..messages.access import operator_secret
 from ..messages.client import Status
@@ -18,7 +19,6 @@ from ..messages.hello import LifeStage
 from .child import REFUSED_CODE, RUNS, Child, ChildState, RestartTimes
 from .control import Report, SupervisorCommand, SupervisorSocket
 from .logs import bound_log, log_of
-from .members_file import latest_members, read_known, write_known
 
 TURN_S = 0.1
 STATUS_INTERVAL_S = 0.2
@@ -66,7 +66,7 @@ class Supervisor:
     ) -> None:
         """`command` returns the command line that starts the node of that name."""
         self._config = config
-        self._known_members = read_known(config.data_directory)
+        self._known_members = read_members_file(config.data_directory)
         self._members_at = 0  # the applied index of the state that told of them
         self._learners: set[int] = set()
         self._command = command
@@ -188,9 +188,9 @@ class Supervisor:
             return
         self._members_at = applied_index
         self._learners = {member.node for member in members if member.kind != "voter"}
-        known = self._known_members.learn(members, self._config.nodes)
+        known = self._known_members.merge(members, self._config.nodes)
         if known != self._known_members:
-            write_known(self._config.data_directory, known)  # the nodes' processes read it
+            write_members_file(self._config.data_directory, known)  # the nodes' processes read it
             self._known_members = known
             before = self._config
             self._config = before.with_nodes(known.nodes(before.nodes))
@@ -319,7 +319,7 @@ class Supervisor:
         """Why this cluster will never serve; empty if it may."""
         refused = [child for child in self.children.values() if child.state is ChildState.REFUSED]
         able = len(self._config.nodes) - len(refused)
-        may_lead = able >= self._majority() or self._known_members.present  # these may be learners
+        may_lead = able >= self._majority() or self._known_members.updated  # these may be learners
         is_enough = may_lead and len(refused) < len(self.children)
         if not refused or (is_enough and not self._cannot_be_founded()):
             return ""

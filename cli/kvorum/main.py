@@ -13,6 +13,7 @@ from pathlib import Path
 
 from ... import __version__
 from ...actors.host.logging import EventLog
+from ...actors.host.members_file import read_members_file
 from ...actors.host.sidecars import beside
 from ...actors.net.curve import NoPublicKey, encryption_of
 from ...actors.net.keys import FILE, client_port_keys, make_key, read_key, renew_key
@@ -23,7 +24,6 @@ from ...cluster.child import REFUSED_CODE, ChildState
 from ...cluster.control import Report
 from ...cluster.logs import LogTail, log_of, merged
 from ...cluster.members import MembersPoller
-from ...cluster.members_file import read_known
 from ...cluster.parent import end_with_parent, obey_parent
 from ...cluster.supervisor import StartGoal, Supervisor, is_local
 from ...config import ConfigError, seconds
@@ -244,7 +244,10 @@ def logs(arguments: argparse.Namespace) -> int:
     cluster = select(arguments)
     every = [*(node.name for node in cluster.config.nodes), "launcher"]
     names = [arguments.node] if arguments.node else every
-    if names[0] not in {"launcher", *(node.name for node in read_known(cluster.data).removed)}:
+    if names[0] not in {
+        "launcher",
+        *(node.name for node in read_members_file(cluster.data).removed),
+    }:
         cluster.config.node(names[0])
     files = {name: log_of(cluster.data, name) for name in names}
     if not arguments.follow and not any(file.exists() for file in files.values()):
@@ -262,7 +265,7 @@ def wipe_data(arguments: argparse.Namespace) -> int:
     """Remove all data of a cluster that is not running."""
     cluster = select(arguments)
     _check_stopped(cluster)
-    nodes = (*cluster.config.nodes, *read_known(cluster.data).removed)
+    nodes = (*cluster.config.nodes, *read_members_file(cluster.data).removed)
     names = dict.fromkeys(node.name for node in nodes)
     found = data_directory.files_of_cluster(cluster.data, names)
     if not found:

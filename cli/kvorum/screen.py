@@ -14,9 +14,8 @@ from rich.table import Table
 from rich.text import Text
 
 from ...actors.host.logging import stamp
-from ...client.status import Answer, Leadership, facts
+from ...client.status import Answer, Leadership, facts, latest_members
 from ...cluster.child import ChildState
-from ...cluster.members_file import latest_members
 from ...config import NodeAddress
 from ...messages.client import ListedMember, Status
 from .trends import Trends, values_of

@@ -6,13 +6,13 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import NamedTuple
 
+from ...actors.host.members_file import read_members_file
 from ...actors.net.curve import encryption_of
 from ...actors.net.keys import FILE, cluster_known_in, make_key, read_key
 from ...client.status import Answer, ask_all, is_from, leadership
 from ...cluster.child import RUNS, ChildState
 from ...cluster.control import Report, send_command
 from ...cluster.data_directory import LauncherRecord, has_supervisor, read_record
-from ...cluster.members_file import read_known
 from ...cluster.supervisor import is_local
 from ...config import BASE_PORT, Config, ConfigError, load
 from .screen import NodeView, View
@@ -101,7 +101,7 @@ def select(arguments: Namespace, *, as_recorded: bool = True) -> SelectedCluster
     _, nodes, base_port = options
     starting = {name: getattr(arguments, name, None) for name in ("log_format", "etcd_port")}
     config = load(file, data=data, nodes=nodes, base_port=base_port, **starting)
-    config = config.with_nodes(read_known(data).nodes(config.nodes))
+    config = config.with_nodes(read_members_file(data).nodes(config.nodes))
     return SelectedCluster(config, file, nodes, base_port, **starting)
 
 
@@ -152,7 +152,7 @@ def _check_data(data: Path, names: set[str]) -> None:
 
     Nodes that were added are only known from members.json, which may be lost.
     """
-    removed = {node.name for node in read_known(data).removed}
+    removed = {node.name for node in read_members_file(data).removed}
     found = {file.parent.name for file in data.glob("*/member")}
     if (others := found - names - removed) and not found & names:
         raise ConfigError(

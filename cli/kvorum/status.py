@@ -8,9 +8,9 @@ from contextlib import nullcontext
 
 from msgspec.structs import replace
 
+from ...actors.host.members_file import KnownMembers, read_members_file
 from ...actors.net.curve import encryption_of
 from ...client.status import Answer, StatusPoller, ask_all
-from ...cluster.members_file import KnownMembers, read_known
 from ...config import member_address
 from . import screen
 from .selection import (
@@ -56,7 +56,7 @@ def _watch(cluster: SelectedCluster, *, as_json: bool) -> int:
     poller = StatusPoller({}, WATCH_S, encryption_of(cluster.config), with_counters=is_live)
     with screen.LiveScreen(console, "Ctrl-C leaves", "") if is_live else nullcontext() as live:
         while True:
-            cluster = _with_known(cluster, read_known(cluster.data))
+            cluster = _with_known(cluster, read_members_file(cluster.data))
             due_at = time.monotonic() + WATCH_S
             while (left_s := due_at - time.monotonic()) > 0:
                 whole = _with_members(cluster, whole, poller.answers())

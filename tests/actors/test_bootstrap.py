@@ -1,6 +1,5 @@
 """actors/bootstrap.py: the sentences that tell people why a node does not take part."""
 
-from dataclasses import replace
 from random import Random
 
 import pytest
@@ -59,6 +58,6 @@ def test_only_names_and_ids_distinguish_configurations():
     moved = tuple(node._replace(host="10.0.0.1", peer_port=1) for node in config.nodes)
     renamed = (config.nodes[0]._replace(name="other"), *config.nodes[1:])
 
-    assert digest_of(replace(config, nodes=moved[::-1])) == digest_of(config)
-    assert digest_of(replace(config, nodes=renamed)) != digest_of(config)
-    assert digest_of(replace(config, nodes=config.nodes[:2])) != digest_of(config)
+    assert digest_of(config.with_nodes(moved[::-1])) == digest_of(config)
+    assert digest_of(config.with_nodes(renamed)) != digest_of(config)
+    assert digest_of(config.with_nodes(config.nodes[:2])) != digest_of(config)

@@ -100,7 +100,7 @@ def test_plain_text_must_be_wanted_in_words(tmp_path):
     config.write_text(f"security:\n  client_encryption: never\n{CONFIG}")
     assert not target_of(config).encryption.covers(THERE)
     for wrong in ("", "ab", 64 * "g"):
-        with pytest.raises(ConfigError, match="64 digits"):
+        with pytest.raises(ConfigError, match="64 hex digits"):
             encryption_by(wrong)
 
 

@@ -16,6 +16,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from kvorum.actors.host.members_file import KnownMembers, read_members_file, write_members_file
 from kvorum.actors.net.keys import make_key, read_key
 from kvorum.backup.file import (
     _HEAD,
@@ -31,7 +32,6 @@ from kvorum.backup.file import (
 )
 from kvorum.cli.clerk.transfer import _chunks
 from kvorum.client.arguments import target_of
-from kvorum.cluster.members_file import KnownMembers, read_known, write_known
 from kvorum.config import ConfigError, load, local_nodes
 from kvorum.gateways.etcd.calls import CallFailed
 from kvorum.gateways.etcd.protobuf.etcdserverpb_pb2 import RangeRequest, RequestOp, TxnRequest
@@ -201,9 +201,9 @@ DECODERS = {
     ),
     "a backup": Decoder(backup, (BackupFailed,), written_backup()),
     "members.json": Decoder(
-        partial(in_file, "members.json", read_known),
+        partial(in_file, "members.json", read_members_file),
         (ConfigError,),
-        in_made_file("members.json", lambda data: write_known(data, MEMBERS)),
+        in_made_file("members.json", lambda data: write_members_file(data, MEMBERS)),
     ),
     "cluster.key": Decoder(
         partial(in_file, "cluster.key", read_key),

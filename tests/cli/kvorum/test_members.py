@@ -6,13 +6,13 @@ from functools import partial
 
 import pytest
 
+from kvorum.actors.host.members_file import KnownMembers, read_members_file, write_members_file
 from kvorum.actors.net.keys import make_key
 from kvorum.cli.kvorum.screen import NodeView, View, as_json, headline
 from kvorum.client.status import Answer, Leadership
 from kvorum.cluster import safety as risks
 from kvorum.cluster.data_directory import changing_members
 from kvorum.cluster.members import MembersPoller, PresentMembers
-from kvorum.cluster.members_file import KnownMembers, read_known, write_known
 from kvorum.config import ConfigError, NodeAddress, local_nodes
 from kvorum.kv.server.admin import JOINING
 from kvorum.messages.client import ListedMember, Status
@@ -38,10 +38,10 @@ def test_what_is_known_of_the_members_changes_the_configuration():
     known, moved = KnownMembers("id"), FOUNDERS[1]._replace(client_port=9)
     told = [ListedMember(1, "removed", "", "", ""), listed(moved), listed(NODE4, "joining")]
 
-    known = known.learn(told, FOUNDERS)
+    known = known.merge(told, FOUNDERS)
 
     assert known.nodes(FOUNDERS) == (moved, FOUNDERS[2], NODE4)
-    known = known.learn([listed(FOUNDERS[0]), listed(NODE4, "removed")], known.nodes(FOUNDERS))
+    known = known.merge([listed(FOUNDERS[0]), listed(NODE4, "removed")], known.nodes(FOUNDERS))
     assert known.nodes(FOUNDERS) == (FOUNDERS[0], moved, FOUNDERS[2])
     assert known.removed == (NODE4,)
 
@@ -50,14 +50,14 @@ def test_what_is_known_of_the_members_changes_the_configuration():
 def test_a_name_that_is_none_is_no_member_here(name):
     """Any client may write one, and it would become a directory."""
     told = listed(NODE4)._replace(name=name)
-    assert KnownMembers("id").learn([told], FOUNDERS) == KnownMembers("id")
+    assert KnownMembers("id").merge([told], FOUNDERS) == KnownMembers("id")
 
 
 def test_a_damaged_record_of_the_members_is_refused(tmp_path):
     """The configuration may have only removed nodes: empty ones would begin a new cluster."""
     known = KnownMembers(make_key(tmp_path).cluster, (NODE4,), FOUNDERS)
-    write_known(tmp_path, known)
-    assert read_known(tmp_path) == known
+    write_members_file(tmp_path, known)
+    assert read_members_file(tmp_path) == known
 
     file = tmp_path / "members.json"
     whole = file.read_bytes()
@@ -66,8 +66,8 @@ def test_a_damaged_record_of_the_members_is_refused(tmp_path):
         copy[place] ^= 1 << place % 8
     for damaged in (b"", whole[:-5], *flipped):
         file.write_bytes(damaged)
-        with pytest.raises(ConfigError, match="is damaged"):
-            read_known(tmp_path)
+        with pytest.raises(ConfigError, match="is corrupt"):
+            read_members_file(tmp_path)
 
 
 def test_no_cluster_begins_beside_the_data_of_unknown_nodes(sandbox, capsys):
@@ -104,7 +104,7 @@ def test_a_supervisor_follows_the_members(sandbox, capsys):
 
     until(lambda: "node2 stopped" in sandbox.log().rpartition("is up")[2], "node2 stops")
     assert runs_at(first)
-    assert read_known(sandbox.data).removed == (moved,)
+    assert read_members_file(sandbox.data).removed == (moved,)
     assert sandbox.run("logs", "node2") == 0
     assert sandbox.run("down") == 0
     assert sandbox.run("wipe", "--yes") == 0
@@ -130,7 +130,7 @@ def test_a_cluster_starts_without_its_learners(sandbox):
     """Else nobody could remove a node whose addition has failed."""
     learner = local_nodes(sandbox.base_port, 2)[1]
     sandbox.set_behaviour("node2", "refuse its port is taken")
-    write_known(sandbox.data, KnownMembers(make_key(sandbox.data).cluster, (learner,)))
+    write_members_file(sandbox.data, KnownMembers(make_key(sandbox.data).cluster, (learner,)))
     tell(sandbox, listed(learner, "joining"))
     assert sandbox.up() == 0
 

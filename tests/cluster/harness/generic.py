@@ -11,8 +11,7 @@ from random import Random
 from typing import Any
 
 from kvorum import Clerk
-from kvorum.client.status import ask_all
-from kvorum.cluster.members_file import latest_members
+from kvorum.client.status import ask_all, latest_members
 from tests.cluster.conftest import MakeCluster
 from tests.cluster.harness.clients import (
     TIMEOUT_S,

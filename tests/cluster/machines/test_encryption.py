@@ -30,6 +30,10 @@ SERVERS, CLIENTS = "10.77.0.1", "10.77.0.2"
 CONFIG = f"""
 etcd:
   port: 2379
+  node_ports:
+    node2: 2380
+    node3: 2381
+    node4: 2382
 web:
   access: network
 nodes:

@@ -1,0 +1,104 @@
+"""members.json: this machine's record of how the membership differs from config.yaml.
+
+Membership is replicated state, while config.yaml lists only the initial members. This file caches
+the nodes that were added, moved or removed since, so that `kvorum up` starts the current members
+and other commands can find them.
+"""
+
+import json
+import os
+from collections.abc import Iterable
+from pathlib import Path
+from typing import NamedTuple
+from zlib import crc32
+
+from ...config import ConfigError, NodeAddress, member_address
+from ...messages.client import ListedMember
+from ...messages.codec import MEMBERS_MAX
+from ..net.keys import cluster_known_in, sync_directory
+
+FILE = "members.json"
+
+Nodes = tuple[NodeAddress, ...]
+
+
+class KnownMembers(NamedTuple):
+    """The differences between the configured nodes and the members of one cluster."""
+
+    cluster_id: str
+    updated: Nodes = ()  # added or moved
+    removed: Nodes = ()
+
+    def nodes(self, configured: Nodes) -> Nodes:
+        """Apply the differences to the configured nodes and return the current members."""
+        updated = {node.node_id: node for node in self.updated}
+        updated_names = {node.name for node in self.updated}
+        removed_ids = {node.node_id for node in self.removed}
+        remaining = {
+            node.node_id: node
+            for node in configured
+            if node.node_id in updated
+            or (node.node_id not in removed_ids and node.name not in updated_names)
+        }
+        return tuple((remaining | updated).values())
+
+    def merge(self, members: Iterable[ListedMember], nodes: Nodes) -> "KnownMembers":
+        """Return a copy updated from a member list. `nodes` are the members known so far."""
+        updated = {node.node_id: node for node in self.updated}
+        removed = {node.node_id: node for node in self.removed}
+        addresses = {node.node_id: node for node in nodes}
+        for member in members:
+            node_id = member.node
+            if member.kind == "removed":
+                updated.pop(node_id, None)
+                if node_id in addresses:
+                    removed[node_id] = addresses[node_id]
+            else:
+                removed.pop(node_id, None)
+                address = member_address(member)
+                if address and (node_id in updated or len(updated) < MEMBERS_MAX):
+                    updated[node_id] = address
+        return self._replace(updated=tuple(updated.values()), removed=tuple(removed.values()))
+
+
+def read_members_file(data: Path) -> KnownMembers:
+    """Read the file. A missing file, or one from a previous cluster, means no differences.
+
+    Raises:
+        ConfigError: The file is corrupt. Ignoring it would be unsafe: config.yaml may list only
+            removed nodes, which would bootstrap a new, empty cluster.
+    """
+    empty = KnownMembers(cluster_known_in(data))
+    corrupt = ConfigError(
+        f"{data / FILE} is corrupt. It records added, moved and removed nodes: if no node was"
+        " removed, move the file away and start the added nodes with `kvorum member add`"
+    )
+    try:
+        cluster_id, updated, removed, checksum = json.loads((data / FILE).read_text())
+        members = KnownMembers(
+            cluster_id,
+            tuple(NodeAddress(*raw) for raw in updated),
+            tuple(NodeAddress(*raw) for raw in removed),
+        )
+    except FileNotFoundError:
+        return empty
+    except (ValueError, TypeError, RecursionError):
+        raise corrupt from None
+    if checksum != _checksum(members):
+        raise corrupt
+    return members if empty.cluster_id in ("", cluster_id) else empty
+
+
+def write_members_file(data: Path, members: KnownMembers) -> None:
+    """Write the file atomically and durably."""
+    temporary = data / f"{FILE}.new"
+    with temporary.open("w") as file:
+        file.write(json.dumps([*members, _checksum(members)], indent=1) + "\n")
+        file.flush()
+        os.fsync(file.fileno())
+    temporary.replace(data / FILE)
+    sync_directory(data)
+
+
+def _checksum(members: KnownMembers) -> int:
+    return crc32(json.dumps(members).encode())
