@@ -74,12 +74,12 @@ async def serving(
         **_of_users(AuthService(callers, view, clerk)),
     }
     async with view.following(), alarms.following():
-        coming = [introduce(clerk, view, view.nodes[own])] if own else []
-        introducing = asyncio.gather(*coming)
+        registration = asyncio.create_task(introduce(clerk, view, view.nodes[own])) if own else None
         try:
             yield [_method(name, *found, view, callers) for name, found in handlers.items()]
         finally:
-            introducing.cancel()
+            if registration is not None:
+                registration.cancel()
             watches.close()
             callers.close()
 
