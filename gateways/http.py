@@ -1,4 +1,4 @@
-"""An HTTP/1.1 server for gateways: h11 reads the protocol, asyncio moves the bytes."""
+"""A small HTTP/1.1 server for the gateways, built on h11 and asyncio."""
 
 import asyncio
 import socket
@@ -10,26 +10,28 @@ from urllib.parse import parse_qsl, urlsplit
 
 import h11
 
+from .connections import ConnectionTracker
+
 HEAD_BYTES_MAX = 16_384
-"""The most bytes of a request's first line and headers: 431 beyond."""
+"""The maximum size of the request line and headers. Larger requests get status 431."""
 
 CONNECTIONS_MAX = 256
-"""The most connections of a server; a new one closes the one whose last request is the oldest."""
+"""The connection limit of a server that is not given its own `ConnectionTracker`."""
 
 IDLE_S = 75.0
-"""A connection that sends no whole request for so long, or reads no answer, is closed."""
+"""How long a client may take to send a complete request, or to read pending response data."""
 
 LINGER_S = 2.0
-"""How long to read what follows a refused request."""
+"""How long to keep draining a connection after rejecting its request."""
 
 AHEAD_BYTES_MAX = 262_144
-"""A connection that sends more while it waits for an answer is closed."""
+"""How much pipelined data a client may send while it awaits a response before it is closed."""
 
 READ_BYTES = 65_536
 
 
 class HttpRequest(NamedTuple):
-    """A request with its whole body; names of headers are in lower case."""
+    """A request with its complete body. Header names are lowercase."""
 
     method: str
     path: str
@@ -39,7 +41,7 @@ class HttpRequest(NamedTuple):
 
 
 class HttpResponse(NamedTuple):
-    """An answer; a body that is a generator is sent in pieces, while somebody reads."""
+    """A response. If the body is a generator, it is streamed with backpressure."""
 
     status: int
     content_type: str
@@ -51,50 +53,51 @@ HttpHandler = Callable[[HttpRequest], Awaitable[HttpResponse]]
 
 
 class HttpServer:
-    """Answers the requests of many connections with one handler, those of one in their order."""
+    """Serves HTTP/1.1 connections with one handler. Pipelined requests are handled in order.
 
-    def __init__(self, handler: HttpHandler, body_bytes_max: int) -> None:
+    Args:
+        handler: Produces the response to a request. It is cancelled if the client disconnects.
+        body_bytes_max: The largest request body. Larger requests get status 413.
+        tracker: Enforces connection limits, which may be shared with other protocols on the port.
+    """
+
+    def __init__(
+        self, handler: HttpHandler, body_bytes_max: int, tracker: ConnectionTracker | None = None
+    ) -> None:
         self._handler = handler
         self._body_bytes_max = body_bytes_max
-        self._connections: dict[StreamWriter, None] = {}  # in the order of their last requests
+        self._tracker = tracker or ConnectionTracker(CONNECTIONS_MAX)
 
     async def serve(self, reader: StreamReader, writer: StreamWriter) -> None:
-        """Serve one connection until either side ends it; for asyncio.start_server."""
-        if len(self._connections) >= CONNECTIONS_MAX:
-            oldest = next(iter(self._connections))
-            del self._connections[oldest]
-            oldest.transport.abort()
+        """Serve one connection until it closes. Pass this to `asyncio.start_server`."""
+        connection = HttpConnection(reader, writer, self._tracker)
         try:
-            await self._serve(HttpConnection(reader, writer), writer)
+            if self._tracker.admit(connection):
+                await self._serve(connection)
         except (OSError, TimeoutError, h11.ProtocolError):
-            pass  # the client has gone, or speaks something else
+            pass  # the client disconnected, stalled or violated the protocol
         finally:
-            self._connections.pop(writer, None)
+            self._tracker.remove(connection)
             writer.close()
 
-    async def _serve(self, connection: "HttpConnection", writer: StreamWriter) -> None:
+    async def _serve(self, connection: "HttpConnection") -> None:
         while True:
-            self._connections.pop(writer, None)
-            self._connections[writer] = None
             try:
                 async with asyncio.timeout(IDLE_S):
-                    request = await connection.request(self._body_bytes_max)
+                    request = await connection.read_request(self._body_bytes_max)
             except h11.RemoteProtocolError as error:
-                sentence = f"{error}\n".encode()
-                await connection.refuse(
-                    HttpResponse(error.error_status_hint, "text/plain", sentence)
-                )
+                body = f"{error}\n".encode()
+                await connection.reject(HttpResponse(error.error_status_hint, "text/plain", body))
                 return
-            if request is None:
+            if request is None or not await connection.respond(self._handler(request)):
                 return
-            if not await connection.answer_unless_gone(self._handler(request)):
-                return
+            del request  # an idle connection must not keep a large body alive
 
 
 async def serve_until(
     stopping: socket.socket, listener: socket.socket, handler: HttpHandler, body_bytes_max: int
 ) -> None:
-    """Serve a port until `stopping` becomes readable; for actors/host/sidecars.py."""
+    """Serve HTTP on `listener` until the `stopping` socket becomes readable."""
     stopped = asyncio.Event()
     asyncio.get_running_loop().add_reader(stopping, stopped.set)
     server = HttpServer(handler, body_bytes_max)
@@ -103,27 +106,43 @@ async def serve_until(
 
 
 class HttpConnection:
-    """One connection, between the bytes and its requests."""
+    """The server side of one HTTP/1.1 connection."""
 
-    def __init__(self, reader: StreamReader, writer: StreamWriter) -> None:
-        self._reader, self._writer = reader, writer
+    def __init__(
+        self, reader: StreamReader, writer: StreamWriter, tracker: ConnectionTracker
+    ) -> None:
+        self._reader, self._writer, self._tracker = reader, writer, tracker
         self._protocol = h11.Connection(h11.SERVER, max_incomplete_event_size=HEAD_BYTES_MAX)
-        self._has_no_body = False  # the answer to a HEAD
+        self._is_head_request = False
+        self._body_bytes = self._pipelined_bytes = 0
+        self.idle_since: float | None = asyncio.get_running_loop().time()
 
-    async def request(self, body_bytes_max: int) -> HttpRequest | None:
-        """The next request; None if the client has closed the connection."""
-        head = await self._event()
+    def abort(self) -> None:
+        """Close the connection immediately, cancelling any request in progress."""
+        self._writer.transport.abort()
+
+    shutdown = abort
+
+    async def read_request(self, body_bytes_max: int) -> HttpRequest | None:
+        """Read the next request, or return None if the client has closed the connection.
+
+        Raises:
+            h11.RemoteProtocolError: The request is malformed or too large.
+        """
+        head = await self._next_event()
         if not isinstance(head, h11.Request):
             return None
-        self._has_no_body = head.method == b"HEAD"
+        self._is_head_request = head.method == b"HEAD"
         if self._protocol.they_are_waiting_for_100_continue:
             await self._send(h11.InformationalResponse(status_code=100, headers=[]))
         body = bytearray()
-        while isinstance(event := await self._event(), h11.Data):
+        while isinstance(event := await self._next_event(), h11.Data):
             body += event.data
+            self._body_bytes = len(body)
+            self._report_buffered()
             if len(body) > body_bytes_max:
-                sentence = f"a body has at most {body_bytes_max} bytes here"
-                raise h11.RemoteProtocolError(sentence, error_status_hint=413)
+                message = f"request body is too large: send at most {body_bytes_max} bytes"
+                raise h11.RemoteProtocolError(message, error_status_hint=413)
         try:
             target = urlsplit(head.target.decode("latin-1"))
         except ValueError as error:
@@ -132,61 +151,71 @@ class HttpConnection:
         query = dict(parse_qsl(target.query, keep_blank_values=True))
         return HttpRequest(head.method.decode(), target.path, query, headers, bytes(body))
 
-    async def answer_unless_gone(self, response: Awaitable[HttpResponse]) -> bool:
-        """Answer, but stop as soon as the client has gone; returns whether it may ask again."""
-        answering = asyncio.ensure_future(self._answer_when_ready(response))
-        leaving = asyncio.ensure_future(self._read_ahead())
+    async def respond(self, response: Awaitable[HttpResponse]) -> bool:
+        """Await a response and send it, cancelling it if the client disconnects.
+
+        Returns:
+            Whether the connection can be reused for another request.
+        """
+        self.idle_since = None
+        sender = asyncio.ensure_future(self._send_when_ready(response))
+        reader = asyncio.ensure_future(self._read_ahead())
         try:
-            await asyncio.wait({answering, leaving}, return_when=asyncio.FIRST_COMPLETED)
-            if answering.done():
-                answering.result()
+            await asyncio.wait({sender, reader}, return_when=asyncio.FIRST_COMPLETED)
+            if sender.done():
+                sender.result()
         finally:
-            for task in (answering, leaving):
+            for task in (sender, reader):
                 task.cancel()
                 with suppress(asyncio.CancelledError, OSError):
                     await task
-        return answering.done() and not answering.cancelled() and self._is_reusable()
+        return sender.done() and not sender.cancelled() and self._start_next_cycle()
 
-    async def answer(self, response: HttpResponse) -> None:
-        """Send one answer."""
-        status, content_type, body, more = response
-        headers = [("Content-Type", content_type), *more]
-        if isinstance(body, bytes):
-            headers.append(("Content-Length", str(len(body))))
-        await self._send(h11.Response(status_code=status, headers=headers))
-        if isinstance(body, bytes):
-            await self._send(h11.Data(data=b"" if self._has_no_body else body))
-        else:
-            async with aclosing(body):
-                async for piece in body:
-                    await self._send(h11.Data(data=piece))
-        await self._send(h11.EndOfMessage())
-
-    async def refuse(self, response: HttpResponse) -> None:
-        """Answer, and read on for a moment: closing at once could take the answer back."""
-        await self.answer(response)
+    async def reject(self, response: HttpResponse) -> None:
+        """Send an error response, then drain the socket so that a TCP reset cannot discard it."""
+        await self._send_response(response)
         self._writer.write_eof()
         async with asyncio.timeout(LINGER_S):
             while await self._reader.read(READ_BYTES):
                 pass
 
     async def _read_ahead(self) -> None:
-        """Keep the client's next requests; returns when it has gone, or has sent too many."""
-        ahead = len(self._protocol.trailing_data[0])
-        while ahead <= AHEAD_BYTES_MAX and (data := await self._reader.read(READ_BYTES)):
+        """Buffer pipelined requests until the client disconnects or sends too much."""
+        self._pipelined_bytes = len(self._protocol.trailing_data[0])
+        while self._pipelined_bytes <= AHEAD_BYTES_MAX and (
+            data := await self._reader.read(READ_BYTES)
+        ):
             self._protocol.receive_data(data)
-            ahead += len(data)
+            self._pipelined_bytes += len(data)
+            self._report_buffered()
 
-    async def _answer_when_ready(self, response: Awaitable[HttpResponse]) -> None:
-        await self.answer(await response)
+    async def _send_when_ready(self, response: Awaitable[HttpResponse]) -> None:
+        await self._send_response(await response)
 
-    def _is_reusable(self) -> bool:
+    async def _send_response(self, response: HttpResponse) -> None:
+        status, content_type, body, extra_headers = response
+        headers = [("Content-Type", content_type), *extra_headers]
+        if isinstance(body, bytes):
+            headers.append(("Content-Length", str(len(body))))
+        await self._send(h11.Response(status_code=status, headers=headers))
+        if isinstance(body, bytes):
+            await self._send(h11.Data(data=b"" if self._is_head_request else body))
+        else:
+            async with aclosing(body):
+                async for chunk in body:
+                    await self._send(h11.Data(data=chunk))
+        await self._send(h11.EndOfMessage())
+
+    def _start_next_cycle(self) -> bool:
         if self._protocol.our_state is not h11.DONE or self._protocol.their_state is not h11.DONE:
             return False
         self._protocol.start_next_cycle()
+        self.idle_since = asyncio.get_running_loop().time()
+        self._body_bytes = self._pipelined_bytes = 0
+        self._report_buffered()
         return True
 
-    async def _event(self) -> object:
+    async def _next_event(self) -> object:
         while (event := self._protocol.next_event()) is h11.NEED_DATA:
             self._protocol.receive_data(await self._reader.read(READ_BYTES))
         return event
@@ -194,5 +223,13 @@ class HttpConnection:
     async def _send(self, event: h11.Event) -> None:
         if data := self._protocol.send(event):
             self._writer.write(data)
+            self._report_buffered()
             async with asyncio.timeout(IDLE_S):
                 await self._writer.drain()
+            self._report_buffered()
+
+    def _report_buffered(self) -> None:
+        transport = self._writer.transport
+        if not transport.is_closing():
+            received_bytes = self._body_bytes + self._pipelined_bytes
+            self._tracker.set_buffered(self, received_bytes + transport.get_write_buffer_size())

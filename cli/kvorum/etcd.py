@@ -7,15 +7,20 @@ from argparse import Namespace
 from pathlib import Path
 from ssl import SSLContext
 
+from ...actors.host.logging import EventLog
+from ...actors.host.resources import allow_descriptors
 from ...actors.net.sockets import PortRefused, listen
 from ...client.arguments import endpoints_of, operator_of
 from ...config import Config, ConfigError
-from ...gateways.etcd.gateway import ServedCluster, cluster_at, serve
-from ...gateways.etcd.transport.tls import tls_context
+from ...gateways.connections import DropReporter
+from ...gateways.etcd.gateway import ServedCluster, cluster_at, exit_on_stop_signals, serve
+from ...gateways.etcd.transport.port import tls_context
 
 
 def run(arguments: Namespace, config: Config) -> int:
     """Serve etcd's API until a signal comes."""
+    exit_on_stop_signals()
+    allow_descriptors()
     gc.freeze()  # what was loaded stays: collections need not visit it
     if arguments.inherited:
         _serve_beside(config, arguments.node, *arguments.inherited)
@@ -30,7 +35,15 @@ def _serve_beside(config: Config, name: str, listener: int, stopping: int) -> No
     tls = _tls(config.etcd.cert, config.etcd.key, config.etcd.client_ca)
     sockets = socket.socket(fileno=listener), socket.socket(fileno=stopping)
     asyncio.run(
-        serve(sockets[0], cluster, operator_of(config), tls, sockets[1], config.storage.quota_bytes)
+        serve(
+            sockets[0],
+            cluster,
+            operator_of(config),
+            tls,
+            sockets[1],
+            config.storage.quota_bytes,
+            _reporter(config, name),
+        )
     )
 
 
@@ -49,7 +62,12 @@ def _serve_apart(arguments: Namespace, config: Config) -> None:
     print(f"etcd's API is served at {url}", flush=True)
     operator = operator_of(config)
     cluster = cluster_at(endpoints, url, operator.encryption)
-    asyncio.run(serve(listener, cluster, operator, tls, None, config.storage.quota_bytes))
+    report = _reporter(config, "etcd-gateway")
+    asyncio.run(serve(listener, cluster, operator, tls, None, config.storage.quota_bytes, report))
+
+
+def _reporter(config: Config, name: str) -> DropReporter:
+    return EventLog(name, config.logging.level, config.logging.format).report_growth
 
 
 def _tls(certificate: Path | None, key: Path | None, client_ca: Path | None) -> SSLContext | None:

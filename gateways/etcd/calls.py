@@ -1,4 +1,4 @@
-"""What a call of etcd's API is, between its services and the protocols that carry it."""
+"""The types that connect etcd services to their transports: methods, call context and errors."""
 
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Mapping
 from enum import IntEnum
@@ -8,7 +8,7 @@ from google.protobuf.message import Message
 
 
 class StatusCode(IntEnum):
-    """How a call ended, by gRPC's numbers."""
+    """gRPC status codes."""
 
     OK = 0
     CANCELLED = 1
@@ -29,48 +29,48 @@ class StatusCode(IntEnum):
     UNAUTHENTICATED = 16
 
 
-class CallFailed(Exception):  # noqa: N818 - named as an outcome, like others
-    """Ends a call; the client gets the code and the sentence."""
+class CallFailed(Exception):  # noqa: N818 - an expected outcome
+    """Raised by a handler to fail a call with a gRPC status code and an error message."""
 
-    def __init__(self, code: StatusCode, sentence: str) -> None:
-        super().__init__(code, sentence)
-        self.code, self.sentence = code, sentence
+    def __init__(self, code: StatusCode, message: str) -> None:
+        super().__init__(code, message)
+        self.code, self.message = code, message
 
 
 class Context(NamedTuple):
-    """What came with a call beside its message; names of metadata are in lower case."""
+    """The metadata (with lowercase keys) and the client identity of a call."""
 
     metadata: Mapping[str, str]
     peer: str
-    certified: str = ""
-    """The name in the client's certificate, if clients must have one."""
+    common_name: str = ""
+    """The common name in the client's verified TLS certificate, or empty if there is none."""
 
 
 Unary = Callable[[Message, Context], Awaitable[Message]]
-"""Answers one message with one; it is cancelled when the client cancels, leaves, or has no time."""
+"""A unary handler. It is cancelled if the client cancels, disconnects or exceeds its deadline."""
 
 Stream = Callable[[AsyncIterator[Message], Context], AsyncGenerator[Message, None]]
-"""Answers while messages come; it is closed when the client leaves, and waits for slow readers."""
+"""A streaming handler. It is paused for a slow client and closed when the client disconnects."""
 
 
 class UnaryMethod(NamedTuple):
-    """A method that answers one message with one."""
+    """An RPC method with one request and one response."""
 
     path: str
-    """For gRPC: "/etcdserverpb.KV/Range"."""
+    """The gRPC path, such as "/etcdserverpb.KV/Range"."""
     json_path: str
-    """For JSON over HTTP: "/v3/kv/range"."""
+    """The JSON API path, such as "/v3/kv/range"."""
     request: type[Message]
-    answer: Unary
+    handler: Unary
 
 
 class StreamMethod(NamedTuple):
-    """A method with any number of messages in both directions; the fields are as above."""
+    """A bidirectional streaming RPC method. The fields match those of `UnaryMethod`."""
 
     path: str
     json_path: str
     request: type[Message]
-    answer: Stream
+    handler: Stream
 
 
 Method = UnaryMethod | StreamMethod

@@ -1,8 +1,9 @@
-"""The program that serves etcd's API: a process beside each node, or one apart from them."""
+"""The etcd gateway process, which runs as a sidecar of a node or standalone."""
 
 import asyncio
 import signal
 import socket
+import sys
 from collections.abc import Callable
 from ssl import SSLContext
 from typing import NamedTuple
@@ -12,31 +13,45 @@ from ...client.arguments import Target
 from ...client.async_clerk import AsyncClerk
 from ...client.status import ask_all
 from ...config import NodeAddress
+from ..connections import ConnectionTracker, DropReporter, connection_limit
 from .services.table import serving
 from .transport.port import Port
 
-ASK_S = 2.0
-"""How long the gateway waits for the nodes to identify themselves."""
+DISCOVERY_TIMEOUT_S = 2.0
+"""How long a standalone gateway waits at startup for the nodes to report their names and IDs."""
+
+STOP_SIGNALS = (signal.SIGTERM, signal.SIGINT)
 
 
 class ServedCluster(NamedTuple):
-    """What a gateway knows of the nodes behind it."""
+    """The cluster that a gateway serves."""
 
     nodes: tuple[NodeAddress, ...]
     url_of: Callable[[NodeAddress], str]
-    """Where clients of etcd's API reach a node; empty: nowhere."""
+    """Returns the etcd client URL to advertise for a node, or "" if it has none."""
     own: int | None
-    """The node that the gateway stands beside."""
+    """The ID of the node that this gateway is a sidecar of, or None if it is standalone."""
+
+
+def exit_on_stop_signals() -> None:
+    """Exit with status 0 on SIGTERM or SIGINT, until `serve` installs its own handlers."""
+    for number in STOP_SIGNALS:
+        signal.signal(number, lambda *_: sys.exit(0))
 
 
 def cluster_at(endpoints: list[str], url: str, encryption: Encryption) -> ServedCluster:
-    """The cluster of these nodes, for a gateway apart from them, whose clients all use this URL."""
-    answers = ask_all({endpoint: endpoint for endpoint in endpoints}, ASK_S, encryption)
+    """Identify the nodes at `endpoints` for a standalone gateway, advertising `url` for each.
+
+    A node that does not respond gets its endpoint as its name and a placeholder ID of at most 0.
+    """
+    responses = ask_all(
+        {endpoint: endpoint for endpoint in endpoints}, DISCOVERY_TIMEOUT_S, encryption
+    )
     nodes = []
-    for place, endpoint in enumerate(endpoints):
+    for index, endpoint in enumerate(endpoints):
         host, _, port = endpoint.rpartition(":")
-        status = answers[endpoint].status if endpoint in answers else None
-        name, node_id = (status.name, status.node) if status else (endpoint, -place)
+        status = responses[endpoint].status if endpoint in responses else None
+        name, node_id = (status.name, status.node) if status else (endpoint, -index)
         nodes.append(NodeAddress(name, node_id, host, int(port), 0))
     return ServedCluster(tuple(nodes), lambda _: url, None)
 
@@ -48,23 +63,41 @@ async def serve(
     tls: SSLContext | None = None,
     stopping: socket.socket | None = None,
     quota_bytes: int = 0,
+    report: DropReporter | None = None,
 ) -> None:
-    """Serve until a signal comes, or `stopping` becomes readable.
+    """Serve the etcd API until SIGTERM or SIGINT arrives, or `stopping` becomes readable.
 
-    The operator looks for alarms, and speaks for users that a certificate names; all other calls
-    are made as the user whose token they have.
+    The connection limit is derived from the soft file descriptor limit, so raise that first.
+
+    Args:
+        listener: The bound socket on which to accept clients.
+        cluster: The nodes to forward requests to.
+        operator: The gateway's own client settings and credentials. They are used for background
+            work and for clients identified by a certificate. Other calls run as the token's user.
+        tls: The TLS context, or None for plaintext.
+        stopping: A socket whose other end the parent node closes when it exits.
+        quota_bytes: The storage quota, or 0 for none.
+        report: Called when a limit refuses or closes a connection.
     """
     stopped, loop = asyncio.Event(), asyncio.get_running_loop()
-    for number in (signal.SIGTERM, signal.SIGINT):
-        loop.add_signal_handler(number, stopped.set)
+
+    def stop() -> None:
+        stopped.set()
+        if stopping is not None:
+            loop.remove_reader(stopping)  # it stays readable, so the loop would spin
+
+    for number in STOP_SIGNALS:
+        loop.add_signal_handler(number, stop)
     if stopping is not None:
-        loop.add_reader(stopping, stopped.set)
+        loop.add_reader(stopping, stop)
     own_first = sorted(cluster.nodes, key=lambda node: node.node_id != cluster.own)
     async with (
         AsyncClerk(operator._replace(endpoints=[node.client for node in own_first])) as clerk,
         serving(clerk, *cluster, quota_bytes=quota_bytes) as methods,
     ):
-        port = Port(methods)
+        if stopped.is_set():
+            return
+        port = Port(methods, ConnectionTracker(connection_limit(), report=report))
         await port.open(listener, tls)
         await stopped.wait()
         await port.close()

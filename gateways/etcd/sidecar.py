@@ -1,4 +1,4 @@
-"""Runs the gateway of a node in a process of its own (decision 0033)."""
+"""Runs a node's etcd gateway in a child process and restarts it if it exits (decision 0033)."""
 
 import os
 import select
@@ -10,17 +10,17 @@ from urllib.parse import urlsplit
 from ...actors.host.sidecars import Gateway
 from ...config import Config
 
-RETRY_S = 1.0
-"""The delay before a gateway that has ended is started again."""
+RESTART_DELAY_S = 1.0
+"""The delay before restarting a gateway that has exited."""
 
-REFUSED = 2
-"""A gateway's exit code if its configuration is wrong; it has printed the reason."""
+EXIT_BAD_CONFIG = 2
+"""The gateway's exit code for an invalid configuration. Restarting it would not help."""
 
 
 def etcd_gateway(config: Config, name: str, command: Sequence[str]) -> list[Gateway]:
-    """The gateway beside this node, or nothing if the configuration wants none.
+    """Return the node's etcd sidecar as a list, which is empty if the gateway is disabled.
 
-    The command starts a gateway; it is given the numbers of two sockets, as `serve` has them.
+    `command` starts the gateway process. `serve` appends two file descriptor numbers to it.
     """
     node = config.node(name)
     port = urlsplit(config.etcd_url(node)).port
@@ -30,13 +30,20 @@ def etcd_gateway(config: Config, name: str, command: Sequence[str]) -> list[Gate
 
 
 def serve(listener: socket.socket, stopping: socket.socket, command: Sequence[str]) -> None:
-    """Let a process serve the listener until `stopping` becomes readable, or it refuses to."""
+    """Run the gateway until `stopping` becomes readable or the gateway rejects its configuration.
+
+    The child inherits both sockets. The listener stays open across restarts, so clients are queued
+    instead of refused.
+    """
     inherited = (listener.fileno(), stopping.fileno())
     command = [*command, *map(str, inherited)]
     cores = os.sched_getaffinity(0) if hasattr(os, "sched_getaffinity") else set()
     while True:
-        if cores:  # the node binds its threads to one core, and a process inherits that
+        if cores:  # otherwise the child would inherit the node's single-core affinity
             os.sched_setaffinity(0, cores)
-        done = subprocess.run(command, pass_fds=inherited, check=False)  # noqa: S603 - ours
-        if done.returncode == REFUSED or select.select([stopping], [], [], RETRY_S)[0]:
+        result = subprocess.run(command, pass_fds=inherited, check=False)  # noqa: S603 - trusted
+        if (
+            result.returncode == EXIT_BAD_CONFIG
+            or select.select([stopping], [], [], RESTART_DELAY_S)[0]
+        ):
             return

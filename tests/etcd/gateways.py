@@ -77,7 +77,7 @@ class Gateways:
 
 async def _crash(port: Port) -> None:
     """Its clients are not told."""
-    for connection in port.bounds:
+    for connection in port.connections:
         connection.abort()
     await port.close()
 

@@ -37,7 +37,7 @@ from kvorum.gateways.etcd.calls import CallFailed
 from kvorum.gateways.etcd.protobuf.etcdserverpb_pb2 import RangeRequest, RequestOp, TxnRequest
 from kvorum.gateways.etcd.transport.authority import with_plain_authority
 from kvorum.gateways.etcd.transport.grpc import MessageBuffer, framed, read_headers
-from kvorum.gateways.etcd.transport.http2 import PREFACE, Http2Broken, Http2Connection
+from kvorum.gateways.etcd.transport.http2 import PREFACE, Http2Connection, Http2Error
 from kvorum.gateways.etcd.transport.json_api import _messages
 from kvorum.kv import commands
 from kvorum.kv.client import op
@@ -214,7 +214,7 @@ DECODERS = {
     "a call in JSON": Decoder(lambda body: list(_messages(body, TxnRequest)), (CallFailed,), JSON),
     "HTTP/2": Decoder(
         lambda data: list(Http2Connection().receive(data)),
-        (Http2Broken,),
+        (Http2Error,),
         PREFACE + b"\0\0\0\4\0\0\0\0\0" + b"\0\0\6\1\5\0\0\0\1\x83\x86\x84\x41\x01h",
     ),
 }

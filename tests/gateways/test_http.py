@@ -1,4 +1,4 @@
-"""gateways/http.py over real connections."""
+"""The HTTP/1.1 server, over real connections."""
 
 import asyncio
 from collections.abc import AsyncGenerator
@@ -7,20 +7,21 @@ from contextlib import suppress
 import pytest
 
 from kvorum.gateways import http
+from kvorum.gateways.connections import ConnectionTracker
 from kvorum.gateways.http import HEAD_BYTES_MAX, HttpRequest, HttpResponse, HttpServer
 
 BODY_BYTES_MAX = 1000
 
 
 async def echo(request: HttpRequest) -> HttpResponse:
-    """Tell what was asked."""
-    told = f"{request.method} {request.path} {dict(request.query)} {len(request.body)}"
-    return HttpResponse(200, "text/plain", told.encode())
+    """Respond with a summary of the request."""
+    summary = f"{request.method} {request.path} {dict(request.query)} {len(request.body)}"
+    return HttpResponse(200, "text/plain", summary.encode())
 
 
-async def exchange(sent: bytes, handler=echo) -> bytes:
-    """All that a server answers to these bytes, until it closes the connection."""
-    server = HttpServer(handler, BODY_BYTES_MAX)
+async def exchange(sent: bytes, handler=echo, tracker: ConnectionTracker | None = None) -> bytes:
+    """Send raw bytes to a new server and return all it sends before closing the connection."""
+    server = HttpServer(handler, BODY_BYTES_MAX, tracker)
     listening = await asyncio.start_server(server.serve, "127.0.0.1", 0)
     async with listening:
         reader, writer = await asyncio.open_connection(*listening.sockets[0].getsockname())
@@ -46,7 +47,7 @@ LAST = b"GET /last HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n"
         pytest.param(
             b"POST / HTTP/1.1\r\nHost: x\r\nExpect: 100-continue\r\nContent-Length: 1\r\n\r\na",
             [b"HTTP/1.1 100", b"POST / {} 1"],
-            id="a client that asks before it sends",
+            id="100-continue",
         ),
         pytest.param(
             b"POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 1001\r\n\r\n" + b"a" * 1001,
@@ -62,22 +63,20 @@ LAST = b"GET /last HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n"
         pytest.param(b"GET //[ HTTP/1.1\r\nHost: x\r\n\r\n", [b"HTTP/1.1 400"], id="not a URL"),
     ],
 )
-def test_answers(sent: bytes, expected: list[bytes]):
-    """Requests of one connection are answered in order; what is refused ends the connection."""
+def test_requests_are_served_in_order_until_one_is_rejected(sent: bytes, expected: list[bytes]):
     received = asyncio.run(exchange(sent + LAST))
-    places = [received.find(part) for part in expected]
-    assert -1 not in places
-    assert places == sorted(places)
+    offsets = [received.find(part) for part in expected]
+    assert -1 not in offsets
+    assert offsets == sorted(offsets)
 
 
-@pytest.mark.parametrize("behind", [b"", LAST], ids=["alone", "with a request behind it"])
-def test_a_stream_ends_with_its_reader(behind):
-    """The handler's generator is closed as soon as nobody reads."""
+@pytest.mark.parametrize("pipelined", [b"", LAST], ids=["alone", "with a pipelined request"])
+def test_a_streaming_body_is_closed_when_the_client_disconnects(pipelined):
 
     async def run() -> None:
         ended = asyncio.Event()
 
-        async def pieces() -> AsyncGenerator[bytes, None]:
+        async def chunks() -> AsyncGenerator[bytes, None]:
             try:
                 yield b"first"
                 await asyncio.Event().wait()
@@ -85,14 +84,14 @@ def test_a_stream_ends_with_its_reader(behind):
                 ended.set()
 
         async def stream(_: HttpRequest) -> HttpResponse:
-            return HttpResponse(200, "text/plain", pieces())
+            return HttpResponse(200, "text/plain", chunks())
 
         server = HttpServer(stream, BODY_BYTES_MAX)
         async with await asyncio.start_server(server.serve, "127.0.0.1", 0) as listening:
             reader, writer = await asyncio.open_connection(*listening.sockets[0].getsockname())
             writer.write(LAST)
             assert await reader.readuntil(b"first")
-            writer.write(behind)
+            writer.write(pipelined)
             writer.close()
             async with asyncio.timeout(10):
                 await ended.wait()
@@ -100,8 +99,7 @@ def test_a_stream_ends_with_its_reader(behind):
     asyncio.run(run())
 
 
-def test_requests_behind_a_slow_answer_have_a_bound():
-    """O3: the server closes the connection."""
+def test_too_much_pipelined_data_closes_the_connection():
 
     async def never(_: HttpRequest) -> HttpResponse:
         return await asyncio.Future()
@@ -110,26 +108,32 @@ def test_requests_behind_a_slow_answer_have_a_bound():
     assert asyncio.run(asyncio.wait_for(flood, 10)) == b""
 
 
-def test_silent_strangers_keep_nobody_out(monkeypatch):
-    """O3: for one connection too many, the one goes whose last request is the oldest."""
+def test_a_full_server_evicts_the_connection_that_has_been_idle_longest(monkeypatch):
     monkeypatch.setattr(http, "CONNECTIONS_MAX", 3)
-    ask = LAST.replace(b"close", b"keep-alive")
+    request = LAST.replace(b"close", b"keep-alive")
 
     async def run() -> None:
         server = HttpServer(echo, BODY_BYTES_MAX)
         async with await asyncio.start_server(server.serve, "127.0.0.1", 0) as listening:
             address = listening.sockets[0].getsockname()
-            silent = [await asyncio.open_connection(*address) for _ in range(3)]
-            for number, (reader, writer) in enumerate([silent[0], *silent]):
-                writer.write(ask)
+            idle = [await asyncio.open_connection(*address) for _ in range(3)]
+            for number, (reader, writer) in enumerate([idle[0], *idle]):
+                writer.write(request)
                 assert await reader.readuntil(b"/last {} 0"), number
             reader, writer = await asyncio.open_connection(*address)
-            writer.write(ask)
+            writer.write(request)
             async with asyncio.timeout(10):
                 assert await reader.readuntil(b"/last {} 0")
                 with suppress(ConnectionError):
-                    assert await silent[0][0].read() == b""
-            for _, each in [*silent, (reader, writer)]:
+                    assert await idle[0][0].read() == b""
+            for _, each in [*idle, (reader, writer)]:
                 each.close()
 
     asyncio.run(run())
+
+
+def test_request_bodies_count_towards_the_memory_budget():
+    tracker = ConnectionTracker(1, buffered_bytes_max=100)
+    request = b"POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 500\r\n\r\n" + bytes(101)
+    assert asyncio.run(exchange(request, tracker=tracker)) == b""
+    assert tracker.dropped == {"connections_closed_over_memory_budget": 1}

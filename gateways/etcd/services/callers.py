@@ -62,8 +62,8 @@ class CallerClerk(AsyncClerk):
         token = metadata.get("token") or metadata.get("authorization", "")
         if token:
             LOGIN.set(self._tokens.use(token, time()) or INVALID_CREDENTIALS)
-        elif context.certified and self._operator:
-            LOGIN.set(f"{context.certified}.{self._operator.secret.hex()}")
+        elif context.common_name and self._operator:
+            LOGIN.set(f"{context.common_name}.{self._operator.secret.hex()}")
         else:
             LOGIN.set("")
 

@@ -1,1 +1,1 @@
-"""How calls of etcd's API travel: over gRPC, or as JSON over HTTP, on the same port."""
+"""Transports for the etcd API: gRPC and JSON over HTTP/1.1, served on one port."""

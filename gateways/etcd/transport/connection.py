@@ -1,83 +1,138 @@
-"""Carries the calls of one gRPC connection to the methods that answer them, and the answers back.
+"""Dispatches the calls on one gRPC connection to their handlers.
 
-All answers of a turn of the event loop leave in one write.
+Responses produced in the same event loop turn are batched into one socket write.
 """
 
 import asyncio
 from asyncio import Future, Task, TimerHandle, Transport
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from contextlib import aclosing
 from functools import partial
-from typing import cast
+from typing import Any, Self, cast
 
 from google.protobuf.message import Message
 
+from ...connections import ConnectionTracker
 from ..calls import CallFailed, Context, Method, StatusCode, StreamMethod, UnaryMethod
-from .bounds import ConnectionBounds
 from .grpc import (
     NOT_GRPC_HEADERS,
     OK_TRAILERS,
     RESPONSE_HEADERS,
+    MessageBuffer,
     failure_trailers,
     framed,
     read_headers,
 )
-from .http2 import BodyReceived, Http2Broken, Http2Connection, RequestOpened
-from .requests import CallRequests
-from .tls import name_in
+from .http2 import BodyReceived, Http2Connection, Http2Error, RequestOpened
+
+REQUEST_BYTES_MAX = 2_097_152
+"""The largest request message, matching etcd's default."""
 
 UNSENT_BYTES_MAX = 262_144
-"""Of one stream's answers; then its method waits until the client has read some."""
+"""A streaming handler is paused while more than this is queued on its stream."""
 
 WRITE_BYTES = 262_144
-"""Handed to the socket at once, until it takes no more."""
+"""The maximum size of one socket write."""
 
-LATE_S_MAX = 0.01
-"""A call ends at most so long after its time is over."""
+DEADLINE_RESOLUTION_S = 0.01
+"""The minimum interval between scans for expired calls."""
 
 NEVER = float("inf")
 
-LATE = CallFailed(StatusCode.DEADLINE_EXCEEDED, "context deadline exceeded")
-EMPTY = CallFailed(StatusCode.INTERNAL, "grpc: the request has no message")
-STOPPED = CallFailed(StatusCode.UNAVAILABLE, "etcdserver: server stopped")
+DEADLINE_EXCEEDED = CallFailed(StatusCode.DEADLINE_EXCEEDED, "context deadline exceeded")
+MISSING_REQUEST = CallFailed(StatusCode.INTERNAL, "grpc: the request has no message")
+SERVER_STOPPED = CallFailed(StatusCode.UNAVAILABLE, "etcdserver: server stopped")
+
+
+class RequestStream:
+    """An async iterator over the request messages of one call.
+
+    Cancelling a wait for the next message does not lose it.
+
+    Args:
+        message_type: The protobuf type of the requests.
+        acknowledge: Called with the number of bytes consumed, for flow control.
+    """
+
+    def __init__(self, message_type: type[Message], acknowledge: Callable[[int], None]) -> None:
+        self._buffer = MessageBuffer(message_type, REQUEST_BYTES_MAX)
+        self._acknowledge = acknowledge
+        self._waiter: Future[None] | None = None
+        self._is_complete = False
+
+    def add(self, data: bytes, *, is_last: bool) -> None:
+        """Append a chunk of the request body and wake the reader."""
+        self._buffer.add(data)
+        self._is_complete = is_last
+        if self._waiter is not None and not self._waiter.done():
+            self._waiter.set_result(None)
+
+    def pop(self) -> Message | None:
+        """Return the next message, or None if it has not fully arrived."""
+        size_before = len(self._buffer)
+        message = self._buffer.next()
+        if message is not None:
+            self._acknowledge(size_before - len(self._buffer))
+        return message
+
+    def discard(self) -> None:
+        """Return unread bytes to the flow control window when the call ends."""
+        if unread_bytes := len(self._buffer):
+            self._acknowledge(unread_bytes)
+
+    def __aiter__(self) -> Self:
+        return self
+
+    async def __anext__(self) -> Message:
+        while (message := self.pop()) is None:
+            if self._is_complete:
+                raise StopAsyncIteration
+            self._waiter = asyncio.get_running_loop().create_future()
+            await self._waiter
+        return message
 
 
 class OpenCall:
-    """A call that is not answered to its end."""
+    """The state of a call in progress."""
 
-    __slots__ = ("context", "due", "has_headers", "method", "requests", "task")
+    __slots__ = ("context", "deadline", "headers_sent", "method", "requests", "task")
 
-    def __init__(self, method: Method, context: Context, requests: CallRequests) -> None:
+    def __init__(self, method: Method, context: Context, requests: RequestStream) -> None:
         self.method, self.context, self.requests = method, context, requests
         self.task: Task[None] | None = None
-        self.due = NEVER
-        self.has_headers = False  # its response has begun
+        self.deadline = NEVER
+        self.headers_sent = False
 
 
 class GrpcConnection(asyncio.Protocol):
-    """One connection of a client."""
+    """The server side of one gRPC connection."""
 
-    def __init__(self, methods: Mapping[str, Method], bounds: ConnectionBounds) -> None:
-        self._methods, self._bounds = methods, bounds
+    def __init__(self, methods: Mapping[str, Method], tracker: ConnectionTracker) -> None:
+        self._methods, self._tracker = methods, tracker
         self._loop = asyncio.get_running_loop()
         self._http2 = Http2Connection()
         self._calls: dict[int, OpenCall] = {}
-        self._unread: dict[int, Future[None]] = {}  # for methods that wait for their reader
-        self._is_flushing = self._is_full = False
-        self._timer: TimerHandle | None = None  # one for all calls: most are answered before it
+        self._paused: dict[int, Future[None]] = {}  # handlers paused by backpressure
+        self._is_flush_scheduled = self._is_socket_full = False
+        self._timer: TimerHandle | None = None  # shared, since few calls reach a deadline
         self._timer_at = NEVER
-        self.idle_since: float | None = self._loop.time()
+        self._last_active = self._loop.time()
+
+    @property
+    def idle_since(self) -> float | None:
+        """When the last call ended, or None while a call is open or a response is still queued."""
+        return None if self._calls or self._http2.buffered_bytes else self._last_active
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """The client is there."""
+        """Record the client's identity and start tracking the connection."""
         self._transport = cast("Transport", transport)
-        host, port, *_ = transport.get_extra_info("peername") or ("", 0)  # it may have gone
+        host, port, *_ = transport.get_extra_info("peername") or ("", 0)  # None if disconnected
         self._peer = f"{host}:{port}"
-        self._certified = name_in(transport.get_extra_info("peercert") or {})
-        self._bounds.enter(self)
+        self._common_name = _common_name(transport.get_extra_info("peercert") or {})
+        self._tracker.admit(self)
 
     def data_received(self, data: bytes) -> None:
-        """Begin what the client asks, and end what it has given up."""
+        """Start, feed or cancel calls according to the received frames."""
         try:
             for event in self._http2.receive(data):
                 if isinstance(event, BodyReceived):
@@ -86,37 +141,37 @@ class GrpcConnection(asyncio.Protocol):
                     self._on_request(event)
                 else:
                     self._cancel(event.stream)
-        except Http2Broken:
+        except Http2Error:
             self.abort()
         self._flush_soon()
 
     def pause_writing(self) -> None:
-        """The client does not read."""
-        self._is_full = True
+        """Stop writing while the socket buffer is full."""
+        self._is_socket_full = True
 
     def resume_writing(self) -> None:
-        """It reads again."""
-        self._is_full = False
+        """Resume writing after the socket buffer has drained."""
+        self._is_socket_full = False
         self._flush_soon()
 
     def connection_lost(self, _: Exception | None) -> None:
-        """End all that the client has asked."""
-        self._bounds.leave(self)
+        """Cancel all open calls."""
+        self._tracker.remove(self)
         if self._timer is not None:
             self._timer.cancel()
         for stream in list(self._calls):
             self._cancel(stream)
 
     def abort(self) -> None:
-        """Close the connection at once."""
+        """Close the connection immediately."""
         self._transport.abort()
 
-    def leave(self) -> None:
-        """Send the client elsewhere: streams end now, and the connection after its other calls."""
+    def shutdown(self) -> None:
+        """Send GOAWAY and fail streaming calls. The connection closes once unary calls finish."""
         self._http2.refuse_new_streams()
         for stream, call in list(self._calls.items()):
             if isinstance(call.method, StreamMethod):
-                self._interrupt(stream, STOPPED)
+                self._interrupt(stream, SERVER_STOPPED)
         self._flush_soon()
 
     def _on_request(self, event: RequestOpened) -> None:
@@ -127,122 +182,126 @@ class GrpcConnection(asyncio.Protocol):
             return
         method = self._methods.get(headers.path)
         if method is None:
-            sentence = f"unknown method {headers.path}"
-            self._fail(stream, CallFailed(StatusCode.UNIMPLEMENTED, sentence))
+            message = f"unknown method {headers.path}"
+            self._fail(stream, CallFailed(StatusCode.UNIMPLEMENTED, message))
             return
-        requests = CallRequests(method.request, partial(self._acknowledge, stream))
-        call = OpenCall(method, Context(headers.metadata, self._peer, self._certified), requests)
+        requests = RequestStream(method.request, partial(self._acknowledge, stream))
+        call = OpenCall(method, Context(headers.metadata, self._peer, self._common_name), requests)
         self._calls[stream] = call
-        self.idle_since = None
         if headers.timeout_s is not None:
-            call.due = self._loop.time() + headers.timeout_s
-            self._set_timer(call.due)
+            call.deadline = self._loop.time() + headers.timeout_s
+            self._set_timer(call.deadline)
         if isinstance(method, StreamMethod):
-            call.task = self._loop.create_task(self._answer_stream(stream, method, call))
+            call.task = self._loop.create_task(self._run_stream(stream, method, call))
 
     def _on_body(self, event: BodyReceived) -> None:
         stream, data, is_last = event
         call = self._calls.get(stream)
-        if call is None:  # the rest of a request that is answered already
+        if call is None:  # the call has already ended
             self._http2.acknowledge(stream, len(data))
             return
         call.requests.add(data, is_last=is_last)
         if isinstance(call.method, StreamMethod) or call.task is not None:
             return
         try:
-            request = call.requests.take()
-        except CallFailed as failed:
-            self._fail(stream, failed)
+            request = call.requests.pop()
+        except CallFailed as error:
+            self._fail(stream, error)
             return
         if request is not None:
-            answer = self._answer(stream, call.method, request, call.context)
-            call.task = self._loop.create_task(answer)
+            coroutine = self._run_unary(stream, call.method, request, call.context)
+            call.task = self._loop.create_task(coroutine)
         elif is_last:
-            self._fail(stream, EMPTY)
+            self._fail(stream, MISSING_REQUEST)
 
-    async def _answer(
+    async def _run_unary(
         self, stream: int, method: UnaryMethod, request: Message, context: Context
     ) -> None:
         try:
-            answer = await method.answer(request, context)
-        except Exception as error:  # noqa: BLE001 - a fault of one call must not end the others
+            response = await method.handler(request, context)
+        except Exception as error:  # noqa: BLE001 - a bug in one call must not affect others
             self._fail(stream, error)
         else:
             self._http2.send_headers(stream, RESPONSE_HEADERS)
-            self._http2.send_body(stream, framed(answer))
+            self._http2.send_body(stream, framed(response))
             self._http2.send_trailers(stream, OK_TRAILERS)
             self._close(stream)
 
-    async def _answer_stream(self, stream: int, method: StreamMethod, call: OpenCall) -> None:
+    async def _run_stream(self, stream: int, method: StreamMethod, call: OpenCall) -> None:
         self._http2.send_headers(stream, RESPONSE_HEADERS)
-        call.has_headers = True
+        call.headers_sent = True
         self._flush_soon()
         try:
-            async with aclosing(method.answer(call.requests, call.context)) as answers:
-                async for answer in answers:
-                    self._http2.send_body(stream, framed(answer))
+            async with aclosing(method.handler(call.requests, call.context)) as responses:
+                async for response in responses:
+                    self._http2.send_body(stream, framed(response))
                     self._flush_soon()
                     if self._http2.unsent_bytes(stream) > UNSENT_BYTES_MAX:
-                        self._unread[stream] = self._loop.create_future()
-                        await self._unread[stream]
-        except Exception as error:  # noqa: BLE001 - a fault of one call must not end the others
+                        self._paused[stream] = self._loop.create_future()
+                        await self._paused[stream]
+        except Exception as error:  # noqa: BLE001 - a bug in one call must not affect others
             self._fail(stream, error)
         else:
             self._http2.send_trailers(stream, OK_TRAILERS)
             self._close(stream)
 
     def _fail(self, stream: int, error: Exception) -> None:
-        """Tell the client why its call has failed."""
         if not isinstance(error, CallFailed):
-            self._loop.call_exception_handler({"message": "a call has failed", "exception": error})
-            error = CallFailed(StatusCode.INTERNAL, f"the gateway has a fault: {error!r}")
+            self._loop.call_exception_handler(
+                {"message": "gRPC handler failed", "exception": error}
+            )
+            error = CallFailed(StatusCode.INTERNAL, f"internal gateway error: {error!r}")
         trailers = failure_trailers(error)
         call = self._calls.get(stream)
-        if call is not None and call.has_headers:
+        if call is not None and call.headers_sent:
             self._http2.send_trailers(stream, trailers)
         else:
             self._http2.send_headers(stream, (*RESPONSE_HEADERS, *trailers), is_last=True)
         self._close(stream)
 
-    def _set_timer(self, due: float) -> None:
-        if due < self._timer_at:
+    def _set_timer(self, deadline: float) -> None:
+        if deadline < self._timer_at:
             if self._timer is not None:
                 self._timer.cancel()
-            self._timer_at = due
-            self._timer = self._loop.call_at(due, self._on_timer)
+            self._timer_at = deadline
+            self._timer = self._loop.call_at(deadline, self._on_timer)
 
     def _on_timer(self) -> None:
-        """End the calls whose time is over."""
+        """Fail the calls whose deadline has passed."""
         now = self._loop.time()
-        for stream in [stream for stream, call in self._calls.items() if call.due <= now]:
-            self._interrupt(stream, LATE)
+        for stream in [stream for stream, call in self._calls.items() if call.deadline <= now]:
+            self._interrupt(stream, DEADLINE_EXCEEDED)
         self._timer_at = NEVER
         if self._calls:
-            self._set_timer(max(now + LATE_S_MAX, min(call.due for call in self._calls.values())))
+            self._set_timer(
+                max(
+                    now + DEADLINE_RESOLUTION_S, min(call.deadline for call in self._calls.values())
+                )
+            )
 
     def _interrupt(self, stream: int, reason: CallFailed) -> None:
-        """Fail a call whose method may be at work."""
+        """Fail a call and cancel its handler."""
         task = self._calls[stream].task
         self._fail(stream, reason)
         if task is not None:
             task.cancel()
 
     def _cancel(self, stream: int) -> None:
-        """Nobody waits for the answer any more."""
+        """Cancel a call's handler without sending a response."""
         call = self._close(stream)
         if call is not None and call.task is not None:
             call.task.cancel()
 
     def _close(self, stream: int) -> OpenCall | None:
-        """Forget a call, if it is open; what is sent on its stream still leaves."""
+        """Remove a call and return it, if it was open. Its queued output is still sent."""
         self._flush_soon()
         call = self._calls.pop(stream, None)
         if call is None:
             return None
-        call.requests.drop()
-        self._unread.pop(stream, None)
+        call.requests.discard()
+        self._paused.pop(stream, None)
         if not self._calls:
-            self.idle_since = self._loop.time()
+            self._last_active = self._loop.time()
         return call
 
     def _acknowledge(self, stream: int, received_bytes: int) -> None:
@@ -250,25 +309,33 @@ class GrpcConnection(asyncio.Protocol):
         self._flush_soon()
 
     def _flush_soon(self) -> None:
-        if not self._is_flushing:
-            self._is_flushing = True
+        if not self._is_flush_scheduled:
+            self._is_flush_scheduled = True
             self._loop.call_soon(self._flush)
 
     def _flush(self) -> None:
-        """Hand all that the client takes now to the socket."""
-        self._is_flushing = False
+        """Write as much as flow control allows, then resume handlers whose output has drained."""
+        self._is_flush_scheduled = False
         if self._transport.is_closing():
             return
         try:
-            while not self._is_full and (data := self._http2.data_to_send(WRITE_BYTES)):
+            while not self._is_socket_full and (data := self._http2.data_to_send(WRITE_BYTES)):
                 self._transport.write(data)
-        except Http2Broken:
+        except Http2Error:
             self.abort()
             return
-        if self._http2.is_over:
+        if self._http2.is_finished:
             self._transport.close()
             return
-        self._bounds.hold(self, self._http2.held_bytes + self._transport.get_write_buffer_size())
-        for stream in [*self._unread]:
+        self._tracker.set_buffered(
+            self, self._http2.buffered_bytes + self._transport.get_write_buffer_size()
+        )
+        for stream in [*self._paused]:
             if self._http2.unsent_bytes(stream) <= UNSENT_BYTES_MAX:
-                self._unread.pop(stream).set_result(None)
+                self._paused.pop(stream).set_result(None)
+
+
+def _common_name(certificate: Mapping[str, Any]) -> str:
+    """Return the subject's common name, or "" if it has none or was not verified."""
+    names = (field for part in certificate.get("subject", ()) for field in part)
+    return next((value for kind, value in names if kind == "commonName"), "")

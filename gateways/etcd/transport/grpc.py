@@ -1,6 +1,6 @@
-"""gRPC's own words on top of HTTP/2: framed messages, time limits and codes; no I/O.
+"""The gRPC wire format on top of HTTP/2: message framing, timeouts and status. Sans-IO.
 
-It follows the gRPC project's page "gRPC over HTTP2".
+See "gRPC over HTTP2" in the gRPC documentation.
 """
 
 from typing import NamedTuple
@@ -12,24 +12,24 @@ from ..calls import CallFailed, StatusCode
 from .http2 import Headers
 
 PREFIX_BYTES = 5
-"""Before each message: whether it is compressed, and its length."""
+"""Each message is prefixed by a one-byte compression flag and a four-byte length."""
 
 CONTENT_TYPE = b"application/grpc"
 
 RESPONSE_HEADERS = ((b":status", b"200"), (b"content-type", CONTENT_TYPE))
 OK_TRAILERS = ((b"grpc-status", b"0"), (b"grpc-message", b""))
 NOT_GRPC_HEADERS = ((b":status", b"415"), (b"content-type", b"text/plain"))
-"""For a client that speaks HTTP/2 but not gRPC."""
+"""The response to an HTTP/2 request that is not a gRPC call."""
 
 TIMEOUT_CHARACTERS_MAX = 9
 UNIT_S = {"H": 3600.0, "M": 60.0, "S": 1.0, "m": 1e-3, "u": 1e-6, "n": 1e-9}
 
 PRINTABLE = "".join(map(chr, range(0x20, 0x7F))).replace("%", "")
-"""What the sentence of a failure may have as it is; all else is percent-encoded."""
+"""The characters that need no percent-encoding in `grpc-message`."""
 
 
 class CallHeaders(NamedTuple):
-    """What a call's headers say."""
+    """The parsed request headers of a gRPC call."""
 
     path: str
     metadata: dict[str, str]
@@ -37,41 +37,47 @@ class CallHeaders(NamedTuple):
 
 
 def read_headers(headers: Headers) -> CallHeaders | None:
-    """What these say; None if they are no call of gRPC."""
+    """Parse request headers. Return None if the content type is not gRPC."""
     metadata = {name.decode("latin-1"): value.decode("latin-1") for name, value in headers}
     if not metadata.get("content-type", "").startswith("application/grpc"):
         return None
-    return CallHeaders(metadata.get(":path", ""), metadata, _seconds(metadata.get("grpc-timeout")))
+    return CallHeaders(
+        metadata.get(":path", ""), metadata, _parse_timeout(metadata.get("grpc-timeout"))
+    )
 
 
-def failure_trailers(failed: CallFailed) -> Headers:
-    """The trailers of a call that has failed; as headers, if it has no answer at all."""
-    sentence = quote(failed.sentence, safe=PRINTABLE).encode()
-    return ((b"grpc-status", b"%d" % failed.code), (b"grpc-message", sentence))
+def failure_trailers(error: CallFailed) -> Headers:
+    """Return the `grpc-status` and `grpc-message` trailers for a failed call."""
+    reason = quote(error.message, safe=PRINTABLE).encode()
+    return ((b"grpc-status", b"%d" % error.code), (b"grpc-message", reason))
 
 
 def framed(message: Message) -> bytes:
-    """An answer's bytes in the body of a response."""
+    """Serialize a message and add gRPC's length prefix."""
     data = message.SerializeToString()
     return b"\0" + len(data).to_bytes(4, "big") + data
 
 
 class MessageBuffer:
-    """Cuts the body of a request into messages."""
+    """Splits a request body into length-prefixed protobuf messages."""
 
-    def __init__(self, kind: type[Message], bytes_max: int) -> None:
-        self._kind, self._bytes_max = kind, bytes_max
+    def __init__(self, message_type: type[Message], bytes_max: int) -> None:
+        self._message_type, self._bytes_max = message_type, bytes_max
         self._data = bytearray()
 
     def __len__(self) -> int:
         return len(self._data)
 
     def add(self, data: bytes) -> None:
-        """Add what has come."""
+        """Append received bytes."""
         self._data += data
 
     def next(self) -> Message | None:
-        """The next message; None if it is not there as a whole."""
+        """Remove and return the next message, or None if it is incomplete.
+
+        Raises:
+            CallFailed: The message is compressed, too large or malformed.
+        """
         if len(self._data) < PREFIX_BYTES:
             return None
         end = PREFIX_BYTES + int.from_bytes(self._data[1:PREFIX_BYTES], "big")
@@ -81,23 +87,23 @@ class MessageBuffer:
         message = bytes(self._data[PREFIX_BYTES:end])
         del self._data[:end]
         try:
-            return self._kind.FromString(message)
+            return self._message_type.FromString(message)
         except DecodeError as error:
-            sentence = f"grpc: error unmarshalling request: {error}"
-            raise CallFailed(StatusCode.INTERNAL, sentence) from None
+            reason = f"grpc: error unmarshalling request: {error}"
+            raise CallFailed(StatusCode.INTERNAL, reason) from None
 
     def _check(self, message_bytes: int) -> None:
         if self._data[0]:
-            sentence = "grpc: this server takes no compressed messages"
-            raise CallFailed(StatusCode.UNIMPLEMENTED, sentence)
+            reason = "grpc: compression is not supported; disable it in the client"
+            raise CallFailed(StatusCode.UNIMPLEMENTED, reason)
         if message_bytes > self._bytes_max:
             sizes = f"({message_bytes} vs. {self._bytes_max})"
-            sentence = f"grpc: received message larger than max {sizes}"
-            raise CallFailed(StatusCode.RESOURCE_EXHAUSTED, sentence)
+            reason = f"grpc: received message larger than max {sizes}"
+            raise CallFailed(StatusCode.RESOURCE_EXHAUSTED, reason)
 
 
-def _seconds(timeout: str | None) -> float | None:
-    """What the header grpc-timeout says; none if it is missing or makes no sense."""
+def _parse_timeout(timeout: str | None) -> float | None:
+    """Parse a `grpc-timeout` header into seconds. Return None if it is missing or invalid."""
     if timeout is None or len(timeout) > TIMEOUT_CHARACTERS_MAX:
         return None
     digits, unit = timeout[:-1], timeout[-1:]

@@ -1,6 +1,6 @@
-"""The server's side of an HTTP/2 connection without I/O: bytes in, events and bytes out.
+"""The server side of an HTTP/2 connection. Sans-IO: it turns bytes into events and back.
 
-This is the only file that knows the library behind it (decision 0027).
+This is the only module that imports the HTTP/2 library (decision 0027).
 """
 
 from collections.abc import Iterable, Iterator
@@ -10,26 +10,26 @@ from typing import NamedTuple
 import ngh2
 from ngh2 import Setting
 
-from .authority import FirstRequest
+from .authority import AuthorityRewriter
 
 PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
-"""The first bytes of every client that speaks HTTP/2 without asking first."""
+"""The connection preface that every HTTP/2 client sends first."""
 
 STREAMS_MAX = 4096
-"""Open streams of one connection: a client must wait with further ones."""
+"""The maximum number of concurrent streams per connection."""
 
 STREAM_WINDOW_BYTES = 4_194_304
-"""What a client may send on a stream before the server has taken it: more than one request has."""
+"""The flow control window of a stream. It must be larger than the largest request."""
 
 CONNECTION_WINDOW_BYTES = 1_073_741_824
-"""The same for all streams together: so much that a stream never waits for another one."""
+"""The flow control window of a connection, large enough that streams do not block each other."""
 
 HEADERS_BYTES_MAX = 16_384
 HEADERS_MAX = 128
-"""Of one request; more end the connection, as its compression could not go on."""
+"""Per-request header limits. Exceeding one closes the connection, because HPACK state is lost."""
 
-RESETS = (10_000, 500)
-"""A client may reset so many streams, and so many more each second; more end the connection."""
+RESET_RATE_LIMIT = (10_000, 500)
+"""The rate limit on stream resets, as (burst, per second). Exceeding it closes the connection."""
 
 Headers = Iterable[tuple[bytes, bytes]]
 
@@ -42,7 +42,7 @@ class RequestOpened(NamedTuple):
 
 
 class BodyReceived(NamedTuple):
-    """A part of a request's body; acknowledge it, or the client stops sending."""
+    """A chunk of a request body. It must be acknowledged to reopen the flow control window."""
 
     stream: int
     data: bytes
@@ -50,24 +50,24 @@ class BodyReceived(NamedTuple):
 
 
 class StreamEnded(NamedTuple):
-    """Both sides are done with a stream, or one of them has reset it."""
+    """A stream was closed by both sides or reset by either."""
 
     stream: int
 
 
-class Http2Broken(Exception):  # noqa: N818 - named as one says it
-    """The client broke the protocol, or a bound: close the connection."""
+class Http2Error(Exception):
+    """The client violated the protocol or exceeded a limit. The connection must be closed."""
 
 
 class Http2Connection:
-    """One connection; what is sent on a stream that has ended is dropped."""
+    """The protocol state of one connection. Data sent on a closed stream is silently dropped."""
 
     def __init__(self) -> None:
         configuration = ngh2.Configuration(
             auto_window_update=False,
             max_inbound_header_list_size=HEADERS_BYTES_MAX,
             max_inbound_header_count=HEADERS_MAX,
-            stream_reset_rate_limit=RESETS,
+            stream_reset_rate_limit=RESET_RATE_LIMIT,
         )
         settings = {
             Setting.MAX_CONCURRENT_STREAMS: STREAMS_MAX,
@@ -78,14 +78,18 @@ class Http2Connection:
         self._connection.initiate_connection(settings)
         self._connection.set_local_window_size(CONNECTION_WINDOW_BYTES)
         self._unacknowledged_bytes = 0
-        self._first_request = FirstRequest()
+        self._authority_rewriter = AuthorityRewriter()
 
     def receive(self, data: bytes) -> Iterator[RequestOpened | BodyReceived | StreamEnded]:
-        """What these bytes of the client tell."""
+        """Process bytes from the client and yield the resulting events.
+
+        Raises:
+            Http2Error: The client violated the protocol or exceeded a limit.
+        """
         try:
-            self._connection.receive_data(self._first_request.feed(data))
+            self._connection.receive_data(self._authority_rewriter.feed(data))
         except ngh2.NGH2Error as error:
-            raise Http2Broken(str(error)) from None
+            raise Http2Error(str(error)) from None
         for event in self._connection.events():
             if isinstance(event, ngh2.DataReceived):
                 self._unacknowledged_bytes += len(event.data)
@@ -100,48 +104,48 @@ class Http2Connection:
                 yield StreamEnded(event.stream_id)
 
     def acknowledge(self, stream: int, received_bytes: int) -> None:
-        """Let the client send as many bytes more."""
+        """Return processed bytes to the flow control window so that the client can send more."""
         self._unacknowledged_bytes -= received_bytes
         with suppress(ngh2.NGH2Error, ValueError):
             self._connection.acknowledge_received_data(received_bytes, stream)
 
     def send_headers(self, stream: int, headers: Headers, *, is_last: bool = False) -> None:
-        """Begin a response; if is_last, it has no body."""
+        """Queue response headers. If `is_last` is set, they also end the stream."""
         with suppress(ngh2.NGH2Error):
             self._connection.send_response(stream, headers, end_stream=is_last)
 
     def send_body(self, stream: int, data: bytes) -> None:
-        """Send more of its body."""
+        """Queue a chunk of the response body."""
         with suppress(ngh2.NGH2Error):
             self._connection.send_data(stream, data)
 
     def send_trailers(self, stream: int, headers: Headers) -> None:
-        """End a response."""
+        """Queue trailers, which end the stream."""
         with suppress(ngh2.NGH2Error):
             self._connection.send_trailers(stream, headers)
 
     def refuse_new_streams(self) -> None:
-        """Tell the client to go elsewhere with new requests; those that are open go on."""
+        """Queue a GOAWAY frame. Streams that are already open continue."""
         with suppress(ngh2.NGH2Error):
             self._connection.send_goaway()
 
     def unsent_bytes(self, stream: int) -> int:
-        """What waits because the client takes no more of this stream now."""
+        """Return how many response bytes are queued on a stream."""
         return self._connection.queued_body_size(stream)
 
     @property
-    def held_bytes(self) -> int:
-        """What waits in both directions, on all streams."""
+    def buffered_bytes(self) -> int:
+        """The total size of unacknowledged request data and queued response data."""
         return self._unacknowledged_bytes + self._connection.queued_body_size()
 
     def data_to_send(self, bytes_max: int) -> bytes:
-        """The next bytes for the client; empty if there are none, or it takes no more now."""
+        """Return up to `bytes_max` bytes to write; empty if idle or blocked by flow control."""
         try:
             return self._connection.data_to_send(bytes_max)
         except ngh2.NGH2Error as error:
-            raise Http2Broken(str(error)) from None
+            raise Http2Error(str(error)) from None
 
     @property
-    def is_over(self) -> bool:
-        """Whether nothing can follow any more."""
+    def is_finished(self) -> bool:
+        """Whether the connection has nothing left to read or write and can be closed."""
         return not (self._connection.want_read or self._connection.want_write)

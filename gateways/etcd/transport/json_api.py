@@ -1,6 +1,6 @@
-"""etcd's API as JSON over HTTP/1.1: the same methods, as Patroni and curl call them.
+"""The etcd API as JSON over HTTP/1.1, used by clients such as Patroni and curl.
 
-Names are those of the .proto files, bytes are in base64 and 64-bit integers are strings.
+Field names match the .proto files, bytes are base64-encoded and 64-bit integers are strings.
 """
 
 import json
@@ -31,105 +31,105 @@ HTTP_STATUS = {
     StatusCode.UNAVAILABLE: 503,
     StatusCode.UNAUTHENTICATED: 401,
 }
-"""As etcd answers; 500 for all others."""
+"""etcd's mapping from gRPC status codes to HTTP statuses. All other codes map to 500."""
 
 METADATA_PREFIX = "grpc-metadata-"
-"""Of headers that stand for metadata of gRPC."""
+"""The prefix of HTTP headers that carry gRPC metadata."""
 
 STATUS_PATH = "/v3/maintenance/status"
 RANGE_PATH = "/v3/kv/range"
 
 
 class JsonApi:
-    """A handler for an HTTP server."""
+    """Translates JSON requests into calls to etcd API methods."""
 
     def __init__(self, methods: Iterable[Method]) -> None:
         self._methods = {method.json_path: method for method in methods}
 
-    async def answer(self, request: HttpRequest) -> HttpResponse:
-        """The answer to any request."""
+    async def handle(self, request: HttpRequest) -> HttpResponse:
+        """Serve an API method, `/version` or `/health`. Failed calls become error responses."""
         if "origin" in request.headers:
-            return _text(403, "a page in a browser may not use this port")
+            return _text(403, "browser requests (with an Origin header) are not allowed")
         if request.path == "/version":
             return await self._version()
         if request.path == "/health":
             return await self._health()
-        method = self._methods.get(_present_path(request.path))
+        method = self._methods.get(_canonical_path(request.path))
         if method is None:
             return _text(404, "Not Found")
         if request.method != "POST":
             return _text(405, "Method Not Allowed")
         try:
             messages = list(_messages(request.body, method.request))
-            return await _answer(method, messages, _context(request))
-        except CallFailed as failed:
-            return _failure(failed)
+            return await _dispatch(method, messages, _context(request))
+        except CallFailed as failure:
+            return _error_response(failure)
 
     async def _version(self) -> HttpResponse:
-        """Clients of etcd ask for it before anything else."""
+        """Report the server version, which many clients request before their first call."""
         try:
-            status = await self._ask(STATUS_PATH, {})
-        except CallFailed as failed:
-            return _failure(failed)
+            status = await self._call(STATUS_PATH, {})
+        except CallFailed as failure:
+            return _error_response(failure)
         version = status["version"]
         cluster = ".".join([*version.split(".")[:2], "0"])
         return _json(200, {"etcdserver": version, "etcdcluster": cluster})
 
     async def _health(self) -> HttpResponse:
-        """Whether a linearizable read succeeds; if only users may read, whether a node leads."""
+        """Check that a linearizable read succeeds or, if it needs a login, a leader exists."""
         try:
-            await self._ask(RANGE_PATH, {"key": "aGVhbHRo", "keys_only": True}, hasleader="true")
-        except CallFailed as failed:
-            if failed.code != StatusCode.INVALID_ARGUMENT:  # "user name is empty"
+            await self._call(RANGE_PATH, {"key": "aGVhbHRo", "keys_only": True}, hasleader="true")
+        except CallFailed as failure:
+            if failure.code != StatusCode.INVALID_ARGUMENT:  # "user name is empty"
                 return _json(503, {"health": "false"})
         return _json(200, {"health": "true"})
 
-    async def _ask(self, path: str, fields: dict[str, Any], **metadata: str) -> dict[str, Any]:
+    async def _call(self, path: str, fields: dict[str, Any], **metadata: str) -> dict[str, Any]:
         method = self._methods[path]
         assert isinstance(method, UnaryMethod)
         request = ParseDict(fields, method.request())
-        return _as_json(await method.answer(request, Context(metadata, "")))
+        return _as_json(await method.handler(request, Context(metadata, "")))
 
 
-def _present_path(path: str) -> str:
-    """Clients also use the paths of etcd's earlier versions."""
+def _canonical_path(path: str) -> str:
+    """Map the paths of older etcd versions, which some clients still use, to the current ones."""
     return path.replace("/v3beta/", "/v3/", 1).replace("/v3/kv/lease/", "/v3/lease/", 1)
 
 
-async def _answer(method: Method, requests: list[Message], context: Context) -> HttpResponse:
+async def _dispatch(method: Method, requests: list[Message], context: Context) -> HttpResponse:
     if isinstance(method, StreamMethod):
-        return HttpResponse(200, JSON, _results(method, requests, context))
+        return HttpResponse(200, JSON, _stream_responses(method, requests, context))
     request = requests[0] if requests else method.request()
-    return _json(200, _as_json(await method.answer(request, context)))
+    return _json(200, _as_json(await method.handler(request, context)))
 
 
-async def _results(
+async def _stream_responses(
     method: StreamMethod, requests: list[Message], context: Context
 ) -> AsyncGenerator[bytes, None]:
-    """The answers of a stream, one object a line."""
+    """Yield a stream's responses as newline-delimited JSON."""
     try:
-        async with aclosing(method.answer(_each(requests), context)) as answers:
-            async for answer in answers:
-                yield _line({"result": _as_json(answer)})
-    except CallFailed as failed:
-        status = _http_status(failed)
-        error = {"grpc_code": failed.code, "http_code": status, "message": failed.sentence}
+        async with aclosing(method.handler(_async_iter(requests), context)) as responses:
+            async for response in responses:
+                yield _line({"result": _as_json(response)})
+    except CallFailed as failure:
+        status = _http_status(failure)
+        error = {"grpc_code": failure.code, "http_code": status, "message": failure.message}
         yield _line({"error": error})
 
 
-async def _each(requests: list[Message]) -> AsyncIterator[Message]:
+async def _async_iter(requests: list[Message]) -> AsyncIterator[Message]:
     for request in requests:
         yield request
 
 
-def _messages(body: bytes, kind: type[Message]) -> Iterator[Message]:
-    """The objects in the body of a request, one after the other."""
+def _messages(body: bytes, message_type: type[Message]) -> Iterator[Message]:
+    """Parse a request body that contains any number of concatenated JSON objects."""
     try:
         text, decoder = body.decode().strip(), json.JSONDecoder()
         end = 0
         while end < len(text):
             fields, end = decoder.raw_decode(text, end)
-            yield ParseDict(fields, kind(), ignore_unknown_fields=True)
+            yield ParseDict(fields, message_type(), ignore_unknown_fields=True)
             while text[end : end + 1].isspace():
                 end += 1
     except (ValueError, TypeError, ParseError, RecursionError) as error:
@@ -145,23 +145,23 @@ def _as_json(message: Message) -> dict[str, Any]:
     return MessageToDict(message, preserving_proto_field_name=True)
 
 
-def _failure(failed: CallFailed) -> HttpResponse:
-    sentence = failed.sentence
-    told = {"error": sentence, "message": sentence, "code": failed.code}
-    return _json(_http_status(failed), told)
+def _error_response(failure: CallFailed) -> HttpResponse:
+    message = failure.message
+    payload = {"error": message, "message": message, "code": failure.code}
+    return _json(_http_status(failure), payload)
 
 
-def _http_status(failed: CallFailed) -> int:
-    return HTTP_STATUS.get(failed.code, 500)
+def _http_status(failure: CallFailed) -> int:
+    return HTTP_STATUS.get(failure.code, 500)
 
 
-def _json(status: int, told: dict[str, Any]) -> HttpResponse:
-    return HttpResponse(status, JSON, _line(told))
+def _json(status: int, payload: dict[str, Any]) -> HttpResponse:
+    return HttpResponse(status, JSON, _line(payload))
 
 
-def _line(told: dict[str, Any]) -> bytes:
-    return json.dumps(told, separators=(",", ":")).encode() + b"\n"
+def _line(payload: dict[str, Any]) -> bytes:
+    return json.dumps(payload, separators=(",", ":")).encode() + b"\n"
 
 
-def _text(status: int, sentence: str) -> HttpResponse:
-    return HttpResponse(status, "text/plain", f"{sentence}\n".encode())
+def _text(status: int, message: str) -> HttpResponse:
+    return HttpResponse(status, "text/plain", f"{message}\n".encode())

@@ -1,28 +1,33 @@
-"""One port for gRPC and for JSON over HTTP/1.1: the first bytes of a connection tell them apart."""
+"""Serves gRPC and JSON over HTTP/1.1 on one port, detecting the protocol from the first bytes."""
 
 import asyncio
 import socket
+import ssl
 from asyncio import StreamReader, StreamReaderProtocol, Transport
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
-from ssl import SSLContext
+from pathlib import Path
 from typing import cast
 
+from ...connections import ConnectionTracker, connection_limit
 from ...http import HttpServer
 from ..calls import Method
-from .bounds import CONNECTIONS_MAX, ConnectionBounds
 from .connection import GrpcConnection
 from .http2 import PREFACE
 from .json_api import JsonApi
 
-FIRST_BYTES_S = 10.0
-"""A connection that does not say by then what it speaks is closed."""
+HANDSHAKE_TIMEOUT_S = 10.0
+"""How long a client has for the TLS handshake, and then again to send its first bytes."""
 
 JSON_BYTES_MAX = 4_194_304
-"""Of one request: in base64 it is a third longer than in gRPC."""
+"""The largest JSON request body. Base64 makes a request a third larger than in gRPC."""
 
-LEAVE_S = 1.0
-"""What calls have to end when the port is closed; then they are cut off."""
+SHUTDOWN_GRACE_S = 1.0
+"""How long in-flight gRPC calls may continue after the port is closed."""
+
+ACCEPT_BATCH = 8
+"""Connections accepted per turn. Each uses a descriptor for a few turns before it can be refused,
+so a large batch would exhaust the reserved descriptors."""
 
 TCP_OPTIONS = {
     "TCP_KEEPIDLE": 30,
@@ -30,89 +35,122 @@ TCP_OPTIONS = {
     "TCP_KEEPCNT": 3,
     "TCP_USER_TIMEOUT": 60_000,
 }
-"""A client is forgotten when its machine is gone, or when it reads nothing, for a minute."""
+"""Disconnect a client that has been unreachable, or has not read anything, for one minute."""
 
 
 class Port:
-    """Serves these methods to every client that connects."""
+    """A server for a set of etcd API methods.
 
-    def __init__(self, methods: Iterable[Method]) -> None:
+    Args:
+        methods: The methods to serve.
+        connections: Enforces the limits for both protocols. By default the connection limit is
+            derived from the file descriptor limit.
+    """
+
+    def __init__(
+        self, methods: Iterable[Method], connections: ConnectionTracker | None = None
+    ) -> None:
         methods = list(methods)
+        self.connections = connections or ConnectionTracker(connection_limit())
         self._methods = {method.path: method for method in methods}
-        self._http = HttpServer(JsonApi(methods).answer, JSON_BYTES_MAX)
-        self.bounds = ConnectionBounds()
+        self._http = HttpServer(JsonApi(methods).handle, JSON_BYTES_MAX, self.connections)
 
-    async def open(self, listener: socket.socket, tls: SSLContext | None = None) -> None:
-        """Accept connections from now on."""
+    async def open(self, listener: socket.socket, tls: ssl.SSLContext | None = None) -> None:
+        """Start accepting connections on a bound socket."""
         self._server = await asyncio.get_running_loop().create_server(
-            lambda: FirstBytes(self),
+            lambda: ProtocolDetector(self.connections, self._protocol_for),
             sock=listener,
-            backlog=CONNECTIONS_MAX,
+            backlog=ACCEPT_BATCH,
             ssl=tls,
-            ssl_handshake_timeout=FIRST_BYTES_S if tls else None,
+            ssl_handshake_timeout=HANDSHAKE_TIMEOUT_S if tls else None,
         )
+        # asyncio uses `backlog` for both its batch size and the kernel's queue, which must be long.
+        listener.listen(socket.SOMAXCONN)
 
     async def close(self) -> None:
-        """Accept no more, and send the clients elsewhere."""
+        """Stop accepting connections, and close the open ones after a short grace period."""
         self._server.close()
-        for connection in self.bounds:
-            connection.leave()
+        for connection in self.connections:
+            connection.shutdown()
         with suppress(TimeoutError):
-            async with asyncio.timeout(LEAVE_S):
-                await self.bounds.is_empty.wait()
-        for connection in self.bounds:
+            async with asyncio.timeout(SHUTDOWN_GRACE_S):
+                await self.connections.is_empty.wait()
+        for connection in self.connections:
             connection.abort()
 
-    def protocol_for(self, first: bytes) -> asyncio.Protocol:
-        """The protocol that serves a connection that begins like this."""
-        if first.startswith(PREFACE):
-            return GrpcConnection(self._methods, self.bounds)
+    def _protocol_for(self, first_bytes: bytes) -> asyncio.Protocol:
+        if first_bytes.startswith(PREFACE):
+            return GrpcConnection(self._methods, self.connections)
         return StreamReaderProtocol(StreamReader(), self._http.serve)
 
 
-class FirstBytes(asyncio.Protocol):
-    """A connection that has not said yet what it speaks."""
+class ProtocolDetector(asyncio.Protocol):
+    """Handles a new connection until its first bytes show whether it uses HTTP/2 or HTTP/1.1."""
 
-    def __init__(self, port: Port) -> None:
-        self._port = port
+    def __init__(
+        self, tracker: ConnectionTracker, protocol_for: Callable[[bytes], asyncio.Protocol]
+    ) -> None:
+        self._tracker, self._protocol_for = tracker, protocol_for
         self._received = b""
         self._loop = asyncio.get_running_loop()
         self.idle_since: float | None = self._loop.time()
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """A client is there."""
+        """Configure the socket and apply the connection limit."""
         self._transport = cast("Transport", transport)
-        self._timer = self._loop.call_later(FIRST_BYTES_S, self.abort)
-        _set_options(transport.get_extra_info("socket"))
-        self._port.bounds.enter(self)
+        self._timer = self._loop.call_later(HANDSHAKE_TIMEOUT_S, self.abort)
+        _set_tcp_options(transport.get_extra_info("socket"))
+        self._tracker.admit(self)
 
     def data_received(self, data: bytes) -> None:
-        """Hand the connection over, as soon as its protocol is clear."""
+        """Hand the connection to the right protocol once enough bytes have arrived."""
         self._received += data
         if len(self._received) < len(PREFACE) and PREFACE.startswith(self._received):
             return
         self.connection_lost(None)
-        protocol = self._port.protocol_for(self._received)
+        protocol = self._protocol_for(self._received)
         self._transport.set_protocol(protocol)
         protocol.connection_made(self._transport)
         protocol.data_received(self._received)
 
     def connection_lost(self, _: Exception | None) -> None:
-        """It is no longer one of these."""
+        """Cancel the timeout and release the connection's slot."""
         self._timer.cancel()
-        self._port.bounds.leave(self)
+        self._tracker.remove(self)
 
     def abort(self) -> None:
-        """Close it at once."""
+        """Close the connection immediately."""
         self._transport.abort()
 
-    leave = abort
+    shutdown = abort
 
 
-def _set_options(connection: socket.socket) -> None:
-    # asyncio sets this only for some listeners; without it an answer may wait 40 ms for an ACK.
+def tls_context(
+    certificate: Path, key: Path | None, client_ca: Path | None = None
+) -> ssl.SSLContext:
+    """Create the server's TLS context.
+
+    Args:
+        certificate: The server's certificate chain, in PEM format.
+        key: The private key, or None if it is in the certificate file.
+        client_ca: If set, clients must present a certificate signed by this CA.
+
+    Raises:
+        OSError: A file is unreadable or invalid.
+    """
+    context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH, cafile=client_ca)
+    context.load_cert_chain(certificate, key)
+    if client_ca:
+        context.verify_mode = ssl.CERT_REQUIRED
+    # JSON is served only over HTTP/1.1, so prefer it. gRPC clients offer only h2.
+    context.set_alpn_protocols(["http/1.1", "h2"])
+    return context
+
+
+def _set_tcp_options(connection: socket.socket) -> None:
+    # asyncio sets this only for some listeners; without it a response may wait 40 ms for an ACK.
     connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     connection.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
     for name, value in TCP_OPTIONS.items():
-        if option := getattr(socket, name, None):  # not every system has them all
+        if option := getattr(socket, name, None):  # some options are platform-specific
             connection.setsockopt(socket.IPPROTO_TCP, option, value)

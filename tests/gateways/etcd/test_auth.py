@@ -42,13 +42,13 @@ async def gateway(cluster: Cluster) -> AsyncIterator[tuple[Ask, Ask]]:
         async def call(request: Message, token: str = "", certified: str = "") -> Message:
             name = type(request).__name__.removesuffix("Request")
             found = answers.get(name) or answers[name.removeprefix("Auth")]
-            answer: Message = await found.answer(request, Context({"token": token}, "", certified))
+            answer: Message = await found.handler(request, Context({"token": token}, "", certified))
             return answer
 
         async def refusal(request: Message, token: str = "", certified: str = "") -> str:
             with pytest.raises(CallFailed) as failure:
                 await call(request, token, certified)
-            return failure.value.sentence.removeprefix("etcdserver: ")
+            return failure.value.message.removeprefix("etcdserver: ")
 
         yield call, refusal
 

@@ -1,4 +1,4 @@
-"""The processes that serve etcd's API, beside a node and apart, with a real cluster."""
+"""The gateway process, as a sidecar and standalone: startup, shutdown and connection limits."""
 
 import json
 import signal
@@ -6,35 +6,42 @@ import socket
 import subprocess
 import sys
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from http.client import HTTPConnection, HTTPException
+from pathlib import Path
 from typing import Any
 
+import ngh2
 import pytest
 
 from kvorum import Cluster
+from kvorum.actors.host.resources import allow_descriptors
+from kvorum.gateways.etcd.protobuf.etcdserverpb_pb2 import WatchCreateRequest, WatchRequest
+from kvorum.gateways.etcd.transport.grpc import framed
 from tests import ROOT
 from tests.cluster.harness.cluster import until
 
+TIMEOUT_S = 30
+COMMAND = [sys.executable, str(ROOT / "launcher.py"), "etcd-gateway"]
+
 
 def free_port() -> int:
-    """A port at which nobody listens now."""
     with socket.create_server(("127.0.0.1", 0)) as probe:
         port: int = probe.getsockname()[1]
         return port
 
 
-def ask(port: int, path: str, **fields: object) -> dict[str, Any]:
-    """What the gateway answers; nothing while there is none."""
+def call(port: int, path: str, **fields: object) -> dict[str, Any]:
+    """Call the JSON API and return the response, or an empty dict if the gateway is down."""
     connection = HTTPConnection("127.0.0.1", port, timeout=10)
     try:
         connection.request("POST" if path.startswith("/v3/") else "GET", path, json.dumps(fields))
-        answer: dict[str, Any] = json.loads(connection.getresponse().read())
+        response: dict[str, Any] = json.loads(connection.getresponse().read())
     except (OSError, HTTPException):
         return {}
     finally:
         connection.close()
-    return answer
+    return response
 
 
 PORT = free_port()
@@ -42,42 +49,168 @@ PORT = free_port()
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    """One node with a gateway."""
+    """A single node with a sidecar gateway."""
     config = tmp_path_factory.mktemp("gateway") / "config.yaml"
     config.write_text(f"etcd:\n  port: {PORT}\n")
     with Cluster(nodes=1, config=config) as cluster:
         yield cluster
 
 
-def test_a_gateway_lives_with_its_node(cluster: Cluster):
-    """It takes clients as soon as the node runs, ends with it, and comes back with it."""
-    assert "header" in ask(PORT, "/v3/kv/put", key="YQ==", value="Yg==")
-    cluster.kill("node1")
-    until(lambda: not ask(PORT, "/version"), what="the gateway ends")
-    cluster.start("node1")
-    found = until(lambda: ask(PORT, "/v3/kv/range", key="YQ=="), what="it is back")
-    assert found["count"] == "1"
-
-
 @contextmanager
-def apart(*options: str) -> Iterator[subprocess.Popen[str]]:
-    """A gateway of its own, when it listens."""
-    command = [sys.executable, str(ROOT / "launcher.py"), "etcd-gateway", *options]
-    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
-        assert process.stdout
-        assert "is served at" in process.stdout.readline()
+def standalone(
+    endpoint: str, port: int, descriptors: tuple[int, int] | None = None
+) -> Iterator[subprocess.Popen[str]]:
+    """Run a standalone gateway, optionally with a (soft, hard) file descriptor limit."""
+    command = [*COMMAND, "--endpoints", endpoint, "--listen", f"127.0.0.1:{port}"]
+    if descriptors:
+        script = 'ulimit -Sn {} && ulimit -Hn {} && exec "$@"'.format(*descriptors)
+        command = ["sh", "-c", script, "sh", *command]
+    pipe = subprocess.PIPE
+    with subprocess.Popen(command, stdout=pipe, stderr=pipe, text=True) as process:
         try:
+            assert process.stdout
+            assert f"127.0.0.1:{port}" in process.stdout.readline()
             yield process
         finally:
             process.kill()
 
 
-def test_a_gateway_may_stand_apart(cluster: Cluster):
-    """Its clients are told of it, and not of the nodes; a signal ends it."""
+def stop(process: subprocess.Popen[str], number: int | None = signal.SIGTERM) -> str:
+    """Send a signal, if any, check that the process exits cleanly, and return its log."""
+    if number is not None:
+        process.send_signal(number)
+    _, log = process.communicate(timeout=TIMEOUT_S)
+    assert process.returncode == 0, log
+    assert "Traceback" not in log
+    assert "CancelledError" not in log
+    return log
+
+
+def test_a_sidecar_starts_and_stops_with_its_node(cluster: Cluster):
+    assert "header" in call(PORT, "/v3/kv/put", key="YQ==", value="Yg==")
+    cluster.kill("node1")
+    until(lambda: not call(PORT, "/version"), what="the gateway stops")
+    cluster.start("node1")
+    response = until(lambda: call(PORT, "/v3/kv/range", key="YQ=="), what="the gateway restarts")
+    assert response["count"] == "1"
+
+
+def test_a_standalone_gateway_advertises_its_own_url(cluster: Cluster):
     port = free_port()
-    url = f"http://127.0.0.1:{port}"
-    with apart("--endpoints", cluster.endpoints[0], "--listen", f"127.0.0.1:{port}") as process:
-        found = ask(port, "/v3/cluster/member/list")
-        assert [member["clientURLs"] for member in found["members"]] == [[url]]
-        process.send_signal(signal.SIGTERM)
-        assert process.wait(20) == 0
+    with standalone(cluster.endpoints[0], port) as process:
+        members = call(port, "/v3/cluster/member/list")["members"]
+        assert [member["clientURLs"] for member in members] == [[f"http://127.0.0.1:{port}"]]
+        stop(process)
+
+
+@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
+def test_a_signal_during_node_discovery_stops_the_gateway_cleanly(number: int):
+    with standalone(f"127.0.0.1:{free_port()}", free_port()) as process:
+        stop(process, number)
+
+
+@pytest.mark.parametrize(
+    ("is_serving", "number"),
+    [
+        pytest.param(False, None, id="node exits at once"),
+        pytest.param(False, signal.SIGTERM, id="SIGTERM while waiting for a leader"),
+        pytest.param(True, None, id="node exits while serving"),
+        pytest.param(True, signal.SIGINT, id="SIGINT while serving"),
+    ],
+)
+def test_a_sidecar_stops_cleanly_before_it_has_registered(
+    tmp_path: Path, is_serving: bool, number: int | None
+):
+    """The node never responds, so the gateway cannot register it."""
+    with ExitStack() as stack:
+        node = stack.enter_context(socket.create_server(("127.0.0.1", 0)))
+        listener = stack.enter_context(socket.create_server(("127.0.0.1", 0)))
+        stopping, parent = map(stack.enter_context, socket.socketpair())
+        config = tmp_path / "config.yaml"
+        address = {"name": "node1", "id": 1, "host": "127.0.0.1", "peer_port": free_port()}
+        config.write_text(json.dumps({"nodes": [address | {"client_port": node.getsockname()[1]}]}))
+        inherited = (listener.fileno(), stopping.fileno())
+        options = ["--config", str(config), "--node", "node1", "--inherited", *map(str, inherited)]
+        process = stack.enter_context(
+            subprocess.Popen(
+                [*COMMAND, *options], pass_fds=inherited, stderr=subprocess.PIPE, text=True
+            )
+        )
+        stack.callback(process.kill)
+        if is_serving:  # the keep-alive connection is still open at shutdown
+            client = HTTPConnection(*listener.getsockname(), timeout=TIMEOUT_S)
+            stack.callback(client.close)
+            client.request("GET", "/unknown")
+            assert client.getresponse().status == 404
+        elif number is not None:
+            node.settimeout(TIMEOUT_S)
+            stack.enter_context(node.accept()[0])
+        if number is None:
+            parent.close()
+        stop(process, number)
+
+
+def grpc_watch() -> tuple[bytes, bytes, bytes]:
+    """Return a request to watch the key "w", and markers for its creation and for an event."""
+    http2 = ngh2.Connection(ngh2.Role.CLIENT)
+    http2.initiate_connection()
+    headers = [(b":method", b"POST"), (b":scheme", b"http"), (b":authority", b"x")]
+    headers += [(b":path", b"/etcdserverpb.Watch/Watch"), (b"content-type", b"application/grpc")]
+    request = WatchRequest(create_request=WatchCreateRequest(key=b"w", watch_id=77))
+    http2.send_data(http2.send_request(headers), framed(request))
+    return http2.data_to_send(), b"\x10\x4d\x18\x01", b"changed"  # watch_id: 77, created: true
+
+
+def json_watch() -> tuple[bytes, bytes, bytes]:
+    """Like `grpc_watch`, for the JSON API."""
+    body = b'{"create_request": {"key": "dw=="}}'
+    head = b"POST /v3/watch HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\n\r\n" % len(body)
+    return head + body, b'"created":true', b"Y2hhbmdlZA=="
+
+
+def connect(stack: ExitStack, port: int, request: bytes) -> socket.socket:
+    client = stack.enter_context(socket.create_connection(("127.0.0.1", port), TIMEOUT_S))
+    with suppress(ConnectionError):
+        client.sendall(request)
+    return client
+
+
+def receives(client: socket.socket, marker: bytes) -> bool:
+    """Return whether `marker` arrives before the gateway closes the connection."""
+    received = b""
+    with suppress(ConnectionError):
+        while marker not in received and (data := client.recv(4096)):
+            received += data
+    return marker in received
+
+
+@pytest.mark.parametrize("watch", [grpc_watch, json_watch])
+def test_thousands_of_connections_can_each_hold_a_watch(cluster: Cluster, watch):
+    """Kubernetes opens one connection per resource type, usually under a soft limit of 1,024."""
+    allow_descriptors()
+    port, (request, created, event) = free_port(), watch()
+    with standalone(cluster.endpoints[0], port, (1024, 4096)) as process, ExitStack() as stack:
+        assert call(port, "/version")
+        clients = [connect(stack, port, request) for _ in range(2500)]
+        assert sum(receives(client, created) for client in clients) == len(clients)
+        assert "header" in call(port, "/v3/kv/put", key="dw==", value="Y2hhbmdlZA==")
+        assert sum(receives(client, event) for client in clients) == len(clients)
+        assert "refused" not in stop(process)
+
+
+@pytest.mark.parametrize("watch", [grpc_watch, json_watch])
+def test_a_low_hard_limit_refuses_new_connections_and_keeps_open_watches(cluster: Cluster, watch):
+    port, (request, created, event) = free_port(), watch()
+    with standalone(cluster.endpoints[0], port, (256, 256)) as process, ExitStack() as stack:
+        watchers = []
+        while receives(client := connect(stack, port, request), created):
+            watchers.append(client)
+        assert 128 <= len(watchers) < 256
+        burst = [connect(stack, port, request) for _ in range(400)]
+        assert not any(receives(client, created) for client in burst)
+
+        assert "header" in call(PORT, "/v3/kv/put", key="dw==", value="Y2hhbmdlZA==")
+        assert all(receives(client, event) for client in watchers)
+        watchers[0].close()
+        until(lambda: call(port, "/version"), what="the freed slot is reused")
+        assert stop(process).count("connections refused") == 1  # the log is rate-limited

@@ -1,4 +1,4 @@
-"""gateways/etcd/sidecar.py: the process of a gateway and its node."""
+"""Restarting the gateway process."""
 
 import socket
 import sys
@@ -6,34 +6,35 @@ import threading
 
 import pytest
 
-from kvorum.gateways.etcd import sidecar as beside_node
+from kvorum.gateways.etcd import sidecar
 
-ANSWER_AND_END = """
+SERVE_ONCE = """
 import select, socket, sys
 listener, stopping = (socket.socket(fileno=int(number)) for number in sys.argv[1:])
 if stopping in select.select([listener, stopping], [], [])[0]:
     sys.exit()
 listener.setblocking(True)
-visitor, _ = listener.accept()
-visitor.sendall(b"hello")
+client, _ = listener.accept()
+client.sendall(b"hello")
 sys.exit({code})
 """
 
 
-@pytest.mark.parametrize(("code", "answers"), [(1, 2), (beside_node.REFUSED, 1)])
-def test_a_gateway_that_ends_is_started_again(code: int, answers: int, monkeypatch):
-    """Unless it refuses its configuration; all that time clients find the port."""
-    monkeypatch.setattr(beside_node, "RETRY_S", 0.01)
-    command = [sys.executable, "-c", ANSWER_AND_END.format(code=code)]
+@pytest.mark.parametrize(("code", "runs"), [(1, 2), (sidecar.EXIT_BAD_CONFIG, 1)])
+def test_the_gateway_is_restarted_unless_its_configuration_is_invalid(
+    code: int, runs: int, monkeypatch
+):
+    monkeypatch.setattr(sidecar, "RESTART_DELAY_S", 0.01)
+    command = [sys.executable, "-c", SERVE_ONCE.format(code=code)]
     stopping, stop = socket.socketpair()
     with socket.create_server(("127.0.0.1", 0)) as listener, stopping:
         arguments = (listener, stopping, command)
-        serving = threading.Thread(target=beside_node.serve, args=arguments)
+        serving = threading.Thread(target=sidecar.serve, args=arguments)
         serving.start()
-        for _ in range(answers):
-            with socket.create_connection(listener.getsockname(), timeout=20) as visitor:
-                assert visitor.recv(9) == b"hello"
-        if code != beside_node.REFUSED:
+        for _ in range(runs):
+            with socket.create_connection(listener.getsockname(), timeout=20) as client:
+                assert client.recv(9) == b"hello"
+        if code != sidecar.EXIT_BAD_CONFIG:
             stop.close()
         serving.join(20)
         stop.close()

@@ -1,8 +1,8 @@
-"""Requests whose :authority is none, as Go's clients of etcd send them."""
+"""Requests with the invalid `:authority` values that etcd's Go clients send."""
 
 import pytest
 
-from kvorum.gateways.etcd.transport.authority import characters_in
+from kvorum.gateways.etcd.transport.authority import huffman_length
 from kvorum.gateways.etcd.transport.http2 import PREFACE, Http2Connection, RequestOpened
 
 SETTINGS = bytes.fromhex("000000040000000000")
@@ -18,30 +18,30 @@ AUTHORITIES = {
         9ab6a379b8c3141c83a273a13702165a13ae080eb4103e26c0fb40
     """,
 }
-"""With their Huffman codes (RFC 7541)."""
+"""Each authority with its Huffman encoding (RFC 7541)."""
 
 
 @pytest.mark.parametrize("authority", AUTHORITIES)
 @pytest.mark.parametrize("step", [1, 1_000])
-def test_a_request_is_taken_whatever_its_authority(authority, step):
-    """Also if it comes byte by byte, and so is the next one, which refers to the first."""
+def test_requests_with_an_invalid_authority_are_accepted(authority, step):
+    """The second request refers to the first one's entries in the dynamic table."""
     first = bytes.fromhex(HEADERS.format(AUTHORITIES[authority]))
-    second = bytes.fromhex("8386bfc0be")  # the same headers, by their places in the table
+    second = bytes.fromhex("8386bfc0be")  # the same headers, as table indexes
     sent = PREFACE + SETTINGS + _headers(1, first) + _headers(3, second)
 
     connection = Http2Connection()
     events = [
         event
-        for place in range(0, len(sent), step)
-        for event in connection.receive(sent[place : place + step])
+        for offset in range(0, len(sent), step)
+        for event in connection.receive(sent[offset : offset + step])
     ]
 
     assert [event.stream for event in events if isinstance(event, RequestOpened)] == [1, 3]
 
 
-def test_the_characters_of_a_huffman_code_are_counted():
+def test_huffman_length_matches_the_rfc_example():
     """RFC 7541, C.4.1: www.example.com."""
-    assert characters_in(bytes.fromhex("f1e3c2e5f23a6ba0ab90f4ff")) == 15
+    assert huffman_length(bytes.fromhex("f1e3c2e5f23a6ba0ab90f4ff")) == 15
 
 
 def _headers(stream: int, block: bytes) -> bytes:

@@ -1,4 +1,4 @@
-"""gateways/etcd/transport/grpc.py: what the bytes of gRPC mean."""
+"""gRPC framing, timeouts and status trailers."""
 
 import pytest
 from google.protobuf.wrappers_pb2 import BytesValue
@@ -30,16 +30,14 @@ CALL = (
         (b"-5S", None),
     ],
 )
-def test_headers_tell_the_time_limit(timeout: bytes, seconds: float | None):
-    """A limit that makes no sense is none."""
-    read = read_headers((*CALL, (b"grpc-timeout", timeout)))
-    assert read is not None
-    assert (read.path, read.metadata["hasleader"]) == ("/a.B/C", "true")
-    assert read.timeout_s == pytest.approx(seconds)
+def test_the_timeout_header_is_parsed_and_ignored_if_invalid(timeout: bytes, seconds: float | None):
+    headers = read_headers((*CALL, (b"grpc-timeout", timeout)))
+    assert headers is not None
+    assert (headers.path, headers.metadata["hasleader"]) == ("/a.B/C", "true")
+    assert headers.timeout_s == pytest.approx(seconds)
 
 
-def test_a_sentence_may_have_any_character():
-    """Only printable ASCII travels as it is."""
+def test_error_messages_are_percent_encoded():
     trailers = failure_trailers(CallFailed(StatusCode.NOT_FOUND, "50% of é\nare: gone"))
     assert dict(trailers) == {
         b"grpc-status": b"5",
@@ -47,18 +45,17 @@ def test_a_sentence_may_have_any_character():
     }
 
 
-def test_messages_come_in_any_pieces():
-    """One byte at a time, or several messages at once."""
+def test_messages_are_reassembled_from_chunks_of_any_size():
     messages = [BytesValue(value=b"first"), BytesValue(), BytesValue(value=b"last")]
     body = b"".join(map(framed, messages))
     for size in (1, 7, len(body)):
         buffer = MessageBuffer(BytesValue, bytes_max=7)
-        found = []
+        decoded = []
         for start in range(0, len(body), size):
             buffer.add(body[start : start + size])
             while (message := buffer.next()) is not None:
-                found.append(message)
-        assert found == messages
+                decoded.append(message)
+        assert decoded == messages
 
 
 @pytest.mark.parametrize(
@@ -69,8 +66,8 @@ def test_messages_come_in_any_pieces():
         pytest.param(b"\0\0\0\0\1\xff", StatusCode.INTERNAL, id="garbage"),
     ],
 )
-def test_what_cannot_be_read_is_refused(body: bytes, code: StatusCode):
-    """A long message is refused by its length, before its bytes have come."""
+def test_invalid_messages_are_rejected(body: bytes, code: StatusCode):
+    """An oversized message is rejected from its length prefix, before the body arrives."""
     buffer = MessageBuffer(BytesValue, bytes_max=7)
     buffer.add(body)
     with pytest.raises(CallFailed) as failed:

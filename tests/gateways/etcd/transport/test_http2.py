@@ -1,4 +1,4 @@
-"""gateways/etcd/transport/http2.py against clients that break the protocol, or use it up."""
+"""HTTP/2 protocol violations, floods and flow control."""
 
 from collections.abc import Iterable
 
@@ -9,47 +9,46 @@ from kvorum.gateways.etcd.transport.http2 import (
     STREAM_WINDOW_BYTES,
     STREAMS_MAX,
     BodyReceived,
-    Http2Broken,
     Http2Connection,
+    Http2Error,
 )
 
 DATA, HEADERS, RESET, SETTINGS, PING, CONTINUATION = 0, 1, 3, 4, 6, 9
 ACK, END_HEADERS = 1, 4
 POST = b"\x83\x86\x84\x41\x01h"
-"""The headers of a POST to http://h/, as HPACK has them."""
+"""The HPACK-encoded headers of a POST to http://h/."""
 
 
 def frame(kind: int, flags: int, stream: int, payload: bytes = b"") -> bytes:
-    """One frame of HTTP/2."""
     return (
         len(payload).to_bytes(3, "big") + bytes([kind, flags]) + stream.to_bytes(4, "big") + payload
     )
 
 
-def opened(number: int) -> bytes:
-    """The headers of the client's n-th request."""
+def open_stream(number: int) -> bytes:
+    """Return the HEADERS frame that opens the client's n-th stream."""
     return frame(HEADERS, END_HEADERS, 2 * number + 1, POST)
 
 
 def connected() -> Http2Connection:
-    """A connection whose client has said hello."""
+    """Return a connection that has completed the HTTP/2 handshake."""
     connection = Http2Connection()
     assert list(connection.receive(PREFACE + frame(SETTINGS, 0, 0) + frame(SETTINGS, ACK, 0))) == []
     return connection
 
 
-def is_ended_by(
+def is_closed_by(
     connection: Http2Connection, frames: Iterable[bytes], *, reads: bool = True
 ) -> bool:
-    """Whether these end the connection; the client may read what it is answered."""
+    """Return whether `frames` close the connection. If `reads` is false, output is not drained."""
     try:
         for received in frames:
             list(connection.receive(received))
             while reads and connection.data_to_send(2**20):
                 pass
-            if connection.is_over:
+            if connection.is_finished:
                 return True
-    except Http2Broken:
+    except Http2Error:
         return True
     return False
 
@@ -73,37 +72,33 @@ def is_ended_by(
             True,
             id="a small request with large headers",
         ),
-        pytest.param(
-            [frame(PING, 0, 0, bytes(8))] * 2000, False, id="pings whose answers nobody reads"
-        ),
+        pytest.param([frame(PING, 0, 0, bytes(8))] * 2000, False, id="pings with unread acks"),
         pytest.param([frame(SETTINGS, 0, 0, b"\0\3\0\0\0\1")] * 2000, False, id="settings"),
-        pytest.param([b"".join(map(opened, range(STREAMS_MAX + 1)))], True, id="streams"),
-        pytest.param([opened(0), *[frame(DATA, 0, 1)] * 20_000], True, id="empty frames"),
+        pytest.param([b"".join(map(open_stream, range(STREAMS_MAX + 1)))], True, id="streams"),
+        pytest.param([open_stream(0), *[frame(DATA, 0, 1)] * 20_000], True, id="empty frames"),
         pytest.param(
-            (opened(n) + frame(RESET, 0, 2 * n + 1, bytes(4)) for n in range(20_000)),
+            (open_stream(n) + frame(RESET, 0, 2 * n + 1, bytes(4)) for n in range(20_000)),
             True,
-            id="requests that are given up at once",
+            id="rapid reset",
         ),
     ],
 )
-def test_a_flood_ends_the_connection(frames: Iterable[bytes], reads: bool):
-    """Each of these would cost the server more than its client."""
-    assert is_ended_by(connected(), frames, reads=reads)
+def test_floods_and_protocol_violations_close_the_connection(frames: Iterable[bytes], reads: bool):
+    assert is_closed_by(connected(), frames, reads=reads)
 
 
-def test_a_client_waits_until_its_body_is_taken():
-    """What nobody has acknowledged is bounded; a client that sends more breaks the protocol."""
+def test_flow_control_bounds_unacknowledged_request_data():
     connection = connected()
-    assert not is_ended_by(connection, [opened(0)])
+    assert not is_closed_by(connection, [open_stream(0)])
     sent, part = 0, frame(DATA, 0, 1, bytes(16_384))
     while sent < STREAM_WINDOW_BYTES:
         (event,) = connection.receive(part)
         assert isinstance(event, BodyReceived)
         sent += 16_384
-    assert connection.held_bytes == STREAM_WINDOW_BYTES
+    assert connection.buffered_bytes == STREAM_WINDOW_BYTES
 
     connection.acknowledge(1, sent)
     assert connection.data_to_send(2**20)
-    assert connection.held_bytes == 0
-    assert not is_ended_by(connection, [part] * (STREAM_WINDOW_BYTES // 16_384))
+    assert connection.buffered_bytes == 0
+    assert not is_closed_by(connection, [part] * (STREAM_WINDOW_BYTES // 16_384))
     assert list(connection.receive(part)) == []

@@ -1,11 +1,11 @@
-"""gateways/etcd/transport/json_api.py: the same methods as etcd's clients call them with JSON."""
+"""The JSON encoding of etcd API calls."""
 
 import asyncio
 import json
 from collections.abc import AsyncGenerator, AsyncIterator
 
 import pytest
-from google.protobuf.descriptor_pb2 import UninterpretedOption as Letter
+from google.protobuf.descriptor_pb2 import UninterpretedOption as Payload
 from google.protobuf.message import Message
 
 from kvorum.gateways.etcd.calls import CallFailed, Context, StatusCode, StreamMethod, UnaryMethod
@@ -16,8 +16,8 @@ from kvorum.gateways.http import HttpRequest, HttpResponse
 
 
 async def put(request: Message, context: Context) -> Message:
-    """Answer the same, with what the metadata say; refuse an empty letter."""
-    assert isinstance(request, Letter)
+    """Echo the request with the call's token added. Fail if its value is empty."""
+    assert isinstance(request, Payload)
     if not request.string_value:
         raise CallFailed(StatusCode.NOT_FOUND, "key not found")
     request.identifier_value = context.metadata.get("token", "")
@@ -27,30 +27,30 @@ async def put(request: Message, context: Context) -> Message:
 async def watch(
     requests: AsyncIterator[Message], context: Context
 ) -> AsyncGenerator[Message, None]:
-    """Answer each as put does."""
+    """Apply `put` to each request."""
     async for request in requests:
         yield await put(request, context)
 
 
 API = JsonApi(
     [
-        UnaryMethod("/test.KV/Put", "/v3/kv/put", Letter, put),
-        UnaryMethod("/test.Lease/LeaseRevoke", "/v3/lease/revoke", Letter, put),
-        StreamMethod("/test.Watch/Watch", "/v3/watch", Letter, watch),
+        UnaryMethod("/test.KV/Put", "/v3/kv/put", Payload, put),
+        UnaryMethod("/test.Lease/LeaseRevoke", "/v3/lease/revoke", Payload, put),
+        StreamMethod("/test.Watch/Watch", "/v3/watch", Payload, watch),
     ]
 )
 
 
-async def answer_to(request: HttpRequest) -> tuple[int, str]:
-    """The status and the whole body."""
-    response: HttpResponse = await API.answer(request)
+async def fetch(request: HttpRequest) -> tuple[int, str]:
+    """Return the response's status and complete body."""
+    response: HttpResponse = await API.handle(request)
     if isinstance(response.body, bytes):
         return response.status, response.body.decode()
     return response.status, b"".join([part async for part in response.body]).decode()
 
 
 @pytest.mark.parametrize(
-    ("path", "body", "status", "answer"),
+    ("path", "body", "status", "expected"),
     [
         pytest.param(
             "/v3/kv/put",
@@ -68,7 +68,7 @@ async def answer_to(request: HttpRequest) -> tuple[int, str]:
             '{"stringValue": "YQ=="}',
             200,
             {"identifier_value": "t", "string_value": "YQ=="},
-            id="names as JavaScript has them",
+            id="camelCase field names",
         ),
         pytest.param(
             "/v3/kv/put",
@@ -89,47 +89,50 @@ async def answer_to(request: HttpRequest) -> tuple[int, str]:
         ),
     ],
 )
-def test_methods(path: str, body: str, status: int, answer: object):
-    """Each answers objects of JSON; a stream one a line."""
+def test_calls_return_one_json_object_per_response(
+    path: str, body: str, status: int, expected: object
+):
     request = HttpRequest("POST", path, {}, {"grpc-metadata-token": "t"}, body.encode())
-    found, told = asyncio.run(answer_to(request))
-    lines = [json.loads(line) for line in told.splitlines()]
-    assert (found, lines) == (status, answer if isinstance(answer, list) else [answer])
+    actual_status, text = asyncio.run(fetch(request))
+    lines = [json.loads(line) for line in text.splitlines()]
+    assert (actual_status, lines) == (
+        status,
+        expected if isinstance(expected, list) else [expected],
+    )
 
 
 @pytest.mark.parametrize(
     ("method", "path", "headers", "body", "status"),
     [
-        pytest.param("POST", "/v3/kv/put", {}, b'{"string_value": "YQ', 400, id="half an object"),
+        pytest.param("POST", "/v3/kv/put", {}, b'{"string_value": "YQ', 400, id="truncated JSON"),
         pytest.param("POST", "/v3/kv/put", {}, b'{"string_value": 1}', 400, id="a wrong type"),
-        pytest.param("POST", "/v3/kv/put", {}, b"[" * 100_000, 400, id="a deep one"),
+        pytest.param("POST", "/v3/kv/put", {}, b"[" * 100_000, 400, id="deeply nested"),
         pytest.param("POST", "/v3/kv/put", {}, b"\xff", 400, id="not UTF-8"),
         pytest.param("GET", "/v3/kv/put", {}, b"", 405, id="GET"),
         pytest.param("POST", "/v3/kv/pat", {}, b"", 404, id="unknown"),
         pytest.param(
-            "POST", "/v3/kv/put", {"origin": "http://x"}, b"{}", 403, id="a page in a browser"
+            "POST", "/v3/kv/put", {"origin": "http://x"}, b"{}", 403, id="browser request"
         ),
     ],
 )
-def test_refusals(method: str, path: str, headers: dict[str, str], body: bytes, status: int):
-    """By HTTP's own codes, before any method is called."""
-    assert asyncio.run(answer_to(HttpRequest(method, path, {}, headers, body)))[0] == status
+def test_invalid_requests_get_http_errors(
+    method: str, path: str, headers: dict[str, str], body: bytes, status: int
+):
+    assert asyncio.run(fetch(HttpRequest(method, path, {}, headers, body)))[0] == status
 
 
 @pytest.mark.parametrize("path", ["/v3beta/kv/put", "/v3/kv/lease/revoke"])
 def test_older_paths_are_served(path: str):
-    """Clients still use them, as etcd still serves them."""
     request = HttpRequest("POST", path, {}, {}, b'{"string_value": "YQ=="}')
-    assert asyncio.run(answer_to(request))[0] == 200
+    assert asyncio.run(fetch(request))[0] == 200
 
 
-@pytest.mark.parametrize(("fault", "status"), [(USER_EMPTY, 200), (NO_LEADER, 503)])
-def test_a_cluster_that_serves_only_users_is_healthy(fault, status: int):
-    """A load balancer has no password."""
+@pytest.mark.parametrize(("error", "status"), [(USER_EMPTY, 200), (NO_LEADER, 503)])
+def test_the_health_check_needs_a_leader_but_no_credentials(error, status: int):
 
     async def refuse(_: Message, __: Context) -> Message:
-        raise failed(fault)
+        raise failed(error)
 
     api = JsonApi([UnaryMethod("/test.KV/Range", "/v3/kv/range", RangeRequest, refuse)])
 
-    assert asyncio.run(api.answer(HttpRequest("GET", "/health", {}, {}, b""))).status == status
+    assert asyncio.run(api.handle(HttpRequest("GET", "/health", {}, {}, b""))).status == status

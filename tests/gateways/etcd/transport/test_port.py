@@ -1,4 +1,4 @@
-"""gateways/etcd/transport over real connections: calls, what ends them, and what bounds them."""
+"""gRPC calls over real connections: responses, cancellation, backpressure and shutdown."""
 
 import asyncio
 import socket
@@ -10,6 +10,7 @@ import ngh2
 from google.protobuf.message import Message
 from google.protobuf.wrappers_pb2 import BytesValue, Int64Value
 
+from kvorum.gateways.connections import ConnectionTracker
 from kvorum.gateways.etcd.calls import (
     CallFailed,
     Context,
@@ -22,11 +23,11 @@ from kvorum.gateways.etcd.transport.connection import UNSENT_BYTES_MAX, GrpcConn
 from kvorum.gateways.etcd.transport.grpc import framed
 from kvorum.gateways.etcd.transport.port import Port
 
-WITHIN_S = 20
+TIMEOUT_S = 20
 
 
 class Service:
-    """Methods that do what their message says, and remember what was ended."""
+    """A test service that signals when one of its handlers is cancelled or finishes."""
 
     def __init__(self) -> None:
         self.ended = asyncio.Event()
@@ -37,7 +38,7 @@ class Service:
         ]
 
     async def call(self, request: Message, context: Context) -> Message:
-        """Answer the same; but wait, fail or break if it says so."""
+        """Echo the request, unless its value is one of the commands "wait", "fail" or "context"."""
         assert isinstance(request, BytesValue)
         if request.value == b"wait":
             try:
@@ -53,7 +54,7 @@ class Service:
     async def count(
         self, requests: AsyncIterator[Message], _: Context
     ) -> AsyncGenerator[Message, None]:
-        """Count up to each number that comes."""
+        """For each request, stream the integers from zero up to its value."""
         try:
             async for request in requests:
                 assert isinstance(request, Int64Value)
@@ -67,7 +68,7 @@ class Service:
 
 
 class GrpcClient:
-    """The client's side of ngh2, over a socket."""
+    """A minimal gRPC client that exposes its HTTP/2 connection."""
 
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self.reader, self.writer = reader, writer
@@ -77,8 +78,10 @@ class GrpcClient:
         self.bodies: dict[int, bytes] = {}
         self.trailers: dict[int, dict[bytes, bytes]] = {}
 
-    def ask(self, method: str, *messages: Message, is_last: bool = True, **metadata: str) -> int:
-        """Begin a call; returns its stream."""
+    def start_call(
+        self, method: str, *messages: Message, is_last: bool = True, **metadata: str
+    ) -> int:
+        """Start a call and return its stream ID."""
         headers = [(b":method", b"POST"), (b":scheme", b"http"), (b":authority", b"x")]
         headers += [
             (b":path", f"/test.Test/{method}".encode()),
@@ -93,27 +96,27 @@ class GrpcClient:
         return stream
 
     def flush(self) -> None:
-        """Send all that the server takes."""
+        """Write pending frames to the socket."""
         self.writer.write(self.http2.data_to_send())
 
     async def until(self, condition: Callable[[], object]) -> None:
-        """Read until it holds."""
-        async with asyncio.timeout(WITHIN_S):
+        """Process incoming frames until `condition` is true."""
+        async with asyncio.timeout(TIMEOUT_S):
             while not condition():
                 data = await self.reader.read(65_536)
                 assert data, "the server has closed the connection"
                 self.http2.receive_data(data)
                 for event in self.http2.events():
-                    self._take(event)
+                    self._handle_event(event)
                 self.flush()
 
     async def result(self, stream: int) -> tuple[bytes, bytes, bytes]:
-        """Its body, code and sentence."""
+        """Wait for a call to finish and return its body, status code and error message."""
         await self.until(lambda: stream in self.trailers)
         trailers = self.trailers[stream]
         return self.bodies.get(stream, b""), trailers[b"grpc-status"], trailers[b"grpc-message"]
 
-    def _take(self, event: ngh2.Event) -> None:
+    def _handle_event(self, event: ngh2.Event) -> None:
         if isinstance(event, ngh2.DataReceived):
             self.bodies[event.stream_id] = self.bodies.get(event.stream_id, b"") + event.data
         elif isinstance(event, ngh2.TrailersReceived) or (
@@ -122,20 +125,20 @@ class GrpcClient:
             self.trailers[event.stream_id] = dict(event.headers)
 
 
-Scene = Callable[[Service, Port, GrpcClient], Coroutine[Any, Any, None]]
+Scenario = Callable[[Service, Port, GrpcClient], Coroutine[Any, Any, None]]
 
 
-def play(scene: Scene) -> None:
-    """Run a scene with a connected client."""
+def run_scenario(scenario: Scenario, tracker: ConnectionTracker | None = None) -> None:
+    """Start a server, connect a client and run `scenario` against them."""
 
     async def run() -> None:
         service = Service()
-        port = Port(service.methods)
+        port = Port(service.methods, tracker)
         listener = socket.create_server(("127.0.0.1", 0))
         await port.open(listener)
         try:
             async with connected(listener.getsockname()) as client:
-                await scene(service, port, client)
+                await scenario(service, port, client)
         finally:
             await port.close()
 
@@ -144,7 +147,6 @@ def play(scene: Scene) -> None:
 
 @asynccontextmanager
 async def connected(address: tuple[str, int]) -> AsyncIterator[GrpcClient]:
-    """One more client."""
     reader, writer = await asyncio.open_connection(*address)
     try:
         yield GrpcClient(reader, writer)
@@ -152,16 +154,15 @@ async def connected(address: tuple[str, int]) -> AsyncIterator[GrpcClient]:
         writer.close()
 
 
-def test_calls_are_answered():
-    """Each with its answer, its code and its sentence; also many at once."""
+def test_concurrent_calls_each_get_their_own_response_and_status():
 
-    async def scene(_: Service, __: Port, client: GrpcClient) -> None:
-        many = [client.ask("Call", BytesValue(value=b"%d" % n)) for n in range(200)]
-        long = client.ask("Call", BytesValue(value=bytes(2_000_000)))
-        context = client.ask("Call", BytesValue(value=b"context"), hasleader="true")
-        failed = client.ask("Call", BytesValue(value=b"fail"))
-        empty = client.ask("Call")
-        unknown = client.ask("Nothing", BytesValue())
+    async def scenario(_: Service, __: Port, client: GrpcClient) -> None:
+        many = [client.start_call("Call", BytesValue(value=b"%d" % n)) for n in range(200)]
+        long = client.start_call("Call", BytesValue(value=bytes(2_000_000)))
+        context = client.start_call("Call", BytesValue(value=b"context"), hasleader="true")
+        failed = client.start_call("Call", BytesValue(value=b"fail"))
+        empty = client.start_call("Call")
+        unknown = client.start_call("Nothing", BytesValue())
 
         for number, stream in enumerate(many):
             assert await client.result(stream) == (
@@ -175,53 +176,50 @@ def test_calls_are_answered():
         assert (await client.result(empty))[1] == b"13"
         assert (await client.result(unknown))[1] == b"12"
 
-    play(scene)
+    run_scenario(scenario)
 
 
-def test_a_stream_answers_while_it_is_asked():
-    """It ends with its method, whose failure comes after the answers."""
+def test_a_stream_delivers_its_responses_before_its_error():
 
-    async def scene(_: Service, __: Port, client: GrpcClient) -> None:
-        stream = client.ask("Count", Int64Value(value=2), is_last=False)
-        answers = framed(Int64Value(value=0)) + framed(Int64Value(value=1))
-        await client.until(lambda: client.bodies.get(stream) == answers)
+    async def scenario(_: Service, __: Port, client: GrpcClient) -> None:
+        stream = client.start_call("Count", Int64Value(value=2), is_last=False)
+        responses = framed(Int64Value(value=0)) + framed(Int64Value(value=1))
+        await client.until(lambda: client.bodies.get(stream) == responses)
         client.http2.send_data(stream, framed(Int64Value(value=-1)))
         client.flush()
-        assert await client.result(stream) == (answers, b"11", b"negative")
+        assert await client.result(stream) == (responses, b"11", b"negative")
 
-    play(scene)
+    run_scenario(scenario)
 
 
-def test_a_call_ends_with_its_client():
-    """When it is given up, when its time is over, and when the connection is gone."""
+def test_a_handler_is_cancelled_on_deadline_reset_and_disconnect():
 
-    async def scene(service: Service, _: Port, client: GrpcClient) -> None:
-        client.ask("Call", BytesValue(value=b"wait"), grpc_timeout="1M")
-        late = client.ask("Call", BytesValue(value=b"wait"), grpc_timeout="50m")
+    async def scenario(service: Service, _: Port, client: GrpcClient) -> None:
+        client.start_call("Call", BytesValue(value=b"wait"), grpc_timeout="1M")
+        late = client.start_call("Call", BytesValue(value=b"wait"), grpc_timeout="50m")
         assert (await client.result(late))[1] == b"4"
         await ended(service)
 
-        given_up = client.ask("Call", BytesValue(value=b"wait"))
-        await client.result(client.ask("Call", BytesValue()))
-        client.http2.reset_stream(given_up)
+        cancelled = client.start_call("Call", BytesValue(value=b"wait"))
+        await client.result(client.start_call("Call", BytesValue()))
+        client.http2.reset_stream(cancelled)
         client.flush()
         await ended(service)
 
-        stream = client.ask("Count", Int64Value(value=1), is_last=False)
+        stream = client.start_call("Count", Int64Value(value=1), is_last=False)
         await client.until(lambda: stream in client.bodies)
         client.writer.close()
         await ended(service)
 
-    play(scene)
+    run_scenario(scenario)
 
 
-def test_a_method_waits_for_its_reader():
-    """A client that asks for more than it reads costs a bounded amount, and no other client."""
+def test_a_slow_reader_pauses_its_handler_without_blocking_other_clients():
 
-    async def scene(service: Service, _: Port, slow: GrpcClient) -> None:
-        stream = slow.ask("Count", Int64Value(value=10**9))
+    async def scenario(service: Service, _: Port, slow: GrpcClient) -> None:
+        stream = slow.start_call("Count", Int64Value(value=10**9))
         async with connected(slow.address) as other:
-            await other.result(other.ask("Call", BytesValue()))
+            await other.result(other.start_call("Call", BytesValue()))
         assert 0 < service.sent < UNSENT_BYTES_MAX
         sent = service.sent
         await slow.until(lambda: service.sent > sent + 10_000)
@@ -229,31 +227,44 @@ def test_a_method_waits_for_its_reader():
         slow.flush()
         await ended(service)
 
-    play(scene)
+    run_scenario(scenario)
 
 
-def test_a_client_that_reads_no_answers_is_cut_off():
-    """The others go on."""
+def test_only_the_client_that_exceeds_the_memory_budget_is_disconnected():
 
-    async def scene(_: Service, port: Port, other: GrpcClient) -> None:
-        port.bounds.held_bytes_max = 10_000_000
+    async def scenario(_: Service, port: Port, other: GrpcClient) -> None:
         async with connected(other.address) as greedy:
-            await greedy.result(greedy.ask("Call", BytesValue()))
+            await greedy.result(greedy.start_call("Call", BytesValue()))
             for _number in range(10):
-                greedy.ask("Call", BytesValue(value=bytes(2_000_000)))
+                greedy.start_call("Call", BytesValue(value=bytes(2_000_000)))
             with suppress(ConnectionError):
                 while await greedy.reader.read(65_536):
                     pass
-        assert (await other.result(other.ask("Call", BytesValue())))[1] == b"0"
+        assert (await other.result(other.start_call("Call", BytesValue())))[1] == b"0"
+        assert port.connections.dropped == {"connections_closed_over_memory_budget": 1}
 
-    play(scene)
+    run_scenario(scenario, ConnectionTracker(10, buffered_bytes_max=10_000_000))
 
 
-def test_a_closed_port_sends_its_clients_elsewhere():
-    """Streams end with a reason, other calls get their answers, then the connections end."""
+def test_a_connection_with_a_partly_sent_response_is_not_evicted():
+    """The handler has returned, but the stream stays open until the client has read it all."""
 
-    async def scene(_: Service, port: Port, client: GrpcClient) -> None:
-        stream = client.ask("Count", Int64Value(value=1), is_last=False)
+    async def scenario(_: Service, port: Port, client: GrpcClient) -> None:
+        message = BytesValue(value=bytes(2_000_000))
+        stream = client.start_call("Call", message)
+        await client.until(lambda: stream in client.bodies)
+        async with connected(client.address) as refused:
+            assert await refused.reader.read() == b""
+        assert port.connections.dropped == {"connections_refused_at_limit": 1}
+        assert await client.result(stream) == (framed(message), b"0", b"")
+
+    run_scenario(scenario, ConnectionTracker(1))
+
+
+def test_closing_the_port_fails_streams_and_sends_goaway():
+
+    async def scenario(_: Service, port: Port, client: GrpcClient) -> None:
+        stream = client.start_call("Count", Int64Value(value=1), is_last=False)
         await client.until(lambda: stream in client.bodies)
         closing = asyncio.ensure_future(port.close())
         assert (await client.result(stream))[1:] == (b"14", b"etcdserver: server stopped")
@@ -263,13 +274,12 @@ def test_a_closed_port_sends_its_clients_elsewhere():
         await closing
         assert await client.reader.read() == b""
 
-    play(scene)
+    run_scenario(scenario)
 
 
-def test_http_shares_the_port():
-    """Whoever does not begin as HTTP/2 does is answered by HTTP/1.1, however slowly it begins."""
+def test_http1_is_detected_even_if_the_request_arrives_slowly():
 
-    async def scene(_: Service, __: Port, client: GrpcClient) -> None:
+    async def scenario(_: Service, __: Port, client: GrpcClient) -> None:
         reader, writer = await asyncio.open_connection(*client.address)
         for part in (
             b"P",
@@ -277,31 +287,31 @@ def test_http_shares_the_port():
             b'Content-Length: 6\r\n\r\n"YQ=="',
         ):
             writer.write(part)
-            await client.result(client.ask("Call", BytesValue()))
+            await client.result(client.start_call("Call", BytesValue()))
         response = await reader.read()
         writer.close()
         assert response.startswith(b"HTTP/1.1 200")
         assert response.endswith(b'"YQ=="\n')
 
-    play(scene)
+    run_scenario(scenario)
 
 
 async def ended(service: Service) -> None:
-    """A method has ended since the last time."""
-    async with asyncio.timeout(WITHIN_S):
+    """Wait for a handler to end, and reset the signal."""
+    async with asyncio.timeout(TIMEOUT_S):
         await service.ended.wait()
     service.ended.clear()
 
 
-def test_an_answer_does_not_wait_for_the_ack_of_the_last_one():
-    """Else a client that begins watches one after the other needs 40 ms for each."""
+def test_nagles_algorithm_is_disabled():
+    """Otherwise a client that creates watches one at a time waits 40 ms for each."""
 
-    async def scene(_: Service, port: Port, client: GrpcClient) -> None:
-        await client.result(client.ask("Call", BytesValue()))
+    async def scenario(_: Service, port: Port, client: GrpcClient) -> None:
+        await client.result(client.start_call("Call", BytesValue()))
 
-        (connection,) = port.bounds
+        (connection,) = port.connections
         assert isinstance(connection, GrpcConnection)
         accepted = connection._transport.get_extra_info("socket")
         assert accepted.getsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY)
 
-    play(scene)
+    run_scenario(scenario)
