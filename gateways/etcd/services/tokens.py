@@ -40,7 +40,8 @@ class Tokens:
         """Return the token's login and reset its idle timer, or None if invalid or expired."""
         try:
             ciphertext = bytes.fromhex(token)
-            login, last_used_s = self._cache.pop(ciphertext, None) or self._decrypt(ciphertext)
+            cached = self._cache.pop(ciphertext, None)
+            login, last_used_s = cached or self._decrypt(ciphertext)
         except (ValueError, InvalidTag):
             return None
         if abs(now_s - last_used_s) > IDLE_S:

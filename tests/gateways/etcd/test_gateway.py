@@ -138,7 +138,7 @@ def test_a_sidecar_stops_cleanly_before_it_has_registered(
         )
         stack.callback(process.kill)
         if is_serving:  # the keep-alive connection is still open at shutdown
-            client = HTTPConnection(*listener.getsockname(), timeout=TIMEOUT_S)
+            client = HTTPConnection("127.0.0.1", listener.getsockname()[1], timeout=TIMEOUT_S)
             stack.callback(client.close)
             client.request("GET", "/unknown")
             assert client.getresponse().status == 404

@@ -11,7 +11,7 @@ import yaml
 from kvorum import Cluster
 from tests import ROOT
 from tests.cluster.harness.cluster import until
-from tests.gateways.etcd.test_gateway import ask, free_port
+from tests.gateways.etcd.test_gateway import call, free_port
 
 ETCD_PORT = free_port()
 
@@ -27,7 +27,7 @@ def cluster(tmp_path: Path) -> Iterator[Cluster]:
 
 def listed() -> list[tuple[str, bool, int]]:
     """The name of each member, whether it learns, and how many URLs it has for clients."""
-    found = ask(ETCD_PORT, "/v3/cluster/member/list").get("members", [])
+    found = call(ETCD_PORT, "/v3/cluster/member/list").get("members", [])
     return [
         (member.get("name", ""), member.get("isLearner", False), len(member.get("clientURLs", [])))
         for member in found
@@ -45,11 +45,11 @@ def test_a_member_has_no_name_until_it_comes(cluster: Cluster, tmp_path: Path):
     ]
     peer = f"http://127.0.0.1:{nodes[1]['peer_port']}"
     request = {"peerURLs": [peer], "isLearner": True}
-    added = ask(ETCD_PORT, "/v3/cluster/member/add", **request)
+    added = call(ETCD_PORT, "/v3/cluster/member/add", **request)
     assert added["member"]["ID"] == "2"
     assert listed() == [("node1", False, 1), ("", True, 0)]
-    assert "exists" in ask(ETCD_PORT, "/v3/cluster/member/add", **request)["error"]
-    assert "in sync" in ask(ETCD_PORT, "/v3/cluster/member/promote", ID="2")["error"]
+    assert "exists" in call(ETCD_PORT, "/v3/cluster/member/add", **request)["error"]
+    assert "in sync" in call(ETCD_PORT, "/v3/cluster/member/promote", ID="2")["error"]
 
     config = tmp_path / "both.yaml"
     config.write_text(yaml.safe_dump({"nodes": nodes, "etcd": {"port": ETCD_PORT}}))
@@ -58,9 +58,9 @@ def test_a_member_has_no_name_until_it_comes(cluster: Cluster, tmp_path: Path):
     with subprocess.Popen(command) as process:
         try:
             until(lambda: listed() == [("node1", False, 1), ("node2", True, 1)], what="it tells")
-            until(lambda: "members" in ask(ETCD_PORT, "/v3/cluster/member/promote", ID="2"))
+            until(lambda: "members" in call(ETCD_PORT, "/v3/cluster/member/promote", ID="2"))
             assert listed() == [("node1", False, 1), ("node2", False, 1)]
-            assert "members" in ask(ETCD_PORT, "/v3/cluster/member/remove", ID="2")
+            assert "members" in call(ETCD_PORT, "/v3/cluster/member/remove", ID="2")
             assert listed() == [("node1", False, 1)]
         finally:
             process.kill()
