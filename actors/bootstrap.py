@@ -22,8 +22,8 @@ from ..messages.client import (
 )
 from ..messages.client_codec import REQUEST_BYTES_MAX, decode_request, encode
 from ..messages.codec import CodecError
-from ..messages.hello import Life, LifeStage
-from ..raftstore.bootstrap import Founding
+from ..messages.hello import MemberStage, MemberState
+from ..raftstore.bootstrap import Bootstrap
 from .host.logging import EventLog
 from .loop import Actor, Handler, send
 from .net.curve import Encryption, FirstContact, port_keys
@@ -46,7 +46,7 @@ STATUS_INTERVAL_S = 1.0
 """How often to ask the other nodes, at their client ports, to which cluster they belong."""
 
 
-class FoundingActor(Actor):
+class BootstrapActor(Actor):
     """Serves both ports until the node may take part; clients are told to ask another node."""
 
     def __init__(
@@ -55,16 +55,16 @@ class FoundingActor(Actor):
         config: Config,
         address: NodeAddress,
         key: ClusterKey,
-        founding: Founding,
+        bootstrap: Bootstrap,
         peers: Peers,
-        save: Callable[[Life], None],
+        save: Callable[[MemberState], None],
         log: EventLog,
     ) -> None:
         """`save` makes a decision durable before it returns."""
         self._config = config
         self._address = address
         self._key = key
-        self._founding = founding
+        self._founding = bootstrap
         self._peers = peers
         self._save = save
         self._log = log
@@ -151,7 +151,7 @@ class FoundingActor(Actor):
             cluster=self._config.cluster,
             node=self._address.node_id,
             name=self._address.name,
-            role=self._founding.life.stage,
+            role=self._founding.member_state.stage,
             leader=0,
             term=0,
             commit_index=0,
@@ -198,7 +198,7 @@ class MemberSearch:
 
 
 def why_waiting(
-    founding: Founding,
+    bootstrap: Bootstrap,
     node: int,
     names: Mapping[int, str],
     strangers: Collection[str] = (),
@@ -211,18 +211,18 @@ def why_waiting(
     me = names[node]
     if strangers:
         return f"{min(strangers)} has another cluster.key: copy one file to every host"
-    if founding.unlisted:
-        return f"the cluster exists: {me} asks its member with the id {min(founding.unlisted)}"
-    if founding.differing:
-        other = names[min(founding.differing)]
+    if bootstrap.unlisted:
+        return f"the cluster exists: {me} asks its member with the id {min(bootstrap.unlisted)}"
+    if bootstrap.differing:
+        other = names[min(bootstrap.differing)]
         return (
             f"{other} has other nodes in its config.yaml than {me}: give every host the same file"
         )
-    if founding.silent and founding.life.stage is LifeStage.WAITING:
-        if any(names[other] in members for other in founding.silent):
+    if bootstrap.silent and bootstrap.member_state.stage is MemberStage.WAITING:
+        if any(names[other] in members for other in bootstrap.silent):
             return f"the cluster runs without {me}: `kvorum add {me}` lets it join"
-        silent = listed(names[other] for other in sorted(founding.silent))
-        verb = "does" if len(founding.silent) == 1 else "do"
+        silent = listed(names[other] for other in sorted(bootstrap.silent))
+        verb = "does" if len(bootstrap.silent) == 1 else "do"
         return f"a new cluster begins when all its nodes have met: {silent} {verb} not answer yet"
     return ""
 

@@ -6,7 +6,7 @@ from contextlib import suppress
 from ..messages import local_codec
 from ..messages.local import DiskSpace, LogWritten, WriteLog
 from ..messages.peer import SYSTEM_REGION
-from ..storage.environment import OutOfSpace
+from ..storage.errors import OutOfSpace
 from ..storage.log import LogStore
 from ..storage.reserve import Reserve
 from .host.logging import EventLog
@@ -48,7 +48,7 @@ class LogWriterActor(Actor):
         self._tell_space(
             DiskSpace(reserve.has_space(unused), reserve.has_space_for_deletions(unused))
         )
-        self._store.let_pages_go()
+        self._store.unmap_pages()
         if not self._space.has_space:
             with suppress(OutOfSpace):
                 self._store.delete_compacted()

@@ -22,42 +22,35 @@ from ..kv.server.server import Server
 from ..kv.state.machine import StateMachine
 from ..messages.access import digest_of as digest_of_secret
 from ..messages.access import operator_secret
-from ..messages.hello import Life, LifeStage, server_of
+from ..messages.hello import MemberStage, MemberState, server_of
 from ..messages.history import CorruptRecord
 from ..messages.payload import UnsupportedFeatureLevel
 from ..messages.peer import HardState, Membership, Snapshot
 from ..raft.core import start
 from ..raft.replication import LogRegressionError
 from ..raft.state.record import PersistentState
-from ..raftstore.bootstrap import Founding
+from ..raftstore.bootstrap import Bootstrap
 from ..raftstore.peer import Driver
-from ..storage.boot import load_saved
-from ..storage.environment import (
-    REBUILD,
-    RESERVE,
-    Identity,
-    Opened,
-    OutOfSpace,
-    ReadFailed,
-    StorageRefused,
-    open_node,
-    set_aside,
-)
+from ..storage.boot import load_region
+from ..storage.directory import NodeDirectory, open_node, set_aside
+from ..storage.errors import REBUILD_HINT, OutOfSpace, StorageUnusable
+from ..storage.identity import Identity
+from ..storage.lmdb_env import RESERVE, ReadFailed
 from ..storage.log import LogStore
 from ..storage.reserve import Reserve
 from ..storage.state import StateStore
-from .bootstrap import ASK_S, FoundingActor, MemberSearch, digest_of, listed
+from .bootstrap import ASK_S, BootstrapActor, MemberSearch, digest_of, listed
 from .host import affinity as cpu_affinity
 from .host.logging import EventLog
-from .host.resources import allow_descriptors, measure, sizes
+from .host.resources import measure, raise_descriptor_limit, sizes
 from .kvserver import KVServerActor
 from .log_writer import GROUP, LogWriterActor
 from .loop import Actor, ActorThread
 from .net.curve import port_keys
 from .net.keys import ClusterKey, read_key
-from .net.member_key import make_member_key, read_member_keys
+from .net.member_key import create_member_key, read_member_keys
 from .net.peers import Peers
-from .net.sockets import IO_THREADS, Context, PortRefused
+from .net.sockets import IO_THREADS, Context, PortUnavailable
 from .net.zap import ZapActor
 from .raft import RaftActor
 from .state_writer import StateWriterActor
@@ -69,7 +62,7 @@ OLDER_DATA = -1
 """Not a real exit code: the node starts over without its data."""
 
 DAMAGES = (CorruptRecord, ReadFailed)
-REFUSALS = (PortRefused, UnsupportedFeatureLevel, StateMismatch, StorageRefused, *DAMAGES)
+REFUSALS = (PortUnavailable, UnsupportedFeatureLevel, StateMismatch, StorageUnusable, *DAMAGES)
 """Errors of an actor that only a person can correct."""
 
 KVSERVER_TICK_S = 0.05
@@ -92,26 +85,26 @@ def run(config: Config, name: str, data: Path, cut_off: Event | None = None) -> 
     While cut_off is set, nothing passes between it and the other nodes.
     """
     sys.setswitchinterval(SWITCH_INTERVAL_S)
-    allow_descriptors()
+    raise_descriptor_limit()
     log = EventLog(name, config.logging.level, config.logging.format)
     address = config.node(name)
     try:
         key = read_key(data)
         identity = Identity(key.cluster, address.node_id)
         while True:
-            opened = open_node(data / name, identity, make_member_key)
+            opened = open_node(data / name, identity, create_member_key)
             code = Node(config, address, key, opened, log, cut_off or Event()).run()
             if code != OLDER_DATA:
                 return code
             aside = data / f"{name}{OLDER}"
-            set_aside(data / name, aside, identity, opened.member.life, make_member_key)
+            set_aside(data / name, aside, identity, opened.member.state, create_member_key)
             log.event(
                 "joins_as_new", "warning", cluster=key.cluster, reason=SET_ASIDE.format(aside)
             )
     except OutOfSpace as error:
         log.event("disk_full", "error", reason=error)
         return FAILED  # the supervisor starts it again: there may be space by then
-    except (StorageRefused, ConfigError, *DAMAGES) as error:
+    except (StorageUnusable, ConfigError, *DAMAGES) as error:
         log.event("refused", "error", reason=_why_refused(error, data / name))
         return REFUSED
 
@@ -119,7 +112,7 @@ def run(config: Config, name: str, data: Path, cut_off: Event | None = None) -> 
 def _why_refused(error: BaseException, directory: Path) -> str:
     """For people: what is wrong, where, and what helps."""
     if isinstance(error, DAMAGES):
-        return f"{directory / 'state'} is damaged: {error}: {REBUILD}"
+        return f"{directory / 'state'} is damaged: {error}: {REBUILD_HINT}"
     return str(error)
 
 
@@ -135,15 +128,15 @@ class Node:
         config: Config,
         address: NodeAddress,
         key: ClusterKey,
-        opened: Opened,
+        opened: NodeDirectory,
         log: EventLog,
         cut_off: Event,
     ) -> None:
-        """Load log and state; StorageRefused if they cannot be used."""
+        """Load log and state; StorageUnusable if they cannot be used."""
         self._config = config
         self._address = address
         self._key = key
-        self._member_keys = read_member_keys(opened.directory, opened.member.life.birth, key)
+        self._member_keys = read_member_keys(opened.path, opened.member.state.incarnation, key)
         self._opened = opened
         self._log = log
         self._cut_off = cut_off
@@ -151,7 +144,7 @@ class Node:
         self._is_stopping = False
         self._state = StateStore(opened.state, config.storage.disk_reserve_bytes // 2)
         self._log_store = LogStore(opened.log, config.storage.disk_reserve_bytes)
-        self._saved = PersistentState(*load_saved(self._log_store, self._state, GROUP))
+        self._saved = PersistentState(*load_region(self._log_store, self._state, GROUP))
 
     def run(self) -> int:
         """Run the node until a signal or a failure stops it; returns the exit code.
@@ -162,7 +155,7 @@ class Node:
             signal.signal(number, self._on_signal)
         self._log_start()
         ended, code = FOUNDED, CLEAN
-        if self._opened.member.life.stage is LifeStage.WAITING:
+        if self._opened.member.state.stage is MemberStage.WAITING:
             ended, code = self._run_actors(self._founding_plans)
         if ended == FOUNDED and code == CLEAN:
             self._write_first_membership()
@@ -208,7 +201,7 @@ class Node:
             "starting",
             client=self._address.client,
             peer=self._address.peer,
-            data=self._opened.directory,
+            data=self._opened.path,
             pid=os.getpid(),
             applied=applied,
             last=base.last_included_index + len(entries),
@@ -227,8 +220,8 @@ class Node:
                 self._log.event("actor_failed", "error", actor=name, trace=trace)
         if refusals:
             if isinstance(refusals[0], StateMismatch):
-                self._opened.member.give_up(str(refusals[0]))
-            directory = self._opened.directory
+                self._opened.member.quarantine(str(refusals[0]))
+            directory = self._opened.path
             self._log.event("refused", "error", reason=_why_refused(refusals[0], directory))
             return REFUSED
         return FAILED if failures else CLEAN
@@ -236,11 +229,11 @@ class Node:
     def _write_first_membership(self) -> None:
         """The empty log of a founder begins with all founders as voters (D12)."""
         saved = self._saved
-        if self._opened.member.life.stage is not LifeStage.FOUNDER:
+        if self._opened.member.state.stage is not MemberStage.INITIAL:
             return
         if saved.base != Snapshot(0, 0, Membership()) or saved.hard_state != HardState(0, 0, 0):
             return
-        founders = tuple(node for node, _ in self._opened.member.life.births)
+        founders = tuple(node for node, _ in self._opened.member.state.initial_members)
         base = Snapshot(0, 0, Membership(founders))
         self._log_store.reset(GROUP, saved.hard_state, base)
         self._saved = saved._replace(base=base)
@@ -278,48 +271,50 @@ class Node:
     @property
     def _server(self) -> int:
         """This node's id in Raft."""
-        return server_of(self._address.node_id, self._opened.member.life)
+        return server_of(self._address.node_id, self._opened.member.state)
 
     def _zap(self) -> ZapActor:
         return ZapActor(self._context, self._key, self._log)
 
-    def _founding_actor(self) -> FoundingActor:
-        founding = self._founding()
-        peers = self._peers(founding)
-        return FoundingActor(
+    def _founding_actor(self) -> BootstrapActor:
+        bootstrap = self._founding()
+        peers = self._peers(bootstrap)
+        return BootstrapActor(
             self._context,
             self._config,
             self._address,
             self._key,
-            founding,
+            bootstrap,
             peers,
             self._save_life,
             self._log,
         )
 
-    def _founding(self) -> Founding:
+    def _founding(self) -> Bootstrap:
         node, nodes = self._address.node_id, self._config.nodes
         others = {other.node_id for other in nodes} - {node}
-        life = self._opened.member.life
-        return Founding(node, others, digest_of(self._config), life, random.SystemRandom())
+        member_state = self._opened.member.state
+        return Bootstrap(node, others, digest_of(self._config), member_state, random.SystemRandom())
 
-    def _save_life(self, life: Life) -> None:
+    def _save_life(self, member_state: MemberState) -> None:
         """Make a decision durable; the node takes part from now on, or asks to."""
-        self._opened.member.become(life)
-        if life.stage is LifeStage.FOUNDER:
+        self._opened.member.advance(member_state)
+        if member_state.stage is MemberStage.INITIAL:
             names = {node.node_id: node.name for node in self._config.nodes}
-            founders = listed(names.get(node, str(node)) for node, _ in life.births)
+            founders = listed(
+                names.get(node, str(node)) for node, _ in member_state.initial_members
+            )
             self._log.event("founded", cluster=self._key.cluster, by=founders)
         else:
             self._log.event("joins_as_new", "warning", cluster=self._key.cluster, reason=JOINS)
         self._events.put(FOUNDED)
 
-    def _peers(self, founding: Founding) -> Peers:
+    def _peers(self, bootstrap: Bootstrap) -> Peers:
         address = self._address
         others = {node.node_id: node.peer for node in self._config.nodes if node is not address}
         bind = (address.host, address.peer_port)
         key, own, node = self._key, self._member_keys, address.node_id
-        return Peers(self._context, key, own, node, bind, others, founding, self._cut_off)
+        return Peers(self._context, key, own, node, bind, others, bootstrap, self._cut_off)
 
     def _raft(self) -> RaftActor:
         config = self._config
@@ -357,7 +352,7 @@ class Node:
             config.storage.history_bytes,
         )
         load = partial(load_machine, StateMachine, self._state, self._saved.base)
-        data = self._opened.directory
+        data = self._opened.path
         server = Server(about, limits, load(), self._saved.hard_state.commit_index)
         server.counters.measure = partial(measure, data, int(time.time()))
         server.last_minutes.measure = partial(sizes, data)

@@ -22,7 +22,7 @@ from ..messages.local import (
     StateInstalled,
 )
 from ..messages.peer import SYSTEM_REGION, InstallSnapshot, Snapshot
-from ..storage.environment import OutOfSpace
+from ..storage.errors import OutOfSpace
 from ..storage.snapshot import SnapshotCorrupt, SnapshotReader, SnapshotWriter, UnknownOffset
 from ..storage.state import StateStore
 from .host.logging import EventLog

@@ -18,7 +18,8 @@ from tempfile import TemporaryDirectory
 from time import perf_counter
 
 from ..messages.peer import COMMAND, Entry, HardState, Membership, Snapshot
-from ..storage.environment import Identity, Opened, open_node
+from ..storage.directory import NodeDirectory, open_node
+from ..storage.identity import Identity
 from ..storage.log import LogStore
 from ..storage.mvcc.rows import BEHIND_RECORDS, ORDER
 from ..storage.snapshot import SnapshotReader, SnapshotWriter
@@ -131,7 +132,7 @@ def _snapshot(directory: Path) -> None:
     _close(receiving, target)
 
 
-def _close(state: StateStore, node: Opened) -> None:
+def _close(state: StateStore, node: NodeDirectory) -> None:
     state.close()
     node.close()
 

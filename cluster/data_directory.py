@@ -20,7 +20,7 @@ LOCK = "launcher.lock"
 SOCKET = "launcher.ipc"
 
 NODE_FILES = {"member", "member.key", "creating", "log", "state"}
-"""What a node makes in its directory (storage/environment.py)."""
+"""What a node makes in its directory (storage/directory.py)."""
 
 SOCKET_PATH_MAX = 100
 """A socket's path has at most 107 bytes; if this one is longer, a temporary directory has it."""

@@ -6,12 +6,12 @@ from typing import NamedTuple, Self
 
 from ..actors.host.members_file import read_members_file, write_members_file
 from ..actors.net.curve import encryption_of
-from ..actors.net.keys import cluster_known_in
+from ..actors.net.keys import read_cluster_id
 from ..cli.kvorum.selection import SelectedCluster
 from ..client.status import Answer, StatusPoller, is_from, latest_members, leadership
 from ..config import NodeAddress
 from ..messages.client import ListedMember, Status
-from ..messages.hello import LifeStage
+from ..messages.hello import MemberStage
 
 TURN_S = 0.1
 ANSWER_S = 1.0
@@ -45,7 +45,7 @@ class PresentMembers(NamedTuple):
         return {
             node
             for node, status in self.statuses.items()
-            if status.reason or status.role in {LifeStage.WAITING, LifeStage.NEW}
+            if status.reason or status.role in {MemberStage.WAITING, MemberStage.NEW}
         }
 
     @property
@@ -74,7 +74,7 @@ class MembersPoller:
 
     def __init__(self, cluster: SelectedCluster) -> None:
         self._cluster = cluster
-        self._cluster_id = cluster_known_in(cluster.data)
+        self._cluster_id = read_cluster_id(cluster.data)
         self._known = read_members_file(cluster.data)
         self._nodes = cluster.config.nodes
         self._poller = StatusPoller(self._endpoints(), TURN_S, encryption_of(cluster.config))

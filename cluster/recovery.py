@@ -1,13 +1,12 @@
-"""Make a new cluster from the data of one node, when the majority has lost its data for good."""
+"""Builds a new cluster from one node's data after a quorum has been lost permanently."""
 
 import shutil
 from contextlib import closing
 from pathlib import Path
 
 from ..actors.host.members_file import KnownMembers, read_members_file, write_members_file
-from ..actors.log_writer import GROUP
 from ..actors.net.keys import make_key, read_key
-from ..actors.net.member_key import make_member_key
+from ..actors.net.member_key import create_member_key
 from ..config import ConfigError
 from ..kv.commands import encode
 from ..kv.commands.compact import RaiseRevision
@@ -17,7 +16,7 @@ from ..kv.state.machine import FIRST_LEVEL, StateMachine
 from ..kv.state.sessions import SESSION_IDLE_MS
 from ..messages.access import OPERATOR
 from ..messages.codec import INTEGER_MAX, encode_membership
-from ..messages.hello import LifeStage, node_of, server_of
+from ..messages.hello import MemberStage, node_of, server_of
 from ..messages.history import CorruptRecord
 from ..messages.payload import (
     Payload,
@@ -26,124 +25,128 @@ from ..messages.payload import (
     UserExecution,
     encode_payload,
 )
-from ..messages.peer import COMMAND, MEMBERSHIP, Entry, Membership
+from ..messages.peer import COMMAND, MEMBERSHIP, SYSTEM_REGION, Entry, Membership
 from ..raft.membership import memberships_in
-from ..storage.boot import Booted, load_saved
-from ..storage.environment import (
-    REBUILD,
-    DiskFailed,
-    Identity,
-    Opened,
-    OutOfSpace,
-    ReadFailed,
-    StorageRefused,
-    copy_node,
-    open_node,
-    sync_directory,
-)
+from ..storage.boot import RecoveredState, load_region
+from ..storage.directory import NodeDirectory, copy_node, open_node, sync_directory
+from ..storage.errors import REBUILD_HINT, DiskFailed, OutOfSpace, StorageUnusable
+from ..storage.identity import Identity
+from ..storage.lmdb_env import ReadFailed
 from ..storage.log import LogStore
 from ..storage.state import StateStore
 
 REVISIONS_SKIPPED = 10**9
-"""The lost nodes may have made revisions that this one does not know, and clients saw them."""
+"""Skipped on recovery, because clients may have seen revisions that only lost nodes had."""
 
-INSTEAD = "rescue another node, or restore a backup"
+RECOVERY_HINT = "recover from another node, or restore a backup"
 
 SESSION = 1
-"""Any number: the session of the one write that a rescue makes."""
+"""The session of the single write that a recovery makes. Any ID would do."""
 
 
-def copy_as_new_cluster(data: Path, name: str, node: int, into: Path | None) -> tuple[int, int]:
-    """Copy a node's data into a new data directory, where it alone is a cluster with a new id.
+def recover_cluster(data: Path, name: str, node: int, into: Path | None) -> tuple[int, int]:
+    """Copy a node's data into a new data directory, as the only voter of a new cluster.
 
-    Returns index and term of the last entry in its log. Without `into` that is all.
+    Args:
+        data: The old cluster's data directory.
+        name: The name of the surviving node.
+        node: Its ID.
+        into: The new data directory, or None to only inspect the node's log.
+
+    Returns:
+        The index and term of the last entry in the node's log.
+
+    Raises:
+        ConfigError: The node has no usable data, or the copy failed.
     """
     key = read_key(data)
     try:
-        opened = open_node(data / name, Identity(key.cluster, node), make_member_key)
-        with closing(opened):
-            stage = opened.member.life.stage
-            if stage is LifeStage.WAITING or (end := _end_of(_saved(opened))) == (0, 0):
+        directory = open_node(data / name, Identity(key.cluster, node), create_member_key)
+        with closing(directory):
+            stage = directory.member.state.stage
+            if stage is MemberStage.WAITING or (end := _last_position(_load(directory))) == (0, 0):
                 raise ConfigError(f"{name} has no data in {data}")
             if into is not None:
-                _copy(opened, name, node, into, read_members_file(data))
+                _copy(directory, name, node, into, read_members_file(data))
             return end
-    except (StorageRefused, OutOfSpace, DiskFailed, UnsupportedFeatureLevel) as error:
-        raise ConfigError(str(error).replace(REBUILD, INSTEAD)) from None
+    except (StorageUnusable, OutOfSpace, DiskFailed, UnsupportedFeatureLevel) as error:
+        raise ConfigError(str(error).replace(REBUILD_HINT, RECOVERY_HINT)) from None
     except (CorruptRecord, ReadFailed) as error:
         raise ConfigError(
-            f"{data / name} cannot be copied: {error}. If it is damaged, {INSTEAD}"
+            f"{data / name} cannot be copied: {error}. If it is damaged, {RECOVERY_HINT}"
         ) from None
 
 
-def _saved(opened: Opened) -> Booted:
-    return load_saved(LogStore(opened.log), StateStore(opened.state), GROUP)
+def _load(directory: NodeDirectory) -> RecoveredState:
+    return load_region(LogStore(directory.log), StateStore(directory.state), SYSTEM_REGION)
 
 
-def _end_of(saved: Booted) -> tuple[int, int]:
-    """Index and term of the last entry."""
+def _last_position(saved: RecoveredState) -> tuple[int, int]:
     _, base, entries, _ = saved
     term = entries[-1].term if entries else base.last_included_term
     return base.last_included_index + len(entries), term
 
 
-def _copy(opened: Opened, name: str, node: int, into: Path, known: KnownMembers) -> None:
-    """Copy it under another name first, so that half a copy is never started.
+def _copy(directory: NodeDirectory, name: str, node: int, into: Path, known: KnownMembers) -> None:
+    """Copy under a temporary name, so that a partial copy can never be started.
 
-    The new name is durable at the end: else a power cut could hide what the new cluster wrote.
+    The final rename is synced. Otherwise a power failure could hide the new cluster's writes.
     """
-    unfinished = into.with_name(f"{into.name}.part")
-    if unfinished.exists():  # it may be anything: only its owner can tell
-        raise ConfigError(f"{unfinished} is left of an interrupted rescue: remove it")
-    unfinished.mkdir(mode=0o700, parents=True)
+    temporary = into.with_name(f"{into.name}.part")
+    if temporary.exists():  # only its owner knows whether it is safe to delete
+        raise ConfigError(f"{temporary} is left over from an interrupted recovery: remove it")
+    temporary.mkdir(mode=0o700, parents=True)
     try:
-        identity = Identity(make_key(unfinished).cluster, node)
-        write_members_file(unfinished, known._replace(cluster_id=identity.cluster))
-        copy_node(opened, unfinished / name, identity, make_member_key)
-        with closing(open_node(unfinished / name, identity)) as copy:
-            _begin_anew(copy, server_of(node, copy.member.life))
+        identity = Identity(make_key(temporary).cluster, node)
+        write_members_file(temporary, known._replace(cluster_id=identity.cluster))
+        copy_node(directory, temporary / name, identity, create_member_key)
+        with closing(open_node(temporary / name, identity)) as copy:
+            _force_single_voter(copy, server_of(node, copy.member.state))
     except BaseException:
-        shutil.rmtree(unfinished)
+        shutil.rmtree(temporary)
         raise
-    sync_directory(unfinished)
-    unfinished.rename(into)
+    sync_directory(temporary)
+    temporary.rename(into)
     sync_directory(into.parent)
 
 
-def _begin_anew(copy: Opened, server: int) -> None:
-    """All of the log is committed now, and this server alone may vote.
+def _force_single_voter(copy: NodeDirectory, server: int) -> None:
+    """Commit the whole log, and make this server the only voter.
 
-    The others stay as learners that never answer, so that their nodes may join again. An hour
-    passes, which ends the sessions: their clerks may have had answers to writes that are lost.
+    The other members remain as learners, so that their nodes can rejoin. The clock jumps past the
+    session timeout, because clients may have received responses to writes that are now lost.
     """
     log, state = LogStore(copy.log), StateStore(copy.state)
-    saved = load_saved(log, state, GROUP)
+    saved = load_region(log, state, SYSTEM_REGION)
     hard_state, base, entries, _ = saved
     _, members = memberships_in(base, entries)[-1]
-    learners = tuple(sorted(at for at in members.servers() if node_of(at) != node_of(server)))
-    alone = Membership((server,), learners=learners)
-    write = _first_write(state, saved, node_of(server))
+    learners = tuple(
+        sorted(other for other in members.servers() if node_of(other) != node_of(server))
+    )
+    membership = Membership((server,), learners=learners)
+    write = _recovery_write(state, saved, node_of(server))
     payload = Payload(
         FIRST_LEVEL, SESSION_IDLE_MS + 1, 0, (SessionOpen(SESSION, INTEGER_MAX), write)
     )
-    term, (last_index, _) = hard_state.current_term, _end_of(saved)
+    term, (last_index, _) = hard_state.current_term, _last_position(saved)
     added = (
-        Entry(term, MEMBERSHIP, encode_membership(alone)),
+        Entry(term, MEMBERSHIP, encode_membership(membership)),
         Entry(term, COMMAND, encode_payload(payload)),
     )
     committed = hard_state._replace(commit_index=last_index + len(added))
-    log.write(GROUP, committed, None, last_index + 1, added)
+    log.write(SYSTEM_REGION, committed, None, last_index + 1, added)
 
 
-def _first_write(state: StateStore, saved: Booted, node: int) -> UserExecution:
-    """Raise the revision, and let a learner vote; as the operator, since access may be limited.
+def _recovery_write(state: StateStore, saved: RecoveredState, node: int) -> UserExecution:
+    """Build the write that raises the revision and makes the node a voter.
 
-    The log is applied in memory first: a restore or a rescue in it may have raised the revision.
+    It runs as the operator, in case authentication is enabled. The log is applied in memory first,
+    because it may contain an earlier restore or recovery that raised the revision.
     """
     machine = load_machine(StateMachine, state, saved.base)
     for entry in saved.entries[machine.applied_index - saved.base.last_included_index :]:
         machine.apply(machine.applied_index + 1, entry)
     operations = [encode(RaiseRevision(machine.revision + REVISIONS_SKIPPED))]
-    if wanted := machine.members.get(node):
-        operations.append(encode(set_member(node, wanted.name, wanted.client, wanted.peer).command))
+    if member := machine.members.get(node):
+        operations.append(encode(set_member(node, member.name, member.client, member.peer).command))
     return UserExecution(OPERATOR, SESSION, 1, 1, tuple(operations))

@@ -15,7 +15,7 @@ from ..client.status import Answer, Leadership, StatusPoller, is_from, latest_me
 from ..config import Config, NodeAddress
 from ..messages.access import operator_secret
 from ..messages.client import Status
-from ..messages.hello import LifeStage
+from ..messages.hello import MemberStage
 from .child import REFUSED_CODE, RUNS, Child, ChildState, RestartTimes
 from .control import Report, SupervisorCommand, SupervisorSocket
 from .logs import bound_log, log_of
@@ -312,7 +312,7 @@ class Supervisor:
         """Whether the node takes part, or says why it does not."""
         answer = self._answer(node)
         return answer is not None and (
-            answer.status.role != LifeStage.WAITING or bool(answer.status.reason)
+            answer.status.role != MemberStage.WAITING or bool(answer.status.reason)
         )
 
     def _why_impossible(self) -> str:
@@ -336,7 +336,7 @@ class Supervisor:
             if self.children[node.name].state is not ChildState.REFUSED
         ]
         return all(
-            answer and answer.status.role == LifeStage.WAITING and answer.status.reason
+            answer and answer.status.role == MemberStage.WAITING and answer.status.reason
             for answer in answers
         )
 

@@ -32,7 +32,7 @@ ATTEMPTS_MAX = 10
 END_S = 10.0
 
 
-class ClusterFailed(Exception):  # noqa: N818 - named as StorageRefused is
+class ClusterFailed(Exception):  # noqa: N818 - named as StorageUnusable is
     """The cluster did not start in time; the message ends with the last line of a node's log."""
 
 

@@ -1,12 +1,12 @@
-"""One frame between two nodes: the cluster, the sender, the receiver, and a turn's messages.
+"""The frame between two nodes: cluster ID, source, target, and one turn's messages.
 
-Every frame names them, not only the first one of a connection: after a disk was swapped or an
-address reused, no node may talk to a cluster that is not its own (D12). The cluster's id is not
-enough: empty directories can begin a second cluster with the same cluster.key. So a frame with Raft
-messages also has the birth numbers of both directories, as the sender knows them.
+Every frame carries the IDs, not just the first one on a connection, so that no node talks to a
+foreign cluster after a disk swap or an address reuse. The cluster ID alone is not enough, because
+empty directories can bootstrap a second cluster with the same cluster.key. Frames with Raft
+messages therefore also carry the incarnations of both nodes, as the sender knows them.
 
-Every frame has a checksum: TCP's is weak, and a majority would store a term with one flipped bit
-for good.
+Every frame has a checksum. TCP's is weak, and a term with one flipped bit would be stored by a
+quorum forever.
 """
 
 from collections.abc import Iterable
@@ -17,78 +17,75 @@ import msgpack
 
 from .codec import ENTRIES_MAX, FRAME_BYTES_MAX, CodecError, decode, encode
 from .hello import PeerHello, decode_hello, encode_hello, is_hello
-from .peer import PeerAddress, PeerMessage, SupportedLevel
+from .peer import PeerMessage
 
 VERSION = 1
-"""The version of the protocol between nodes; a frame of another version is refused."""
+"""The version of the peer protocol. Frames of any other version are refused."""
 
 ENVELOPE_BYTES_MAX = 2 * FRAME_BYTES_MAX
-"""A longer frame is refused; the sender ends a frame as soon as it reaches half of this."""
+"""Larger frames are refused. A sender closes a frame once it reaches half of this."""
 
 CLUSTER_BYTES_MAX = 256
 
 CRC_BYTES = 4
-"""The frame starts with the crc32 of the array's bytes, big-endian."""
+"""A frame starts with the big-endian CRC-32 of the rest."""
 
 
 class Envelope(NamedTuple):
-    """The fields of a frame; its messages are still bytes."""
+    """A decoded frame whose messages are still encoded."""
 
     version: int
-    cluster: str  # its random id: two clusters may have the same name (K2)
+    cluster: str  # the random cluster ID, because two clusters may have the same name
     source: int
     target: int
-    births: tuple[int, int]  # of source and target; zeros around a PeerHello
+    incarnations: tuple[int, int]  # of source and target; zeros for a PeerHello
     messages: tuple[bytes, ...]
 
 
 FIELDS = len(Envelope._fields)
 
-NO_BIRTHS = (0, 0)
-"""The births in the envelope of a PeerHello: its sender may not know the target's yet."""
+NO_INCARNATIONS = (0, 0)
+"""Used for a `PeerHello`, whose sender may not know the target's incarnation yet."""
 
 
-def seal(
-    cluster: str, source: int, target: int, births: tuple[int, int], messages: Iterable[PeerMessage]
+def pack_messages(
+    cluster: str,
+    source: int,
+    target: int,
+    incarnations: tuple[int, int],
+    messages: Iterable[PeerMessage],
 ) -> list[bytes]:
-    """The frames that carry these messages, in order; nearly always one.
-
-    SupportedLevel and PeerAddress travel alone: an older version would reject the whole frame.
-    """
+    """Encode messages into frames, in order. They nearly always fit into one."""
     frames: list[bytes] = []
-    gathered: list[bytes] = []
+    batch: list[bytes] = []
     size = 0
     for message in messages:
-        is_alone = type(message) in (SupportedLevel, PeerAddress)
-        if gathered and is_alone:
-            frames.append(_pack((VERSION, cluster, source, target, births, gathered)))
-            gathered, size = [], 0
         data = encode(message)
-        gathered.append(data)
+        batch.append(data)
         size += len(data)
-        if is_alone or size >= FRAME_BYTES_MAX or len(gathered) == ENTRIES_MAX:
-            frames.append(_pack((VERSION, cluster, source, target, births, gathered)))
-            gathered, size = [], 0
-    if gathered:
-        frames.append(_pack((VERSION, cluster, source, target, births, gathered)))
+        if size >= FRAME_BYTES_MAX or len(batch) == ENTRIES_MAX:
+            frames.append(_pack((VERSION, cluster, source, target, incarnations, batch)))
+            batch, size = [], 0
+    if batch:
+        frames.append(_pack((VERSION, cluster, source, target, incarnations, batch)))
     return frames
 
 
-def seal_hello(cluster: str, hello: PeerHello) -> bytes:
-    """The frame of a PeerHello."""
+def pack_hello(cluster: str, hello: PeerHello) -> bytes:
+    """Encode a `PeerHello` into a frame."""
     messages = [encode_hello(hello)]
-    return _pack((VERSION, cluster, hello.source, hello.target, NO_BIRTHS, messages))
+    return _pack((VERSION, cluster, hello.source, hello.target, NO_INCARNATIONS, messages))
 
 
-def unseal(frame: bytes) -> Envelope:
-    """Decode and check the envelope, but not its messages."""
+def unpack_envelope(frame: bytes) -> Envelope:
+    """Decode and validate a frame, but not its messages. Raise `CodecError` if invalid."""
     if len(frame) > ENVELOPE_BYTES_MAX:
-        raise CodecError("over ENVELOPE_BYTES_MAX")
+        raise CodecError("frame too large")
     body = frame[CRC_BYTES:]
     if crc32(body) != int.from_bytes(frame[:CRC_BYTES], "big"):
-        raise CodecError("another checksum")
+        raise CodecError("checksum mismatch")
     try:
-        found = msgpack.unpackb(
+        fields = msgpack.unpackb(
             body,
             use_list=False,
             max_array_len=ENTRIES_MAX,
@@ -98,40 +95,44 @@ def unseal(frame: bytes) -> Envelope:
             max_ext_len=0,
         )
     except ValueError as error:
-        raise CodecError("not msgpack, or not within bounds") from error
-    if type(found) is not tuple or len(found) != FIELDS:
+        raise CodecError("invalid or oversized msgpack") from error
+    if type(fields) is not tuple or len(fields) != FIELDS:
         raise CodecError("not an envelope")
-    version, cluster, source, target, births, messages = found
+    version, cluster, source, target, incarnations, messages = fields
     if version != VERSION or type(cluster) is not str or type(messages) is not tuple:
-        raise CodecError("an envelope of another version, or of another shape")
+        raise CodecError("unsupported envelope version or layout")
     if type(source) is not int or type(target) is not int:
-        raise CodecError("an envelope without a sender or a receiver")
-    if type(births) is not tuple or [type(birth) for birth in births] != [int, int]:
-        raise CodecError("an envelope without the births of both")
+        raise CodecError("envelope has an invalid source or target")
+    if type(incarnations) is not tuple or [type(birth) for birth in incarnations] != [int, int]:
+        raise CodecError("envelope has invalid incarnations")
     for message in messages:
         if type(message) is not bytes:
-            raise CodecError("a message is not bin")
-    envelope: Envelope = tuple.__new__(Envelope, found)
+            raise CodecError("message is not a byte string")
+    envelope: Envelope = tuple.__new__(Envelope, fields)
     return envelope
 
 
-def hello_in(envelope: Envelope) -> PeerHello | None:
-    """Decode and check its PeerHello; None if it carries Raft messages."""
+def unpack_hello(envelope: Envelope) -> PeerHello | None:
+    """Decode the envelope's `PeerHello`, or return None if it carries other messages."""
     if len(envelope.messages) != 1 or not is_hello(envelope.messages[0]):
         return None
     hello = decode_hello(envelope.messages[0])
     if (hello.source, hello.target) != (envelope.source, envelope.target):
-        raise CodecError("a hello under another name than its envelope")
+        raise CodecError("source or target differs from the envelope")
     return hello
 
 
-def opened(envelope: Envelope) -> list[PeerMessage]:
-    """Decode and check its messages; each must have the envelope's source and target."""
+def unpack_messages(envelope: Envelope) -> list[PeerMessage]:
+    """Decode the envelope's messages.
+
+    Raises:
+        CodecError: A message is invalid, or its source or target differs from the envelope's.
+    """
     messages: list[PeerMessage] = []
     for data in envelope.messages:
         message = decode(data)
         if message.source != envelope.source or message.target != envelope.target:
-            raise CodecError("a message under another name than its envelope")
+            raise CodecError("source or target differs from the envelope")
         messages.append(message)
     return messages
 

@@ -1,7 +1,7 @@
-"""What nodes tell each other before they take part: their birth numbers, and if a cluster exists.
+"""The bootstrap handshake, by which nodes learn whether their cluster already exists.
 
-With it raftstore/bootstrap.py decides which nodes may vote. A PeerHello travels alone in an
-envelope; docs/wire.md has its bytes.
+raftstore/bootstrap.py uses it to decide which nodes may vote. A `PeerHello` is always the only
+message in its envelope; docs/wire.md has the encoding.
 """
 
 from enum import StrEnum
@@ -12,113 +12,124 @@ import msgpack
 from .codec import GROUP_MAX, INTEGER_MAX, MEMBERS_MAX, CodecError
 
 TAG = 15
-"""In front of its fields; messages/codec.py has the tags of all other messages between nodes."""
+"""The tag of a `PeerHello`. The tags of all other peer messages are in messages/codec.py."""
 
 NODE_IDS = 2**16
 NODE_ID_MAX = NODE_IDS - 1
-BIRTH_MAX = 2**47 - 1
-"""So an id and a birth number together make one number below 2^63, as every id on the wire is."""
+INCARNATION_MAX = 2**47 - 1
+"""Small enough that a node ID and an incarnation combine into a server ID below 2^63."""
 
 
-class LifeStage(StrEnum):
-    """How far a node's directory has come, on wire and disk; it never goes back."""
+class MemberStage(StrEnum):
+    """A data directory's part in the cluster's bootstrap. It changes once, from WAITING."""
 
-    WAITING = "waiting"  # it is empty, and nobody has told yet whether the cluster exists
-    FOUNDER = "founder"  # it was there when the cluster began: its node votes
-    NEW = "new"  # the cluster began without it: it joins under another id
-
-
-Births = tuple[tuple[int, int], ...]
-"""The nodes that a cluster began with, in order of their ids, each with its birth number."""
+    WAITING = "waiting"  # empty, and it is not yet known whether the cluster exists
+    INITIAL = "initial"  # took part in the bootstrap, so the node is a voter from the start
+    NEW = "new"  # the cluster already existed, so the node joins under a new server ID
 
 
-class Life(NamedTuple):
-    """The identity of a node's directory. A node that gets an empty directory begins a new life."""
-
-    birth: int  # a hash of the random key that was made with the directory
-    stage: LifeStage
-    births: Births  # of its cluster; nothing while it waits
+InitialMembers = tuple[tuple[int, int], ...]
+"""The (node ID, incarnation) pairs that bootstrapped a cluster, sorted by node ID."""
 
 
-def server_of(node: int, life: Life) -> int:
-    """The id that a node has in Raft: its own, if it was there when the cluster began.
+class MemberState(NamedTuple):
+    """The durable bootstrap state of a data directory. A wiped node gets a new one."""
 
-    A node that joins gets a new id: it has forgotten the votes and acknowledgements of its old one.
+    incarnation: int  # a hash of the member key that was created with the directory
+    stage: MemberStage
+    initial_members: InitialMembers  # empty while WAITING
+
+
+def server_of(node: int, member_state: MemberState) -> int:
+    """Return a node's server ID in Raft. For an initial member, it equals the node ID.
+
+    A node that joins later gets an ID that includes its incarnation, because it has lost the votes
+    and acknowledgements of any earlier ID.
     """
-    return node if life.stage is not LifeStage.NEW else node + life.birth * NODE_IDS
+    return (
+        node
+        if member_state.stage is not MemberStage.NEW
+        else node + member_state.incarnation * NODE_IDS
+    )
 
 
 def node_of(server: int) -> int:
-    """The node that has, or had, this id in Raft."""
+    """Return the ID of the node that has, or had, this server ID."""
     return server % NODE_IDS
 
 
-def birth_of(server: int, births: Births) -> int | None:
-    """The birth number of a server's directory; None if nobody knows it."""
-    return server // NODE_IDS or dict(births).get(server)
+def incarnation_of(server: int, initial_members: InitialMembers) -> int | None:
+    """Return the incarnation of a server, or None if it is unknown."""
+    return server // NODE_IDS or dict(initial_members).get(server)
 
 
 class PeerHello(NamedTuple):
-    """A question to another node, or the answer: it carries the question's number."""
+    """A bootstrap request, or the response to one."""
 
-    nodes: int  # a digest of the nodes in the sender's configuration
+    nodes: int  # a digest of the node list in the sender's configuration
     source: int
     target: int
-    number: int
-    is_answer: bool
-    birth: int
-    stage: LifeStage
-    births: Births  # of its cluster; while it waits, those of its last round
+    number: int  # identifies the round; a response echoes it
+    is_response: bool
+    incarnation: int
+    stage: MemberStage
+    initial_members: InitialMembers  # while WAITING, the members seen in the last round
 
 
 def encode_hello(hello: PeerHello) -> bytes:
-    """As a message in an envelope."""
+    """Encode a hello as a message for an envelope."""
     data: bytes = msgpack.packb((TAG, *hello))
     return data
 
 
 def is_hello(data: bytes) -> bool:
-    """Whether a message opens as a PeerHello does: an array of fewer than 16, and the tag."""
+    """Return whether an encoded message has the tag of a `PeerHello`."""
     return data[1:2] == bytes([TAG])
 
 
 def decode_hello(data: bytes) -> PeerHello:
-    """The PeerHello in these bytes, checked; CodecError for any other bytes."""
+    """Decode and validate a `PeerHello`, or raise `CodecError`."""
     try:
         array = msgpack.unpackb(
             data, use_list=False, max_array_len=MEMBERS_MAX, max_map_len=0, max_ext_len=0
         )
     except ValueError as error:
-        raise CodecError("not msgpack, or not within bounds") from error
+        raise CodecError("invalid or oversized msgpack") from error
     if type(array) is not tuple or len(array) != 1 + len(PeerHello._fields) or array[0] != TAG:
         raise CodecError("not a hello")
-    _, nodes, source, target, number, is_answer, birth, stage, births = array
+    _, nodes, source, target, number, is_response, incarnation, stage, initial_members = array
     for value, low, high in (
         (nodes, 0, GROUP_MAX),
         (source, 1, INTEGER_MAX),
         (target, 1, INTEGER_MAX),
         (number, 0, INTEGER_MAX),
-        (birth, 1, BIRTH_MAX),
+        (incarnation, 1, INCARNATION_MAX),
     ):
         if type(value) is not int or not low <= value <= high:
-            raise CodecError("a hello's number is of another type, or out of range")
-    if type(is_answer) is not bool or stage not in list(LifeStage):
-        raise CodecError("a hello that is neither question nor answer, or of no known stage")
-    place = (nodes, source, target, number)
-    return PeerHello(*place, is_answer, birth, LifeStage(stage), read_births(births))
+            raise CodecError("hello field is not an integer in the allowed range")
+    if type(is_response) is not bool or stage not in list(MemberStage):
+        raise CodecError("hello has an invalid response flag or stage")
+    header = (nodes, source, target, number)
+    return PeerHello(
+        *header,
+        is_response,
+        incarnation,
+        MemberStage(stage),
+        parse_initial_members(initial_members),
+    )
 
 
-def read_births(value: object) -> Births:
-    """Births from wire or disk, checked: ids ascend, and each has a birth number."""
+def parse_initial_members(value: object) -> InitialMembers:
+    """Validate a decoded list of initial members, or raise `CodecError`."""
     if not isinstance(value, tuple | list):
-        raise CodecError("births are not an array")
-    births, last = [], 0
+        raise CodecError("initial members are not an array")
+    initial_members, previous = [], 0
     for raw in value:
         if not isinstance(raw, tuple | list) or [type(item) for item in raw] != [int, int]:
-            raise CodecError("a birth is not [node, number]")
-        node, birth = raw
-        if not last < node <= INTEGER_MAX or not 1 <= birth <= BIRTH_MAX:
-            raise CodecError("births do not ascend by node, or a number is out of range")
-        births.append((node, birth))
-        last = node
-    return tuple(births)
+            raise CodecError("initial member is not a [node, incarnation] pair")
+        node, incarnation = raw
+        if not previous < node <= INTEGER_MAX or not 1 <= incarnation <= INCARNATION_MAX:
+            raise CodecError("initial members are unsorted or out of range")
+        initial_members.append((node, incarnation))
+        previous = node
+    return tuple(initial_members)

@@ -21,7 +21,7 @@ second cluster (docs/operating.md, "Members").
 from collections.abc import Iterable
 
 from ..messages.codec import MEMBERS_MAX
-from ..messages.hello import Births, Life, LifeStage, PeerHello, server_of
+from ..messages.hello import InitialMembers, MemberStage, MemberState, PeerHello, server_of
 from ..messages.peer import NOBODY
 from ..raft.state.record import RandomSource
 
@@ -29,15 +29,20 @@ NUMBER_BITS = 62
 """A round's number has this many random bits, so no two rounds have the same one."""
 
 
-class Founding:
+class Bootstrap:
     """One node's side of the founding. It sends nothing while its decision is not durable."""
 
     def __init__(
-        self, node: int, others: Iterable[int], nodes: int, life: Life, random: RandomSource
+        self,
+        node: int,
+        others: Iterable[int],
+        nodes: int,
+        member_state: MemberState,
+        random: RandomSource,
     ) -> None:
         """`nodes` is a digest of the configuration: all founders must have the same."""
-        self.life = life
-        self.decided: Life | None = None
+        self.member_state = member_state
+        self.decided: MemberState | None = None
         self.differing: set[int] = set()  # others with another configuration
         self.unlisted: set[int] = set()  # members that the configuration lacks
         self.newcomer = NOBODY  # the last server that wanted to join
@@ -46,10 +51,10 @@ class Founding:
         self._nodes = nodes
         self._random = random
         self._waiting: dict[int, int] = {}  # by node: the births in this round's answers
-        self._round_before: Births = ()
-        self._started_over_for: Births = ()
+        self._round_before: InitialMembers = ()
+        self._started_over_for: InitialMembers = ()
         self._number = random.getrandbits(NUMBER_BITS)
-        if life.stage is LifeStage.WAITING:
+        if member_state.stage is MemberStage.WAITING:
             self._end_rounds()
 
     @property
@@ -65,7 +70,7 @@ class Founding:
         A joining node asks until it is a member, so that the leader hears of it. It also asks the
         nodes that were `added` since the configuration was written, because one of them may lead.
         """
-        if self.life.stage is LifeStage.FOUNDER or self.decided:
+        if self.member_state.stage is MemberStage.INITIAL or self.decided:
             return []
         return [self._hello(other, self._number) for other in sorted(self._others.union(added))]
 
@@ -77,15 +82,18 @@ class Founding:
             self.differing.add(hello.source)
         if self.decided:
             return []  # what this node is now is not durable, what it was is no longer true
-        if not hello.is_answer:
-            if hello.stage is LifeStage.WAITING:
-                self._start_over_for(hello.births)
-            if hello.stage is LifeStage.NEW and hello.births == self.life.births:
-                self.newcomer = server_of(hello.source, Life(*hello[-3:]))
-            return [self._hello(hello.source, hello.number, is_answer=True)]
-        if self.life.stage is not LifeStage.WAITING or hello.number != self._number:
+        if not hello.is_response:
+            if hello.stage is MemberStage.WAITING:
+                self._start_over_for(hello.initial_members)
+            if (
+                hello.stage is MemberStage.NEW
+                and hello.initial_members == self.member_state.initial_members
+            ):
+                self.newcomer = server_of(hello.source, MemberState(*hello[-3:]))
+            return [self._hello(hello.source, hello.number, is_response=True)]
+        if self.member_state.stage is not MemberStage.WAITING or hello.number != self._number:
             return []
-        if hello.nodes != self._nodes and hello.stage is LifeStage.WAITING:
+        if hello.nodes != self._nodes and hello.stage is MemberStage.WAITING:
             return []  # founders need equal configurations; an existing cluster may have grown
         return self._on_answer(hello)
 
@@ -94,23 +102,25 @@ class Founding:
 
         The cluster has grown then. Without this, a node that began alone would begin again.
         """
-        is_unlisted = self.life.stage is LifeStage.WAITING and node not in self._others
+        is_unlisted = self.member_state.stage is MemberStage.WAITING and node not in self._others
         if is_unlisted and len(self._others) < MEMBERS_MAX:
             self.unlisted.add(node)
             self._others |= {node}
             self.decided = None
 
-    def become(self, life: Life) -> None:
+    def become(self, member_state: MemberState) -> None:
         """What was decided is durable."""
-        assert life == self.decided
-        self.life, self.decided = life, None
+        assert member_state == self.decided
+        self.member_state, self.decided = member_state, None
 
     def _on_answer(self, hello: PeerHello) -> list[PeerHello]:
-        if hello.stage is not LifeStage.WAITING:
-            is_known = dict(hello.births).get(self._node) == self.life.birth
-            self._decide(LifeStage.FOUNDER if is_known else LifeStage.NEW, hello.births)
+        if hello.stage is not MemberStage.WAITING:
+            is_known = dict(hello.initial_members).get(self._node) == self.member_state.incarnation
+            self._decide(
+                MemberStage.INITIAL if is_known else MemberStage.NEW, hello.initial_members
+            )
         else:
-            self._waiting[hello.source] = hello.birth
+            self._waiting[hello.source] = hello.incarnation
             self._end_rounds()
             if not self._waiting:
                 return self.questions()
@@ -119,26 +129,30 @@ class Founding:
     def _end_rounds(self) -> None:
         """Begin the next round, or the cluster, when all others have said that they wait."""
         while not (self.silent or self.decided):
-            births = tuple(sorted({**self._waiting, self._node: self.life.birth}.items()))
-            if births == self._round_before:
-                self._decide(LifeStage.FOUNDER, births)
+            initial_members = tuple(
+                sorted({**self._waiting, self._node: self.member_state.incarnation}.items())
+            )
+            if initial_members == self._round_before:
+                self._decide(MemberStage.INITIAL, initial_members)
                 return
-            self._begin_round(births)
+            self._begin_round(initial_members)
 
-    def _start_over_for(self, births: Births) -> None:
+    def _start_over_for(self, initial_members: InitialMembers) -> None:
         """Another node may found with these births: no answer that is older may count here."""
-        if births not in ((), self._round_before, self._started_over_for):
-            self._started_over_for = births
+        if initial_members not in ((), self._round_before, self._started_over_for):
+            self._started_over_for = initial_members
             self._begin_round(())
 
-    def _begin_round(self, round_before: Births) -> None:
+    def _begin_round(self, round_before: InitialMembers) -> None:
         self._round_before = round_before
         self._waiting = {}
         self._number = self._random.getrandbits(NUMBER_BITS)
 
-    def _decide(self, stage: LifeStage, births: Births) -> None:
-        self.decided = self.life._replace(stage=stage, births=births)
+    def _decide(self, stage: MemberStage, initial_members: InitialMembers) -> None:
+        self.decided = self.member_state._replace(stage=stage, initial_members=initial_members)
 
-    def _hello(self, target: int, number: int, *, is_answer: bool = False) -> PeerHello:
-        life = self.life._replace(births=self.life.births or self._round_before)
-        return PeerHello(self._nodes, self._node, target, number, is_answer, *life)
+    def _hello(self, target: int, number: int, *, is_response: bool = False) -> PeerHello:
+        member_state = self.member_state._replace(
+            initial_members=self.member_state.initial_members or self._round_before
+        )
+        return PeerHello(self._nodes, self._node, target, number, is_response, *member_state)

@@ -8,10 +8,10 @@ from collections.abc import Callable, Mapping
 from random import Random
 from typing import cast
 
-from ..messages.envelope import hello_in, seal_hello, unseal
-from ..messages.hello import BIRTH_MAX, Life, LifeStage, PeerHello, server_of
+from ..messages.envelope import pack_hello, unpack_envelope, unpack_hello
+from ..messages.hello import INCARNATION_MAX, MemberStage, MemberState, PeerHello, server_of
 from ..messages.peer import HardState, Membership, Message, Snapshot
-from ..raftstore.bootstrap import Founding
+from ..raftstore.bootstrap import Bootstrap
 from .invariants.nodes import NodeLaws
 from .network import Network
 from .nodes.node import SimulatedNode
@@ -42,7 +42,7 @@ class WaitingNode(Process):
         self.after(0, self._ask)
 
     def __str__(self) -> str:
-        return f"S{self.number} does not take part: {self.brain.life}"
+        return f"S{self.number} does not take part: {self.brain.member_state}"
 
     def receive(self, hello: PeerHello) -> None:
         """Another node's question or answer has arrived."""
@@ -66,21 +66,21 @@ class WaitingNode(Process):
     def _kept(self, _: object) -> None:
         if self.crashes_now():
             return
-        life = self.brain.decided
-        assert life is not None
+        member_state = self.brain.decided
+        assert member_state is not None
         self._is_writing = False
-        self._disk.life = life
-        self.brain.become(life)
-        self.timeline.note(self.number, "is now", life)
-        self.timeline.facts[f"nodes that became {life.stage}"] += 1
-        if life.stage is not LifeStage.WAITING:
+        self._disk.member_state = member_state
+        self.brain.become(member_state)
+        self.timeline.note(self.number, "is now", member_state)
+        self.timeline.facts[f"nodes that became {member_state.stage}"] += 1
+        if member_state.stage is not MemberStage.WAITING:
             self.is_alive = False  # another process continues, and takes part
             self._on_end(self.number)
 
     def _end(self) -> None:
         """The write in progress is durable, or it is not."""
         if self.brain.decided and self._is_writing and self.timeline.random.random() < 0.5:
-            self._disk.life = self.brain.decided
+            self._disk.member_state = self.brain.decided
         self.timeline.facts["crashes of waiting nodes"] += 1
         self._on_end(self.number)
 
@@ -114,38 +114,38 @@ class WaitingNodes:
     def takes_part(self, number: int) -> bool:
         """Whether this node may start Raft; if not, it starts to ask the others."""
         disk = self._disks[number]
-        known = {each.life.births for each in self._disks.values()} - {()}
+        known = {each.member_state.initial_members for each in self._disks.values()} - {()}
         assert len(known) <= 1, f"founding: nodes know different births: {sorted(known)}"
-        if disk.life.stage is LifeStage.FOUNDER:
+        if disk.member_state.stage is MemberStage.INITIAL:
             self._lost.discard(number)
             _begin_log(disk)
-        if disk.life.stage is not LifeStage.WAITING:
+        if disk.member_state.stage is not MemberStage.WAITING:
             return True
         if number not in self.alive:
             self.alive[number] = WaitingNode(self, number, disk, self._on_end)
         return False
 
-    def brain_of(self, number: int) -> Founding:
+    def brain_of(self, number: int) -> Bootstrap:
         """The brain that asks and answers other nodes, also in a node that takes part."""
         others = set(self._disks) - {number}
         random = Random(self.timeline.random.getrandbits(32))
-        return Founding(number, others, 0, self._disks[number].life, random)
+        return Bootstrap(number, others, 0, self._disks[number].member_state, random)
 
     def send(self, node: Process, hellos: list[PeerHello]) -> None:
         """Send them as Raft's messages are sent; a crash may come before each."""
         for hello in hellos:
             if node.crashes_now():
                 return
-            assert hello_in(unseal(seal_hello("simulated", hello))) == hello
+            assert unpack_hello(unpack_envelope(pack_hello("simulated", hello))) == hello
             self.timeline.facts["hellos"] += 1
             self._network.send([cast("Message", hello)])
 
     def is_member(self, number: int) -> bool:
         """Whether the present life of a node is a voter, by a change that is over."""
-        life, membership = self._disks[number].life, self._laws.membership
-        voters = membership.voters or [node for node, _ in life.births]
-        is_settled = life.stage is not LifeStage.WAITING and not membership.outgoing
-        return is_settled and server_of(number, life) in voters
+        member_state, membership = self._disks[number].member_state, self._laws.membership
+        voters = membership.voters or [node for node, _ in member_state.initial_members]
+        is_settled = member_state.stage is not MemberStage.WAITING and not membership.outgoing
+        return is_settled and server_of(number, member_state) in voters
 
     def ask_to_join(self, server: Process) -> None:
         """A node that has lost its disk tells all others."""
@@ -165,11 +165,11 @@ class WaitingNodes:
 
     def is_absent(self, number: int) -> bool:
         """Whether the cluster must do without this node: it is being removed, or has no data."""
-        laws, life = self._laws, self._disks[number].life
+        laws, member_state = self._laws, self._disks[number].member_state
         is_unwanted = laws.calls.model.members.get(number, number) is None
         in_logs = [each.driver.raft.membership for each in self.servers.values()]
         memberships = [laws.membership, *in_logs]  # a change counts before it is committed
-        is_removed = any(server_of(number, life) in each.removed for each in memberships)
+        is_removed = any(server_of(number, member_state) in each.removed for each in memberships)
         is_lost = number in self._lost and not self.is_member(number)
         is_lost = is_lost or self._disks[number].is_forgetful
         return number in self.leaving or is_unwanted or is_removed or is_lost
@@ -178,16 +178,18 @@ class WaitingNodes:
         """Give an empty directory to a node that is down."""
         assert number not in self.alive
         self._lost.add(number)
-        self._disks[number] = NodeDisk(new_life(self.timeline.random))
+        self._disks[number] = NodeDisk(new_member_state(self.timeline.random))
         self.timeline.facts["disks lost"] += 1
         self.timeline.note(number, "has lost its disk")
 
     def set_aside(self, number: int) -> None:
         """Give an empty directory to a node whose data is older than it was; it joins as new."""
-        births = self._disks[number].life.births
+        initial_members = self._disks[number].member_state.initial_members
         self.lose_disk(number)
         disk = self._disks[number]
-        disk.life = disk.life._replace(stage=LifeStage.NEW, births=births)
+        disk.member_state = disk.member_state._replace(
+            stage=MemberStage.NEW, initial_members=initial_members
+        )
 
     def heal(self) -> None:
         """End all faults."""
@@ -198,10 +200,10 @@ class WaitingNodes:
 
     def is_settled(self) -> bool:
         """Whether every node knows if it was there when the cluster began."""
-        stages = {number: disk.life.stage for number, disk in self._disks.items()}
-        new = {number for number, stage in stages.items() if stage is LifeStage.NEW}
+        stages = {number: disk.member_state.stage for number, disk in self._disks.items()}
+        new = {number for number, stage in stages.items() if stage is MemberStage.NEW}
         assert new <= self._lost, f"founding: {new - self._lost} have their disks, and may not vote"
-        return LifeStage.WAITING not in stages.values()
+        return MemberStage.WAITING not in stages.values()
 
     def _answer(self, hello: PeerHello, server: SimulatedNode) -> None:
         brain = self.brain_of(hello.target)
@@ -211,7 +213,7 @@ class WaitingNodes:
 
     def _on_end(self, number: int) -> None:
         del self.alive[number]
-        is_decided = self._disks[number].life.stage is not LifeStage.WAITING
+        is_decided = self._disks[number].member_state.stage is not MemberStage.WAITING
         units = 1 if is_decided else units_until(self.timeline.random, 10)
         self.timeline.after(units, self._start, number)
 
@@ -237,13 +239,13 @@ class WaitingNodes:
         self.timeline.after(units_until(random, mean), self._strike, mean)
 
 
-def new_life(random: Random) -> Life:
+def new_member_state(random: Random) -> MemberState:
     """The first stage of a new directory, with a random birth number."""
-    return Life(random.randint(1, BIRTH_MAX), LifeStage.WAITING, ())
+    return MemberState(random.randint(1, INCARNATION_MAX), MemberStage.WAITING, ())
 
 
 def _begin_log(disk: NodeDisk) -> None:
     """As actors/node.py does: a founder's log begins with all founders as its voters."""
     if disk.log.base == BLANK and disk.log.hard_state == HardState(0, 0, 0):
-        founders = Membership(tuple(node for node, _ in disk.life.births))
+        founders = Membership(tuple(node for node, _ in disk.member_state.initial_members))
         disk.log.reset(0, disk.log.hard_state, Snapshot(0, 0, founders))

@@ -5,7 +5,7 @@ from collections.abc import Callable
 from ..kv.commands.command import Value
 from ..kv.commands.members import RemoveMember, SetLearner, SetMember
 from ..kv.state.machine import FIRST_LEVEL
-from ..messages.hello import LifeStage, server_of
+from ..messages.hello import MemberStage, server_of
 from .nodes.clerks import SimulatedClerks
 from .nodes.node import endpoints
 from .nodes.nodes import Nodes
@@ -58,8 +58,8 @@ class Operator:
         members, removed = nodes.calls.model.members, nodes.laws.membership.removed
         for number, disk in nodes.disks.items():
             is_wanted = members.get(number, number) is not None
-            is_waiting = disk.life.stage is LifeStage.WAITING
-            if not is_waiting and server_of(number, disk.life) in removed:
+            is_waiting = disk.member_state.stage is MemberStage.WAITING
+            if not is_waiting and server_of(number, disk.member_state) in removed:
                 self._take_data(number)
             elif is_wanted and number in leaving:
                 self._clerks.pick().call(RemoveMember(number))

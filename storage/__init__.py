@@ -1,1 +1,1 @@
-"""What is kept: the log, the state, and snapshots between them; the only importer of lmdb."""
+"""Durable storage for the Raft log, the state and snapshots. Only this package imports lmdb."""

@@ -1,15 +1,15 @@
-"""Load a node's log and its state, and check them against each other (D10)."""
+"""Loads a region's log and state at startup, and checks that they are consistent."""
 
 from typing import NamedTuple
 
 from ..messages.peer import NOBODY, Entry, HardState, Snapshot
-from .environment import REBUILD, StorageRefused
-from .log import Loaded, LogStore
+from .errors import REBUILD_HINT, StorageUnusable
+from .log import LoadedLog, LogStore
 from .state import StateStore
 
 
-class Booted(NamedTuple):
-    """The fields of raft.state.record.Saved, which storage may not import."""
+class RecoveredState(NamedTuple):
+    """What a peer restarts from. It has the same fields as Raft's `PersistentState`."""
 
     hard_state: HardState
     base: Snapshot
@@ -17,45 +17,50 @@ class Booted(NamedTuple):
     last_applied: int
 
 
-def load_saved(log: LogStore, state: StateStore, group: int) -> Booted:
-    """Log and state as they were left; StorageRefused if they do not belong together.
+def load_region(log: LogStore, state: StateStore, region: int) -> RecoveredState:
+    """Load a region's log, and reconcile it with the region's state.
 
-    Installing a snapshot replaces first the state, then the log. After a crash in between, the log
-    is replaced here. A state that was flushed is never ahead of its log, because only durable
-    entries are applied. If it is, the log is an older copy, or a part of it is lost.
+    Installing a snapshot replaces the state first and the log second. After a crash between the
+    two, this function resets the log. A flushed state is never ahead of its log, because only
+    durable entries are applied; if it is, the log is stale or incomplete.
+
+    Raises:
+        StorageUnusable: The log is damaged or does not match the state.
     """
-    loaded = log.load(group)
+    loaded = log.load(region)
     snapshot = state.last_included
-    if not _holds(loaded, snapshot):
-        known = max(loaded.base.last_included_index, loaded.hard_state.commit_index)
-        if not (state.installed and snapshot.last_included_index > known):
-            raise StorageRefused(
-                f"the log of group {group} does not go with the state, which stands at "
-                f"index {snapshot.last_included_index}: one of them is of another time; "
-                f"{REBUILD}"
+    if not _contains(loaded, snapshot):
+        committed = max(loaded.base.last_included_index, loaded.hard_state.commit_index)
+        if not (state.installed and snapshot.last_included_index > committed):
+            raise StorageUnusable(
+                f"the log of region {region} does not match the state at index "
+                f"{snapshot.last_included_index}, so one of them is stale: "
+                f"{REBUILD_HINT}"
             )
         hard_state = _hard_state_after(loaded.hard_state, snapshot)
-        log.reset(group, hard_state, snapshot)
-        loaded = Loaded(hard_state, snapshot, ())
-    _check(loaded, group)
-    return Booted(*loaded, snapshot.last_included_index)
+        log.reset(region, hard_state, snapshot)
+        loaded = LoadedLog(hard_state, snapshot, ())
+    _check_hard_state(loaded, region)
+    return RecoveredState(*loaded, snapshot.last_included_index)
 
 
-def _holds(loaded: Loaded, snapshot: Snapshot) -> bool:
-    """Whether the log holds the state's last entry, or starts right after it."""
+def _contains(loaded: LoadedLog, snapshot: Snapshot) -> bool:
+    """Return whether the log contains the state's last entry, or starts right after it."""
     index, term, _ = snapshot
-    first = loaded.base.last_included_index + 1
-    if index == first - 1:
+    first_index = loaded.base.last_included_index + 1
+    if index == first_index - 1:
         return term == loaded.base.last_included_term
     return (
-        first <= index < first + len(loaded.entries) and loaded.entries[index - first].term == term
+        first_index <= index < first_index + len(loaded.entries)
+        and loaded.entries[index - first_index].term == term
     )
 
 
 def _hard_state_after(hard_state: HardState, snapshot: Snapshot) -> HardState:
-    """This server has seen the snapshot's term, even if that write is lost; it gave no vote there.
+    """Advance the hard state to the snapshot, whose log write was lost.
 
-    Had this server voted in that term, the vote would be durable and so would the term (D1).
+    Clearing the vote is safe: had this server voted in the snapshot's term, that term would be
+    durable already.
     """
     index, term, _ = snapshot
     if term > hard_state.current_term:
@@ -63,12 +68,12 @@ def _hard_state_after(hard_state: HardState, snapshot: Snapshot) -> HardState:
     return hard_state._replace(commit_index=index)
 
 
-def _check(loaded: Loaded, group: int) -> None:
+def _check_hard_state(loaded: LoadedLog, region: int) -> None:
     hard_state, base, entries = loaded
     last_index = base.last_included_index + len(entries)
     last_term = entries[-1].term if entries else base.last_included_term
     if hard_state.commit_index > last_index or hard_state.current_term < last_term:
-        raise StorageRefused(
-            f"the log of group {group} ends at index {last_index} in term {last_term}, but more "
-            f"was written to it: {REBUILD}"
+        raise StorageUnusable(
+            f"the log of region {region} ends at index {last_index} in term {last_term}, which "
+            f"contradicts its hard state: {REBUILD_HINT}"
         )

@@ -1,8 +1,8 @@
-"""The log on disk: hard state and entries of every group, one synced transaction for all of them.
+"""The Raft log on disk: the hard state and entries of all regions in one LMDB environment.
 
-Key of an entry: group, index, both 8 bytes big-endian. Value: term, kind, payload, crc32 over
-key and value, so that neither a flipped bit nor a misplaced page passes for an entry (D6).
-Hard state and base lie in the environment's root database, which every commit rewrites anyway.
+An entry's key is its region and index, each as 8 big-endian bytes. Its value is the term, kind and
+payload, followed by a CRC-32 of key and value, which detects both flipped bits and misplaced pages.
+The hard state and the compaction base are in the root database, which every commit rewrites anyway.
 """
 
 import struct
@@ -24,17 +24,18 @@ from ..messages.peer import (
     Membership,
     Snapshot,
 )
-from .environment import REBUILD, RESERVE_BYTES, Disk, StorageRefused
-from .tail import TAIL_BYTES_MAX, Row, Tails, size_of
+from .errors import REBUILD_HINT, StorageUnusable
+from .lmdb_env import RESERVE_BYTES, Disk
+from .tail import TAIL_BYTES_MAX, Row, Tails, row_size
 
 CHUNK_ENTRIES_MAX = 1_000
-"""No call into LMDB writes more entries, so that none blocks the other threads for long."""
+"""The most entries per call into LMDB, so that no call blocks other threads for long."""
 
 DELETIONS_MAX = 20_000
-"""One write deletes at most this many compacted entries; the next writes delete the others."""
+"""The most compacted entries that one write deletes. Later writes delete the rest."""
 
 DELETIONS_MIN = 32
-"""A write deletes up to twice as many entries as it appends, and this many more."""
+"""A write may delete this many compacted entries, plus twice as many as it appends."""
 
 _KEY = Struct(">QQ")
 _HEAD = Struct(">QB")
@@ -47,17 +48,17 @@ _NO_BASE = Snapshot(0, 0, Membership())
 
 
 class LogWrite(NamedTuple):
-    """One group's part of a transaction, as raft.state.record.Write describes it."""
+    """One region's part of a transaction. See `LogStore.write` for the fields."""
 
-    group: int
+    region: int
     hard_state: HardState
     base: Snapshot | None
     first_index: int
     entries: Sequence[Entry]
 
 
-class Loaded(NamedTuple):
-    """What the disk holds of a group; the entries start after base."""
+class LoadedLog(NamedTuple):
+    """A region's log as stored on disk. The entries start right after `base`."""
 
     hard_state: HardState
     base: Snapshot
@@ -65,175 +66,193 @@ class Loaded(NamedTuple):
 
 
 class EntryRange(NamedTuple):
-    """Which of a group's entries are on disk, and after which index the log starts."""
+    """The indexes of a region's entries that are on disk."""
 
     base_index: int
-    first_index: int  # those up to base_index are compacted, but not deleted yet
+    first_index: int  # entries up to base_index are compacted but not yet deleted
     last_index: int
 
 
 class LogStore:
-    """The logs of a node's groups; one write at a time."""
+    """The Raft logs of all regions on a node. Only one thread may write at a time.
+
+    Every write raises `OutOfSpace` if the disk is full, in which case nothing was written, and
+    `DiskFailed` if the outcome is unknown.
+    """
 
     def __init__(self, environment: lmdb.Environment, reserve_bytes: int = RESERVE_BYTES) -> None:
         self._environment = environment
         self._disk = Disk(environment, reserve_bytes)
-        self._ranges: dict[int, EntryRange] = {}  # of the groups that were written to
+        self._ranges: dict[int, EntryRange] = {}  # a cache, by region
         self._tails = Tails()
         with self._disk.transaction() as txn:
             self._entries = environment.open_db(b"entries", txn)
-            self._disk.databases = (self._entries,)
+            self._disk.track_databases([self._entries])
             cursor = txn.cursor(self._entries)
-            self._last_group = _KEY.unpack(cursor.key())[0] if cursor.last() else 0
+            self._last_region = _KEY.unpack(cursor.key())[0] if cursor.last() else 0
 
-    def load(self, group: int) -> Loaded:
-        """What was last written; StorageRefused if it is damaged or has a gap (D6, D10)."""
+    def load(self, region: int) -> LoadedLog:
+        """Read a region's log. A region that was never written has an empty one.
+
+        Raises:
+            StorageUnusable: The log is damaged or has a gap.
+        """
         with self._environment.begin() as txn:
-            raw_hard_state = txn.get(_root_key(b"hard_state", group))
-            raw_base = txn.get(_root_key(b"base", group))
+            raw_hard_state = txn.get(_root_key(b"hard_state", region))
+            raw_base = txn.get(_root_key(b"base", region))
             try:
                 base = _decode_base(raw_base)
                 hard_state = _decode_hard_state(raw_hard_state)
                 cursor = txn.cursor(self._entries)
                 term = hard_state.current_term
-                entries = tuple(_decode_entries(cursor, group, base, term))
+                entries = tuple(_decode_entries(cursor, region, base, term))
             except (ValueError, struct.error, CodecError, lmdb.Error) as error:
-                raise StorageRefused(
-                    f"{self._disk.path}: the log of group {group} is damaged ({error}): {REBUILD}"
+                raise StorageUnusable(
+                    f"{self._disk.path}: the log of region {region} is damaged ({error}): {REBUILD_HINT}"
                 ) from error
-        return Loaded(hard_state, base, entries)
+        return LoadedLog(hard_state, base, entries)
 
     def write(
         self,
-        group: int,
+        region: int,
         hard_state: HardState,
         base: Snapshot | None,
         first_index: int,
         entries: Sequence[Entry],
     ) -> None:
-        """Replace all entries from first_index on, compact up to base, store hard_state durably."""
-        self.write_all([LogWrite(group, hard_state, base, first_index, entries)])
+        """Atomically and durably update one region's log.
+
+        Args:
+            region: The region's ID.
+            hard_state: The new term, vote and commit index.
+            base: If given, the log is compacted up to this position.
+            first_index: Existing entries from this index on are replaced by `entries`.
+            entries: The entries to append.
+        """
+        self.write_all([LogWrite(region, hard_state, base, first_index, entries)])
 
     def write_all(self, writes: Sequence[LogWrite]) -> None:
-        """Write for all groups in one transaction.
+        """Apply the writes of several regions in one transaction.
 
-        OutOfSpace: nothing is written. Commands are refused before the disk is quite full, so that
-        terms, votes, memberships and compactions still fit into the reserve (O1).
+        Commands are refused before the disk is completely full, so that terms, votes, membership
+        changes and compactions still fit into the reserve.
         """
         if any(entry.kind == COMMAND for write in writes for entry in write.entries):
             self._disk.check_space()
-        tail: list[Row] | None = [] if _is_short(writes, self._ranges) else None
+        tail: list[Row] | None = [] if _fits_tail(writes, self._ranges) else None
         ranges = self._ranges.copy()
-        with self._disk.transaction(meta_page_can_wait=tail is not None) as txn:
+        with self._disk.transaction(defer_meta_sync=tail is not None) as txn:
             for write in writes:
-                ranges[write.group] = self._write(txn, write, ranges.get(write.group), tail)
+                ranges[write.region] = self._write(txn, write, ranges.get(write.region), tail)
             self._tails.put(txn, tail or ())
         self._tails.on_committed()
         self._ranges = ranges
 
-    def reset(self, group: int, hard_state: HardState, snapshot: Snapshot) -> None:
-        """Start the group's log anew after an installed snapshot (Figure 13, step 7)."""
+    def reset(self, region: int, hard_state: HardState, snapshot: Snapshot) -> None:
+        """Discard a region's log and restart it after an installed snapshot (Figure 13, step 7)."""
         self._ranges = {}
         with self._disk.transaction() as txn:
             cursor = txn.cursor(self._entries)
-            if _is_alone(cursor, group):
+            if _is_only_region(cursor, region):
                 txn.drop(self._entries, delete=False)  # faster than one by one
             else:
-                _delete_from(cursor, group, 0)
-            txn.put(*_hard_state_row(group, hard_state))
-            _put_base(txn, group, snapshot)
+                _delete_from(cursor, region, 0)
+            txn.put(*_hard_state_row(region, hard_state))
+            _put_base(txn, region, snapshot)
             self._tails.put(txn, ())
         self._tails.on_committed()
 
     def delete_compacted(self) -> None:
-        """Delete the entries that later writes would delete: a full disk needs their room now."""
-        for group, (base_index, first_kept, _) in list(self._ranges.items()):
-            if first_kept <= base_index:
+        """Delete compacted entries now instead of with later writes, to free space."""
+        for region, (base_index, first_stored, _) in list(self._ranges.items()):
+            if first_stored <= base_index:
                 with self._disk.transaction() as txn:
-                    _delete_until(txn.cursor(self._entries), group, base_index, DELETIONS_MAX)
-                    found = self._find(txn, group)
+                    _delete_until(txn.cursor(self._entries), region, base_index, DELETIONS_MAX)
+                    remaining = self._find_range(txn, region)
                     self._tails.put(txn, ())
                 self._tails.on_committed()
-                self._ranges[group] = found
-                with self._disk.transaction() as txn:  # LMDB reuses no page in the next one
+                self._ranges[region] = remaining
+                with (
+                    self._disk.transaction() as txn
+                ):  # freed pages become reusable one commit later
                     self._tails.put(txn, ())
                 self._tails.on_committed()
 
     def unused_bytes(self) -> int:
-        """The part of the file that later writes fill before it grows."""
+        """Return how many bytes can be written before the file has to grow."""
         return self._disk.unused_bytes()
 
-    def let_pages_go(self) -> None:
-        """Unmap the pages that were read, so that they no longer count as this process's memory."""
-        self._disk.let_pages_go()
+    def unmap_pages(self) -> None:
+        """Unmap the pages that were read, so that they no longer count as resident memory."""
+        self._disk.unmap_pages()
 
     def _write(
         self,
         txn: "lmdb.Transaction[bytes]",
         write: LogWrite,
-        known: EntryRange | None,
+        cached: EntryRange | None,
         tail: list[Row] | None,
     ) -> EntryRange:
-        """Write for one group, and add the same rows to the tail, if there is one.
+        """Apply one region's write, and add the same rows to `tail` if there is one.
 
-        Nearly all writes only append, and need two calls into LMDB. Each call releases Python's
-        lock, and then waits for it again while other threads are busy.
+        The common case, a plain append, takes only two calls into LMDB. That matters because each
+        call releases the GIL and must then wait for it.
         """
-        group, hard_state, base, first_index, entries = write
-        base_index, first_kept, last_index = known or self._find(txn, group)
-        row = _hard_state_row(group, hard_state)
+        region, hard_state, base, first_index, entries = write
+        base_index, first_stored, last_index = cached or self._find_range(txn, region)
+        row = _hard_state_row(region, hard_state)
         txn.put(*row)
         if tail is not None:
             tail.append(Row(*row, is_root=True))
         if base is not None:
-            _put_base(txn, group, base)
+            _put_base(txn, region, base)
             base_index = base.last_included_index
         assert first_index <= max(base_index, last_index) + 1, "a log with a gap"
         if first_index <= last_index:
-            _delete_from(txn.cursor(self._entries), group, first_index)
+            _delete_from(txn.cursor(self._entries), region, first_index)
         if entries:
             self._append(txn.cursor(self._entries), write, tail)
-        if first_kept <= base_index:
+        if first_stored <= base_index:
             deletions = min(DELETIONS_MAX, DELETIONS_MIN + 2 * len(entries))
-            _delete_until(txn.cursor(self._entries), group, base_index, deletions)
-            return self._find(txn, group)
-        return EntryRange(base_index, first_kept, first_index + len(entries) - 1)
+            _delete_until(txn.cursor(self._entries), region, base_index, deletions)
+            return self._find_range(txn, region)
+        return EntryRange(base_index, first_stored, first_index + len(entries) - 1)
 
-    def _find(self, txn: "lmdb.Transaction[bytes]", group: int) -> EntryRange:
-        base_index = _base_index(txn, group)
+    def _find_range(self, txn: "lmdb.Transaction[bytes]", region: int) -> EntryRange:
+        base_index = _base_index(txn, region)
         cursor = txn.cursor(self._entries)
-        own = _KEY.pack(group, 0)
-        if not cursor.set_range(own) or not cursor.key().startswith(own[:8]):
+        prefix = _KEY.pack(region, 0)
+        if not cursor.set_range(prefix) or not cursor.key().startswith(prefix[:8]):
             return EntryRange(base_index, base_index + 1, base_index)
         _, first_index = _KEY.unpack(cursor.key())
-        is_end = not cursor.set_range(_KEY.pack(group + 1, 0))
+        is_end = not cursor.set_range(_KEY.pack(region + 1, 0))
         _ = cursor.last() if is_end else cursor.prev()
         return EntryRange(base_index, first_index, _KEY.unpack(cursor.key())[1])
 
     def _append(
         self, cursor: "lmdb.Cursor[bytes]", write: LogWrite, tail: list[Row] | None
     ) -> None:
-        group, _, _, first_index, entries = write
-        is_end = group >= self._last_group  # else entries of another group follow
-        self._last_group = max(group, self._last_group)
+        region, _, _, first_index, entries = write
+        is_end = region >= self._last_region  # otherwise another region's entries follow
+        self._last_region = max(region, self._last_region)
         for start in range(0, len(entries), CHUNK_ENTRIES_MAX):
             chunk = entries[start : start + CHUNK_ENTRIES_MAX]
             indexed = enumerate(chunk, first_index + start)
-            rows = [_encode_entry(group, index, entry) for index, entry in indexed]
+            rows = [_encode_entry(region, index, entry) for index, entry in indexed]
             consumed, added = cursor.putmulti(rows, append=is_end)
             assert consumed == added == len(rows), "LMDB skipped an entry"
             if tail is not None:
                 tail += [Row(*row, is_root=False) for row in rows]
 
 
-def _is_short(writes: Sequence[LogWrite], known: Mapping[int, EntryRange]) -> bool:
-    """Whether the writes only append, and all their rows fit into a tail.
+def _fits_tail(writes: Sequence[LogWrite], ranges: Mapping[int, EntryRange]) -> bool:
+    """Return whether the writes only append, and are small enough for a tail.
 
-    A tail leaves out the deletions of compacted entries: later writes repeat them.
+    A tail omits the deletion of compacted entries, because later writes repeat it.
     """
     size = 0
-    for group, _, base, first_index, entries in writes:
-        on_disk = known.get(group)
+    for region, _, base, first_index, entries in writes:
+        on_disk = ranges.get(region)
         if on_disk is None or base is not None or first_index <= on_disk.last_index:
             return False
         size += _ROOT_BYTES + _ENTRY_BYTES * len(entries)
@@ -242,64 +261,66 @@ def _is_short(writes: Sequence[LogWrite], known: Mapping[int, EntryRange]) -> bo
     return size <= TAIL_BYTES_MAX
 
 
-def _hard_state_row(group: int, hard_state: HardState) -> tuple[bytes, bytes]:
-    return _root_key(b"hard_state", group), _sealed(_HARD_STATE.pack(*hard_state))
+def _hard_state_row(region: int, hard_state: HardState) -> tuple[bytes, bytes]:
+    return _root_key(b"hard_state", region), _add_checksum(_HARD_STATE.pack(*hard_state))
 
 
-def _put_base(txn: "lmdb.Transaction[bytes]", group: int, base: Snapshot) -> None:
+def _put_base(txn: "lmdb.Transaction[bytes]", region: int, base: Snapshot) -> None:
     index, term, membership = base
     raw = _BASE.pack(index, term) + encode_membership(membership)
-    txn.put(_root_key(b"base", group), _sealed(raw))
+    txn.put(_root_key(b"base", region), _add_checksum(raw))
 
 
-def _base_index(txn: "lmdb.Transaction[bytes]", group: int) -> int:
-    raw = txn.get(_root_key(b"base", group))
+def _base_index(txn: "lmdb.Transaction[bytes]", region: int) -> int:
+    raw = txn.get(_root_key(b"base", region))
     return int(_BASE.unpack_from(raw)[0]) if raw else 0
 
 
-def _is_alone(cursor: "lmdb.Cursor[bytes]", group: int) -> bool:
-    own = _KEY.pack(group, 0)[:8]
+def _is_only_region(cursor: "lmdb.Cursor[bytes]", region: int) -> bool:
+    prefix = _KEY.pack(region, 0)[:8]
     ends = [cursor.key() for move in (cursor.first, cursor.last) if move()]
-    return all(key.startswith(own) for key in ends)
+    return all(key.startswith(prefix) for key in ends)
 
 
-def _delete_from(cursor: "lmdb.Cursor[bytes]", group: int, first_index: int) -> None:
-    """Delete all of them in this write: an entry that was overwritten must never come back."""
-    own = _KEY.pack(group, 0)[:8]
-    cursor.set_range(_KEY.pack(group, first_index))
-    while cursor.key().startswith(own):
+def _delete_from(cursor: "lmdb.Cursor[bytes]", region: int, first_index: int) -> None:
+    """Delete the whole suffix at once, because an overwritten entry must never reappear."""
+    prefix = _KEY.pack(region, 0)[:8]
+    cursor.set_range(_KEY.pack(region, first_index))
+    while cursor.key().startswith(prefix):
         cursor.delete()
 
 
-def _delete_until(cursor: "lmdb.Cursor[bytes]", group: int, last: int, deletions: int) -> None:
-    """Delete the oldest entries up to last, but only so many; load ignores the others."""
-    end = _KEY.pack(group, last)
-    cursor.set_range(_KEY.pack(group, 0))
+def _delete_until(
+    cursor: "lmdb.Cursor[bytes]", region: int, last_index: int, deletions: int
+) -> None:
+    """Delete at most `deletions` entries up to `last_index`. `load` skips any that remain."""
+    end = _KEY.pack(region, last_index)
+    cursor.set_range(_KEY.pack(region, 0))
     while deletions and b"" < cursor.key() <= end:
         cursor.delete()
         deletions -= 1
 
 
-def _encode_entry(group: int, index: int, entry: Entry) -> tuple[bytes, bytes]:
+def _encode_entry(region: int, index: int, entry: Entry) -> tuple[bytes, bytes]:
     term, kind, payload = entry
-    key = _KEY.pack(group, index)
+    key = _KEY.pack(region, index)
     body = _HEAD.pack(term, kind) + payload
     return key, body + _CRC.pack(crc32(body, crc32(key)))
 
 
 def _decode_entries(
-    cursor: "lmdb.Cursor[bytes]", group: int, base: Snapshot, last_term: int
+    cursor: "lmdb.Cursor[bytes]", region: int, base: Snapshot, last_term: int
 ) -> Iterator[Entry]:
-    """All entries after base; ValueError at the first that is missing or damaged."""
+    """Yield the entries after `base`. Raise ValueError at a missing or damaged one."""
     index, term_min = base.last_included_index, base.last_included_term
-    own = _KEY.pack(group, 0)[:8]
-    if not cursor.set_range(_KEY.pack(group, index + 1)):
-        return  # else iternext would start at the first key
+    prefix = _KEY.pack(region, 0)[:8]
+    if not cursor.set_range(_KEY.pack(region, index + 1)):
+        return  # otherwise iternext would restart at the first key
     for key, value in cursor.iternext():
-        if not key.startswith(own):
+        if not key.startswith(prefix):
             return
         index += 1
-        if key != _KEY.pack(group, index):
+        if key != _KEY.pack(region, index):
             raise ValueError(f"entry {index} is missing")
         if len(value) < _HEAD.size + _CRC.size or _crc(key, value) != value[-_CRC.size :]:
             raise ValueError(f"entry {index} does not match its checksum")
@@ -315,32 +336,32 @@ def _crc(key: bytes, value: bytes) -> bytes:
 
 
 def _decode_hard_state(raw: bytes | None) -> HardState:
-    return HardState(*_HARD_STATE.unpack(_opened(raw))) if raw else _NO_HARD_STATE
+    return HardState(*_HARD_STATE.unpack(_strip_checksum(raw))) if raw else _NO_HARD_STATE
 
 
 def _decode_base(raw: bytes | None) -> Snapshot:
     if not raw:
         return _NO_BASE
-    body = _opened(raw)
+    body = _strip_checksum(raw)
     index, term = _BASE.unpack_from(body)
     return Snapshot(index, term, decode_membership(body[_BASE.size :]))
 
 
-def _root_key(name: bytes, group: int) -> bytes:
-    return name + group.to_bytes(8, "big")
+def _root_key(name: bytes, region: int) -> bytes:
+    return name + region.to_bytes(8, "big")
 
 
-def _sealed(body: bytes) -> bytes:
+def _add_checksum(body: bytes) -> bytes:
     return body + _CRC.pack(crc32(body))
 
 
-def _opened(raw: bytes) -> bytes:
+def _strip_checksum(raw: bytes) -> bytes:
     body = raw[: -_CRC.size]
-    if _sealed(body) != raw:
-        raise ValueError("its root does not match its checksum")
+    if _add_checksum(body) != raw:
+        raise ValueError("the hard state or base does not match its checksum")
     return body
 
 
-_ROOT_BYTES = size_of(Row(*_hard_state_row(0, _NO_HARD_STATE), is_root=True))
-_ENTRY_BYTES = size_of(Row(*_encode_entry(0, 1, Entry(1, NOOP, b"")), is_root=False))
-"""The bytes of a hard state, and of an entry without its payload, in a tail."""
+_ROOT_BYTES = row_size(Row(*_hard_state_row(0, _NO_HARD_STATE), is_root=True))
+_ENTRY_BYTES = row_size(Row(*_encode_entry(0, 1, Entry(1, NOOP, b"")), is_root=False))
+"""The space in a tail for a hard state, and for an entry without its payload."""

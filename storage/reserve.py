@@ -1,21 +1,21 @@
-"""Disk space that a node keeps for a full disk: half of it free, half of it in a file.
+"""Disk space held back for emergencies: half is left free, and half is allocated to a file.
 
-Entries that were accepted before the disk was full must still be written, because votes and terms
-wait behind them (O1). Other processes may fill the free half; then the node empties the file.
+Entries that were accepted before the disk filled up must still be written, because votes and terms
+queue behind them. If other processes use up the free half, the node truncates the file.
 
-The log's own file has room as well: LMDB reuses the pages of deleted entries. A long entry needs
-pages that follow each other, so it may still need some bytes of the disk.
+LMDB also reuses the pages of deleted entries inside the log file. A large entry needs contiguous
+pages, however, so it may still need new disk space.
 """
 
 import os
 from contextlib import suppress
 from pathlib import Path
 
-from .environment import free_bytes
+from .lmdb_env import free_bytes
 
 
 class Reserve:
-    """A reserve of `size` bytes on the disk that holds `file`."""
+    """A reserve of `size` bytes on the file system that contains `file`."""
 
     def __init__(self, file: Path, size: int) -> None:
         self._file = file
@@ -26,11 +26,14 @@ class Reserve:
         )
 
     def has_space(self, unused: int = 0) -> bool:
-        """Whether clients may write: five eighths of the reserve are left, the file included.
+        """Return whether clients may write: five eighths of the reserve are left, file included.
 
-        After a release, twice the reserve must be free: else, of two nodes on one disk, each would
-        take the space that the other released. A quarter is enough if it is `unused` inside the
-        log's file, where nobody else can take it.
+        After a release, twice the reserve must be free. Otherwise two nodes on one disk would each
+        take the space that the other released. A quarter is enough if it is inside the log file,
+        where no other process can take it.
+
+        Args:
+            unused: The reusable bytes inside the log file.
         """
         free, eighth = self._free_bytes, self._size // 8
         if self._was_released:
@@ -38,18 +41,16 @@ class Reserve:
         return free + unused >= 5 * eighth
 
     def has_space_for_deletions(self, unused: int = 0) -> bool:
-        """Whether a quarter of the reserve is left: requests that make room may use the rest."""
+        """Return whether a quarter of the reserve is left for commands that free space."""
         return self._free_bytes + unused >= self._size // 4
 
     def refill(self) -> None:
-        """Fill the file again once the whole reserve is free."""
-        wanted = 2 * self._size if self._was_released else self._size
-        if self._file_bytes or self._free_bytes < wanted:
+        """Allocate the file again if the whole reserve is free."""
+        required = 2 * self._size if self._was_released else self._size
+        if self._file_bytes or self._free_bytes < required:
             return
-        with (
-            suppress(OSError),
-            self._file.open("ab") as file,
-        ):  # another process may take the space first
+        # Another process may take the space first.
+        with suppress(OSError), self._file.open("ab") as file:
             os.posix_fallocate(file.fileno(), 0, self._size // 2)
             self._file_bytes = self._size // 2
             self._was_released = False
@@ -59,7 +60,7 @@ class Reserve:
         return self._file_bytes + free_bytes(self._file.parent)
 
     def release(self) -> bool:
-        """Empty the file to make space for the next write; False if it was empty already."""
+        """Truncate the file to free its space. Return False if it was already empty."""
         if not self._file_bytes:
             return False
         os.truncate(self._file, 0)

@@ -1,7 +1,7 @@
-"""The state's own record: its position in the log, and which of its two slots is active.
+"""The state's header record: its position in the log, and which of its two slots is active.
 
-Each space has two databases in one environment, one in each slot. A snapshot is staged in the
-inactive slot; one small transaction installs it by making that slot the active one.
+Each space has two databases in one environment, one per slot. A snapshot is staged in the inactive
+slot, and installed by a small transaction that makes that slot the active one.
 """
 
 import struct
@@ -14,37 +14,45 @@ import lmdb
 from ..messages.codec import CodecError, decode_membership, encode_membership
 from ..messages.meta import SPACES_MAX
 from ..messages.peer import Membership, Snapshot
-from .environment import REBUILD, Disk, StorageRefused
+from .errors import REBUILD_HINT, StorageUnusable
+from .lmdb_env import Disk
 
-Slot = tuple["lmdb._Database", ...]  # noqa: SLF001 it has no other name
-"""The databases of a state, indexed by Space.place. All are opened once: opening takes the
-writer's lock, for which a reader must never wait."""
+Slot = tuple["lmdb._Database", ...]  # noqa: SLF001 lmdb has no public name for this type
+"""The databases of a state, one per space.
+
+All are opened at startup, because opening a database takes the writer's lock, which a reader must
+never wait for.
+"""
 
 META_BYTES_MAX = 256 * 1024 * 1024
-"""The bound on the state machine's metadata (messages/meta.py), which each flush rewrites."""
+"""The size limit of the state machine's metadata, which every flush rewrites."""
 
 _SAVED = b"saved"
-_MARK = Struct(">BB")
-_PLACE = Struct(">QQQI")
+_FLAGS = Struct(">BB")
+_POSITION = Struct(">QQQI")
 _CRC = Struct(">I")
 
 
-class StateRecord(NamedTuple):
-    """Written in the transaction that writes the keys themselves (D3)."""
+class StateHeader(NamedTuple):
+    """The state's header. It is written in the same transaction as the keys."""
 
     slot: int
-    installed: bool  # the state came as a snapshot, so it may be ahead of the log
+    installed: bool  # the state came from a snapshot, so it may be ahead of the log
     snapshot: Snapshot
-    revision: int  # of the keys
+    revision: int
     meta: bytes
 
 
-NEW = StateRecord(0, installed=False, snapshot=Snapshot(0, 0, Membership()), revision=0, meta=b"")
-"""A state that nothing was applied to."""
+EMPTY = StateHeader(0, installed=False, snapshot=Snapshot(0, 0, Membership()), revision=0, meta=b"")
+"""The header of a state to which nothing has been applied."""
 
 
 def open_slots(disk: Disk) -> tuple[Slot, Slot]:
-    """Open the databases of both slots; StorageRefused if a saved state lacks any of them."""
+    """Open the databases of both slots, creating them for a new state.
+
+    Raises:
+        StorageUnusable: A database or the header is missing from an existing state.
+    """
     with disk.transaction() as txn:
         is_new = txn.get(_SAVED) is None
         first, second = (
@@ -55,45 +63,47 @@ def open_slots(disk: Disk) -> tuple[Slot, Slot]:
             for slot in range(2)
         )
         if is_new and any(txn.stat(database)["entries"] for database in first):
-            raise StorageRefused(
-                f"{disk.path} has keys, and does not say where it stands: {REBUILD}"
-            )
+            raise StorageUnusable(f"{disk.path} contains keys but no header record: {REBUILD_HINT}")
     return first, second
 
 
-def read_saved(txn: "lmdb.Transaction[bytes]") -> StateRecord:
-    """Read the state's record; StorageRefused if it is damaged."""
+def read_header(txn: "lmdb.Transaction[bytes]") -> StateHeader:
+    """Read the state's header.
+
+    Raises:
+        StorageUnusable: The header is damaged.
+    """
     raw = txn.get(_SAVED)
     if raw is None:
-        return NEW
+        return EMPTY
     body = raw[: -_CRC.size]
-    if len(raw) < _MARK.size + _CRC.size or _CRC.pack(crc32(body)) != raw[-_CRC.size :]:
-        raise StorageRefused(f"the state's own record of where it stands is damaged: {REBUILD}")
-    slot, installed = _MARK.unpack_from(body)
-    return StateRecord(slot, bool(installed), *decode_place(body[_MARK.size :]))
+    if len(raw) < _FLAGS.size + _CRC.size or _CRC.pack(crc32(body)) != raw[-_CRC.size :]:
+        raise StorageUnusable(f"the state's header record is damaged: {REBUILD_HINT}")
+    slot, installed = _FLAGS.unpack_from(body)
+    return StateHeader(slot, bool(installed), *decode_position(body[_FLAGS.size :]))
 
 
-def write_saved(txn: "lmdb.Transaction[bytes]", saved: StateRecord) -> None:
-    """Write the state's record, in the transaction that writes its keys."""
+def write_header(txn: "lmdb.Transaction[bytes]", saved: StateHeader) -> None:
+    """Write the state's header. Call this in the transaction that writes the keys."""
     assert len(saved.meta) < META_BYTES_MAX // 2
-    body = _MARK.pack(saved.slot, saved.installed) + encode_place(
+    body = _FLAGS.pack(saved.slot, saved.installed) + encode_position(
         saved.snapshot, saved.revision, saved.meta
     )
     txn.put(_SAVED, body + _CRC.pack(crc32(body)))
 
 
-def encode_place(snapshot: Snapshot, revision: int, meta: bytes) -> bytes:
-    """Encode the part of the record that a snapshot carries: log position, revision, metadata."""
+def encode_position(snapshot: Snapshot, revision: int, meta: bytes) -> bytes:
+    """Encode the part of the header that a snapshot carries."""
     index, term, membership = snapshot
     raw = encode_membership(membership)
-    return _PLACE.pack(index, term, revision, len(raw)) + raw + meta
+    return _POSITION.pack(index, term, revision, len(raw)) + raw + meta
 
 
-def decode_place(raw: bytes) -> tuple[Snapshot, int, bytes]:
-    """Decode what encode_place wrote; ValueError for other bytes."""
+def decode_position(raw: bytes) -> tuple[Snapshot, int, bytes]:
+    """Decode the result of `encode_position`, or raise ValueError."""
     try:
-        index, term, revision, length = _PLACE.unpack_from(raw)
-        membership = decode_membership(raw[_PLACE.size : _PLACE.size + length])
+        index, term, revision, length = _POSITION.unpack_from(raw)
+        membership = decode_membership(raw[_POSITION.size : _POSITION.size + length])
     except (struct.error, CodecError) as error:
-        raise ValueError("no place in a log") from error
-    return Snapshot(index, term, membership), revision, raw[_PLACE.size + length :]
+        raise ValueError("invalid log position") from error
+    return Snapshot(index, term, membership), revision, raw[_POSITION.size + length :]

@@ -1,13 +1,13 @@
-"""A state on its way to a server that is behind the log: read in chunks, staged, installed (§7).
+"""Streams a state to a follower in chunks, and stages and installs it there (§7).
 
-The raw stream consists of records: Space.place, key length, value length, key, value. The first
-record has an empty key, and holds the state's position in the log. The stream is cut into blocks,
-and each chunk is one block, compressed:
+The raw stream is a sequence of records: space, key length, value length, key, value. The first
+record has an empty key and holds the state's log position. The stream is cut into blocks, and each
+chunk is one compressed block:
 
-    sequence, whether it is the last, crc32 of both and of the frame, zstd frame
+    sequence number, done flag, CRC-32 of both and of the frame, zstd frame
 
-The last chunk's block holds the number of records, and the digest of all raw bytes. A stream is
-the same whenever it is read from the same state, so a chunk that was lost can be read again.
+The last block holds the record count and a digest of all raw bytes. The same state always yields
+the same stream, so a lost chunk can be read again.
 """
 
 from collections.abc import Iterator
@@ -27,44 +27,44 @@ from .mvcc.rows import check
 from .saved import (
     META_BYTES_MAX,
     Slot,
-    StateRecord,
-    decode_place,
-    encode_place,
-    read_saved,
-    write_saved,
+    StateHeader,
+    decode_position,
+    encode_position,
+    read_header,
+    write_header,
 )
 from .state import StateStore
 
 BLOCK_BYTES = 1024 * 1024
-"""Raw bytes of a chunk; even incompressible, a chunk stays far below ENTRY_BYTES_MAX."""
+"""The raw size of a chunk. Even incompressible data stays far below `ENTRY_BYTES_MAX`."""
 
 BOUNDARIES_MAX = 4_096
-"""A reader remembers where this many chunks begin: the first chunk, and the latest ones."""
+"""How many chunk offsets a reader remembers: the first one and the most recent ones."""
 
 BLOCK_BYTES_MAX = 4 * 1024 * 1024
-"""A chunk that would unpack to more is refused before it is unpacked."""
+"""A chunk that would decompress to more than this is refused up front."""
 
 COMPRESSION_LEVEL = 1
-"""The fastest: the network is seldom slower than 100 MB/s, and reading is not faster."""
+"""The fastest level, because compression is more often the bottleneck than the network."""
 
 _CHUNK = Struct(">IBI")
-_MARK = Struct(">IB")
+_PREFIX = Struct(">IB")
 _RECORD = Struct(">BHI")
 _TRAILER = Struct(">Q32s")
 _KEY_BYTES_MAX = 511
-_ROWS_MAX = 1_000  # of one call into LMDB, so that none holds up the other threads for long
+_ROWS_MAX = 1_000  # per call into LMDB, so that no call blocks other threads for long
 
 
 class SnapshotCorrupt(Exception):
-    """What arrived is not the stream that was sent; nothing of it is ever installed (D10)."""
+    """The received stream is invalid. None of it is ever installed."""
 
 
 class UnknownOffset(Exception):
-    """No chunk that this reader remembers begins there: the stream must start over."""
+    """The reader knows no chunk at the requested offset, so the transfer must restart."""
 
 
 class _Row(NamedTuple):
-    """A key and its value, and the Space.place of their space."""
+    """A key and value, and the space they belong to."""
 
     space: int
     key: bytes
@@ -72,45 +72,51 @@ class _Row(NamedTuple):
 
 
 class _Boundary(NamedTuple):
-    """Where a chunk begins: its number, its first record, and the bytes of that to skip."""
+    """The start of a chunk: its sequence number, first record, and offset into that record."""
 
     sequence: int
     space: int
     key: bytes
     skip: int
-    records: int  # before that one
+    records: int  # the number of earlier records
 
 
 class SnapshotReader:
-    """The state on disk as it was when this was opened, as a stream; one thread at a time.
+    """Reads the state as it was on disk when the reader was opened. Not thread-safe.
 
-    While the reader is open, LMDB cannot reuse the pages that writers free (O2). So its owner
-    closes it as soon as no follower needs it.
+    While a reader is open, LMDB cannot reuse the pages that writers free, so close it as soon as no
+    follower needs it.
     """
 
     def __init__(self, state: StateStore, block_bytes: int = BLOCK_BYTES) -> None:
         assert 0 < block_bytes <= BLOCK_BYTES_MAX
         self._block_bytes = block_bytes
         self._txn = state.disk.environment.begin()
-        saved = read_saved(self._txn)
+        saved = read_header(self._txn)
         self.snapshot = saved.snapshot
-        self._place = encode_place(saved.snapshot, saved.revision, saved.meta)
+        self._position = encode_position(saved.snapshot, saved.revision, saved.meta)
         self._databases = state.slots[saved.slot]
-        self._records = 1 + sum(self._txn.stat(one)["entries"] for one in self._databases)
+        self._records = 1 + sum(self._txn.stat(database)["entries"] for database in self._databases)
         self._boundaries = {0: _Boundary(0, 0, b"", 0, 0)}
         self._compressor = zstandard.ZstdCompressor(level=COMPRESSION_LEVEL)
         self._digest = blake2b(digest_size=32)
-        self._digested = 0  # chunks; one that is read again is in the digest already
+        self._digested = (
+            0  # the number of chunks hashed; a chunk that is reread is not hashed again
+        )
 
     @property
     def index(self) -> int:
-        """The applied index of this state."""
+        """The applied index of the state being read."""
         return self.snapshot.last_included_index
 
     def chunk(self, offset: int) -> tuple[bytes, bool]:
-        """The chunk that begins at this byte of the stream, and whether it is the last."""
+        """Return the chunk that starts at byte `offset` of the stream, and whether it is the last.
+
+        Raises:
+            UnknownOffset: No known chunk starts there.
+        """
         boundary = self._boundaries.get(offset) or self._forward_to(offset)
-        block, behind = self._block(boundary)
+        block, next_boundary = self._block(boundary)
         done = not block
         if done:
             assert boundary.sequence == self._digested
@@ -120,35 +126,36 @@ class SnapshotReader:
             self._digested += 1
         data = _encode_chunk(boundary.sequence, done, self._compressor.compress(block))
         if not done:
-            self._remember(offset + len(data), behind)
+            self._remember(offset + len(data), next_boundary)
         return data, done
 
     def expected_bytes(self, offset: int) -> int:
-        """Estimate the stream's length from the records before this offset; 0: unknown."""
-        passed = self._boundaries[offset].records
-        return offset * self._records // passed if passed else 0
+        """Estimate the stream's total size from the records before `offset`, or return 0."""
+        records_read = self._boundaries[offset].records
+        return offset * self._records // records_read if records_read else 0
 
     def close(self) -> None:
         """End the read transaction, so that LMDB can reuse its pages."""
         self._txn.abort()
 
     def _forward_to(self, offset: int) -> _Boundary:
-        """Read on to the offset of a follower that an earlier reader of the same state served.
+        """Skip ahead to an offset that an earlier reader of the same state had reached.
 
-        Starting over instead would never end: the follower would name its offset again.
+        Restarting the transfer instead would loop, because the follower would ask for the same
+        offset again.
         """
-        place = max(self._boundaries)
-        while place < offset:
-            data, done = self.chunk(place)
+        position = max(self._boundaries)
+        while position < offset:
+            data, done = self.chunk(position)
             if done:
                 break
-            place += len(data)
+            position += len(data)
         if offset not in self._boundaries:
-            raise UnknownOffset(f"no chunk begins at {offset}")
+            raise UnknownOffset(f"no chunk starts at offset {offset}")
         return self._boundaries[offset]
 
     def _block(self, boundary: _Boundary) -> tuple[bytes, _Boundary]:
-        """The next raw bytes, empty at the end, and where they end."""
+        """Return the next raw block, which is empty at the end, and the boundary after it."""
         parts: list[bytes] = []
         space, key, record = 0, b"", b""
         size = -boundary.skip
@@ -158,33 +165,33 @@ class SnapshotReader:
             size += len(record)
             if size >= self._block_bytes:
                 break
-        past = len(record) - max(0, size - self._block_bytes)
+        consumed = len(record) - max(0, size - self._block_bytes)
         block = b"".join(parts)[boundary.skip :][: self._block_bytes]
         records = boundary.records + len(parts) - 1
-        return block, _Boundary(boundary.sequence + 1, space, key, past, records)
+        return block, _Boundary(boundary.sequence + 1, space, key, consumed, records)
 
-    def _rows(self, space: int, first: bytes) -> Iterator[_Row]:
-        if not first:
-            yield _Row(0, b"", self._place)
+    def _rows(self, space: int, start: bytes) -> Iterator[_Row]:
+        if not start:
+            yield _Row(0, b"", self._position)
         for place in range(space, len(self._databases)):
             cursor = self._txn.cursor(self._databases[place])
-            if cursor.set_range(first) if first else cursor.first():
+            if cursor.set_range(start) if start else cursor.start():
                 for key, value in cursor.iternext():
-                    check(key, value)  # else the damage would spread to the followers
+                    check(key, value)  # otherwise damage would spread to the followers
                     yield _Row(place, key, value)
-            first = b""
+            start = b""
 
     def _remember(self, offset: int, boundary: _Boundary) -> None:
         self._boundaries[offset] = boundary
         if len(self._boundaries) > BOUNDARIES_MAX:
-            oldest = next(known for known in self._boundaries if known)
+            oldest = next(start for start in self._boundaries if start)
             del self._boundaries[oldest]
 
 
 class SnapshotWriter:
-    """Stages a stream in the inactive slot, chunk by chunk, and then installs it.
+    """Stages a snapshot in the inactive slot, chunk by chunk, and then installs it.
 
-    One thread at a time. After a crash, the next stream deletes the chunks that were staged.
+    Not thread-safe. Chunks left over from a crash are deleted when the next transfer starts.
     """
 
     def __init__(self, state: StateStore, snapshot: Snapshot) -> None:
@@ -193,70 +200,72 @@ class SnapshotWriter:
         self._disk = state.disk
         self._slots = state.slots
         self._slot = 0
-        self._start_over()
+        self._reset()
 
     def stage(self, offset: int, data: bytes, done: bool) -> None:  # noqa: FBT001 as in Figure 13
-        """Take the next chunk; offset 0 starts over.
+        """Store the next chunk. Offset 0 restarts the transfer.
 
-        SnapshotCorrupt: only a stream from offset 0 can help. OutOfSpace: nothing was written.
+        Raises:
+            SnapshotCorrupt: The chunk is invalid or out of order. The transfer must restart.
+            OutOfSpace: The disk is full, and nothing was written.
         """
         if offset == 0:
-            self._start_over()
+            self._reset()
             self._drop_staged()
         if self.is_complete or offset != self._offset:
-            raise SnapshotCorrupt(f"a chunk at {offset}, where {self._offset} was expected")
+            raise SnapshotCorrupt(f"expected a chunk at offset {self._offset}, got {offset}")
         block = _decode_chunk(data, self._sequence, done)
         if done:
             self._verify(block)
         else:
-            self._take(block)
+            self._stage_block(block)
         self._offset += len(data)
         self._sequence += 1
         self.is_complete = done
 
     def install(self) -> None:
-        """Make the staged state the active one, durably, if it is newer than that.
+        """Durably make the staged state the active one, unless the active one is as recent.
 
-        Older read transactions see the older state until they end.
+        Read transactions that are already open keep seeing the old state.
         """
         assert self.is_complete
         with self._disk.transaction() as txn:
-            saved = read_saved(txn)
+            saved = read_header(txn)
             if saved.snapshot.last_included_index < self.snapshot.last_included_index:
                 assert self._slot != saved.slot
-                _empty(txn, self._slots[saved.slot])
-                revision, meta = self._place
-                installed = StateRecord(
+                _clear(txn, self._slots[saved.slot])
+                revision, meta = self._position
+                installed = StateHeader(
                     self._slot, installed=True, snapshot=self.snapshot, revision=revision, meta=meta
                 )
-                write_saved(txn, installed)
+                write_header(txn, installed)
         self.is_complete = False
 
     def discard(self) -> None:
-        """Give back the space of a stream that nobody will finish."""
-        self._start_over()
+        """Free the space of an abandoned transfer."""
+        self._reset()
         self._drop_staged()
 
-    def _start_over(self) -> None:
+    def _reset(self) -> None:
         self.is_complete = False
         self._offset = 0
         self._sequence = 0
-        self._rest = b""  # the beginning of a record that goes on in the next block
+        self._rest = b""  # the start of a record that continues in the next block
         self._records = 0
-        self._place = (0, b"")  # the revision of its keys, and the state machine's own bytes
+        self._position = (0, b"")  # the revision and the state machine's metadata
         self._digest = blake2b(digest_size=32)
 
     def _drop_staged(self) -> None:
         with self._disk.transaction() as txn:
-            self._slot = 1 - read_saved(txn).slot
-            _empty(txn, self._slots[self._slot])
+            self._slot = 1 - read_header(txn).slot
+            _clear(txn, self._slots[self._slot])
 
-    def _take(self, block: bytes) -> None:
-        """Write the block's records to the inactive slot; advance only if that succeeds."""
+    def _stage_block(self, block: bytes) -> None:
+        """Write the block's records to the inactive slot, and advance only if that succeeds."""
         rows, rest = _split(self._rest + block)
-        place = self._place
+        position = self._position
         if rows and not self._records:
-            place = self._check_place(rows[0])
+            position = self._check_position(rows[0])
         keys = rows if self._records else rows[1:]
         if any(not 0 < len(key) <= _KEY_BYTES_MAX for _, key, _ in keys):
             raise SnapshotCorrupt("a key is empty or too long")
@@ -264,73 +273,71 @@ class SnapshotWriter:
         with self._disk.transaction() as txn:
             for space, group in groupby(keys, itemgetter(0)):
                 self._put(txn.cursor(self._slots[self._slot][space]), group)
-        self._place, self._rest = place, rest
+        self._position, self._rest = position, rest
         self._records += len(rows)
         self._digest.update(block)
 
     def _put(self, cursor: "lmdb.Cursor[bytes]", rows: Iterator[_Row]) -> None:
-        """Add rows of one space to its end."""
         while chunk := [(key, value) for _, key, value in islice(rows, _ROWS_MAX)]:
             consumed, added = cursor.putmulti(chunk, append=True)
             if not consumed == added == len(chunk):
-                raise SnapshotCorrupt("its keys do not ascend")
+                raise SnapshotCorrupt("the keys are not in ascending order")
 
-    def _check_place(self, first: _Row) -> tuple[int, bytes]:
-        """Revision and meta in the first record, which must be of the announced snapshot."""
+    def _check_position(self, first: _Row) -> tuple[int, bytes]:
+        """Check that the first record matches the announced snapshot. Return revision and meta."""
         _, key, raw = first
         try:
-            snapshot, revision, meta = decode_place(raw)
+            snapshot, revision, meta = decode_position(raw)
         except ValueError as error:
             raise SnapshotCorrupt(str(error)) from error
         if key or snapshot != self.snapshot:
-            raise SnapshotCorrupt("it is another snapshot than was announced")
+            raise SnapshotCorrupt("the snapshot differs from the announced one")
         return revision, meta
 
     def _verify(self, trailer: bytes) -> None:
         if self._rest or not self._records:
-            raise SnapshotCorrupt("it ends inside a record")
+            raise SnapshotCorrupt("the stream ends inside a record")
         if trailer != _TRAILER.pack(self._records, self._digest.digest()):
-            raise SnapshotCorrupt("its digest is another")
+            raise SnapshotCorrupt("the stream does not match its digest")
 
 
 def _encode_chunk(sequence: int, done: bool, frame: bytes) -> bytes:  # noqa: FBT001 a field
-    crc = crc32(frame, crc32(_MARK.pack(sequence, done)))
+    crc = crc32(frame, crc32(_PREFIX.pack(sequence, done)))
     return _CHUNK.pack(sequence, done, crc) + frame
 
 
 def _decode_chunk(data: bytes, sequence: int, done: bool) -> bytes:  # noqa: FBT001 a field
-    """The block in this chunk; SnapshotCorrupt unless it is the expected one, bit by bit."""
+    """Verify a chunk's sequence number and checksum, and return its decompressed block."""
     frame = data[_CHUNK.size :]
     if data != _encode_chunk(sequence, done, frame):
-        raise SnapshotCorrupt(f"chunk {sequence} is another one, or does not match its checksum")
+        raise SnapshotCorrupt(f"chunk {sequence} is out of order or does not match its checksum")
     try:
         if 0 < zstandard.frame_content_size(frame) <= BLOCK_BYTES_MAX:
             return zstandard.ZstdDecompressor().decompress(frame)
     except zstandard.ZstdError as error:
-        raise SnapshotCorrupt(f"chunk {sequence} cannot be unpacked") from error
+        raise SnapshotCorrupt(f"chunk {sequence} cannot be decompressed") from error
     raise SnapshotCorrupt(f"chunk {sequence} is empty or too large")
 
 
-def _empty(txn: "lmdb.Transaction[bytes]", slot: Slot) -> None:
-    """Delete all keys of all spaces in this slot."""
+def _clear(txn: "lmdb.Transaction[bytes]", slot: Slot) -> None:
     for database in slot:
         txn.drop(database, delete=False)
 
 
 def _split(raw: bytes) -> tuple[list[_Row], bytes]:
-    """The whole records in these bytes, and what is left of the last one."""
+    """Parse the complete records in `raw`, and return them with the remaining bytes."""
     rows = []
-    place = 0
-    while place + _RECORD.size <= len(raw):
-        space, key_length, value_length = _RECORD.unpack_from(raw, place)
+    position = 0
+    while position + _RECORD.size <= len(raw):
+        space, key_length, value_length = _RECORD.unpack_from(raw, position)
         if value_length > META_BYTES_MAX:
             raise SnapshotCorrupt("a value is too long")
         if space >= SPACES_MAX:
-            raise SnapshotCorrupt("a key of a space that cannot be")
-        middle = place + _RECORD.size + key_length
+            raise SnapshotCorrupt("a key has an invalid space")
+        middle = position + _RECORD.size + key_length
         end = middle + value_length
         if end > len(raw):
             break
-        rows.append(_Row(space, raw[place + _RECORD.size : middle], raw[middle:end]))
-        place = end
-    return rows, raw[place:]
+        rows.append(_Row(space, raw[position + _RECORD.size : middle], raw[middle:end]))
+        position = end
+    return rows, raw[position:]

@@ -1,18 +1,18 @@
-"""A second copy of each short append to the log, so that a write needs one sync, not two.
+"""Stores a second copy of each small log append, so that a write needs one sync instead of two.
 
-An LMDB commit syncs twice: first its pages, then the meta page that points to them. The first sync
-puts all data on the disk, but without the meta page LMDB does not find it. So the same transaction
-writes a short append once more, as one value with a known prefix: its tail. LMDB stores a value in
-one piece, so a start can find the tail without the meta page, and write the append again.
+An LMDB commit syncs twice: first the data pages, then the meta page that points to them. After the
+first sync all data is on disk, but LMDB cannot find it without the meta page. So the transaction
+also writes the append as a single value with a known prefix, called the tail. LMDB stores a value
+contiguously, so recovery can find the tail by scanning the file, and replay the append.
 
-The next commit's first sync also writes this meta page. Until then the tail is intact: LMDB reuses
-pages that a transaction frees in the third transaction after it at the earliest.
-docs/decisions/0011 has the reasons and the measurements.
+The first sync of the next commit also persists this meta page. The tail stays intact until then,
+because LMDB reuses freed pages three transactions later at the earliest. Decision 0011 has the
+rationale and the measurements.
 
-Every write leaves a tail. It is empty for a long write, or for one that does more than append; such
-a write is synced twice. A tail names the tail before it, so a tail that follows the one that LMDB
-shows was lost. It also names its transaction, which reveals later writes by an older program that
-leaves no tails.
+Every write leaves a tail. It is empty if the write is large or does more than append, and such a
+write is synced twice. Each tail names its predecessor, so any successor of the tail that LMDB shows
+is a lost write. A tail also names its transaction, and is not replayed if a transaction without a
+tail has committed since.
 """
 
 import os
@@ -26,13 +26,13 @@ from zlib import crc32
 import lmdb
 
 TAIL_BYTES_MAX = 65_536
-"""A longer append is synced twice, which costs less than writing it twice."""
+"""A larger append is synced twice, which is cheaper than writing it twice."""
 
 KEY = b"tail"
 """The key of the tail in the environment's root database."""
 
-KEPT = "tail"
-"""This file holds the lost tails while they are written again, as that may overwrite them."""
+REPLAY_FILE = "tail"
+"""The file that holds lost tails during their replay, which may overwrite them in LMDB."""
 
 _MAGIC = b"\xf0kvtail\x01"
 _FILE_ID_BYTES = 16
@@ -44,7 +44,7 @@ _NO_TAIL = 0
 
 
 class Row(NamedTuple):
-    """One key and its value, in the environment's root or among the entries."""
+    """A key and value in the root database or in the entries database."""
 
     key: bytes
     value: bytes
@@ -52,7 +52,7 @@ class Row(NamedTuple):
 
 
 class Tail(NamedTuple):
-    """The rows of one write, and the number of the tail before it."""
+    """The rows of one write, and the number of the preceding tail."""
 
     number: int
     follows: int
@@ -64,11 +64,11 @@ class Tails:
     """Adds a tail to each write of one log."""
 
     def __init__(self) -> None:
-        self._prefix = b""  # as the environment has it; empty until the first write
+        self._prefix = b""  # read from the environment at the first write
         self._last_committed = self._last_used = _NO_TAIL
 
     def put(self, txn: "lmdb.Transaction[bytes]", rows: Iterable[Row]) -> None:
-        """Put the tail of a write; its number is never used again, even if the write fails."""
+        """Add a tail to the transaction. Its number is never reused, even if the write fails."""
         if not self._prefix:
             self._begin(txn)
         self._last_used += 1
@@ -76,30 +76,30 @@ class Tails:
         txn.put(KEY, _encode(self._prefix, tail))
 
     def _begin(self, txn: "lmdb.Transaction[bytes]") -> None:
-        """Continue after the last tail, or start anew if the last write left none."""
+        """Continue the existing chain of tails, or start a new one if the last write left none."""
         raw = txn.get(KEY)
-        shown = _shown(raw) if raw else None
-        if raw and shown and shown.txn_id == txn.id() - 1:
+        visible = _decode_visible(raw) if raw else None
+        if raw and visible and visible.txn_id == txn.id() - 1:
             self._prefix = raw[:_PREFIX_BYTES]
-            self._last_committed = self._last_used = shown.number
-        else:  # random, so that no user's value can pass for a tail
+            self._last_committed = self._last_used = visible.number
+        else:  # random, so that no user value can be mistaken for a tail
             self._prefix = _MAGIC + os.urandom(_FILE_ID_BYTES)
 
     def on_committed(self) -> None:
-        """The write is durable: the next tail follows this one."""
+        """Record that the last write is durable, so that the next tail follows it."""
         self._last_committed = self._last_used
 
 
-def size_of(row: Row) -> int:
-    """How many bytes of a tail this row takes."""
+def row_size(row: Row) -> int:
+    """Return the space that a row takes in a tail."""
     return _ROW.size + len(row.key) + len(row.value)
 
 
 def sync_meta_pages(environment: lmdb.Environment) -> None:
-    """Write both meta pages again as the system shows them, and sync them.
+    """Rewrite both meta pages from the page cache, and sync them.
 
-    An earlier sync may have failed: then the system shows pages that are not on the disk, and never
-    writes them again by itself.
+    After a failed sync, the page cache may show pages that are not on disk and that the kernel will
+    never write again.
     """
     with (Path(environment.path()) / "data.mdb").open("r+b", buffering=0) as file:
         meta_pages = os.pread(file.fileno(), 2 * environment.stat()["psize"], 0)
@@ -107,24 +107,25 @@ def sync_meta_pages(environment: lmdb.Environment) -> None:
         os.fsync(file.fileno())
 
 
-def write_lost_again(environment: lmdb.Environment) -> None:
-    """Write all appends again that LMDB does not show, and sync the meta page too.
+def replay_lost_appends(environment: lmdb.Environment) -> None:
+    """Replay the appends whose meta page was lost. Call this before any other write.
 
-    Call this before any other write. ValueError: the tail that LMDB shows is damaged.
+    Raises:
+        ValueError: The tail that LMDB shows is damaged.
     """
     directory = Path(environment.path())
     with environment.begin() as txn:
         raw = txn.get(KEY)
-    shown = _shown(raw) if raw else None
-    if raw and shown and shown.txn_id == environment.info()["last_txnid"]:
-        lost = _lost(directory, raw[:_PREFIX_BYTES], shown)
+    visible = _decode_visible(raw) if raw else None
+    if raw and visible and visible.txn_id == environment.info()["last_txnid"]:
+        lost = _find_lost(directory, raw[:_PREFIX_BYTES], visible)
         if lost:
-            _write_again(environment, raw[:_PREFIX_BYTES], lost)
-    (directory / KEPT).unlink(missing_ok=True)
+            _replay(environment, raw[:_PREFIX_BYTES], lost)
+    (directory / REPLAY_FILE).unlink(missing_ok=True)
 
 
-def _write_again(environment: lmdb.Environment, prefix: bytes, lost: list[Tail]) -> None:
-    _keep(Path(environment.path()), b"".join(_encode(prefix, tail) for tail in lost))
+def _replay(environment: lmdb.Environment, prefix: bytes, lost: list[Tail]) -> None:
+    _write_replay_file(Path(environment.path()), b"".join(_encode(prefix, tail) for tail in lost))
     with environment.begin(write=True) as txn:
         entries = environment.open_db(b"entries", txn)
         for key, value, is_root in (row for tail in lost for row in tail.rows):
@@ -134,47 +135,52 @@ def _write_again(environment: lmdb.Environment, prefix: bytes, lost: list[Tail])
     environment.sync(True)  # noqa: FBT003 - before lmdb 3.0 it takes no keyword
 
 
-def _lost(directory: Path, prefix: bytes, shown: Tail) -> list[Tail]:
-    """The tails after the one that LMDB shows; of several attempts at a write, the last one."""
-    found: dict[int, Tail] = {}
-    for name in ("data.mdb", KEPT):
+def _find_lost(directory: Path, prefix: bytes, visible: Tail) -> list[Tail]:
+    """Return the chain of tails after `visible`.
+
+    If a write was retried, the last attempt counts.
+    """
+    successors: dict[int, Tail] = {}
+    for name in ("data.mdb", REPLAY_FILE):
         with suppress(FileNotFoundError), (directory / name).open("rb") as file:
-            for tail in _tails_in(file, prefix, shown.number):
-                known = found.get(tail.follows)
-                if known is None or tail.number > known.number:
-                    found[tail.follows] = tail
-    chain = [shown]
-    while (following := found.get(chain[-1].number)) and following.txn_id == chain[-1].txn_id + 1:
+            for tail in _tails_in(file, prefix, visible.number):
+                attempt = successors.get(tail.follows)
+                if attempt is None or tail.number > attempt.number:
+                    successors[tail.follows] = tail
+    chain = [visible]
+    while (following := successors.get(chain[-1].number)) and following.txn_id == chain[
+        -1
+    ].txn_id + 1:
         chain.append(following)
     return chain[1:]
 
 
-def _tails_in(file: BinaryIO, prefix: bytes, shown: int) -> Iterator[Tail]:
-    """All whole tails anywhere in this file that follow the tail `shown`, or a later one."""
+def _tails_in(file: BinaryIO, prefix: bytes, visible: int) -> Iterator[Tail]:
+    """Scan a file for intact tails that follow tail number `visible` or a later one."""
     start, overlap = 0, len(prefix) - 1
     while len(block := os.pread(file.fileno(), _BLOCK_BYTES, start)) > overlap:
-        at = block.find(prefix)
-        while at >= 0:
-            header_start = start + at + len(prefix)
+        offset = block.find(prefix)
+        while offset >= 0:
+            header_start = start + offset + len(prefix)
             header = os.pread(file.fileno(), _HEADER.size, header_start)
-            if len(header) == _HEADER.size and _HEADER.unpack(header)[1] >= shown:
+            if len(header) == _HEADER.size and _HEADER.unpack(header)[1] >= visible:
                 tail = _decode(
                     header + os.pread(file.fileno(), TAIL_BYTES_MAX, header_start + _HEADER.size)
                 )
                 if tail is not None:
                     yield tail
-            at = block.find(prefix, at + 1)
+            offset = block.find(prefix, offset + 1)
         start += len(block) - overlap
 
 
-def _keep(directory: Path, raw: bytes) -> None:
-    """Write the file KEPT; after a crash it is whole, or not there."""
-    new = directory / f"{KEPT}.new"
-    with new.open("wb") as file:
+def _write_replay_file(directory: Path, raw: bytes) -> None:
+    """Atomically write the replay file."""
+    temporary = directory / f"{REPLAY_FILE}.new"
+    with temporary.open("wb") as file:
         file.write(raw)
         file.flush()
         os.fsync(file.fileno())
-    new.replace(directory / KEPT)
+    temporary.replace(directory / REPLAY_FILE)
     descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
     try:
         os.fsync(descriptor)
@@ -182,10 +188,10 @@ def _keep(directory: Path, raw: bytes) -> None:
         os.close(descriptor)
 
 
-def _shown(raw: bytes) -> Tail:
+def _decode_visible(raw: bytes) -> Tail:
     tail = _decode(raw[_PREFIX_BYTES:])
     if tail is None or not raw.startswith(_MAGIC):
-        raise ValueError("its tail does not match its checksum")
+        raise ValueError("the log tail does not match its checksum")
     return tail
 
 
@@ -199,7 +205,7 @@ def _encode(prefix: bytes, tail: Tail) -> bytes:
 
 
 def _decode(raw: bytes) -> Tail | None:
-    """The tail in these bytes, which start after its prefix; None if it is not whole."""
+    """Decode a tail without its prefix, or return None if it is incomplete."""
     if len(raw) < _HEADER.size:
         return None
     *header, size, crc = _HEADER.unpack_from(raw)
@@ -215,10 +221,10 @@ def _crc(header: Sequence[int], body: bytes) -> int:
 
 
 def _rows_in(body: bytes) -> Iterator[Row]:
-    at = 0
-    while at < len(body):
-        is_root, key_bytes, value_bytes = _ROW.unpack_from(body, at)
-        at += _ROW.size
-        end = at + key_bytes + value_bytes
-        yield Row(body[at : at + key_bytes], body[at + key_bytes : end], is_root)
-        at = end
+    offset = 0
+    while offset < len(body):
+        is_root, key_bytes, value_bytes = _ROW.unpack_from(body, offset)
+        offset += _ROW.size
+        end = offset + key_bytes + value_bytes
+        yield Row(body[offset : offset + key_bytes], body[offset + key_bytes : end], is_root)
+        offset = end

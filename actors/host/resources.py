@@ -45,7 +45,7 @@ def allocated_bytes() -> int:
     return int(found.uordblks + found.hblkhd)
 
 
-def allow_descriptors() -> None:
+def raise_descriptor_limit() -> None:
     """Raise the soft limit on open files, usually 1,024, as far as this process may."""
     _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))

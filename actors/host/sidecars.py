@@ -13,7 +13,7 @@ from contextlib import contextmanager, suppress
 from importlib import import_module
 from typing import Any, NamedTuple
 
-from ..net.sockets import PortRefused, listen
+from ..net.sockets import PortUnavailable, listen
 from .logging import EventLog
 
 RETRY_S = 1.0
@@ -46,7 +46,7 @@ def beside(gateways: Iterable[Gateway], log: EventLog) -> Iterator[None]:
         listener = None
         try:
             listener = listen(gateway.host, gateway.port)
-        except PortRefused as refused:
+        except PortUnavailable as refused:
             log.event("gateway_refused", "warning", gateway=gateway.name, reason=refused)
         arguments = (gateway, listener, stopping, log)
         threads.append(threading.Thread(target=_run, args=arguments, daemon=True))
@@ -66,7 +66,7 @@ def _run(
     while listener is None:
         if select.select([stopping], [], [], RETRY_S)[0]:
             return
-        with suppress(PortRefused):
+        with suppress(PortUnavailable):
             listener = listen(gateway.host, gateway.port)
     with listener:
         if gateway.waits and stopping in select.select([listener, stopping], [], [])[0]:

@@ -32,7 +32,7 @@ ATTEMPT_S = 0.5
 """How long one handshake may take; then another server is tried."""
 
 
-class NoPublicKey(ConfigError):  # noqa: N818 - named as StorageRefused is
+class NoPublicKey(ConfigError):  # noqa: N818 - named as StorageUnusable is
     """A connection must be encrypted, and the cluster's public key is not known."""
 
 

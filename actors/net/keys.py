@@ -76,7 +76,7 @@ def peer_port_keys(key: ClusterKey) -> CurveKeys:
     return _key_pair(hmac.digest(key.secret, b"ports for nodes", "sha256"))
 
 
-def cluster_known_in(data: Path) -> str:
+def read_cluster_id(data: Path) -> str:
     """The id of the cluster whose key is there; empty if no key can be read."""
     try:
         return read_key(data).cluster

@@ -46,7 +46,7 @@ class Listener:
         domain: bytes,
         keys: CurveKeys | None,
     ) -> None:
-        """With keys all connections are encrypted; PortRefused if the port cannot be opened."""
+        """With keys all connections are encrypted; PortUnavailable if the port cannot be opened."""
         self.floods = 0  # how often all connections were closed
         self._context = context
         self._message_bytes_max = message_bytes_max

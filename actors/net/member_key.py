@@ -12,8 +12,9 @@ from pathlib import Path
 import zmq
 from zmq.utils import z85
 
-from ...messages.hello import BIRTH_MAX
-from ...storage.environment import MEMBER_KEY, REBUILD, StorageRefused
+from ...messages.hello import INCARNATION_MAX
+from ...storage.directory import MEMBER_KEY
+from ...storage.errors import REBUILD_HINT, StorageUnusable
 from .keys import ClusterKey, CurveKeys, peer_port_keys
 
 SCRYPT_COST = 2**11
@@ -21,7 +22,7 @@ SCRYPT_COST = 2**11
 another key for it in days."""
 
 
-def make_member_key(directory: Path) -> int:
+def create_member_key(directory: Path) -> int:
     """Give a new directory its key, readable for its owner only; returns its birth number."""
     public, secret = zmq.curve_keypair()
     descriptor = os.open(directory / MEMBER_KEY, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600)
@@ -29,10 +30,10 @@ def make_member_key(directory: Path) -> int:
         file.write(secret)
         file.flush()
         os.fsync(descriptor)
-    return birth_of_key(z85.decode(public))
+    return incarnation_of_key(z85.decode(public))
 
 
-def read_member_keys(directory: Path, birth: int, cluster_key: ClusterKey) -> CurveKeys:
+def read_member_keys(directory: Path, incarnation: int, cluster_key: ClusterKey) -> CurveKeys:
     """The keys with which this node connects to the others."""
     port = peer_port_keys(cluster_key)
     if not cluster_key.has_member_keys:
@@ -42,14 +43,14 @@ def read_member_keys(directory: Path, birth: int, cluster_key: ClusterKey) -> Cu
         secret = file.read_bytes()
         public = zmq.curve_public(secret)
     except (OSError, ValueError, zmq.ZMQError):
-        raise StorageRefused(f"{file} is missing or damaged: {REBUILD}") from None
-    if birth_of_key(z85.decode(public)) != birth:
-        raise StorageRefused(f"{file} is damaged, or belongs to another node: {REBUILD}")
+        raise StorageUnusable(f"{file} is missing or damaged: {REBUILD_HINT}") from None
+    if incarnation_of_key(z85.decode(public)) != incarnation:
+        raise StorageUnusable(f"{file} is damaged, or belongs to another node: {REBUILD_HINT}")
     return CurveKeys(port.public, public, secret)
 
 
 @lru_cache(maxsize=256)
-def birth_of_key(public: bytes) -> int:
+def incarnation_of_key(public: bytes) -> int:
     """The birth number of the directory that has this public key, of 32 bytes."""
-    digest = hashlib.scrypt(public, salt=b"birth", n=SCRYPT_COST, r=8, p=1, dklen=8)
-    return int.from_bytes(digest) % BIRTH_MAX + 1
+    digest = hashlib.scrypt(public, salt=b"incarnation", n=SCRYPT_COST, r=8, p=1, dklen=8)
+    return int.from_bytes(digest) % INCARNATION_MAX + 1

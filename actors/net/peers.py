@@ -13,16 +13,16 @@ from ...messages.codec import MEMBERS_MAX, CodecError
 from ...messages.envelope import (
     ENVELOPE_BYTES_MAX,
     Envelope,
-    hello_in,
-    opened,
-    seal,
-    seal_hello,
-    unseal,
+    pack_hello,
+    pack_messages,
+    unpack_envelope,
+    unpack_hello,
+    unpack_messages,
 )
-from ...messages.hello import LifeStage, PeerHello, birth_of, node_of, server_of
+from ...messages.hello import MemberStage, PeerHello, incarnation_of, node_of, server_of
 from ...messages.meta import ENDPOINT
 from ...messages.peer import NOBODY, InstallSnapshot, PeerAddress, PeerMessage
-from ...raftstore.bootstrap import Founding
+from ...raftstore.bootstrap import Bootstrap
 from ..loop import send
 from .keys import ClusterKey, CurveKeys, peer_port_keys
 from .listener import Listener
@@ -43,7 +43,7 @@ class Peers:
         node: int,
         bind: tuple[str, int],
         endpoints: Mapping[int, str],
-        founding: Founding,
+        bootstrap: Bootstrap,
         cut_off: Event,
     ) -> None:
         """`bind` is the host and port to listen at, `endpoints` has the other nodes by id.
@@ -58,9 +58,9 @@ class Peers:
         self._cluster = key.cluster
         self._has_member_keys = key.has_member_keys
         self._node = node
-        self._founding = founding
-        self._life = founding.life
-        self._server = server_of(node, founding.life)
+        self._founding = bootstrap
+        self._life = bootstrap.member_state
+        self._server = server_of(node, bootstrap.member_state)
         self.foreign: set[int] = set()  # nodes that sent messages of another founding
 
         self._connect = partial(
@@ -97,11 +97,13 @@ class Peers:
         if self._cut_off.is_set():
             return []
         try:
-            envelope = unseal(frames[-1])
+            envelope = unpack_envelope(frames[-1])
             fault = self._fault(frames, envelope)
             if not fault:
-                hello = hello_in(envelope)
-                self._check_sender(frames[0], hello.birth if hello else envelope.births[0])
+                hello = unpack_hello(envelope)
+                self._check_sender(
+                    frames[0], hello.incarnation if hello else envelope.incarnations[0]
+                )
                 if hello is None:
                     return self._opened(envelope)
                 self._on_hello(hello)
@@ -123,11 +125,11 @@ class Peers:
         for (is_chunk, peer), batch in by_connection.items():
             connections = self._snapshot_connections if is_chunk else self._connections
             connection = connections.get(node_of(peer))
-            birth = birth_of(peer, self._life.births)
-            if connection is None or birth is None:
+            incarnation = incarnation_of(peer, self._life.initial_members)
+            if connection is None or incarnation is None:
                 continue  # this node's configuration does not have that peer
-            births = (self._life.birth, birth)
-            for frame in seal(self._cluster, self._server, peer, births, batch):
+            initial_members = (self._life.incarnation, incarnation)
+            for frame in pack_messages(self._cluster, self._server, peer, initial_members, batch):
                 if not send(connection, [frame]):
                     lost.add(peer)
         return lost
@@ -136,7 +138,7 @@ class Peers:
         """Send them or lose them; each is repeated until it is answered."""
         for hello in hellos if not self._cut_off.is_set() else ():
             if connection := self._connections.get(hello.target):
-                send(connection, [seal_hello(self._cluster, hello)])
+                send(connection, [pack_hello(self._cluster, hello)])
 
     def ask_to_join(self) -> None:
         """Tell all other nodes that this one wants to join: the leader adds it."""
@@ -172,22 +174,25 @@ class Peers:
         one came back, its node would replace writes that the second one has acknowledged. What is
         for an earlier life of this node is lost, as its disk is.
         """
-        if self._life.stage is LifeStage.WAITING or envelope.target != self._server:
+        if self._life.stage is MemberStage.WAITING or envelope.target != self._server:
             self._note_member(envelope)
             return []
-        births = birth_of(envelope.source, self._life.births), self._life.birth
-        if envelope.births != births:
+        initial_members = (
+            incarnation_of(envelope.source, self._life.initial_members),
+            self._life.incarnation,
+        )
+        if envelope.incarnations != initial_members:
             self.foreign |= {node_of(envelope.source)} & self._connections.keys()
             raise CodecError("another founding")
-        return opened(envelope)
+        return unpack_messages(envelope)
 
     def _note_member(self, envelope: Envelope) -> None:
         """A node without data learns of added members from what they send to its earlier life."""
         node = node_of(envelope.source)
         is_unknown = node not in self._connections and len(self._configured) < MEMBERS_MAX
-        if is_unknown and self._life.stage is not LifeStage.FOUNDER:
+        if is_unknown and self._life.stage is not MemberStage.INITIAL:
             self._founding.on_member(node)
-            for message in opened(envelope):
+            for message in unpack_messages(envelope):
                 if type(message) is PeerAddress:
                     endpoint = message.endpoint.decode(errors="replace")
                     if ENDPOINT.fullmatch(endpoint):

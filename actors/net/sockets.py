@@ -38,7 +38,7 @@ FIRST_THREAD, SECOND_THREAD = 1, 2
 """The I/O threads as bit masks for AFFINITY."""
 
 
-class PortRefused(Exception):  # noqa: N818 - named as StorageRefused is
+class PortUnavailable(Exception):  # noqa: N818 - named as StorageUnusable is
     """A port cannot be opened; the sentence says which and why."""
 
 
@@ -92,7 +92,7 @@ def local_dealer(context: Context, endpoint: str, name: bytes) -> Socket:
 
 
 def listen(host: str, port: int) -> tcp.socket:
-    """Open a port; PortRefused if it cannot be opened."""
+    """Open a port; PortUnavailable if it cannot be opened."""
     # asyncio sets TCP_NODELAY only if the protocol is named: without it an answer took 40 ms.
     opened = tcp.socket(proto=tcp.IPPROTO_TCP)
     try:
@@ -101,7 +101,7 @@ def listen(host: str, port: int) -> tcp.socket:
         opened.listen(BACKLOG)
     except OSError as error:
         opened.close()
-        raise PortRefused(f"cannot listen at {host}:{port}: {error.strerror}") from error
+        raise PortUnavailable(f"cannot listen at {host}:{port}: {error.strerror}") from error
     opened.settimeout(0)  # accepting must not wait for a client that has gone again
     return opened
 

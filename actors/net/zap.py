@@ -17,7 +17,7 @@ from ..host.logging import EventLog
 from ..host.resources import has_descriptors_for_clients
 from ..loop import Actor, Handler, send
 from .keys import ClusterKey, peer_port_keys
-from .member_key import birth_of_key
+from .member_key import incarnation_of_key
 from .sockets import CLIENT_DOMAIN, PEER_DOMAIN, ZAP_ENDPOINT, Context, Socket, local_router
 
 VERSION = b"1.0"
@@ -46,19 +46,19 @@ class ZapActor(Actor):
     def _on_request(self, frames: list[bytes]) -> None:
         """RFC 27: version, request id, domain, address, identity, mechanism, credentials."""
         source, _, version, request_id, domain, _, _, *credentials = frames
-        birth = self._birth_of(credentials) if domain == PEER_DOMAIN else 0
-        is_allowed = version == VERSION and (birth > 0 or domain == CLIENT_DOMAIN)
+        incarnation = self._birth_of(credentials) if domain == PEER_DOMAIN else 0
+        is_allowed = version == VERSION and (incarnation > 0 or domain == CLIENT_DOMAIN)
         self._strangers += not is_allowed
         if is_allowed and domain == CLIENT_DOMAIN and not has_descriptors_for_clients():
             self._refused_clients += 1
             is_allowed = False
         code = OK if is_allowed else REFUSED
-        reply = [source, b"", VERSION, request_id, code, b"", b"%d" % birth, b""]
+        reply = [source, b"", VERSION, request_id, code, b"", b"%d" % incarnation, b""]
         send(self._socket, reply)  # lost if the connection was cut during its handshake
 
     def _birth_of(self, credentials: list[bytes]) -> int:
         """The birth number that a connection has proved; 0 for a stranger."""
         match credentials:
             case [b"CURVE", public] if self._shared_key in (None, public):
-                return birth_of_key(public)
+                return incarnation_of_key(public)
         return 0

@@ -9,7 +9,7 @@ from ssl import SSLContext
 
 from ...actors.host.logging import EventLog
 from ...actors.host.resources import allow_descriptors
-from ...actors.net.sockets import PortRefused, listen
+from ...actors.net.sockets import PortUnavailable, listen
 from ...client.arguments import endpoints_of, operator_of
 from ...config import Config, ConfigError
 from ...gateways.connections import DropReporter
@@ -54,7 +54,7 @@ def _serve_apart(arguments: Namespace, config: Config) -> None:
         (address,) = endpoints_of([arguments.listen])
         host, _, port = address.rpartition(":")
         listener = listen(host, int(port))
-    except (ValueError, PortRefused) as error:
+    except (ValueError, PortUnavailable) as error:
         raise ConfigError(str(error)) from None
     if host == "0.0.0.0" and not arguments.advertise:  # noqa: S104 - it is what the user wrote
         raise ConfigError("--advertise is missing: clients cannot connect to 0.0.0.0")

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from ...actors.net.curve import encryption_of
 from ...actors.net.keys import FILE, client_port_keys, read_key
 from ...client.status import ask_all, leadership
-from ...cluster.recovery import copy_as_new_cluster
+from ...cluster.recovery import recover_cluster
 from ...config import ConfigError, NodeAddress
 from .members import say
 from .progress import waiting_for
@@ -25,7 +25,7 @@ def rescue(arguments: argparse.Namespace) -> int:
     _check(cluster, node, into)
     to_copy = into if arguments.yes else None
     with waiting_for(f"read the data of {node.name}"):
-        index, term = copy_as_new_cluster(data, node.name, node.node_id, to_copy)
+        index, term = recover_cluster(data, node.name, node.node_id, to_copy)
     if to_copy is None:
         raise ConfigError(
             f"the log of {node.name} ends at index {index}, in term {term}. Writes that the lost"

@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from ...actors.host.members_file import read_members_file
 from ...actors.net.curve import encryption_of
-from ...actors.net.keys import FILE, cluster_known_in, make_key, read_key
+from ...actors.net.keys import FILE, make_key, read_cluster_id, read_key
 from ...client.status import Answer, ask_all, is_from, leadership
 from ...cluster.child import RUNS, ChildState
 from ...cluster.control import Report, send_command
@@ -56,7 +56,7 @@ class SelectedCluster(NamedTuple):
         return LauncherRecord(pid, endpoint, file, self.nodes, self.base_port)
 
 
-class CommandFailed(Exception):  # noqa: N818 - named as StorageRefused is
+class CommandFailed(Exception):  # noqa: N818 - named as StorageUnusable is
     """A command was valid, and could not be done."""
 
 
@@ -116,7 +116,7 @@ def select_existing(arguments: Namespace) -> SelectedCluster:
 def select_running(arguments: Namespace) -> SelectedCluster:
     """As select_existing(), and refuse if another cluster has its ports: a clerk cannot tell."""
     cluster = select_existing(arguments)
-    if ours := cluster_known_in(cluster.data):
+    if ours := read_cluster_id(cluster.data):
         endpoints = endpoints_to_ask(cluster, {})
         for name, answer in ask_all(endpoints, IDENTITY_S, encryption_of(cluster.config)).items():
             if answer.status.cluster_id != ours:
@@ -206,7 +206,7 @@ def endpoints_to_ask(cluster: SelectedCluster, reports: Report) -> dict[str, str
 def view_of(cluster: SelectedCluster, reports: Report, answers: Mapping[str, Answer]) -> View:
     """The nodes' answers, and the supervisor's reports about nodes that do not answer."""
     views = []
-    name, cluster_id = cluster.config.cluster, cluster_known_in(cluster.data)
+    name, cluster_id = cluster.config.cluster, read_cluster_id(cluster.data)
     for node in cluster.config.nodes:
         answer, child = answers.get(node.name), reports.get(node.name)
         if answer and not is_from(answer.status, name, cluster_id, node):

@@ -98,7 +98,7 @@ class DurableStore(Protocol):
     ) -> None:
         """Give the memtables, complete up to snapshot, to the StateWriter, and begin others."""
 
-    def has_room(self, times: int = 1) -> bool:
+    def has_space(self, times: int = 1) -> bool:
         """Whether the disk takes so many times what is in memory, and has some space left then."""
 
     def thaw(self) -> None:
@@ -185,13 +185,13 @@ class FlushControl:
         The log counts too: of a key that is overwritten again and again it holds every value.
         """
         store, (bytes_max, keys_max, age_s_max) = self._store, self._flush_at
-        has_room = store.has_room() and not self._found_no_room
+        has_room = store.has_space() and not self._found_no_room
         self.server.room.state_has_room = has_room
         if not has_room:
             age_s_max = min(FULL_DISK_S, age_s_max)
         heavier = max(store.memtable_bytes, self._log_bytes)
         is_large = heavier >= bytes_max or store.memtable_keys >= keys_max
-        is_large = is_large or (has_room and not store.has_room(SHARED_BY))
+        is_large = is_large or (has_room and not store.has_space(SHARED_BY))
         is_large = is_large and not self._found_no_room  # else it would be tried all the time
         if is_large or now - self._flushed_at >= age_s_max:
             self._flushed_at = now

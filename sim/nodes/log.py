@@ -2,7 +2,7 @@
 
 from ...messages.local import WriteLog
 from ...messages.peer import COMMAND, NOBODY, Entry, HardState, Snapshot
-from ...storage.log import Loaded
+from ...storage.log import LoadedLog
 
 
 class LogDisk:
@@ -23,9 +23,9 @@ class LogDisk:
         """The term of the last entry."""
         return self.entries[-1].term if self.entries else self.base.last_included_term
 
-    def load(self, _group: int) -> Loaded:
+    def load(self, _group: int) -> LoadedLog:
         """What was last written."""
-        return Loaded(self.hard_state, self.base, tuple(self.entries))
+        return LoadedLog(self.hard_state, self.base, tuple(self.entries))
 
     def reset(self, _group: int, hard_state: HardState, snapshot: Snapshot) -> None:
         """Start the log anew after an installed snapshot (Figure 13, step 7)."""

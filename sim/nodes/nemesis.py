@@ -46,7 +46,7 @@ class NodeNemesis(Nemesis):
         """A disk has only its reserve left for a while, or nothing; a restart changes nothing."""
         number = self._nodes.pick(leader=self._random.random() < 0.5).number
         disk = self._nodes.disks[number]
-        disk.state.has_room, disk.is_full = False, self._random.random() < 0.5
+        disk.state.has_space, disk.is_full = False, self._random.random() < 0.5
         self._timeline.note(number, "its disk is full")
         self._timeline.after(self._some_time(), self._empty, disk)
 
@@ -58,7 +58,7 @@ class NodeNemesis(Nemesis):
         victim = self._nodes.pick()
         number, disk = victim.number, victim.disk
         copy = self._copies.pop(number, None)
-        if copy is None or copy.life != disk.life:
+        if copy is None or copy.member_state != disk.member_state:
             self._copies[number] = deepcopy(disk)
         elif self._nodes.waiting.may_lose(number) and not disk.is_forgetful:
             victim.crash()
@@ -71,7 +71,7 @@ class NodeNemesis(Nemesis):
         self._operator.remove(self._nodes.pick(leader=self._random.random() < 0.4).number)
 
     def _empty(self, disk: NodeDisk) -> None:
-        disk.state.has_room, disk.is_full = True, False
+        disk.state.has_space, disk.is_full = True, False
 
     def _hand_over(self, victim: SimulatedServer) -> None:
         """It asks another node to lead, and gets no answer."""

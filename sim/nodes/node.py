@@ -17,8 +17,8 @@ from ...messages import local_codec
 from ...messages.client import ClientReply, ReadResponse, WriteRequest
 from ...messages.client_codec import decode_request, encode
 from ...messages.codec import CodecError
-from ...messages.envelope import opened, seal, unseal
-from ...messages.hello import birth_of, node_of, server_of
+from ...messages.envelope import pack_messages, unpack_envelope, unpack_messages
+from ...messages.hello import incarnation_of, node_of, server_of
 from ...messages.local import RoleChanged, TransferLeadership
 from ...messages.peer import (
     SYSTEM_REGION,
@@ -32,7 +32,7 @@ from ...raft import core
 from ...raft.replication import LogRegressionError
 from ...raft.state.record import PersistentState, Role
 from ...raftstore.peer import Driver
-from ...storage.boot import load_saved
+from ...storage.boot import load_region
 from ...storage.log import LogStore
 from ...storage.state import StateStore
 from ..invariants.nodes import NodeLaws, Witnessed
@@ -124,7 +124,7 @@ class SimulatedNode(Process):
     @property
     def raft_id(self) -> int:
         """Its id in Raft: another one, if it has lost its disk."""
-        return server_of(self.number, self.disk.life)
+        return server_of(self.number, self.disk.member_state)
 
     @property
     def is_leader(self) -> bool:
@@ -178,7 +178,7 @@ class SimulatedNode(Process):
     def _start_raft(self) -> Driver:
         """As actors/node.py does: log and state are checked against each other (D10)."""
         log, state = cast("LogStore", self.disk.log), cast("StateStore", self._store)
-        saved = PersistentState(*load_saved(log, state, 0))
+        saved = PersistentState(*load_region(log, state, 0))
         random = Random(self.timeline.random.getrandbits(32))
         config = self.timeline.swarm.config
         return Driver(core.start(0, self.raft_id, config, random, saved))
@@ -288,24 +288,26 @@ class SimulatedNode(Process):
         heard: list[PeerMessage] = []
         for target in sorted({message.target for message in messages}):
             theirs = [message for message in messages if message.target == target]
-            known = birth_of(target, self.disk.life.births)
+            known = incarnation_of(target, self.disk.member_state.initial_members)
             assert known is not None, f"S{target} is of another founding"
-            births = (self.disk.life.birth, known)
-            frames = list(seal(CLUSTER, self.raft_id, target, births, theirs))
-            copies = [message for frame in frames for message in opened(unseal(frame))]
+            initial_members = (self.disk.member_state.incarnation, known)
+            frames = list(pack_messages(CLUSTER, self.raft_id, target, initial_members, theirs))
+            copies = [
+                message for frame in frames for message in unpack_messages(unpack_envelope(frame))
+            ]
             assert copies == theirs, f"codec: {theirs} became {copies}"
             for frame in frames:
                 if self.timeline.random.random() < self._shared.plan.torn:
                     self._check_refused(frame)
                 else:
-                    heard += opened(unseal(frame))
+                    heard += unpack_messages(unpack_envelope(frame))
         return heard
 
     def _check_refused(self, frame: bytes) -> None:
         place = self.timeline.random.randrange(len(frame))
         damaged = frame[:place] + bytes([frame[place] ^ 1]) + frame[place + 1 :]
         try:
-            opened(unseal(damaged))
+            unpack_messages(unpack_envelope(damaged))
         except CodecError:
             self.timeline.facts["damaged frames"] += 1
         else:

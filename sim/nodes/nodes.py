@@ -5,7 +5,7 @@ from collections import Counter
 from ...kv.state.machine import FIRST_LEVEL
 from ...messages.hello import PeerHello, node_of
 from ...messages.peer import PeerMessage
-from ..bootstrap import ASK_TICKS, WaitingNodes, new_life
+from ..bootstrap import ASK_TICKS, WaitingNodes, new_member_state
 from ..invariants.calls import ClientCalls
 from ..invariants.nodes import NodeLaws
 from ..network import Network
@@ -34,7 +34,7 @@ class Nodes:
             timeline, self.network, self.client_network, self.laws, self._is_up
         )
         voters = tuple(range(1, timeline.swarm.voters + 1))
-        self.disks = {node: NodeDisk(new_life(timeline.random)) for node in voters}
+        self.disks = {node: NodeDisk(new_member_state(timeline.random)) for node in voters}
         self.waiting = WaitingNodes(
             timeline, self.network, self.disks, self._start, plan.founding_ticks, self.laws
         )
@@ -75,7 +75,7 @@ class Nodes:
         self.network.mend_all()
         self.client_network.mend_all()
         for disk in self.disks.values():
-            disk.state.has_room, disk.is_full, disk.stalled_until = True, False, 0
+            disk.state.has_space, disk.is_full, disk.stalled_until = True, False, 0
         for node in list(self.servers.values()):
             self.set_clock(node, self.draw_clock())
             node.fuse = 0

@@ -78,7 +78,7 @@ class StateDisk:
     def __init__(self) -> None:
         place = Snapshot(0, 0, Membership())
         self.durable = Durable(place, revision=0, meta=b"", installed=False, rows={})
-        self.has_room = True  # for more than the reserve
+        self.has_space = True  # for more than the reserve
 
     def change_value(self, key: bytes) -> None:
         """Return another value from now on, in a way that its checksum does not show."""
@@ -145,9 +145,9 @@ class SimulatedStore:
         assert snapshot.last_included_index > self.applied_index
         self._frozen = Frozen(self.keyspaces.freeze(), snapshot, revision, compacted, meta)
 
-    def has_room(self, _: int = 1) -> bool:
+    def has_space(self, _: int = 1) -> bool:
         """Whether the disk takes what is in memory, and has some space left then."""
-        return self._disk.has_room
+        return self._disk.has_space
 
     def thaw(self) -> None:
         """Unfreeze the memtable after its flush found no room."""

@@ -8,7 +8,7 @@ from collections import deque
 from collections.abc import Callable
 from typing import Any, NamedTuple
 
-from ...messages.hello import Life
+from ...messages.hello import MemberState
 from ...messages.local import (
     ChunkRead,
     ChunkStaged,
@@ -36,8 +36,8 @@ Answer = Callable[[Any], None]
 class NodeDisk:
     """What a crash keeps of a node."""
 
-    def __init__(self, life: Life) -> None:
-        self.life = life  # in the file `member`
+    def __init__(self, member_state: MemberState) -> None:
+        self.member_state = member_state  # in the file `member`
         self.log = LogDisk(Snapshot(0, 0, Membership()))
         self.state = StateDisk()
         self.is_full = False  # else only the reserve is left, if the state has no room
@@ -80,7 +80,7 @@ class LogWriter:
 
     def tick(self) -> None:
         """Report whether there is space, and retry the write that waits for it (O1)."""
-        self._tell_space(DiskSpace(self._disk.state.has_room, not self._disk.is_full))
+        self._tell_space(DiskSpace(self._disk.state.has_space, not self._disk.is_full))
         if self._unwritten is not None:
             message, self._unwritten = self._unwritten, None
             self._begin(message)

@@ -6,38 +6,38 @@ import pytest
 
 from kvorum.actors.bootstrap import digest_of, listed, why_waiting
 from kvorum.config import load
-from kvorum.messages.hello import Life, LifeStage
-from kvorum.raftstore.bootstrap import Founding
+from kvorum.messages.hello import MemberStage, MemberState
+from kvorum.raftstore.bootstrap import Bootstrap
 
 NAMES = {1: "node1", 2: "node2", 3: "node3"}
 
 
-def founding(stage=LifeStage.WAITING):
+def bootstrap(stage=MemberStage.WAITING):
     """Node 1, before another node has answered."""
-    return Founding(1, {2, 3}, 0, Life(11, stage, ()), Random(1))
+    return Bootstrap(1, {2, 3}, 0, MemberState(11, stage, ()), Random(1))
 
 
-@pytest.mark.parametrize("stage", LifeStage)
+@pytest.mark.parametrize("stage", MemberStage)
 def test_who_waits_says_why(stage):
     """A node that knows whether its cluster exists has nothing to wait for."""
-    assert bool(why_waiting(founding(stage), 1, NAMES)) == (stage is LifeStage.WAITING)
+    assert bool(why_waiting(bootstrap(stage), 1, NAMES)) == (stage is MemberStage.WAITING)
 
 
 def test_all_missing_nodes_are_named():
     """People who start nodes by hand see which are left."""
     begins = "a new cluster begins when all its nodes have met:"
-    assert why_waiting(founding(), 1, NAMES) == f"{begins} node2 and node3 do not answer yet"
+    assert why_waiting(bootstrap(), 1, NAMES) == f"{begins} node2 and node3 do not answer yet"
 
 
 def test_a_node_that_nobody_has_added_says_so():
     """It was started on another machine before `kvorum add`: those that run do not know it."""
     added = "the cluster runs without node1: `kvorum add node1` lets it join"
-    assert why_waiting(founding(), 1, NAMES, members={"node2"}) == added
+    assert why_waiting(bootstrap(), 1, NAMES, members={"node2"}) == added
 
 
 def test_a_fault_of_the_setup_comes_before_silent_nodes():
     """A node with another key is silent too, but waiting for it does not help."""
-    waiting = founding()
+    waiting = bootstrap()
     waiting.differing.add(3)
     assert "node3 has other nodes in its config.yaml" in why_waiting(waiting, 1, NAMES)
     assert "node2 has another cluster.key" in why_waiting(waiting, 1, NAMES, {"node3", "node2"})

@@ -3,24 +3,29 @@
 import pytest
 
 from kvorum.actors.net.keys import make_key
-from kvorum.actors.net.member_key import birth_of_key, make_member_key, read_member_keys
-from kvorum.storage.environment import MEMBER_KEY, StorageRefused
+from kvorum.actors.net.member_key import create_member_key, incarnation_of_key, read_member_keys
+from kvorum.storage.directory import MEMBER_KEY
+from kvorum.storage.errors import StorageUnusable
 
 
 def test_the_birth_number_of_a_key_never_changes():
     """Nodes of all versions must agree on it."""
-    assert birth_of_key(bytes(range(32))) == 71_440_928_058_540
+    assert incarnation_of_key(bytes(range(32))) == 71_440_928_058_540
 
 
 @pytest.mark.parametrize("content", [None, b"", b"\xff" * 40, b"0" * 39, b"0" * 40])
 def test_a_node_without_its_key_says_what_helps(tmp_path, content):
     """The other nodes would ignore it."""
-    cluster_key, birth, file = make_key(tmp_path), make_member_key(tmp_path), tmp_path / MEMBER_KEY
+    cluster_key, incarnation, file = (
+        make_key(tmp_path),
+        create_member_key(tmp_path),
+        tmp_path / MEMBER_KEY,
+    )
     assert file.stat().st_mode & 0o777 == 0o600
-    assert read_member_keys(tmp_path, birth, cluster_key).secret == file.read_bytes()
+    assert read_member_keys(tmp_path, incarnation, cluster_key).secret == file.read_bytes()
 
     file.unlink()
     if content is not None:
         file.write_bytes(content)
-    with pytest.raises(StorageRefused, match=r"member\.key is .*kvorum rebuild"):
-        read_member_keys(tmp_path, birth, cluster_key)
+    with pytest.raises(StorageUnusable, match=r"member\.key is .*kvorum rebuild"):
+        read_member_keys(tmp_path, incarnation, cluster_key)

@@ -8,7 +8,7 @@ from kvorum.actors import node
 from kvorum.actors.net.keys import make_key
 from kvorum.actors.node import FAILED, REFUSED, run
 from kvorum.config import load
-from kvorum.storage.environment import OutOfSpace, StorageRefused
+from kvorum.storage.errors import OutOfSpace, StorageUnusable
 
 
 @pytest.fixture(autouse=True)
@@ -23,7 +23,7 @@ def switch_interval():
     ("error", "code", "word"),
     [
         (OutOfSpace("no space for what was lost"), FAILED, "disk full reason=no space"),
-        (StorageRefused("it is another's"), REFUSED, "refused reason=it is another's"),
+        (StorageUnusable("it is another's"), REFUSED, "refused reason=it is another's"),
     ],
 )
 def test_only_a_full_disk_is_a_reason_to_retry(error, code, word, monkeypatch, tmp_path, capsys):

@@ -9,9 +9,9 @@ from kvorum.actors.state_writer import SNAPSHOT_IDLE_S_MAX, StateWriterActor
 from kvorum.messages.local import ChunkRead, ReadChunk, SnapshotUnavailable
 from kvorum.messages.local_codec import decode, encode
 from kvorum.messages.peer import SYSTEM_REGION, InstallSnapshot
-from kvorum.storage.environment import open_environment
+from kvorum.storage.lmdb_env import open_environment
 from kvorum.storage.state import StateStore
-from tests.storage.fakes import IDENTITY, MEMBERS, place
+from tests.storage.fakes import IDENTITY, MEMBERS
 
 CHUNK = InstallSnapshot(0, 1, 2, 1, 9, 1, MEMBERS, 0, b"", done=False)
 

@@ -27,7 +27,7 @@ from kvorum.messages.client import (
     WriteRequest,
 )
 from kvorum.messages.client_codec import encode
-from kvorum.messages.envelope import seal
+from kvorum.messages.envelope import pack_messages
 from kvorum.messages.peer import Heartbeat, RequestVote
 from tests import ROOT
 from tests.cluster.harness.clients import ACKNOWLEDGED, Client, Crowd, assert_agreed, put
@@ -174,14 +174,16 @@ def envelopes(chance: Random, cluster: str, target: int) -> list[bytes]:
     """Frames that a broken node, or a node of another cluster, may send."""
     vote = RequestVote(0, 2, target, NO_SUCH_TERM, 1 << 30, NO_SUCH_TERM, False)
     heartbeat = Heartbeat._make([0, 2, target, NO_SUCH_TERM, *[1] * (len(Heartbeat._fields) - 4)])
-    births = (1, 1)
-    good = next(iter(seal(cluster, 2, target, births, [vote])))
+    incarnations = (1, 1)
+    good = next(iter(pack_messages(cluster, 2, target, incarnations, [vote])))
     foreign = [
-        *seal("another", 2, target, births, [vote, heartbeat]),
-        *seal(cluster, 2, target + 1, births, [vote]),
-        *seal(cluster, 9, target, births, [vote]),
-        *seal(cluster, target, target, births, [vote]),
-        *seal(cluster, target % 3 + 1, target, births, [vote._replace(source=target % 3 + 1)]),
+        *pack_messages("another", 2, target, incarnations, [vote, heartbeat]),
+        *pack_messages(cluster, 2, target + 1, incarnations, [vote]),
+        *pack_messages(cluster, 9, target, incarnations, [vote]),
+        *pack_messages(cluster, target, target, incarnations, [vote]),
+        *pack_messages(
+            cluster, target % 3 + 1, target, incarnations, [vote._replace(source=target % 3 + 1)]
+        ),
     ]
     flipped = bytearray(good)
     flipped[chance.randrange(len(good))] ^= 1 << chance.randrange(8)
@@ -193,9 +195,9 @@ def envelopes(chance: Random, cluster: str, target: int) -> list[bytes]:
         good[: chance.randrange(len(good))],
         bytes(flipped),
         checked(msgpack.packb(old)),
-        checked(msgpack.packb((1, cluster, 2, target, births, (b"no message",)))),
-        checked(msgpack.packb((1, cluster, 2, target, births, (msgpack.packb((250, 1)),)))),
-        checked(msgpack.packb((1, cluster, 2, target, births, ("text",)))),
+        checked(msgpack.packb((1, cluster, 2, target, incarnations, (b"no message",)))),
+        checked(msgpack.packb((1, cluster, 2, target, incarnations, (msgpack.packb((250, 1)),)))),
+        checked(msgpack.packb((1, cluster, 2, target, incarnations, ("text",)))),
         checked(b"\x91" * 5000),
         checked(b"\xdd\xff\xff\xff\xff"),
         *foreign,

@@ -128,8 +128,8 @@ def test_a_new_cluster_waits_for_all_its_nodes(make_cluster):
 
 MOMENTS = {
     "all wait": lambda members: len(members) == 3,
-    "one has begun": lambda members: any("founder" in member for member in members),
-    "two have begun": lambda members: sum("founder" in member for member in members) >= 2,
+    "one has begun": lambda members: any("initial" in member for member in members),
+    "two have begun": lambda members: sum("initial" in member for member in members) >= 2,
 }
 
 

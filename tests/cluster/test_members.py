@@ -253,6 +253,6 @@ def test_a_rescue_of_damaged_data_says_so_and_leaves_nothing(own):
     state = own.directory / "data/node1/state/data.mdb"
     state.write_bytes(state.read_bytes().replace(b"intact", b"broken"))
 
-    assert "rescue another node" in own.run("rescue", "node1", "--yes", code=2)
+    assert "recover from another node" in own.run("rescue", "node1", "--yes", code=2)
 
     assert list(own.directory.glob("data-*")) == []

@@ -7,7 +7,7 @@ from contextlib import ExitStack
 
 import pytest
 
-from kvorum.actors.net.sockets import PortRefused, listen
+from kvorum.actors.net.sockets import PortUnavailable, listen
 from tests.cluster.harness.clients import ACKNOWLEDGED, put
 from tests.cluster.harness.cluster import HOST, until
 
@@ -81,13 +81,15 @@ def test_the_reason_for_a_refused_port_is_readable():
     """It has one address, and the error's text instead of its number."""
     with socket.create_server((HOST, 0)) as taker:
         port = taker.getsockname()[1]
-        with pytest.raises(PortRefused) as taken:
+        with pytest.raises(PortUnavailable) as taken:
             listen(HOST, port)
     assert str(taken.value) == f"cannot listen at {HOST}:{port}: Address already in use"
-    with pytest.raises(PortRefused, match=r"^cannot listen at no.such.invalid:1: [A-Z][a-z ]+$"):
+    with pytest.raises(
+        PortUnavailable, match=r"^cannot listen at no.such.invalid:1: [A-Z][a-z ]+$"
+    ):
         listen("no.such.invalid", 1)
     if os.geteuid():
-        with pytest.raises(PortRefused, match="Permission denied"):
+        with pytest.raises(PortUnavailable, match="Permission denied"):
             listen(HOST, 1)
 
 

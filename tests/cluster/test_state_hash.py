@@ -6,7 +6,8 @@ import pytest
 
 from kvorum.messages.history import decode_record, encode_record
 from kvorum.messages.meta import DEFAULT_SPACE
-from kvorum.storage.environment import Identity, open_environment
+from kvorum.storage.identity import Identity
+from kvorum.storage.lmdb_env import open_environment
 from kvorum.storage.mvcc.rows import RECORD
 from kvorum.storage.saved import read_saved
 from kvorum.storage.state import StateStore
@@ -40,7 +41,7 @@ def test_a_node_whose_state_is_wrong_stops(make_cluster):
 
     cluster.start(victim)
     assert cluster.nodes[victim].wait() == REFUSED_CODE
-    assert cluster.has_logged(victim, "is not used any more: its state at index")
+    assert cluster.has_logged(victim, "is quarantined: its state at index")
 
     shutil.rmtree(cluster.data(victim))
     cluster.start(victim)

@@ -52,8 +52,8 @@ from kvorum.messages.access import (
 )
 from kvorum.messages.client import BatchResult, Result, WriteRequest, WriteResponse
 from kvorum.messages.codec import CodecError, decode, decode_membership, encode, encode_membership
-from kvorum.messages.envelope import hello_in, opened, seal, unseal
-from kvorum.messages.hello import LifeStage, PeerHello, decode_hello, encode_hello
+from kvorum.messages.envelope import pack_messages, unpack_envelope, unpack_hello, unpack_messages
+from kvorum.messages.hello import MemberStage, PeerHello, decode_hello, encode_hello
 from kvorum.messages.history import CorruptRecord, Record, decode_record, encode_record
 from kvorum.messages.payload import (
     Execution,
@@ -66,13 +66,12 @@ from kvorum.messages.peer import COMMAND, AppendEntries, Entry, Heartbeat, Membe
 from kvorum.storage.saved import decode_place, encode_place
 from kvorum.storage.snapshot import SnapshotCorrupt, _split
 from tests.fuzz.operations import EVE, SET_UP, LimitedNode, execute
-from tests.storage.fakes import place
 
 CORPUS = Path(__file__).with_name("corpus.msgpack.xz")
 
 WRITE = commands.encode(op.txn([op.exists("a")], [op.in_space("x", op.put("a", "1"))]).command)
 APPEND = AppendEntries(0, 1, 2, 3, 4, 1, 0, (Entry(2, COMMAND, b"a"), Entry(3, COMMAND, b"b")))
-HELLO = PeerHello(1, 1, 2, 3, True, 4, LifeStage.FOUNDER, ((1, 4), (2, 5)))
+HELLO = PeerHello(1, 1, 2, 3, True, 4, MemberStage.INITIAL, ((1, 4), (2, 5)))
 TXN = TxnRequest(success=[RequestOp(request_range=RangeRequest(key=b"a"))])
 JSON = b'{"success": [{"requestRange": {"key": "YQ==", "limit": "5"}}]}'
 
@@ -97,9 +96,9 @@ def corpus() -> dict[str, list[bytes]]:
 
 def envelope(body: bytes) -> None:
     """All of a frame between nodes, behind its right checksum."""
-    found = unseal(crc32(body).to_bytes(4, "big") + body)
-    if hello_in(found) is None:
-        opened(found)
+    found = unpack_envelope(crc32(body).to_bytes(4, "big") + body)
+    if unpack_hello(found) is None:
+        unpack_messages(found)
 
 
 def backup(data: bytes) -> list[BackupBlock]:
@@ -182,7 +181,9 @@ DECODERS = {
     "a message between nodes": Decoder(decode, REFUSED, encode(APPEND)),
     "a membership": Decoder(decode_membership, REFUSED, encode_membership(Membership((1, 2)))),
     "an envelope": Decoder(
-        envelope, REFUSED, seal("id", 1, 2, (3, 4), [Heartbeat(0, 1, 2, 3, 4, 5), APPEND])[0][4:]
+        envelope,
+        REFUSED,
+        pack_messages("id", 1, 2, (3, 4), [Heartbeat(0, 1, 2, 3, 4, 5), APPEND])[0][4:],
     ),
     "a hello": Decoder(decode_hello, REFUSED, encode_hello(HELLO)),
     "a payload": Decoder(

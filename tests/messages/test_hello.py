@@ -1,54 +1,56 @@
-"""messages/hello.py: what nodes say before they take part, and what does not pass for it."""
+"""Encoding and validation of the bootstrap handshake."""
 
 import msgpack
 import pytest
 
 from kvorum.messages.codec import INTEGER_MAX, CodecError
-from kvorum.messages.envelope import hello_in, opened, seal, seal_hello, unseal
+from kvorum.messages.envelope import (
+    pack_hello,
+    pack_messages,
+    unpack_envelope,
+    unpack_hello,
+    unpack_messages,
+)
 from kvorum.messages.hello import (
-    BIRTH_MAX,
+    INCARNATION_MAX,
     NODE_IDS,
     TAG,
-    LifeStage,
+    MemberStage,
     PeerHello,
-    birth_of,
     decode_hello,
     encode_hello,
+    incarnation_of,
 )
 from kvorum.messages.peer import Heartbeat
 
-QUESTION = PeerHello(5, 1, 2, 77, False, 11, LifeStage.WAITING, ())
-ANSWER = PeerHello(5, 2, 1, 77, True, 21, LifeStage.FOUNDER, ((1, 11), (2, 21)))
-GOLDEN = "990f0502014dc315a7666f756e6465729292010b920215"
+REQUEST = PeerHello(5, 1, 2, 77, False, 11, MemberStage.WAITING, ())
+RESPONSE = PeerHello(5, 2, 1, 77, True, 21, MemberStage.INITIAL, ((1, 11), (2, 21)))
+GOLDEN = "990f0502014dc315a7696e697469616c9292010b920215"
 
 
-@pytest.mark.parametrize("hello", [QUESTION, ANSWER])
-def test_a_hello_survives_its_bytes(hello):
-    """In an envelope of its cluster, as one of its nodes to another."""
-    envelope = unseal(seal_hello("5f3a91c2d07b", hello))
+@pytest.mark.parametrize("hello", [REQUEST, RESPONSE])
+def test_a_hello_round_trips(hello):
+    envelope = unpack_envelope(pack_hello("5f3a91c2d07b", hello))
 
     assert (envelope.cluster, envelope.source, envelope.target) == ("5f3a91c2d07b", *hello[1:3])
-    assert repr(hello_in(envelope)) == repr(hello)
+    assert repr(unpack_hello(envelope)) == repr(hello)
 
 
-def test_a_hello_has_the_bytes_it_always_had():
-    """docs/wire.md promises them to nodes in other languages."""
-    assert encode_hello(ANSWER) == bytes.fromhex(GOLDEN)
+def test_the_encoding_matches_the_wire_specification():
+    assert encode_hello(RESPONSE) == bytes.fromhex(GOLDEN)
 
 
-def test_rafts_messages_are_no_hellos():
-    """And a hello is no message of Raft's."""
-    (frame,) = seal("5f3a91c2d07b", 1, 2, (3, 4), [Heartbeat(0, 1, 2, 3, 4, 5)])
-    assert hello_in(unseal(frame)) is None
+def test_hellos_and_raft_messages_are_not_confused():
+    (frame,) = pack_messages("5f3a91c2d07b", 1, 2, (3, 4), [Heartbeat(0, 1, 2, 3, 4, 5)])
+    assert unpack_hello(unpack_envelope(frame)) is None
     with pytest.raises(CodecError):
-        opened(unseal(seal_hello("5f3a91c2d07b", QUESTION)))
+        unpack_messages(unpack_envelope(pack_hello("5f3a91c2d07b", REQUEST)))
 
 
-def test_a_hello_under_another_name_is_refused():
-    """The envelope names the sender, and the hello has to agree."""
-    envelope = unseal(seal_hello("5f3a91c2d07b", QUESTION))._replace(source=3)
-    with pytest.raises(CodecError, match="another name"):
-        hello_in(envelope)
+def test_a_hello_must_match_its_envelope():
+    envelope = unpack_envelope(pack_hello("5f3a91c2d07b", REQUEST))._replace(source=3)
+    with pytest.raises(CodecError, match="differs from the envelope"):
+        unpack_hello(envelope)
 
 
 WRONG: dict[str, list[object]] = {
@@ -56,10 +58,10 @@ WRONG: dict[str, list[object]] = {
     "source": [0, INTEGER_MAX + 1, None],
     "target": [0, 1.0],
     "number": [-1, b"7"],
-    "is_answer": [0, None],
-    "birth": [0, BIRTH_MAX + 1],
+    "is_response": [0, None],
+    "incarnation": [0, INCARNATION_MAX + 1],
     "stage": ["voter", 1, b"new", {}],
-    "births": [
+    "initial_members": [
         5,
         [1],
         [[1]],
@@ -67,7 +69,7 @@ WRONG: dict[str, list[object]] = {
         [[1, True]],
         [[0, 11]],
         [[1, 0]],
-        [[1, BIRTH_MAX + 1]],
+        [[1, INCARNATION_MAX + 1]],
         [[2, 21], [1, 11]],
         [[1, 11], [1, 12]],
         [[node, 1] for node in range(1, 66)],
@@ -76,24 +78,26 @@ WRONG: dict[str, list[object]] = {
 
 
 @pytest.mark.parametrize("field", WRONG)
-def test_a_field_that_makes_no_sense_is_refused(field):
-    """C5: one error for all of it."""
+def test_an_invalid_field_is_refused(field):
     for wrong in WRONG[field]:
-        fields = ANSWER._asdict() | {field: wrong}
+        fields = RESPONSE._asdict() | {field: wrong}
         with pytest.raises(CodecError):
             decode_hello(msgpack.packb((TAG, *fields.values())))
 
 
 @pytest.mark.parametrize(
-    "data", [b"", b"\xc1", msgpack.packb(5), msgpack.packb((TAG, 1)), msgpack.packb((1, *ANSWER))]
+    "data", [b"", b"\xc1", msgpack.packb(5), msgpack.packb((TAG, 1)), msgpack.packb((1, *RESPONSE))]
 )
-def test_bytes_that_are_no_hello_are_refused(data):
-    """Not msgpack, no array, fields missing, another tag."""
+def test_malformed_bytes_are_refused(data):
     with pytest.raises(CodecError):
         decode_hello(data)
 
 
-def test_only_the_birth_of_a_founder_must_be_looked_up():
-    """The id of a later server holds its birth number."""
-    births = ((1, 77),)
-    assert [birth_of(server, births) for server in (1, 2, 1 + 5 * NODE_IDS)] == [77, None, 5]
+def test_only_initial_members_need_an_incarnation_lookup():
+    """The server ID of a later member contains its incarnation."""
+    initial_members = ((1, 77),)
+    assert [incarnation_of(server, initial_members) for server in (1, 2, 1 + 5 * NODE_IDS)] == [
+        77,
+        None,
+        5,
+    ]

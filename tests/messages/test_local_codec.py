@@ -1,4 +1,4 @@
-"""messages/local_codec.py: what the actors of a node say survives the way between their threads."""
+"""Messages between actors survive encoding and decoding."""
 
 import pytest
 
@@ -61,17 +61,14 @@ MESSAGES = [
 ]
 
 
-def test_every_message_is_tried_here():
-    """A type that is added is added here too."""
+def test_every_message_type_is_covered():
     assert {type(message) for message in MESSAGES} == set(TYPES)
 
 
-@pytest.mark.parametrize("message", MESSAGES, ids=lambda found: type(found).__name__)
-def test_a_message_survives_its_bytes(message):
-    """Down to the types inside: both ends reason about entries and memberships, not tuples."""
+@pytest.mark.parametrize("message", MESSAGES, ids=lambda message: type(message).__name__)
+def test_a_message_round_trips_with_its_nested_types(message):
     assert repr(decode(encode([message]))) == repr([message])
 
 
-def test_a_turn_is_one_frame_in_order():
-    """All messages of a turn to one actor arrive together, as they were said."""
+def test_one_frame_keeps_messages_in_order():
     assert decode(encode(MESSAGES)) == MESSAGES

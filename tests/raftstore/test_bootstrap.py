@@ -4,9 +4,9 @@ from random import Random
 
 import pytest
 
-from kvorum.messages.hello import Life, LifeStage, PeerHello, server_of
+from kvorum.messages.hello import MemberStage, MemberState, PeerHello, server_of
 from kvorum.messages.peer import NOBODY
-from kvorum.raftstore.bootstrap import Founding
+from kvorum.raftstore.bootstrap import Bootstrap
 
 CONFIG, ANOTHER_CONFIG = 7, 8
 
@@ -15,19 +15,21 @@ class Meeting:
     """Nodes 1 to 3, and a mailbox for each: a test says what arrives, and when."""
 
     def __init__(self) -> None:
-        self.nodes: dict[int, Founding] = {}
+        self.nodes: dict[int, Bootstrap] = {}
         self.random = Random(1)
         self.mail: list[PeerHello] = []
 
     def born(self, node, config=CONFIG):
         """A node begins with an empty directory."""
-        birth = self.nodes[node].life.birth + 1 if node in self.nodes else 100 * node + 1
-        return self.started(node, Life(birth, LifeStage.WAITING, ()), config)
+        incarnation = (
+            self.nodes[node].member_state.incarnation + 1 if node in self.nodes else 100 * node + 1
+        )
+        return self.started(node, MemberState(incarnation, MemberStage.WAITING, ()), config)
 
-    def started(self, node, life, config=CONFIG):
+    def started(self, node, member_state, config=CONFIG):
         """A node begins with what its directory remembers."""
         others = {1, 2, 3} - {node}
-        self.nodes[node] = Founding(node, others, config, life, self.random)
+        self.nodes[node] = Bootstrap(node, others, config, member_state, self.random)
         return self.nodes[node]
 
     def ask(self, *nodes: int):
@@ -58,7 +60,7 @@ class Meeting:
 
     def stages(self):
         """Of each node."""
-        return {at: node.life.stage.value for at, node in sorted(self.nodes.items())}
+        return {at: node.member_state.stage.value for at, node in sorted(self.nodes.items())}
 
 
 @pytest.fixture
@@ -73,12 +75,14 @@ def test_a_cluster_begins_when_all_its_nodes_have_met(meeting):
         meeting.born(node)
     meeting.ask(3)
     meeting.settle()
-    assert meeting.stages() == {1: "waiting", 2: "waiting", 3: "founder"}
+    assert meeting.stages() == {1: "waiting", 2: "waiting", 3: "initial"}
 
     meeting.ask(1, 2)
     meeting.settle()
-    assert set(meeting.stages().values()) == {"founder"}
-    assert {node.life.births for node in meeting.nodes.values()} == {((1, 101), (2, 201), (3, 301))}
+    assert set(meeting.stages().values()) == {"initial"}
+    assert {node.member_state.initial_members for node in meeting.nodes.values()} == {
+        ((1, 101), (2, 201), (3, 301))
+    }
 
 
 def test_a_majority_founds_nothing(meeting):
@@ -95,10 +99,10 @@ def test_a_majority_founds_nothing(meeting):
 
 def test_a_lone_node_asks_nobody():
     """No other node could know more."""
-    founding = Founding(4, (), CONFIG, Life(9, LifeStage.WAITING, ()), Random(1))
+    bootstrap = Bootstrap(4, (), CONFIG, MemberState(9, MemberStage.WAITING, ()), Random(1))
 
-    assert founding.questions() == []
-    assert founding.decided == Life(9, LifeStage.FOUNDER, ((4, 9),))
+    assert bootstrap.questions() == []
+    assert bootstrap.decided == MemberState(9, MemberStage.INITIAL, ((4, 9),))
 
 
 def test_a_node_that_lost_its_disk_is_new(meeting):
@@ -108,27 +112,29 @@ def test_a_node_that_lost_its_disk_is_new(meeting):
     for _ in range(2):
         meeting.ask(1, 2, 3)
         meeting.settle()
-    births = meeting.nodes[1].life.births
+    initial_members = meeting.nodes[1].member_state.initial_members
 
     meeting.born(2)
     meeting.ask(2)
     meeting.settle()
 
-    assert meeting.nodes[2].life == Life(202, LifeStage.NEW, births)
+    assert meeting.nodes[2].member_state == MemberState(202, MemberStage.NEW, initial_members)
 
 
 def test_a_new_node_asks_to_join(meeting):
     """Its cluster hears that it is another server now; another cluster does not care."""
-    births = ((1, 101), (2, 201), (3, 301))
-    founder = meeting.started(1, Life(101, LifeStage.FOUNDER, births))
-    stranger = meeting.started(3, Life(301, LifeStage.FOUNDER, ((1, 102), (2, 201), (3, 301))))
-    life = Life(202, LifeStage.NEW, births)
-    meeting.started(2, life)
+    initial_members = ((1, 101), (2, 201), (3, 301))
+    founder = meeting.started(1, MemberState(101, MemberStage.INITIAL, initial_members))
+    stranger = meeting.started(
+        3, MemberState(301, MemberStage.INITIAL, ((1, 102), (2, 201), (3, 301)))
+    )
+    member_state = MemberState(202, MemberStage.NEW, initial_members)
+    meeting.started(2, member_state)
 
     meeting.ask(2)
     meeting.settle()
 
-    assert (founder.newcomer, stranger.newcomer) == (server_of(2, life), NOBODY)
+    assert (founder.newcomer, stranger.newcomer) == (server_of(2, member_state), NOBODY)
 
 
 def test_a_node_that_waited_is_asked_again(meeting):
@@ -137,17 +143,17 @@ def test_a_node_that_waited_is_asked_again(meeting):
     meeting.born(2)
     meeting.answer(1, 2)
     assert waiting.silent == {3}
-    births = ((1, 101), (2, 201), (3, 301))
-    meeting.started(2, Life(201, LifeStage.FOUNDER, births))
+    initial_members = ((1, 101), (2, 201), (3, 301))
+    meeting.started(2, MemberState(201, MemberStage.INITIAL, initial_members))
 
     meeting.ask(1)
     meeting.settle()
-    assert waiting.life == Life(101, LifeStage.FOUNDER, births)
+    assert waiting.member_state == MemberState(101, MemberStage.INITIAL, initial_members)
 
 
 def test_a_founder_asks_nobody_after_a_restart(meeting):
     """A majority is enough then."""
-    node = meeting.started(1, Life(101, LifeStage.FOUNDER, ((1, 101), (2, 201), (3, 301))))
+    node = meeting.started(1, MemberState(101, MemberStage.INITIAL, ((1, 101), (2, 201), (3, 301))))
     assert node.questions() == []
     assert node.decided is None
 
@@ -165,7 +171,7 @@ def test_one_round_is_not_enough(meeting):
     meeting.keep()
     meeting.answer(3, 2)
     meeting.keep()
-    assert meeting.stages() == {1: "waiting", 2: "founder", 3: "founder"}
+    assert meeting.stages() == {1: "waiting", 2: "initial", 3: "initial"}
 
     meeting.born(3)
     meeting.answer(1, 3)
@@ -174,7 +180,7 @@ def test_one_round_is_not_enough(meeting):
     meeting.keep()
     meeting.answer(3, 1)
     meeting.keep()
-    assert meeting.stages() == {1: "founder", 2: "founder", 3: "new"}
+    assert meeting.stages() == {1: "initial", 2: "initial", 3: "new"}
 
 
 def test_an_answer_to_an_earlier_round_does_not_count(meeting):
@@ -207,7 +213,9 @@ def test_rounds_go_on_until_two_agree(meeting):
 
     meeting.answer(1, 2)
     meeting.answer(1, 3)
-    assert meeting.nodes[1].decided == Life(101, LifeStage.FOUNDER, ((1, 101), (2, 201), (3, 302)))
+    assert meeting.nodes[1].decided == MemberState(
+        101, MemberStage.INITIAL, ((1, 101), (2, 201), (3, 302))
+    )
 
 
 def test_nobody_hears_of_a_decision_before_it_is_durable(meeting):
@@ -225,7 +233,11 @@ def test_nobody_hears_of_a_decision_before_it_is_durable(meeting):
     assert decided.questions() == []
     decided.become(decided.decided)
     (told,) = decided.on_hello(question)
-    assert (told.stage, told.number, told.is_answer) == (LifeStage.FOUNDER, question.number, True)
+    assert (told.stage, told.number, told.is_response) == (
+        MemberStage.INITIAL,
+        question.number,
+        True,
+    )
 
 
 def test_nodes_with_other_configurations_do_not_begin_together(meeting):
@@ -240,25 +252,31 @@ def test_nodes_with_other_configurations_do_not_begin_together(meeting):
     assert meeting.nodes[1].differing == {3}
     assert meeting.nodes[3].differing == {1, 2}
 
-    meeting.started(3, meeting.nodes[3].life)
+    meeting.started(3, meeting.nodes[3].member_state)
     for _ in range(2):
         meeting.ask(1, 2, 3)
         meeting.settle()
-    assert set(meeting.stages().values()) == {"founder"}
+    assert set(meeting.stages().values()) == {"initial"}
     assert meeting.nodes[1].differing == set()
 
 
-@pytest.mark.parametrize(("birth", "stage"), [(101, LifeStage.FOUNDER), (109, LifeStage.NEW)])
-def test_a_new_node_knows_who_was_there(meeting, birth, stage):
+@pytest.mark.parametrize(
+    ("incarnation", "stage"), [(101, MemberStage.INITIAL), (109, MemberStage.NEW)]
+)
+def test_a_new_node_knows_who_was_there(meeting, incarnation, stage):
     """In the end all disks may have been lost once, one after the other."""
     meeting.born(1)
-    births = ((1, meeting.nodes[1].life.birth if birth == 101 else birth), (2, 201), (3, 301))
-    meeting.started(2, Life(202, LifeStage.NEW, births))
+    initial_members = (
+        (1, meeting.nodes[1].member_state.incarnation if incarnation == 101 else incarnation),
+        (2, 201),
+        (3, 301),
+    )
+    meeting.started(2, MemberState(202, MemberStage.NEW, initial_members))
     meeting.answer(1, 2)
 
     decided = meeting.nodes[1].decided
     assert decided is not None
-    assert (decided.stage, decided.births) == (stage, births)
+    assert (decided.stage, decided.initial_members) == (stage, initial_members)
 
 
 def test_two_founders_cannot_know_different_directories_of_the_third(meeting):
@@ -276,7 +294,9 @@ def test_two_founders_cannot_know_different_directories_of_the_third(meeting):
 
     meeting.ask(1, 2, 3)
     meeting.settle()
-    assert {node.life.births for node in meeting.nodes.values()} == {((1, 101), (2, 201), (3, 302))}
+    assert {node.member_state.initial_members for node in meeting.nodes.values()} == {
+        ((1, 101), (2, 201), (3, 302))
+    }
 
 
 def test_a_late_answer_of_a_lost_founder_does_not_count(meeting):
@@ -293,16 +313,20 @@ def test_a_late_answer_of_a_lost_founder_does_not_count(meeting):
 
     meeting.ask(1, 2, 3)
     meeting.settle()
-    assert {node.life.births for node in meeting.nodes.values()} == {((1, 102), (2, 201), (3, 301))}
+    assert {node.member_state.initial_members for node in meeting.nodes.values()} == {
+        ((1, 102), (2, 201), (3, 301))
+    }
 
 
 def test_a_lone_node_asks_a_member_that_calls_it(meeting):
     """K1: the cluster began with it alone, has grown, and it has lost its disk."""
-    lone = meeting.nodes[1] = Founding(1, (), CONFIG, Life(102, LifeStage.WAITING, ()), Random(1))
-    meeting.started(2, Life(201, LifeStage.NEW, ((1, 101),)), ANOTHER_CONFIG)
+    lone = meeting.nodes[1] = Bootstrap(
+        1, (), CONFIG, MemberState(102, MemberStage.WAITING, ()), Random(1)
+    )
+    meeting.started(2, MemberState(201, MemberStage.NEW, ((1, 101),)), ANOTHER_CONFIG)
 
     lone.on_member(2)
     meeting.answer(1, 2)
     lone.on_member(2)
 
-    assert lone.decided == Life(102, LifeStage.NEW, ((1, 101),))
+    assert lone.decided == MemberState(102, MemberStage.NEW, ((1, 101),))

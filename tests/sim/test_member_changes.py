@@ -155,7 +155,9 @@ def test_remove_member_and_wal_replay():
     for _ in range(200):
         changes.world.timeline.run(TICK)
 
-    assert server_of(2, changes.nodes.disks[2].life) in changes.nodes.laws.membership.removed
+    assert (
+        server_of(2, changes.nodes.disks[2].member_state) in changes.nodes.laws.membership.removed
+    )
     assert changes.nodes.servers[changes.leader].driver.raft.current_term == term
     changes.add(2)
     changes.end()

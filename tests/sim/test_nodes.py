@@ -15,8 +15,8 @@ from kvorum.kv.region.reads import ReadQueue
 from kvorum.kv.state.hash import HashChain
 from kvorum.kv.state.machine import StateMachine
 from kvorum.messages.client import ErrorCode, Result, WriteRequest, WriteResponse
-from kvorum.messages.hello import LifeStage
-from kvorum.raftstore.bootstrap import Founding
+from kvorum.messages.hello import MemberStage
+from kvorum.raftstore.bootstrap import Bootstrap
 from kvorum.raftstore.peer import Driver
 from kvorum.sim import __main__ as simulate
 from kvorum.sim.invariants.calls import ClientCalls
@@ -77,7 +77,7 @@ def test_a_world_heals_if_a_node_forgets_a_term_that_it_alone_had():
 
     calm.healing.run()
 
-    assert calm.cluster.disks[3].life.stage is LifeStage.NEW
+    assert calm.cluster.disks[3].member_state.stage is MemberStage.NEW
 
 
 def test_a_world_sees_reads_that_do_not_wait(monkeypatch):
@@ -112,12 +112,12 @@ def test_a_world_sees_what_is_told_too_early(monkeypatch):
 def test_a_world_sees_an_empty_node_that_votes(monkeypatch):
     """K1: as it was before nodes asked each other whether their cluster exists."""
 
-    def begin_at_once(founding):
-        if not founding.decided:
-            founders = sorted({founding._node, *founding._others})
-            founding._decide(LifeStage.FOUNDER, tuple((node, 1) for node in founders))
+    def begin_at_once(bootstrap):
+        if not bootstrap.decided:
+            founders = sorted({bootstrap._node, *bootstrap._others})
+            bootstrap._decide(MemberStage.INITIAL, tuple((node, 1) for node in founders))
 
-    monkeypatch.setattr(Founding, "_end_rounds", begin_at_once)
+    monkeypatch.setattr(Bootstrap, "_end_rounds", begin_at_once)
     monkeypatch.setattr(world, "draw_nodes", many_lost_disks)
 
     assert "safety" in first_failure(law="safety")

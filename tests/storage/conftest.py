@@ -1,4 +1,4 @@
-"""Directories for LMDB: in memory where there is plenty of it, so that syncs cost nothing."""
+"""Fixtures for LMDB directories, on tmpfs where possible so that syncs are free."""
 
 import os
 from collections.abc import Iterator
@@ -8,7 +8,8 @@ from tempfile import TemporaryDirectory
 import lmdb
 import pytest
 
-from kvorum.storage.environment import Opened, free_bytes, open_environment, open_node
+from kvorum.storage.directory import NodeDirectory, open_node
+from kvorum.storage.lmdb_env import free_bytes, open_environment
 from kvorum.storage.state import StateStore
 from tests.smalldisk import mounted
 from tests.storage.fakes import DISK_BYTES, IDENTITY
@@ -19,21 +20,21 @@ ENOUGH_BYTES = 1 << 30
 
 @pytest.fixture
 def directory() -> Iterator[Path]:
-    """An empty directory that is gone after the test."""
-    with TemporaryDirectory(dir=fast_place()) as name:
+    """An empty temporary directory."""
+    with TemporaryDirectory(dir=fast_tmp_root()) as name:
         yield Path(name)
 
 
 @pytest.fixture
 def small_disk(tmp_path: Path) -> Iterator[Path]:
-    """A file system of its own, which only root may mount."""
+    """A small, separate file system. Mounting it requires root."""
     with mounted(tmp_path / "disk", DISK_BYTES) as disk:
         yield disk
 
 
 @pytest.fixture
-def opened(small_disk: Path) -> Iterator[Opened]:
-    """A node whose disk is small."""
+def opened(small_disk: Path) -> Iterator[NodeDirectory]:
+    """An open node directory on the small disk."""
     node = open_node(small_disk / "n1", IDENTITY)
     yield node
     node.close()
@@ -41,7 +42,6 @@ def opened(small_disk: Path) -> Iterator[Opened]:
 
 @pytest.fixture
 def environment(directory: Path) -> Iterator[lmdb.Environment]:
-    """An empty environment."""
     opened = open_environment(directory / "state", IDENTITY)
     yield opened
     opened.close()
@@ -49,13 +49,12 @@ def environment(directory: Path) -> Iterator[lmdb.Environment]:
 
 @pytest.fixture
 def state(environment: lmdb.Environment) -> Iterator[StateStore]:
-    """An empty state."""
     opened = StateStore(environment)
     yield opened
     opened.close()
 
 
-def fast_place() -> Path | None:
-    """Where files are quickest; None lets the system choose."""
+def fast_tmp_root() -> Path | None:
+    """Return /dev/shm if it has enough space, or None for the system default."""
     is_usable = MEMORY.is_dir() and os.access(MEMORY, os.W_OK)
     return MEMORY if is_usable and free_bytes(MEMORY) > ENOUGH_BYTES else None

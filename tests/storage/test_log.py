@@ -1,4 +1,4 @@
-"""The log: what was written is what is loaded, damage is refused, and one write at a time."""
+"""The log loads what was written, refuses damage, and allows one write at a time."""
 
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -9,18 +9,26 @@ import pytest
 
 from kvorum.messages.codec import encode_membership
 from kvorum.messages.peer import MEMBERSHIP, NOOP, Entry, HardState, Snapshot
-from kvorum.storage import log as log_file
-from kvorum.storage.environment import StorageRefused, open_environment
-from kvorum.storage.log import Loaded, LogStore, LogWrite
+from kvorum.storage import log as log_module
+from kvorum.storage.errors import StorageUnusable
+from kvorum.storage.lmdb_env import open_environment
+from kvorum.storage.log import LoadedLog, LogStore, LogWrite
 from kvorum.storage.tail import TAIL_BYTES_MAX
-from tests.storage.fakes import IDENTITY, MEMBERS, NOTHING, MemoryLog, entries_of, next_write, place
+from tests.storage.fakes import (
+    EMPTY_LOG,
+    IDENTITY,
+    MEMBERS,
+    MemoryLog,
+    commands,
+    next_write,
+    position,
+)
 
 HARD_STATE = HardState(1, 2, 0)
 
 
 @pytest.fixture
 def environment(directory: Path) -> Iterator[lmdb.Environment]:
-    """An empty environment."""
     opened = open_environment(directory / "log", IDENTITY)
     yield opened
     opened.close()
@@ -28,117 +36,109 @@ def environment(directory: Path) -> Iterator[lmdb.Environment]:
 
 @pytest.fixture(params=["memory", "lmdb"])
 def log(request: pytest.FixtureRequest) -> LogStore | MemoryLog:
-    """Both must keep the same contract, so that one may stand for the other."""
+    """The real store and its in-memory model, which must behave alike."""
     if request.param == "memory":
         return MemoryLog()
     return LogStore(request.getfixturevalue("environment"))
 
 
-def test_a_new_log_knows_nothing(log):
-    """No term was seen, no vote given, no entry received."""
-    assert log.load(0) == NOTHING
+def test_a_new_log_is_empty(log):
+    assert log.load(0) == EMPTY_LOG
 
 
-def test_what_was_written_is_loaded(log):
-    """Hard state, base and entries of every kind come back as they were."""
+def test_load_returns_what_was_written(log):
     entries = [Entry(1, NOOP, b""), Entry(1, MEMBERSHIP, encode_membership(MEMBERS))]
-    entries += entries_of(2, b"", b"put", b"\x00" * 5000)
+    entries += commands(2, b"", b"put", b"\x00" * 5000)
 
-    log.write(0, HardState(2, 3, 4), place(0, 0), 1, entries)
+    log.write(0, HardState(2, 3, 4), position(0, 0), 1, entries)
 
-    assert log.load(0) == Loaded(HardState(2, 3, 4), place(0, 0), tuple(entries))
-
-
-def test_a_conflict_replaces_everything_behind_it(log):
-    """§5.3: what conflicts is dropped with all that follows, however much shorter the new end."""
-    log.write(0, HARD_STATE, None, 1, entries_of(1, b"a", b"b", b"c", b"d"))
-
-    log.write(0, HardState(2, 0, 1), None, 2, entries_of(2, b"B"))
-
-    assert log.load(0).entries == (*entries_of(1, b"a"), *entries_of(2, b"B"))
+    assert log.load(0) == LoadedLog(HardState(2, 3, 4), position(0, 0), tuple(entries))
 
 
-def test_a_base_cuts_what_lies_before_it(log):
-    """§7: entries up to the base are no longer loaded, and the base tells term and membership."""
-    log.write(0, HARD_STATE, None, 1, entries_of(1, b"a", b"b", b"c"))
+def test_a_conflict_replaces_all_later_entries(log):
+    """§5.3: a conflicting entry is deleted along with all that follow it."""
+    log.write(0, HARD_STATE, None, 1, commands(1, b"a", b"b", b"c", b"d"))
 
-    log.write(0, HARD_STATE, place(2), 4, entries_of(1, b"d"))
+    log.write(0, HardState(2, 0, 1), None, 2, commands(2, b"B"))
 
-    assert log.load(0) == Loaded(HARD_STATE, place(2), tuple(entries_of(1, b"c", b"d")))
+    assert log.load(0).entries == (*commands(1, b"a"), *commands(2, b"B"))
+
+
+def test_a_base_compacts_earlier_entries(log):
+    log.write(0, HARD_STATE, None, 1, commands(1, b"a", b"b", b"c"))
+
+    log.write(0, HARD_STATE, position(2), 4, commands(1, b"d"))
+
+    assert log.load(0) == LoadedLog(HARD_STATE, position(2), tuple(commands(1, b"c", b"d")))
 
 
 def test_a_reset_leaves_only_the_snapshot(log):
-    """Figure 13, step 7: the whole log is discarded, and goes on behind the snapshot."""
-    log.write(0, HARD_STATE, None, 1, entries_of(1, b"a", b"b"))
+    """Figure 13, step 7: the entire log is discarded."""
+    log.write(0, HARD_STATE, None, 1, commands(1, b"a", b"b"))
 
-    log.reset(0, HardState(7, 0, 50), place(50, 6))
-    log.write(0, HardState(7, 0, 50), None, 51, entries_of(7, b"c"))
+    log.reset(0, HardState(7, 0, 50), position(50, 6))
+    log.write(0, HardState(7, 0, 50), None, 51, commands(7, b"c"))
 
-    expected = Loaded(HardState(7, 0, 50), place(50, 6), tuple(entries_of(7, b"c")))
+    expected = LoadedLog(HardState(7, 0, 50), position(50, 6), tuple(commands(7, b"c")))
     assert log.load(0) == expected
 
 
-def test_groups_share_a_transaction_and_nothing_else(log):
-    """DESIGN 5: one sync for all groups of a node; the log of one never touches another's."""
+def test_regions_share_a_transaction_but_no_entries(log):
     log.write_all(
         [
-            LogWrite(1, HARD_STATE, None, 1, entries_of(1, b"a", b"b")),
-            LogWrite(0, HARD_STATE, None, 1, entries_of(1, b"c")),
-            LogWrite(2, HARD_STATE, None, 1, entries_of(1, b"d")),
+            LogWrite(1, HARD_STATE, None, 1, commands(1, b"a", b"b")),
+            LogWrite(0, HARD_STATE, None, 1, commands(1, b"c")),
+            LogWrite(2, HARD_STATE, None, 1, commands(1, b"d")),
         ]
     )
 
-    log.write(1, HARD_STATE, place(1), 2, entries_of(1, b"B"))
-    log.reset(0, HARD_STATE, place(9))
+    log.write(1, HARD_STATE, position(1), 2, commands(1, b"B"))
+    log.reset(0, HARD_STATE, position(9))
 
     assert log.load(0).entries == ()
-    assert log.load(1).entries == tuple(entries_of(1, b"B"))
-    assert log.load(2).entries == tuple(entries_of(1, b"d"))
+    assert log.load(1).entries == tuple(commands(1, b"B"))
+    assert log.load(2).entries == tuple(commands(1, b"d"))
 
 
-def test_a_log_with_a_gap_is_a_bug(log):
-    """Entries must join what is there: a hole would be found only at the next start."""
-    log.write(0, HARD_STATE, None, 1, entries_of(1, b"a"))
+def test_a_gap_fails_an_assertion(log):
+    log.write(0, HARD_STATE, None, 1, commands(1, b"a"))
 
     with pytest.raises(AssertionError, match="gap"):
-        log.write(0, HARD_STATE, None, 3, entries_of(1, b"c"))
+        log.write(0, HARD_STATE, None, 3, commands(1, b"c"))
 
 
 @pytest.mark.parametrize("seed", range(20))
-def test_any_writes_leave_what_a_list_would_hold(seed, environment):
-    """Random appends, conflicts and cuts of three groups, loaded anew after each."""
+def test_random_writes_match_the_model(seed, environment):
     random = Random(seed)
     model, log = MemoryLog(), LogStore(environment)
     for _ in range(60):
-        group = random.choice((0, 1, 7))
-        write = next_write(model, random, group)
+        region = random.choice((0, 1, 7))
+        write = next_write(model, random, region)
         model.write_all([write])
         log.write_all([write])
-        assert LogStore(environment).load(group) == model.load(group)
+        assert LogStore(environment).load(region) == model.load(region)
 
 
-def test_a_long_cut_is_spread_over_later_writes(environment, monkeypatch):
-    """A write deletes no more than its share, and what is left over is not loaded."""
-    monkeypatch.setattr(log_file, "DELETIONS_MIN", 3)
+def test_a_large_compaction_is_spread_over_later_writes(environment, monkeypatch):
+    monkeypatch.setattr(log_module, "DELETIONS_MIN", 3)
     log = LogStore(environment)
-    log.write(0, HARD_STATE, None, 1, entries_of(1, *[b"x"] * 10))
+    log.write(0, HARD_STATE, None, 1, commands(1, *[b"x"] * 10))
 
-    log.write(0, HARD_STATE, place(10), 11, ())
+    log.write(0, HARD_STATE, position(10), 11, ())
     after_one = entries_on_disk(environment)
     loaded = log.load(0)
     for _ in range(3):
         log.write(0, HARD_STATE, None, 11, ())
 
     assert (after_one, entries_on_disk(environment)) == (7, 0)
-    assert loaded == Loaded(HARD_STATE, place(10), ())
+    assert loaded == LoadedLog(HARD_STATE, position(10), ())
 
 
-def test_an_overwritten_end_never_comes_back(environment):
-    """A conflict is not spread: after the write nothing of the old end is on the disk."""
+def test_overwritten_entries_are_deleted_at_once(environment):
     log = LogStore(environment)
-    log.write(0, HARD_STATE, None, 1, entries_of(1, *[b"x"] * 3000))
+    log.write(0, HARD_STATE, None, 1, commands(1, *[b"x"] * 3000))
 
-    log.write(0, HardState(2, 0, 0), None, 1, entries_of(2, b"y"))
+    log.write(0, HardState(2, 0, 0), None, 1, commands(2, b"y"))
 
     assert entries_on_disk(environment) == 1
 
@@ -146,17 +146,17 @@ def test_an_overwritten_end_never_comes_back(environment):
 DAMAGE: dict[str, Callable[[bytes, bytes], tuple[bytes, bytes | None]]] = {
     "a flipped bit of the payload": lambda key, value: (key, value[:12] + b"!" + value[13:]),
     "a flipped bit of the term": lambda key, value: (key, b"\x01" + value[1:]),
-    "a value cut short": lambda key, value: (key, value[:3]),
+    "a truncated value": lambda key, value: (key, value[:3]),
     "an entry lost": lambda key, _: (key, None),
-    "an entry at another place": lambda key, value: (key[:-1] + b"\x04", value),
+    "a misplaced entry": lambda key, value: (key[:-1] + b"\x04", value),
 }
 
 
 @pytest.mark.parametrize("damage", DAMAGE.values(), ids=DAMAGE.keys())
 def test_a_damaged_entry_is_refused(damage, environment):
-    """D6: damage inside the log is never cut off like a torn end; LMDB leaves no torn end."""
+    """LMDB never leaves a torn write, so damage is never truncated away."""
     log = LogStore(environment)
-    log.write(0, HARD_STATE, None, 1, entries_of(1, b"one", b"two", b"three", b"four"))
+    log.write(0, HARD_STATE, None, 1, commands(1, b"one", b"two", b"three", b"four"))
     key = bytes(15) + b"\x02"
 
     with environment.begin(write=True) as txn:
@@ -167,87 +167,86 @@ def test_a_damaged_entry_is_refused(damage, environment):
         else:
             txn.put(changed, value, db=entries)
 
-    with pytest.raises(StorageRefused, match=r"entry [24] .*kvorum rebuild"):
+    with pytest.raises(StorageUnusable, match=r"entry [24] .*kvorum rebuild"):
         log.load(0)
 
 
 @pytest.mark.parametrize("name", [b"hard_state", b"base"])
-def test_a_damaged_root_is_refused(name, environment):
-    """D6: a vote or a base that does not match its checksum is not believed."""
+def test_a_damaged_hard_state_or_base_is_refused(name, environment):
     log = LogStore(environment)
-    log.write(0, HARD_STATE, place(0, 0), 1, entries_of(1, b"one"))
+    log.write(0, HARD_STATE, position(0, 0), 1, commands(1, b"one"))
 
     with environment.begin(write=True) as txn:
         raw = txn.get(name + bytes(8))
         txn.put(name + bytes(8), b"\x01" + raw[1:])
 
-    with pytest.raises(StorageRefused, match="damaged"):
+    with pytest.raises(StorageUnusable, match="damaged"):
         log.load(0)
 
 
 def test_entries_without_their_hard_state_are_refused(environment):
-    """D1: term and vote were written with the entries; without them this server may vote twice."""
+    """Without its term and vote, the server might vote twice."""
     log = LogStore(environment)
-    log.write(0, HARD_STATE, None, 1, entries_of(1, b"one"))
+    log.write(0, HARD_STATE, None, 1, commands(1, b"one"))
 
     with environment.begin(write=True) as txn:
         txn.delete(b"hard_state" + bytes(8))
 
-    with pytest.raises(StorageRefused, match="impossible term"):
+    with pytest.raises(StorageUnusable, match="impossible term"):
         log.load(0)
 
 
-def test_one_write_at_a_time(environment, monkeypatch):
-    """LMDB would let the second one wait for the first, in one thread for ever."""
+def test_concurrent_writes_fail_an_assertion(environment, monkeypatch):
+    """In one thread, LMDB would deadlock on the second write."""
     log = LogStore(environment)
     monkeypatch.setattr(
-        log_file, "_hard_state_row", lambda *_: log.write(0, HARD_STATE, None, 1, ())
+        log_module, "_hard_state_row", lambda *_: log.write(0, HARD_STATE, None, 1, ())
     )
 
     with pytest.raises(AssertionError, match="two threads"):
         log.write(0, HARD_STATE, None, 1, ())
 
 
-def test_a_short_append_takes_one_sync(environment, monkeypatch):
-    """A log that was not written yet, a conflict and a cut leave an empty tail, and take two."""
+def test_a_small_append_takes_one_sync(environment, monkeypatch):
+    """The first write, a conflict and a compaction leave an empty tail and take two."""
     log = LogStore(environment)
-    kept = tails_of(log, monkeypatch)
+    tail_sizes = record_tail_sizes(log, monkeypatch)
 
-    log.write(0, HARD_STATE, None, 1, entries_of(1, b"a"))
-    log.write(0, HARD_STATE, None, 2, entries_of(1, b"b"))
-    log.write(0, HARD_STATE, None, 2, entries_of(1, b"c"))
-    log.write(0, HARD_STATE, place(1), 3, entries_of(1, b"d"))
+    log.write(0, HARD_STATE, None, 1, commands(1, b"a"))
+    log.write(0, HARD_STATE, None, 2, commands(1, b"b"))
+    log.write(0, HARD_STATE, None, 2, commands(1, b"c"))
+    log.write(0, HARD_STATE, position(1), 3, commands(1, b"d"))
     log.write(0, HARD_STATE, None, 4, ())
 
-    assert kept == [0, 2, 0, 0, 1]
+    assert tail_sizes == [0, 2, 0, 0, 1]
 
 
 @pytest.mark.parametrize("payloads", [1, 3])
-def test_as_much_as_fits_into_a_tail_takes_one_sync(environment, monkeypatch, payloads):
-    """To the byte: what is longer takes two."""
+def test_an_append_takes_one_sync_up_to_the_exact_tail_size(environment, monkeypatch, payloads):
     log = LogStore(environment)
-    log.write(0, HARD_STATE, None, 1, entries_of(1, b"a"))
-    room = TAIL_BYTES_MAX - 53 - 36 * payloads  # what a root and an entry take beside it
-    share, rest = divmod(room, payloads)
-    fitting = entries_of(1, bytes(share + rest), *[bytes(share)] * (payloads - 1))
-    longer = entries_of(1, bytes(share + rest + 1), *[bytes(share)] * (payloads - 1))
-    kept = tails_of(log, monkeypatch)
+    log.write(0, HARD_STATE, None, 1, commands(1, b"a"))
+    capacity = (
+        TAIL_BYTES_MAX - 53 - 36 * payloads
+    )  # minus the overhead of the hard state and the entries
+    share, rest = divmod(capacity, payloads)
+    fitting = commands(1, bytes(share + rest), *[bytes(share)] * (payloads - 1))
+    longer = commands(1, bytes(share + rest + 1), *[bytes(share)] * (payloads - 1))
+    tail_sizes = record_tail_sizes(log, monkeypatch)
 
     log.write(0, HARD_STATE, None, 2, fitting)
     log.write(0, HARD_STATE, None, 2 + payloads, longer)
 
-    assert kept == [1 + payloads, 0]
+    assert tail_sizes == [1 + payloads, 0]
 
 
-def tails_of(log: LogStore, monkeypatch: pytest.MonkeyPatch) -> list[int]:
-    """How many rows each write from now on keeps in its tail."""
-    kept: list[int] = []
-    monkeypatch.setattr(log._tails, "put", lambda _, rows: kept.append(len(rows)))
-    return kept
+def record_tail_sizes(log: LogStore, monkeypatch: pytest.MonkeyPatch) -> list[int]:
+    """Record the number of rows in the tail of each later write."""
+    tail_sizes: list[int] = []
+    monkeypatch.setattr(log._tails, "put", lambda _, rows: tail_sizes.append(len(rows)))
+    return tail_sizes
 
 
-def test_a_membership_in_the_base_survives(environment):
-    """M4: the membership is kept with the log."""
+def test_the_base_keeps_its_membership(environment):
     base = Snapshot(0, 0, MEMBERS._replace(learners=(4,), removed=(9,)))
 
     LogStore(environment).write(0, HARD_STATE, base, 1, ())
@@ -256,6 +255,5 @@ def test_a_membership_in_the_base_survives(environment):
 
 
 def entries_on_disk(environment: lmdb.Environment) -> int:
-    """How many there are, loaded or not."""
     with environment.begin() as txn:
         return txn.stat(environment.open_db(b"entries", txn, create=False))["entries"]

@@ -1,24 +1,24 @@
-"""Pages of the file that were read: counted as the process's memory, and let go again."""
+"""Pages that were read count as resident memory until they are unmapped."""
 
 import re
 from pathlib import Path
 
 import pytest
 
-from kvorum.storage import mapping as mapping_file
-from kvorum.storage.environment import open_node
+from kvorum.storage import mapping as mapping_module
+from kvorum.storage.directory import open_node
 from kvorum.storage.mapping import MAPS, Mapping
 from kvorum.storage.state import StateStore
-from tests.storage.fakes import IDENTITY, fill, pairs, place
+from tests.storage.fakes import IDENTITY, fill, pairs, position
 
 ROWS = {b"%05d" % number: b"%05d" % number * 100 for number in range(10_000)}
 
-needs_maps = pytest.mark.skipif(not MAPS.exists(), reason="the system tells of no mappings")
+needs_maps = pytest.mark.skipif(not MAPS.exists(), reason="requires /proc/self/maps")
 
 
 @pytest.fixture
 def state(directory):
-    """A state of ten thousand keys, all of which were read."""
+    """A state with 10,000 keys, all of which have been read."""
     node = open_node(directory / "n1", IDENTITY)
     state = StateStore(node.state)
     fill(state, 1, ROWS)
@@ -29,23 +29,21 @@ def state(directory):
 
 
 @needs_maps
-def test_what_was_let_go_is_read_again(state):
-    """It is the kernel's cache: nothing is lost but its share in our memory."""
+def test_unmapped_pages_can_be_read_again(state):
     file = state.disk.path / "data.mdb"
     assert resident_kb(file) > 1_000
 
-    state.disk.let_pages_go()
+    state.disk.unmap_pages()
 
     assert resident_kb(file) == 0
     assert dict(pairs(state)) == ROWS
 
 
 @needs_maps
-def test_a_flush_lets_go_what_it_reads(state):
-    """A node needs no more memory for having more keys."""
+def test_a_flush_unmaps_the_pages_it_reads(state):
     for number, key in enumerate(ROWS):
         state.keyspaces[0].put(2, key, b"%d" % number)
-    state.freeze(b"", place(2), 2, {0: 0})
+    state.freeze(b"", position(2), 2, {0: 0})
 
     state.flush()
 
@@ -54,16 +52,15 @@ def test_a_flush_lets_go_what_it_reads(state):
     assert [value for _, value in pairs(state)[:3]] == [b"0", b"1", b"2"]
 
 
-def test_where_the_system_tells_nothing_all_stays(state, monkeypatch):
-    """Then a node counts as larger than it needs to be."""
-    monkeypatch.setattr(mapping_file, "MAPS", Path("/nowhere"))
-    Mapping(state.disk.path / "data.mdb").let_go(1 << 20)
+def test_unmapping_is_a_no_op_without_proc_maps(state, monkeypatch):
+    monkeypatch.setattr(mapping_module, "MAPS", Path("/nowhere"))
+    Mapping(state.disk.path / "data.mdb").unmap(1 << 20)
     assert dict(pairs(state)) == ROWS
 
 
 def resident_kb(file: Path) -> int:
-    """How much of the file this process has mapped."""
+    """Return how much of the file is resident in this process."""
     smaps = Path("/proc/self/smaps").read_text()
-    found = re.search(rf"{file}\n.*?Rss: +(\d+)", smaps, re.DOTALL)
-    assert found
-    return int(found[1])
+    match = re.search(rf"{file}\n.*?Rss: +(\d+)", smaps, re.DOTALL)
+    assert match
+    return int(match[1])

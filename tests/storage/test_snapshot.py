@@ -1,4 +1,4 @@
-"""A snapshot: the same state on the other side, or none; never something in between."""
+"""A snapshot transfer reproduces the state exactly, or changes nothing."""
 
 from collections.abc import Callable, Iterator
 from itertools import pairwise
@@ -10,10 +10,10 @@ import zstandard
 
 from kvorum.messages.codec import ENTRY_BYTES_MAX
 from kvorum.messages.meta import SPACES_MAX
-from kvorum.storage import snapshot as snapshot_file
-from kvorum.storage.environment import open_environment
+from kvorum.storage import snapshot as snapshot_module
+from kvorum.storage.lmdb_env import open_environment
 from kvorum.storage.mvcc.rows import KEY_BYTES_MAX
-from kvorum.storage.saved import encode_place
+from kvorum.storage.saved import encode_position
 from kvorum.storage.snapshot import (
     _RECORD,
     SnapshotCorrupt,
@@ -23,17 +23,17 @@ from kvorum.storage.snapshot import (
     _encode_chunk,
 )
 from kvorum.storage.state import StateStore
-from tests.storage.fakes import IDENTITY, fill, pairs, place
+from tests.storage.fakes import IDENTITY, fill, pairs, position
 
 SMALL = 100
-"""Bytes of a block, so that a few records make many chunks and some span several."""
+"""A block size that turns a few records into many chunks, and splits some records."""
 
 Chunks = list[tuple[int, bytes, bool]]
 
 
 @pytest.fixture
 def source(directory: Path) -> Iterator[StateStore]:
-    """A state to be sent."""
+    """The state to send."""
     environment = open_environment(directory / "source", IDENTITY)
     yield StateStore(environment)
     environment.close()
@@ -41,7 +41,7 @@ def source(directory: Path) -> Iterator[StateStore]:
 
 @pytest.fixture
 def target(directory: Path) -> Iterator[StateStore]:
-    """A state that is behind, and has other keys."""
+    """An older state with different keys."""
     environment = open_environment(directory / "target", IDENTITY)
     state = StateStore(environment)
     fill(state, 3, {b"old": b"value", b"k1": b"old"})
@@ -52,7 +52,7 @@ def target(directory: Path) -> Iterator[StateStore]:
 @pytest.mark.parametrize("block_bytes", [1, 7, SMALL, 4096, 1 << 20])
 @pytest.mark.parametrize("seed", range(3))
 def test_a_snapshot_replaces_the_state(seed, block_bytes, source, target):
-    """Figure 13, step 8: keys, meta and place are the leader's, whatever was there before."""
+    """Figure 13, step 8."""
     random = Random(seed)
     values = {
         random.randbytes(random.randint(1, 20)): random.randbytes(random.choice((0, 5, 300)))
@@ -60,20 +60,19 @@ def test_a_snapshot_replaces_the_state(seed, block_bytes, source, target):
     }
     fill(source, 9, values, meta=random.randbytes(50))
 
-    writer = SnapshotWriter(target, place(9))
+    writer = SnapshotWriter(target, position(9))
     stage(writer, read(source, block_bytes))
     writer.install()
     target.adopt()
 
     assert pairs(target) == sorted(values.items())
-    assert (target.load(), target.last_included) == (source.load(), place(9))
+    assert (target.load(), target.last_included) == (source.load(), position(9))
     assert target.installed
 
 
 def test_an_empty_state_can_be_sent(source, target):
-    """Nothing but no-ops may have been applied: then meta and place are all there is."""
     fill(source, 9, {})
-    writer = SnapshotWriter(target, place(9))
+    writer = SnapshotWriter(target, position(9))
 
     stage(writer, read(source))
     writer.install()
@@ -83,19 +82,17 @@ def test_an_empty_state_can_be_sent(source, target):
 
 
 def test_the_reader_sees_the_state_as_it_was(source):
-    """O6: a read transaction is a snapshot; writing goes on and nothing is copied."""
     fill(source, 9, {b"a": b"1"})
     reader = SnapshotReader(source)
     before = reader.chunk(0)
 
     fill(source, 10, {b"a": b"2", b"b": b"3"})
 
-    assert (reader.chunk(0), reader.snapshot) == (before, place(9))
+    assert (reader.chunk(0), reader.snapshot) == (before, position(9))
     reader.close()
 
 
-def test_chunks_can_be_read_again_from_any_boundary(source, target):
-    """Chunks get lost: reading one again gives the same bytes, and the digest stays right."""
+def test_chunks_can_be_reread_from_any_boundary(source, target):
     fill(source, 9, {b"%03d" % number: Random(number).randbytes(50) for number in range(100)})
     chunks = read(source, SMALL)
     random = Random(1)
@@ -103,36 +100,35 @@ def test_chunks_can_be_read_again_from_any_boundary(source, target):
     reader = SnapshotReader(source, SMALL)
     for reached, chunk in enumerate(chunks):
         assert reader.chunk(chunk[0]) == chunk[1:]
-        for offset, *again in random.choices(chunks[: reached + 1], k=2):
-            assert reader.chunk(offset) == tuple(again)
+        for offset, *expected in random.choices(chunks[: reached + 1], k=2):
+            assert reader.chunk(offset) == tuple(expected)
     reader.close()
 
     assert read(source, SMALL) == chunks
-    stage(SnapshotWriter(target, place(9)), chunks)
+    stage(SnapshotWriter(target, position(9)), chunks)
 
 
-def test_the_reader_tells_early_how_long_the_stream_will_be(source):
-    """People want to know how long a snapshot takes; its compressed size is known only at last."""
+def test_the_reader_estimates_the_stream_size_early(source):
     fill(source, 9, {b"%03d" % number: Random(number).randbytes(50) for number in range(100)})
     chunks = read(source, SMALL)
     offset, last, _ = chunks[-1]
 
     reader = SnapshotReader(source, SMALL)
-    told = []
-    for (at, _, done), (behind, *_) in pairwise(chunks):
-        assert reader.chunk(at)[1] == done
-        told.append(reader.expected_bytes(behind))
+    estimates = []
+    for (start, _, done), (next_offset, *_) in pairwise(chunks):
+        assert reader.chunk(start)[1] == done
+        estimates.append(reader.expected_bytes(next_offset))
     reader.close()
 
-    assert told[len(told) // 2] == pytest.approx(offset + len(last), rel=0.1)
+    assert estimates[len(estimates) // 2] == pytest.approx(offset + len(last), rel=0.1)
 
 
-def test_a_new_reader_goes_on_where_an_earlier_one_stopped(source, target):
-    """A leader that restarts is told an offset that it never read in this life."""
+def test_a_new_reader_resumes_where_an_earlier_one_stopped(source, target):
+    """After a restart, a leader may be asked for an offset that it never read."""
     fill(source, 9, {b"%03d" % number: Random(number).randbytes(50) for number in range(100)})
     chunks = read(source, SMALL)
     half = len(chunks) // 2
-    writer = SnapshotWriter(target, place(9))
+    writer = SnapshotWriter(target, position(9))
     stage(writer, chunks[:half])
 
     reader = SnapshotReader(source, SMALL)
@@ -146,9 +142,8 @@ def test_a_new_reader_goes_on_where_an_earlier_one_stopped(source, target):
     assert writer.is_complete
 
 
-def test_what_a_reader_remembers_is_bounded(source, monkeypatch):
-    """O3: far back only the very beginning is known; whoever needs another place starts over."""
-    monkeypatch.setattr(snapshot_file, "BOUNDARIES_MAX", 5)
+def test_a_reader_remembers_a_bounded_number_of_offsets(source, monkeypatch):
+    monkeypatch.setattr(snapshot_module, "BOUNDARIES_MAX", 5)
     fill(source, 9, {b"%03d" % number: Random(number).randbytes(50) for number in range(20)})
     chunks = read(source, SMALL)
 
@@ -165,13 +160,13 @@ def test_what_a_reader_remembers_is_bounded(source, monkeypatch):
 
 
 def test_a_chunk_always_fits_into_a_message(source, target):
-    """The largest keys and values, impossible to compress, stay below ENTRY_BYTES_MAX."""
+    """Even with the largest keys and incompressible values."""
     random = Random(1)
     values = {random.randbytes(KEY_BYTES_MAX): random.randbytes(3 << 20) for _ in range(2)}
     fill(source, 9, values)
     chunks = read(source)
 
-    writer = SnapshotWriter(target, place(9))
+    writer = SnapshotWriter(target, position(9))
     stage(writer, chunks)
     writer.install()
     target.adopt()
@@ -180,23 +175,22 @@ def test_a_chunk_always_fits_into_a_message(source, target):
     assert dict(pairs(target)) == values
 
 
-def flip(data: bytes, at: int) -> bytes:
-    """The same with one bit wrong."""
-    at %= len(data)
-    return data[:at] + bytes([data[at] ^ 1]) + data[at + 1 :]
+def flip(data: bytes, start: int) -> bytes:
+    """Flip one bit of the byte at this offset."""
+    start %= len(data)
+    return data[:start] + bytes([data[start] ^ 1]) + data[start + 1 :]
 
 
 @pytest.mark.parametrize("seed", range(30))
-def test_one_wrong_bit_is_refused(seed, source, target):
-    """D10: wherever it is, the chunk that has it is refused, and nothing is installed."""
+def test_a_bit_flip_is_refused(seed, source, target):
     fill(source, 9, {b"%03d" % number: bytes([number]) * 30 for number in range(40)})
     chunks = read(source, SMALL)
     random = Random(seed)
-    which = random.randrange(len(chunks))
-    offset, data, done = chunks[which]
+    index = random.randrange(len(chunks))
+    offset, data, done = chunks[index]
 
-    writer = SnapshotWriter(target, place(9))
-    stage(writer, chunks[:which])
+    writer = SnapshotWriter(target, position(9))
+    stage(writer, chunks[:index])
     with pytest.raises(SnapshotCorrupt):
         writer.stage(offset, flip(data, random.randrange(len(data))), done)
 
@@ -210,14 +204,14 @@ def test_one_wrong_bit_is_refused(seed, source, target):
 WRONG: dict[str, Callable[[Chunks], Chunks]] = {
     "a chunk missing": lambda chunks: [*chunks[:1], *chunks[2:]],
     "a chunk twice": lambda chunks: [*chunks[:2], *chunks[1:]],
-    "an earlier chunk at a later place": lambda chunks: [
+    "an earlier chunk at a later offset": lambda chunks: [
         *chunks[:2],
         (chunks[2][0], chunks[1][1], False),
     ],
     "an end too early": lambda chunks: [*chunks[:2], (chunks[2][0], chunks[-1][1], True)],
-    "an end that is not one": lambda chunks: [*chunks[:2], (*chunks[2][:2], True)],
+    "a data chunk marked as last": lambda chunks: [*chunks[:2], (*chunks[2][:2], True)],
     "no end": lambda chunks: [*chunks[:-1], (*chunks[-1][:2], False)],
-    "more behind the end": lambda chunks: [*chunks, (chunks[-1][0] + 99, chunks[1][1], False)],
+    "a chunk after the last": lambda chunks: [*chunks, (chunks[-1][0] + 99, chunks[1][1], False)],
     "cut short": lambda chunks: [(chunks[0][0], chunks[0][1][:-1], False)],
     "nothing": lambda _: [(0, b"", False)],
     "random bytes": lambda _: [(0, Random(1).randbytes(200), False)],
@@ -225,71 +219,65 @@ WRONG: dict[str, Callable[[Chunks], Chunks]] = {
 
 
 @pytest.mark.parametrize("wrong", WRONG.values(), ids=WRONG.keys())
-def test_another_order_is_refused(wrong, source, target):
-    """Every chunk has one place in its stream."""
+def test_a_malformed_chunk_sequence_is_refused(wrong, source, target):
     fill(source, 9, {b"%03d" % number: bytes([number]) * 30 for number in range(40)})
     chunks = wrong(read(source, SMALL))
-    writer = SnapshotWriter(target, place(9))
+    writer = SnapshotWriter(target, position(9))
 
     with pytest.raises(SnapshotCorrupt):
         stage(writer, chunks)
 
 
-PLACE = (b"", encode_place(place(9), 9, b"meta"))
+HEADER = (b"", encode_position(position(9), 9, b"meta"))
 FORGED: dict[str, tuple[list[tuple[bytes, bytes]], str]] = {
-    "keys that do not ascend": ([PLACE, (b"kb", b"1"), (b"ka", b"2")], "ascend"),
-    "a key twice": ([PLACE, (b"ka", b"1"), (b"ka", b"2")], "ascend"),
-    "a key that is empty": ([PLACE, (b"ka", b"1"), PLACE], "empty or too long"),
-    "a key that LMDB cannot keep": ([PLACE, (bytes(512), b"1")], "empty or too long"),
-    "no place in the log": ([(b"ka", b"1")], "no place"),
-    "half a place in the log": ([(b"", PLACE[1][:7])], "no place"),
+    "keys that do not ascend": ([HEADER, (b"kb", b"1"), (b"ka", b"2")], "ascend"),
+    "a key twice": ([HEADER, (b"ka", b"1"), (b"ka", b"2")], "ascend"),
+    "a key that is empty": ([HEADER, (b"ka", b"1"), HEADER], "empty or too long"),
+    "a key too long for LMDB": ([HEADER, (bytes(512), b"1")], "empty or too long"),
+    "no log position": ([(b"ka", b"1")], "invalid log position"),
+    "a truncated log position": ([(b"", HEADER[1][:7])], "invalid log position"),
 }
 
 
 @pytest.mark.parametrize(("records", "reason"), FORGED.values(), ids=FORGED.keys())
-def test_a_stream_that_no_reader_makes_is_refused(records, reason, target):
-    """D10: checksums that are right do not make it a state."""
+def test_a_forged_stream_with_valid_checksums_is_refused(records, reason, target):
     block = b"".join(_RECORD.pack(0, len(key), len(value)) + key + value for key, value in records)
     data = _encode_chunk(0, done=False, frame=zstandard.compress(block))
 
     with pytest.raises(SnapshotCorrupt, match=reason):
-        SnapshotWriter(target, place(9)).stage(0, data, done=False)
+        SnapshotWriter(target, position(9)).stage(0, data, done=False)
     fill(target, 10, {b"still": b"usable"})
 
 
-def test_a_key_of_a_space_that_cannot_be_is_refused(target):
-    """C5: there is no database for it."""
+def test_a_key_with_an_invalid_space_is_refused(target):
     block = zstandard.compress(_RECORD.pack(SPACES_MAX, 1, 1) + b"kv")
     data = _encode_chunk(0, done=False, frame=block)
 
     with pytest.raises(SnapshotCorrupt, match="space"):
-        SnapshotWriter(target, place(9)).stage(0, data, done=False)
+        SnapshotWriter(target, position(9)).stage(0, data, done=False)
 
 
-def test_a_chunk_that_unpacks_to_too_much_is_refused(target):
-    """C5: its size is known, and bounded, before anything is unpacked."""
-    bomb = zstandard.compress(bytes(snapshot_file.BLOCK_BYTES_MAX + 1))
+def test_a_decompression_bomb_is_refused(target):
+    bomb = zstandard.compress(bytes(snapshot_module.BLOCK_BYTES_MAX + 1))
 
     for frame in (bomb, b"no frame", zstandard.compress(b"")):
         data = _encode_chunk(0, done=False, frame=frame)
         with pytest.raises(SnapshotCorrupt, match="chunk 0"):
-            SnapshotWriter(target, place(9)).stage(0, data, done=False)
+            SnapshotWriter(target, position(9)).stage(0, data, done=False)
 
 
-@pytest.mark.parametrize("announced", [place(8), place(9, 2)], ids=["index", "term"])
-def test_a_snapshot_must_be_the_one_announced(announced, source, target):
-    """The message tells index, term and membership; the state inside must agree."""
+@pytest.mark.parametrize("announced", [position(8), position(9, 2)], ids=["index", "term"])
+def test_a_snapshot_must_match_the_announced_position(announced, source, target):
     fill(source, 9, {b"a": b"1"})
 
     with pytest.raises(SnapshotCorrupt, match="announced"):
         stage(SnapshotWriter(target, announced), read(source))
 
 
-def test_a_stream_may_start_over(source, target):
-    """Offset 0 forgets what was staged, after a fault or in the middle."""
+def test_offset_zero_restarts_a_transfer(source, target):
     fill(source, 9, {b"%03d" % number: bytes(30) for number in range(40)})
     chunks = read(source, SMALL)
-    writer = SnapshotWriter(target, place(9))
+    writer = SnapshotWriter(target, position(9))
     stage(writer, chunks[:3])
     with pytest.raises(SnapshotCorrupt):
         writer.stage(*chunks[1])
@@ -301,10 +289,9 @@ def test_a_stream_may_start_over(source, target):
     assert pairs(target) == pairs(source)
 
 
-def test_staging_hides_from_readers_and_flushes(source, target):
-    """Until it is installed the old state counts: it is read, flushed and sent as before."""
+def test_a_staged_snapshot_is_invisible_until_installed(source, target):
     fill(source, 9, {b"a": b"new"})
-    writer = SnapshotWriter(target, place(9))
+    writer = SnapshotWriter(target, position(9))
     stage(writer, read(source))
 
     fill(target, 4, {b"old": b"changed"})
@@ -334,13 +321,12 @@ def test_staging_hides_from_readers_and_flushes(source, target):
     )
 
 
-def test_a_flush_that_comes_too_late_changes_nothing(source, target):
-    """What was frozen before an install is older; until adopt() the owner sees its own state."""
+def test_a_flush_after_an_install_changes_nothing(source, target):
     fill(source, 9, {b"a": b"new"})
-    writer = SnapshotWriter(target, place(9))
+    writer = SnapshotWriter(target, position(9))
     stage(writer, read(source))
     target.keyspaces[0].put(4, b"a", b"late")
-    target.freeze(b"late", place(4), 4, {0: 0})
+    target.freeze(b"late", position(4), 4, {0: 0})
 
     writer.install()
     target.flush()
@@ -362,18 +348,17 @@ def test_a_flush_that_comes_too_late_changes_nothing(source, target):
     assert target.installed
 
 
-def test_a_second_install_of_the_same_is_nothing(source, target):
-    """D11: a snapshot that arrives twice is idempotent; an older one never wins."""
+def test_installing_an_old_snapshot_again_changes_nothing(source, target):
     fill(source, 9, {b"a": b"new"})
     chunks = read(source)
     for _ in range(2):
-        writer = SnapshotWriter(target, place(9))
+        writer = SnapshotWriter(target, position(9))
         stage(writer, chunks)
         writer.install()
     target.adopt()
     fill(target, 10, {b"b": b"later"})
 
-    writer = SnapshotWriter(target, place(9))
+    writer = SnapshotWriter(target, position(9))
     stage(writer, chunks)
     writer.install()
     target.adopt()
@@ -386,29 +371,25 @@ def test_a_second_install_of_the_same_is_nothing(source, target):
 
 
 def test_open_readers_survive_an_install(source, target):
-    """A state that is being sent when it is replaced is sent to its end."""
     fill(target, 4, {b"%03d" % number: bytes(30) for number in range(40)})
     expected = read(target, SMALL)
     fill(source, 9, {b"a": b"new"})
     reader = SnapshotReader(target, SMALL)
     reader.chunk(0)
 
-    writer = SnapshotWriter(target, place(9))
+    writer = SnapshotWriter(target, position(9))
     stage(writer, read(source))
     writer.install()
-    assert target.keyspaces[0].get(b"old") == b"value", (
-        "until it is adopted the owner sees one state"
-    )
+    assert target.keyspaces[0].get(b"old") == b"value", "the old state stays visible until adopt()"
     target.adopt()
 
     assert [(offset, *reader.chunk(offset)) for offset, *_ in expected] == expected
     reader.close()
 
 
-def test_a_discarded_stream_gives_back_its_space(source, target):
-    """Nobody will finish it: the pages can be used again."""
+def test_a_discarded_transfer_frees_its_space(source, target):
     fill(source, 9, {b"%03d" % number: bytes(30) for number in range(40)})
-    writer = SnapshotWriter(target, place(9))
+    writer = SnapshotWriter(target, position(9))
     stage(writer, read(source, SMALL)[:5])
 
     writer.discard()
@@ -417,8 +398,8 @@ def test_a_discarded_stream_gives_back_its_space(source, target):
         assert txn.stat(target.slots[1][0])["entries"] == 0
 
 
-def read(state: StateStore, block_bytes: int = snapshot_file.BLOCK_BYTES) -> Chunks:
-    """The whole stream."""
+def read(state: StateStore, block_bytes: int = snapshot_module.BLOCK_BYTES) -> Chunks:
+    """Read all chunks of a state."""
     reader = SnapshotReader(state, block_bytes)
     chunks: Chunks = []
     offset, done = 0, False
@@ -431,6 +412,5 @@ def read(state: StateStore, block_bytes: int = snapshot_file.BLOCK_BYTES) -> Chu
 
 
 def stage(writer: SnapshotWriter, chunks: Chunks) -> None:
-    """Hand the chunks over, one by one."""
     for offset, data, done in chunks:
         writer.stage(offset, data, done)

@@ -13,7 +13,7 @@ import lmdb
 from kvorum.actors.node import run
 from kvorum.cluster.parent import end_with_parent
 from kvorum.config import load
-from kvorum.storage.environment import Disk
+from kvorum.storage.lmdb_env import Disk
 from tests.cluster.harness.cluster import pause
 
 
@@ -22,10 +22,8 @@ def slow_down_on_command(file: Path) -> None:
     transaction = Disk.transaction
 
     @contextmanager
-    def slow(
-        self: Disk, *, meta_page_can_wait: bool = False
-    ) -> Iterator["lmdb.Transaction[bytes]"]:
-        with transaction(self, meta_page_can_wait=meta_page_can_wait) as txn:
+    def slow(self: Disk, *, defer_meta_sync: bool = False) -> Iterator["lmdb.Transaction[bytes]"]:
+        with transaction(self, defer_meta_sync=defer_meta_sync) as txn:
             yield txn
             if file.exists():
                 pause(float(file.read_text()))

@@ -5,7 +5,7 @@ from contextlib import ExitStack, suppress
 from functools import partial
 from resource import RLIMIT_NOFILE, prlimit
 
-from kvorum.actors.host.resources import DESCRIPTORS_RESERVED, allow_descriptors
+from kvorum.actors.host.resources import DESCRIPTORS_RESERVED, raise_descriptor_limit
 from tests.cluster.harness.clients import ACKNOWLEDGED, put
 from tests.cluster.harness.cluster import HOST, until
 
@@ -14,7 +14,7 @@ DESCRIPTORS = 2 * DESCRIPTORS_RESERVED
 
 def test_silent_connections_do_not_end_a_node(make_cluster):
     """O3: libzmq waits 2 s for a handshake, and holds a descriptor meanwhile."""
-    allow_descriptors()
+    raise_descriptor_limit()
     cluster = make_cluster(3)
     assert put(cluster, b"key", b"value") == ACKNOWLEDGED
     for node in cluster.nodes.values():

@@ -6,10 +6,10 @@ from contextlib import ExitStack, contextmanager
 from functools import partial
 
 from kvorum.actors.net.keys import FILE, CurveKeys, make_key
-from kvorum.actors.net.member_key import make_member_key, read_member_keys
+from kvorum.actors.net.member_key import create_member_key, read_member_keys
 from kvorum.cli.kvorum import main as launcher
-from kvorum.messages.envelope import seal
-from kvorum.messages.hello import NODE_IDS, birth_of
+from kvorum.messages.envelope import pack_messages
+from kvorum.messages.hello import NODE_IDS, incarnation_of
 from kvorum.messages.peer import (
     COMMAND,
     AppendEntries,
@@ -19,7 +19,7 @@ from kvorum.messages.peer import (
     RequestVote,
     TimeoutNow,
 )
-from kvorum.storage.environment import MEMBER_KEY
+from kvorum.storage.directory import MEMBER_KEY
 from tests.cluster.harness.clients import ACKNOWLEDGED, assert_agreed, put
 from tests.cluster.harness.cluster import HOST, SLOW_ELECTIONS, Cluster, stays, until
 from tests.cluster.harness.raw_clerk import RawClerk
@@ -32,16 +32,16 @@ def test_a_stranger_at_the_port_for_nodes_changes_nothing(make_cluster, tmp_path
     """K7: without authentication, one forged message ended all elections."""
     cluster = make_cluster(3, **SLOW_ELECTIONS)
     (home := tmp_path / "stranger").mkdir()
-    birth = make_member_key(home)
-    of_another_cluster = read_member_keys(home, birth, make_key(home))
-    with_cluster_key = read_member_keys(home, birth, cluster.key)
+    incarnation = create_member_key(home)
+    of_another_cluster = read_member_keys(home, incarnation, make_key(home))
+    with_cluster_key = read_member_keys(home, incarnation, cluster.key)
 
     with unharmed(cluster) as connections:
         for keys in (None, of_another_cluster, with_cluster_key):
             for target in cluster.ids:
                 member = target % 3 + 1
                 forge(connections, cluster, keys, member, target)
-                forge(connections, cluster, keys, member + birth * NODE_IDS, target)
+                forge(connections, cluster, keys, member + incarnation * NODE_IDS, target)
         for at in cluster.ids:
             until(partial(cluster.has_logged, at, "not the key of its sender"))
             until(partial(cluster.has_logged, at, "no member"))
@@ -111,17 +111,22 @@ def forge(
         TimeoutNow(*head),
         AppendEntries(*head, 0, 0, 99, (Entry(ABSURD_TERM, COMMAND, b"forged"),) * 99),
     ]
-    births = birth_of(source, ()) or birth_in(cluster, source), birth_in(cluster, target)
+    incarnations = (
+        incarnation_of(source, ()) or stored_incarnation(cluster, source),
+        stored_incarnation(cluster, target),
+    )
     port = f"{HOST}:{cluster.nodes[target].peer_port}"
     connection = connections.enter_context(RawClerk(port, key=keys))
-    connection.send_bytes(*seal(cluster.key.cluster, source, target, births, messages))
+    connection.send_bytes(
+        *pack_messages(cluster.key.cluster, source, target, incarnations, messages)
+    )
 
 
-def birth_in(cluster: Cluster, at: int) -> int:
+def stored_incarnation(cluster: Cluster, at: int) -> int:
     """The birth number of this node's directory."""
-    return int(json.loads((cluster.data(at) / "member").read_text().splitlines()[0])["birth"])
+    return int(json.loads((cluster.data(at) / "member").read_text().splitlines()[0])["incarnation"])
 
 
 def keys_of(cluster: Cluster, at: int) -> CurveKeys:
     """The keys with which this node connects."""
-    return read_member_keys(cluster.data(at), birth_in(cluster, at), cluster.key)
+    return read_member_keys(cluster.data(at), stored_incarnation(cluster, at), cluster.key)

@@ -21,7 +21,7 @@ from kvorum.messages.payload import Execution, Payload, SessionOpen, encode_payl
 from kvorum.messages.peer import COMMAND, NOOP, Entry, Membership, Snapshot
 from kvorum.sim.invariants import model
 from kvorum.sim.invariants.model import Model
-from kvorum.storage.environment import open_environment
+from kvorum.storage.lmdb_env import open_environment
 from kvorum.storage.snapshot import SnapshotWriter
 from kvorum.storage.state import StateStore
 from tests.kv.conftest import stores_of

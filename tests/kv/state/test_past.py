@@ -16,7 +16,7 @@ from kvorum.messages.history import decode_histories
 from kvorum.messages.payload import Payload, SessionOpen, encode_payload
 from kvorum.messages.peer import COMMAND, Entry
 from kvorum.sim.invariants import model
-from kvorum.storage.environment import open_environment
+from kvorum.storage.lmdb_env import open_environment
 from kvorum.storage.mvcc import keyspace, rows
 from kvorum.storage.state import StateStore
 from tests.kv.conftest import stores_of

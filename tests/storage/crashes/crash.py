@@ -1,12 +1,11 @@
-"""Dies at every line: what storage/ does, cut off wherever it can be, and what is left then.
+"""Crashes storage operations at every line, and checks the data that is left.
 
     python -m tests.storage.crashes.crash CASE [STRIDE]
 
-A case prepares a directory, and then a forked process runs its act and is gone without a word when
-it comes to the n-th line of storage/; for n = 1, 2, ... (or every STRIDE-th) until the act gets
-through. Of a line that runs again and again the first two times count. After each death the case
-looks at the directory. What the process wrote the system still has, as after SIGKILL; what a power
-cut takes away is LMDB's contract, and not looked at here.
+A case prepares a directory and runs an action in a forked process, which exits abruptly at the n-th
+line it executes in storage/. This repeats for n = 1, 2, ... (in steps of STRIDE) until the action
+completes. Only the first two executions of each line count. The page cache survives, as after
+SIGKILL; test_power_cut.py covers power failures.
 """
 
 import os
@@ -21,15 +20,15 @@ from typing import NamedTuple
 
 from kvorum import storage
 from kvorum.messages.peer import HardState
-from kvorum.storage.boot import Booted, load_saved
-from kvorum.storage.environment import Opened, open_node
+from kvorum.storage.boot import RecoveredState, load_region
+from kvorum.storage.directory import NodeDirectory, open_node
 from kvorum.storage.log import LogStore
 from kvorum.storage.snapshot import SnapshotReader, SnapshotWriter
 from kvorum.storage.state import StateStore
-from tests.storage.conftest import fast_place
-from tests.storage.fakes import IDENTITY, MEMBERS, entries_of, fill, pairs, place
+from tests.storage.conftest import fast_tmp_root
+from tests.storage.fakes import IDENTITY, MEMBERS, commands, fill, pairs, position
 
-OURS = str(Path(storage.__file__).parent)
+STORAGE_PATH = str(Path(storage.__file__).parent)
 DIED = 9
 LINES_MAX = 5_000
 REPEATS_MAX = 2
@@ -41,7 +40,7 @@ NEW = {b"%02d" % number: b"new" for number in range(10, 40)}
 
 
 class Node(NamedTuple):
-    opened: Opened
+    opened: NodeDirectory
     log: LogStore
     state: StateStore
 
@@ -52,34 +51,34 @@ class Node(NamedTuple):
 
 class Case(NamedTuple):
     prepare: Callable[[Path], object]
-    act: Callable[[Path], object]
+    action: Callable[[Path], object]
     check: Callable[[Path], object]
 
 
 def main() -> None:
-    """Run one case to its end and say how often it died."""
+    """Run one case, and print how many crashes it checked."""
     case = CASES[sys.argv[1]]
     stride = int(sys.argv[2]) if len(sys.argv) > 2 else 1
     for line in count(1, stride):
-        assert line < LINES_MAX, "it never gets through"
-        with TemporaryDirectory(dir=fast_place()) as name:
+        assert line < LINES_MAX, "the action never completes"
+        with TemporaryDirectory(dir=fast_tmp_root()) as name:
             directory = Path(name)
             case.prepare(directory)
-            died = dies_at(line, lambda: case.act(directory))  # noqa: B023 called at once
+            died = dies_at(line, lambda: case.action(directory))  # noqa: B023 called at once
             case.check(directory)
         if not died:
             print(f"{sys.argv[1]}: died {(line - 1) // stride} times")
             return
 
 
-def dies_at(line: int, act: Callable[[], object]) -> bool:
-    """Whether the act came to its n-th line of ours, and died there."""
+def dies_at(line: int, action: Callable[[], object]) -> bool:
+    """Run the action in a child process, and return whether it reached the crash line."""
     child = os.fork()
     if child == 0:
         try:
             sys.settrace(tracer(line))
-            act()
-        except BaseException:  # noqa: BLE001 the parent must not run twice
+            action()
+        except BaseException:  # noqa: BLE001 the child must not return into the parent's code
             sys.settrace(None)
             sys.excepthook(*sys.exc_info())
             os._exit(1)
@@ -90,13 +89,13 @@ def dies_at(line: int, act: Callable[[], object]) -> bool:
 
 
 def tracer(line: int) -> Tracer:
-    """Counts lines of storage/ in every function, and ends the process at this one."""
+    """Build a trace function that exits the process at the n-th line in storage/."""
     runs: Counter[tuple[object, int]] = Counter()
     left = line
 
     def trace(frame: FrameType, event: str, _: object) -> Tracer | None:
         nonlocal left
-        if not frame.f_code.co_filename.startswith(OURS):
+        if not frame.f_code.co_filename.startswith(STORAGE_PATH):
             return None
         if event == "line":
             here = (frame.f_code, frame.f_lineno)
@@ -109,31 +108,29 @@ def tracer(line: int) -> Tracer:
     return trace
 
 
-def open_both(directory: Path) -> Node:
-    """The node's stores as they are."""
+def open_stores(directory: Path) -> Node:
     opened = open_node(directory / "node", IDENTITY)
     return Node(opened, LogStore(opened.log), StateStore(opened.state))
 
 
 def create(directory: Path) -> None:
-    """A node's first start."""
     open_node(directory / "node", IDENTITY).close()
 
 
-def is_usable(directory: Path) -> None:
-    """However far a first start came, the next one gets through, and what it writes is kept."""
-    node = open_both(directory)
-    node.log.write(0, HardState(1, 1, 0), place(0, 0), 1, entries_of(1, b"a"))
+def check_usable(directory: Path) -> None:
+    """Check that the directory works, however far the first start got."""
+    node = open_stores(directory)
+    node.log.write(0, HardState(1, 1, 0), position(0, 0), 1, commands(1, b"a"))
     node.close()
-    node = open_both(directory)
-    assert load_saved(node.log, node.state, 0).entries == tuple(entries_of(1, b"a"))
+    node = open_stores(directory)
+    assert load_region(node.log, node.state, 0).entries == tuple(commands(1, b"a"))
     node.close()
 
 
 def write_old(directory: Path) -> None:
-    """A log of 30 entries, a state flushed at 20."""
-    node = open_both(directory)
-    node.log.write(0, HardState(1, 1, 20), place(0, 0), 1, entries_of(1, *[b"x"] * 30))
+    """Prepare a log of 30 entries, a state flushed at 20, and a snapshot source at 50."""
+    node = open_stores(directory)
+    node.log.write(0, HardState(1, 1, 20), position(0, 0), 1, commands(1, *[b"x"] * 30))
     fill(node.state, 20, OLD, b"20")
     node.close()
     source = open_node(directory / "source", IDENTITY)
@@ -142,45 +139,45 @@ def write_old(directory: Path) -> None:
 
 
 def flush_new(directory: Path) -> None:
-    """Bring the state from 20 to 25, then cut the log behind 20."""
-    node = open_both(directory)
+    """Flush the state at 25, then compact the log up to 20."""
+    node = open_stores(directory)
     fill(node.state, 25, {b"00": None, **NEW}, b"25")
-    node.log.write(0, HardState(1, 1, 25), place(20), 31, ())
+    node.log.write(0, HardState(1, 1, 25), position(20), 31, ())
 
 
-def is_flushed_or_not(directory: Path) -> None:
-    """D3, D4: state and log are as before or as after, each of them whole, and they fit."""
-    booted, found = contents(directory)
+def check_flush(directory: Path) -> None:
+    """Check that the state and the log are each entirely old or new, and consistent."""
+    recovered, values = contents(directory)
     flushed = {**OLD, **NEW}
     del flushed[b"00"]
-    assert (booted.last_applied, found) in [(20, OLD), (25, flushed)]
-    assert booted.base in [place(0, 0), place(20)]
-    assert booted.base.last_included_index + len(booted.entries) == 30
-    node = open_both(directory)
+    assert (recovered.last_applied, values) in [(20, OLD), (25, flushed)]
+    assert recovered.base in [position(0, 0), position(20)]
+    assert recovered.base.last_included_index + len(recovered.entries) == 30
+    node = open_stores(directory)
     assert dict(pairs(node.state, revision=20)) == OLD, "history is written with the keys"
     node.close()
 
 
 def write_conflict(directory: Path) -> None:
-    """A new term and vote, a cut, and other entries where 25 to 30 were."""
-    node = open_both(directory)
-    node.log.write(0, HardState(2, 3, 22), place(20), 25, entries_of(2, b"y", b"z"))
+    """Write a new term and vote, compact, and overwrite entries 25 to 30."""
+    node = open_stores(directory)
+    node.log.write(0, HardState(2, 3, 22), position(20), 25, commands(2, b"y", b"z"))
 
 
-def is_written_or_not(directory: Path) -> None:
-    """D1, D2: vote, cut, conflict and entries are all there, or none of them is."""
-    booted, _ = contents(directory)
-    before = tuple(entries_of(1, *[b"x"] * 30))
-    after = (*before[20:24], *entries_of(2, b"y", b"z"))
-    assert booted in [
-        Booted(HardState(1, 1, 20), place(0, 0), before, 20),
-        Booted(HardState(2, 3, 22), place(20), after, 20),
+def check_write(directory: Path) -> None:
+    """Check that the write was atomic."""
+    recovered, _ = contents(directory)
+    before = tuple(commands(1, *[b"x"] * 30))
+    after = (*before[20:24], *commands(2, b"y", b"z"))
+    assert recovered in [
+        RecoveredState(HardState(1, 1, 20), position(0, 0), before, 20),
+        RecoveredState(HardState(2, 3, 22), position(20), after, 20),
     ]
 
 
 def install_snapshot(directory: Path) -> None:
-    """Take the state at 50 from elsewhere, as a follower does that is too far behind."""
-    node = open_both(directory)
+    """Install the source's state, as a lagging follower would."""
+    node = open_stores(directory)
     source = open_node(directory / "source", IDENTITY)
     reader = SnapshotReader(StateStore(source.state), block_bytes=200)
     writer = SnapshotWriter(node.state, reader.snapshot)
@@ -194,44 +191,44 @@ def install_snapshot(directory: Path) -> None:
     node.log.reset(0, HardState(3, 2, 50), reader.snapshot)
 
 
-def is_installed_or_not(directory: Path) -> None:
-    """D10: the old state with its log, or the new one with a log that starts behind it."""
-    booted, found = contents(directory)
-    if booted.last_applied == 20:
-        assert (found, len(booted.entries)) == (OLD, 30)
+def check_install(directory: Path) -> None:
+    """Check for either the old state and log, or the new state with a reset log."""
+    recovered, values = contents(directory)
+    if recovered.last_applied == 20:
+        assert (values, len(recovered.entries)) == (OLD, 30)
     else:
-        assert (booted.last_applied, booted.base, booted.entries) == (50, place(50), ())
-        assert booted.hard_state in [HardState(1, 1, 50), HardState(3, 2, 50)]
-        assert found == NEW
+        assert (recovered.last_applied, recovered.base, recovered.entries) == (50, position(50), ())
+        assert recovered.hard_state in [HardState(1, 1, 50), HardState(3, 2, 50)]
+        assert values == NEW
     install_snapshot_again(directory)
 
 
 def install_snapshot_again(directory: Path) -> None:
-    """What a dead process staged is in nobody's way."""
-    node = open_both(directory)
+    """Check that leftovers from the crash do not block another install."""
+    node = open_stores(directory)
     node.close()
     if contents(directory)[0].last_applied != 50:
         assert not dies_at(LINES_MAX, lambda: install_snapshot(directory))
-        booted, found = contents(directory)
-        assert (booted.last_applied, found) == (50, NEW)
+        recovered, values = contents(directory)
+        assert (recovered.last_applied, values) == (50, NEW)
 
 
-def contents(directory: Path) -> tuple[Booted, dict[bytes, bytes]]:
-    """What the node starts from, and its keys."""
-    node = open_both(directory)
-    booted = load_saved(node.log, node.state, 0)
-    found = dict(pairs(node.state))
-    assert node.state.load()[1] == b"%d" % booted.last_applied
-    assert booted.base.membership == MEMBERS
+def contents(directory: Path) -> tuple[RecoveredState, dict[bytes, bytes]]:
+    """Return the recovered state and its keys."""
+    node = open_stores(directory)
+    recovered = load_region(node.log, node.state, 0)
+    values = dict(pairs(node.state))
+    assert node.state.load()[1] == b"%d" % recovered.last_applied
+    assert recovered.base.membership == MEMBERS
     node.close()
-    return booted, found
+    return recovered, values
 
 
 CASES = {
-    "create": Case(lambda _: None, create, is_usable),
-    "write": Case(write_old, write_conflict, is_written_or_not),
-    "flush": Case(write_old, flush_new, is_flushed_or_not),
-    "install": Case(write_old, install_snapshot, is_installed_or_not),
+    "create": Case(lambda _: None, create, check_usable),
+    "write": Case(write_old, write_conflict, check_write),
+    "flush": Case(write_old, flush_new, check_flush),
+    "install": Case(write_old, install_snapshot, check_install),
 }
 
 if __name__ == "__main__":

@@ -1,9 +1,9 @@
-"""A node's work on its disk, without the node: it writes, applies and flushes until it is killed.
+"""Writes, applies and flushes like a node until it is killed.
 
     python -m tests.storage.crashes.victim DIRECTORY SEED
 
-Each line it prints is a promise: `log N` when the N-th write is durable, `state I` when the state
-at index I is. What it does depends on nothing but the seed, so that a test can do it again.
+Each printed line is an acknowledgement: `log N` once the N-th write is durable, and `state I` once
+the state at index I is. The work depends only on the seed, so a test can replay it.
 """
 
 import sys
@@ -15,58 +15,58 @@ from threading import Thread
 from typing import NamedTuple
 
 from kvorum.messages.peer import Snapshot
-from kvorum.storage.environment import open_node
-from kvorum.storage.log import Loaded, LogStore, LogWrite
+from kvorum.storage.directory import open_node
+from kvorum.storage.log import LoadedLog, LogStore, LogWrite
 from kvorum.storage.state import StateStore
 from tests.storage.fakes import IDENTITY, MEMBERS, MemoryLog, next_write
 
-STEPS_A_FLUSH = 5
-"""A flush begins at every fifth write and is waited for four writes later."""
+STEPS_PER_FLUSH = 5
+"""A flush starts at every fifth write, and is joined four writes later."""
 
 
 class Step(NamedTuple):
-    """A write, whether the flush is then over, and where the state is then frozen."""
+    """A log write, whether a flush ends after it, and the position of a new flush, if any."""
 
     write: LogWrite
-    after: Loaded
+    after: LoadedLog
     is_flush_over: bool
     frozen: Snapshot | None
 
 
 def steps(seed: int) -> Iterator[Step]:
-    """All that a victim with this seed does, for ever."""
+    """Yield the endless sequence of steps for a seed."""
     random = Random(seed)
     model = MemoryLog()
     saved = 0
     flushing: Snapshot | None = None
     for number in count(1):
-        write = next_write(model, random, cut_max=saved)
+        write = next_write(model, random, compact_max=saved)
         model.write_all([write])
         after = model.load(0)
-        is_over = flushing is not None and number % STEPS_A_FLUSH == STEPS_A_FLUSH - 1
+        is_over = flushing is not None and number % STEPS_PER_FLUSH == STEPS_PER_FLUSH - 1
         if flushing is not None and is_over:
             saved, flushing = flushing.last_included_index, None
-        begins = number % STEPS_A_FLUSH == 0 and after.hard_state.commit_index > saved
+        begins = number % STEPS_PER_FLUSH == 0 and after.hard_state.commit_index > saved
         frozen = committed(after) if begins else None
         flushing = frozen or flushing
         yield Step(write, after, is_over, frozen)
 
 
-def committed(log: Loaded) -> Snapshot:
-    """The place in the log where all that is committed has been applied."""
+def committed(log: LoadedLog) -> Snapshot:
+    """Return the log position of the commit index."""
     index = log.hard_state.commit_index
-    behind = index - log.base.last_included_index
-    term = log.entries[behind - 1].term if behind else log.base.last_included_term
+    offset = index - log.base.last_included_index
+    term = log.entries[offset - 1].term if offset else log.base.last_included_term
     return Snapshot(index, term, MEMBERS)
 
 
 def effect(index: int) -> tuple[bytes, bytes | None]:
-    """What the entry at this index does: a key and its new value, None to delete it."""
+    """Return the key that the entry at this index writes, and its value (None to delete)."""
     return b"%d" % (index % 97), None if index % 11 == 0 else b"%d " % index * 20
 
 
 def main() -> None:
-    """Work until the end."""
+    """Run until killed."""
     opened = open_node(Path(sys.argv[1]), IDENTITY)
     log, state = LogStore(opened.log), StateStore(opened.state)
     applied = 0

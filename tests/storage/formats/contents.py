@@ -1,4 +1,4 @@
-"""What a node's directory holds, as plain values: its state with all of its log applied."""
+"""Dumps the contents of a node's directory: its state with the whole log applied."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -7,19 +7,20 @@ from typing import Any
 
 from kvorum.kv.server.flush import load_machine
 from kvorum.kv.state.machine import StateMachine
-from kvorum.storage.boot import load_saved
-from kvorum.storage.environment import Identity, open_node
+from kvorum.storage.boot import load_region
+from kvorum.storage.directory import open_node
+from kvorum.storage.identity import Identity
 from kvorum.storage.log import LogStore
 from kvorum.storage.state import StateStore
 
 
 @contextmanager
 def opened_node(directory: Path, cluster: str) -> Iterator[StateMachine]:
-    """The state of node 1 of that cluster, after its last durable entry."""
+    """Yield the state machine of node 1, after applying its last durable entry."""
     opened = open_node(directory, Identity(cluster, 1))
     state = StateStore(opened.state)
     try:
-        _, base, entries, applied = load_saved(LogStore(opened.log), state, 0)
+        _, base, entries, applied = load_region(LogStore(opened.log), state, 0)
         machine = load_machine(StateMachine, state, base)
         for index, entry in enumerate(entries, base.last_included_index + 1):
             if index > applied:
@@ -31,7 +32,7 @@ def opened_node(directory: Path, cluster: str) -> Iterator[StateMachine]:
 
 
 def contents_of(machine: StateMachine) -> dict[str, Any]:
-    """All that clients and operators can see of a state; JSON gives it back as it is."""
+    """Return everything that clients and operators can observe, as JSON-compatible values."""
     return {
         "applied": machine.applied_index,
         "revision": machine.revision,
@@ -51,7 +52,7 @@ def contents_of(machine: StateMachine) -> dict[str, Any]:
 
 
 def _keys_in(machine: StateMachine, name: bytes) -> list[Any]:
-    """The keys of a space at each revision that can be read."""
+    """Return a space's keys at every readable revision."""
     space = machine.spaces[name]
     with machine.space(name):
         return [
@@ -70,5 +71,4 @@ def _keys_in(machine: StateMachine, name: bytes) -> list[Any]:
 
 
 def _text(value: bytes) -> str:
-    """Each byte as one character."""
     return value.decode("latin-1")

@@ -1,9 +1,9 @@
-"""Make a small data directory of the present format, to be opened by all later versions.
+"""Generates the fixture of the current storage format.
 
-python -m tests.storage.formats.make
+    python -m tests.storage.formats.make
 
-Run it once when a version with a new format is released, and never change what it has made. The
-node is killed at the end, so the directory has a state on disk and a log that goes on behind it.
+Never regenerate the fixture of a released format. The node is killed at the end, so the directory
+has both a flushed state and log entries after it.
 """
 
 import json
@@ -13,7 +13,8 @@ from tempfile import TemporaryDirectory
 
 from kvorum import Clerk, op
 from kvorum.actors.net.keys import read_key
-from kvorum.storage.environment import FORMAT, RESERVE
+from kvorum.storage.identity import FORMAT
+from kvorum.storage.lmdb_env import RESERVE
 from tests.cluster.harness.cluster import Cluster
 from tests.storage.formats.contents import contents_of, opened_node
 
@@ -22,32 +23,32 @@ NEVER_MS = 3_600_000
 
 
 def make(archive: Path) -> None:
-    """Write a cluster of one node, its key, and what it holds into one compressed file."""
+    """Archive a one-node cluster's directory together with its expected contents."""
     with TemporaryDirectory() as name:
         cluster = Cluster(
             Path(name), 1, disk_reserve_bytes=1 << 20, history_ms=NEVER_MS, flush_ms=NEVER_MS
         )
         with Clerk(cluster.endpoints(), timeout=30) as clerk:
             cluster.start()
-            write_what_is_flushed(clerk)
+            write_flushed_data(clerk)
             cluster.stop()
             cluster.start()
-            write_what_is_in_the_log(clerk)
+            write_unflushed_data(clerk)
             cluster.kill()
         cluster.close()
         data = cluster.data(1)
         (data / "log" / RESERVE).unlink(missing_ok=True)
         key = read_key(data.parent).cluster
         with opened_node(data, key) as machine:
-            held = json.dumps({"cluster": key, "holds": contents_of(machine)}, indent=1)
-        (data / "expected.json").write_text(held)
+            expected = json.dumps({"cluster": key, "contents": contents_of(machine)}, indent=1)
+        (data / "expected.json").write_text(expected)
         with tarfile.open(archive, "w:xz") as tar:
             for file in ("member", "log/data.mdb", "state/data.mdb", "expected.json"):
                 tar.add(data / file, file)
 
 
-def write_what_is_flushed(clerk: Clerk) -> None:
-    """One of everything that a state may hold; the node writes it to disk as it stops."""
+def write_flushed_data(clerk: Clerk) -> None:
+    """Write one of everything. The node flushes it when it stops."""
     clerk.put("colour", "red")
     clerk.put("colour", "green")
     clerk.append("colour", "ish")
@@ -67,8 +68,8 @@ def write_what_is_flushed(clerk: Clerk) -> None:
     clerk.remove_member(8)
 
 
-def write_what_is_in_the_log(clerk: Clerk) -> None:
-    """What a later version has to apply, as this version never has."""
+def write_unflushed_data(clerk: Clerk) -> None:
+    """Write commands that whoever opens the fixture must apply from the log."""
     clerk.put("colour", "blue")
     clerk.txn([op.version("new") == 0], [op.put("new", "1"), op.delete("bytes")])
     clerk.put("large", b"large" * 20_000)

@@ -15,7 +15,8 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, pr
 
 from kvorum.messages.history import CorruptRecord, KeyHistory, Record, decode_histories
 from kvorum.storage import state as state_file
-from kvorum.storage.environment import StorageRefused, open_environment
+from kvorum.storage.errors import StorageUnusable
+from kvorum.storage.lmdb_env import open_environment
 from kvorum.storage.mvcc import keyspace as keyspace_file
 from kvorum.storage.mvcc import memtable as memtable_file
 from kvorum.storage.mvcc import rows as rows_file
@@ -24,7 +25,7 @@ from kvorum.storage.mvcc.rows import HISTORY, KEY_BYTES_MAX, ORDER, RECORD
 from kvorum.storage.snapshot import SnapshotWriter
 from kvorum.storage.state import StateStore
 from tests.storage.conftest import fast_place
-from tests.storage.fakes import IDENTITY, fill, pairs, place
+from tests.storage.fakes import IDENTITY, fill, pairs
 from tests.storage.test_snapshot import read, stage
 
 SMALL = {
@@ -332,7 +333,7 @@ def test_a_state_without_its_keys_is_refused(environment, state):
     fill(state, 1, {b"a": b"1"})
     with environment.begin(write=True) as txn:
         txn.drop(state.slots[0][0])
-    with pytest.raises(StorageRefused, match="is damaged"):
+    with pytest.raises(StorageUnusable, match="is damaged"):
         opened_again(state)
 
 
@@ -341,7 +342,7 @@ def test_keys_without_their_place_are_refused(environment, state):
     fill(state, 1, {b"a": b"1"})
     with environment.begin(write=True) as txn:
         txn.delete(b"saved")
-    with pytest.raises(StorageRefused, match="does not say where it stands"):
+    with pytest.raises(StorageUnusable, match="does not say where it stands"):
         opened_again(state)
 
 

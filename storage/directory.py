@@ -1,0 +1,184 @@
+"""Creates, locks and opens a node's data directory.
+
+member       the owner's identity and bootstrap state; locked while the directory is open
+member.key   the node's secret key, from which its incarnation is derived
+log/         the LMDB environment of the Raft log, shared by all regions (storage/log.py)
+state/       the LMDB environment of the system region's state (storage/state.py)
+"""
+
+import os
+import secrets
+import shutil
+from collections.abc import Callable
+from contextlib import ExitStack, closing
+from pathlib import Path
+from typing import NamedTuple
+
+import lmdb
+
+from ..messages.hello import INCARNATION_MAX, MemberStage, MemberState
+from .errors import REBUILD_HINT, StorageUnusable
+from .identity import MEMBER_FILE, Identity, MemberFile
+from .lmdb_env import copy_environment, open_environment, open_log
+
+MEMBER_KEY = "member.key"
+
+_ENVIRONMENTS = ("log", "state")
+_CREATING = "creating"
+_SUPERVISOR_SUFFIXES = {".log", ".pid"}
+
+IncarnationFactory = Callable[[Path], int]
+"""Returns the incarnation for a new directory, and may write `MEMBER_KEY` into it."""
+
+
+class NodeDirectory(NamedTuple):
+    """An open data directory: both LMDB environments and the locked `member` file."""
+
+    log: lmdb.Environment
+    state: lmdb.Environment
+    member: MemberFile
+
+    @property
+    def path(self) -> Path:
+        """The location of the directory."""
+        return Path(self.log.path()).parent
+
+    def close(self) -> None:
+        """Close both environments and unlock the directory. No transaction may be open."""
+        self.log.close()
+        self.state.close()
+        self.member.close()
+
+
+def random_incarnation(_: Path) -> int:
+    """Choose an incarnation for a directory that has no member key."""
+    return secrets.randbelow(INCARNATION_MAX) + 1
+
+
+def open_node(
+    path: Path, identity: Identity, new_incarnation: IncarnationFactory = random_incarnation
+) -> NodeDirectory:
+    """Lock and open a node's data directory, initializing it on first use.
+
+    A directory that a member has used is never treated as new, even if its data is missing: the
+    node would forget its votes and acknowledgements.
+
+    Raises:
+        StorageUnusable: The directory is locked, damaged or incomplete, or has another owner.
+        OutOfSpace: The disk is too full to initialize or repair the directory.
+    """
+    try:
+        path.mkdir(parents=True, exist_ok=True)
+        member = MemberFile(path, identity)
+    except OSError as error:
+        raise StorageUnusable(f"cannot use {path}: {error.strerror}") from error
+    with ExitStack() as cleanup:
+        cleanup.callback(member.close)
+        is_initialized = member.load()
+        if is_initialized:
+            _check_complete(path)
+        else:
+            _check_no_foreign_files(path)
+            _create_environments(path, identity)
+        log = open_log(path / "log", identity, must_exist=is_initialized)
+        cleanup.callback(log.close)
+        state = open_environment(path / "state", identity, must_exist=is_initialized)
+        cleanup.callback(state.close)
+        if not is_initialized:
+            _check_unused(log)
+            _check_unused(state)
+            incarnation = new_incarnation(path)
+            sync_directory(path)  # once the member file has a line, everything else must exist
+            member.create(MemberState(incarnation, MemberStage.WAITING, ()))
+            sync_directory(path.parent)
+        cleanup.pop_all()
+    return NodeDirectory(log, state, member)
+
+
+def set_aside(
+    path: Path,
+    destination: Path,
+    identity: Identity,
+    old: MemberState,
+    new_incarnation: IncarnationFactory,
+) -> None:
+    """Move stale data to `destination`, and create an empty directory that rejoins the cluster.
+
+    A crash between the two steps leaves no directory, so the node bootstraps as usual and learns
+    from its peers that the cluster exists.
+
+    Raises:
+        StorageUnusable: The directory cannot be moved.
+    """
+    try:
+        shutil.rmtree(destination, ignore_errors=True)
+        path.rename(destination)
+    except OSError as error:
+        raise StorageUnusable(
+            f"{path} is older than what the node has acknowledged, and cannot be moved aside"
+            f" ({error.strerror}): delete its contents and restart the node"
+        ) from error
+    with closing(open_node(path, identity, new_incarnation)) as directory:
+        incarnation = directory.member.state.incarnation
+        directory.member.advance(MemberState(incarnation, MemberStage.NEW, old.initial_members))
+
+
+def copy_node(
+    source: NodeDirectory, path: Path, identity: Identity, new_incarnation: IncarnationFactory
+) -> None:
+    """Copy a node's log and state to `path`, under a new identity and a new incarnation."""
+    for name, environment in (("log", source.log), ("state", source.state)):
+        (path / name).mkdir(parents=True)
+        copy_environment(environment, path / name, identity)
+        sync_directory(path / name)
+    state = MemberState(new_incarnation(path), MemberStage.NEW, source.member.state.initial_members)
+    with closing(MemberFile(path, identity)) as member:
+        member.create(state)
+    sync_directory(path)
+
+
+def sync_directory(path: Path) -> None:
+    """Fsync a directory, which makes the creation and renaming of its files durable."""
+    descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        os.fsync(descriptor)
+    finally:
+        os.close(descriptor)
+
+
+def _check_complete(path: Path) -> None:
+    for name in _ENVIRONMENTS:
+        file = path / name / "data.mdb"
+        # Without both of its meta pages, LMDB would silently create a new environment.
+        if not file.exists() or file.stat().st_size < 2 * os.sysconf("SC_PAGE_SIZE"):
+            raise StorageUnusable(
+                f"{path} belongs to a member, but {name}/ is missing: restore it, or {REBUILD_HINT}"
+            )
+
+
+def _check_no_foreign_files(path: Path) -> None:
+    names = {child.name for child in path.iterdir() if child.suffix not in _SUPERVISOR_SUFFIXES}
+    if foreign := names - {MEMBER_FILE, MEMBER_KEY, _CREATING, *_ENVIRONMENTS}:
+        raise StorageUnusable(f"{path} is not empty: {min(foreign)} is not a Kvorum file")
+
+
+def _create_environments(path: Path, identity: Identity) -> None:
+    """Build missing environments under a temporary name, so a crash leaves no partial one."""
+    temporary = path / _CREATING
+    shutil.rmtree(temporary, ignore_errors=True)
+    for name in _ENVIRONMENTS:
+        if not (path / name).exists():
+            temporary.mkdir(exist_ok=True)
+            open_environment(temporary / name, identity).close()
+            sync_directory(temporary / name)
+            (temporary / name).rename(path / name)
+    shutil.rmtree(temporary, ignore_errors=True)
+
+
+def _check_unused(environment: lmdb.Environment) -> None:
+    """Until the member file is written, an environment may contain only its identity."""
+    if environment.stat()["entries"] > 1:
+        raise StorageUnusable(
+            f"{environment.path()} contains data, but the `{MEMBER_FILE}` file is missing or"
+            f" empty: restore the whole directory, or {REBUILD_HINT}"
+        )

@@ -1,0 +1,156 @@
+"""Records which cluster and node own a data directory, so that no other node can use it.
+
+Each LMDB environment stores its owner's `Identity`. The `member` file stores it too, together with
+the node's bootstrap state, and serves as the directory's lock.
+"""
+
+import fcntl
+import json
+import os
+from pathlib import Path
+from typing import Any, NamedTuple
+from zlib import crc32
+
+from ..messages.codec import CodecError
+from ..messages.hello import MemberStage, MemberState, parse_initial_members
+from .errors import REBUILD_HINT, StorageUnusable
+
+FORMAT = 3
+"""The version of the on-disk format. A node refuses to open any other version."""
+
+MEMBER_FILE = "member"
+
+_PARSE_ERRORS = (ValueError, TypeError, LookupError, AttributeError, RecursionError, CodecError)
+
+
+class Identity(NamedTuple):
+    """The cluster and node that own some data, and the format it is stored in."""
+
+    cluster: str  # the random cluster ID, because two clusters may have the same name
+    node: int
+    format: int = FORMAT
+
+    def encode(self) -> bytes:
+        """Serialize the identity for storage in an LMDB environment."""
+        return json.dumps(self._asdict()).encode()
+
+    def verify(self, path: Path, stored: bytes) -> None:
+        """Check that the encoded identity stored at `path` equals this one.
+
+        Raises:
+            StorageUnusable: It differs or cannot be parsed.
+        """
+        try:
+            owner = Identity(**json.loads(stored))
+        except (ValueError, TypeError) as error:
+            raise _damaged_identity(path) from error
+        _check_owner(path, owner, self)
+
+
+class MemberFile:
+    """The `member` file of a data directory, exclusively locked while this object is open.
+
+    The file is an append-only list of checksummed JSON lines, and the last complete line is
+    current. A crash during an update therefore leaves either the old state or the new one.
+    """
+
+    state: MemberState
+    """The current state. It is set by `load` or `create`."""
+
+    def __init__(self, directory: Path, identity: Identity) -> None:
+        """Open and lock the file, creating it if necessary.
+
+        Raises:
+            StorageUnusable: Another process holds the lock.
+        """
+        self._directory = directory
+        self._identity = identity
+        self._file = (directory / MEMBER_FILE).open("a+b")
+        try:
+            fcntl.flock(self._file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError as error:
+            self._file.close()
+            raise StorageUnusable(f"{directory} is in use by another process") from error
+
+    def load(self) -> bool:
+        """Read `state` from the file. Return False if no state was ever written completely.
+
+        Raises:
+            StorageUnusable: The file is damaged, belongs to another node, or is quarantined.
+        """
+        lines = self._complete_lines().splitlines()
+        if not lines:
+            return False
+        try:
+            fields = _parse_line(lines[-1])
+            owner = Identity(*(fields[name] for name in Identity._fields))
+            _check_owner(self._directory, owner, self._identity)
+            if reason := fields["quarantined"]:
+                raise StorageUnusable(f"{self._directory} is quarantined: {reason}")
+            members = parse_initial_members(fields["initial_members"])
+            self.state = MemberState(fields["incarnation"], MemberStage(fields["stage"]), members)
+        except _PARSE_ERRORS as error:
+            raise _damaged_identity(self._directory) from error
+        return True
+
+    def create(self, state: MemberState) -> None:
+        """Durably write the first state of a new directory."""
+        self._append(state)
+
+    def advance(self, state: MemberState) -> None:
+        """Durably record the outcome of bootstrapping."""
+        assert self.state.stage is MemberStage.WAITING, "the bootstrap outcome is final"
+        self._append(state)
+
+    def quarantine(self, reason: str) -> None:
+        """Mark the data as incorrect, so that every later start fails with this reason."""
+        self._append(self.state, reason)
+
+    def close(self) -> None:
+        """Release the lock."""
+        self._file.close()
+
+    def _complete_lines(self) -> bytes:
+        """Read the file, without a last line that a crash left incomplete."""
+        self._file.seek(0)
+        data = self._file.read()
+        end = data.rfind(b"\n") + 1
+        if b"}" in data[end:-1]:
+            raise StorageUnusable(f"the end of {self._file.name!r} is damaged: {REBUILD_HINT}")
+        return data[:end]
+
+    def _append(self, state: MemberState, quarantined: str = "") -> None:
+        self._file.truncate(len(self._complete_lines()))
+        fields = self._identity._asdict() | state._asdict() | {"quarantined": quarantined}
+        self._file.write(json.dumps(fields | {"crc": _checksum(fields)}).encode() + b"\n")
+        self._file.flush()
+        os.fsync(self._file.fileno())
+        self.state = state
+
+
+def _checksum(fields: dict[str, Any]) -> int:
+    return crc32(json.dumps(fields).encode())
+
+
+def _parse_line(line: bytes) -> dict[str, Any]:
+    fields: dict[str, Any] = json.loads(line)
+    if fields.pop("crc") != _checksum(fields):
+        raise ValueError("checksum mismatch")
+    return fields
+
+
+def _check_owner(path: Path, owner: Identity, expected: Identity) -> None:
+    if owner.format != expected.format:
+        raise StorageUnusable(
+            f"{path} uses storage format {owner.format}; this version requires {expected.format}"
+        )
+    if owner.cluster != expected.cluster:
+        raise StorageUnusable(
+            f"{path} belongs to cluster {owner.cluster}, not to {expected.cluster}"
+        )
+    if owner.node != expected.node:
+        raise StorageUnusable(f"{path} belongs to node {owner.node}, not to node {expected.node}")
+
+
+def _damaged_identity(path: Path) -> StorageUnusable:
+    return StorageUnusable(f"the identity record in {path} is damaged: {REBUILD_HINT}")

@@ -1,0 +1,295 @@
+"""Opens LMDB environments and commits to them, telling a full disk from a failed one."""
+
+import errno
+import os
+from collections.abc import Iterable, Iterator
+from contextlib import closing, contextmanager, suppress
+from pathlib import Path
+
+import lmdb
+
+from ..messages.meta import SPACES_MAX
+from .errors import REBUILD_HINT, DiskFailed, OutOfSpace, StorageUnusable
+from .identity import Identity
+from .mapping import Mapping
+from .tail import replay_lost_appends, sync_meta_pages
+
+MAP_BYTES = 1 << 40
+"""The size of the memory map. It reserves address space only, because the files are sparse."""
+
+MAP_BYTES_MIN = 1 << 30
+"""A node refuses to start if the system grants less address space than this."""
+
+READERS_MAX = 126
+DATABASES_MAX = 2 * SPACES_MAX + 8
+
+RESERVE_BYTES = 64 * 1024 * 1024
+"""Commands are refused below this much free space, so that terms and votes still fit."""
+
+FULL_BYTES = 1024 * 1024
+"""LMDB may report a full disk as an I/O error. Below this much free space, assume it did."""
+
+UNWRITTEN_PAGES_MAX = 64
+"""How many pages may be missing at the end of an intact file (see `_check_length`)."""
+
+META_PAGES = 2
+BLOCK_BYTES = 512
+"""The unit of `st_blocks`."""
+
+RESERVE = "reserve"
+"""The name of the file in log/ that holds reserved disk space (see storage/reserve.py)."""
+
+_IDENTITY = b"identity"
+_FULL_MESSAGES = tuple(os.strerror(code) for code in (errno.ENOSPC, errno.EDQUOT, errno.EFBIG))
+_DAMAGE_ERRORS = (
+    *(lmdb.CorruptedError, lmdb.PageNotFoundError, lmdb.NotFoundError),
+    *(lmdb.InvalidError, lmdb.BadTxnError),
+)
+_MAP_TOO_LARGE_MESSAGES = tuple(
+    os.strerror(code) for code in (errno.ENOMEM, errno.EFBIG, errno.EOVERFLOW)
+)
+
+
+ReadFailed = lmdb.Error
+"""Raised by a read that encounters damaged LMDB pages."""
+
+
+class Disk:
+    """Runs durable transactions on one environment, and refuses all further ones after a failure."""
+
+    def __init__(self, environment: lmdb.Environment, reserve_bytes: int = RESERVE_BYTES) -> None:
+        self.environment = environment
+        self.path = Path(environment.path())
+        self._directory = environment.path()  # checked on every write, and a Path is slower
+        self._reserve_bytes = reserve_bytes
+        self._failed = self._is_busy = False
+        self._mapping = Mapping(self.path / "data.mdb")
+        self._page_bytes = environment.stat()["psize"]
+        self._always_syncs_meta_page = environment.flags()["metasync"]
+        self._databases: tuple[lmdb._Database, ...] = ()  # the named databases, counted as in use
+
+    def track_databases(self, databases: Iterable["lmdb._Database"]) -> None:
+        """Register the environment's named databases, so that their pages count as in use."""
+        self._databases = tuple(databases)
+
+    def check_space(self) -> None:
+        """Raise `OutOfSpace` if less than the reserve is available."""
+        if not self.has_space(self._reserve_bytes):
+            raise OutOfSpace(f"{self.path}: less than {self._reserve_bytes} bytes are free")
+
+    def has_space(self, size: int) -> bool:
+        """Return whether `size` bytes are available, counting reusable pages inside the file."""
+        free = free_bytes(self._directory)
+        return free >= size or free + self.unused_bytes() >= size
+
+    def preallocate(self, size: int) -> None:
+        """Preallocate `size` bytes at the end of the file, so that no other process takes them.
+
+        Call this between transactions. It does nothing if the disk is nearly full.
+        """
+        if free_bytes(self._directory) >= 4 * size:
+            end = (self.environment.info()["last_pgno"] + 1) * self._page_bytes
+            with suppress(OSError), (self.path / "data.mdb").open("r+b") as file:
+                os.posix_fallocate(file.fileno(), end, size)
+
+    def unused_bytes(self) -> int:
+        """Return the size of the file's free pages, which LMDB reuses but never gives back.
+
+        The free list itself counts as unused. It takes one page for every 500 that it lists.
+        """
+        with self.environment.begin() as txn:
+            stats = [txn.stat(), *(txn.stat(database) for database in self._databases)]
+        pages = META_PAGES + sum(
+            stat["branch_pages"] + stat["leaf_pages"] + stat["overflow_pages"] for stat in stats
+        )
+        allocated = (self.path / "data.mdb").stat().st_blocks * BLOCK_BYTES
+        return max(0, allocated - pages * self._page_bytes)
+
+    def unmap_pages(self) -> None:
+        """Unmap the pages that were read, so that they no longer count as resident memory."""
+        pages = self.environment.info()["last_pgno"] + 1
+        self._mapping.unmap(pages * self._page_bytes)
+
+    @contextmanager
+    def transaction(self, *, defer_meta_sync: bool = False) -> Iterator["lmdb.Transaction[bytes]"]:
+        """Run a write transaction that is durable when the block exits.
+
+        Args:
+            defer_meta_sync: Leave syncing the meta page to the next transaction. This is safe only
+                if the transaction writes a tail (see storage/tail.py).
+
+        Raises:
+            OutOfSpace: The disk is full, and nothing was written.
+            StorageUnusable: The environment is damaged.
+            DiskFailed: This write or an earlier one failed.
+        """
+        if self._failed:
+            raise DiskFailed(f"{self.path}: an earlier write failed")
+        assert not self._is_busy, "two threads are writing at once"
+        self._is_busy = True
+        is_committed = False
+        try:
+            with self.environment.begin(write=True) as txn:
+                yield txn
+            is_committed = True
+            if not (defer_meta_sync or self._always_syncs_meta_page):
+                self.environment.sync(True)  # noqa: FBT003 - before lmdb 3.0 it takes no keyword
+        except lmdb.Error as error:
+            if not is_committed and _is_full(error, self.path):
+                raise OutOfSpace(f"{self.path}: {error}") from error
+            self._failed = True
+            if isinstance(error, _DAMAGE_ERRORS):
+                raise StorageUnusable(f"{self.path} is damaged: {error}: {REBUILD_HINT}") from error
+            raise DiskFailed(f"{self.path}: {error}") from error
+        finally:
+            self._is_busy = False
+
+
+def free_bytes(path: Path | str) -> int:
+    """Return how many bytes this process may still write to the file system at `path`."""
+    status = os.statvfs(path)
+    return status.f_bavail * status.f_frsize
+
+
+def open_log(path: Path, identity: Identity, *, must_exist: bool = False) -> lmdb.Environment:
+    """Open the log's environment, and replay any appends that a power failure has hidden.
+
+    See `open_environment` for the arguments and errors, and storage/tail.py for the replay.
+    """
+    environment = open_environment(path, identity, must_exist=must_exist, metasync=False)
+    try:
+        sync_meta_pages(environment)
+        _replay_using_reserve(environment, path / RESERVE)
+    except (ValueError, OSError, lmdb.Error) as error:
+        environment.close()
+        if _is_full(error, path):
+            raise OutOfSpace(f"{path}: {error}") from error
+        raise StorageUnusable(f"{path} is damaged, or cannot be written: {error}") from error
+    return environment
+
+
+def _replay_using_reserve(environment: lmdb.Environment, reserve: Path) -> None:
+    """Replay lost appends, releasing the reserve file if the disk is full."""
+    try:
+        replay_lost_appends(environment)
+    except (OSError, lmdb.Error) as error:
+        if not (_is_full(error, reserve.parent) and reserve.exists()):
+            raise
+        os.truncate(reserve, 0)
+        replay_lost_appends(environment)
+
+
+def open_environment(
+    path: Path,
+    identity: Identity,
+    *,
+    readers_max: int = READERS_MAX,
+    must_exist: bool = False,
+    metasync: bool = True,
+) -> lmdb.Environment:
+    """Open an LMDB environment and check its owner, or create it.
+
+    Args:
+        path: The environment's directory.
+        identity: The expected owner.
+        readers_max: The limit on concurrent read transactions.
+        must_exist: Fail instead of initializing an empty environment.
+        metasync: Whether LMDB syncs the meta page on every commit.
+
+    Raises:
+        StorageUnusable: The environment is damaged, or has another owner or format.
+        OutOfSpace: The disk is too full to create it.
+    """
+    try:
+        path.mkdir(exist_ok=True)
+        is_foreign = not (path / "data.mdb").exists() and any(path.iterdir())
+    except OSError as error:
+        raise StorageUnusable(f"cannot use {path}: {error.strerror}") from error
+    if is_foreign:
+        raise StorageUnusable(f"{path} is not empty, and does not contain Kvorum data")
+    environment = _open(path, readers_max, metasync=metasync)
+    try:
+        _check_length(environment)
+        environment.reader_check()  # a killed process's read transaction would pin its pages forever
+        _check_identity(environment, identity, must_exist=must_exist)
+    except BaseException:
+        environment.close()
+        raise
+    return environment
+
+
+def copy_environment(source: lmdb.Environment, path: Path, identity: Identity) -> None:
+    """Write a compacted copy of an environment into the directory `path`, under a new identity."""
+    source.copy(str(path), compact=True)
+    copy = _open(path, READERS_MAX, metasync=True)
+    with closing(copy), Disk(copy).transaction() as txn:
+        txn.put(_IDENTITY, identity.encode())
+
+
+def _open(path: Path, readers_max: int, *, metasync: bool) -> lmdb.Environment:
+    """Open the environment with the largest memory map that the system allows."""
+    map_bytes = MAP_BYTES
+    while True:
+        try:
+            return lmdb.open(
+                str(path),
+                map_size=map_bytes,
+                subdir=True,
+                mode=0o700,  # by default every user of the machine could read all values
+                max_readers=readers_max,
+                max_dbs=DATABASES_MAX,
+                metasync=metasync,  # if false, a power cut may undo the last commit
+                sync=True,  # if false, a power cut may mix old and new pages
+                writemap=False,  # if true, a full disk would raise SIGBUS
+            )
+        except lmdb.Error as error:
+            if _is_full(error, path) and map_bytes == MAP_BYTES:
+                raise OutOfSpace(f"{path}: {error}") from error
+            if not _mentions(error, _MAP_TOO_LARGE_MESSAGES) or map_bytes <= MAP_BYTES_MIN:
+                raise StorageUnusable(f"cannot open {path}: {error}") from error
+            map_bytes //= 2
+
+
+def _check_length(environment: lmdb.Environment) -> None:
+    """Refuse a truncated file, because reading a missing page would raise SIGBUS.
+
+    A transaction may allocate the last pages and free them without writing them. LMDB reuses freed
+    pages first, so an intact file lacks only a few.
+    """
+    file = Path(environment.path()) / "data.mdb"
+    size, page = file.stat().st_size, environment.stat()["psize"]
+    missing = (environment.info()["last_pgno"] + 1) * page - size
+    if missing > UNWRITTEN_PAGES_MAX * page or (missing > 0 and size % page):
+        raise StorageUnusable(f"{file} is truncated by {missing} bytes: {REBUILD_HINT}")
+
+
+def _check_identity(
+    environment: lmdb.Environment,
+    identity: Identity,
+    *,
+    must_exist: bool,
+) -> None:
+    path = Path(environment.path())
+    try:
+        with environment.begin() as txn:
+            stored = txn.get(_IDENTITY)
+            is_empty = txn.stat()["entries"] == 0
+    except lmdb.Error as error:
+        raise StorageUnusable(f"{path} is damaged: {error}: {REBUILD_HINT}") from error
+    if stored is not None:
+        identity.verify(path, stored)
+    elif is_empty and not must_exist:  # otherwise it was truncated to almost nothing
+        with Disk(environment).transaction() as txn:
+            txn.put(_IDENTITY, identity.encode())
+    else:
+        raise StorageUnusable(f"{path} is damaged, or does not contain Kvorum data")
+
+
+def _is_full(error: Exception, path: Path) -> bool:
+    if isinstance(error, lmdb.MapFullError) or _mentions(error, _FULL_MESSAGES):
+        return True
+    return os.strerror(errno.EIO) in str(error) and free_bytes(path) < FULL_BYTES
+
+
+def _mentions(error: Exception, reasons: tuple[str, ...]) -> bool:
+    return any(reason in str(error) for reason in reasons)
