@@ -55,7 +55,7 @@ ReadFailed = lmdb.Error
 
 
 class Disk:
-    """Runs durable transactions on one environment, and refuses all further ones after a failure."""
+    """Runs durable transactions on one environment, until one of them fails."""
 
     def __init__(self, environment: lmdb.Environment, reserve_bytes: int = RESERVE_BYTES) -> None:
         self.environment = environment
@@ -210,7 +210,7 @@ def open_environment(
     environment = _open(path, readers_max, metasync=metasync)
     try:
         _check_length(environment)
-        environment.reader_check()  # a killed process's read transaction would pin its pages forever
+        environment.reader_check()  # a killed reader would pin its pages forever
         _check_identity(environment, identity, must_exist=must_exist)
     except BaseException:
         environment.close()

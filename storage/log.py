@@ -108,7 +108,8 @@ class LogStore:
                 entries = tuple(_decode_entries(cursor, region, base, term))
             except (ValueError, struct.error, CodecError, lmdb.Error) as error:
                 raise StorageUnusable(
-                    f"{self._disk.path}: the log of region {region} is damaged ({error}): {REBUILD_HINT}"
+                    f"{self._disk.path}: the log of region {region} is damaged ({error}): "
+                    f"{REBUILD_HINT}"
                 ) from error
         return LoadedLog(hard_state, base, entries)
 

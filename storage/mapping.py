@@ -28,7 +28,7 @@ class Mapping:
 
 
 def _address_range(file: Path) -> tuple[int, int]:
-    """Look up the file's address range by inode, because the kernel may spell its path differently."""
+    """Look up the file's address range by inode: the kernel may spell its path differently."""
     inode = file.stat().st_ino
     if MAPS.exists():
         for line in MAPS.read_text(errors="replace").splitlines():

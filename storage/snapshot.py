@@ -175,7 +175,7 @@ class SnapshotReader:
             yield _Row(0, b"", self._position)
         for place in range(space, len(self._databases)):
             cursor = self._txn.cursor(self._databases[place])
-            if cursor.set_range(start) if start else cursor.start():
+            if cursor.set_range(start) if start else cursor.first():
                 for key, value in cursor.iternext():
                     check(key, value)  # otherwise damage would spread to the followers
                     yield _Row(place, key, value)

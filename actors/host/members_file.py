@@ -15,7 +15,7 @@ from zlib import crc32
 from ...config import ConfigError, NodeAddress, member_address
 from ...messages.client import ListedMember
 from ...messages.codec import MEMBERS_MAX
-from ..net.keys import cluster_known_in, sync_directory
+from ..net.keys import read_cluster_id, sync_directory
 
 FILE = "members.json"
 
@@ -68,7 +68,7 @@ def read_members_file(data: Path) -> KnownMembers:
         ConfigError: The file is corrupt. Ignoring it would be unsafe: config.yaml may list only
             removed nodes, which would bootstrap a new, empty cluster.
     """
-    empty = KnownMembers(cluster_known_in(data))
+    empty = KnownMembers(read_cluster_id(data))
     corrupt = ConfigError(
         f"{data / FILE} is corrupt. It records added, moved and removed nodes: if no node was"
         " removed, move the file away and start the added nodes with `kvorum member add`"

@@ -8,7 +8,7 @@ from pathlib import Path
 from ssl import SSLContext
 
 from ...actors.host.logging import EventLog
-from ...actors.host.resources import allow_descriptors
+from ...actors.host.resources import raise_descriptor_limit
 from ...actors.net.sockets import PortUnavailable, listen
 from ...client.arguments import endpoints_of, operator_of
 from ...config import Config, ConfigError
@@ -20,7 +20,7 @@ from ...gateways.etcd.transport.port import tls_context
 def run(arguments: Namespace, config: Config) -> int:
     """Serve etcd's API until a signal comes."""
     exit_on_stop_signals()
-    allow_descriptors()
+    raise_descriptor_limit()
     gc.freeze()  # what was loaded stays: collections need not visit it
     if arguments.inherited:
         _serve_beside(config, arguments.node, *arguments.inherited)

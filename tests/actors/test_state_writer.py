@@ -11,7 +11,7 @@ from kvorum.messages.local_codec import decode, encode
 from kvorum.messages.peer import SYSTEM_REGION, InstallSnapshot
 from kvorum.storage.lmdb_env import open_environment
 from kvorum.storage.state import StateStore
-from tests.storage.fakes import IDENTITY, MEMBERS
+from tests.storage.fakes import IDENTITY, MEMBERS, position
 
 CHUNK = InstallSnapshot(0, 1, 2, 1, 9, 1, MEMBERS, 0, b"", done=False)
 
@@ -51,7 +51,7 @@ def state(tmp_path):
 
 def flush(state, index):
     """Flush the state with this applied index."""
-    state.freeze(b"", place(index), index, {0: 0})
+    state.freeze(b"", position(index), index, {0: 0})
     state.flush()
     state.release()
 

@@ -9,7 +9,7 @@ from kvorum.messages.meta import DEFAULT_SPACE
 from kvorum.storage.identity import Identity
 from kvorum.storage.lmdb_env import open_environment
 from kvorum.storage.mvcc.rows import RECORD
-from kvorum.storage.saved import read_saved
+from kvorum.storage.saved import read_header
 from kvorum.storage.state import StateStore
 from tests.cluster.harness.clients import ACKNOWLEDGED, get, put
 from tests.cluster.harness.cluster import until
@@ -61,7 +61,7 @@ def change_value(cluster, at, key, value):
     environment = open_environment(cluster.data(at) / "state", identity, must_exist=True)
     state = StateStore(environment)
     with state.disk.transaction() as txn:
-        keys = state.slots[read_saved(txn).slot][DEFAULT_SPACE.place]
+        keys = state.slots[read_header(txn).slot][DEFAULT_SPACE.place]
         raw = txn.get(RECORD + key, db=keys)
         assert raw is not None
         record = decode_record(key, raw)

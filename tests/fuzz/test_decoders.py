@@ -63,9 +63,10 @@ from kvorum.messages.payload import (
     encode_payload,
 )
 from kvorum.messages.peer import COMMAND, AppendEntries, Entry, Heartbeat, Membership
-from kvorum.storage.saved import decode_place, encode_place
+from kvorum.storage.saved import decode_position, encode_position
 from kvorum.storage.snapshot import SnapshotCorrupt, _split
 from tests.fuzz.operations import EVE, SET_UP, LimitedNode, execute
+from tests.storage.fakes import position
 
 CORPUS = Path(__file__).with_name("corpus.msgpack.xz")
 
@@ -196,7 +197,9 @@ DECODERS = {
     "a record": Decoder(
         partial(decode_record, b"a"), (CorruptRecord,), encode_record(b"a", Record(1, 2, 3, b"v"))
     ),
-    "a place in the log": Decoder(decode_place, (ValueError,), encode_place(place(5), 7, b"meta")),
+    "a place in the log": Decoder(
+        decode_position, (ValueError,), encode_position(position(5), 7, b"meta")
+    ),
     "a snapshot": Decoder(
         _split, (SnapshotCorrupt,), struct.pack(">BHI", 0, 1, 2) + b"abc" + bytes(9)
     ),

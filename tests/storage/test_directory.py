@@ -51,7 +51,7 @@ OTHERS = {
 }
 
 
-@pytest.contents.parametrize(("identity", "message"), OTHERS.values(), ids=OTHERS.keys())
+@pytest.mark.parametrize(("identity", "message"), OTHERS.values(), ids=OTHERS.keys())
 def test_a_directory_with_another_owner_or_format_is_refused(identity, message, directory):
     """Both the member file and each environment record the owner."""
     open_node(directory / "n1", IDENTITY).close()
@@ -82,7 +82,7 @@ LOST: dict[str, Callable[[Path], object]] = {
 }
 
 
-@pytest.contents.parametrize("lose", LOST.values(), ids=LOST.keys())
+@pytest.mark.parametrize("lose", LOST.values(), ids=LOST.keys())
 def test_a_member_with_missing_data_never_starts_empty(lose, directory):
     open_node(directory / "n1", IDENTITY).close()
     lose(directory / "n1")
@@ -91,9 +91,7 @@ def test_a_member_with_missing_data_never_starts_empty(lose, directory):
         open_node(directory / "n1", IDENTITY)
 
 
-@pytest.contents.parametrize(
-    "contents", [None, b"", b'{"cluster": "te'], ids=["gone", "empty", "torn"]
-)
+@pytest.mark.parametrize("contents", [None, b"", b'{"cluster": "te'], ids=["gone", "empty", "torn"])
 def test_data_without_a_member_file_is_refused(contents, directory):
     opened = open_node(directory / "n1", IDENTITY)
     LogStore(opened.log).write(0, HARD_STATE, None, 1, commands(1, b"a"))

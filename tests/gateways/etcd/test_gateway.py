@@ -15,7 +15,7 @@ import ngh2
 import pytest
 
 from kvorum import Cluster
-from kvorum.actors.host.resources import allow_descriptors
+from kvorum.actors.host.resources import raise_descriptor_limit
 from kvorum.gateways.etcd.protobuf.etcdserverpb_pb2 import WatchCreateRequest, WatchRequest
 from kvorum.gateways.etcd.transport.grpc import framed
 from tests import ROOT
@@ -187,7 +187,7 @@ def receives(client: socket.socket, marker: bytes) -> bool:
 @pytest.mark.parametrize("watch", [grpc_watch, json_watch])
 def test_thousands_of_connections_can_each_hold_a_watch(cluster: Cluster, watch):
     """Kubernetes opens one connection per resource type, usually under a soft limit of 1,024."""
-    allow_descriptors()
+    raise_descriptor_limit()
     port, (request, created, event) = free_port(), watch()
     with standalone(cluster.endpoints[0], port, (1024, 4096)) as process, ExitStack() as stack:
         assert call(port, "/version")

@@ -25,7 +25,7 @@ from kvorum.storage.lmdb_env import open_environment
 from kvorum.storage.snapshot import SnapshotWriter
 from kvorum.storage.state import StateStore
 from tests.kv.conftest import stores_of
-from tests.storage.conftest import fast_place
+from tests.storage.conftest import fast_tmp_root
 from tests.storage.fakes import IDENTITY
 from tests.storage.mvcc.test_keyspace import SMALL
 from tests.storage.test_snapshot import read, stage
@@ -194,7 +194,7 @@ class AgainstModel(RuleBasedStateMachine):
         for module, bounds in BOUNDS.items():
             for name, value in bounds.items():
                 self.patch.setattr(module, name, value)
-        self.place = TemporaryDirectory(dir=fast_place())
+        self.place = TemporaryDirectory(dir=fast_tmp_root())
         self.lives = 0
         self.model = Model()
         self.inspector = Validator(OPERATIONS, SizeLimits())

@@ -24,8 +24,8 @@ from kvorum.storage.mvcc.keyspace import CHUNK_BYTES
 from kvorum.storage.mvcc.rows import HISTORY, KEY_BYTES_MAX, ORDER, RECORD
 from kvorum.storage.snapshot import SnapshotWriter
 from kvorum.storage.state import StateStore
-from tests.storage.conftest import fast_place
-from tests.storage.fakes import IDENTITY, fill, pairs
+from tests.storage.conftest import fast_tmp_root
+from tests.storage.fakes import IDENTITY, fill, pairs, position
 from tests.storage.test_snapshot import read, stage
 
 SMALL = {
@@ -75,7 +75,7 @@ class AgainstDicts(RuleBasedStateMachine):
         for module, bounds in SMALL.items():
             for name, value in bounds.items():
                 self.patch.setattr(module, name, value)
-        self.place = TemporaryDirectory(dir=fast_place())
+        self.place = TemporaryDirectory(dir=fast_tmp_root())
         self.lives = 0
         self.open()
         self.revisions: list[Keys] = [{}]
@@ -126,7 +126,7 @@ class AgainstDicts(RuleBasedStateMachine):
         revision = len(self.revisions) - 1
         self.compacted = min(self.compacted + compact, revision)
         self.frozen = (self.index, revision, self.compacted)
-        self.state.freeze(b"", place(self.index), revision, {0: self.compacted})
+        self.state.freeze(b"", position(self.index), revision, {0: self.compacted})
 
     @rule()
     def flush(self) -> None:
@@ -160,7 +160,7 @@ class AgainstDicts(RuleBasedStateMachine):
         self.close()
         self.lives += 1
         self.open()
-        writer = SnapshotWriter(self.state, place(self.durable[0]))
+        writer = SnapshotWriter(self.state, position(self.durable[0]))
         stage(writer, chunks)
         writer.install()
         self.state.adopt()
@@ -367,7 +367,7 @@ def test_a_flush_does_not_build_on_a_damaged_record(state):
     damage(state, RECORD, -1)
     for key in (b"a", b"b"):
         state.keyspaces[0].put(2, key, b"2")
-    state.freeze(b"", place(2), 2, {0: 0})
+    state.freeze(b"", position(2), 2, {0: 0})
 
     with pytest.raises(CorruptRecord):
         state.flush()
@@ -457,7 +457,7 @@ def test_a_watch_decodes_busy_keys_once_for_all_pages(state, keys):
     keyspace = state.keyspaces[0]
     for revision in range(1, 501):
         keyspace.put(revision, b"%d" % (revision % keys), b"")
-    state.freeze(b"", place(1), 500, {0: 0})
+    state.freeze(b"", position(1), 500, {0: 0})
     state.flush()
     state.release()
     list(islice(keyspace.transitions(b"", None, 0), 100))
@@ -473,7 +473,7 @@ def flush_shuffled(state: StateStore) -> list[bytes]:
     keys = [b"%04d" % (number * 7 % 5_000) for number in range(5_000)]
     for revision, key in enumerate(keys, 1):
         state.keyspaces[0].put(revision, key, b"")
-    state.freeze(b"", place(1), len(keys), {0: 0})
+    state.freeze(b"", position(1), len(keys), {0: 0})
     state.flush()
     state.release()
     return keys
