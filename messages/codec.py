@@ -1,8 +1,7 @@
-"""Encode and decode messages between nodes. decode checks everything; CodecError if it is wrong.
+"""Encodes and decodes peer messages.
 
-A message is the msgpack array [tag, *fields]; docs/wire.md specifies it for other languages.
-No other code uses a peer's bytes before decode has checked them. encode only asserts, as the
-messages that it gets are our own.
+A message is the msgpack array `[tag, *fields]`, as specified in docs/wire.md. Bytes from a peer are
+untrusted until `decode` has validated them. `encode` only asserts, because its input is our own.
 """
 
 from collections.abc import Callable
@@ -39,28 +38,28 @@ from .peer import (
 )
 
 FRAME_BYTES_MAX = 8 * 1024 * 1024
-"""A longer frame is refused before it is parsed; a leader keeps its batches shorter."""
+"""The largest frame. Longer ones are rejected before parsing, so senders must split batches."""
 
 ENTRY_BYTES_MAX = 2 * 1024 * 1024
-"""A longer entry payload or snapshot chunk is refused; propose must refuse it first."""
+"""The largest entry payload or snapshot chunk. `propose` refuses larger payloads."""
 
 ENTRIES_MAX = 4096
-"""An AppendEntries with more entries is refused; a leader sends the rest in the next one."""
+"""The most entries in one AppendEntries."""
 
 MEMBERS_MAX = 64
-"""A membership with more servers, all four roles together, is refused."""
+"""The most voters and learners in a membership."""
 
 REMOVED_MAX = 4096
-"""A membership with more removed servers is refused: such an old group needs a new group id."""
+"""The most removed IDs in a membership. A group that reaches this limit must be recreated."""
 
 ARRAY_LEN_MAX = max(ENTRIES_MAX, REMOVED_MAX)
-"""The longest array of any message."""
+"""The longest array in any message."""
 
 GROUP_MAX = 2**32 - 1
 INTEGER_MAX = 2**63 - 1
-"""Every other integer is at most this, so that any language's signed 64 bits can hold it."""
+"""The limit for all other integers, so that they fit in a signed 64-bit type."""
 
-TAGS: dict[type, int] = {  # on wire: append, never renumber
+TAGS: dict[type, int] = {  # part of the wire format: append only, never renumber
     RequestVote: 1,
     RequestVoteReply: 2,
     PreVote: 3,
@@ -75,7 +74,7 @@ TAGS: dict[type, int] = {  # on wire: append, never renumber
     InstallSnapshotReply: 12,
     TransferLeader: 13,
     TimeoutNow: 14,
-    StateHashRequest: 16,  # 15 is the PeerHello's (messages/hello.py)
+    StateHashRequest: 16,  # 15 is PeerHello (messages/hello.py)
     StateHashReply: 17,
     SupportedLevel: 18,
     PeerAddress: 19,
@@ -83,17 +82,17 @@ TAGS: dict[type, int] = {  # on wire: append, never renumber
 
 
 class CodecError(Exception):
-    """These bytes are not a valid message: the peer's fault. The receiver counts and drops them."""
+    """The bytes are not a valid message. The receiver counts and drops them."""
 
 
 def encode(message: PeerMessage) -> bytes:
-    """The frame of a message. Any thread may call it, as packb shares no Packer."""
+    """Serialize a message. This function is thread-safe."""
     frame: bytes = msgpack.packb((TAGS[type(message)], *message))
-    # Peers would refuse an invalid message, and we would resend it for ever: better to fail here.
+    # Fail here, because peers would reject an oversized message and we would resend it forever.
     assert len(frame) <= FRAME_BYTES_MAX
     if type(message) is AppendEntries:
         assert len(message.entries) <= ENTRIES_MAX
-        if len(frame) > ENTRY_BYTES_MAX:  # else no payload can be longer
+        if len(frame) > ENTRY_BYTES_MAX:  # otherwise no payload can exceed the limit
             assert max(len(entry.payload) for entry in message.entries) <= ENTRY_BYTES_MAX
     elif type(message) is InstallSnapshot:
         assert len(message.data) <= ENTRY_BYTES_MAX
@@ -101,63 +100,71 @@ def encode(message: PeerMessage) -> bytes:
 
 
 def decode(data: bytes) -> PeerMessage:
-    """The message in these bytes, checked; CodecError, and nothing else, for any other bytes."""
+    """Parse and validate a message.
+
+    Raises:
+        CodecError: The bytes are not a valid message. No input raises any other exception.
+    """
     array = _parse(data)
     if not (type(array) is tuple and array and type(array[0]) is int and array[0] in _BY_TAG):
-        raise CodecError("not an array that opens with a known tag")
+        raise CodecError("message is not an array that starts with a known tag")
 
-    message_type, rules, check_together = _BY_TAG[array[0]]
+    message_type, rules, check_fields = _BY_TAG[array[0]]
     if len(array) != 1 + len(rules):
-        raise CodecError("a field too many or too few")
+        raise CodecError(f"{message_type.__name__} has the wrong number of fields")
     fields = [
         value if type(value) is exact and low <= value <= high else read(value)
         for value, (exact, low, high, read) in zip(array[1:], rules, strict=True)
     ]
     message: PeerMessage = tuple.__new__(message_type, fields)
-    if check_together is not None:
-        check_together(message)
+    if check_fields is not None:
+        check_fields(message)
     return message
 
 
 def encode_membership(membership: Membership) -> bytes:
-    """The payload of a MEMBERSHIP entry, and a membership's form on disk."""
-    fault = membership_error(membership)
-    assert not fault, fault
+    """Serialize a membership, for a MEMBERSHIP entry or for storage."""
+    error = membership_error(membership)
+    assert not error, error
     payload: bytes = msgpack.packb(membership)
     return payload
 
 
 def decode_membership(data: bytes) -> Membership:
-    """The membership in these bytes, checked; CodecError for any other bytes."""
+    """Parse and validate a membership.
+
+    Raises:
+        CodecError: The bytes are not a valid membership.
+    """
     return _read_membership(_parse(data))
 
 
 def membership_error(membership: Membership) -> str:
-    """The first reason why these servers cannot make a membership; empty if they can."""
+    """Return why a membership is invalid, or an empty string if it is valid."""
     voters, outgoing, learners, learners_next, removed = map(set, membership)
     if any(list(ids) != sorted(set(ids)) for ids in membership):
-        return "server ids ascend and do not repeat"
+        return "server IDs must be sorted and unique"
     if len(membership.servers()) > MEMBERS_MAX or len(removed) > REMOVED_MAX:
-        return "over MEMBERS_MAX servers, or over REMOVED_MAX removed ones"
+        return f"more than {MEMBERS_MAX} members or {REMOVED_MAX} removed IDs"
     if not voters and membership.servers():
-        return "servers, but none of them votes"
+        return "membership has servers but no voters"
     if learners & (voters | outgoing):
-        return "a learner votes"
+        return "a server is both a learner and a voter"
     if not learners_next <= outgoing - voters:
-        return "a learner-to-be is a voter that stays, or was none"
-    if removed & (voters | learners | learners_next):  # outgoing ones may have been removed
-        return "a removed server takes part"
+        return "learners_next may contain only outgoing voters that are being demoted"
+    if removed & (voters | learners | learners_next):  # outgoing voters may already be removed
+        return "a removed server is still a member"
     return ""
 
 
 def _parse(data: bytes) -> object:
-    """Parse msgpack, arrays as tuples; announced lengths are checked before memory is allocated.
+    """Parse msgpack, with arrays as tuples, checking declared lengths before allocating.
 
-    The worst cases, measured: 3 kB of nested array headers take 32 MiB for a moment (1024 levels of
-    4096 pointers), and a full frame of arrays with one small integer each takes 350 MiB.
+    Measured worst cases: 3 kB of nested array headers briefly take 32 MiB (1024 levels of 4096
+    pointers), and a full frame of single-integer arrays takes 350 MiB.
     """
     if len(data) > FRAME_BYTES_MAX:
-        raise CodecError("over FRAME_BYTES_MAX")
+        raise CodecError(f"frame of {len(data)} bytes exceeds the limit of {FRAME_BYTES_MAX}")
     try:
         return msgpack.unpackb(
             data,
@@ -168,84 +175,82 @@ def _parse(data: bytes) -> object:
             max_str_len=0,
             max_map_len=0,
             max_ext_len=0,
-            object_pairs_hook=_refuse,  # else 1 MB of empty maps would take 70 MB
-            ext_hook=_refuse,
+            object_pairs_hook=_reject,  # otherwise 1 MB of empty maps would take 70 MB
+            ext_hook=_reject,
         )
     except ValueError as error:
-        raise CodecError("not msgpack, or not within bounds") from error
+        raise CodecError("invalid msgpack, or a size limit was exceeded") from error
 
 
-def _refuse(*_: object) -> NoReturn:
-    raise CodecError("a map or an extension")
+def _reject(*_: object) -> NoReturn:
+    raise CodecError("msgpack maps and extension types are not allowed")
 
 
 def _check_append(message: AppendEntries) -> None:
-    """Check the terms against each other."""
-    if message.entries and message.entries[-1].term > message.term:  # they ascend
-        raise CodecError("an entry of a term later than its leader's")
+    if message.entries and message.entries[-1].term > message.term:  # terms never decrease
+        raise CodecError("entry term is higher than the message term")
     if message.entries and message.entries[0].term < message.prev_log_term:
-        raise CodecError("an entry of an earlier term than the one before it")
+        raise CodecError("entry term is lower than prev_log_term")
 
 
 def _check_chunk(message: InstallSnapshot) -> None:
-    """Check the fields against each other."""
     if not message.data and (message.offset or not message.done):
-        raise CodecError("an empty chunk that is not the whole snapshot")
+        raise CodecError("empty chunk in a non-empty snapshot")
     if not message.membership.voters:
-        raise CodecError("a snapshot of a group in which nobody votes")
+        raise CodecError("snapshot membership has no voters")
     if message.last_included_term > message.term:
-        raise CodecError("a snapshot of a term later than its leader's")
+        raise CodecError("snapshot term is higher than the message term")
 
 
 def _read_entries(value: object) -> tuple[Entry, ...]:
-    """A slice of a log: its terms begin at 1 and never fall (§5.3)."""
+    """Validate a slice of a log, whose terms must be positive and non-decreasing (§5.3)."""
     if type(value) is not tuple or len(value) > ENTRIES_MAX:
-        raise CodecError("entries are not an array within ENTRIES_MAX")
+        raise CodecError(f"entries must be an array of at most {ENTRIES_MAX} items")
     term_min = 1
     for raw in value:
         if type(raw) is not tuple or len(raw) != 3:
-            raise CodecError("an entry is not [term, kind, payload]")
+            raise CodecError("entry must be [term, kind, payload]")
         term, kind, payload = raw
         if type(term) is not int or type(kind) is not int or type(payload) is not bytes:
-            raise CodecError("an entry is not [integer, integer, bin]")
+            raise CodecError("entry fields must be [integer, integer, bin]")
         if not term_min <= term <= INTEGER_MAX:
-            raise CodecError("an entry's term is out of range, or falls")
+            raise CodecError("entry term is out of range or decreases")
         if kind != COMMAND:
             _check_payload(kind, payload)
         term_min = term
-    # Not Entry(*raw): this takes half the time, and entries are most of what is ever decoded.
+    # Twice as fast as Entry(*raw), and entries dominate decoding time.
     return tuple(map(tuple.__new__, repeat(Entry), value))
 
 
 def _check_payload(kind: int, payload: bytes) -> None:
-    """Only a command's payload is opaque."""
+    """Validate the payload of an entry that is not a command."""
     if kind == MEMBERSHIP:
         if not decode_membership(payload).voters:
-            raise CodecError("a membership in which nobody votes")
+            raise CodecError("membership entry has no voters")
     elif kind != NOOP or payload:
-        raise CodecError("an unknown kind of entry, or a no-op with a payload")
+        raise CodecError("unknown entry kind, or a no-op with a payload")
 
 
 def _read_membership(value: object) -> Membership:
     if type(value) is not tuple or len(value) != len(Membership._fields):
-        raise CodecError("a membership is not five arrays")
+        raise CodecError("membership must be an array of five arrays")
     membership = Membership(*map(_read_server_ids, value))
-    if fault := membership_error(membership):
-        raise CodecError(fault)
+    if error := membership_error(membership):
+        raise CodecError(error)
     return membership
 
 
 def _read_server_ids(value: object) -> tuple[int, ...]:
     if type(value) is not tuple:
-        raise CodecError("server ids are not an array")
+        raise CodecError("server IDs must be an array")
     if not all(type(item) is int and 1 <= item <= INTEGER_MAX for item in value):
-        raise CodecError("a server id is not an integer from 1 to INTEGER_MAX")
+        raise CodecError("server ID must be a positive 63-bit integer")
     return value
 
 
 def _read_data(value: object) -> bytes:
     if type(value) is not bytes:
-        raise CodecError("data is not bin")
+        raise CodecError("data must be a msgpack bin")
     return value
 
 
@@ -256,19 +261,18 @@ _COMPOSITE: dict[object, Callable[[object], object]] = {
 }
 
 _Rule = tuple[type[int] | None, int, int, Callable[[object], object]]
-"""An integer's exact type (bool is not int) and range, and the reader of all other values."""
+"""How to validate a field: an exact type (int or bool) and range, and a fallback reader."""
 
 
 def _rule(name: str, annotation: object) -> _Rule:
-    """The rule for a field, from its name and its type."""
 
-    def refuse(_: object) -> NoReturn:
-        raise CodecError(f"{name} is of another type, or out of range")
+    def reject(_: object) -> NoReturn:
+        raise CodecError(f"{name} has the wrong type or is out of range")
 
     low = 1 if name in {"source", "target", "transferee"} else 0
     high = GROUP_MAX if name == "group" else INTEGER_MAX
     if annotation is int or annotation is bool:
-        return annotation, low, high, refuse
+        return annotation, low, high, reject
     return None, 0, 0, _COMPOSITE[annotation]
 
 

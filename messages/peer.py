@@ -1,36 +1,37 @@
-"""The messages between Raft servers, and what they store, with the names of Figures 2 and 13.
+"""Messages between Raft servers and the records they persist, named as in Figures 2 and 13.
 
-Departures from the paper, each with its reason:
-- Every Raft message starts with group, source, target, term. A node runs one group, but the format
-  allows several on one connection. A reply is a message of its own, so it must name its sender.
-  source stands for leaderId and candidateId.
-- An Entry does not carry its index, which is prev_log_index + 1 + its position in the message.
-- Heartbeat is not an empty AppendEntries, so that a lost or slow append never delays it; its
-  read_round confirms leadership for reads (thesis §6.4).
-- AppendEntriesReply says what it acknowledges (match_index) or refuses (prev_log_index), because
-  many are in flight; on refusal match_index and hint_term let the leader skip whole terms.
-- PreVote asks without raising any term (thesis §9.6). Its term is the sender's own; the campaign
-  would be for the next one.
-- RequestVote says whether the leader itself asked for this election (thesis §3.10): then servers
-  vote even if they have just heard from the leader.
-- InstallSnapshot names the membership at its last index, and offsets count opaque bytes.
-- The messages after TimeoutNow are not part of Raft; they only share its connections.
+Differences from the paper:
+
+- Every Raft message starts with `group`, `source`, `target` and `term`. The group lets several
+  Raft groups share a connection. `source` replaces leaderId and candidateId, and is also needed
+  in replies, which are independent messages rather than RPC results.
+- An Entry does not carry its index, which follows from `prev_log_index` and its position.
+- Heartbeat is a separate message rather than an empty AppendEntries, so a slow or lost append
+  never delays it. Its `read_round` confirms leadership for reads (thesis §6.4).
+- AppendEntriesReply identifies what it acknowledges (`match_index`) or rejects (`prev_log_index`),
+  because appends are pipelined. A rejection includes a hint that lets the leader skip whole terms.
+- PreVote carries the sender's current term, not the term it would campaign in (thesis §9.6).
+- RequestVote has a `leadership_transfer` flag, which makes servers vote even though they have an
+  active leader (thesis §3.10).
+- InstallSnapshot includes the membership as of its last index. Its data is opaque to Raft.
+
+The messages defined after TimeoutNow are not part of Raft; they only share its connections.
 """
 
 from typing import NamedTuple
 
 NOBODY = 0
-"""No server has this id. It means: no vote given, or no leader known."""
+"""A reserved server ID that means "no vote" or "no known leader"."""
 
 SYSTEM_REGION = 0
 """The ID of the Raft group that every node replicates. It holds the cluster's metadata."""
 
 COMMAND, NOOP, MEMBERSHIP = 0, 1, 2
-"""Kinds of entries: a client's command, a leader's first entry, a membership. Never renumber."""
+"""Entry kinds: a client command, a new leader's no-op, a membership. Never renumber them."""
 
 
 class Entry(NamedTuple):
-    """One log entry: the term in which the leader received it, its kind, and opaque bytes."""
+    """A log entry: the term in which the leader created it, its kind and its payload."""
 
     term: int
     kind: int
@@ -38,7 +39,16 @@ class Entry(NamedTuple):
 
 
 class Membership(NamedTuple):
-    """The servers of a group; while outgoing is not empty, both majorities count (thesis §4.3)."""
+    """The servers of a Raft group, as sorted tuples of IDs.
+
+    Attributes:
+        voters: Servers that vote and count toward commits.
+        outgoing: The previous voters during joint consensus, and otherwise empty. Decisions then
+            need a majority of both sets (thesis §4.3).
+        learners: Servers that receive the log but do not count toward a quorum.
+        learners_next: Outgoing voters that become learners when joint consensus ends.
+        removed: IDs of former members, which can never be reused.
+    """
 
     voters: tuple[int, ...] = ()
     outgoing: tuple[int, ...] = ()
@@ -47,12 +57,12 @@ class Membership(NamedTuple):
     removed: tuple[int, ...] = ()
 
     def servers(self) -> set[int]:
-        """All servers that the leader replicates to, and the leader itself if it is a member."""
+        """Return the IDs of all current voters and learners."""
         return {*self.voters, *self.outgoing, *self.learners, *self.learners_next}
 
 
 class Snapshot(NamedTuple):
-    """The last log entry that a state includes, and the membership at that point."""
+    """Snapshot metadata: the last log entry it includes, and the membership at that entry."""
 
     last_included_index: int
     last_included_term: int
@@ -60,7 +70,11 @@ class Snapshot(NamedTuple):
 
 
 class HardState(NamedTuple):
-    """What must be on disk before a message reveals it; commit_index is there for a restart."""
+    """State that is persisted with the log.
+
+    The term and vote must be durable before any message reveals them. The commit index may lag; it
+    tells a restarted server which entries it can apply immediately.
+    """
 
     current_term: int
     voted_for: int
@@ -80,7 +94,7 @@ class RequestVote(NamedTuple):
 
 
 class RequestVoteReply(NamedTuple):
-    """A vote, given or refused (§5.2, §5.4)."""
+    """Grants or denies a vote (§5.2, §5.4)."""
 
     group: int
     source: int
@@ -90,7 +104,7 @@ class RequestVoteReply(NamedTuple):
 
 
 class PreVote(NamedTuple):
-    """Asks whether a campaign for the next term could win (thesis §9.6)."""
+    """Asks whether the target would vote for the sender in the next term (thesis §9.6)."""
 
     group: int
     source: int
@@ -101,7 +115,7 @@ class PreVote(NamedTuple):
 
 
 class PreVoteReply(NamedTuple):
-    """Whether the sender would give its vote; this is not a promise."""
+    """Says whether the sender would grant its vote. It is not binding."""
 
     group: int
     source: int
@@ -124,7 +138,12 @@ class AppendEntries(NamedTuple):
 
 
 class AppendEntriesReply(NamedTuple):
-    """Success: all up to match_index is durable. Else: no entry after match_index can match."""
+    """Acknowledges or rejects an AppendEntries.
+
+    On success, the entries up to `match_index` are durable on the sender. On rejection,
+    `prev_log_index` identifies the rejected append, no entry after `match_index` can match, and
+    `hint_term` is the sender's term at `match_index`.
+    """
 
     group: int
     source: int
@@ -137,7 +156,7 @@ class AppendEntriesReply(NamedTuple):
 
 
 class Heartbeat(NamedTuple):
-    """Keeps leadership and tells the commit index; read_round 0 asks for no answer."""
+    """Maintains leadership and carries the commit index. A `read_round` of 0 needs no reply."""
 
     group: int
     source: int
@@ -148,7 +167,7 @@ class Heartbeat(NamedTuple):
 
 
 class HeartbeatReply(NamedTuple):
-    """The sender knew of no later term when it received this round's heartbeat."""
+    """Confirms that the sender knew of no higher term when it received this round's heartbeat."""
 
     group: int
     source: int
@@ -158,7 +177,7 @@ class HeartbeatReply(NamedTuple):
 
 
 class ReadIndex(NamedTuple):
-    """A follower asks the leader which index its waiting reads must see (thesis §6.4)."""
+    """Sent by a follower to ask the leader for a read index (thesis §6.4)."""
 
     group: int
     source: int
@@ -168,7 +187,7 @@ class ReadIndex(NamedTuple):
 
 
 class ReadIndexReply(NamedTuple):
-    """The reads of read_id may be answered from a state applied up to read_index."""
+    """Tells a follower that it may serve request `read_id` once it has applied `read_index`."""
 
     group: int
     source: int
@@ -179,7 +198,7 @@ class ReadIndexReply(NamedTuple):
 
 
 class InstallSnapshot(NamedTuple):
-    """One chunk of the leader's state for a follower that is behind the log (Figure 13)."""
+    """A snapshot chunk, for a follower that needs compacted entries (Figure 13)."""
 
     group: int
     source: int
@@ -194,7 +213,7 @@ class InstallSnapshot(NamedTuple):
 
 
 class InstallSnapshotReply(NamedTuple):
-    """All bytes of that snapshot before next_offset have arrived."""
+    """Acknowledges all bytes of a snapshot before `next_offset`."""
 
     group: int
     source: int
@@ -205,7 +224,7 @@ class InstallSnapshotReply(NamedTuple):
 
 
 class TransferLeader(NamedTuple):
-    """A follower forwards a user's request to make transferee the leader (thesis §3.10)."""
+    """Sent by a follower to forward a leadership transfer request (thesis §3.10)."""
 
     group: int
     source: int
@@ -215,7 +234,7 @@ class TransferLeader(NamedTuple):
 
 
 class TimeoutNow(NamedTuple):
-    """The leader asks the target to campaign at once (thesis §3.10)."""
+    """Sent by the leader to make the target start an election immediately (thesis §3.10)."""
 
     group: int
     source: int
@@ -224,7 +243,7 @@ class TimeoutNow(NamedTuple):
 
 
 class StateHashRequest(NamedTuple):
-    """What is the hash of your state after this entry? State machines compare theirs (S6)."""
+    """Asks a peer for its state machine's hash at `log_index`, to detect divergence."""
 
     group: int
     source: int
@@ -233,7 +252,7 @@ class StateHashRequest(NamedTuple):
 
 
 class StateHashReply(NamedTuple):
-    """The answer to StateHashRequest; a node that no longer knows that hash does not answer."""
+    """The reply to a StateHashRequest. A node that no longer has the hash does not reply."""
 
     group: int
     source: int
@@ -243,9 +262,9 @@ class StateHashReply(NamedTuple):
 
 
 class SupportedLevel(NamedTuple):
-    """A node tells the leader which feature level its program knows.
+    """Tells the leader the highest feature level that the sender supports.
 
-    Programs before this message do not know it, so it travels in a frame of its own.
+    It is sent in a separate frame, because a version that cannot decode it drops the whole frame.
     """
 
     group: int
@@ -255,7 +274,7 @@ class SupportedLevel(NamedTuple):
 
 
 class PeerAddress(NamedTuple):
-    """The sender's address for other nodes, from its state; it travels in a frame of its own."""
+    """Announces the sender's peer address as of `applied_index`. Sent in a separate frame."""
 
     group: int
     source: int
@@ -280,10 +299,10 @@ Message = (
     | TransferLeader
     | TimeoutNow
 )
-"""What Raft says."""
+"""Any Raft message."""
 
 ServerMessage = StateHashRequest | StateHashReply | SupportedLevel
-"""What KVServers say to each other."""
+"""Any message between KVServers."""
 
 PeerMessage = Message | ServerMessage | PeerAddress
-"""All that nodes which take part send each other."""
+"""Any message between the members of a running cluster."""

@@ -1,6 +1,20 @@
-"""The Raft consensus core: a pure function of what happened; no socket, disk, clock or chance.
+"""The Raft consensus algorithm as a deterministic state machine, with no I/O, clock or threads.
 
-Read core.py first: it is the table of contents. Imports point down this list:
-driver/, core, ready, election, replication, snapshot, roles, transfer, reads, membership,
-invariants, state/record, state/progress, state/log, state/quorum.
+The caller (the *driver*) feeds in messages, ticks and proposals, and gets back a `Ready` that
+lists what to send, persist and apply. Names follow the extended Raft paper; "§5.2" refers to the
+paper and "thesis §4.3" to Ongaro's dissertation. docs/papermap.md maps both to the code.
+
+    core         the public API and message dispatch; start reading here
+    ready        builds each Ready, and handles reports of completed I/O
+    election     RequestVote, PreVote and CheckQuorum
+    replication  AppendEntries, heartbeats and the commit rule
+    snapshot     InstallSnapshot and log compaction
+    roles        transitions between follower, candidate and leader
+    transfer     leadership transfer
+    reads        ReadIndex and lease reads
+    membership   single-server changes and joint consensus
+    invariants   assertions that run after every event
+    state/       the Raft record, the log, follower progress and quorum arithmetic
+
+Each module imports only modules listed below it.
 """

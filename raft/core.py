@@ -1,15 +1,21 @@
-"""The driver's contract: everything that can happen to a server, and the duties that follow.
+"""The public API of the Raft core, and the dispatch of incoming messages.
 
-    start -> Raft
-    step, tick, propose, propose_membership, read, transfer_leader, forget_leader    what happens
-    ready -> Ready                                                                   what to do
-    persisted, applied, state_saved, unreachable,
-    snapshot_sent, snapshot_failed, snapshot_staged, snapshot_refused                what was done
+    create    start
+    input     step, tick, propose, propose_membership, read, transfer_leader, forget_leader
+    output    ready
+    feedback  persisted, applied, state_saved, unreachable,
+              snapshot_sent, snapshot_failed, snapshot_staged, snapshot_refused
 
-In each turn a driver takes all waiting messages, hands in the ticks that have passed, steps the
-messages, calls ready once, and does the duties (docs/architecture.md). Leases need this order, for
-a process may be paused anywhere: a voter must not count ticks from before a heartbeat as ticks
-after it, and a leader must not answer a read by a clock that has not caught up (R2).
+In each turn of its loop, a driver must:
+
+1. collect the messages that have arrived;
+2. call `tick` once for each tick that has elapsed;
+3. call `step` for each collected message;
+4. call `ready` once, and carry out the work it returns.
+
+Lease reads depend on this order, because a process can be paused at any point. A voter must not
+count ticks from before a heartbeat as if they came after it, and a leader must not serve a read
+while its logical clock lags behind real time.
 """
 
 from collections.abc import Callable, Sequence
@@ -91,13 +97,21 @@ transfer_leader = checked(transfer.transfer_leader)
 def start(
     group: int, server_id: int, config: RaftConfig, random: RandomSource, saved: PersistentState
 ) -> Raft:
-    """Start a server from what its disk holds; every server starts as a follower (§5.2)."""
+    """Create a server from its persistent state. Every server starts as a follower (§5.2).
+
+    Args:
+        group: ID of the Raft group. Messages for other groups are ignored.
+        server_id: This server's ID, which must be positive and never reused.
+        config: Timeouts and flow control limits.
+        random: Source of election timeouts and of the first ReadIndex request ID.
+        saved: The state loaded from disk.
+    """
     config.check()
     hard_state, base, entries, last_applied = saved
     log = Log(base.last_included_index, base.last_included_term, entries)
     commit_index = max(hard_state.commit_index, last_applied)
-    assert log.truncated_index <= last_applied <= commit_index <= log.last_index, "a log with a gap"
-    assert hard_state.current_term >= log.last_term, "a log from the future"
+    assert log.truncated_index <= last_applied <= commit_index <= log.last_index, "gap in the log"
+    assert hard_state.current_term >= log.last_term, "last log term exceeds the current term"
     raft = Raft(
         group=group,
         server_id=server_id,
@@ -124,7 +138,7 @@ def start(
 
 @checked
 def tick(raft: Raft) -> None:
-    """One unit of time has passed."""
+    """Advance the logical clock by one tick, which drives elections and heartbeats."""
     raft.clock += 1
     if raft.writing is not None:
         raft.write_elapsed += 1
@@ -133,22 +147,30 @@ def tick(raft: Raft) -> None:
 
 @checked
 def propose(raft: Raft, payloads: Sequence[bytes]) -> ProposedAt | Refusal:
-    """Append commands to the leader's log, all or none; they may still fail to commit."""
+    """Append commands to the leader's log, either all of them or none.
+
+    Returns:
+        The position of the new entries, or the reason they were refused. Appended entries are not
+        yet committed, and a later leader may overwrite them.
+    """
     if raft.role is not LEADER:
         return Refusal.NOT_LEADER
     if raft.transferee:
         return Refusal.TRANSFERRING
     if max(map(len, payloads), default=0) > ENTRY_BYTES_MAX:
         return Refusal.TOO_LARGE
-    waiting = raft.log.bytes_between(raft.last_applied, raft.log.last_index)
-    if waiting and waiting + sum(map(len, payloads)) > raft.config.unapplied_bytes_max:
+    unapplied = raft.log.bytes_between(raft.last_applied, raft.log.last_index)
+    if unapplied and unapplied + sum(map(len, payloads)) > raft.config.unapplied_bytes_max:
         return Refusal.OVERLOADED
     return membership.append_own(raft, COMMAND, payloads)
 
 
 @checked
 def unreachable(raft: Raft, peer: int) -> None:
-    """The driver lost the connection: messages in flight are probably lost, so probe first."""
+    """Report that the connection to `peer` was lost.
+
+    Appends in flight were probably dropped, so the leader stops pipelining and probes the peer.
+    """
     progress = raft.progress.get(peer)
     if progress and progress.state is ProgressState.REPLICATE:
         progress.become_probe()
@@ -156,11 +178,17 @@ def unreachable(raft: Raft, peer: int) -> None:
 
 @checked
 def step(raft: Raft, message: Message) -> None:
-    """Receive one message; late and repeated ones, and those for other servers, do no harm."""
+    """Process one message from a peer.
+
+    Messages may be delayed, duplicated, reordered or misaddressed.
+
+    Raises:
+        LogRegressionError: This server has lost entries that it acknowledged.
+    """
     if message.group != raft.group or message.target != raft.server_id:
         return
     if message.source == raft.server_id:
-        return  # our own vote and log count when they are durable, not by a message (D1, D2)
+        return  # our own vote and entries count once they are durable, never via a message
     if isinstance(message, CAMPAIGNS) and _is_disruptive(raft, message):
         return
     if message.term > raft.current_term:
@@ -202,22 +230,24 @@ HANDLERS: dict[type, Callable[[Raft, Any], None]] = {
 
 
 def _is_disruptive(raft: Raft, message: RequestVote | PreVote) -> bool:
-    """Whether a campaign must not raise terms: a leader is heard, or the candidate was removed.
+    """Return whether to ignore a vote request without adopting its term (thesis §4.2.3).
 
-    A removed server that missed its removal would campaign forever (M2, M7).
+    A request is ignored while a leader is active, or if the candidate has been removed. A server
+    that never learned of its removal would otherwise keep disrupting the group.
     """
     if message.term < raft.current_term:
         return False
-    known = membership.membership_at(raft, raft.commit_index)
-    if message.source in known.removed and message.source not in known.outgoing:
-        return True  # not while it still votes: it may be the only one that wins both majorities
+    committed = membership.membership_at(raft, raft.commit_index)
+    # An outgoing voter is exempt: it may be the only server that can win both majorities.
+    if message.source in committed.removed and message.source not in committed.outgoing:
+        return True
     if isinstance(message, RequestVote) and message.leadership_transfer:
         return False
     return election.has_active_leader(raft)
 
 
 def _step_down_reason(raft: Raft, message: Message) -> RoleChangeReason:
-    """Why a leader steps down for a later term: its disk stalled, it handed over, or neither."""
+    """Choose the reason to report when a higher term forces this server to step down."""
     if raft.write_elapsed >= raft.config.disk_stall_ticks_max:
         return RoleChangeReason(RoleChangeCause.DISK_STALLED, raft.write_elapsed)
     if raft.transferee != NOBODY:
@@ -226,10 +256,10 @@ def _step_down_reason(raft: Raft, message: Message) -> RoleChangeReason:
 
 
 def _reject_stale(raft: Raft, message: Message) -> None:
-    """Tell a leader or candidate of an old term the current one (§5.1); drop all other messages.
+    """Reply to a stale leader or candidate with the current term (§5.1). Drop anything else.
 
-    Silence would be wrong: a server whose campaign in a later term failed could never rejoin. It
-    refuses the leader's old term, and the followers do not vote for it while they hear the leader.
+    Without the reply, a server that lost an election in a higher term could never rejoin: it
+    rejects the leader's lower term, and no follower votes for it while that leader is active.
     """
     if isinstance(message, FROM_LEADER):
         replication.reject_stale_leader(raft, message.source)
@@ -238,7 +268,7 @@ def _reject_stale(raft: Raft, message: Message) -> None:
 
 
 def _on_leader_contact(raft: Raft, leader: int) -> None:
-    """Follow the leader of this term (§5.2), and restart the election timeout."""
+    """Recognize the leader of the current term (§5.2) and reset the election timer."""
     assert raft.role is not LEADER, "two leaders in one term"
     if raft.role is not Role.FOLLOWER or raft.leader_id != leader:
         become_follower(raft, raft.current_term, leader)

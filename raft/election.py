@@ -1,4 +1,4 @@
-"""Leader election: campaigns, votes, and when a leader must step down (§5.2, §5.4.1)."""
+"""Leader election: campaigning, voting and stepping down (§5.2, §5.4.1)."""
 
 from ..messages.peer import NOBODY, PreVote, PreVoteReply, RequestVote, RequestVoteReply, TimeoutNow
 from . import membership, reads, snapshot, transfer
@@ -8,7 +8,7 @@ from .state.record import Raft, Refusal, Role, RoleChangeCause, RoleChangeReason
 
 
 def on_tick(raft: Raft) -> None:
-    """One tick: a leader sends heartbeats, all others wait for the election timeout."""
+    """Advance the timers. A leader sends heartbeats; other servers campaign on timeout."""
     raft.election_elapsed += 1
     if raft.role is Role.LEADER:
         _tick_leader(raft)
@@ -23,7 +23,13 @@ def on_tick(raft: Raft) -> None:
 
 
 def campaign(raft: Raft, *, leadership_transfer: bool = False) -> None:
-    """Start an election, unless this server could not win or should not lead now."""
+    """Start an election, unless this server is not eligible to lead right now.
+
+    Args:
+        raft: The server that should campaign.
+        leadership_transfer: The leader requested this election, so skip PreVote and ignore its
+            lease.
+    """
     if raft.role is Role.LEADER or not _may_campaign(raft):
         return
     if _must_honor_lease(raft) and not leadership_transfer:
@@ -31,14 +37,14 @@ def campaign(raft: Raft, *, leadership_transfer: bool = False) -> None:
     if raft.config.pre_vote and not leadership_transfer:
         become_pre_candidate(raft)
         for server in _other_voters(raft):
-            send(raft, PreVote(*header(raft, server), *_last(raft)))
+            send(raft, PreVote(*header(raft, server), *_last_entry_id(raft)))
         _count_pre_votes(raft)
     else:
         _request_votes(raft, leadership_transfer=leadership_transfer)
 
 
 def on_timeout_now(raft: Raft, message: TimeoutNow) -> None:
-    """The leader asks this server to take over (thesis §3.10): campaign at once."""
+    """Campaign immediately, because the leader is transferring leadership (thesis §3.10)."""
     if raft.role is Role.FOLLOWER and raft.leader_id == message.source:
         raft.role_change_reason = RoleChangeReason(
             RoleChangeCause.TIMEOUT_NOW, server=message.source
@@ -47,27 +53,28 @@ def on_timeout_now(raft: Raft, message: TimeoutNow) -> None:
 
 
 def has_active_leader(raft: Raft) -> bool:
-    """Whether a leader was heard within the shortest timeout: then give no votes (thesis §4.2.3).
+    """Return whether a leader made contact within the minimum election timeout.
 
-    A leader hears itself: check_quorum makes it step down, not another server's campaign.
+    Vote requests are ignored while this is true (thesis §4.2.3). A leader counts as active until
+    its own quorum check fails.
     """
     if _must_honor_lease(raft):
-        return True  # even if a later term made us forget the leader
+        return True  # even if a higher term has since cleared leader_id
     if not raft.config.check_quorum or raft.leader_id == NOBODY:
         return False
     return raft.role is Role.LEADER or raft.election_elapsed < raft.config.election_ticks_min
 
 
 def on_pre_vote(raft: Raft, message: PreVote) -> None:
-    """Say whether we would vote for this candidate; this changes no state (thesis §9.6)."""
+    """Reply whether this server would vote for the sender, changing no state (thesis §9.6)."""
     granted = raft.role is not Role.LEADER and _is_up_to_date(raft, message)
     send(raft, PreVoteReply(*header(raft, message.source), granted))
 
 
 def on_request_vote(raft: Raft, message: RequestVote) -> None:
-    """Give one vote a term, first come first served, to an up-to-date log (§5.2, §5.4.1)."""
-    free = raft.voted_for == NOBODY and raft.leader_id == NOBODY
-    granted = (free or raft.voted_for == message.source) and _is_up_to_date(raft, message)
+    """Grant at most one vote per term, to the first up-to-date candidate (§5.2, §5.4.1)."""
+    can_vote = raft.voted_for == NOBODY and raft.leader_id == NOBODY
+    granted = (can_vote or raft.voted_for == message.source) and _is_up_to_date(raft, message)
     if granted:
         raft.voted_for = message.source
         raft.election_elapsed = 0
@@ -75,35 +82,38 @@ def on_request_vote(raft: Raft, message: RequestVote) -> None:
 
 
 def reject_stale_candidate(raft: Raft, message: RequestVote | PreVote) -> None:
-    """Tell a candidate of an old term that there is a later one (§5.1)."""
+    """Reject a vote request from an older term, which tells the sender the current one (§5.1)."""
     reply = RequestVoteReply if isinstance(message, RequestVote) else PreVoteReply
     send(raft, reply(*header(raft, message.source), False))
 
 
 def on_pre_vote_reply(raft: Raft, message: PreVoteReply) -> None:
-    """Start the real election as soon as a majority would vote for us."""
+    """Record a pre-vote, and start the real election once a majority has granted one."""
     if raft.role is Role.PRE_CANDIDATE:
         raft.votes.setdefault(message.source, message.vote_granted)
         _count_pre_votes(raft)
 
 
 def on_request_vote_reply(raft: Raft, message: RequestVoteReply) -> None:
-    """Become leader as soon as a majority has voted for us."""
+    """Record a vote, and become leader once a majority has granted one."""
     if raft.role is Role.CANDIDATE:
         raft.votes.setdefault(message.source, message.vote_granted)
         count_votes(raft)
 
 
 def on_durable_vote(raft: Raft) -> None:
-    """Count our own vote, now that it is durable: else a crash could let us vote twice (D1)."""
+    """Count a candidate's own vote once it is durable.
+
+    Counting it earlier is unsafe: after a crash, the server could vote again in the same term.
+    """
     if raft.role is Role.CANDIDATE and raft.hard_state_is_durable:
         raft.votes[raft.server_id] = True
         count_votes(raft)
 
 
 def count_votes(raft: Raft) -> None:
-    """Become leader, give up, or go on waiting; a leader's own vote must be durable."""
-    result = _ballot(raft)
+    """Become leader if the election is won, or follower if it is lost."""
+    result = _tally(raft)
     if result is VoteResult.WON and raft.votes.get(raft.server_id):
         raft.role_change_reason = RoleChangeReason(RoleChangeCause.ELECTED)
         become_leader(raft)
@@ -123,13 +133,12 @@ def forget_leader(raft: Raft) -> Refusal | None:
 
 def _tick_leader(raft: Raft) -> None:
     transfer.on_tick(raft)
-    membership.leave_joint(raft)  # it may have waited for a transfer that failed
+    membership.leave_joint(raft)  # in case it was held back by a transfer that has now failed
     snapshot.on_tick(raft)
     if raft.election_elapsed >= raft.config.election_ticks_max:
         raft.election_elapsed = 0
-        quorum_active = _is_quorum_active(
-            raft
-        )  # also without check_quorum: it resets recent_active
+        # Called even without check_quorum, because it also resets recent_active.
+        quorum_active = _is_quorum_active(raft)
         if raft.config.check_quorum and not quorum_active:
             raft.role_change_reason = RoleChangeReason(
                 RoleChangeCause.QUORUM_LOST, raft.config.election_ticks_max
@@ -146,9 +155,13 @@ def _tick_leader(raft: Raft) -> None:
 
 
 def _handle_disk_stall(raft: Raft) -> bool:
-    """M8: a leader whose disk stalls transfers leadership, or steps down if that takes too long."""
-    overdue = raft.config.disk_stall_ticks_max + raft.config.transfer_ticks_max
-    if raft.write_elapsed >= overdue:
+    """Transfer leadership away from a stalled disk, or step down if that takes too long.
+
+    Returns:
+        True if this server stepped down.
+    """
+    deadline = raft.config.disk_stall_ticks_max + raft.config.transfer_ticks_max
+    if raft.write_elapsed >= deadline:
         raft.role_change_reason = RoleChangeReason(RoleChangeCause.DISK_STALLED, raft.write_elapsed)
         reset_to_follower(raft)  # even without a successor
         return True
@@ -160,17 +173,17 @@ def _handle_disk_stall(raft: Raft) -> bool:
 
 
 def _is_quorum_active(raft: Raft) -> bool:
-    """Whether a majority has answered since the last call."""
-    heard = {server: progress.recent_active for server, progress in raft.progress.items()}
-    heard[raft.server_id] = True
+    """Return whether a majority has responded since the previous call."""
+    active = {server: progress.recent_active for server, progress in raft.progress.items()}
+    active[raft.server_id] = True
     for progress in raft.progress.values():
         progress.recent_active = False
     voters, outgoing, *_ = raft.membership
-    return joint_vote_result(voters, outgoing, heard) is VoteResult.WON
+    return joint_vote_result(voters, outgoing, active) is VoteResult.WON
 
 
 def _must_honor_lease(raft: Raft) -> bool:
-    """R2: whether a leader may hold a lease that relies on this server to elect no other."""
+    """Return whether a leader's lease may still depend on this server not voting."""
     return raft.config.lease_reads and raft.clock < raft.no_vote_before
 
 
@@ -183,12 +196,12 @@ def _may_campaign(raft: Raft) -> bool:
 
 
 def _is_up_to_date(raft: Raft, message: RequestVote | PreVote) -> bool:
-    theirs = (message.last_log_term, message.last_log_index)
-    return theirs >= (raft.log.last_term, raft.log.last_index)
+    candidate_log = (message.last_log_term, message.last_log_index)
+    return candidate_log >= (raft.log.last_term, raft.log.last_index)
 
 
 def _count_pre_votes(raft: Raft) -> None:
-    result = _ballot(raft)
+    result = _tally(raft)
     if result is VoteResult.WON:
         _request_votes(raft, leadership_transfer=False)
     elif result is VoteResult.LOST:
@@ -199,10 +212,10 @@ def _count_pre_votes(raft: Raft) -> None:
 def _request_votes(raft: Raft, *, leadership_transfer: bool) -> None:
     become_candidate(raft)
     for server in _other_voters(raft):
-        send(raft, RequestVote(*header(raft, server), *_last(raft), leadership_transfer))
+        send(raft, RequestVote(*header(raft, server), *_last_entry_id(raft), leadership_transfer))
 
 
-def _ballot(raft: Raft) -> VoteResult:
+def _tally(raft: Raft) -> VoteResult:
     voters, outgoing, *_ = raft.membership
     return joint_vote_result(voters, outgoing, raft.votes)
 
@@ -212,5 +225,5 @@ def _other_voters(raft: Raft) -> list[int]:
     return sorted({*voters, *outgoing} - {raft.server_id})
 
 
-def _last(raft: Raft) -> tuple[int, int]:
+def _last_entry_id(raft: Raft) -> tuple[int, int]:
     return raft.log.last_index, raft.log.last_term

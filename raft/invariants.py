@@ -1,7 +1,7 @@
-"""Invariants that hold after every event; a violation is our bug.
+"""Invariants that are asserted after every event.
 
-They stay on in production, since going on after a violation could turn a bug into lost data. Each
-function of raft/core.py ends with check(), which costs 0.2 us.
+The checks stay enabled in production, because continuing after a violation could turn a bug into
+data loss. They cost about 0.2 µs per call.
 """
 
 from collections.abc import Callable
@@ -11,42 +11,42 @@ from typing import Concatenate, ParamSpec, TypeVar
 from ..messages.peer import NOBODY
 from .state.record import CANDIDATE, LEADER, Raft
 
-Event = ParamSpec("Event")
-Answer = TypeVar("Answer")
+P = ParamSpec("P")
+R = TypeVar("R")
 
 
 def checked(
-    on_event: Callable[Concatenate[Raft, Event], Answer],
-) -> Callable[Concatenate[Raft, Event], Answer]:
-    """The same function, followed by check()."""
+    handler: Callable[Concatenate[Raft, P], R],
+) -> Callable[Concatenate[Raft, P], R]:
+    """Decorate an event handler so that `check` runs after it."""
 
-    @wraps(on_event)
-    def on_event_checked(raft: Raft, /, *args: Event.args, **named: Event.kwargs) -> Answer:
-        answer = on_event(raft, *args, **named)
+    @wraps(handler)
+    def wrapper(raft: Raft, /, *args: P.args, **kwargs: P.kwargs) -> R:
+        result = handler(raft, *args, **kwargs)
         check(raft)
-        return answer
+        return result
 
-    return on_event_checked
+    return wrapper
 
 
 def check(raft: Raft) -> None:
-    """Assert that indexes are in order and never fall, and that the state fits the role.
+    """Assert that the indexes are ordered and monotonic, and that the state matches the role.
 
-    This is one function because three take 0.5 us instead of 0.2, and a write is 17 events.
+    This runs 17 times per write, and splitting it into three functions would double its cost.
     """
     log, role = raft.log, raft.role
     truncated, stable, last = log.truncated_index, log.stable_index, log.last_index
-    applied, handed, commit = raft.last_applied, raft.applying_index, raft.commit_index
-    assert truncated <= raft.saved_index <= applied, "compacted past the state"
-    assert applied <= handed <= commit, "applied past the commit"
-    assert commit <= last, "committed past the log"
-    assert truncated <= stable <= last, "durable past the log"
-    assert handed <= stable, "applied what the disk does not hold"
+    applied, applying, commit = raft.last_applied, raft.applying_index, raft.commit_index
+    assert truncated <= raft.saved_index <= applied, "log compacted past the saved state"
+    assert applied <= applying <= commit, "applied past the commit index"
+    assert commit <= last, "commit index past the end of the log"
+    assert truncated <= stable <= last, "stable index outside the log"
+    assert applying <= stable, "applied an entry that is not durable"
     term, voted_for = raft.current_term, raft.voted_for
-    marks = (term, commit, applied, voted_for)
-    if marks != raft.checked:
-        _check_monotone(raft, raft.checked or marks)
-        raft.checked = marks
+    current = (term, commit, applied, voted_for)
+    if current != raft.checked:
+        _check_monotone(raft, raft.checked or current)
+        raft.checked = current
     if role is LEADER:
         assert raft.leader_id == raft.server_id
         assert raft.durable_term == term and raft.durable_vote == voted_for
@@ -57,11 +57,11 @@ def check(raft: Raft) -> None:
         assert voted_for == raft.server_id
 
 
-def _check_monotone(raft: Raft, before: tuple[int, ...]) -> None:
-    """D8: term, commit and applied index never fall; within a term the vote never changes."""
-    term, commit_index, last_applied, voted_for = before
-    assert raft.current_term >= term, "the term fell"
-    assert raft.commit_index >= commit_index, "the commit index fell"
-    assert raft.last_applied >= last_applied, "the applied index fell"
+def _check_monotone(raft: Raft, previous: tuple[int, ...]) -> None:
+    """Assert that the term and indexes never decrease, and a vote is final within its term."""
+    term, commit_index, last_applied, voted_for = previous
+    assert raft.current_term >= term, "term decreased"
+    assert raft.commit_index >= commit_index, "commit index decreased"
+    assert raft.last_applied >= last_applied, "applied index decreased"
     if raft.current_term == term and voted_for != NOBODY:
         assert raft.voted_for == voted_for, "voted twice in one term"

@@ -1,10 +1,11 @@
-"""Cluster membership changes; a membership is in force as soon as it is in the log (§6, thesis §4).
+"""Membership changes (§6, thesis §4).
 
-A MEMBERSHIP entry holds the whole membership, not the difference. So the latest entry in the log is
-in force, or else the snapshot's membership, and truncating the entry rolls the change back (M4).
+A membership takes effect as soon as it is appended to the log, not when it commits. Each
+MEMBERSHIP entry holds the complete membership rather than a delta, so the current one is the
+latest in the log (or the snapshot's), and truncating an entry rolls its change back.
 
-A change of one voter is a single step, since the majorities before and after it overlap. Any larger
-change goes through a joint membership, which the leader leaves as soon as it is committed.
+Adding or removing one voter takes a single step, because the old and new majorities overlap. A
+larger change uses joint consensus, which the leader exits as soon as the joint entry commits.
 """
 
 from collections.abc import Sequence
@@ -25,7 +26,7 @@ from .state.record import ProposedAt, Raft, Refusal, Role, match_indexes
 
 
 class Action(Enum):
-    """How one server can change; a new server is always a learner first (M5)."""
+    """The kinds of membership change. A new server always starts as a learner."""
 
     ADD_LEARNER = "add-learner"
     PROMOTE = "promote"
@@ -34,22 +35,27 @@ class Action(Enum):
 
 
 class Change(NamedTuple):
-    """A requested change of one server."""
+    """An action to apply to one server."""
 
     action: Action
     server: int
 
 
-def changed(membership: Membership, changes: Sequence[Change]) -> Membership | Refusal:
-    """The membership after these changes, joint if several voters change."""
+def apply_changes(membership: Membership, changes: Sequence[Change]) -> Membership | Refusal:
+    """Compute the membership that results from `changes`, without modifying any state.
+
+    Returns:
+        The new membership, which is joint if more than one voter changes, or the reason the
+        changes are invalid.
+    """
     assert not membership.outgoing
     voters, learners = set(membership.voters), set(membership.learners)
     removed = set(membership.removed)
     for action, server in changes:
-        refusal = _refusal(action, server, voters | learners, removed)
+        refusal = _validate_change(action, server, voters | learners, removed)
         if refusal:
             return refusal
-        _change(action, server, voters, learners, removed)
+        _apply_change(action, server, voters, learners, removed)
     if (voters, learners) == (set(membership.voters), set(membership.learners)):
         return Refusal.NO_CHANGE
     if not voters:
@@ -60,19 +66,25 @@ def changed(membership: Membership, changes: Sequence[Change]) -> Membership | R
     return _simple_or_joint(membership, voters, learners, removed)
 
 
-def left(membership: Membership) -> Membership:
-    """The membership that follows a joint one."""
+def after_joint(membership: Membership) -> Membership:
+    """Return the final membership that replaces a joint one (C_new in the paper)."""
     assert membership.outgoing
     learners = {*membership.learners, *membership.learners_next}
     return Membership(membership.voters, (), tuple(sorted(learners)), (), membership.removed)
 
 
 def propose_membership(raft: Raft, changes: Sequence[Change]) -> ProposedAt | Refusal:
-    """Append the changed membership; refused while another change is not committed (M4)."""
+    """Append a membership change to the leader's log.
+
+    Only one change may be in progress, and a learner must have caught up before it is promoted.
+
+    Returns:
+        The position of the new entry, or the reason the change was refused.
+    """
     refusal = _check_can_change(raft)
     if refusal:
         return refusal
-    membership = changed(raft.membership, changes)
+    membership = apply_changes(raft.membership, changes)
     if isinstance(membership, Refusal):
         return membership
     if not all(_is_caught_up(raft, voter) for voter in membership.voters):
@@ -81,20 +93,20 @@ def propose_membership(raft: Raft, changes: Sequence[Change]) -> ProposedAt | Re
 
 
 def leave_joint(raft: Raft) -> None:
-    """The leader leaves a joint membership once it is committed, even if another leader began it.
+    """Append the final membership once the joint one commits, whichever leader proposed it.
 
-    Not during a leadership transfer: the transferee may be campaigning already, would lack this
-    entry, and lose. The next leader does it, or this one when the transfer has failed.
+    This waits during a leadership transfer: the transferee may already be campaigning, and would
+    lose for lack of the new entry. The next leader appends it, or this one if the transfer fails.
     """
     if raft.transferee:
         return
     index, membership = raft.memberships[-1]
     if membership.outgoing and index <= raft.commit_index:
-        append_own(raft, MEMBERSHIP, (encode_membership(left(membership)),))
+        append_own(raft, MEMBERSHIP, (encode_membership(after_joint(membership)),))
 
 
 def append_own(raft: Raft, kind: int, payloads: Sequence[bytes]) -> ProposedAt:
-    """The leader appends entries of its own term to its log (§5.3)."""
+    """Append new entries in the leader's current term (§5.3)."""
     assert raft.role is Role.LEADER
     first = raft.log.last_index + 1
     append(raft, [Entry(raft.current_term, kind, payload) for payload in payloads])
@@ -102,7 +114,7 @@ def append_own(raft: Raft, kind: int, payloads: Sequence[bytes]) -> ProposedAt:
 
 
 def append(raft: Raft, entries: Sequence[Entry]) -> None:
-    """Append entries to the log; a membership among them is in force at once."""
+    """Append entries to the log. Membership entries take effect immediately."""
     first = raft.log.last_index + 1
     raft.log.append(entries)
     for offset, entry in enumerate(entries):
@@ -112,19 +124,19 @@ def append(raft: Raft, entries: Sequence[Entry]) -> None:
 
 
 def truncate_from(raft: Raft, first: int) -> None:
-    """Delete conflicting entries, their memberships, and the acknowledgements not sent yet."""
-    assert first > raft.commit_index, "a committed entry never changes"
+    """Delete the entries from index `first` on, with their memberships and unsent acks."""
+    assert first > raft.commit_index, "cannot truncate a committed entry"
     raft.log.truncate_from(first)
     raft.writing_last = min(raft.writing_last, first - 1)
     while raft.memberships[-1][0] >= first:
         raft.memberships.pop()
     for key, message in list(raft.after_write.items()):
         if isinstance(message, AppendEntriesReply) and message.match_index >= first:
-            del raft.after_write[key]  # it acknowledges entries that are gone
+            del raft.after_write[key]  # it would acknowledge deleted entries
 
 
 def memberships_in(base: Snapshot, entries: Sequence[Entry]) -> list[tuple[int, Membership]]:
-    """All memberships of a log, beginning with the one of its base."""
+    """Return every `(index, membership)` in a log, starting with that of its base snapshot."""
     first = base.last_included_index + 1
     return [(base.last_included_index, base.membership)] + [
         (index, decode_membership(entry.payload))
@@ -134,41 +146,43 @@ def memberships_in(base: Snapshot, entries: Sequence[Entry]) -> list[tuple[int, 
 
 
 def membership_at(raft: Raft, index: int) -> Membership:
-    """The latest membership up to index."""
-    return next(found for at, found in reversed(raft.memberships) if at <= index)
+    """Return the membership that was in effect at `index`."""
+    return next(membership for since, membership in reversed(raft.memberships) if since <= index)
 
 
 def compact_to(raft: Raft, index: int) -> None:
-    """Drop memberships before index that no truncation can bring back."""
-    keep = max(at for at, _ in raft.memberships if at <= index)
-    raft.memberships = [(at, found) for at, found in raft.memberships if at >= keep]
+    """Discard memberships superseded at or before `index`, which no rollback can restore."""
+    oldest_needed = max(since for since, _ in raft.memberships if since <= index)
+    raft.memberships = [
+        (since, membership) for since, membership in raft.memberships if since >= oldest_needed
+    ]
 
 
 def restart_from(raft: Raft, snapshot: Snapshot) -> None:
-    """A snapshot replaced the log: its membership is the only one."""
+    """Reset the membership history to that of an installed snapshot."""
     raft.memberships = [(snapshot.last_included_index, snapshot.membership)]
 
 
 def is_promotable(raft: Raft) -> bool:
-    """Whether this server may campaign: a voter of the latest or of the last committed membership.
+    """Return whether this server is a voter in the current or the last committed membership.
 
-    A leader that removed itself may be the only server that holds this entry. Until the entry is
-    committed it must be able to lead, without counting its own vote (thesis §4.2.2, Figure 4.6).
+    A leader that removed itself may hold the only copy of that entry. It must remain electable
+    until the entry commits, although its own vote does not count (thesis §4.2.2, Figure 4.6).
     """
-    in_force = raft.membership
-    if raft.server_id in in_force.voters or raft.server_id in in_force.outgoing:
+    current = raft.membership
+    if raft.server_id in current.voters or raft.server_id in current.outgoing:
         return True
     committed = membership_at(raft, raft.commit_index)
     return raft.server_id in committed.voters or raft.server_id in committed.outgoing
 
 
 def has_unapplied_change(raft: Raft) -> bool:
-    """Whether a committed membership has not been applied here yet."""
-    return any(raft.last_applied < at <= raft.commit_index for at, _ in raft.memberships)
+    """Return whether a committed membership change is still waiting to be applied."""
+    return any(raft.last_applied < since <= raft.commit_index for since, _ in raft.memberships)
 
 
 def quorum_index(raft: Raft) -> int:
-    """The highest index that a majority holds durably; both majorities, if joint."""
+    """Return the highest index that is durable on a majority (on both majorities, if joint)."""
     membership = raft.membership
     return joint_committed_index(membership.voters, membership.outgoing, match_indexes(raft))
 
@@ -179,14 +193,16 @@ def _check_can_change(raft: Raft) -> Refusal | None:
     if raft.transferee:
         return Refusal.TRANSFERRING
     if raft.log.term_at(raft.commit_index) != raft.current_term:
-        return Refusal.NOT_READY  # M1: the bug in single-server changes that Ongaro found in 2015
+        # Single-server changes are unsafe until the leader has committed an entry in its own
+        # term (Ongaro, raft-dev mailing list, 2015).
+        return Refusal.NOT_READY
     if raft.memberships[-1][0] > raft.commit_index or raft.membership.outgoing:
         return Refusal.CHANGE_PENDING
     return None
 
 
 def _is_caught_up(raft: Raft, voter: int) -> bool:
-    """M5: as a voter, a learner that lags or does not answer would stall every commit."""
+    """Return whether `voter` can count toward a quorum without stalling commits."""
     if voter in raft.membership.voters:
         return True
     progress = raft.progress.get(voter)
@@ -199,19 +215,21 @@ def _is_caught_up(raft: Raft, voter: int) -> bool:
     return raft.log.last_index - progress.match_index <= raft.config.promote_lag_entries_max
 
 
-def _refusal(action: Action, server: int, known: set[int], removed: set[int]) -> Refusal | None:
+def _validate_change(
+    action: Action, server: int, members: set[int], removed: set[int]
+) -> Refusal | None:
     if not 0 < server <= INTEGER_MAX:
         return Refusal.INVALID_ID
     if action is Action.REMOVE:
-        return None  # removing an absent server is no error
+        return None  # removing a non-member is a no-op
     if server in removed:
-        return Refusal.REMOVED_ID  # M6
-    if action is not Action.ADD_LEARNER and server not in known:
+        return Refusal.REMOVED_ID
+    if action is not Action.ADD_LEARNER and server not in members:
         return Refusal.UNKNOWN_SERVER
     return None
 
 
-def _change(
+def _apply_change(
     action: Action, server: int, voters: set[int], learners: set[int], removed: set[int]
 ) -> None:
     if action is Action.ADD_LEARNER and server not in voters:
@@ -231,7 +249,10 @@ def _change(
 def _simple_or_joint(
     old: Membership, voters: set[int], learners: set[int], removed: set[int]
 ) -> Membership:
-    """A voter that is demoted in a joint membership becomes a learner when that is left."""
+    """Build a simple membership if at most one voter changes, and a joint one otherwise.
+
+    In a joint membership, a demoted voter waits in `learners_next` until the transition ends.
+    """
     removed_ids = tuple(sorted(removed))
     if len(voters ^ set(old.voters)) <= 1:
         return Membership(tuple(sorted(voters)), (), tuple(sorted(learners)), (), removed_ids)
@@ -246,15 +267,15 @@ def _simple_or_joint(
 
 
 def _update_progress(raft: Raft) -> None:
-    """The leader tracks the progress of all members and of itself, and of no other server."""
+    """Make the leader track exactly the current members, plus itself."""
     if raft.role is not Role.LEADER:
         return
-    raft.lease_until = 0  # another majority granted it (R2)
+    raft.lease_until = 0  # the lease was granted by the old majority
     servers = raft.membership.servers() | {raft.server_id}
     for server in list(raft.progress):
         if server not in servers:
             del raft.progress[server]
     for server in servers:
         if server not in raft.progress:
-            # A new member counts as active: the next quorum check must not fail because of it.
+            # Start as active, so that a new member cannot fail the next quorum check.
             raft.progress[server] = Progress(raft.log.last_index, recent_active=True)

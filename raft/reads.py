@@ -1,8 +1,9 @@
-"""Linearizable reads without log entries: ReadIndex, leases, reads at followers (thesis §6.4).
+"""Linearizable reads that bypass the log: ReadIndex, leases and follower reads (thesis §6.4).
 
-The leader notes its commit index, then makes sure that it still leads: it sends a numbered round of
-heartbeats, and waits until a majority has answered this round or a later one. A round serves all
-reads that waited when it began. Numbers are never reused: a late reply confirms no new read (R1).
+The leader records its commit index, then confirms that it is still the leader: it sends a numbered
+round of heartbeats and waits for a majority to acknowledge that round or a later one. One round
+serves every read that was queued when it started. Round numbers are never reused, so a delayed
+reply cannot confirm a newer read.
 """
 
 from collections.abc import Iterable
@@ -13,7 +14,18 @@ from .state.record import ForwardedReads, Raft, ReadRound, ReadState, Refusal, R
 
 
 def read(raft: Raft, context: int, *, lease: bool = False) -> Refusal | None:
-    """Ask for a read index; a later Ready has a ReadState with this context."""
+    """Request a read index. The result arrives as a `ReadState` in a later `Ready`.
+
+    A follower forwards the request to its leader.
+
+    Args:
+        raft: The server that received the read.
+        context: An ID chosen by the caller, returned in the `ReadState`.
+        lease: Skip the heartbeat round if this server holds a valid leader lease.
+
+    Returns:
+        None if the request was accepted, otherwise the reason it was refused.
+    """
     if raft.role is not Role.LEADER and raft.leader_id == NOBODY:
         return Refusal.NOT_LEADER
     if _reads_pending(raft) >= raft.config.reads_max:
@@ -28,7 +40,7 @@ def read(raft: Raft, context: int, *, lease: bool = False) -> Refusal | None:
 
 
 def has_lease(raft: Raft) -> bool:
-    """Whether no other server can lead yet, if clocks drift no more than configured (R2)."""
+    """Return whether the leader lease is valid, assuming clock drift within the set bound."""
     return (
         raft.config.lease_reads
         and raft.clock < raft.lease_until
@@ -38,9 +50,10 @@ def has_lease(raft: Raft) -> bool:
 
 
 def begin_round(raft: Raft) -> None:
-    """Start one round for all waiting reads, but not before the term's first commit (M1).
+    """Start one heartbeat round for all queued reads.
 
-    Until then a new leader may not know all that earlier leaders committed (§8).
+    Does nothing until the leader has committed an entry in its own term, because until then its
+    commit index may lag behind that of an earlier leader (§8).
     """
     if not _has_committed_in_term(raft):
         return
@@ -58,7 +71,7 @@ def broadcast_heartbeat(raft: Raft) -> None:
     if raft.config.lease_reads:
         expired = raft.clock - raft.config.lease_ticks()
         while raft.rounds_sent and raft.rounds_sent[0][1] <= expired:
-            raft.rounds_sent.popleft()  # an answer to it would grant no lease any more
+            raft.rounds_sent.popleft()  # too old to extend the lease
         raft.rounds_sent.append((raft.round_number, raft.clock))
     raft.progress[raft.server_id].read_round = raft.round_number
     for server in raft.progress:
@@ -68,7 +81,10 @@ def broadcast_heartbeat(raft: Raft) -> None:
 
 
 def send_heartbeat(raft: Raft, server: int, number: int) -> None:
-    """Send a heartbeat that commits only entries which server holds; 0 asks for no reply."""
+    """Send a heartbeat for round `number`. Round 0 asks for no reply.
+
+    The commit index is capped at the follower's match index, since later entries may conflict.
+    """
     progress = raft.progress[server]
     commit = min(progress.match_index, raft.commit_index)
     progress.commit_sent = max(progress.commit_sent, commit)
@@ -76,7 +92,7 @@ def send_heartbeat(raft: Raft, server: int, number: int) -> None:
 
 
 def on_heartbeat_reply(raft: Raft, message: HeartbeatReply) -> None:
-    """Count a server's confirmation that we lead; replication.py handles the rest of the reply."""
+    """Record a follower's acknowledgement of a round, and release any reads it confirms."""
     progress = raft.progress[message.source]
     if progress.read_round < message.read_round <= raft.round_number:
         progress.read_round = message.read_round
@@ -84,9 +100,9 @@ def on_heartbeat_reply(raft: Raft, message: HeartbeatReply) -> None:
 
 
 def forward(raft: Raft) -> None:
-    """A follower asks its leader for one read index for all waiting reads, with a new id.
+    """Send the leader one ReadIndex request, with a fresh ID, for all queued reads.
 
-    Not before its term is durable: until then send() would keep only the last of several requests.
+    Waits until the term is durable, because until then `send` keeps only the latest request.
     """
     if not raft.hard_state_is_durable:
         return
@@ -99,33 +115,35 @@ def forward(raft: Raft) -> None:
 
 
 def on_read_index(raft: Raft, message: ReadIndex) -> None:
-    """Let a follower's reads wait for the next round; at the bound drop them: it asks again."""
+    """Queue a follower's request for the next round. If the queue is full, drop it."""
     if raft.role is Role.LEADER and _reads_pending(raft) < raft.config.reads_max:
         raft.reads_waiting.append((message.source, message.read_id))
 
 
 def on_read_index_reply(raft: Raft, message: ReadIndexReply) -> None:
-    """The reads forwarded with this id may be answered once the index is applied here (R4)."""
+    """Release the forwarded reads, to be served once the read index is applied locally."""
     if message.read_id in raft.forwarded:
         contexts = _take_forwarded(raft, message.read_id)
         raft.read_states += [ReadState(context, message.read_index) for context in contexts]
 
 
 def expire(raft: Raft) -> None:
-    """Give up forwarded reads whose answer is overdue; a retry gets an id of its own (R1)."""
-    overdue = raft.clock - raft.config.election_ticks_max
-    for number in [at for at, asked in raft.forwarded.items() if asked.sent_at <= overdue]:
-        _give_up(raft, _take_forwarded(raft, number))
+    """Fail forwarded reads that have timed out. A retry gets a new request ID."""
+    cutoff = raft.clock - raft.config.election_ticks_max
+    for read_id in [
+        read_id for read_id, request in raft.forwarded.items() if request.sent_at <= cutoff
+    ]:
+        _fail(raft, _take_forwarded(raft, read_id))
 
 
 def abandon(raft: Raft) -> None:
-    """Give up all waiting reads: leadership moved, so our commit index may be outdated."""
-    for asked in raft.forwarded.values():
-        _give_up(raft, asked.contexts)
-    _give_up(raft, raft.reads_to_forward)
-    in_rounds = [read for sent in raft.read_rounds for read in sent.reads]
+    """Fail all pending reads and drop the lease, because leadership has changed."""
+    for request in raft.forwarded.values():
+        _fail(raft, request.contexts)
+    _fail(raft, raft.reads_to_forward)
+    in_rounds = [read for read_round in raft.read_rounds for read in read_round.reads]
     as_leader = [*in_rounds, *raft.reads_waiting]
-    _give_up(raft, [context for server, context in as_leader if server == raft.server_id])
+    _fail(raft, [context for server, context in as_leader if server == raft.server_id])
     raft.forwarded.clear()
     raft.reads_forwarded = 0
     raft.reads_to_forward.clear()
@@ -138,27 +156,27 @@ def abandon(raft: Raft) -> None:
 
 
 def _confirm_single_voter(raft: Raft) -> None:
-    """A single voter is its own majority: no other server's answer can confirm its rounds."""
+    """Confirm rounds in a single-voter group, where no reply will arrive to do so."""
     if len(raft.membership.voters) == 1:
         _confirm(raft)
 
 
 def _confirm(raft: Raft) -> None:
-    """Answer the reads of every round that a majority has confirmed, and extend the lease."""
+    """Release the reads of every round acknowledged by a majority, and extend the lease."""
     rounds = {server: progress.read_round for server, progress in raft.progress.items()}
     membership = raft.membership
     confirmed = joint_committed_index(membership.voters, membership.outgoing, rounds)
     while raft.read_rounds and raft.read_rounds[0].read_round <= confirmed:
-        done = raft.read_rounds.popleft()
-        raft.reads_in_rounds -= len(done.reads)
-        for server, read_id in done.reads:
-            _answer(raft, server, read_id, done.read_index)
+        read_round = raft.read_rounds.popleft()
+        raft.reads_in_rounds -= len(read_round.reads)
+        for server, read_id in read_round.reads:
+            _release(raft, server, read_id, read_round.read_index)
     while raft.rounds_sent and raft.rounds_sent[0][0] <= confirmed:
         _, sent_at = raft.rounds_sent.popleft()
         raft.lease_until = sent_at + raft.config.lease_ticks()
 
 
-def _answer(raft: Raft, server: int, read_id: int, read_index: int) -> None:
+def _release(raft: Raft, server: int, read_id: int, read_index: int) -> None:
     if server == raft.server_id:
         raft.read_states.append(ReadState(read_id, read_index))
     else:
@@ -171,7 +189,7 @@ def _take_forwarded(raft: Raft, read_id: int) -> tuple[int, ...]:
     return contexts
 
 
-def _give_up(raft: Raft, contexts: Iterable[int]) -> None:
+def _fail(raft: Raft, contexts: Iterable[int]) -> None:
     raft.read_states += [ReadState(context, None) for context in contexts]
 
 

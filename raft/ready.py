@@ -1,4 +1,4 @@
-"""The driver's duties, and its reports that they are done: persisted() and applied()."""
+"""Hands pending work to the driver, and processes its reports that the work is complete."""
 
 from ..messages.peer import HardState, InstallSnapshot, Message
 from . import election, reads, replication, snapshot
@@ -8,28 +8,32 @@ from .state.record import LEADER, CommittedEntries, Raft, Ready, Role, SoftState
 
 @checked
 def ready(raft: Raft) -> Ready:
-    """Return all duties that came up since the last call; each is returned once."""
-    wanted: list[InstallSnapshot] = []
+    """Return the work that has accumulated since the previous call.
+
+    Each item is returned exactly once, so the driver must act on every `Ready`.
+    """
+    chunks_to_send: list[InstallSnapshot] = []
     if raft.role is LEADER:
         if raft.reads_waiting:
             reads.begin_round(raft)
         replication.send_appends(raft)
-        wanted = snapshot.chunks_to_send(raft)
+        chunks_to_send = snapshot.chunks_to_send(raft)
     elif raft.reads_to_forward:
         reads.forward(raft)
     write = _next_write(raft)
     soft_state = (raft.role, raft.leader_id, raft.current_term)
-    # A follower writes before it applies: the leader waits for the write, and few clients wait for
-    # the follower's state. Entries are postponed only once, so they are applied under load too.
+    # A follower persists before it applies, because the leader is waiting for the write while few
+    # clients wait for a follower's state. Applying is postponed at most once in a row, so it cannot
+    # starve under load.
     may_postpone = write is not None and raft.role is not LEADER and not raft.apply_postponed
     has_committed = raft.applying_index < raft.commit_index
     raft.apply_postponed = has_committed and may_postpone
-    duties = Ready(
-        _report(raft, soft_state) if soft_state != raft.soft_state_reported else None,
+    result = Ready(
+        _report_soft_state(raft, soft_state) if soft_state != raft.soft_state_reported else None,
         tuple(raft.outbox),
         write,
         tuple(raft.chunks_received),
-        tuple(wanted),
+        tuple(chunks_to_send),
         _next_committed(raft) if has_committed and not raft.apply_postponed else None,
         tuple(raft.read_states),
     )
@@ -37,12 +41,15 @@ def ready(raft: Raft) -> Ready:
     raft.outbox.clear()
     raft.chunks_received.clear()
     raft.read_states.clear()
-    return duties
+    return result
 
 
 @checked
 def persisted(raft: Raft, write: Write) -> None:
-    """The write is durable and its messages were sent: count it (D2)."""
+    """Report that `write` is durable and its messages have been sent.
+
+    Only now do its entries count toward a commit, and its vote toward an election.
+    """
     assert raft.writing is write
     raft.writing = None
     raft.write_elapsed = 0
@@ -53,8 +60,8 @@ def persisted(raft: Raft, write: Write) -> None:
     if write.snapshot is not None:
         raft.durable_base = write.snapshot.last_included_index
         snapshot.finish_install(raft, write.snapshot)
-    # Not write.last_index: entries that were truncated since, and replaced by others at the same
-    # index, are not durable although a write of that index has returned.
+    # Do not use write.last_index: entries may have been truncated and replaced while the write was
+    # in flight, and their replacements are not durable yet.
     raft.log.stable_index = max(raft.log.stable_index, raft.writing_last)
     if raft.role is LEADER:
         raft.progress[raft.server_id].match_index = raft.log.stable_index
@@ -65,13 +72,13 @@ def persisted(raft: Raft, write: Write) -> None:
 
 @checked
 def applied(raft: Raft, index: int) -> None:
-    """The state machine has applied entries up to index; a late report changes nothing."""
-    assert index <= raft.applying_index, "applied what was never handed out"
+    """Report that the entries up to `index` have been applied. Stale reports are ignored."""
+    assert index <= raft.applying_index, "applied an entry that no Ready contained"
     raft.last_applied = max(raft.last_applied, index)
 
 
 def _next_write(raft: Raft) -> Write | None:
-    """Put everything that is not durable yet into one write; at most one is in flight."""
+    """Batch everything that is not yet durable into one write, unless one is already in flight."""
     if raft.writing is not None:
         return None
     log = raft.log
@@ -80,7 +87,7 @@ def _next_write(raft: Raft) -> Write | None:
     dirty = installing or compacted or log.stable_index < log.last_index
     if not dirty and raft.hard_state_is_durable:
         if raft.after_write:
-            raft.outbox += _take_after_write(raft)  # all that they say is durable already
+            raft.outbox += _take_after_write(raft)  # the state they reveal is already durable
         return None
     entries = () if installing else log.between(log.stable_index + 1, log.last_index)
     raft.write_number += 1
@@ -104,10 +111,10 @@ def _take_after_write(raft: Raft) -> list[Message]:
 
 
 def _next_committed(raft: Raft) -> CommittedEntries | None:
-    """The next entries to apply: committed, durable here, and within apply_bytes_max.
+    """Return the next entries to apply: committed, durable locally and within apply_bytes_max.
 
-    If they were not durable here, a saved state could be ahead of its own log after a crash. None
-    while a snapshot is being installed: it replaces the state that would apply them.
+    Applying an entry before it is durable could leave the saved state ahead of the log after a
+    crash. Nothing is applied during a snapshot install, which is about to replace the state.
     """
     if raft.receiving is not None and raft.receiving.verified:
         return None
@@ -124,6 +131,6 @@ def _next_committed(raft: Raft) -> CommittedEntries | None:
     return CommittedEntries(first, log.between(first, last))
 
 
-def _report(raft: Raft, soft_state: tuple[Role, int, int]) -> SoftState:
+def _report_soft_state(raft: Raft, soft_state: tuple[Role, int, int]) -> SoftState:
     raft.soft_state_reported = soft_state
     return SoftState(*soft_state, raft.role_change_reason)

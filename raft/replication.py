@@ -1,7 +1,7 @@
-"""Log replication: AppendEntries, heartbeats, and what a majority commits (§5.3, §5.4.2).
+"""Log replication: AppendEntries, heartbeats and the commit rule (§5.3, §5.4.2).
 
-Handlers only update the progress of followers. Appends are sent when the driver asks for its duties
-(send_appends), so a busy leader sends each follower one message for all proposals of a turn.
+Handlers on the leader only update follower progress. Appends are sent later, when `ready` calls
+`send_appends`, so all the proposals of one turn share a single message to each follower.
 """
 
 from ..messages.codec import ENTRIES_MAX
@@ -13,16 +13,20 @@ from .state.record import LEADER, Raft, RoleChangeCause, RoleChangeReason, heade
 
 
 class LogRegressionError(Exception):
-    """This server has forgotten what it acknowledged: it must not vote, or say anything else."""
+    """The log is missing entries that this server has acknowledged.
+
+    This usually means that its data directory was restored from an old copy. The server must stop:
+    if it kept voting, it could help elect a leader that lacks committed entries.
+    """
 
     def __init__(self, last_index: int, acknowledged: int) -> None:
         super().__init__(
-            f"its data ends at index {last_index}, and it has acknowledged index {acknowledged}"
+            f"the log ends at index {last_index}, but index {acknowledged} was acknowledged"
         )
 
 
 def send_appends(raft: Raft) -> None:
-    """Send each follower the entries that it lacks, or else the new commit index."""
+    """Send each follower the entries it is missing, or else the new commit index."""
     last, commit = raft.log.last_index, raft.commit_index
     for server, progress in raft.progress.items():
         if server == raft.server_id:
@@ -46,7 +50,8 @@ def _send_to(raft: Raft, server: int, progress: Progress) -> None:
         last = raft.log.last_within(progress.next_index, last, config.append_bytes_max)
         _send_append(raft, server, progress, last)
     if progress.probe_due and progress.state is not ProgressState.SNAPSHOT:
-        # Nothing new, or a full window that may be lost: an empty append finds out.
+        # Either there is nothing new, or the window is full and may have been lost. An empty append
+        # reveals where the follower's log ends.
         _send_append(raft, server, progress, progress.next_index - 1)
 
 
@@ -63,14 +68,14 @@ def _send_append(raft: Raft, server: int, progress: Progress, last: int) -> None
 
 
 def on_append_entries(raft: Raft, message: AppendEntries) -> None:
-    """Accept entries that follow a point where both logs match; refuse all others (§5.3)."""
+    """Append the entries if the log matches at `prev_log_index`, and reject otherwise (§5.3)."""
     if raft.receiving is not None and raft.receiving.verified:
-        return  # a snapshot is about to replace this log; the leader sends the append again
+        return  # a snapshot is about to replace the log; the leader will retry
     if message.prev_log_index < raft.commit_index:
-        snapshot.acknowledge(raft, message.source, raft.commit_index)  # a late append
+        snapshot.acknowledge(raft, message.source, raft.commit_index)  # a delayed append
         return
     if raft.log.term_at(message.prev_log_index) != message.prev_log_term:
-        _refuse(raft, message)
+        _reject(raft, message)
         return
     _merge(raft, message.prev_log_index + 1, message.entries)
     last_new = message.prev_log_index + len(message.entries)
@@ -79,10 +84,10 @@ def on_append_entries(raft: Raft, message: AppendEntries) -> None:
 
 
 def _merge(raft: Raft, first: int, entries: tuple[Entry, ...]) -> None:
-    """Keep entries that match, truncate at the first conflict, append the rest (Figure 2).
+    """Skip matching entries, truncate at the first conflict and append the rest (Figure 2).
 
-    Truncating without a conflict would be wrong: a delayed, shorter append would erase entries that
-    this server has acknowledged already (D7).
+    Truncating without a conflict would be unsafe: a delayed, shorter append would erase entries
+    that this server has already acknowledged.
     """
     for offset, entry in enumerate(entries):
         term = raft.log.term_at(first + offset)
@@ -93,10 +98,10 @@ def _merge(raft: Raft, first: int, entries: tuple[Entry, ...]) -> None:
             return
 
 
-def _refuse(raft: Raft, message: AppendEntries) -> None:
-    """Name the last index that could match, so that the leader skips whole terms (§5.3)."""
-    agreeing = raft.log.last_possible_match(message.prev_log_index, message.prev_log_term)
-    hint = max(agreeing, raft.commit_index)  # committed entries match every leader's log
+def _reject(raft: Raft, message: AppendEntries) -> None:
+    """Reject an append, with a hint that lets the leader skip whole terms (§5.3)."""
+    possible_match = raft.log.last_possible_match(message.prev_log_index, message.prev_log_term)
+    hint = max(possible_match, raft.commit_index)  # committed entries match every leader's log
     hint_term = raft.log.term_at(hint)
     assert hint_term is not None
     reply = (False, hint, message.prev_log_index, hint_term)
@@ -104,7 +109,7 @@ def _refuse(raft: Raft, message: AppendEntries) -> None:
 
 
 def on_append_entries_reply(raft: Raft, message: AppendEntriesReply) -> None:
-    """Advance the follower's progress and the commit index, or step back after a refusal."""
+    """Advance the follower's progress on success, or back up `next_index` on rejection."""
     progress = raft.progress[message.source]
     if message.success:
         _on_success(raft, progress, message.match_index)
@@ -114,32 +119,34 @@ def on_append_entries_reply(raft: Raft, message: AppendEntriesReply) -> None:
     elif (
         progress.state is ProgressState.PROBE and message.prev_log_index == progress.next_index - 1
     ):
-        # Both sides skip terms (§5.3): the hint is the last entry of the follower that can match
-        # our prev_log_term, and from there we go to our last entry that can match the hint's term.
-        # If that is before the start of our log, the follower gets a snapshot.
-        agreeing = raft.log.last_possible_match(message.match_index, message.hint_term)
-        progress.next_index = max(progress.match_index, agreeing) + 1
+        # Both sides skip terms (§5.3). The hint is the follower's last entry that could match our
+        # prev_log_term; from there, back up to our last entry that could match the hint's term. If
+        # that entry has been compacted, the follower gets a snapshot.
+        possible_match = raft.log.last_possible_match(message.match_index, message.hint_term)
+        progress.next_index = max(progress.match_index, possible_match) + 1
         progress.probe_due = True
 
 
 def _on_success(raft: Raft, progress: Progress, match_index: int) -> None:
     if match_index > raft.log.last_index:
-        return  # the peer is at fault: it cannot hold entries that we never sent
-    is_new = progress.on_match(match_index)
-    agreed = match_index == progress.match_index >= raft.log.truncated_index
-    if agreed and progress.state is not REPLICATE:
+        return  # a faulty peer: it cannot hold entries that we never sent
+    advanced = progress.on_match(match_index)
+    matched = match_index == progress.match_index >= raft.log.truncated_index
+    if matched and progress.state is not REPLICATE:
         progress.become_replicate()
     elif progress.install and progress.install.snapshot.last_included_index <= match_index:
-        progress.become_probe()  # it has the snapshot, but our log no longer starts there
-    if is_new:
+        progress.become_probe()  # it has the snapshot, but our log was compacted past it
+    if advanced:
         advance_commit(raft)
         transfer.try_timeout_now(raft)
 
 
 def on_heartbeat(raft: Raft, message: Heartbeat) -> None:
-    """Take the leader's commit index, which covers only entries that we acknowledged to it.
+    """Adopt the leader's commit index, and acknowledge the round if asked to.
 
-    If our log ends before that, it has lost what it acknowledged: a disk from a backup, mostly.
+    Raises:
+        LogRegressionError: The commit index is past the end of the log. A heartbeat commits only
+            entries that this server has acknowledged, so it must have lost some.
     """
     if message.leader_commit > raft.log.last_index:
         raise LogRegressionError(raft.log.last_index, message.leader_commit)
@@ -149,9 +156,10 @@ def on_heartbeat(raft: Raft, message: Heartbeat) -> None:
 
 
 def on_heartbeat_reply(raft: Raft, message: HeartbeatReply) -> None:
-    """Probe a follower that answers but lacks entries: an append may have been lost.
+    """Confirm reads, and probe a follower that is behind, in case an append was lost.
 
-    Also one in state PROBE that lacks nothing: else its next entry would wait for a heartbeat.
+    An up-to-date follower in the PROBE state is probed too. Otherwise its next entry would have to
+    wait for another heartbeat.
     """
     reads.on_heartbeat_reply(raft, message)
     progress = raft.progress[message.source]
@@ -160,10 +168,10 @@ def on_heartbeat_reply(raft: Raft, message: HeartbeatReply) -> None:
 
 
 def advance_commit(raft: Raft) -> None:
-    """Commit up to the last entry that a majority holds, if it is of this term (§5.4.2).
+    """Commit the last entry stored on a majority, if it is from the current term (§5.4.2).
 
-    An entry of an earlier term must not be committed by counting: Figure 8 shows how it is
-    overwritten later (D9).
+    Counting replicas is not enough for an entry from an earlier term: Figure 8 shows how it can
+    still be overwritten.
     """
     index = min(membership.quorum_index(raft), raft.log.last_index)
     if index <= raft.commit_index or raft.log.term_at(index) != raft.current_term:
@@ -175,10 +183,9 @@ def advance_commit(raft: Raft) -> None:
 
 
 def _step_down_removed(raft: Raft) -> None:
-    """A leader steps down once its own removal is committed (thesis §4.2.2).
+    """Step down now that this leader's own removal has committed (thesis §4.2.2).
 
-    It first sends the commit index and asks a successor to campaign, which saves the cluster an
-    election timeout.
+    Sending the commit index and a TimeoutNow first saves the group an election timeout.
     """
     send_appends(raft)
     transfer.hand_over_to_successor(raft)
@@ -187,10 +194,10 @@ def _step_down_removed(raft: Raft) -> None:
 
 
 def reject_stale_leader(raft: Raft, source: int) -> None:
-    """Tell the leader of an old term that there is a later one (§5.1)."""
+    """Reject a leader from an older term, which tells it the current one (§5.1)."""
     send(raft, AppendEntriesReply(*header(raft, source), False, 0, 0, 0))
 
 
 def is_leader_of(raft: Raft, source: int) -> bool:
-    """Whether this server leads, and source is still a member."""
+    """Return whether this server is the leader and `source` is still a member."""
     return raft.role is LEADER and source in raft.progress

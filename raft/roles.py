@@ -1,11 +1,11 @@
-"""Role changes: they happen only here, along one table (Figure 4)."""
+"""Role transitions (Figure 4). No other module changes a server's role."""
 
 from ..messages.peer import NOBODY, NOOP
 from . import membership, reads, transfer
 from .state.progress import Progress
 from .state.record import Raft, Role
 
-LEGAL = {
+TRANSITIONS = {
     Role.FOLLOWER: {Role.FOLLOWER, Role.PRE_CANDIDATE, Role.CANDIDATE},
     Role.PRE_CANDIDATE: {Role.FOLLOWER, Role.PRE_CANDIDATE, Role.CANDIDATE},
     Role.CANDIDATE: {Role.FOLLOWER, Role.PRE_CANDIDATE, Role.CANDIDATE, Role.LEADER},
@@ -14,33 +14,33 @@ LEGAL = {
 
 
 def become_follower(raft: Raft, term: int, leader_id: int) -> None:
-    """Follow leader_id, or NOBODY while it is unknown; a new term starts without a vote."""
+    """Become a follower of `leader_id` (NOBODY if unknown). A higher term clears the vote."""
     assert term >= raft.current_term
-    is_waiting = raft.role is Role.FOLLOWER and term > raft.current_term
-    waited, timeout = raft.election_elapsed, raft.election_timeout
+    keep_timer = raft.role is Role.FOLLOWER and term > raft.current_term
+    elapsed, timeout = raft.election_elapsed, raft.election_timeout
     if term > raft.current_term:
         raft.current_term = term
         raft.voted_for = NOBODY
     _become(raft, Role.FOLLOWER, leader_id)
-    if is_waiting:
-        # A later term alone does not restart the timeout; only a leader or a granted vote does
-        # (§5.2). Else a candidate that cannot win but is always the first would block all others.
-        raft.election_elapsed, raft.election_timeout = waited, timeout
+    if keep_timer:
+        # Only a leader or a granted vote resets the election timer, not a higher term (§5.2).
+        # Otherwise a candidate that always times out first but cannot win would block all others.
+        raft.election_elapsed, raft.election_timeout = elapsed, timeout
 
 
 def reset_to_follower(raft: Raft) -> None:
-    """Step down, give up a campaign, or forget the leader; this term's leader will be heard."""
+    """Become a follower with no known leader, staying in the current term."""
     become_follower(raft, raft.current_term, NOBODY)
 
 
 def become_pre_candidate(raft: Raft) -> None:
-    """Ask whether a campaign could win, without raising the term or voting (thesis §9.6)."""
+    """Start a pre-vote, which changes neither the term nor the vote (thesis §9.6)."""
     _become(raft, Role.PRE_CANDIDATE, NOBODY)
     raft.votes = {raft.server_id: True}
 
 
 def become_candidate(raft: Raft) -> None:
-    """Raise the term and vote for this server; the vote counts when it is durable (D1)."""
+    """Increment the term and vote for this server. The vote counts only once it is durable."""
     raft.current_term += 1
     raft.voted_for = raft.server_id
     _become(raft, Role.CANDIDATE, NOBODY)
@@ -48,7 +48,7 @@ def become_candidate(raft: Raft) -> None:
 
 
 def become_leader(raft: Raft) -> None:
-    """Lead this term, and begin it with a no-op entry (§8, M1)."""
+    """Become leader, and append a no-op entry to commit the entries of earlier terms (§8)."""
     assert raft.voted_for == raft.server_id and raft.hard_state_is_durable
     _become(raft, Role.LEADER, raft.server_id)
     for server in raft.membership.servers() | {raft.server_id}:
@@ -60,7 +60,7 @@ def become_leader(raft: Raft) -> None:
 
 
 def _become(raft: Raft, role: Role, leader_id: int) -> None:
-    assert role in LEGAL[raft.role]
+    assert role in TRANSITIONS[raft.role]
     if role is not raft.role or leader_id != raft.leader_id:
         reads.abandon(raft)
     transfer.abort(raft)

@@ -1,8 +1,8 @@
-"""Sending and receiving snapshots, and compacting the log (§7, Figure 13).
+"""Snapshot transfer and log compaction (§7, Figure 13).
 
-The driver owns the state and the bytes of its chunks. This file decides which snapshot and which
-offset to send, when to send again, and how far to compact the log. A follower's commit and applied
-index move only when the snapshot is durable.
+The driver owns the state machine and the snapshot bytes. This module decides which snapshot and
+offset to send, when to retransmit, and how far to compact the log. A follower's commit and applied
+indexes advance only once the snapshot is durable.
 """
 
 from ..messages.peer import (
@@ -18,7 +18,7 @@ from .state.record import IncomingSnapshot, Raft, Role, header, send, send_when_
 
 
 def state_saved(raft: Raft, index: int) -> None:
-    """The state machine is durable up to index: compact the log that nobody needs (D11)."""
+    """Report that the state machine is durable up to `index`, and compact the log if possible."""
     assert index <= raft.last_applied
     if index <= raft.saved_index:
         return
@@ -30,25 +30,25 @@ def state_saved(raft: Raft, index: int) -> None:
 
 
 def base(raft: Raft) -> Snapshot:
-    """The snapshot that the log follows: index, term and membership of the last compacted entry."""
+    """Return the index, term and membership of the last compacted entry."""
     index = raft.log.truncated_index
     return Snapshot(index, raft.log.truncated_term, membership.membership_at(raft, index))
 
 
 def begin_sending(raft: Raft, progress: Progress) -> None:
-    """Start a snapshot for a follower that needs compacted entries, if it is answering."""
+    """Start sending a snapshot to a follower that needs compacted entries, if it is active."""
     if progress.state is ProgressState.SNAPSHOT or not progress.recent_active:
         return
     index = raft.saved_index
-    term, found = raft.log.term_at(index), membership.membership_at(raft, index)
+    term, members = raft.log.term_at(index), membership.membership_at(raft, index)
     assert term is not None and index >= raft.log.truncated_index
-    if found.voters:  # a server that joined empty must first save a state that knows the voters
-        progress.become_snapshot(Snapshot(index, term, found))
+    if members.voters:  # a server that joined empty must first save a state that has voters
+        progress.become_snapshot(Snapshot(index, term, members))
 
 
 def chunks_to_send(raft: Raft) -> list[InstallSnapshot]:
-    """The chunks that the driver should read and send now: one for each follower with room."""
-    wanted = []
+    """Return an empty chunk for the driver to fill in for each follower with window space."""
+    chunks = []
     for server, progress in raft.progress.items():
         install = progress.install
         if install is None or install.chunk_requested or install.all_sent:
@@ -57,18 +57,24 @@ def chunks_to_send(raft: Raft) -> list[InstallSnapshot]:
             install.chunk_requested = True
             offset = install.sent_offset
             chunk = InstallSnapshot(*header(raft, server), *install.snapshot, offset, b"", False)
-            wanted.append(chunk)
-    return wanted
+            chunks.append(chunk)
+    return chunks
 
 
 def snapshot_sent(raft: Raft, message: InstallSnapshot, expected_bytes: int = 0) -> None:
-    """The driver sent this chunk; a chunk of an earlier term or snapshot changes nothing."""
+    """Report that a chunk was sent. Chunks of an earlier term or snapshot are ignored.
+
+    Args:
+        raft: The leader.
+        message: A chunk from `Ready.chunks_to_send`, with `data` and `done` filled in.
+        expected_bytes: The estimated size of the snapshot, used only to report progress.
+    """
     progress = raft.progress.get(message.target)
     install = progress.install if progress else None
     if install is None or not install.chunk_requested or message.term != raft.current_term:
         return
-    known = (install.snapshot.last_included_index, install.sent_offset)
-    if (message.last_included_index, message.offset) == known:
+    expected = (install.snapshot.last_included_index, install.sent_offset)
+    if (message.last_included_index, message.offset) == expected:
         install.sent_offset += len(message.data)
         install.all_sent = message.done
         install.chunk_requested = False
@@ -78,16 +84,17 @@ def snapshot_sent(raft: Raft, message: InstallSnapshot, expected_bytes: int = 0)
 
 
 def snapshot_failed(raft: Raft, peer: int) -> None:
-    """The driver can no longer read this snapshot: probe the peer, and send a newer one."""
+    """Report that the snapshot for `peer` can no longer be read, so that a newer one is sent."""
     progress = raft.progress.get(peer)
     if progress and progress.state is ProgressState.SNAPSHOT:
         progress.become_probe()
 
 
 def on_install_snapshot_reply(raft: Raft, message: InstallSnapshotReply) -> None:
-    """Advance the window by the acknowledged bytes; any other offset waits for on_tick().
+    """Slide the window past the acknowledged bytes.
 
-    Going back at once would be wrong: each late answer would resend a whole window.
+    Any other offset is left to `on_tick`. Rewinding immediately would retransmit a whole window for
+    every delayed reply.
     """
     progress = raft.progress[message.source]
     install = progress.install
@@ -99,9 +106,9 @@ def on_install_snapshot_reply(raft: Raft, message: InstallSnapshotReply) -> None
 
 
 def on_tick(raft: Raft) -> None:
-    """Send chunks again if no answer came for long: they were lost, or the follower started over.
+    """Retransmit after a timeout, in case chunks were lost or the follower started over.
 
-    A follower that answers nothing at all gets none: it may be dead, and each retry costs a window.
+    Inactive followers are skipped: they may be down, and each retry costs a whole window.
     """
     for progress in raft.progress.values():
         install = progress.install
@@ -112,13 +119,14 @@ def on_tick(raft: Raft) -> None:
 
 
 def on_install_snapshot(raft: Raft, message: InstallSnapshot) -> None:
-    """Accept the next chunk in order (Figure 13); answer any other with the offset that we have.
+    """Accept the next chunk in sequence (Figure 13), or reply with the offset expected instead.
 
-    A chunk is acknowledged when it is staged, so the leader's window also bounds our disk's queue.
+    A chunk is acknowledged only once it is staged, so the leader's window also bounds the
+    follower's disk queue.
     """
     index, term = message.last_included_index, message.last_included_term
     if raft.receiving is not None and raft.receiving.verified:
-        return  # that snapshot is being installed; finish_install() will answer the leader
+        return  # an install is in progress; finish_install() will reply
     if index <= raft.commit_index or raft.log.term_at(index) == term:
         raft.commit_index = max(raft.commit_index, index)
         _drop_outdated(raft)
@@ -134,8 +142,11 @@ def on_install_snapshot(raft: Raft, message: InstallSnapshot) -> None:
 
 
 def snapshot_staged(raft: Raft, source: int, last_included_index: int, next_offset: int) -> None:
-    """The driver staged all bytes before next_offset, and verified them if they are complete."""
-    receiving = _reported(raft, source, last_included_index)
+    """Report that all bytes before `next_offset` are staged on disk.
+
+    After the last chunk, this also means that the driver has verified the snapshot.
+    """
+    receiving = _unverified_snapshot(raft, source, last_included_index)
     if receiving and receiving.staged_offset <= next_offset <= receiving.next_offset:
         receiving.staged_offset = next_offset
         if receiving.complete and next_offset == receiving.next_offset:
@@ -144,14 +155,14 @@ def snapshot_staged(raft: Raft, source: int, last_included_index: int, next_offs
 
 
 def snapshot_refused(raft: Raft, source: int, last_included_index: int) -> None:
-    """The driver could not verify or store the snapshot: receive it again from the start (D10)."""
-    if _reported(raft, source, last_included_index):
+    """Report that a snapshot could not be verified or stored, so that it is sent again."""
+    if _unverified_snapshot(raft, source, last_included_index):
         raft.receiving = None
         _reply(raft, source, last_included_index, 0)
 
 
 def finish_install(raft: Raft, snapshot: Snapshot) -> None:
-    """The snapshot is durable: it replaces state, log and membership (Figure 13, steps 7 and 8)."""
+    """Replace the log and membership with those of a durable snapshot (Figure 13, steps 7-8)."""
     assert raft.receiving is not None and raft.receiving.snapshot == snapshot
     index = snapshot.last_included_index
     assert index > raft.commit_index
@@ -165,7 +176,7 @@ def finish_install(raft: Raft, snapshot: Snapshot) -> None:
 
 
 def acknowledge(raft: Raft, leader: int, match_index: int) -> None:
-    """Acknowledge all entries up to match_index, but not before they are durable (D2)."""
+    """Acknowledge the entries up to `match_index` as soon as they are durable."""
     reply = AppendEntriesReply(*header(raft, leader), True, match_index, match_index, 0)
     if match_index <= raft.log.stable_index:
         send(raft, reply)
@@ -174,9 +185,10 @@ def acknowledge(raft: Raft, leader: int, match_index: int) -> None:
 
 
 def _compactable_index(raft: Raft) -> int:
-    """The index up to which no follower needs the log, or only one that lacks too much of it.
+    """Return how far the log can be compacted without forcing a snapshot on a follower.
 
-    Every server keeps some trailing entries: it may lead soon, and does not know the followers yet.
+    Followers more than `log_behind_bytes_max` behind are not waited for. Every server keeps some
+    trailing entries, because it may become leader before it knows how far behind its peers are.
     """
     config = raft.config
     index = max(
@@ -184,15 +196,15 @@ def _compactable_index(raft: Raft) -> int:
         _index_before_bytes(raft, raft.last_applied, config.log_trailing_bytes),
     )
     for progress in raft.progress.values():
-        if progress.recent_active:  # a silent follower may never return
+        if progress.recent_active:  # an inactive follower may never return
             install = progress.install
-            held = install.snapshot.last_included_index if install else progress.match_index
-            index = min(index, held)
+            needed_after = install.snapshot.last_included_index if install else progress.match_index
+            index = min(index, needed_after)
     return max(index, _index_before_bytes(raft, raft.log.last_index, config.log_behind_bytes_max))
 
 
 def _index_before_bytes(raft: Raft, last: int, bytes_max: int) -> int:
-    """The index after which the entries up to last have about bytes_max bytes."""
+    """Return the index that leaves about `bytes_max` bytes of entries between it and `last`."""
     log = raft.log
     excess = log.bytes_between(log.truncated_index, last) - bytes_max
     if excess <= 0:
@@ -208,9 +220,9 @@ def _drop_outdated(raft: Raft) -> None:
 
 
 def _receiving_for(raft: Raft, message: InstallSnapshot) -> IncomingSnapshot | None:
-    """The snapshot that this chunk belongs to; a first chunk starts a new one.
+    """Return the incoming snapshot that a chunk belongs to. A first chunk starts a new one.
 
-    A late first chunk of an earlier snapshot must not: it would discard all that arrived since.
+    A delayed first chunk of an older snapshot is ignored, since it would discard newer progress.
     """
     snapshot = Snapshot(message.last_included_index, message.last_included_term, message.membership)
     receiving = raft.receiving
@@ -226,8 +238,10 @@ def _receiving_for(raft: Raft, message: InstallSnapshot) -> IncomingSnapshot | N
     return raft.receiving
 
 
-def _reported(raft: Raft, source: int, last_included_index: int) -> IncomingSnapshot | None:
-    """The snapshot that the driver reports about; None if it is outdated or already verified."""
+def _unverified_snapshot(
+    raft: Raft, source: int, last_included_index: int
+) -> IncomingSnapshot | None:
+    """Return the incoming snapshot if it matches a driver's report and is not yet verified."""
     receiving = raft.receiving
     if receiving is None or receiving.verified or receiving.source != source:
         return None
@@ -235,7 +249,7 @@ def _reported(raft: Raft, source: int, last_included_index: int) -> IncomingSnap
 
 
 def _on_verified(raft: Raft, receiving: IncomingSnapshot) -> None:
-    """Let the next write install the snapshot, unless the log has caught up with it meanwhile."""
+    """Schedule the install for the next write, unless the log has caught up in the meantime."""
     index, last_included_term, _ = receiving.snapshot
     if index <= raft.commit_index or raft.log.term_at(index) == last_included_term:
         raft.receiving = None

@@ -1,6 +1,7 @@
-"""Leadership transfer (thesis §3.10): stop proposals, bring the transferee up to date, TimeoutNow.
+"""Leadership transfer (thesis §3.10).
 
-A transfer has a deadline (M9): after it the old leader goes on and accepts proposals again.
+The leader stops accepting proposals, brings the transferee up to date, and sends it TimeoutNow. If
+the transfer times out, the leader resumes accepting proposals.
 """
 
 from ..messages.peer import NOBODY, TimeoutNow, TransferLeader
@@ -8,13 +9,18 @@ from .state.record import Raft, Refusal, Role, header, send
 
 
 def transfer_leader(raft: Raft, target: int) -> Refusal | None:
-    """Transfer leadership to target; a follower forwards the request to its leader."""
+    """Start transferring leadership to `target`. A follower forwards this to its leader.
+
+    Returns:
+        None if the transfer was started or forwarded, otherwise the reason it was refused. Watch
+        `Ready.soft_state` for the outcome.
+    """
     if raft.role is not Role.LEADER:
         return _forward_to_leader(raft, target)
     if target == raft.server_id or target not in raft.membership.voters:
         return Refusal.NOT_A_VOTER
     if raft.transferee == target:
-        return None  # in progress; asking again does not move the deadline
+        return None  # already in progress; a repeated request does not extend the deadline
     raft.transferee = target
     raft.transfer_elapsed = 0
     try_timeout_now(raft)
@@ -22,31 +28,31 @@ def transfer_leader(raft: Raft, target: int) -> Refusal | None:
 
 
 def on_transfer_leader(raft: Raft, message: TransferLeader) -> None:
-    """A follower forwards a user's request; a refusal is not answered, users see the leader."""
+    """Handle a transfer request forwarded by a follower. There is no reply."""
     if raft.role is Role.LEADER:
         transfer_leader(raft, message.transferee)
 
 
 def try_timeout_now(raft: Raft) -> None:
-    """Let the transferee campaign as soon as it holds the leader's whole log."""
+    """Send TimeoutNow to the transferee if its log is up to date."""
     progress = raft.progress.get(raft.transferee)
     if progress is None or progress.match_index != raft.log.last_index:
         return
-    # This message may arrive at any later time and make voters elect another leader although they
-    # hear this one, so no lease is safe for the rest of this term (R2).
+    # This message can be delayed arbitrarily, and the election it triggers overrides leases. No
+    # lease is safe for the rest of the term.
     raft.lease_disabled = True
     send(raft, TimeoutNow(*header(raft, raft.transferee)))
 
 
 def hand_over_to_successor(raft: Raft) -> None:
-    """Let the best successor campaign at once, although it may lack uncommitted entries."""
+    """Send TimeoutNow to the best successor, even if it lacks uncommitted entries."""
     successor = best_successor(raft)
-    assert successor != NOBODY, "the follower that completed the majority has just answered"
+    assert successor != NOBODY, "a commit implies at least one active follower"
     send(raft, TimeoutNow(*header(raft, successor)))
 
 
 def on_tick(raft: Raft) -> None:
-    """Give up a transfer that has passed its deadline (M9)."""
+    """Abort a transfer that has timed out."""
     if not raft.transferee:
         return
     raft.transfer_elapsed += 1
@@ -55,19 +61,19 @@ def on_tick(raft: Raft) -> None:
 
 
 def abort(raft: Raft) -> None:
-    """Give up the transfer; the leader accepts proposals again."""
+    """Cancel any transfer in progress, so that proposals are accepted again."""
     raft.transferee = NOBODY
     raft.transfer_elapsed = 0
 
 
 def best_successor(raft: Raft) -> int:
-    """The voter with the highest match index among those that answer; NOBODY if there is none."""
-    heard = [
+    """Return the active voter with the highest match index, or NOBODY if there is none."""
+    candidates = [
         (progress.match_index, -server, server)
         for server, progress in raft.progress.items()
         if server != raft.server_id and server in raft.membership.voters and progress.recent_active
     ]
-    return max(heard)[2] if heard else NOBODY
+    return max(candidates)[2] if candidates else NOBODY
 
 
 def _forward_to_leader(raft: Raft, target: int) -> Refusal | None:

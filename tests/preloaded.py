@@ -1,7 +1,8 @@
-"""Runs pytest in one folder after another, each time in a fork that has its packages already.
+"""A fork server that runs pytest with its dependencies already imported.
 
-To load them takes longer than the test that catches a planted bug. Each line of the input is
-[folder, seconds_max, arguments]; the answer is an exit code, negative for the signal that ended it.
+Importing them takes longer than most tests that catch a mutant. Each input line is the JSON array
+`[folder, timeout_seconds, pytest_args]`. Each output line is the exit code, or the negated signal
+number if the run was killed.
 """
 
 import json
@@ -9,7 +10,7 @@ import os
 import signal
 import sys
 
-import hypothesis.strategies  # noqa: F401 - this package and the next ones are what tests import
+import hypothesis.strategies  # noqa: F401 - imported so that each fork inherits them
 import lmdb  # noqa: F401
 import msgpack  # noqa: F401
 import pytest
@@ -19,11 +20,11 @@ import zmq  # noqa: F401
 import zstandard  # noqa: F401
 
 OUTPUT = "pytest.log"
-"""In the folder: what pytest has printed."""
+"""The file, inside the folder, that receives pytest's output."""
 
 
 def main() -> None:
-    """Answer line after line."""
+    """Serve requests until standard input is closed."""
     for line in sys.stdin:
         folder, seconds_max, arguments = json.loads(line)
         pid = os.fork()

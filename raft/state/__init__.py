@@ -1,1 +1,1 @@
-"""What one server remembers: Figure 2's State, the log, and how far each follower is."""
+"""The data structures of a Raft server: its state, log, follower progress and quorums."""

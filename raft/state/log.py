@@ -1,8 +1,9 @@
-"""The log in memory: the entries after the compacted part, and how many of them are durable.
+"""The in-memory Raft log.
 
-Three indexes, always truncated <= stable <= last:
-- truncated: the last compacted entry; its term is kept for the consistency check (§5.3, §7);
-- stable: the last entry that is durable on this server's disk;
+It tracks three indexes, with `truncated_index <= stable_index <= last_index`:
+
+- truncated: the last compacted entry, whose term is kept for the consistency check (§5.3, §7).
+- stable: the last entry that is durable on this server.
 - last: the last entry.
 """
 
@@ -13,18 +14,18 @@ from operator import attrgetter
 from ...messages.peer import Entry
 
 ENTRY_OVERHEAD_BYTES = 16
-"""Counted for each entry beside its payload; else empty entries would pass every limit in bytes."""
+"""Added to each entry's payload size, so that byte limits also bound empty entries."""
 
 _TERM = attrgetter("term")
 
 
 def entry_bytes(entry: Entry) -> int:
-    """The size of an entry, as all limits in bytes count it."""
+    """Return the size of an entry, as counted against byte limits."""
     return len(entry.payload) + ENTRY_OVERHEAD_BYTES
 
 
 class Log:
-    """The log of Figure 2; its first index is 1."""
+    """The entries that follow the last snapshot. Indexes start at 1, as in Figure 2."""
 
     __slots__ = (
         "_bytes_before",
@@ -42,18 +43,18 @@ class Log:
         self.last_index = truncated_index
         self.stable_index = truncated_index
         self._entries: list[Entry] = []
-        self._ends: list[int] = []  # running total of bytes after each entry, to bisect
+        self._ends: list[int] = []  # cumulative size after each entry, for binary search
         self._bytes_before = 0
         self.append(entries)
         self.stable_index = self.last_index
 
     @property
     def last_term(self) -> int:
-        """The term of the last entry, even if that is compacted."""
+        """The term of the last entry, even if it has been compacted."""
         return self._entries[-1].term if self._entries else self.truncated_term
 
     def term_at(self, index: int) -> int | None:
-        """The term of the entry at index; None if it is compacted or does not exist."""
+        """Return the term of the entry at `index`, or None if it is not known."""
         if index == self.truncated_index:
             return self.truncated_term
         if self.truncated_index < index <= self.last_index:
@@ -61,30 +62,33 @@ class Log:
         return None
 
     def entry_at(self, index: int) -> Entry:
-        """The entry at index; it must exist and not be compacted."""
+        """Return the entry at `index`, which must be in the log."""
         assert self.truncated_index < index <= self.last_index
         return self._entries[index - self.truncated_index - 1]
 
     def between(self, first: int, last: int) -> tuple[Entry, ...]:
-        """The entries from first to last, both included."""
+        """Return the entries from index `first` to index `last`, inclusive."""
         assert self.truncated_index < first <= last + 1 <= self.last_index + 1
         return tuple(self._entries[first - self.truncated_index - 1 : last - self.truncated_index])
 
     def last_within(self, first: int, last: int, bytes_max: int) -> int:
-        """The last entry that fits into bytes_max, from first on; one entry always fits."""
+        """Return the last index of the longest prefix of `[first, last]` within `bytes_max`.
+
+        The prefix always includes at least one entry.
+        """
         assert self.truncated_index < first <= last <= self.last_index
         if first == last:  # the common case with a single client
             return last
-        allowed = self._end(first - 1) + bytes_max
-        fitting = bisect_right(self._ends, allowed, first - self.truncated_index - 1)
-        return max(first, min(last, self.truncated_index + fitting))
+        limit = self._end(first - 1) + bytes_max
+        count = bisect_right(self._ends, limit, first - self.truncated_index - 1)
+        return max(first, min(last, self.truncated_index + count))
 
     def bytes_between(self, after: int, last: int) -> int:
-        """The size of the entries that follow index `after`, up to last."""
+        """Return the total size of the entries in `(after, last]`."""
         return self._end(last) - self._end(after)
 
     def append(self, entries: Sequence[Entry]) -> None:
-        """Add entries at the end; terms never decrease."""
+        """Append entries, whose terms must not decrease."""
         total = self._ends[-1] if self._ends else self._bytes_before
         term = self.last_term
         for entry in entries:
@@ -96,7 +100,7 @@ class Log:
         self.last_index += len(entries)
 
     def truncate_from(self, first: int) -> None:
-        """Delete the entry at first and all that follow it (§5.3: a conflict)."""
+        """Delete the entry at `first` and all that follow it, to resolve a conflict (§5.3)."""
         assert self.truncated_index < first <= self.last_index
         del self._entries[first - self.truncated_index - 1 :]
         del self._ends[first - self.truncated_index - 1 :]
@@ -114,7 +118,7 @@ class Log:
         del self._ends[:count]
 
     def reset(self, index: int, term: int) -> None:
-        """Discard the whole log; it goes on after a snapshot (Figure 13, step 7)."""
+        """Discard the entire log and restart it after a snapshot (Figure 13, step 7)."""
         assert index > self.truncated_index
         self._entries.clear()
         self._ends.clear()
@@ -123,16 +127,16 @@ class Log:
         self.truncated_term = term
 
     def last_possible_match(self, index: int, term: int) -> int:
-        """The last index up to `index` whose term is not above `term`: nothing later can match.
+        """Return the highest index, at most `index`, whose term is at most `term`.
 
-        The follower applies it to the append that it refuses, the leader to the follower's hint, so
-        one exchange skips a whole term and not one entry (§5.3). An answer below truncated_index
-        means that no entry of this log can match.
+        No later entry can match a log that has `term` at `index`. The follower applies this to a
+        rejected append and the leader to the follower's hint, so that each round trip skips a whole
+        term (§5.3). A result below `truncated_index` means that no entry in this log can match.
         """
         if term < self.truncated_term:
             return min(index, self.truncated_index - 1)
-        fitting = bisect_right(self._entries, term, key=_TERM)  # terms never decrease
-        return min(index, self.truncated_index + fitting)
+        count = bisect_right(self._entries, term, key=_TERM)  # terms never decrease
+        return min(index, self.truncated_index + count)
 
     def _end(self, index: int) -> int:
         if index == self.truncated_index:

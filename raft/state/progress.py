@@ -1,8 +1,8 @@
-"""A follower's progress as its leader sees it: nextIndex, matchIndex, and flow control.
+"""The leader's view of a follower: nextIndex, matchIndex and flow control.
 
-PROBE      one append at a time, until the leader knows where the logs agree
-REPLICATE  a pipeline of appends, bounded in messages and bytes
-SNAPSHOT   the follower needs entries that were compacted away: chunks, bounded in bytes
+PROBE      Send one append at a time, until the leader finds where the logs match.
+REPLICATE  Pipeline appends, limited by message count and bytes in flight.
+SNAPSHOT   The entries it needs are compacted, so send snapshot chunks, limited by bytes in flight.
 """
 
 from collections import deque
@@ -12,11 +12,11 @@ from enum import Enum
 from ...messages.peer import Snapshot
 
 BACKOFF_MAX = 16
-"""Chunks are sent again after at most this many times snapshot_retry_ticks without an answer."""
+"""The longest retransmission timeout for snapshot chunks, in units of snapshot_retry_ticks."""
 
 
 class ProgressState(Enum):
-    """The three states of a follower's progress."""
+    """How the leader is replicating to a follower."""
 
     PROBE = "probe"
     REPLICATE = "replicate"
@@ -24,35 +24,35 @@ class ProgressState(Enum):
 
 
 REPLICATE = ProgressState.REPLICATE
-"""An alias for speed: looking a member up in its enum takes 60 ns."""
+"""A module-level alias, which saves a 60 ns enum lookup on the hot path."""
 
 
 @dataclass(slots=True)
 class OutgoingSnapshot:
-    """How much of one snapshot one follower has; acked_offset <= sent_offset."""
+    """The progress of a snapshot transfer to one follower."""
 
     snapshot: Snapshot
-    next_offset: int = 0  # what the follower asked for in its last answer, even if that was late
+    next_offset: int = 0  # from the follower's most recent reply, which may be stale
     acked_offset: int = 0
     sent_offset: int = 0
-    chunk_requested: bool = False  # the driver was asked for the chunk at sent_offset
+    chunk_requested: bool = False  # the driver has been asked for the chunk at sent_offset
     all_sent: bool = False
-    total_bytes: int = 0  # of all chunks, once the last one was sent
-    expected_bytes: int = 0  # the driver's estimate of total_bytes; only for display
+    total_bytes: int = 0  # known once the last chunk has been sent
+    expected_bytes: int = 0  # the driver's estimate of total_bytes, for display only
     idle_ticks: int = 0  # since the last acknowledgement
-    backoff: int = 1  # chunks are sent again after so many times snapshot_retry_ticks
+    backoff: int = 1  # retransmission timeout, in units of snapshot_retry_ticks
 
     def on_acknowledged(self, next_offset: int) -> None:
-        """The follower has all bytes before next_offset."""
+        """Record that the follower has staged all bytes before `next_offset`."""
         self.acked_offset = next_offset
         self.idle_ticks = 0
         self.backoff = 1
 
     def resume(self) -> None:
-        """Send again from the follower's offset, and wait twice as long before the next time.
+        """Rewind to the follower's offset, and double the retransmission timeout.
 
-        A slow network may still carry the first chunks, and more copies would choke it. A follower
-        that has every chunk and does not report the install may have crashed: it starts over.
+        Backing off keeps duplicates from congesting a slow link. A follower that has every chunk
+        but has not reported the install may have crashed, so its transfer restarts from zero.
         """
         if self.next_offset == self.total_bytes:
             self.next_offset = 0
@@ -64,43 +64,43 @@ class OutgoingSnapshot:
 
 @dataclass(slots=True)
 class Progress:
-    """matchIndex and nextIndex of Figure 2, and the flow control around them."""
+    """One follower's matchIndex and nextIndex (Figure 2), and its flow control state."""
 
     next_index: int
     match_index: int = 0
     state: ProgressState = ProgressState.PROBE
     probe_due: bool = True  # send an append even if it has no new entries
-    recent_active: bool = False  # the server has answered since the last quorum check
+    recent_active: bool = False  # it has responded since the last quorum check
     commit_sent: int = 0
-    read_round: int = 0  # the latest round of heartbeats that it has answered (reads.py)
+    read_round: int = 0  # the latest heartbeat round it has acknowledged
     inflight: deque[tuple[int, int]] = field(default_factory=deque)  # (last index, bytes)
     inflight_bytes: int = 0
     install: OutgoingSnapshot | None = None
 
     def become_probe(self) -> None:
-        """Go back to the last index that is known to match, and ask from there."""
+        """Enter the PROBE state, starting from the last index known to match."""
         self.next_index = self.match_index + 1
         self._become(ProgressState.PROBE)
         self.probe_due = True
 
     def become_replicate(self) -> None:
-        """The logs agree at match_index: stream what follows."""
+        """Enter the REPLICATE state, streaming entries after `match_index`."""
         self.next_index = self.match_index + 1
         self._become(ProgressState.REPLICATE)
 
     def become_snapshot(self, snapshot: Snapshot) -> None:
-        """Send a snapshot instead of appends, until the follower has it or it fails."""
+        """Enter the SNAPSHOT state, until the snapshot is installed or fails."""
         self._become(ProgressState.SNAPSHOT)
         self.install = OutgoingSnapshot(snapshot)
 
     def is_paused(self, messages_max: int, bytes_max: int) -> bool:
-        """Whether the leader must not send another append now."""
+        """Return whether flow control forbids sending another append."""
         if self.state is REPLICATE:
             return len(self.inflight) >= messages_max or self.inflight_bytes >= bytes_max
         return self.state is ProgressState.SNAPSHOT or not self.probe_due
 
     def on_sent(self, last: int, size: int) -> None:
-        """An append with entries up to last was sent."""
+        """Record that an append of `size` bytes, ending at index `last`, was sent."""
         self.probe_due = False
         if self.state is REPLICATE and last >= self.next_index:
             self.next_index = last + 1
@@ -108,7 +108,7 @@ class Progress:
             self.inflight_bytes += size
 
     def on_match(self, index: int) -> bool:
-        """The follower holds the leader's log up to index; return whether that is new."""
+        """Record that the follower's log matches up to `index`. Return whether that is progress."""
         while self.inflight and self.inflight[0][0] <= index:
             self.inflight_bytes -= self.inflight.popleft()[1]
         self.next_index = max(self.next_index, index + 1)

@@ -1,18 +1,18 @@
-"""The arithmetic of majorities: which index is committed, and how an election stands.
+"""Quorum arithmetic for commits and elections.
 
-A joint decision needs both majorities (thesis §4.3). An empty set of voters agrees to everything,
-so outside of joint consensus the one set of voters decides alone.
+Under joint consensus, a decision needs a majority of both voter sets (thesis §4.3). An empty set
+agrees to everything, so the same functions work when there are no outgoing voters.
 """
 
 from collections.abc import Collection, Mapping
 from enum import Enum
 
 INDEX_MAX = 2**63 - 1
-"""The committed index of an empty set of voters: it sets no bound."""
+"""The committed index of an empty voter set, which imposes no limit."""
 
 
 class VoteResult(Enum):
-    """How an election stands."""
+    """The outcome of an election so far."""
 
     WON = "won"
     LOST = "lost"
@@ -20,25 +20,25 @@ class VoteResult(Enum):
 
 
 def majority(voters: Collection[int]) -> int:
-    """How many voters make a majority: any two majorities share a voter."""
+    """Return the number of voters that form a majority."""
     return len(voters) // 2 + 1
 
 
 def committed_index(voters: Collection[int], match: Mapping[int, int]) -> int:
-    """The highest index that a majority holds; a voter missing in match holds nothing."""
+    """Return the highest index stored on a majority. Voters absent from `match` count as 0."""
     if not voters:
         return INDEX_MAX
-    held = sorted([match.get(voter, 0) for voter in voters], reverse=True)
-    return held[majority(voters) - 1]
+    indexes = sorted([match.get(voter, 0) for voter in voters], reverse=True)
+    return indexes[majority(voters) - 1]
 
 
 def vote_result(voters: Collection[int], votes: Mapping[int, bool]) -> VoteResult:
-    """Won with a majority, lost when a majority is out of reach, else pending."""
+    """Return WON if a majority voted yes, LOST if that is impossible, and otherwise PENDING."""
     granted = sum(1 for voter in voters if votes.get(voter) is True)
-    refused = sum(1 for voter in voters if votes.get(voter) is False)
+    rejected = sum(1 for voter in voters if votes.get(voter) is False)
     if not voters or granted >= majority(voters):
         return VoteResult.WON
-    if granted + (len(voters) - granted - refused) < majority(voters):
+    if granted + (len(voters) - granted - rejected) < majority(voters):
         return VoteResult.LOST
     return VoteResult.PENDING
 
@@ -46,8 +46,8 @@ def vote_result(voters: Collection[int], votes: Mapping[int, bool]) -> VoteResul
 def joint_committed_index(
     voters: Collection[int], outgoing: Collection[int], match: Mapping[int, int]
 ) -> int:
-    """The highest index that both majorities hold."""
-    if not outgoing:  # the common case, three times for each write
+    """Return the highest index stored on a majority of both voter sets."""
+    if not outgoing:  # fast path: this runs three times per write
         return committed_index(voters, match)
     return min(committed_index(voters, match), committed_index(outgoing, match))
 
@@ -55,7 +55,7 @@ def joint_committed_index(
 def joint_vote_result(
     voters: Collection[int], outgoing: Collection[int], votes: Mapping[int, bool]
 ) -> VoteResult:
-    """Won when both majorities are won, lost as soon as one is lost."""
+    """Return WON if both voter sets are won, LOST if either is lost, and otherwise PENDING."""
     results = {vote_result(voters, votes), vote_result(outgoing, votes)}
     if VoteResult.LOST in results:
         return VoteResult.LOST

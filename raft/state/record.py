@@ -1,7 +1,6 @@
-"""The state of one server: Figure 2 and what an implementation adds, and the values of `Ready`.
+"""The state of a Raft server, its configuration, and the types it exchanges with the driver.
 
-Raft is a plain record. The other files of this package are functions over it: election.py holds
-RequestVote, replication.py AppendEntries, snapshot.py InstallSnapshot.
+`Raft` is a plain record, and the rest of the package is functions that operate on it.
 """
 
 from collections import deque
@@ -25,17 +24,17 @@ from .progress import Progress
 
 
 class RandomSource(Protocol):
-    """What Raft needs of random.Random; the caller passes it, so a seed decides every run."""
+    """The subset of `random.Random` that Raft uses. Injecting it makes runs reproducible."""
 
     def randrange(self, start: int, stop: int, /) -> int:
-        """A number from start on, below stop."""
+        """Return a random integer in `[start, stop)`."""
 
     def getrandbits(self, k: int, /) -> int:
-        """A number of k random bits."""
+        """Return an integer with `k` random bits."""
 
 
 class Role(Enum):
-    """The roles of Figure 4, and the pre-candidate of pre-vote (thesis §9.6)."""
+    """The roles of Figure 4, plus the pre-candidate used by PreVote (thesis §9.6)."""
 
     FOLLOWER = "follower"
     PRE_CANDIDATE = "pre-candidate"
@@ -44,11 +43,11 @@ class Role(Enum):
 
 
 LEADER, CANDIDATE = Role.LEADER, Role.CANDIDATE
-"""Aliases for speed: looking a member up in its enum takes 60 ns."""
+"""Module-level aliases, which save a 60 ns enum lookup on the hot path."""
 
 
 class Refusal(Enum):
-    """Why a request was refused; it changed nothing, so the caller may try again."""
+    """Why a request was refused. A refused request has no effect, so it is safe to retry."""
 
     NOT_LEADER = "not the leader"
     OVERLOADED = "too many pending requests"
@@ -68,61 +67,62 @@ class Refusal(Enum):
 
 
 class RaftConfig(NamedTuple):
-    """All settings of one server; a tick is the driver's unit of time (10 ms in a real node)."""
+    """The settings of one server. A tick is the driver's unit of time, 10 ms in production."""
 
     election_ticks_min: int = 15
     election_ticks_max: int = 30
     heartbeat_ticks: int = 5
-    majority_first: bool = True  # the driver delays what no majority needs (delayed_sends.py)
-    append_bytes_max: int = 1_048_576  # of entries in one AppendEntries
-    inflight_messages_max: int = 64  # per follower; at the bound the leader waits for answers
-    inflight_bytes_max: int = 8_388_608
-    unapplied_bytes_max: int = 67_108_864  # at the bound the leader refuses proposals: Overloaded
-    apply_bytes_max: int = 4_194_304  # handed out and not yet applied; at the bound: wait
-    reads_max: int = 65_536  # reads waiting for an index; at the bound new ones are refused
-    snapshot_window_bytes: int = 4_194_304  # chunks in flight to one follower
-    snapshot_retry_ticks: int = 20  # without an answer for so long, chunks are sent again
-    log_trailing_entries: int = 10_000  # kept before the saved state for followers a little late
-    log_trailing_bytes: int = 33_554_432  # and no more than this of them
-    log_behind_bytes_max: int = 134_217_728  # kept for a slow follower; beyond, it gets a snapshot
-    promote_lag_entries_max: int = 1_000  # a learner that lacks no more entries has caught up
-    transfer_ticks_max: int = 30  # then a leadership transfer is given up, and proposals flow again
+    majority_first: bool = True  # the driver delays sends that no quorum is waiting for
+    append_bytes_max: int = 1_048_576  # entry bytes per AppendEntries
+    inflight_messages_max: int = 64  # unacknowledged appends per follower
+    inflight_bytes_max: int = 8_388_608  # unacknowledged entry bytes per follower
+    unapplied_bytes_max: int = 67_108_864  # beyond this, proposals are refused as OVERLOADED
+    apply_bytes_max: int = 4_194_304  # entry bytes given to the driver but not yet applied
+    reads_max: int = 65_536  # pending reads; beyond this, reads are refused as OVERLOADED
+    snapshot_window_bytes: int = 4_194_304  # unacknowledged snapshot bytes per follower
+    snapshot_retry_ticks: int = 20  # initial retransmission timeout for snapshot chunks
+    log_trailing_entries: int = 10_000  # applied entries kept for followers that lag slightly
+    log_trailing_bytes: int = 33_554_432  # size limit for those trailing entries
+    log_behind_bytes_max: int = 134_217_728  # a follower further behind than this gets a snapshot
+    promote_lag_entries_max: int = 1_000  # a learner further behind than this cannot be promoted
+    transfer_ticks_max: int = 30  # timeout for a leadership transfer
     disk_stall_ticks_max: int = 100  # a leader whose write takes longer transfers leadership
-    pre_vote: bool = True
-    check_quorum: bool = True
-    lease_reads: bool = False
+    pre_vote: bool = True  # check that an election can be won before raising the term
+    check_quorum: bool = True  # a leader that loses contact with a majority steps down
+    lease_reads: bool = False  # allow reads that rely on bounded clock drift
     lease_drift_percent: int = 10  # how much faster a follower's clock may run than the leader's
 
     def check(self) -> None:
-        """Assert that the numbers fit together; for users, the launcher explains what is wrong."""
+        """Assert that the settings are consistent. User input is validated by config.py."""
         assert 0 < self.heartbeat_ticks < self.election_ticks_min < self.election_ticks_max
-        assert 0 < self.append_bytes_max <= FRAME_BYTES_MAX // 2, "no peer takes a longer frame"
-        assert min(self.inflight_messages_max, self.inflight_bytes_max) > 0, "nothing would leave"
-        assert min(self.unapplied_bytes_max, self.apply_bytes_max) > 0, "nothing would be applied"
+        assert 0 < self.append_bytes_max <= FRAME_BYTES_MAX // 2, "append exceeds the frame limit"
+        assert min(self.inflight_messages_max, self.inflight_bytes_max) > 0, "empty send window"
+        assert min(self.unapplied_bytes_max, self.apply_bytes_max) > 0, "empty apply window"
         assert min(self.snapshot_window_bytes, self.snapshot_retry_ticks) > 0
         assert min(self.transfer_ticks_max, self.disk_stall_ticks_max) > 0
-        assert self.check_quorum or not self.lease_reads, "a lease needs voters that refuse votes"
+        assert self.check_quorum or not self.lease_reads, "lease_reads requires check_quorum"
         assert 0 <= self.lease_drift_percent < 100
 
     def lease_ticks(self) -> int:
-        """How long after it sent a heartbeat a leader knows that no other server can be elected.
+        """Return the length of a leader lease, measured from when the heartbeat was sent.
 
-        Two ticks less than the voters wait, since each clock may be about to tick.
+        It is two ticks shorter than the minimum election timeout, because either clock may be just
+        about to tick, and is then reduced by the allowed drift.
         """
         return (self.election_ticks_min - 2) * (100 - self.lease_drift_percent) // 100
 
 
 class PersistentState(NamedTuple):
-    """What a server finds on its disk when it starts."""
+    """The state that a server loads from disk at startup."""
 
     hard_state: HardState
-    base: Snapshot  # the entries follow it; in a new cluster: index 0 and the first voters
+    base: Snapshot  # precedes the entries; at bootstrap, index 0 with the initial voters
     entries: tuple[Entry, ...]
     last_applied: int
 
 
 class RoleChangeCause(Enum):
-    """Why a server's role changed, or it lost its leader: a sentence for its log."""
+    """What made a server change role or lose its leader. Each value is a log message template."""
 
     ELECTION_TIMEOUT = "no contact with a leader for {ms} ms"
     ELECTED = "won the election"
@@ -136,7 +136,7 @@ class RoleChangeCause(Enum):
 
 
 class RoleChangeReason(NamedTuple):
-    """A cause, for how many ticks it lasted, and the other server that had a part in it."""
+    """A role change's cause, with the duration and the peer involved where those apply."""
 
     cause: RoleChangeCause
     ticks: int = 0
@@ -144,21 +144,23 @@ class RoleChangeReason(NamedTuple):
 
 
 class SoftState(NamedTuple):
-    """What a node shows its users; it need not be durable."""
+    """Volatile state for logs and status reports. It does not need to be persisted."""
 
     role: Role
     leader_id: int
     current_term: int
-    reason: RoleChangeReason | None = None  # None if this server only followed another one
+    reason: RoleChangeReason | None = None  # None if this server merely learned of a new leader
 
 
 class Write(NamedTuple):
-    """Make all of it durable, then send the messages, then report persisted().
+    """A batch to persist. Make it durable, send `messages`, then call `persisted`.
 
-    A snapshot first replaces the state, in a transaction of its own. After a crash between the two
-    the state is ahead of the log, and the log restarts from it. The rest is one transaction: start
-    the log after the snapshot, replace the log from first_index on by the entries, set base (the
-    entries up to it may be deleted), and set hard_state.
+    If `snapshot` is set, first install it in the state machine, in a separate transaction. A crash
+    at that point leaves the state ahead of the log, and recovery restarts the log from the state.
+
+    Then, in one transaction: restart the log after `snapshot` if set, replace the log from
+    `first_index` on with `entries`, store `base` if set (entries up to it may be deleted), and
+    store `hard_state`.
     """
 
     number: int
@@ -176,26 +178,29 @@ class Write(NamedTuple):
 
 
 class CommittedEntries(NamedTuple):
-    """Apply these entries in order, then report applied(); the first one is at first_index."""
+    """Consecutive entries starting at `first_index`. Apply them in order, then call `applied`."""
 
     first_index: int
     entries: tuple[Entry, ...]
 
     @property
     def last_index(self) -> int:
-        """The index to report when all entries are applied."""
+        """The index to pass to `applied` once all the entries are applied."""
         return self.first_index + len(self.entries) - 1
 
 
 class ReadState(NamedTuple):
-    """Answer the read once read_index is applied; None: leadership moved, so ask again."""
+    """The result of `read`: serve the read once `read_index` has been applied.
+
+    A `read_index` of None means that the request timed out or leadership changed. Retry it.
+    """
 
     context: int
     read_index: int | None
 
 
 class ProposedAt(NamedTuple):
-    """Where the proposals are in the log; a later leader may still overwrite them."""
+    """The log position of accepted proposals. A later leader may still overwrite them."""
 
     term: int
     first_index: int
@@ -203,43 +208,39 @@ class ProposedAt(NamedTuple):
 
 
 class Ready(NamedTuple):
-    """The driver's duties, in field order; none depends on a later one."""
+    """Work for the driver to perform in field order. No item depends on a later one."""
 
-    soft_state: SoftState | None  # show it to users
-    messages: tuple[Message, ...]  # send at once, even while a write is in flight
-    write: Write | None  # make durable; the next one comes only after persisted()
-    chunks_received: tuple[
-        InstallSnapshot, ...
-    ]  # stage each chunk, verify the last: snapshot_staged()
-    chunks_to_send: tuple[
-        InstallSnapshot, ...
-    ]  # fill in data and done, send, report snapshot_sent()
-    committed: CommittedEntries | None  # apply
-    reads: tuple[ReadState, ...]  # answer as soon as their index is applied
+    soft_state: SoftState | None  # set when the role, leader or term has changed
+    messages: tuple[Message, ...]  # send immediately, even while a write is in flight
+    write: Write | None  # persist; no further write is issued until persisted()
+    chunks_received: tuple[InstallSnapshot, ...]  # stage on disk, then call snapshot_staged()
+    chunks_to_send: tuple[InstallSnapshot, ...]  # fill in data and done, send, then snapshot_sent()
+    committed: CommittedEntries | None  # apply, then call applied()
+    reads: tuple[ReadState, ...]  # serve each once its index is applied
 
 
 @dataclass(slots=True)
 class IncomingSnapshot:
-    """A snapshot that arrives in chunks. A new term keeps it: the same leader may win again."""
+    """A snapshot being received. It survives a term change, as its sender may be re-elected."""
 
     source: int
     snapshot: Snapshot
-    next_offset: int = 0  # the driver got all bytes before this offset
-    staged_offset: int = 0  # the driver staged, and we acknowledged, all bytes before this offset
-    complete: bool = False  # the driver got the last chunk
-    verified: bool = False  # the next write installs it
+    next_offset: int = 0  # bytes before this offset have been passed to the driver
+    staged_offset: int = 0  # bytes before this offset have been staged and acknowledged
+    complete: bool = False  # the last chunk has been passed to the driver
+    verified: bool = False  # the next write will install it
 
 
 class ReadRound(NamedTuple):
-    """One round of heartbeats, and the reads that it confirms."""
+    """A round of heartbeats and the reads that it will confirm."""
 
     read_round: int
     read_index: int
-    reads: tuple[tuple[int, int], ...]  # (server that asked, its id for the read)
+    reads: tuple[tuple[int, int], ...]  # (requesting server, its read ID)
 
 
 class ForwardedReads(NamedTuple):
-    """Reads of a follower that wait for one ReadIndexReply of the leader."""
+    """A follower's reads that are waiting for the same ReadIndexReply."""
 
     contexts: tuple[int, ...]
     sent_at: int
@@ -247,7 +248,7 @@ class ForwardedReads(NamedTuple):
 
 @dataclass(slots=True, eq=False)
 class Raft:
-    """One server of one group. Only the functions of this package change it."""
+    """The state of one server in one Raft group. Only this package may modify it."""
 
     group: int
     server_id: int
@@ -257,13 +258,13 @@ class Raft:
     current_term: int
     voted_for: int
     log: Log
-    # Figure 2, volatile; truncated <= saved <= last_applied <= handed <= commit_index <= last
+    # Figure 2, volatile. truncated <= saved <= last_applied <= applying <= commit <= last
     commit_index: int
     last_applied: int
-    applying_index: int  # the driver got the committed entries up to here, to apply them
+    applying_index: int  # committed entries up to here have been given to the driver
     saved_index: int  # the state machine is durable up to here
     # membership.py
-    memberships: list[tuple[int, Membership]]  # (index, membership); the last one is in force
+    memberships: list[tuple[int, Membership]]  # (index, membership); the last is current
     # roles.py
     role: Role = Role.FOLLOWER
     leader_id: int = NOBODY
@@ -274,61 +275,61 @@ class Raft:
     election_elapsed: int = 0
     election_timeout: int = 0
     heartbeat_elapsed: int = 0
-    no_vote_before: int = 0  # with lease reads: a leader may hold a lease until this tick
+    no_vote_before: int = 0  # a leader's lease may depend on this server until this tick
     # transfer.py
     transferee: int = NOBODY
     transfer_elapsed: int = 0
     # reads.py, on the leader
-    round_number: int = 0  # of the last round of heartbeats; never used twice in a term
+    round_number: int = 0  # the latest heartbeat round; never reused within a term
     reads_waiting: list[tuple[int, int]] = field(default_factory=list)  # for the next round
     read_rounds: deque[ReadRound] = field(default_factory=deque)  # in flight
     reads_in_rounds: int = 0
     rounds_sent: deque[tuple[int, int]] = field(default_factory=deque)  # (round, tick), for leases
     lease_until: int = 0
-    lease_disabled: bool = False  # a transfer was tried: no lease in this term
+    lease_disabled: bool = False  # for the rest of the term, once TimeoutNow was sent
     # reads.py, on a follower
-    read_number: int = 0  # of the last ReadIndex; starts at random, so a restart reuses none
+    read_number: int = 0  # the latest ReadIndex ID; starts at random to avoid reuse on restart
     reads_to_forward: list[int] = field(default_factory=list)  # with the next ReadIndex
     forwarded: dict[int, ForwardedReads] = field(default_factory=dict)  # by read_number
     reads_forwarded: int = 0
     # snapshot.py
     receiving: IncomingSnapshot | None = None
-    # ready.py: what is durable, the write in flight, and the driver's next duties
+    # ready.py: the durable state, the write in flight, and output for the next Ready
     durable_term: int = 0
     durable_vote: int = NOBODY
     durable_base: int = 0
     writing: Write | None = None
-    writing_last: int = 0  # the last entry of that write that was not truncated since
+    writing_last: int = 0  # the last entry of that write that has not since been truncated
     write_number: int = 0
     write_elapsed: int = 0
     outbox: list[Message] = field(default_factory=list)
-    after_write: dict[tuple[type, int], Message] = field(default_factory=dict)  # by kind and target
+    after_write: dict[tuple[type, int], Message] = field(default_factory=dict)  # by type and target
     chunks_received: list[InstallSnapshot] = field(default_factory=list)
     read_states: list[ReadState] = field(default_factory=list)
     soft_state_reported: tuple[Role, int, int] | None = None
-    role_change_reason: RoleChangeReason | None = None  # what changed the role since the last Ready
-    apply_postponed: bool = False  # the last Ready had a write instead of committed entries
+    role_change_reason: RoleChangeReason | None = None  # reported in the next SoftState
+    apply_postponed: bool = False  # the previous Ready withheld committed entries
     # invariants.py
     checked: tuple[int, ...] = ()  # term, commit, applied and vote at the last check
 
     @property
     def membership(self) -> Membership:
-        """The membership in force: the latest in the log, committed or not (§6)."""
+        """The current membership: the latest in the log, whether or not it is committed (§6)."""
         return self.memberships[-1][1]
 
     @property
     def hard_state_is_durable(self) -> bool:
-        """Whether the disk holds the current term and vote."""
+        """Whether the current term and vote have been persisted."""
         return self.durable_term == self.current_term and self.durable_vote == self.voted_for
 
 
 def header(raft: Raft, target: int) -> tuple[int, int, int, int]:
-    """The fields that every message begins with: group, source, target and term."""
+    """Return the fields that start every message: group, source, target and term."""
     return raft.group, raft.server_id, target, raft.current_term
 
 
 def send(raft: Raft, message: Message) -> None:
-    """Send it at once, unless the term or vote that it reveals is not durable yet (D1)."""
+    """Queue a message, holding it back until the term and vote that it reveals are durable."""
     if raft.hard_state_is_durable:
         raft.outbox.append(message)
     else:
@@ -336,14 +337,14 @@ def send(raft: Raft, message: Message) -> None:
 
 
 def send_when_durable(raft: Raft, message: Message) -> None:
-    """Send it as soon as a write has made durable all that this server knows now.
+    """Queue a message to be sent after the next write, which persists the current state.
 
-    Only the latest message of a kind waits for each server, so a slow disk cannot pile them up. A
-    reply or a vote request includes all that the earlier ones said, and lost reads are retried.
+    Only the latest message of each type is kept per target, so a slow disk cannot build up a
+    backlog. A newer reply or vote request supersedes older ones, and dropped reads are retried.
     """
     raft.after_write[type(message), message.target] = message
 
 
 def match_indexes(raft: Raft) -> Mapping[int, int]:
-    """The matchIndex of each server, the leader's own among them."""
+    """Return the matchIndex of every server, including the leader itself."""
     return {server: progress.match_index for server, progress in raft.progress.items()}

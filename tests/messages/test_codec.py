@@ -1,4 +1,4 @@
-"""The codec: every message survives its bytes, and bytes that are no message are CodecError."""
+"""Tests for the peer codec: messages round-trip, and invalid bytes raise CodecError."""
 
 import tracemalloc
 from collections.abc import Callable
@@ -87,20 +87,19 @@ GOLDEN: list[tuple[PeerMessage, str]] = [
 MESSAGES = [message for message, _ in GOLDEN]
 
 
-# What travels arrives.
+# Valid messages.
 
 
 @pytest.mark.parametrize(("message", "frame"), GOLDEN, ids=lambda value: type(value).__name__)
-def test_a_message_has_the_bytes_it_always_had(message, frame):
-    """docs/wire.md: tags and layout are for ever; a peer of last year's version must read them."""
+def test_message_matches_golden_bytes(message, frame):
+    """Tags and layouts must never change, so that older versions can still read them."""
     frame = bytes.fromhex(frame)
 
     assert encode(message) == frame
     assert_same(decode(frame), message)
 
 
-def test_every_message_has_a_tag_of_its_own():
-    """docs/wire.md: the tag alone tells the type."""
+def test_every_message_has_a_unique_tag():
     assert set(TAGS) == set(get_args(PeerMessage))
     assert list(TAGS) == [type(message) for message in MESSAGES], "each has its golden bytes"
     assert sorted({*TAGS.values(), HELLO}) == list(range(1, len(TAGS) + 2))
@@ -108,25 +107,22 @@ def test_every_message_has_a_tag_of_its_own():
 
 @given(st.data())
 @pytest.mark.parametrize("message_type", TAGS, ids=lambda kind: kind.__name__)
-def test_every_message_survives_its_bytes(message_type, data):
-    """decode(encode(message)) is the message, of the same type, whatever its fields hold."""
+def test_message_round_trips(message_type, data):
     message = data.draw(messages(message_type))
 
     assert_same(decode(encode(message)), message)
 
 
 @given(st.data())
-def test_every_membership_survives_its_bytes(data):
-    """decode_membership undoes encode_membership."""
+def test_membership_round_trips(data):
     membership = data.draw(memberships())
 
     assert_same(decode_membership(encode_membership(membership)), membership)
 
 
-def test_the_largest_of_everything_is_accepted():
-    """docs/wire.md, bounds: each bound itself is within bounds."""
-    crowd = tuple(range(INTEGER_MAX - MEMBERS_MAX + 1, INTEGER_MAX + 1))
-    membership = Membership(voters=crowd, removed=tuple(range(1, REMOVED_MAX + 1)))
+def test_values_at_every_limit_are_accepted():
+    voters = tuple(range(INTEGER_MAX - MEMBERS_MAX + 1, INTEGER_MAX + 1))
+    membership = Membership(voters=voters, removed=tuple(range(1, REMOVED_MAX + 1)))
     many = tuple(Entry(INTEGER_MAX, COMMAND, b"") for _ in range(ENTRIES_MAX))
     big = AppendEntries(0, 1, 2, 3, 0, 0, 0, (Entry(3, COMMAND, bytes(ENTRY_BYTES_MAX)),))
     full = AppendEntries._make([GROUP_MAX, *[INTEGER_MAX] * 6, many])
@@ -136,8 +132,8 @@ def test_the_largest_of_everything_is_accepted():
     assert decode(encode(full)) == full
 
 
-def test_equal_fields_do_not_make_equal_messages():
-    """STYLE 8: two types with equal fields are ==, so only the tag keeps them apart."""
+def test_tag_distinguishes_types_with_equal_fields():
+    """NamedTuples of different types compare equal if their fields do."""
     vote: PeerMessage = RequestVoteReply(0, 1, 2, 3, True)
     prevote: PeerMessage = PreVoteReply(0, 1, 2, 3, True)
 
@@ -146,127 +142,120 @@ def test_equal_fields_do_not_make_equal_messages():
     assert type(decode(encode(prevote))) is PreVoteReply
 
 
-# What is no message is refused: its frame.
+# Invalid frames.
 
 
-def test_bytes_that_are_not_msgpack_are_refused():
-    """docs/wire.md, frame: the one byte that opens nothing, and every frame cut short."""
+def test_invalid_or_truncated_msgpack_is_rejected():
     frames = [encode(message) for message in MESSAGES]
 
-    refused(b"\xc1", "not msgpack")
+    assert_rejected(b"\xc1", "invalid msgpack")
     for frame in frames:
         for length in range(len(frame)):
-            refused(frame[:length], "not msgpack")
+            assert_rejected(frame[:length], "invalid msgpack")
 
 
-def test_trailing_bytes_are_refused():
-    """docs/wire.md, frame: one frame is one message and nothing else."""
+def test_trailing_bytes_are_rejected():
     frame = encode(TimeoutNow(0, 1, 2, 3))
 
-    refused(frame + b"\x00", "not msgpack")
-    refused(frame + frame, "not msgpack")
+    assert_rejected(frame + b"\x00", "invalid msgpack")
+    assert_rejected(frame + frame, "invalid msgpack")
 
 
-def test_an_overlong_frame_is_refused_unparsed():
-    """docs/wire.md, bounds: FRAME_BYTES_MAX is asked before anything is parsed."""
-    at_the_bound = bytes(FRAME_BYTES_MAX)
+def test_oversized_frame_is_rejected_before_parsing():
+    at_the_limit = bytes(FRAME_BYTES_MAX)
 
-    refused(at_the_bound, "not msgpack")
-    refused(at_the_bound + b"\x00", "over FRAME_BYTES_MAX")
+    assert_rejected(at_the_limit, "invalid msgpack")
+    assert_rejected(at_the_limit + b"\x00", "exceeds the limit")
 
 
-def test_a_frame_that_is_no_tagged_array_is_refused():
-    """docs/wire.md, frame: an array whose first element is an integer, and that integer exactly."""
+def test_frame_that_is_not_a_tagged_array_is_rejected():
     fields = (0, 1, 2, 3, 4, 2, True)
 
     for value in (5, None, b"", [], [True, *fields], [1.0, *fields], [[1], *fields], [b"1"]):
-        refused(msgpack.packb(value), "known tag")
+        assert_rejected(msgpack.packb(value), "known tag")
 
 
 @pytest.mark.parametrize("tag", [-1, 0, max(TAGS.values()) + 1, 2**64 - 1])
-def test_an_unknown_tag_is_refused(tag):
-    """docs/wire.md, tags: a message of a later version is dropped, not guessed at."""
-    refused(frame_of(tag, 0, 1, 2, 3), "known tag")
+def test_unknown_tag_is_rejected(tag):
+    assert_rejected(frame_of(tag, 0, 1, 2, 3), "known tag")
 
 
 @pytest.mark.parametrize("message", MESSAGES, ids=lambda message: type(message).__name__)
-def test_a_field_too_many_or_too_few_is_refused(message):
-    """docs/wire.md, frame: a new field is a new tag."""
+def test_wrong_field_count_is_rejected(message):
+    """A new field requires a new tag (docs/wire.md)."""
     array = [TAGS[type(message)], *message]
 
-    refused(frame_of(*array[:-1]), "too many or too few")
-    refused(frame_of(*array, 0), "too many or too few")
+    assert_rejected(frame_of(*array[:-1]), "wrong number of fields")
+    assert_rejected(frame_of(*array, 0), "wrong number of fields")
 
 
-# What is no message is refused: its fields.
+# Invalid fields.
 
 
 @pytest.mark.parametrize("message", MESSAGES, ids=lambda message: type(message).__name__)
-def test_a_field_of_another_type_is_refused(message):
-    """docs/wire.md, types: exactly; True is no integer and 1 no boolean."""
-    strangers = [1, True, 1.0, "1", b"1", None, [], [1], [[]], {}, {1: 2}, msgpack.Timestamp(1)]
+def test_field_of_the_wrong_type_is_rejected(message):
+    """Types must match exactly: True is not an integer, and 1 is not a boolean."""
+    bad_values = [1, True, 1.0, "1", b"1", None, [], [1], [[]], {}, {1: 2}, msgpack.Timestamp(1)]
 
-    for place, (name, kind) in enumerate(get_type_hints(type(message)).items()):
+    for position, (name, kind) in enumerate(get_type_hints(type(message)).items()):
         legal = () if kind not in {int, bool, bytes} else (kind,)
-        for stranger in strangers:
-            is_legal = type(stranger) in legal or (name == "entries" and stranger == [])
+        for bad_value in bad_values:
+            is_legal = type(bad_value) in legal or (name == "entries" and bad_value == [])
             if not is_legal:
-                refused(frame_with(message, place, stranger))
+                assert_rejected(frame_with(message, position, bad_value))
 
 
 @pytest.mark.parametrize("message", MESSAGES, ids=lambda message: type(message).__name__)
-def test_an_integer_out_of_range_is_refused(message):
-    """docs/wire.md, bounds: servers from 1, groups within 32 bits, the rest within signed 64."""
-    for place, (name, kind) in enumerate(get_type_hints(type(message)).items()):
-        beyond = (GROUP_MAX if name == "group" else INTEGER_MAX) + 1
-        nobody = [0] if name in {"source", "target", "transferee"} else []
-        for value in [-1, -(2**63), beyond, 2**64 - 1, *nobody] if kind is int else []:
-            refused(frame_with(message, place, value), f"^{name} ")
+def test_integer_out_of_range_is_rejected(message):
+    """Server IDs start at 1, groups fit in 32 bits, and other integers in 63."""
+    for position, (name, kind) in enumerate(get_type_hints(type(message)).items()):
+        too_large = (GROUP_MAX if name == "group" else INTEGER_MAX) + 1
+        invalid = [0] if name in {"source", "target", "transferee"} else []
+        for value in [-1, -(2**63), too_large, 2**64 - 1, *invalid] if kind is int else []:
+            assert_rejected(frame_with(message, position, value), f"^{name} ")
 
 
 @pytest.mark.parametrize(
-    "stranger",
+    "bad_value",
     ["80", "8101c0", "a0", "a161", "d40500", "c70005", "d6ff00000000", "c7ff05", "ca00000000"],
 )
-def test_maps_strings_extensions_and_floats_are_refused_anywhere(stranger):
-    """docs/wire.md, types: integers, booleans, bin and arrays are all there is."""
-    stranger = bytes.fromhex(stranger)
+def test_maps_strings_extensions_and_floats_are_rejected_anywhere(bad_value):
+    bad_value = bytes.fromhex(bad_value)
 
-    refused(stranger)
-    refused(b"\x95\x0e\x00\x01\x02" + stranger)
-    refused(b"\x99\x05\x00\x01\x02\x03\x07\x01\x05\x91\x93\x01\x00" + stranger)
-    refused(b"\x95\x90\x90\x90\x90\x91" + stranger)
+    assert_rejected(bad_value)
+    assert_rejected(b"\x95\x0e\x00\x01\x02" + bad_value)
+    assert_rejected(b"\x99\x05\x00\x01\x02\x03\x07\x01\x05\x91\x93\x01\x00" + bad_value)
+    assert_rejected(b"\x95\x90\x90\x90\x90\x91" + bad_value)
 
 
-def test_an_empty_chunk_is_refused_unless_it_is_the_whole():
-    """Figure 13: one that carries nothing is acknowledged as the one before it was."""
+def test_empty_chunk_is_valid_only_for_an_empty_snapshot():
+    """The ack for an empty chunk would be identical to the ack for the previous one."""
     chunk = InstallSnapshot(0, 1, 2, 3, 9, 2, JOINT, 0, b"", done=True)
 
     assert decode(encode(chunk)) == chunk
-    refused(encode(chunk._replace(done=False)), "empty chunk")
-    refused(encode(chunk._replace(offset=7)), "empty chunk")
+    assert_rejected(encode(chunk._replace(done=False)), "empty chunk")
+    assert_rejected(encode(chunk._replace(offset=7)), "empty chunk")
 
 
-def test_a_snapshot_of_a_group_without_voters_is_refused():
-    """Thesis §4: installing it would leave a server that agrees with itself about everything."""
-    nobody = InstallSnapshot(0, 1, 2, 3, 9, 2, Membership(), 0, b"x", done=True)
+def test_snapshot_without_voters_is_rejected():
+    """Thesis §4: with no voters, every quorum check would succeed trivially."""
+    invalid = InstallSnapshot(0, 1, 2, 3, 9, 2, Membership(), 0, b"x", done=True)
 
-    refused(encode(nobody), "nobody votes")
+    assert_rejected(encode(invalid), "no voters")
 
 
-def test_a_snapshot_later_than_its_leader_is_refused():
-    """§5.3: behind it no entry of that leader would fit, since terms never fall."""
+def test_snapshot_term_above_message_term_is_rejected():
+    """§5.3: terms never decrease, so the leader's entries could not follow it."""
     chunk = InstallSnapshot(0, 1, 2, 3, 9, 3, JOINT, 0, b"x", done=True)
 
     assert decode(encode(chunk)) == chunk
-    refused(encode(chunk._replace(last_included_term=4)), "later than its leader's")
+    assert_rejected(encode(chunk._replace(last_included_term=4)), "higher than the message term")
 
 
-def test_an_oversized_chunk_is_refused():
-    """docs/wire.md, bounds: ENTRY_BYTES_MAX bounds a chunk as well."""
+def test_oversized_chunk_is_rejected():
     chunk = InstallSnapshot(0, 1, 2, 3, 9, 2, JOINT, 0, bytes(ENTRY_BYTES_MAX + 1), done=True)
 
-    refused(msgpack.packb((TAGS[InstallSnapshot], *chunk)), "bounds")
+    assert_rejected(msgpack.packb((TAGS[InstallSnapshot], *chunk)), "size limit")
 
 
 @pytest.mark.parametrize(
@@ -277,13 +266,13 @@ def test_an_oversized_chunk_is_refused():
     ],
     ids=["entry", "chunk"],
 )
-def test_what_no_peer_would_accept_is_not_encoded(message):
-    """It would be refused and sent again for ever: better to fail where it was made."""
+def test_encoding_an_oversized_payload_fails(message):
+    """Peers would reject the message, and the sender would retry it forever."""
     with pytest.raises(AssertionError):
         encode(message)
 
 
-# What is no message is refused: its entries.
+# Invalid entries.
 
 
 @pytest.mark.parametrize(
@@ -296,68 +285,63 @@ def test_what_no_peer_would_accept_is_not_encoded(message):
     ],
     ids=repr,
 )
-def test_an_entry_of_another_shape_is_refused(entry):
-    """docs/wire.md, entries: [integer, integer, bin], exactly."""
-    refused(append([2, COMMAND, b""], entry, [2, COMMAND, b""]))
+def test_malformed_entry_is_rejected(entry):
+    assert_rejected(append([2, COMMAND, b""], entry, [2, COMMAND, b""]))
 
 
 @pytest.mark.parametrize("term", [-1, 0, 2**63])
-def test_an_entry_of_no_term_is_refused(term):
+def test_entry_term_out_of_range_is_rejected(term):
     """§5.1: terms begin at 1."""
-    refused(append([term, COMMAND, b""]), "term is out of range")
+    assert_rejected(append([term, COMMAND, b""]), "term is out of range")
 
 
-def test_an_entry_later_than_its_leader_is_refused():
-    """§5.3: a leader appends entries of its own term, so it can hold none of a later one."""
+def test_entry_term_above_message_term_is_rejected():
+    """§5.3: a leader cannot have entries from a term later than its own."""
     last_entry = [4, COMMAND, b""]
 
     assert decode(append(last_entry, term=4))
-    refused(append([2, COMMAND, b""], last_entry, term=3), "later than its leader's")
+    assert_rejected(append([2, COMMAND, b""], last_entry, term=3), "higher than the message term")
 
 
-def test_entries_whose_terms_fall_are_refused():
-    """§5.3: a log only ever grows by the term of its leader of the time."""
-    refused(append([2, COMMAND, b""], [1, COMMAND, b""]), "falls")
+def test_decreasing_entry_terms_are_rejected():
+    assert_rejected(append([2, COMMAND, b""], [1, COMMAND, b""]), "decreases")
 
 
-def test_entries_earlier_than_the_place_they_follow_are_refused():
-    """§5.3: where both logs agree at prev_log_index, appending them would let the terms fall."""
-    slice_of_log = AppendEntries(0, 1, 2, 3, 7, 2, 5, (Entry(2, COMMAND, b""),))
+def test_entry_term_below_prev_log_term_is_rejected():
+    """§5.3: appending the entry would make the terms in the log decrease."""
+    message = AppendEntries(0, 1, 2, 3, 7, 2, 5, (Entry(2, COMMAND, b""),))
 
-    assert decode(encode(slice_of_log)) == slice_of_log
-    refused(encode(slice_of_log._replace(prev_log_term=3)), "earlier term")
+    assert decode(encode(message)) == message
+    assert_rejected(encode(message._replace(prev_log_term=3)), "lower than prev_log_term")
 
 
 @pytest.mark.parametrize("kind", [-1, 3, 2**63])
-def test_an_entry_of_an_unknown_kind_is_refused(kind):
-    """docs/wire.md, entries: a kind that cannot be applied must not be acknowledged."""
-    refused(append([2, kind, b""]), "unknown kind")
+def test_unknown_entry_kind_is_rejected(kind):
+    """An entry that cannot be applied must not be acknowledged."""
+    assert_rejected(append([2, kind, b""]), "unknown entry kind")
 
 
-def test_an_oversized_entry_is_refused():
-    """docs/wire.md, bounds: a payload is at most ENTRY_BYTES_MAX."""
-    refused(append([2, COMMAND, bytes(ENTRY_BYTES_MAX + 1)]), "bounds")
+def test_oversized_entry_is_rejected():
+    assert_rejected(append([2, COMMAND, bytes(ENTRY_BYTES_MAX + 1)]), "size limit")
 
 
-def test_too_many_entries_are_refused():
-    """docs/wire.md, bounds: at most ENTRIES_MAX entries travel together."""
-    refused(append(*[[2, COMMAND, b""]] * (ENTRIES_MAX + 1)), "bounds")
+def test_too_many_entries_are_rejected():
+    assert_rejected(append(*[[2, COMMAND, b""]] * (ENTRIES_MAX + 1)), "size limit")
 
 
-def test_a_noop_with_a_payload_is_refused():
-    """Thesis §6.4: the entry that opens a term says nothing."""
-    refused(append([2, NOOP, b"x"]), "no-op")
+def test_noop_with_a_payload_is_rejected():
+    assert_rejected(append([2, NOOP, b"x"]), "no-op")
 
 
 @pytest.mark.parametrize(
     "payload", [b"", b"x", b"\x95\x90\x90\x90\x90", b"\x80", encode_membership(Membership())]
 )
-def test_a_membership_entry_that_holds_none_is_refused(payload):
-    """§6: a membership is used as soon as it is appended, so it must be one before that."""
-    refused(append([2, MEMBERSHIP, payload]))
+def test_membership_entry_with_invalid_payload_is_rejected(payload):
+    """§6: a membership takes effect on append, so it must be validated before that."""
+    assert_rejected(append([2, MEMBERSHIP, payload]))
 
 
-# What is no membership is refused.
+# Invalid memberships.
 
 
 @pytest.mark.parametrize(
@@ -370,126 +354,124 @@ def test_a_membership_entry_that_holds_none_is_refused(payload):
     ],
     ids=repr,
 )
-def test_a_membership_of_another_shape_is_refused(value):
-    """docs/wire.md, membership: five arrays of server ids."""
+def test_malformed_membership_is_rejected(value):
     with pytest.raises(CodecError):
         decode_membership(msgpack.packb(value))
 
 
 @pytest.mark.parametrize(
-    ("membership", "fault"),
+    ("membership", "error"),
     [
-        (Membership((2, 1)), "ascend"),
-        (Membership((1, 1)), "ascend"),
-        (Membership((1,), removed=(9, 8)), "ascend"),
-        (Membership(tuple(range(1, MEMBERS_MAX + 2))), "MEMBERS_MAX"),
-        (Membership((1,), learners=tuple(range(2, MEMBERS_MAX + 2))), "MEMBERS_MAX"),
-        (Membership(learners=(1,)), "none of them votes"),
-        (Membership(outgoing=(1,)), "none of them votes"),
-        (Membership((1, 2), learners=(2,)), "a learner votes"),
-        (Membership((1,), outgoing=(1, 2), learners=(2,)), "a learner votes"),
-        (Membership((1,), learners_next=(2,)), "learner-to-be"),
-        (Membership((1, 2), outgoing=(1, 2), learners_next=(2,)), "learner-to-be"),
+        (Membership((2, 1)), "sorted and unique"),
+        (Membership((1, 1)), "sorted and unique"),
+        (Membership((1,), removed=(9, 8)), "sorted and unique"),
+        (Membership(tuple(range(1, MEMBERS_MAX + 2))), f"more than {MEMBERS_MAX} members"),
+        (
+            Membership((1,), learners=tuple(range(2, MEMBERS_MAX + 2))),
+            f"more than {MEMBERS_MAX} members",
+        ),
+        (Membership(learners=(1,)), "no voters"),
+        (Membership(outgoing=(1,)), "no voters"),
+        (Membership((1, 2), learners=(2,)), "both a learner and a voter"),
+        (Membership((1,), outgoing=(1, 2), learners=(2,)), "both a learner and a voter"),
+        (Membership((1,), learners_next=(2,)), "learners_next"),
+        (Membership((1, 2), outgoing=(1, 2), learners_next=(2,)), "learners_next"),
         (Membership((1, 2), removed=(2,)), "removed server"),
         (Membership((1,), learners=(2,), removed=(2,)), "removed server"),
         (Membership((1,), (1, 2), learners_next=(2,), removed=(2,)), "removed server"),
     ],
     ids=repr,
 )
-def test_an_illegal_membership_is_refused(membership, fault):
-    """Thesis §4.3 and docs/wire.md, membership: who may be what at the same time."""
+def test_inconsistent_membership_is_rejected(membership, error):
     snapshot = InstallSnapshot(0, 1, 2, 3, 9, 2, membership, 0, b"", done=True)
 
-    assert fault in membership_error(membership)
-    refused(encode(snapshot), fault)
-    refused(append([2, MEMBERSHIP, msgpack.packb(membership)]), fault)
+    assert error in membership_error(membership)
+    assert_rejected(encode(snapshot), error)
+    assert_rejected(append([2, MEMBERSHIP, msgpack.packb(membership)]), error)
 
 
-def test_too_many_tombstones_are_refused():
-    """docs/wire.md, bounds: at most REMOVED_MAX servers were ever removed."""
+def test_too_many_removed_ids_are_rejected():
     membership = Membership((REMOVED_MAX + 2,), removed=tuple(range(1, REMOVED_MAX + 2)))
 
-    assert "REMOVED_MAX" in membership_error(membership)
-    with pytest.raises(CodecError, match="bounds"):
+    assert f"{REMOVED_MAX} removed IDs" in membership_error(membership)
+    with pytest.raises(CodecError, match="size limit"):
         decode_membership(msgpack.packb(membership))
 
 
-def test_a_server_on_its_way_out_may_be_removed_already():
-    """Thesis §4.3: until the joint membership is left, its old majority still counts."""
+def test_outgoing_voter_may_already_be_removed():
+    """Thesis §4.3: the old majority still counts until joint consensus ends."""
     membership = Membership(voters=(1, 2), outgoing=(1, 2, 3), removed=(3,))
 
     assert not membership_error(membership)
 
 
-def test_encoding_what_no_peer_accepts_is_our_bug():
-    """STYLE 20: our own faults are asserted where they are made, not found by the peer."""
-    crowded = tuple(Entry(2, COMMAND, b"") for _ in range(ENTRIES_MAX + 1))
-    heavy = tuple(Entry(2, COMMAND, bytes(ENTRY_BYTES_MAX)) for _ in range(4))
+def test_encoding_an_invalid_message_fails_an_assertion():
+    too_many = tuple(Entry(2, COMMAND, b"") for _ in range(ENTRIES_MAX + 1))
+    too_large = tuple(Entry(2, COMMAND, bytes(ENTRY_BYTES_MAX)) for _ in range(4))
 
-    for entries in (crowded, heavy):
+    for entries in (too_many, too_large):
         with pytest.raises(AssertionError):
             encode(AppendEntries(0, 1, 2, 3, 0, 0, 0, entries))
-    with pytest.raises(AssertionError, match="a learner votes"):
+    with pytest.raises(AssertionError, match="both a learner and a voter"):
         encode_membership(Membership((1,), learners=(1,)))
 
 
-# However hostile.
+# Hostile input.
 
 
-@pytest.mark.parametrize("opening", ["", "95", "95 0e", "99 05 00 01 02 03 00 00 00"])
-@pytest.mark.parametrize("announced", ["dd", "df", "c6", "db", "c9"])
-def test_a_huge_announced_length_allocates_nothing(opening, announced):
-    """docs/wire.md, bounds: a few bytes that promise 4 GiB must not cost even 64 KiB."""
-    promise = bytes.fromhex(opening + announced + "ffffffff" + "00")
+@pytest.mark.parametrize("prefix", ["", "95", "95 0e", "99 05 00 01 02 03 00 00 00"])
+@pytest.mark.parametrize("length_marker", ["dd", "df", "c6", "db", "c9"])
+def test_huge_declared_length_allocates_nothing(prefix, length_marker):
+    """A few bytes that declare a 4 GiB value must cost less than 64 KiB to reject."""
+    frame = bytes.fromhex(prefix + length_marker + "ffffffff" + "00")
 
-    assert bytes_to_refuse(promise) < 64 * 1024
+    assert peak_memory_to_reject(frame) < 64 * 1024
 
 
-@pytest.mark.parametrize("opening", ["dc1000", "91", "99050001020300000091"])
+@pytest.mark.parametrize("prefix", ["dc1000", "91", "99050001020300000091"])
 @pytest.mark.parametrize("depth", [1_000, 1_024, 100_000])
-def test_deep_nesting_is_refused_within_bounds(opening, depth):
-    """docs/wire.md, bounds: 1024 levels are parsed at most, and each announces at most 4096."""
-    nest = bytes.fromhex(opening) * depth
+def test_deep_nesting_is_rejected_with_bounded_memory(prefix, depth):
+    """The parser allows at most 1024 levels, each declaring at most 4096 items."""
+    frame = bytes.fromhex(prefix) * depth
 
-    assert bytes_to_refuse(nest) < 40 * 1024 * 1024
+    assert peak_memory_to_reject(frame) < 40 * 1024 * 1024
 
 
-def test_a_frame_of_empty_maps_or_extensions_is_refused_at_the_first():
-    """docs/wire.md, types: a megabyte of what is never allowed must not become 70 first."""
-    for stranger in (b"\x80", b"\xc7\x00\x05"):
-        block = b"\xdc\x10\x00" + stranger * 4096
+def test_parsing_stops_at_the_first_map_or_extension():
+    """Parsing a megabyte of empty maps to the end would take 70 MB."""
+    for bad_value in (b"\x80", b"\xc7\x00\x05"):
+        block = b"\xdc\x10\x00" + bad_value * 4096
         frame = b"\xdc\x01\x00" + block * 256
 
-        cost = bytes_to_refuse(frame)
+        cost = peak_memory_to_reject(frame)
 
         assert cost < 2 * len(frame)
 
 
 @pytest.mark.parametrize("seed", range(4))
-def test_mutated_frames_are_refused_or_are_messages(seed):
-    """Whatever a cosmic ray or a rogue does to a frame: CodecError, or a message like any other."""
+def test_mutated_frames_decode_or_raise_codec_error(seed):
     random = Random(seed)
     frames = [encode(message) for message in MESSAGES]
 
-    survivors = sum(is_message(mutated(random, random.choice(frames))) for _ in range(5_000))
+    valid = sum(is_message(mutated(random, random.choice(frames))) for _ in range(5_000))
 
-    assert 500 < survivors < 4_500, "the mutations should fall on both sides of the checks"
+    assert 500 < valid < 4_500, "the mutations should fall on both sides of the checks"
 
 
 @pytest.mark.parametrize("seed", range(4))
-def test_random_bytes_are_refused_or_are_messages(seed):
-    """Noise, and noise behind a true opening, where the checks of fields are reached."""
+def test_random_bytes_decode_or_raise_codec_error(seed):
+    """Some inputs get a valid prefix, so that they reach the field checks."""
     random = Random(seed)
 
     for _ in range(2_500):
         frame = encode(random.choice(MESSAGES))
-        opening = frame[: random.choice([0, 0, 2, 6, len(frame)])]
-        is_message(opening + random.randbytes(random.randrange(40)))
+        prefix = frame[: random.choice([0, 0, 2, 6, len(frame)])]
+        is_message(prefix + random.randbytes(random.randrange(40)))
 
 
 @pytest.mark.parametrize("seed", range(4))
-def test_mutated_memberships_are_refused_or_are_memberships(seed):
-    """What is read back from disk is checked like what a peer sent."""
+def test_mutated_memberships_decode_or_raise_codec_error(seed):
+    """Memberships read from disk are validated like those from a peer."""
     random = Random(seed)
 
     for _ in range(2_500):
@@ -500,23 +482,23 @@ def test_mutated_memberships_are_refused_or_are_memberships(seed):
         assert_same(decode_membership(encode_membership(membership)), membership)
 
 
-# The vocabulary of the tests above.
+# Helpers.
 
 
-def assert_same(found: object, expected: object) -> None:
-    """Equal, and of one type all through: equality alone does not tell NamedTuples apart."""
-    assert found == expected
-    assert repr(found) == repr(expected)
+def assert_same(actual: object, expected: object) -> None:
+    """Assert equal values and types. Equality alone does not distinguish NamedTuples."""
+    assert actual == expected
+    assert repr(actual) == repr(expected)
 
 
-def refused(data: bytes, reason: str | None = None) -> None:
-    """Decoding this is a CodecError, for that reason."""
+def assert_rejected(data: bytes, reason: str | None = None) -> None:
+    """Assert that decoding raises a CodecError that matches `reason`."""
     with pytest.raises(CodecError, match=reason):
         decode(data)
 
 
 def is_message(data: bytes) -> bool:
-    """Whether these bytes are a message; if so it survives being encoded again."""
+    """Return whether the bytes decode, and if so assert that the message round-trips."""
     try:
         message = decode(data)
     except CodecError:
@@ -525,37 +507,35 @@ def is_message(data: bytes) -> bool:
     return True
 
 
-def bytes_to_refuse(data: bytes) -> int:
-    """The most memory that refusing these bytes held at any moment."""
+def peak_memory_to_reject(data: bytes) -> int:
     tracemalloc.start()
     try:
-        refused(data)
+        assert_rejected(data)
         return tracemalloc.get_traced_memory()[1]
     finally:
         tracemalloc.stop()
 
 
 def frame_of(*array: object) -> bytes:
-    """The frame of this array, message or not."""
     return bytes(msgpack.packb(array, datetime=False))
 
 
-def frame_with(message: PeerMessage, place: int, value: object) -> bytes:
-    """The message's frame, but with another value in that place."""
-    return frame_of(TAGS[type(message)], *message[:place], value, *message[place + 1 :])
+def frame_with(message: PeerMessage, position: int, value: object) -> bytes:
+    """Return the message's frame with the field at `position` replaced by `value`."""
+    return frame_of(TAGS[type(message)], *message[:position], value, *message[position + 1 :])
 
 
 def append(*entries: object, term: int = 3) -> bytes:
-    """The frame of an AppendEntries with these entries, entries or not."""
+    """Return an AppendEntries frame with these entries, which need not be valid."""
     return frame_of(TAGS[AppendEntries], 0, 1, 2, term, 0, 0, 0, entries)
 
 
 def mutated(random: Random, frame: bytes) -> bytes:
-    """The frame after one or two accidents."""
+    """Return the frame with one or two random mutations."""
     for _ in range(random.randint(1, 2)):
-        place = random.randrange(len(frame))
-        before, byte, after = frame[:place], frame[place], frame[place + 1 :]
-        accidents = (
+        position = random.randrange(len(frame))
+        before, byte, after = frame[:position], frame[position], frame[position + 1 :]
+        mutations = (
             bytes([byte ^ 1 << random.randrange(8)]),
             random.randbytes(1),
             random.choice(TOKENS),
@@ -563,18 +543,18 @@ def mutated(random: Random, frame: bytes) -> bytes:
             random.randbytes(random.randrange(4)) + bytes([byte]),
             b"",
         )
-        frame = before + random.choice(accidents) + after[random.choice((0, 0, 0, 1)) :]
+        frame = before + random.choice(mutations) + after[random.choice((0, 0, 0, 1)) :]
     return frame
 
 
 TOKENS = [
-    *(bytes([opening]) for opening in range(0x80, 0x100)),
+    *(bytes([prefix]) for prefix in range(0x80, 0x100)),
     *map(bytes.fromhex, ("c400", "c40178", "c600000000", "c6ffffffff", "cc80", "cd0100")),
     *map(bytes.fromhex, ("cf7fffffffffffffff", "cf8000000000000000", "d3ffffffffffffffff")),
     *map(bytes.fromhex, ("d40000", "d6ff00000000", "dc0000", "dcffff", "ddffffffff", "de0000")),
     *map(bytes.fromhex, ("9101", "9301c400", "93010000", "a178", "ca00000000", "ce00010000")),
 ]
-"""What msgpack is made of: the openings of every type, and the edges of every range."""
+"""Mutation fragments: every msgpack type marker, and values at the edges of each range."""
 
 ids = st.integers(1, INTEGER_MAX) | st.integers(1, 9)
 numbers = st.integers(0, INTEGER_MAX)
@@ -582,7 +562,7 @@ numbers = st.integers(0, INTEGER_MAX)
 
 @st.composite
 def memberships(draw: st.DrawFn) -> Membership:
-    """A legal membership: each server draws the roles it has."""
+    """Generate a valid membership."""
     roles = [
         ("voters",),
         ("voters", "outgoing"),
@@ -593,10 +573,14 @@ def memberships(draw: st.DrawFn) -> Membership:
         ("removed",),
     ]
     first, *others = draw(st.lists(ids, min_size=1, max_size=12, unique=True))
-    role_of = {first: ("voters",)} | {other: draw(st.sampled_from(roles)) for other in others}
+    roles_by_server = {first: ("voters",)} | {
+        other: draw(st.sampled_from(roles)) for other in others
+    }
     return Membership(
         *(
-            tuple(sorted(server for server, has in role_of.items() if role in has))
+            tuple(
+                sorted(server for server, assigned in roles_by_server.items() if role in assigned)
+            )
             for role in Membership._fields
         )
     )
@@ -604,7 +588,7 @@ def memberships(draw: st.DrawFn) -> Membership:
 
 @st.composite
 def entry_slices(draw: st.DrawFn, prev_log_term: int, term: int) -> tuple[Entry, ...]:
-    """A slice of a log that follows an entry of one term, in the log of a leader of another."""
+    """Generate entries whose terms are non-decreasing and within `[prev_log_term, term]`."""
     terms = draw(st.lists(st.integers(max(1, prev_log_term), term), max_size=6)) if term else []
     payloads = {
         COMMAND: st.binary(max_size=300),
@@ -620,7 +604,7 @@ def entry_slices(draw: st.DrawFn, prev_log_term: int, term: int) -> tuple[Entry,
 
 @st.composite
 def messages(draw: st.DrawFn, message_type: Callable[..., PeerMessage]) -> PeerMessage:
-    """Any message of this type that a server could send."""
+    """Generate a valid message of the given type."""
     strategies: dict[Any, st.SearchStrategy[Any]] = {
         **dict.fromkeys(("source", "target", "transferee"), ids),
         "group": st.integers(0, GROUP_MAX),

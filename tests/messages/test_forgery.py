@@ -1,4 +1,4 @@
-"""One server among liars: all that decodes, from anyone, in any state it can be brought to."""
+"""Fuzzes one server with forged messages from any sender, in any state it can reach."""
 
 from collections.abc import Callable
 from random import Random
@@ -25,8 +25,8 @@ MEMBERSHIPS = (
 
 
 @pytest.mark.parametrize("seed", range(40))
-def test_only_a_second_leader_of_a_term_stops_a_server(seed):
-    """§5.2: that is proof of broken safety; no other lie trips an assertion, or stops the loop."""
+def test_only_a_second_leader_in_a_term_stops_a_server(seed):
+    """§5.2: two leaders prove that safety is broken. No other forgery may trip an assertion."""
     random = Random(seed)
     config = RaftConfig(
         log_trailing_entries=0,
@@ -40,68 +40,66 @@ def test_only_a_second_leader_of_a_term_stops_a_server(seed):
     server.chunk_bytes = 3
     try:
         for _ in range(EVENTS):
-            something_happens(server, random)
+            run_random_event(server, random)
     except AssertionError as failure:
         assert "two leaders in one term" in str(failure)  # noqa: PT017 (most seeds raise none)
 
 
-def something_happens(server: Server, random: Random) -> None:
-    """A lie most often, else something that brings the server into another state."""
+def run_random_event(server: Server, random: Random) -> None:
+    """Usually deliver a forged message, and otherwise change the server's state."""
     events: dict[Callable[[], object], int] = {
-        lambda: hear(server, lie(server.raft, random)): 70,
+        lambda: deliver(server, forge(server.raft, random)): 70,
         lambda: server.tick(random.choice((1, 5, 20))): 10,
-        lambda: server.do(core.propose, (b"p",)): 4,
-        lambda: server.do(core.read, 1): 3,
-        lambda: setattr(server, "disk_held", True): 2,
-        lambda: catch_up(server): 6,
+        lambda: server.call(core.propose, (b"p",)): 4,
+        lambda: server.call(core.read, 1): 3,
+        lambda: setattr(server, "disk_paused", True): 2,
+        lambda: resume_disk(server): 6,
         server.save: 2,
-        lambda: server.do(campaign): 1,
-        lambda: server.do(core.transfer_leader, random.choice((1, 2, 3))): 1,
-        lambda: server.do(core.unreachable, 2): 1,
+        lambda: server.call(campaign): 1,
+        lambda: server.call(core.transfer_leader, random.choice((1, 2, 3))): 1,
+        lambda: server.call(core.unreachable, 2): 1,
         server.restart: 1,
     }
     (event,) = random.choices([*events], [*events.values()])
     event()
 
 
-def hear(server: Server, message: Message) -> None:
-    """Receive it, if it passes the door that every message has to pass."""
+def deliver(server: Server, message: Message) -> None:
+    """Deliver the message if the codec accepts it."""
     try:
         decoded = cast("Message", decode(encode(message)))
     except CodecError:
         return
     try:
-        server.do(core.step, decoded)
-    except LogRegressionError:  # no assertion: a real node joins as new (decision 0030)
+        server.call(core.step, decoded)
+    except LogRegressionError:  # expected: a real node rejoins as a new member (decision 0030)
         assert isinstance(decoded, Heartbeat) and decoded.leader_commit > server.raft.log.last_index
         server.restart()
 
 
-def catch_up(server: Server) -> None:
-    """The disk has done what it was given."""
-    server.disk_held = False
+def resume_disk(server: Server) -> None:
+    server.disk_paused = False
     if server.writing:
         server.finish_write()
 
 
-def lie(raft: Raft, random: Random) -> Message:
-    """A message of any kind whose every field is near something that matters."""
+def forge(raft: Raft, random: Random) -> Message:
+    """Return a message of a random type, with fields close to the server's own values."""
     kind: Callable[..., Message] = random.choice(get_args(Message))
     fields: dict[str, Any] = {}
     for name, hint in get_type_hints(kind).items():
-        fields[name] = value(raft, random, name, hint, fields.get("term", 0))
+        fields[name] = field_value(raft, random, name, hint, fields.get("term", 0))
     return kind(**fields)
 
 
-def value(raft: Raft, random: Random, name: str, hint: object, term: int) -> object:
-    """What such a field may hold."""
-    marks = (raft.log.truncated_index, raft.commit_index, raft.log.last_index, 10**12)
+def field_value(raft: Raft, random: Random, name: str, hint: object, term: int) -> object:
+    indexes = (raft.log.truncated_index, raft.commit_index, raft.log.last_index, 10**12)
     by_name: dict[str, Callable[[], object]] = {
         "group": lambda: raft.group,
         "source": lambda: random.choice((2, 3, 4, 9)),
         "target": lambda: raft.server_id,
         "term": lambda: max(0, raft.current_term + random.choice((-1, 0, 0, 0, 0, 0, 1))),
-        "entries": lambda: slice_of_log(random, term),
+        "entries": lambda: random_entries(random, term),
         "membership": lambda: random.choice(MEMBERSHIPS),
         "data": lambda: random.choice((b"", b"ab")),
         "transferee": lambda: random.choice((1, 2, 3, 4, 9)),
@@ -116,11 +114,11 @@ def value(raft: Raft, random: Random, name: str, hint: object, term: int) -> obj
         return random.random() < 0.6
     if name.endswith("_term"):
         return random.randint(0, raft.current_term + 1)
-    return max(0, random.choice(marks) + random.randint(-1, 2))
+    return max(0, random.choice(indexes) + random.randint(-1, 2))
 
 
-def slice_of_log(random: Random, term: int) -> tuple[Entry, ...]:
-    """A few entries of rising terms, some of which change the membership."""
+def random_entries(random: Random, term: int) -> tuple[Entry, ...]:
+    """Return a few entries with non-decreasing terms, some of them membership changes."""
     terms = sorted(random.randint(1, max(1, term)) for _ in range(random.randrange(4)))
     payloads = [
         (MEMBERSHIP, encode_membership(random.choice(MEMBERSHIPS)))
@@ -128,4 +126,6 @@ def slice_of_log(random: Random, term: int) -> tuple[Entry, ...]:
         else (COMMAND, b"x")
         for _ in terms
     ]
-    return tuple(Entry(at, *payload) for at, payload in zip(terms, payloads, strict=True))
+    return tuple(
+        Entry(entry_term, *payload) for entry_term, payload in zip(terms, payloads, strict=True)
+    )

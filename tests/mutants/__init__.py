@@ -1,1 +1,1 @@
-"""Bugs planted on purpose: each must be caught, or the tests prove less than they say."""
+"""Mutation tests: deliberate bugs, each of which the test suite must catch."""

@@ -1,34 +1,34 @@
-"""One planted bug, and how to plant it in a copy of the source."""
+"""The definition of a mutant, and how to apply it to source code."""
 
 from pathlib import Path
 from typing import NamedTuple
 
 
 class Mutant(NamedTuple):
-    """One bug: where it is planted, what it breaks, and which test should notice it first."""
+    """A deliberate bug: the edit, what it breaks, and the test that should catch it."""
 
     name: str
-    invariant: str  # the id in docs/papermap.md, or the section of the paper
+    invariant: str  # the property that it breaks, or a section of the paper
     file: str
     text: str  # must occur exactly once in the file
-    planted: str
-    harm: str
+    replacement: str
+    description: str
     catcher: str  # the pytest node that should fail first, or SIMULATION
 
 
 SIMULATION = "simulation"
 
 
-def plant(mutant: Mutant, tree: Path) -> None:
-    """Put the bug into this copy of the source."""
+def apply_mutant(mutant: Mutant, tree: Path) -> None:
+    """Apply the mutant to the source tree, in place."""
     file = tree / mutant.file
-    file.write_text(bugged(mutant, file.read_text()))
+    file.write_text(mutate(mutant, file.read_text()))
 
 
-def bugged(mutant: Mutant, source: str) -> str:
-    """The source of the file, with the bug."""
-    found = source.count(mutant.text)
-    assert found == 1, f"{mutant.name}: its text occurs {found} times in {mutant.file}"
-    replaced = source.replace(mutant.text, mutant.planted)
+def mutate(mutant: Mutant, source: str) -> str:
+    """Return `source` with the mutant's edit applied."""
+    count = source.count(mutant.text)
+    assert count == 1, f"{mutant.name}: its text occurs {count} times in {mutant.file}"
+    replaced = source.replace(mutant.text, mutant.replacement)
     compile(replaced, mutant.file, "exec")  # any test would catch a syntax error
     return replaced

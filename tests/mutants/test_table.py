@@ -1,31 +1,29 @@
-"""The list of planted bugs is up to date: each still has its place, and none is missing."""
+"""Checks that the mutants still match the source and cover the core invariants."""
 
 import pytest
 
 from tests import ROOT
-from tests.mutants.mutant import bugged
-from tests.mutants.planted import MUTANTS
+from tests.mutants.mutant import mutate
+from tests.mutants.table import MUTANTS
 
-ASKED_FOR = {
-    *("D1", "D2", "D7", "D8", "D9"),
-    *(f"M{number}" for number in range(1, 10)),
-    *("R1", "R2", "R3", "R4"),
+REQUIRED_INVARIANTS = {
+    *("durable vote", "durable log", "log matching", "monotonicity", "commit rule"),
+    *("first commit", "stable leader", "one vote", "membership", "learners", "server IDs"),
+    *("disruption", "disk stall", "transfer", "read IDs", "leases", "restart", "read index"),
 }
 
 
 @pytest.mark.parametrize("mutant", MUTANTS, ids=lambda mutant: mutant.name)
-def test_a_planted_bug_has_exactly_one_place(mutant):
-    """Else it would plant nothing, or more than its description says."""
+def test_mutant_matches_the_source_exactly_once(mutant):
     source = (ROOT / mutant.file).read_text()
 
-    assert bugged(mutant, source) != source
+    assert mutate(mutant, source) != source
 
 
-def test_every_invariant_of_the_core_has_a_planted_bug():
-    """Without a planted bug, the tests of an invariant may be unable to fail."""
-    assert {mutant.invariant for mutant in MUTANTS} >= ASKED_FOR
+def test_every_core_invariant_has_a_mutant():
+    """Without a mutant, nothing shows that an invariant's tests are able to fail."""
+    assert {mutant.invariant for mutant in MUTANTS} >= REQUIRED_INVARIANTS
 
 
-def test_planted_bugs_have_names_of_their_own():
-    """`--only NAME` must mean one bug."""
+def test_mutant_names_are_unique():
     assert len({mutant.name for mutant in MUTANTS}) == len(MUTANTS)

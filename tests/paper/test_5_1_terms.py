@@ -1,4 +1,4 @@
-"""§5.1: terms are Raft's logical clock; a server's term and vote survive a crash."""
+"""§5.1: terms are Raft's logical clock, and the term and vote survive a crash."""
 
 import pytest
 
@@ -24,43 +24,43 @@ from kvorum.raft.state.record import Role
 from tests.network import Server, commands
 
 
-def test_a_follower_adopts_a_higher_term():
-    """§5.1: if a server's term is smaller than another's, it takes the larger value."""
+def test_follower_adopts_a_higher_term():
+    """§5.1: a server whose term is smaller than another's updates to the larger value."""
     follower = Server(1, term=1)
 
-    follower.hear(AppendEntries, 2, term=2)
+    follower.receive(AppendEntries, 2, term=2)
 
     assert follower.raft.current_term == follower.disk.hard_state.current_term == 2
     assert follower.raft.role is Role.FOLLOWER
 
 
-def test_a_candidate_adopts_a_higher_term_and_follows():
+def test_candidate_steps_down_on_higher_term():
     """§5.1: a candidate that discovers that its term is out of date reverts to follower."""
     candidate = Server(1, term=1)
-    candidate.do(campaign)
+    candidate.call(campaign)
 
-    candidate.hear(AppendEntries, 2, term=3)
+    candidate.receive(AppendEntries, 2, term=3)
 
     assert candidate.raft.current_term == 3
     assert (candidate.raft.role, candidate.raft.leader_id) == (Role.FOLLOWER, 2)
 
 
-def test_a_leader_adopts_a_higher_term_and_follows():
+def test_leader_steps_down_on_higher_term():
     """§5.1: a leader that discovers that its term is out of date reverts to follower."""
     leader = Server(1, term=1).lead()
 
-    leader.hear(AppendEntries, 2, term=3)
+    leader.receive(AppendEntries, 2, term=3)
 
     assert leader.raft.current_term == 3
     assert (leader.raft.role, leader.raft.leader_id) == (Role.FOLLOWER, 2)
 
 
 @pytest.mark.parametrize("kind", [AppendEntriesReply, HeartbeatReply, RequestVoteReply])
-def test_a_reply_carries_a_higher_term_too(kind):
-    """§5.1: current terms are exchanged whenever servers communicate, in answers as well."""
+def test_leader_steps_down_on_reply_with_higher_term(kind):
+    """§5.1: terms are exchanged whenever servers communicate, including in replies."""
     leader = Server(1, term=1).lead()
 
-    leader.hear(kind, 2, term=5)
+    leader.receive(kind, 2, term=5)
 
     assert (leader.raft.current_term, leader.raft.voted_for) == (5, NOBODY)
     assert leader.raft.role is Role.FOLLOWER
@@ -86,14 +86,14 @@ def test_a_reply_carries_a_higher_term_too(kind):
     ],
 )
 @pytest.mark.parametrize("role", [Role.FOLLOWER, Role.CANDIDATE, Role.LEADER])
-def test_a_message_of_an_older_term_changes_nothing(role, kind, fields):
+def test_message_with_stale_term_is_ignored(role, kind, fields):
     """§5.1: a server that receives a request with a stale term number rejects it."""
     server = in_role(role, Server(1, log=(1, 2), term=3))
-    before = remembered(server)
+    before = observable_state(server)
 
-    server.hear(kind, 2, term=2, **fields)
+    server.receive(kind, 2, term=2, **fields)
 
-    assert remembered(server) == before
+    assert observable_state(server) == before
 
 
 @pytest.mark.parametrize(
@@ -106,63 +106,63 @@ def test_a_message_of_an_older_term_changes_nothing(role, kind, fields):
         (PreVote, PreVoteReply),
     ],
 )
-def test_a_leader_or_candidate_of_an_older_term_is_told_the_term(kind, reply):
-    """Figure 2: term, for the old leader or candidate to update itself."""
+def test_stale_leader_or_candidate_is_sent_current_term(kind, reply):
+    """Figure 2: replies carry the current term, so that a stale sender can update itself."""
     server = Server(1, term=3)
 
-    server.hear(kind, 2, term=2)
+    server.receive(kind, 2, term=2)
 
     assert [(sent.target, sent.term) for sent in server.sent(reply)] == [(2, 3)]
 
 
 @pytest.mark.parametrize("other", [{"group": 7}, {"target": 2}])
-def test_a_message_for_another_server_or_group_changes_nothing(other):
-    """Beyond the paper: a node runs many groups, and only the named one may raise its term."""
+def test_message_for_another_server_or_group_is_ignored(other):
+    """Beyond the paper: several groups share a connection, and each has its own term."""
     server = Server(1, term=3)
 
-    server.hear(AppendEntries, 2, **{"term": 9, **other})
+    server.receive(AppendEntries, 2, **{"term": 9, **other})
 
     assert server.raft.current_term == 3
 
 
-def test_the_term_and_the_vote_survive_a_crash():
-    """Figure 2, D1 and M3: both are updated on stable storage before responding to RPCs."""
+def test_term_and_the_vote_survive_a_crash():
+    """Figure 2: both are updated on stable storage before responding to RPCs."""
     voter = Server(1, term=1)
-    voter.hear(RequestVote, 2, term=4)
+    voter.receive(RequestVote, 2, term=4)
 
     voter.restart()
-    voter.hear(RequestVote, 3, term=4)
+    voter.receive(RequestVote, 3, term=4)
 
     assert (voter.raft.current_term, voter.raft.voted_for) == (4, 2)
     assert [reply.vote_granted for reply in voter.sent(RequestVoteReply)] == [True, False]
 
 
-def test_a_vote_is_not_sent_before_it_is_durable():
-    """Figure 2, D1: a vote that a crash could undo could be given twice."""
+def test_vote_is_not_sent_before_it_is_durable():
+    """Figure 2: a vote that a crash could undo might be granted twice."""
     voter = Server(1, term=1)
-    voter.disk_held = True
+    voter.disk_paused = True
 
-    voter.hear(RequestVote, 2, term=2)
-    told_before = voter.sent(RequestVoteReply)
+    voter.receive(RequestVote, 2, term=2)
+    replies_before = voter.sent(RequestVoteReply)
     voter.finish_write()
 
-    assert told_before == []
+    assert replies_before == []
     assert [reply.vote_granted for reply in voter.sent(RequestVoteReply)] == [True]
     assert voter.disk.hard_state.voted_for == 2
 
 
-def test_a_vote_waits_for_the_write_that_holds_it_and_not_for_an_earlier_one():
-    """Figure 2, D1: a write that began before the vote was given does not hold it."""
+def test_vote_is_not_released_by_an_earlier_write():
+    """Figure 2: a write that started before the vote was cast does not persist it."""
     voter = Server(1, term=1)
-    voter.disk_held = True
-    voter.hear(AppendEntries, 3, entries=commands(1))
-    voter.hear(RequestVote, 2, term=2, last_log_index=1, last_log_term=1)
+    voter.disk_paused = True
+    voter.receive(AppendEntries, 3, entries=commands(1))
+    voter.receive(RequestVote, 2, term=2, last_log_index=1, last_log_term=1)
 
     voter.finish_write()
-    told_after_first = voter.sent(RequestVoteReply)
+    replies_after_first = voter.sent(RequestVoteReply)
     voter.finish_write()
 
-    assert told_after_first == []
+    assert replies_after_first == []
     assert [reply.vote_granted for reply in voter.sent(RequestVoteReply)] == [True]
 
 
@@ -176,38 +176,38 @@ def test_a_vote_waits_for_the_write_that_holds_it_and_not_for_an_earlier_one():
     ],
 )
 def test_no_reply_reveals_a_term_that_is_not_durable(kind, reply, fields):
-    """Figure 2, D1: currentTerm is updated on stable storage before responding to RPCs."""
+    """Figure 2: currentTerm is updated on stable storage before responding to RPCs."""
     follower = Server(1, term=1)
-    follower.disk_held = True
+    follower.disk_paused = True
 
-    follower.hear(kind, 2, term=2, **fields)
-    told_before = follower.sent(reply)
+    follower.receive(kind, 2, term=2, **fields)
+    replies_before = follower.sent(reply)
     follower.finish_write()
 
-    assert told_before == []
+    assert replies_before == []
     assert [sent.term for sent in follower.sent(reply)] == [2]
 
 
-def test_a_candidate_asks_for_votes_only_when_its_own_is_durable():
-    """Figure 2, D1: else a crash could let it vote for another candidate of the same term."""
+def test_candidate_requests_votes_only_once_own_vote_is_durable():
+    """Figure 2: otherwise it could vote for another candidate in the same term after a crash."""
     candidate = Server(1, term=1)
-    candidate.disk_held = True
+    candidate.disk_paused = True
 
-    candidate.do(campaign)
-    asked_before = candidate.sent(RequestVote)
+    candidate.call(campaign)
+    requests_before = candidate.sent(RequestVote)
     candidate.finish_write()
 
-    assert asked_before == []
-    assert [asked.target for asked in candidate.sent(RequestVote)] == [2, 3]
+    assert requests_before == []
+    assert [request.target for request in candidate.sent(RequestVote)] == [2, 3]
 
 
-def test_a_candidates_own_vote_counts_only_when_it_is_durable():
-    """§5.2, D1: two votes of three elect no leader while one of them is only in memory."""
+def test_own_vote_counts_only_once_durable():
+    """§5.2: two votes out of three are not enough while one of them is only in memory."""
     candidate = Server(1, term=1)
-    candidate.disk_held = True
-    candidate.do(campaign)
+    candidate.disk_paused = True
+    candidate.call(campaign)
 
-    candidate.hear(RequestVoteReply, 2, vote_granted=True)
+    candidate.receive(RequestVoteReply, 2, vote_granted=True)
     role_before = candidate.raft.role
     candidate.finish_write()
 
@@ -215,13 +215,13 @@ def test_a_candidates_own_vote_counts_only_when_it_is_durable():
     assert candidate.raft.role is Role.LEADER
 
 
-def test_a_candidates_own_vote_waits_for_the_write_that_holds_it():
-    """§5.2, D1: a write that began before the candidacy does not hold the vote."""
+def test_own_vote_is_not_counted_after_an_earlier_write():
+    """§5.2: a write that started before the campaign does not persist the vote."""
     candidate = Server(1, term=1)
-    candidate.disk_held = True
-    candidate.hear(AppendEntries, 2, entries=commands(1))
-    candidate.do(campaign)
-    candidate.hear(RequestVoteReply, 3, vote_granted=True)
+    candidate.disk_paused = True
+    candidate.receive(AppendEntries, 2, entries=commands(1))
+    candidate.call(campaign)
+    candidate.receive(RequestVoteReply, 3, vote_granted=True)
 
     candidate.finish_write()
     role_after_first = candidate.raft.role
@@ -231,15 +231,15 @@ def test_a_candidates_own_vote_waits_for_the_write_that_holds_it():
     assert candidate.raft.role is Role.LEADER
 
 
-def test_a_candidate_leads_only_when_its_own_vote_is_durable():
-    """§5.2, D1: even with the votes of all others, since a crash could undo its own."""
+def test_candidate_cannot_lead_until_own_vote_is_durable():
+    """§5.2: this holds even with every other vote, because a crash could undo its own."""
     candidate = Server(1, term=1)
-    candidate.disk_held = True
-    candidate.do(campaign)
+    candidate.disk_paused = True
+    candidate.call(campaign)
 
-    candidate.hear(RequestVoteReply, 2, vote_granted=True)
-    candidate.hear(RequestVoteReply, 3, vote_granted=True)
-    refused = candidate.do(propose, [b"x"])
+    candidate.receive(RequestVoteReply, 2, vote_granted=True)
+    candidate.receive(RequestVoteReply, 3, vote_granted=True)
+    refused = candidate.call(propose, [b"x"])
     candidate.finish_write()
 
     assert refused is not None
@@ -247,19 +247,19 @@ def test_a_candidate_leads_only_when_its_own_vote_is_durable():
 
 
 def in_role(role, server):
-    """The server in this role, which it reached in its term."""
+    """Drive a follower into `role` and return it."""
     if role is not Role.FOLLOWER:
-        server.do(campaign)
+        server.call(campaign)
     if role is Role.LEADER:
-        server.hear(RequestVoteReply, 2, vote_granted=True)
+        server.receive(RequestVoteReply, 2, vote_granted=True)
     assert server.raft.role is role
     return server
 
 
-def remembered(server):
-    """The state that a message could have changed."""
+def observable_state(server):
+    """Return all the state that a message could change."""
     raft = server.raft
     matches = {peer: progress.match_index for peer, progress in raft.progress.items()}
-    marks = (raft.current_term, raft.voted_for, raft.commit_index, server.terms())
-    waits = (raft.election_elapsed, raft.receiving, raft.reads_waiting, raft.transferee)
-    return raft.role, raft.leader_id, marks, matches, dict(raft.votes), waits
+    progress = (raft.current_term, raft.voted_for, raft.commit_index, server.terms())
+    pending = (raft.election_elapsed, raft.receiving, raft.reads_waiting, raft.transferee)
+    return raft.role, raft.leader_id, progress, matches, dict(raft.votes), pending

@@ -17,7 +17,7 @@ from kvorum.raft.state.record import Role
 from tests.network import PAPER, Server, trio
 
 
-def test_a_server_starts_as_a_follower():
+def test_server_starts_as_a_follower():
     """§5.2: when servers start up, they begin as followers."""
     server = Server(1, log=(1, 2), voted_for=1)
 
@@ -26,30 +26,30 @@ def test_a_server_starts_as_a_follower():
     assert (server.raft.role, server.raft.leader_id) == (Role.FOLLOWER, NOBODY)
 
 
-def test_a_leader_sends_heartbeats_to_all_followers():
+def test_leader_sends_heartbeats_to_all_followers():
     """§5.2: leaders send periodic heartbeats to all followers to maintain their authority."""
-    leader = Server(1).lead().acknowledged(2, 3)
+    leader = Server(1).lead().acked_by(2, 3)
     leader.sent(Heartbeat)
 
     leader.tick(PAPER.heartbeat_ticks)
-    once = leader.sent(Heartbeat)
+    first_round = leader.sent(Heartbeat)
     leader.tick(PAPER.heartbeat_ticks)
 
-    assert [heartbeat.target for heartbeat in once] == [2, 3]
+    assert [heartbeat.target for heartbeat in first_round] == [2, 3]
     assert [heartbeat.target for heartbeat in leader.sent(Heartbeat)] == [2, 3]
 
 
-def test_a_new_leader_announces_itself_at_once():
+def test_new_leader_sends_heartbeats_immediately():
     """Figure 2: upon election, send initial empty AppendEntries RPCs to each server."""
     candidate = Server(1)
-    candidate.do(campaign)
+    candidate.call(campaign)
 
-    candidate.hear(RequestVoteReply, 2, vote_granted=True)
+    candidate.receive(RequestVoteReply, 2, vote_granted=True)
 
     assert {heartbeat.target for heartbeat in candidate.sent(Heartbeat)} == {2, 3}
 
 
-def test_a_follower_that_hears_nothing_starts_an_election():
+def test_follower_starts_election_on_timeout():
     """§5.2: it increments its term, votes for itself, and issues RequestVote to all others."""
     follower = Server(1, term=1)
 
@@ -57,44 +57,50 @@ def test_a_follower_that_hears_nothing_starts_an_election():
 
     assert (follower.raft.role, follower.raft.current_term) == (Role.CANDIDATE, 2)
     assert follower.raft.voted_for == 1
-    assert [(ask.target, ask.term) for ask in follower.sent(RequestVote)] == [(2, 2), (3, 2)]
+    assert [(request.target, request.term) for request in follower.sent(RequestVote)] == [
+        (2, 2),
+        (3, 2),
+    ]
 
 
 @pytest.mark.parametrize("kind", [Heartbeat, AppendEntries])
-def test_a_follower_that_hears_its_leader_starts_no_election(kind):
+def test_follower_in_contact_with_leader_starts_no_election(kind):
     """§5.2: a server remains follower as long as it receives valid RPCs from a leader."""
     follower = Server(1, term=1)
 
     for _ in range(5):
         follower.tick(PAPER.election_ticks_min - 1)
-        follower.hear(kind, 2)
+        follower.receive(kind, 2)
 
     assert (follower.raft.role, follower.raft.current_term) == (Role.FOLLOWER, 1)
 
 
-def test_only_a_granted_vote_restarts_the_election_timeout():
-    """Figure 2: elapses without receiving AppendEntries or granting vote to candidate."""
+def test_only_a_granted_vote_resets_the_election_timer():
+    """Figure 2: the timer is reset by AppendEntries from the leader or by granting a vote."""
     granting, refusing = Server(1, term=1), Server(2, log=(1, 1))
     for voter in (granting, refusing):
         voter.tick(PAPER.election_ticks_min - 1)
 
-    granting.hear(RequestVote, 3, term=1)
-    refusing.hear(RequestVote, 3, term=1)
+    granting.receive(RequestVote, 3, term=1)
+    refusing.receive(RequestVote, 3, term=1)
 
     assert granting.raft.election_elapsed == 0
     assert refusing.raft.election_elapsed == PAPER.election_ticks_min - 1
 
 
-def test_a_candidate_that_times_out_starts_a_new_election():
+def test_candidate_that_times_out_starts_a_new_election():
     """§5.2: each candidate will time out and start a new election by incrementing its term."""
     candidate = Server(1, term=1)
-    candidate.do(campaign)
+    candidate.call(campaign)
     candidate.sent(RequestVote)
 
     candidate.tick(PAPER.election_ticks_max)
 
     assert (candidate.raft.role, candidate.raft.current_term) == (Role.CANDIDATE, 3)
-    assert [(ask.target, ask.term) for ask in candidate.sent(RequestVote)] == [(2, 3), (3, 3)]
+    assert [(request.target, request.term) for request in candidate.sent(RequestVote)] == [
+        (2, 3),
+        (3, 3),
+    ]
 
 
 @pytest.mark.parametrize(
@@ -120,35 +126,35 @@ def test_a_candidate_that_times_out_starts_a_new_election():
         (4, "23", "", Role.LEADER),
     ],
 )
-def test_a_candidate_wins_with_the_votes_of_a_majority(voters, granted, refused, role):
-    """§5.2: votes from a majority of the full cluster for the same term."""
+def test_candidate_wins_with_the_votes_of_a_majority(voters, granted, refused, role):
+    """§5.2: a candidate wins with votes from a majority of the full cluster in the same term."""
     candidate = Server(1, voters=tuple(range(1, voters + 1)))
-    candidate.do(campaign)
+    candidate.call(campaign)
 
     for voter in map(int, refused[:1] + granted + refused[1:]):
-        candidate.hear(RequestVoteReply, voter, vote_granted=str(voter) in granted)
+        candidate.receive(RequestVoteReply, voter, vote_granted=str(voter) in granted)
 
     assert (candidate.raft.role, candidate.raft.current_term) == (role, 1)
 
 
-def test_a_repeated_vote_counts_once():
-    """§5.2: a majority is one of servers, and the network may repeat a message."""
+def test_duplicate_vote_counts_once():
+    """§5.2: a majority counts servers, not messages, which the network may duplicate."""
     candidate = Server(1, voters=(1, 2, 3, 4, 5))
-    candidate.do(campaign)
+    candidate.call(campaign)
 
-    candidate.hear(RequestVoteReply, 2, vote_granted=True)
-    candidate.hear(RequestVoteReply, 2, vote_granted=True)
+    candidate.receive(RequestVoteReply, 2, vote_granted=True)
+    candidate.receive(RequestVoteReply, 2, vote_granted=True)
 
     assert candidate.raft.role is Role.CANDIDATE
 
 
-def test_only_votes_of_voters_count():
-    """§5.2, thesis §4.2.1: learners and strangers elect no leader."""
+def test_only_votes_from_voters_count():
+    """§5.2, thesis §4.2.1: learners and non-members cannot elect a leader."""
     candidate = Server(1, voters=(1, 2, 3), learners=(4,))
-    candidate.do(campaign)
+    candidate.call(campaign)
 
-    candidate.hear(RequestVoteReply, 4, vote_granted=True)
-    candidate.hear(RequestVoteReply, 9, vote_granted=True)
+    candidate.receive(RequestVoteReply, 4, vote_granted=True)
+    candidate.receive(RequestVoteReply, 9, vote_granted=True)
 
     assert candidate.raft.role is Role.CANDIDATE
 
@@ -164,67 +170,67 @@ def test_only_votes_of_voters_count():
         (3, 2, False),
     ],
 )
-def test_a_server_votes_once_a_term_first_come_first_served(voted_for, candidate, granted):
+def test_server_votes_once_per_term_first_come_first_served(voted_for, candidate, granted):
     """§5.2: each server will vote for at most one candidate in a given term."""
     voter = Server(1, term=1, voted_for=voted_for)
 
-    voter.hear(RequestVote, candidate)
+    voter.receive(RequestVote, candidate)
 
     assert [reply.vote_granted for reply in voter.sent(RequestVoteReply)] == [granted]
 
 
 @pytest.mark.parametrize("role", [Role.CANDIDATE, Role.LEADER])
-def test_candidates_and_leaders_vote_for_no_other_server_in_their_term(role):
-    """§5.2, M3: a candidate has voted for itself, and a restart does not make it forget."""
+def test_candidate_and_leader_reject_other_candidates_in_their_term(role):
+    """§5.2: a candidate has voted for itself, and that vote survives a restart."""
     server = Server(1, term=1)
-    server.do(campaign)
+    server.call(campaign)
     if role is Role.LEADER:
-        server.hear(RequestVoteReply, 2, vote_granted=True)
+        server.receive(RequestVoteReply, 2, vote_granted=True)
     assert server.raft.role is role
 
-    server.hear(RequestVote, 3, last_log_index=9, last_log_term=9)
+    server.receive(RequestVote, 3, last_log_index=9, last_log_term=9)
     server.restart()
-    server.hear(RequestVote, 3, last_log_index=9, last_log_term=9)
+    server.receive(RequestVote, 3, last_log_index=9, last_log_term=9)
 
     assert [reply.vote_granted for reply in server.sent(RequestVoteReply)] == [False, False]
     assert server.raft.voted_for == 1
 
 
-def test_a_follower_does_not_vote_in_a_term_whose_leader_it_knows():
-    """§5.2, M3: that election is over."""
+def test_follower_does_not_vote_in_a_term_with_a_known_leader():
+    """§5.2: the election for that term is already over."""
     follower = Server(1, term=1)
-    follower.hear(AppendEntries, 2)
+    follower.receive(AppendEntries, 2)
 
-    follower.hear(RequestVote, 3, last_log_index=9, last_log_term=1)
+    follower.receive(RequestVote, 3, last_log_index=9, last_log_term=1)
 
     assert [reply.vote_granted for reply in follower.sent(RequestVoteReply)] == [False]
 
 
 @pytest.mark.parametrize("kind", [AppendEntries, Heartbeat])
-@pytest.mark.parametrize("later", [0, 1])
-def test_a_candidate_recognizes_a_leader_and_returns_to_follower(kind, later):
+@pytest.mark.parametrize("term_offset", [0, 1])
+def test_candidate_recognizes_a_leader_and_returns_to_follower(kind, term_offset):
     """§5.2: if the leader's term is at least as large as its own, the leader is legitimate."""
     candidate = Server(1)
-    candidate.do(campaign)
+    candidate.call(campaign)
 
-    candidate.hear(kind, 2, term=1 + later)
+    candidate.receive(kind, 2, term=1 + term_offset)
 
     assert (candidate.raft.role, candidate.raft.leader_id) == (Role.FOLLOWER, 2)
-    assert candidate.raft.current_term == 1 + later
+    assert candidate.raft.current_term == 1 + term_offset
 
 
 @pytest.mark.parametrize("role", [Role.FOLLOWER, Role.CANDIDATE])
 def test_election_timeouts_are_random_in_a_fixed_interval(role):
     """§5.2: election timeouts are chosen randomly from a fixed interval (e.g., 150-300ms)."""
     server = Server(1)
-    drawn = set()
+    timeouts = set()
 
     for _ in range(600):
         if role is Role.FOLLOWER:
-            server.hear(AppendEntries, 2, term=server.raft.current_term + 1)
-        drawn.add(ticks_until_campaign(server))
+            server.receive(AppendEntries, 2, term=server.raft.current_term + 1)
+        timeouts.add(ticks_until_campaign(server))
 
-    assert drawn == set(range(PAPER.election_ticks_min, PAPER.election_ticks_max))
+    assert timeouts == set(range(PAPER.election_ticks_min, PAPER.election_ticks_max))
 
 
 @pytest.mark.parametrize("role", [Role.FOLLOWER, Role.CANDIDATE])
@@ -236,7 +242,7 @@ def test_in_most_cases_only_a_single_server_times_out(role):
     for _ in range(300):
         if role is Role.FOLLOWER:
             for server in servers:
-                server.hear(AppendEntries, 9, term=server.raft.current_term + 1)
+                server.receive(AppendEntries, 9, term=server.raft.current_term + 1)
         timeouts = Counter(ticks_until_campaign(server) for server in servers)
         collisions += timeouts[min(timeouts)] > 1
 
@@ -247,7 +253,7 @@ def test_split_votes_are_resolved():
     """§5.2: randomized election timeouts ensure that split votes are resolved quickly."""
     network = trio()
     for server in network:
-        server.do(campaign)
+        server.call(campaign)
     network.deliver()
     split = [server.raft.role for server in network]
 
@@ -257,11 +263,11 @@ def test_split_votes_are_resolved():
     assert sorted(server.raft.role.value for server in network) == ["follower"] * 2 + ["leader"]
 
 
-def test_a_term_begins_with_an_empty_entry_of_its_leader():
-    """§8, M1: each leader commits a blank no-op entry at the start of its term."""
+def test_leader_starts_term_with_noop_entry():
+    """§8: each leader commits a blank no-op entry at the start of its term."""
     leader = Server(1, log=(1, 1)).lead()
 
-    leader.acknowledged(2)
+    leader.acked_by(2)
 
     assert leader.terms() == (1, 1, 2)
     assert leader.raft.log.entry_at(3).kind == NOOP
@@ -269,10 +275,10 @@ def test_a_term_begins_with_an_empty_entry_of_its_leader():
 
 
 def ticks_until_campaign(server):
-    """How many ticks this server waits before its next campaign."""
+    """Tick the server until it campaigns, and return the number of ticks."""
     term = server.raft.current_term
     for ticks in range(1, PAPER.election_ticks_max + 1):
         server.tick()
         if server.raft.current_term > term:
             return ticks
-    raise AssertionError("it never stood for election")
+    raise AssertionError("the server never started an election")

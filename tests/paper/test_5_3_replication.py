@@ -11,21 +11,21 @@ from tests.network import PAPER, Network, Server, commands, trio
 
 FIGURE_7_LEADER = (1, 1, 1, 4, 4, 5, 5, 6, 6, 6)
 FIGURE_7_FOLLOWERS = {
-    "a: one entry short": (1, 1, 1, 4, 4, 5, 5, 6, 6),
-    "b: six entries short": (1, 1, 1, 4),
-    "c: one entry of the leader's term more": (1, 1, 1, 4, 4, 5, 5, 6, 6, 6, 6),
-    "d: two entries of a later term more": (1, 1, 1, 4, 4, 5, 5, 6, 6, 6, 7, 7),
-    "e: short, with entries of its own": (1, 1, 1, 4, 4, 4, 4),
-    "f: two whole terms of its own": (1, 1, 1, 2, 2, 2, 3, 3, 3, 3, 3),
+    "a: missing one entry": (1, 1, 1, 4, 4, 5, 5, 6, 6),
+    "b: missing six entries": (1, 1, 1, 4),
+    "c: one extra entry": (1, 1, 1, 4, 4, 5, 5, 6, 6, 6, 6),
+    "d: two extra entries from a later term": (1, 1, 1, 4, 4, 5, 5, 6, 6, 6, 7, 7),
+    "e: missing and conflicting entries": (1, 1, 1, 4, 4, 4, 4),
+    "f: two whole conflicting terms": (1, 1, 1, 2, 2, 2, 3, 3, 3, 3, 3),
 }
 
 
-def test_a_leader_appends_a_command_and_replicates_it_in_parallel():
+def test_leader_appends_a_command_and_replicates_it_in_parallel():
     """§5.3: it appends the command to its log, then issues AppendEntries to each other server."""
-    leader = Server(1).lead().acknowledged(2, 3)
+    leader = Server(1).lead().acked_by(2, 3)
     leader.sent(AppendEntries)
 
-    leader.do(propose, [b"x"])
+    leader.call(propose, [b"x"])
 
     assert leader.raft.log.entry_at(2).payload == b"x"
     assert [
@@ -34,16 +34,16 @@ def test_a_leader_appends_a_command_and_replicates_it_in_parallel():
     ] == [(2, 1, 1, 1), (3, 1, 1, 1)]
 
 
-def test_a_leader_applies_a_committed_entry_and_sends_the_commit_index():
+def test_leader_applies_a_committed_entry_and_sends_the_commit_index():
     """§5.3: once safely replicated it is applied, and later messages carry the commit index."""
-    leader = Server(1).lead().acknowledged(2, 3)
-    leader.do(propose, [b"x"])
+    leader = Server(1).lead().acked_by(2, 3)
+    leader.call(propose, [b"x"])
     state_before = leader.state
-    leader.said.clear()
+    leader.sent_messages.clear()
 
-    leader.acknowledged(2)
+    leader.acked_by(2)
     heartbeats = leader.sent(Heartbeat)
-    leader.do(propose, [b"y"])
+    leader.call(propose, [b"y"])
 
     assert (state_before, leader.state) == (b"", b"x")
     assert [(heartbeat.target, heartbeat.leader_commit) for heartbeat in heartbeats] == [(2, 2)]
@@ -51,7 +51,7 @@ def test_a_leader_applies_a_committed_entry_and_sends_the_commit_index():
 
 
 @pytest.mark.parametrize(
-    ("voters", "holders", "committed"),
+    ("voters", "acking", "committed"),
     [
         (1, "", True),
         (3, "", False),
@@ -66,13 +66,13 @@ def test_a_leader_applies_a_committed_entry_and_sends_the_commit_index():
         (5, "2345", True),
     ],
 )
-def test_an_entry_is_committed_once_a_majority_holds_it(voters, holders, committed):
-    """§5.3: committed once the leader has replicated it on a majority of the servers."""
-    everyone = tuple(range(1, voters + 1))
-    leader = Server(1, voters=everyone).lead().acknowledged(*everyone[1:])
-    leader.do(propose, [b"x"])
+def test_entry_commits_once_stored_on_a_majority(voters, acking, committed):
+    """§5.3: an entry is committed once the leader has replicated it on a majority."""
+    server_ids = tuple(range(1, voters + 1))
+    leader = Server(1, voters=server_ids).lead().acked_by(*server_ids[1:])
+    leader.call(propose, [b"x"])
 
-    leader.acknowledged(*map(int, holders))
+    leader.acked_by(*map(int, acking))
 
     assert (leader.raft.commit_index == 2) is committed
     assert leader.state == (b"x" if committed else b"")
@@ -82,9 +82,9 @@ def test_an_entry_is_committed_once_a_majority_holds_it(voters, holders, committ
 def test_committing_an_entry_commits_all_preceding_ones(earlier):
     """§5.3: this also commits all preceding entries, including those of previous leaders."""
     leader = Server(1, log=earlier, term=2).lead()
-    leader.do(propose, [b"x"])
+    leader.call(propose, [b"x"])
 
-    leader.acknowledged(2)
+    leader.acked_by(2)
 
     assert leader.raft.commit_index == len(earlier) + 2
     assert leader.state == b"".join(b"%d" % term for term in earlier) + b"x"
@@ -94,59 +94,57 @@ def test_committing_an_entry_commits_all_preceding_ones(earlier):
     ("kind", "commit"),
     [*product([AppendEntries, Heartbeat], range(5)), (AppendEntries, 9)],
 )
-def test_a_follower_applies_in_log_order_what_it_learns_is_committed(kind, commit):
+def test_follower_applies_committed_entries_in_order(kind, commit):
     """§5.3: once a follower learns that an entry is committed, it applies it (in log order)."""
     follower = Server(2, log=(1, 2, 3, 4))
-    place = {"prev_log_index": 4, "prev_log_term": 4} if kind is AppendEntries else {}
+    prev = {"prev_log_index": 4, "prev_log_term": 4} if kind is AppendEntries else {}
 
-    follower.hear(kind, 1, leader_commit=commit, **place)
+    follower.receive(kind, 1, leader_commit=commit, **prev)
 
     assert follower.raft.commit_index == follower.raft.last_applied == min(commit, 4)
     assert follower.state == b"1234"[:commit]
 
 
-def test_a_follower_takes_no_commit_for_entries_that_were_not_compared():
+def test_follower_commits_only_entries_verified_against_the_leader():
     """Figure 2, step 5: commitIndex = min(leaderCommit, index of last new entry)."""
     follower = Server(2, log=(1, 1, 1))
 
-    follower.hear(AppendEntries, 1, term=2, prev_log_index=1, prev_log_term=1, leader_commit=3)
+    follower.receive(AppendEntries, 1, term=2, prev_log_index=1, prev_log_term=1, leader_commit=3)
 
     assert follower.raft.commit_index == 1
 
 
-def test_a_late_and_smaller_commit_index_changes_nothing():
-    """Figure 2, D8: commitIndex and lastApplied increase monotonically."""
+def test_stale_commit_index_is_ignored():
+    """Figure 2: commitIndex and lastApplied increase monotonically."""
     follower = Server(2, log=(1, 1, 1), commit=2)
 
-    follower.hear(Heartbeat, 1, leader_commit=1)
-    follower.hear(AppendEntries, 1, prev_log_index=3, prev_log_term=1, leader_commit=1)
+    follower.receive(Heartbeat, 1, leader_commit=1)
+    follower.receive(AppendEntries, 1, prev_log_index=3, prev_log_term=1, leader_commit=1)
 
     assert follower.raft.commit_index == follower.raft.last_applied == 2
 
 
-def test_a_server_notices_that_its_log_is_older_than_what_it_acknowledged():
-    """D13: a heartbeat commits only what its receiver holds, so a shorter log has lost entries."""
+def test_follower_detects_loss_of_acknowledged_entries():
+    """A heartbeat commits only acknowledged entries, so a shorter log must have lost some."""
     follower = Server(2, log=(1, 1), commit=1)
-    follower.hear(Heartbeat, 1, leader_commit=2)
+    follower.receive(Heartbeat, 1, leader_commit=2)
     assert follower.raft.commit_index == 2
 
-    with pytest.raises(
-        LogRegressionError, match="ends at index 2, and it has acknowledged index 3"
-    ):
-        follower.hear(Heartbeat, 1, leader_commit=3)
+    with pytest.raises(LogRegressionError, match="ends at index 2, but index 3 was acknowledged"):
+        follower.receive(Heartbeat, 1, leader_commit=3)
 
 
 @pytest.mark.parametrize(
     ("prev_log_index", "prev_log_term", "success"),
     [(0, 0, True), (1, 1, True), (2, 2, True), (1, 2, False), (2, 1, False), (3, 3, False)],
 )
-def test_a_follower_refuses_entries_that_do_not_follow_its_log(
+def test_follower_rejects_append_that_fails_consistency_check(
     prev_log_index, prev_log_term, success
 ):
-    """§5.3: if it has no entry with the same index and term there, it refuses the new ones."""
+    """§5.3: a follower without an entry of the same index and term rejects the new entries."""
     follower = Server(2, log=(1, 2), term=3)
 
-    follower.hear(AppendEntries, 1, prev_log_index=prev_log_index, prev_log_term=prev_log_term)
+    follower.receive(AppendEntries, 1, prev_log_index=prev_log_index, prev_log_term=prev_log_term)
 
     (reply,) = follower.sent(AppendEntriesReply)
     assert (reply.success, reply.prev_log_index) == (success, prev_log_index)
@@ -163,11 +161,11 @@ def test_a_follower_refuses_entries_that_do_not_follow_its_log(
         ((0, 0), (1, 2, 3), (1, 2, 3)),
     ],
 )
-def test_a_follower_keeps_matching_entries_and_replaces_conflicting_ones(prev, sent, log):
+def test_follower_keeps_matching_entries_and_replaces_conflicting_ones(prev, sent, log):
     """§5.3, Figure 2: delete an existing entry that conflicts, and all that follow it."""
     follower = Server(2, log=(1, 2), term=4)
 
-    follower.hear(
+    follower.receive(
         AppendEntries, 1, prev_log_index=prev[0], prev_log_term=prev[1], entries=commands(*sent)
     )
 
@@ -176,11 +174,11 @@ def test_a_follower_keeps_matching_entries_and_replaces_conflicting_ones(prev, s
 
 
 @pytest.mark.parametrize(
-    "theirs", FIGURE_7_FOLLOWERS.values(), ids=[name[0] for name in FIGURE_7_FOLLOWERS]
+    "follower_log", FIGURE_7_FOLLOWERS.values(), ids=[name[0] for name in FIGURE_7_FOLLOWERS]
 )
-def test_a_leader_brings_each_log_of_figure_7_to_its_own(theirs):
-    """§5.3, Figure 7: inconsistencies are handled by forcing followers to copy its own log."""
-    leader, follower, voter = Server(1, log=FIGURE_7_LEADER, term=7), Server(2, log=theirs), 3
+def test_leader_repairs_each_log_of_figure_7(follower_log):
+    """§5.3, Figure 7: the leader resolves inconsistencies by making followers copy its log."""
+    leader, follower, voter = Server(1, log=FIGURE_7_LEADER, term=7), Server(2, log=follower_log), 3
     network = Network(leader, follower, Server(voter))
 
     network.elect(leader)
@@ -191,13 +189,13 @@ def test_a_leader_brings_each_log_of_figure_7_to_its_own(theirs):
 
 
 @pytest.mark.parametrize(
-    ("ours", "theirs"),
+    ("leader_log", "follower_log"),
     [((1, *[4] * 60), (1, *[2] * 30, *[3] * 30)), ((1, *[2] * 30, *[3] * 30), (1, *[4] * 60))],
     ids=["leader skips", "follower skips"],
 )
-def test_a_refusal_skips_whole_terms(ours, theirs):
+def test_rejection_skips_whole_terms(leader_log, follower_log):
     """§5.3: one AppendEntries RPC for each term with conflicting entries, not one per entry."""
-    leader, follower = Server(1, log=ours, term=4), Server(2, log=theirs, term=4)
+    leader, follower = Server(1, log=leader_log, term=4), Server(2, log=follower_log, term=4)
 
     Network(leader, follower, Server(3)).elect(leader)
 
@@ -206,77 +204,77 @@ def test_a_refusal_skips_whole_terms(ours, theirs):
     assert follower.terms() == leader.terms()
 
 
-def test_a_delayed_shorter_append_erases_nothing():
-    """§5.3, D7: only a conflict deletes, and all entries of the late message match."""
+def test_delayed_shorter_append_erases_nothing():
+    """§5.3: only a conflict deletes entries, and the delayed message has none."""
     follower = Server(2, log=(1, 1, 1, 1))
 
-    follower.hear(AppendEntries, 1, prev_log_index=1, prev_log_term=1, entries=commands(1))
+    follower.receive(AppendEntries, 1, prev_log_index=1, prev_log_term=1, entries=commands(1))
 
     assert follower.terms() == (1, 1, 1, 1)
     assert [reply.match_index for reply in follower.sent(AppendEntriesReply)] == [2]
 
 
-def test_an_append_before_the_commit_index_is_answered_and_not_read():
-    """§5.3, D7: committed entries never change, whatever a late message has."""
+def test_append_below_commit_index_is_acknowledged_but_not_merged():
+    """§5.3: committed entries never change, whatever a delayed message contains."""
     follower = Server(2, log=(1, 1, 1), term=2, commit=3)
 
-    follower.hear(AppendEntries, 1, prev_log_index=1, prev_log_term=1, entries=commands(2, 2))
+    follower.receive(AppendEntries, 1, prev_log_index=1, prev_log_term=1, entries=commands(2, 2))
 
     (reply,) = follower.sent(AppendEntriesReply)
     assert (reply.success, reply.match_index) == (True, 3)
     assert follower.terms() == (1, 1, 1)
 
 
-def test_a_late_report_of_the_state_machine_lowers_no_applied_index():
-    """Figure 2, D8: lastApplied increases monotonically."""
+def test_stale_apply_report_does_not_lower_applied_index():
+    """Figure 2: lastApplied increases monotonically."""
     leader = Server(1).lead()
-    leader.do(propose, [b"x"])
-    leader.acknowledged(2)
+    leader.call(propose, [b"x"])
+    leader.acked_by(2)
 
-    leader.do(applied, 1)
+    leader.call(applied, 1)
 
     assert leader.raft.last_applied == 2
 
 
-def test_a_late_acknowledgement_lowers_no_match_index():
-    """Figure 2, D8: matchIndex increases monotonically."""
+def test_stale_ack_does_not_lower_match_index():
+    """Figure 2: matchIndex increases monotonically."""
     leader = Server(1).lead()
-    leader.do(propose, [b"x", b"y"])
-    leader.acknowledged(2)
+    leader.call(propose, [b"x", b"y"])
+    leader.acked_by(2)
 
-    leader.acknowledged(2, index=1)
+    leader.acked_by(2, index=1)
 
     assert leader.raft.progress[2].match_index == leader.raft.commit_index == 3
     assert leader.raft.progress[2].next_index == 4
 
 
-def test_a_late_refusal_moves_no_next_index_back():
-    """§5.3: nextIndex steps back for the append that was refused, once."""
-    leader = Server(1).lead().acknowledged(2)
-    leader.do(propose, [b"x"])
-    leader.acknowledged(2)
+def test_stale_rejection_does_not_lower_next_index():
+    """§5.3: nextIndex backs up only once for each rejected append."""
+    leader = Server(1).lead().acked_by(2)
+    leader.call(propose, [b"x"])
+    leader.acked_by(2)
     leader.sent(AppendEntries)
 
-    leader.hear(AppendEntriesReply, 2, success=False, prev_log_index=1)
+    leader.receive(AppendEntriesReply, 2, success=False, prev_log_index=1)
 
     assert leader.raft.progress[2].next_index == 3
     assert leader.sent(AppendEntries) == []
 
 
-def test_an_acknowledgement_beyond_the_leaders_log_commits_nothing():
+def test_ack_beyond_the_leaders_log_commits_nothing():
     """§5.3: no follower can hold entries that were never sent."""
     leader = Server(1).lead()
 
-    leader.acknowledged(2, index=9)
+    leader.acked_by(2, index=9)
 
     assert leader.raft.commit_index == 0
 
 
-def test_a_lost_append_is_sent_again():
-    """§5.3: the leader retries AppendEntries indefinitely until all followers store all."""
+def test_lost_append_is_retransmitted():
+    """§5.3: the leader retries AppendEntries until all followers store all entries."""
     leader, slow, _ = network = trio()
     network.elect(leader)
-    leader.do(propose, [b"x"])
+    leader.call(propose, [b"x"])
     leader.outbox.clear()
 
     network.tick(20)
@@ -285,9 +283,9 @@ def test_a_lost_append_is_sent_again():
     assert slow.state == b"x"
 
 
-def test_a_heartbeat_commits_no_entry_that_its_follower_may_lack():
+def test_heartbeat_commit_index_is_capped_at_match_index():
     """§5.3: the follower may have another leader's entry at that index."""
-    leader = Server(1).lead().acknowledged(2)
+    leader = Server(1).lead().acked_by(2)
     leader.sent(Heartbeat)
 
     leader.tick(PAPER.heartbeat_ticks)
@@ -300,38 +298,38 @@ def test_a_heartbeat_commits_no_entry_that_its_follower_may_lack():
     ]
 
 
-def test_a_follower_that_lacks_entries_is_probed_when_it_answers():
-    """§5.3: it answers heartbeats, so the append with its missing entries was lost."""
-    leader = Server(1).lead().acknowledged(2)
-    leader.do(propose, [b"x"])
+def test_lagging_follower_is_probed_on_heartbeat_reply():
+    """§5.3: the follower is alive but behind, so an append may have been lost."""
+    leader = Server(1).lead().acked_by(2)
+    leader.call(propose, [b"x"])
     leader.sent(AppendEntries)
 
-    leader.hear(HeartbeatReply, 2, read_round=1)
+    leader.receive(HeartbeatReply, 2, read_round=1)
 
-    asked = [append for append in leader.sent(AppendEntries) if append.target == 2]
-    assert [append.prev_log_index for append in asked] == [2]
+    appends = [append for append in leader.sent(AppendEntries) if append.target == 2]
+    assert [append.prev_log_index for append in appends] == [2]
 
 
-def test_a_follower_acknowledges_only_what_is_durable():
-    """Figure 2, D2: log[] is updated on stable storage before responding to RPCs."""
+def test_follower_acknowledges_only_durable_entries():
+    """Figure 2: log[] is updated on stable storage before responding to RPCs."""
     follower = Server(2, term=1)
-    follower.disk_held = True
+    follower.disk_paused = True
 
-    follower.hear(AppendEntries, 1, entries=commands(1))
-    told_before = follower.sent(AppendEntriesReply)
+    follower.receive(AppendEntries, 1, entries=commands(1))
+    replies_before = follower.sent(AppendEntriesReply)
     follower.finish_write()
 
-    assert told_before == []
+    assert replies_before == []
     assert [reply.match_index for reply in follower.sent(AppendEntriesReply)] == [1]
     assert tuple(follower.disk.entries) == commands(1)
 
 
-def test_a_follower_does_not_repeat_an_acknowledgement_before_it_is_durable():
-    """Figure 2, D2: the second copy of an append finds its entries in memory, not on disk."""
+def test_duplicate_append_is_not_acknowledged_before_it_is_durable():
+    """Figure 2: the duplicate finds its entries in memory, but they are not on disk yet."""
     follower = Server(2, term=1)
-    follower.disk_held = True
+    follower.disk_paused = True
 
-    follower.hear(AppendEntries, 1, entries=commands(1))
-    follower.hear(AppendEntries, 1, entries=commands(1))
+    follower.receive(AppendEntries, 1, entries=commands(1))
+    follower.receive(AppendEntries, 1, entries=commands(1))
 
     assert follower.sent(AppendEntriesReply) == []

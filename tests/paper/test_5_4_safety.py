@@ -10,20 +10,20 @@ from tests.network import PAPER, Network, Server
 
 
 @pytest.mark.parametrize("log", [(1,), (1, 2), (1, 1, 4)])
-def test_a_vote_request_describes_the_candidates_log(log):
+def test_vote_request_describes_the_candidates_log(log):
     """§5.4.1: the RPC includes information about the candidate's log, and goes to all others."""
     candidate = Server(1, log=log)
 
     candidate.tick(PAPER.election_ticks_max)
 
     assert [
-        (ask.target, ask.term, ask.last_log_index, ask.last_log_term)
-        for ask in candidate.sent(RequestVote)
+        (request.target, request.term, request.last_log_index, request.last_log_term)
+        for request in candidate.sent(RequestVote)
     ] == [(voter, log[-1] + 1, len(log), log[-1]) for voter in (2, 3)]
 
 
 @pytest.mark.parametrize(
-    ("ours", "theirs", "granted"),
+    ("voter_log", "candidate_log", "granted"),
     [
         ((1,), (1,), True),
         ((1,), (1, 1), True),
@@ -36,34 +36,38 @@ def test_a_vote_request_describes_the_candidates_log(log):
         ((1, 2), (1,), False),
     ],
 )
-def test_a_voter_refuses_a_candidate_whose_log_is_less_up_to_date(ours, theirs, granted):
+def test_voter_rejects_candidate_whose_log_is_less_up_to_date(voter_log, candidate_log, granted):
     """§5.4.1: the later last term is more up-to-date; with equal terms, the longer log."""
-    voter = Server(1, log=ours, term=2)
+    voter = Server(1, log=voter_log, term=2)
 
-    voter.hear(RequestVote, 2, term=3, last_log_index=len(theirs), last_log_term=theirs[-1])
+    voter.receive(
+        RequestVote, 2, term=3, last_log_index=len(candidate_log), last_log_term=candidate_log[-1]
+    )
 
     assert [reply.vote_granted for reply in voter.sent(RequestVoteReply)] == [granted]
 
 
-def test_a_server_that_lacks_a_committed_entry_cannot_win():
+def test_server_that_lacks_a_committed_entry_cannot_win():
     """§5.4.3: a committed entry is in the logs of the leaders of all higher-numbered terms."""
     behind = Server(3, log=(1,))
     network = Network(Server(1, log=(1, 1)), Server(2, log=(1, 1)), behind)
 
-    behind.do(campaign)
+    behind.call(campaign)
     network.deliver()
 
     assert behind.raft.role is not Role.LEADER
 
 
 @pytest.mark.parametrize(
-    ("held", "committed"), [(1, 0), (2, 0), (3, 3)], ids=["term 1", "term 2", "term 3, its own"]
+    ("acked_index", "committed"),
+    [(1, 0), (2, 0), (3, 3)],
+    ids=["term 1", "term 2", "term 3, its own"],
 )
-def test_only_entries_of_the_leaders_current_term_are_committed_by_counting(held, committed):
-    """D9, §5.4.2: Raft never commits entries from previous terms by counting replicas."""
+def test_only_entries_of_the_leaders_current_term_are_committed_by_counting(acked_index, committed):
+    """§5.4.2: Raft never commits entries from previous terms by counting replicas."""
     leader = Server(1, log=(1, 2)).lead()
 
-    leader.acknowledged(2, 3, index=held)
+    leader.acked_by(2, 3, index=acked_index)
 
     assert leader.raft.current_term == 3
     assert leader.raft.commit_index == committed
@@ -74,61 +78,62 @@ def figure_8():
     """Figure 8 up to (c): S1 leads term 4, and its entry of term 2 is on four servers of five."""
     one_entry = PAPER._replace(append_bytes_max=1)
     s1, s2, s3, s4, s5 = servers = [
-        Server(at, voters=(1, 2, 3, 4, 5), log=(1,), config=one_entry) for at in (1, 2, 3, 4, 5)
+        Server(server_id, voters=(1, 2, 3, 4, 5), log=(1,), config=one_entry)
+        for server_id in (1, 2, 3, 4, 5)
     ]
     network = Network(*servers)
 
-    s1.do(campaign)
+    s1.call(campaign)
     network.deliver(until=lambda: s1.raft.role is Role.LEADER)
-    network.part({1, 2})  # (a)
+    network.partition({1, 2})  # (a)
     network.deliver(until=lambda: s2.terms() == (1, 2))
 
     s1.restart()
-    s5.do(campaign)
+    s5.call(campaign)
     network.deliver(until=lambda: s5.raft.role is Role.LEADER)  # (b)
     s5.outbox.clear()
 
     s5.restart()
-    network.part({5})
+    network.partition({5})
     s1.tick(2 * PAPER.election_ticks_max)
     network.deliver(until=lambda: s3.terms() == s4.terms() == (1, 2) and not s3.outbox)  # (c)
     assert (s1.terms(), s5.terms()) == ((1, 2, 4), (1, 3))
     return network
 
 
-def test_an_entry_of_an_earlier_term_on_a_majority_is_not_committed(figure_8):
+def test_entry_of_an_earlier_term_on_a_majority_is_not_committed(figure_8):
     """§5.4.2, Figure 8(c): the entry from term 2 is on a majority, but it is not committed."""
     s1, *_ = figure_8
 
-    held = [match for match in s1.raft.progress.values() if match.match_index >= 2]
+    replicas = [progress for progress in s1.raft.progress.values() if progress.match_index >= 2]
 
-    assert len(held) >= 3
+    assert len(replicas) >= 3
     assert s1.raft.role is Role.LEADER
     assert s1.raft.commit_index < 2
 
 
-def test_an_entry_of_an_earlier_term_on_a_majority_can_be_overwritten(figure_8):
+def test_entry_of_an_earlier_term_on_a_majority_can_be_overwritten(figure_8):
     """§5.4.2, Figure 8(d): S5 could be elected and overwrite it with its own from term 3."""
     *_, s5 = figure_8
-    figure_8.part({1})
+    figure_8.partition({1})
 
-    s5.do(campaign)
-    s5.do(campaign)
+    s5.call(campaign)
+    s5.call(campaign)
     figure_8.deliver()
 
     assert s5.raft.role is Role.LEADER
     assert [server.terms()[:2] for server in figure_8] == [(1, 2)] + [(1, 3)] * 4
 
 
-def test_an_entry_of_the_current_term_on_a_majority_protects_all_before_it(figure_8):
-    """§5.4.2, Figure 8(e): then the entry of term 2 is committed too, and S5 cannot win."""
+def test_committing_a_current_term_entry_protects_earlier_entries(figure_8):
+    """§5.4.2, Figure 8(e): the entry from term 2 is then committed too, and S5 cannot win."""
     s1, *_, s5 = figure_8
     figure_8.deliver()
     committed = s1.raft.commit_index
-    figure_8.part({1})
+    figure_8.partition({1})
 
     for _ in range(3):
-        s5.do(campaign)
+        s5.call(campaign)
         figure_8.deliver()
 
     assert committed == 3
@@ -136,17 +141,17 @@ def test_an_entry_of_the_current_term_on_a_majority_protects_all_before_it(figur
     assert [server.terms()[:3] for server in figure_8] == [(1, 2, 4)] * 4 + [(1, 3)]
 
 
-def test_a_deposed_leaders_uncommitted_entries_are_replaced():
+def test_deposed_leaders_uncommitted_entries_are_replaced():
     """§5.4.3, State Machine Safety: no two servers apply different commands at one index."""
-    leader, voter, other = network = Network(*(Server(at) for at in (1, 2, 3)))
-    network.elect(leader).do(propose, [b"kept"])
+    leader, voter, other = network = Network(*(Server(server_id) for server_id in (1, 2, 3)))
+    network.elect(leader).call(propose, [b"kept"])
     network.deliver()
-    network.part({1})
-    leader.do(propose, [b"lost"])
-    network.elect(voter).do(propose, [b"new"])
+    network.partition({1})
+    leader.call(propose, [b"lost"])
+    network.elect(voter).call(propose, [b"new"])
     network.deliver()
 
-    network.part()
+    network.heal()
     network.tick(PAPER.heartbeat_ticks)
 
     assert leader.state == voter.state == other.state == b"keptnew"

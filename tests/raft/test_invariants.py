@@ -1,4 +1,4 @@
-"""raft/invariants.py: each invariant is violated once, to see that the check notices."""
+"""Tests for raft/invariants.py: violate each invariant, and expect the check to fail."""
 
 import pytest
 
@@ -11,65 +11,64 @@ from tests.network import PAPER, Server, commands
 
 
 @pytest.mark.parametrize(
-    ("mark", "value", "alarm"),
+    ("field", "value", "message"),
     [
-        ("saved_index", 1, "compacted past the state"),
-        ("saved_index", 4, "compacted past the state"),
+        ("saved_index", 1, "compacted past the saved state"),
+        ("saved_index", 4, "compacted past the saved state"),
         ("last_applied", 5, "applied past the commit"),
         ("applying_index", 2, "applied past the commit"),
         ("applying_index", 6, "applied past the commit"),
         ("commit_index", 3, "applied past the commit"),
-        ("commit_index", 9, "committed past the log"),
+        ("commit_index", 9, "commit index past the end"),
     ],
 )
-def test_the_indexes_are_in_order(mark, value, alarm):
-    """D8: truncated <= saved <= applied <= handed out <= committed <= last."""
-    raft = marked()
+def test_indexes_must_be_ordered(field, value, message):
+    """The order is truncated <= saved <= applied <= applying <= commit <= last."""
+    raft = valid_follower()
 
-    setattr(raft, mark, value)
+    setattr(raft, field, value)
 
-    with pytest.raises(AssertionError, match=alarm):
+    with pytest.raises(AssertionError, match=message):
         check(raft)
 
 
 @pytest.mark.parametrize(
-    ("stable", "alarm"),
-    [(1, "durable past the log"), (9, "durable past the log"), (3, "the disk does not hold")],
+    ("stable", "message"),
+    [(1, "stable index outside"), (9, "stable index outside"), (3, "not durable")],
 )
-def test_only_durable_entries_are_applied(stable, alarm):
-    """D2, D3: else a state could be ahead of its own log after a crash."""
-    raft = marked()
+def test_only_durable_entries_are_applied(stable, message):
+    """Otherwise a crash could leave the saved state ahead of the log."""
+    raft = valid_follower()
 
     raft.log.stable_index = stable
 
-    with pytest.raises(AssertionError, match=alarm):
+    with pytest.raises(AssertionError, match=message):
         check(raft)
 
 
 @pytest.mark.parametrize(
-    ("fall", "alarm"),
+    ("changes", "message"),
     [
-        ({"current_term": 2}, "the term fell"),
-        ({"commit_index": 4}, "the commit index fell"),
-        ({"last_applied": 2, "saved_index": 2}, "the applied index fell"),
+        ({"current_term": 2}, "term decreased"),
+        ({"commit_index": 4}, "commit index decreased"),
+        ({"last_applied": 2, "saved_index": 2}, "applied index decreased"),
         ({"voted_for": 3}, "voted twice"),
         ({"voted_for": 0}, "voted twice"),
     ],
 )
-def test_the_indexes_never_fall(fall, alarm):
-    """D8: other servers have acted on the higher value."""
-    raft = marked()
+def test_term_vote_and_indexes_cannot_regress(changes, message):
+    raft = valid_follower()
 
-    for name, value in fall.items():
+    for name, value in changes.items():
         setattr(raft, name, value)
 
-    with pytest.raises(AssertionError, match=alarm):
+    with pytest.raises(AssertionError, match=message):
         check(raft)
 
 
-def test_a_vote_may_change_with_the_term():
-    """§5.2: there is one vote a term; a first vote is no change."""
-    raft = marked()
+def test_vote_may_change_with_the_term():
+    """§5.2: a server may cast one vote in each term."""
+    raft = valid_follower()
     raft.current_term, raft.voted_for = 4, 3
     check(raft)
     raft.current_term, raft.voted_for = 5, 0
@@ -79,7 +78,7 @@ def test_a_vote_may_change_with_the_term():
 
 
 @pytest.mark.parametrize(
-    "fault",
+    "changes",
     [
         {"progress": {2: Progress(1)}},
         {"read_rounds": [ReadRound(1, 0, ())]},
@@ -90,24 +89,23 @@ def test_a_vote_may_change_with_the_term():
     ],
     ids=str,
 )
-def test_the_state_fits_the_role(fault):
-    """§5.2: a follower has no leader's state, and a candidate votes for itself."""
-    raft = marked()
+def test_state_must_match_the_role(changes):
+    """§5.2: a follower has no leader state, and a candidate has voted for itself."""
+    raft = valid_follower()
 
-    for name, value in fault.items():
+    for name, value in changes.items():
         setattr(raft, name, value)
 
     with pytest.raises(AssertionError):
         check(raft)
 
 
-@pytest.mark.parametrize("fault", [{"leader_id": 2}, {"durable_vote": 2}, {"durable_term": 0}])
-def test_a_leader_knows_itself_as_leader_and_its_vote_is_durable(fault):
-    """D1: no crash can undo the vote that it leads by."""
+@pytest.mark.parametrize("changes", [{"leader_id": 2}, {"durable_vote": 2}, {"durable_term": 0}])
+def test_leader_must_name_itself_and_have_a_durable_vote(changes):
     raft = Server(1).lead().raft
     check(raft)
 
-    for name, value in fault.items():
+    for name, value in changes.items():
         setattr(raft, name, value)
 
     with pytest.raises(AssertionError):
@@ -116,8 +114,7 @@ def test_a_leader_knows_itself_as_leader_and_its_vote_is_durable(fault):
 
 @pytest.mark.parametrize("event", sorted(set(core.__all__) - {"Action", "Change", "start"}))
 def test_every_event_ends_with_check(event):
-    """D8: whichever function a driver calls."""
-    raft = marked()
+    raft = valid_follower()
     core_function = getattr(core, event)
     arguments = {
         "applied": (0,),
@@ -138,12 +135,12 @@ def test_every_event_ends_with_check(event):
 
     raft.last_applied = 1
 
-    with pytest.raises(AssertionError, match="compacted past the state"):
+    with pytest.raises(AssertionError, match="compacted past the saved state"):
         core_function(raft, *arguments.get(event, ()))
 
 
-def marked() -> Raft:
-    """A follower with different indexes: compacted 2, saved and applied 3, handed out 4, and on."""
+def valid_follower() -> Raft:
+    """Return a follower with truncated=2, saved=applied=3, applying=4, commit=5 and last=6."""
     server = Server(1, log=(1, 1, 3, 3, 3), term=3, voted_for=2, commit=3)
     server.config = PAPER._replace(log_trailing_entries=1)
     raft = server.raft

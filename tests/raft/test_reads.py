@@ -1,4 +1,4 @@
-"""raft/reads.py: read rounds, reads at followers, leases, and when reads are given up."""
+"""Tests for raft/reads.py: heartbeat rounds, follower reads, leases and failed reads."""
 
 import pytest
 
@@ -15,113 +15,113 @@ LEASES = RaftConfig(lease_reads=True)
 # Rounds of heartbeats.
 
 
-def test_one_round_serves_all_reads_that_waited_when_it_began():
+def test_one_round_serves_all_queued_reads():
     """Thesis §6.4: heartbeats are sent once for any number of reads."""
-    leader = leader_that_committed()
+    leader = ready_leader()
     for context in (1, 2, 3):
         core.read(leader.raft, context)
-    leader.do(core.read, 4)
+    leader.call(core.read, 4)
     rounds = {heartbeat.read_round for heartbeat in leader.sent(Heartbeat)}
     assert len(rounds) == 1
 
-    leader.hear(HeartbeatReply, 2, read_round=max(rounds))
+    leader.receive(HeartbeatReply, 2, read_round=max(rounds))
 
     assert leader.reads == [ReadState(context, 1) for context in (1, 2, 3, 4)]
 
 
-def test_a_read_that_comes_during_a_round_waits_for_the_next():
-    """R1: heartbeats sent before the read prove nothing about it."""
-    leader = leader_that_committed()
-    leader.do(core.read, 1)
-    leader.do(core.read, 2)
+def test_read_during_a_round_waits_for_the_next():
+    """Heartbeats sent before the read arrived cannot confirm it."""
+    leader = ready_leader()
+    leader.call(core.read, 1)
+    leader.call(core.read, 2)
     first, second = sorted({heartbeat.read_round for heartbeat in leader.sent(Heartbeat)})
 
-    leader.hear(HeartbeatReply, 2, read_round=first)
+    leader.receive(HeartbeatReply, 2, read_round=first)
     assert leader.reads == [ReadState(1, 1)]
 
-    leader.hear(HeartbeatReply, 3, read_round=second)
+    leader.receive(HeartbeatReply, 3, read_round=second)
     assert leader.reads == [ReadState(1, 1), ReadState(2, 1)]
 
 
-def test_a_later_round_confirms_the_earlier_ones():
-    """Thesis §6.4: a server that follows this leader now has not elected another before."""
-    leader = leader_that_committed()
+def test_later_round_confirms_the_earlier_ones():
+    """Thesis §6.4: a server that follows this leader now cannot have elected a newer one."""
+    leader = ready_leader()
     for context in (1, 2, 3):
-        leader.do(core.read, context)
+        leader.call(core.read, context)
     last = max(heartbeat.read_round for heartbeat in leader.sent(Heartbeat))
 
-    leader.hear(HeartbeatReply, 2, read_round=last)
+    leader.receive(HeartbeatReply, 2, read_round=last)
 
-    assert [found.context for found in leader.reads] == [1, 2, 3]
+    assert [state.context for state in leader.reads] == [1, 2, 3]
 
 
-def test_a_read_waits_for_the_commit_index_of_its_round():
-    """Thesis §6.4: it need not wait for later commits."""
-    leader = leader_that_committed()
-    leader.do(core.read, 1)
+def test_read_waits_for_the_commit_index_of_its_round():
+    """Thesis §6.4: a read does not have to wait for later commits."""
+    leader = ready_leader()
+    leader.call(core.read, 1)
     number = leader.sent(Heartbeat)[0].read_round
-    leader.do(core.propose, (b"x",))
-    leader.acknowledged(2)
+    leader.call(core.propose, (b"x",))
+    leader.acked_by(2)
     assert leader.raft.commit_index == 2
 
-    leader.hear(HeartbeatReply, 2, read_round=number)
+    leader.receive(HeartbeatReply, 2, read_round=number)
 
     assert leader.reads == [ReadState(1, 1)]
 
 
 def test_reads_wait_for_the_terms_first_commit():
-    """M1, §8: before it, a new leader may not know all that its predecessor committed."""
+    """§8: until then, a new leader may not know everything its predecessor committed."""
     leader = Server(1, log=(1, 1)).lead()
-    leader.do(core.read, 1)
-    leader.hear(HeartbeatReply, 2, read_round=1)
+    leader.call(core.read, 1)
+    leader.receive(HeartbeatReply, 2, read_round=1)
     assert (leader.reads, leader.sent(Heartbeat)) == ([], [])
 
-    leader.acknowledged(2)
-    leader.hear(HeartbeatReply, 2, read_round=leader.raft.round_number)
+    leader.acked_by(2)
+    leader.receive(HeartbeatReply, 2, read_round=leader.raft.round_number)
 
     assert leader.reads == [ReadState(1, 3)]
 
 
-def test_repeated_replies_of_one_server_count_once():
-    """Thesis §6.4: a majority of servers must answer, and this round."""
-    leader = leader_that_committed(voters=(1, 2, 3, 4, 5))
-    leader.do(core.read, 1)
+def test_duplicate_replies_count_once():
+    """Thesis §6.4: a majority of distinct voters must acknowledge this round."""
+    leader = ready_leader(voters=(1, 2, 3, 4, 5))
+    leader.call(core.read, 1)
     number = leader.raft.round_number
 
     for source, read_round in ((2, number), (2, number), (3, number + 1), (9, number)):
-        leader.hear(HeartbeatReply, source, read_round=read_round)
+        leader.receive(HeartbeatReply, source, read_round=read_round)
     assert leader.reads == []
 
-    leader.hear(HeartbeatReply, 3, read_round=number)
+    leader.receive(HeartbeatReply, 3, read_round=number)
     assert leader.reads == [ReadState(1, 1)]
 
 
-def test_a_learners_answer_confirms_nothing():
+def test_learner_replies_confirm_nothing():
     """Thesis §4.2.1: learners do not vote, so another leader may have been elected without them."""
-    leader = leader_that_committed(learners=(4, 5))
-    leader.do(core.read, 1)
+    leader = ready_leader(learners=(4, 5))
+    leader.call(core.read, 1)
 
     for learner in (4, 5):
-        leader.hear(HeartbeatReply, learner, read_round=leader.raft.round_number)
+        leader.receive(HeartbeatReply, learner, read_round=leader.raft.round_number)
 
     assert leader.reads == []
 
 
-def test_a_single_voter_confirms_its_own_reads():
-    """Thesis §6.4: no other server could have been elected; no round stays in memory."""
-    alone = Server(1, voters=(1,), config=LEASES)
-    alone.tick(LEASES.election_ticks_min)
-    alone.lead().do(core.read, 1)
-    assert alone.reads == [ReadState(1, 1)]
+def test_single_voter_confirms_its_own_reads():
+    """Thesis §6.4: no other server can be elected, so each round is confirmed immediately."""
+    server = Server(1, voters=(1,), config=LEASES)
+    server.tick(LEASES.election_ticks_min)
+    server.lead().call(core.read, 1)
+    assert server.reads == [ReadState(1, 1)]
 
-    alone.tick(500)
-    assert not alone.raft.rounds_sent, "O3: or it would grow as long as the server lives"
-    assert has_lease(alone.raft)
+    server.tick(500)
+    assert not server.raft.rounds_sent, "confirmed rounds must not accumulate"
+    assert has_lease(server.raft)
 
 
 def test_unanswered_rounds_without_reads_are_not_stored():
-    """O3: without check_quorum a leader may be cut off forever."""
-    leader = leader_that_committed()
+    """Without CheckQuorum a leader can stay partitioned forever, so they would pile up."""
+    leader = ready_leader()
 
     leader.tick(1_000)
 
@@ -129,39 +129,38 @@ def test_unanswered_rounds_without_reads_are_not_stored():
 
 
 def test_reads_are_bounded():
-    """O3: at the bound a leader refuses its own clients' reads, and drops those of followers."""
-    leader = leader_that_committed(config=PAPER._replace(reads_max=2))
-    assert leader.do(core.read, 1) is None
-    leader.hear(ReadIndex, 2, read_id=7)
+    """At the limit, a leader refuses local reads and drops forwarded ones."""
+    leader = ready_leader(config=PAPER._replace(reads_max=2))
+    assert leader.call(core.read, 1) is None
+    leader.receive(ReadIndex, 2, read_id=7)
 
-    assert leader.do(core.read, 2) is Refusal.OVERLOADED
-    leader.hear(ReadIndex, 3, read_id=8)
-    leader.hear(HeartbeatReply, 2, read_round=leader.raft.round_number)
+    assert leader.call(core.read, 2) is Refusal.OVERLOADED
+    leader.receive(ReadIndex, 3, read_id=8)
+    leader.receive(HeartbeatReply, 2, read_round=leader.raft.round_number)
 
     assert leader.reads == [ReadState(1, 1)]
     assert [(reply.target, reply.read_id) for reply in leader.sent(ReadIndexReply)] == [(2, 7)]
-    assert leader.do(core.read, 2) is None
+    assert leader.call(core.read, 2) is None
 
 
-def test_a_deposed_leader_gives_up_its_reads():
-    """R1: its commit index may be outdated; the clients retry with the next leader."""
-    leader = leader_that_committed()
-    leader.do(core.read, 1)
-    leader.hear(ReadIndex, 2, read_id=7)
-    leader.do(core.read, 3)
+def test_deposed_leader_fails_pending_reads():
+    """Its commit index may be stale, so clients must retry with the next leader."""
+    leader = ready_leader()
+    leader.call(core.read, 1)
+    leader.receive(ReadIndex, 2, read_id=7)
+    leader.call(core.read, 3)
 
-    leader.hear(Heartbeat, 3, term=2)
+    leader.receive(Heartbeat, 3, term=2)
 
     assert leader.reads == [ReadState(1, None), ReadState(3, None)]
     assert leader.sent(ReadIndexReply) == []
 
 
-def test_a_deposed_leader_gives_up_reads_that_waited_for_its_first_commit():
-    """R1: also reads for which no round has started."""
+def test_deposed_leader_fails_reads_that_have_no_round_yet():
     leader = Server(1).lead()
-    leader.do(core.read, 1)
+    leader.call(core.read, 1)
 
-    leader.hear(Heartbeat, 3, term=2)
+    leader.receive(Heartbeat, 3, term=2)
 
     assert leader.reads == [ReadState(1, None)]
 
@@ -169,113 +168,107 @@ def test_a_deposed_leader_gives_up_reads_that_waited_for_its_first_commit():
 # Reads at followers.
 
 
-def test_a_follower_asks_once_for_all_waiting_reads():
-    """Thesis §6.4: it asks the leader for the index, and answers from its own state."""
+def test_follower_batches_forwarded_reads():
+    """Thesis §6.4: one read index from the leader serves every queued read."""
     follower = follower_of(2)
     core.read(follower.raft, 1)
-    follower.do(core.read, 2)
-    (question,) = follower.sent(ReadIndex)
-    assert question.target == 2
+    follower.call(core.read, 2)
+    (request,) = follower.sent(ReadIndex)
+    assert request.target == 2
 
-    follower.hear(ReadIndexReply, 2, read_id=question.read_id, read_index=9)
+    follower.receive(ReadIndexReply, 2, read_id=request.read_id, read_index=9)
 
     assert follower.reads == [ReadState(1, 9), ReadState(2, 9)]
 
 
 def test_each_read_index_request_has_its_own_id():
-    """R1: a late reply to an earlier request must not answer the next one (etcd #20418)."""
+    """A delayed reply to an earlier request must not match the next one (etcd #20418)."""
     follower = follower_of(2)
-    follower.do(core.read, 1)
+    follower.call(core.read, 1)
     (first,) = follower.sent(ReadIndex)
     follower.tick(PAPER.election_ticks_min - 1)
-    follower.hear(Heartbeat, 2)
+    follower.receive(Heartbeat, 2)
     follower.tick(PAPER.election_ticks_min - 1)
-    follower.hear(Heartbeat, 2)
+    follower.receive(Heartbeat, 2)
     follower.tick(2)
-    assert follower.reads == [ReadState(1, None)], "overdue"
+    assert follower.reads == [ReadState(1, None)], "timed out"
 
-    follower.do(core.read, 1)
+    follower.call(core.read, 1)
     (second,) = follower.sent(ReadIndex)
     assert second.read_id != first.read_id
-    follower.hear(ReadIndexReply, 2, read_id=first.read_id, read_index=9)
+    follower.receive(ReadIndexReply, 2, read_id=first.read_id, read_index=9)
 
     assert follower.reads == [ReadState(1, None)]
 
 
-def test_a_repeated_read_index_reply_changes_nothing():
-    """R1: it has no reads left to answer."""
+def test_duplicate_read_index_reply_is_ignored():
     follower = follower_of(2)
-    follower.do(core.read, 1)
-    (question,) = follower.sent(ReadIndex)
+    follower.call(core.read, 1)
+    (request,) = follower.sent(ReadIndex)
 
     for _ in range(2):
-        follower.hear(ReadIndexReply, 2, read_id=question.read_id, read_index=9)
+        follower.receive(ReadIndexReply, 2, read_id=request.read_id, read_index=9)
 
     assert follower.reads == [ReadState(1, 9)]
 
 
-def test_a_follower_gives_up_its_reads_when_the_leader_changes():
-    """R1: the new leader was not asked, and the old one may be deposed."""
+def test_follower_fails_pending_reads_when_leader_changes():
     follower = follower_of(2)
-    follower.do(core.read, 1)
+    follower.call(core.read, 1)
 
-    follower.hear(Heartbeat, 3, term=2)
+    follower.receive(Heartbeat, 3, term=2)
 
     assert follower.reads == [ReadState(1, None)]
 
 
 def test_reads_are_forwarded_only_when_the_term_is_durable():
-    """D1: else only the last of several waiting requests would be sent."""
+    """Otherwise only the last of several held requests would be sent."""
     follower = Server(1)
-    follower.disk_held = True
-    follower.hear(Heartbeat, 2, term=1)
-    follower.do(core.read, 1)
-    follower.do(core.read, 2)
+    follower.disk_paused = True
+    follower.receive(Heartbeat, 2, term=1)
+    follower.call(core.read, 1)
+    follower.call(core.read, 2)
     assert follower.sent(ReadIndex) == []
 
     follower.finish_write()
-    (question,) = follower.sent(ReadIndex)
-    follower.hear(ReadIndexReply, 2, read_id=question.read_id, read_index=9)
+    (request,) = follower.sent(ReadIndex)
+    follower.receive(ReadIndexReply, 2, read_id=request.read_id, read_index=9)
 
     assert follower.reads == [ReadState(1, 9), ReadState(2, 9)]
 
 
-def test_reads_that_wait_for_the_term_are_given_up_with_it():
-    """R1: they were not forwarded yet, and no leader is known now."""
+def test_unforwarded_reads_fail_when_the_term_changes():
     follower = Server(1)
-    follower.disk_held = True
-    follower.hear(Heartbeat, 2, term=1)
-    follower.do(core.read, 1)
+    follower.disk_paused = True
+    follower.receive(Heartbeat, 2, term=1)
+    follower.call(core.read, 1)
 
-    follower.hear(Heartbeat, 3, term=2)
+    follower.receive(Heartbeat, 3, term=2)
 
     assert follower.reads == [ReadState(1, None)]
 
 
-def test_a_read_without_a_known_leader_is_refused():
-    """Thesis §6.4: the server has no leader to ask."""
-    assert Server(1).do(core.read, 1) is Refusal.NOT_LEADER
+def test_read_without_a_known_leader_is_refused():
+    assert Server(1).call(core.read, 1) is Refusal.NOT_LEADER
 
 
 def test_only_a_leader_answers_read_index_requests():
-    """R1: the follower gives up by itself and asks another server."""
     follower = follower_of(2)
 
-    follower.hear(ReadIndex, 3, read_id=7)
+    follower.receive(ReadIndex, 3, read_id=7)
 
     assert follower.sent(ReadIndexReply) == []
 
 
-def test_a_read_through_a_follower_sees_every_commit_before_it():
-    """R4, thesis §6.4: the leader names the index."""
-    group = trio()
-    leader = group.elect(group.servers[1])
-    leader.do(core.propose, (b"x",))
-    group.deliver()
-    reader = group.servers[3]
+def test_follower_read_sees_all_earlier_commits():
+    network = trio()
+    leader = network.elect(network.servers[1])
+    leader.call(core.propose, (b"x",))
+    network.deliver()
+    reader = network.servers[3]
 
-    reader.do(core.read, 1)
-    group.deliver()
+    reader.call(core.read, 1)
+    network.deliver()
 
     assert reader.reads == [ReadState(1, leader.raft.commit_index)]
 
@@ -283,27 +276,25 @@ def test_a_read_through_a_follower_sees_every_commit_before_it():
 # Leases.
 
 
-def test_a_lease_answers_without_a_round():
-    """Thesis §6.4.1: for a limited time after a heartbeat that a majority answered."""
+def test_lease_read_needs_no_round():
+    """Thesis §6.4.1: a majority's heartbeat replies grant the leader a short lease."""
     leader = leader_with_lease()
 
-    leader.do(core.read, 1, lease=True)
+    leader.call(core.read, 1, lease=True)
     assert (leader.reads, leader.sent(Heartbeat)) == ([ReadState(1, 1)], [])
 
 
 @pytest.mark.parametrize("config", [PAPER, RaftConfig()])
-def test_a_lease_is_an_opt_in(config):
-    """R2: clocks are trusted only if the user says so."""
-    leader = leader_that_committed(config=config)
-    leader.hear(HeartbeatReply, 2, read_round=leader.raft.round_number)
+def test_lease_reads_are_opt_in(config):
+    leader = ready_leader(config=config)
+    leader.receive(HeartbeatReply, 2, read_round=leader.raft.round_number)
 
-    leader.do(core.read, 1, lease=True)
+    leader.call(core.read, 1, lease=True)
 
     assert (leader.reads, len(leader.sent(Heartbeat))) == ([], 2)
 
 
-def test_a_lease_counts_from_when_the_heartbeat_was_sent():
-    """R2: not from the reply, and minus the configured clock drift."""
+def test_lease_expires_after_lease_ticks():
     leader = leader_with_lease()
     leader.tick(LEASES.lease_ticks() - 1)
     assert has_lease(leader.raft)
@@ -312,91 +303,88 @@ def test_a_lease_counts_from_when_the_heartbeat_was_sent():
     assert not has_lease(leader.raft)
 
 
-def test_a_reply_to_an_expired_round_grants_no_lease():
-    """R2: the voters' promise counts from when the heartbeat was sent, however late they reply."""
+def test_reply_to_an_expired_round_grants_no_lease():
+    """The lease is measured from when the heartbeat was sent, however late the reply is."""
     leader = leader_with_lease()
     leader.tick(LEASES.lease_ticks() - 1)
     late = leader.raft.round_number
     leader.tick(LEASES.lease_ticks())
 
-    leader.hear(HeartbeatReply, 2, read_round=late)
+    leader.receive(HeartbeatReply, 2, read_round=late)
 
     assert not has_lease(leader.raft)
 
 
 def test_no_lease_before_the_terms_first_commit():
-    """M1: a lease proves that no other server leads, not which entries are committed."""
-    leader = patient_leader()
-    leader.hear(HeartbeatReply, 2, read_round=1)
+    """A lease proves that there is no other leader, not which entries are committed."""
+    leader = leader_without_lease()
+    leader.receive(HeartbeatReply, 2, read_round=1)
     assert leader.raft.lease_until > leader.raft.clock
 
     assert not has_lease(leader.raft)
 
 
-def test_a_transfer_ends_leases_for_the_term():
-    """R2: the transferee may be elected although voters hear the old leader."""
+def test_transfer_disables_leases_for_the_term():
+    """The transferee can be elected even while voters are in contact with the old leader."""
     leader = leader_with_lease()
 
-    leader.do(core.transfer_leader, 2)
+    leader.call(core.transfer_leader, 2)
     leader.tick(LEASES.transfer_ticks_max // 2)
-    leader.hear(HeartbeatReply, 2, read_round=leader.raft.round_number)
+    leader.receive(HeartbeatReply, 2, read_round=leader.raft.round_number)
 
     assert not has_lease(leader.raft)
 
 
-def test_a_new_membership_ends_a_lease():
-    """R2: another majority granted it."""
+def test_membership_change_revokes_the_lease():
     leader = leader_with_lease()
 
-    leader.do(core.propose_membership, [Change(Action.ADD_LEARNER, 4)])
+    leader.call(core.propose_membership, [Change(Action.ADD_LEARNER, 4)])
 
     assert not has_lease(leader.raft)
 
 
 def test_heartbeats_renew_the_lease():
-    """R2: as long as a majority answers."""
-    group = Network(*(Server(server_id, config=LEASES) for server_id in (1, 2, 3)))
-    for server in group:
+    network = Network(*(Server(server_id, config=LEASES) for server_id in (1, 2, 3)))
+    for server in network:
         server.tick(LEASES.election_ticks_min - 1)
-    group.tick(LEASES.election_ticks_max)
-    (leader,) = [server for server in group if server.raft.progress]
+    network.tick(LEASES.election_ticks_max)
+    (leader,) = [server for server in network if server.raft.progress]
 
     for _ in range(50):
-        group.tick()
+        network.tick()
         assert has_lease(leader.raft)
 
 
-def leader_that_committed(
+def ready_leader(
     *,
     voters: tuple[int, ...] = (1, 2, 3),
     learners: tuple[int, ...] = (),
     config: RaftConfig = PAPER,
 ) -> Server:
-    """A leader whose no-op is committed, and that has sent nothing since."""
+    """Return a leader whose no-op is committed, with its sent messages cleared."""
     leader = Server(1, voters=voters, learners=learners, config=config).lead()
-    leader.acknowledged(*voters[1:])
-    leader.said.clear()
+    leader.acked_by(*voters[1:])
+    leader.sent_messages.clear()
     return leader
 
 
-def patient_leader() -> Server:
-    """A leader with lease reads, after the wait that they ask of a new server."""
+def leader_without_lease() -> Server:
+    """Return a newly elected leader with lease reads enabled."""
     leader = Server(1, config=LEASES)
     leader.tick(LEASES.election_ticks_min)
     return leader.lead()
 
 
 def leader_with_lease() -> Server:
-    """A leader whose last heartbeat a majority answered within the same tick."""
-    leader = patient_leader().acknowledged(2)
-    leader.hear(HeartbeatReply, 2, read_round=leader.raft.round_number)
+    """Return a leader whose lease started in the current tick."""
+    leader = leader_without_lease().acked_by(2)
+    leader.receive(HeartbeatReply, 2, read_round=leader.raft.round_number)
     assert has_lease(leader.raft)
-    leader.said.clear()
+    leader.sent_messages.clear()
     return leader
 
 
 def follower_of(leader: int) -> Server:
-    """A follower that has heard from its leader."""
     follower = Server(1)
-    follower.hear(Heartbeat, leader, term=1)
+    follower.receive(Heartbeat, leader, term=1)
     return follower

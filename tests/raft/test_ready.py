@@ -1,4 +1,4 @@
-"""raft/ready.py: each duty is returned once, at the right time, and reports count once."""
+"""Tests for raft/ready.py: each work item is returned once, and each report counts once."""
 
 import pytest
 
@@ -18,23 +18,21 @@ from kvorum.raft.state.record import CommittedEntries, Ready, Role, SoftState
 from tests.network import PAPER, Server, commands
 
 NOTHING = Ready(None, (), None, (), (), None, ())
-MARK = Snapshot(5, 1, Membership((1, 2, 3)))
+SNAPSHOT = Snapshot(5, 1, Membership((1, 2, 3)))
 
 
-def test_duties_are_handed_out_once():
-    """A driver that calls ready() twice does nothing twice."""
-    raft = Server(1).lead().acknowledged(2).raft
+def test_work_is_returned_only_once():
+    raft = Server(1).lead().acked_by(2).raft
     core.propose(raft, (b"x",))
     core.read(raft, 1)
 
-    duties = core.ready(raft)
+    ready = core.ready(raft)
 
-    assert duties.write is not None and duties.messages
+    assert ready.write is not None and ready.messages
     assert core.ready(raft) == NOTHING
 
 
-def test_a_new_leader_or_role_is_reported_once():
-    """Users see it in a node's status; it is not durable."""
+def test_new_leader_or_role_is_reported_once():
     raft = Server(1).raft
     campaign(raft)
     assert core.ready(raft).soft_state == SoftState(Role.CANDIDATE, 0, 1)
@@ -49,12 +47,11 @@ def test_a_new_leader_or_role_is_reported_once():
 # Writes.
 
 
-def test_one_write_is_in_flight_and_the_next_has_all_the_rest():
-    """Entries that arrive during a write are batched into the next one."""
-    leader = Server(1).lead().acknowledged(2)
-    leader.disk_held = True
+def test_entries_queued_behind_a_write_are_batched():
+    leader = Server(1).lead().acked_by(2)
+    leader.disk_paused = True
     for payload in (b"a", b"b", b"c"):
-        leader.do(core.propose, (payload,))
+        leader.call(core.propose, (payload,))
     first = leader.writing
     assert first is not None and (first.first_index, first.last_index) == (2, 2)
 
@@ -66,10 +63,10 @@ def test_one_write_is_in_flight_and_the_next_has_all_the_rest():
 
 
 def test_only_the_write_in_flight_can_be_reported():
-    """D2: counting another write as durable would acknowledge what a crash loses."""
-    leader = Server(1).lead().acknowledged(2)
-    leader.disk_held = True
-    leader.do(core.propose, (b"a",))
+    """Counting any other write as durable would acknowledge entries that a crash could lose."""
+    leader = Server(1).lead().acked_by(2)
+    leader.disk_paused = True
+    leader.call(core.propose, (b"a",))
     write = leader.writing
     assert write is not None
 
@@ -80,24 +77,24 @@ def test_only_the_write_in_flight_can_be_reported():
         core.persisted(leader.raft, write)
 
 
-def test_a_commit_alone_is_not_written():
+def test_commit_index_alone_triggers_no_write():
     """Figure 2: commitIndex is volatile; it is saved only with other changes."""
     follower = Server(1, log=(1, 1))
 
-    follower.hear(Heartbeat, 2, leader_commit=2)
+    follower.receive(Heartbeat, 2, leader_commit=2)
     assert (follower.raft.last_applied, follower.disk.hard_state.commit_index) == (2, 0)
 
-    follower.hear(AppendEntries, 2, prev_log_index=2, prev_log_term=1, entries=commands(1))
+    follower.receive(AppendEntries, 2, prev_log_index=2, prev_log_term=1, entries=commands(1))
     assert follower.disk.hard_state.commit_index == 2
 
 
-def test_an_overwritten_part_of_a_write_does_not_become_durable():
-    """D2: the write of that index has ended, but it held an entry of another term."""
+def test_overwritten_entries_do_not_become_stable():
+    """The completed write covered that index, but held an entry from another term."""
     follower = Server(1, term=1)
-    follower.disk_held = True
-    follower.hear(AppendEntries, 2, entries=commands(1, 1, 1))
+    follower.disk_paused = True
+    follower.receive(AppendEntries, 2, entries=commands(1, 1, 1))
     after = {"prev_log_index": 1, "prev_log_term": 1}
-    follower.hear(AppendEntries, 3, term=2, **after, entries=commands(2, 2))
+    follower.receive(AppendEntries, 3, term=2, **after, entries=commands(2, 2))
 
     follower.finish_write()
 
@@ -105,12 +102,11 @@ def test_an_overwritten_part_of_a_write_does_not_become_durable():
     assert follower.writing is not None and follower.writing.first_index == 2
 
 
-def test_a_reply_about_durable_entries_needs_no_write():
-    """D2: all that it acknowledges is on the disk when the write in flight ends."""
+def test_held_reply_about_durable_entries_needs_no_extra_write():
     follower = Server(1, term=1)
-    follower.disk_held = True
-    follower.hear(AppendEntries, 2, entries=commands(1))
-    follower.hear(AppendEntries, 2, entries=commands(1))  # repeated: its reply waits too
+    follower.disk_paused = True
+    follower.receive(AppendEntries, 2, entries=commands(1))
+    follower.receive(AppendEntries, 2, entries=commands(1))  # a duplicate, whose reply also waits
 
     follower.finish_write()
 
@@ -118,10 +114,9 @@ def test_a_reply_about_durable_entries_needs_no_write():
     assert follower.writing is None
 
 
-def test_a_compaction_is_written_with_the_membership_at_its_index():
-    """D11: the log on disk starts where a state is durable; each compaction is written once."""
+def test_compaction_is_written_once_with_the_membership_at_its_index():
     server = Server(1, log=(1, 1, 1), commit=3, config=PAPER._replace(log_trailing_entries=0))
-    server.disk_held = True
+    server.disk_paused = True
 
     core.state_saved(server.raft, 2)
     write = core.ready(server.raft).write
@@ -132,17 +127,17 @@ def test_a_compaction_is_written_with_the_membership_at_its_index():
     assert core.ready(server.raft).write is None
 
 
-def test_a_snapshot_is_written_alone():
-    """D11: it replaces the log; old entries after it would belong to another history."""
+def test_snapshot_is_written_alone():
+    """The snapshot replaces the log, so the old entries must not be written after it."""
     follower = Server(1, term=1)
-    follower.disk_held = True
-    follower.hear(AppendEntries, 2, entries=commands(1, 1))
-    follower.hear(InstallSnapshot, 2, **MARK._asdict(), data=b"state", done=True)
+    follower.disk_paused = True
+    follower.receive(AppendEntries, 2, entries=commands(1, 1))
+    follower.receive(InstallSnapshot, 2, **SNAPSHOT._asdict(), data=b"state", done=True)
     follower.finish_write()
 
     write = follower.writing
     assert write is not None
-    assert (write.snapshot, write.entries, write.base) == (MARK, (), None)
+    assert (write.snapshot, write.entries, write.base) == (SNAPSHOT, (), None)
     follower.finish_write()
     assert (follower.state, follower.raft.log.truncated_index) == (b"state", 5)
 
@@ -150,11 +145,11 @@ def test_a_snapshot_is_written_alone():
 # Entries to apply.
 
 
-def test_only_entries_on_the_own_disk_are_applied():
-    """D3: else a saved state could be ahead of its own log after a crash."""
+def test_entries_are_applied_only_once_locally_durable():
+    """Otherwise a crash could leave the saved state ahead of the log."""
     follower = Server(1, term=1)
-    follower.disk_held = True
-    follower.hear(AppendEntries, 2, entries=commands(1), leader_commit=1)
+    follower.disk_paused = True
+    follower.receive(AppendEntries, 2, entries=commands(1), leader_commit=1)
     assert (follower.raft.commit_index, follower.raft.applying_index) == (1, 0)
 
     follower.finish_write()
@@ -162,10 +157,10 @@ def test_only_entries_on_the_own_disk_are_applied():
     assert (follower.raft.last_applied, follower.state) == (1, b"1")
 
 
-def test_a_follower_writes_before_it_applies_but_only_once():
-    """The leader waits for the write; under constant writes entries must still be applied."""
+def test_follower_postpones_apply_for_at_most_one_write():
+    """The leader is waiting for the write, but constant writes must not starve the apply loop."""
     raft = Server(1, term=1).raft
-    write, behind = None, []
+    write, apply_lag = None, []
 
     for index in range(6):
         core.step(raft, AppendEntries(0, 2, 1, 1, index, min(index, 1), index, commands(1)))
@@ -173,13 +168,13 @@ def test_a_follower_writes_before_it_applies_but_only_once():
             core.persisted(raft, write)
         write = core.ready(raft).write
         assert write is not None
-        behind.append(raft.commit_index - raft.applying_index)
+        apply_lag.append(raft.commit_index - raft.applying_index)
 
-    assert behind == [0, 1, 0, 1, 0, 1]
+    assert apply_lag == [0, 1, 0, 1, 0, 1]
 
 
-def test_entries_to_apply_are_bounded_but_never_none():
-    """O3: a slow state machine is not flooded; one entry is always allowed, however large."""
+def test_entries_to_apply_are_bounded():
+    """The limit protects a slow state machine from overload."""
     bound = 2 * (1 + ENTRY_OVERHEAD_BYTES)
     config = PAPER._replace(apply_bytes_max=bound)
     raft = Server(1, term=1, config=config).raft
@@ -197,31 +192,30 @@ def test_entries_to_apply_are_bounded_but_never_none():
     assert core.ready(raft).committed == CommittedEntries(4, entries[3:])
 
 
-def test_a_late_report_of_applied_entries_changes_nothing():
-    """D8: reports of different threads may arrive in another order."""
+def test_stale_apply_report_is_ignored():
+    """Reports from different threads may arrive out of order."""
     server = Server(1, log=(1, 1), commit=2)
 
-    server.do(core.applied, 1)
+    server.call(core.applied, 1)
 
     assert server.raft.last_applied == 2
 
 
-def test_entries_that_were_never_handed_out_cannot_be_applied():
-    """D3: such a driver applies something else than this log."""
+def test_reporting_an_entry_that_was_not_returned_fails():
     server = Server(1, log=(1, 1), commit=1)
 
-    with pytest.raises(AssertionError, match="never handed out"):
+    with pytest.raises(AssertionError, match="no Ready contained"):
         core.applied(server.raft, 2)
 
 
 def test_no_entries_are_applied_during_an_install():
-    """D11: the state that they change is being replaced."""
+    """The state that they would apply to is being replaced."""
     follower = Server(1, term=1)
-    follower.hear(AppendEntries, 2, entries=commands(1))
-    follower.disk_held = True
-    follower.hear(InstallSnapshot, 2, **MARK._asdict(), data=b"state", done=True)
+    follower.receive(AppendEntries, 2, entries=commands(1))
+    follower.disk_paused = True
+    follower.receive(InstallSnapshot, 2, **SNAPSHOT._asdict(), data=b"state", done=True)
 
-    follower.hear(Heartbeat, 2, leader_commit=1)
+    follower.receive(Heartbeat, 2, leader_commit=1)
     assert (follower.raft.commit_index, follower.raft.applying_index) == (1, 0)
 
     follower.finish_write()
@@ -231,11 +225,11 @@ def test_no_entries_are_applied_during_an_install():
 # Messages.
 
 
-def test_heartbeats_and_votes_do_not_wait_for_a_slow_disk():
+def test_heartbeats_do_not_wait_for_a_slow_disk():
     """A stalled fsync must not cost a leader its leadership."""
-    leader = Server(1).lead().acknowledged(2)
-    leader.disk_held = True
-    leader.do(core.propose, (b"x",))
+    leader = Server(1).lead().acked_by(2)
+    leader.disk_paused = True
+    leader.call(core.propose, (b"x",))
     leader.sent(Heartbeat)
 
     leader.tick(PAPER.heartbeat_ticks)
@@ -245,21 +239,21 @@ def test_heartbeats_and_votes_do_not_wait_for_a_slow_disk():
 
 def test_entries_reach_followers_while_they_are_being_written():
     """Thesis §10.2.1: the leader writes in parallel with its followers."""
-    leader = Server(1).lead().acknowledged(2, 3)
-    leader.disk_held = True
+    leader = Server(1).lead().acked_by(2, 3)
+    leader.disk_paused = True
 
-    leader.do(core.propose, (b"x",))
+    leader.call(core.propose, (b"x",))
 
     assert [append.target for append in leader.sent(AppendEntries)] == [2, 3]
     assert leader.raft.log.stable_index == 1
 
 
-def test_a_restart_forgets_messages_that_waited_for_the_disk():
-    """D1, D2: the write never became durable, so they must never be sent."""
+def test_restart_drops_messages_held_for_the_disk():
+    """The write never became durable, so they must never be sent."""
     follower = Server(1)
-    follower.disk_held = True
-    follower.hear(AppendEntries, 2, term=1, entries=commands(1))
-    follower.hear(Heartbeat, 2, read_round=1)
+    follower.disk_paused = True
+    follower.receive(AppendEntries, 2, term=1, entries=commands(1))
+    follower.receive(Heartbeat, 2, read_round=1)
 
     follower.restart()
 

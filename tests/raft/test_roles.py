@@ -1,4 +1,4 @@
-"""raft/roles.py: legal role changes (Figure 4), and the state after them."""
+"""Tests for raft/roles.py: the transitions of Figure 4, and the state after each."""
 
 import pytest
 
@@ -8,7 +8,7 @@ from kvorum.raft.election import campaign
 from kvorum.raft.state.record import Raft, RaftConfig, Role
 from tests.network import PAPER, Server
 
-WAYS = {
+BECOME = {
     Role.FOLLOWER: lambda raft: roles.become_follower(raft, raft.current_term, NOBODY),
     Role.PRE_CANDIDATE: roles.become_pre_candidate,
     Role.CANDIDATE: roles.become_candidate,
@@ -31,86 +31,84 @@ LEGAL = {
 
 @pytest.mark.parametrize("to", Role)
 @pytest.mark.parametrize("origin", Role)
-def test_roles_change_along_the_figure_only(origin, to):
+def test_only_legal_transitions_are_allowed(origin, to):
     """Figure 4, and thesis §9.6 for pre-candidates."""
     raft = in_role(origin)
-    raft.durable_vote = raft.voted_for = raft.server_id  # other conditions for a leader
+    raft.durable_vote = raft.voted_for = raft.server_id  # the other preconditions of become_leader
 
     if (origin, to) in LEGAL:
-        WAYS[to](raft)
+        BECOME[to](raft)
         assert raft.role is to
     else:
         with pytest.raises(AssertionError):
-            WAYS[to](raft)
+            BECOME[to](raft)
         assert raft.role is origin
 
 
-def test_a_leader_needs_a_durable_vote_of_its_own():
-    """D1: its vote and its term are durable first."""
+def test_leader_needs_a_durable_vote_of_its_own():
     candidate = Server(1)
-    candidate.disk_held = True
-    candidate.do(campaign)
+    candidate.disk_paused = True
+    candidate.call(campaign)
 
     with pytest.raises(AssertionError):
         roles.become_leader(candidate.raft)
 
 
-def test_a_term_never_falls():
-    """D8: whichever message or handler asks for it."""
+def test_term_cannot_decrease():
     raft = Server(1, term=5).raft
 
     with pytest.raises(AssertionError):
         roles.become_follower(raft, 4, NOBODY)
 
 
-def test_a_vote_is_kept_within_its_term():
-    """§5.2: also by a candidate that follows the winner of the term."""
+def test_vote_is_kept_within_its_term():
+    """§5.2: a losing candidate keeps its vote when it follows the winner."""
     candidate = Server(1)
-    candidate.do(campaign)
+    candidate.call(campaign)
 
-    candidate.hear(Heartbeat, 2)
+    candidate.receive(Heartbeat, 2)
     assert (candidate.raft.voted_for, candidate.raft.leader_id) == (1, 2)
 
-    candidate.hear(Heartbeat, 2, term=2)
+    candidate.receive(Heartbeat, 2, term=2)
     assert (candidate.raft.voted_for, candidate.raft.current_term) == (NOBODY, 2)
 
 
-def test_a_leader_begins_its_term_with_a_no_op():
-    """§8, M1: only then can it commit earlier entries, and know which ones are committed."""
+def test_leader_begins_its_term_with_a_no_op():
+    """§8: the no-op lets it commit earlier entries and learn the commit index."""
     leader = Server(1, log=(1, 1)).lead()
 
     assert leader.terms() == (1, 1, 2)
     assert leader.raft.log.entry_at(3).kind == NOOP
 
 
-def test_a_new_leader_knows_nothing_of_its_followers():
-    """Figure 2: nextIndex follows its last entry, matchIndex is 0; it knows only its own disk."""
+def test_new_leader_initializes_follower_progress():
+    """Figure 2: nextIndex starts just after the leader's last entry, and matchIndex at 0."""
     leader = Server(1, log=(1, 1), learners=(4,))
-    leader.disk_held = True
-    leader.do(campaign)
+    leader.disk_paused = True
+    leader.call(campaign)
     leader.finish_write()
-    leader.hear(RequestVoteReply, 2, vote_granted=True)
+    leader.receive(RequestVoteReply, 2, vote_granted=True)
 
     assert set(leader.raft.progress) == {1, 2, 3, 4}
     assert [progress.match_index for progress in leader.raft.progress.values()] == [2, 0, 0, 0]
     assert leader.raft.progress[2].next_index == 3
 
 
-def test_a_leader_that_steps_down_clears_its_state():
+def test_leader_that_steps_down_clears_its_state():
     """Figure 2: a leader's volatile state is reinitialized after an election."""
-    leader = Server(1).lead().acknowledged(2)
-    leader.do(core.read, 7)
-    leader.do(core.transfer_leader, 3)
+    leader = Server(1).lead().acked_by(2)
+    leader.call(core.read, 7)
+    leader.call(core.transfer_leader, 3)
 
-    leader.hear(Heartbeat, 2, term=9)
+    leader.receive(Heartbeat, 2, term=9)
 
     raft = leader.raft
     assert (raft.progress, raft.votes, raft.transferee) == ({}, {}, NOBODY)
     assert (list(raft.read_rounds), raft.reads_waiting, raft.reads_in_rounds) == ([], [], 0)
 
 
-def test_each_timeout_is_drawn_again():
-    """§5.2: so that split votes do not repeat forever."""
+def test_election_timeout_is_randomized_on_each_transition():
+    """§5.2: this keeps split votes from repeating indefinitely."""
     raft = Server(1).raft
     timeouts = set()
 
@@ -122,11 +120,11 @@ def test_each_timeout_is_drawn_again():
 
 
 def in_role(role: Role) -> Raft:
-    """Server 1 in this role, reached by legal steps."""
+    """Return server 1 after driving it into `role`."""
     if role is Role.LEADER:
         return Server(1).lead().raft
     server = Server(1, config=RaftConfig(pre_vote=role is Role.PRE_CANDIDATE))
     if role is not Role.FOLLOWER:
-        server.do(campaign)
+        server.call(campaign)
     assert server.raft.role is role
     return server.raft

@@ -1,4 +1,4 @@
-"""raft/snapshot.py: details of log compaction and snapshots beyond Figure 13."""
+"""Tests for raft/snapshot.py that go beyond Figure 13."""
 
 import pytest
 
@@ -26,108 +26,108 @@ SHORT_LOG = PAPER._replace(log_trailing_entries=0, log_behind_bytes_max=0, snaps
 # Compacting the log.
 
 
-def test_the_log_is_compacted_only_up_to_a_saved_state():
-    """D11: a restart needs all later entries."""
-    server = leader_behind(entries=4)
-    server.do(core.state_saved, 3)
+def test_log_is_compacted_only_up_to_a_saved_state():
+    """A restart has to replay all later entries."""
+    server = leader_with_entries(entries=4)
+    server.call(core.state_saved, 3)
 
     assert (server.raft.saved_index, server.raft.log.truncated_index) == (3, 3)
     assert server.disk.base == Snapshot(3, 1, Membership((1, 2, 3)))
 
 
-def test_a_late_report_of_a_saved_state_changes_nothing():
-    """D8: saved_index never falls."""
-    server = leader_behind(entries=4)
-    server.do(core.state_saved, 3)
+def test_stale_state_saved_report_is_ignored():
+    server = leader_with_entries(entries=4)
+    server.call(core.state_saved, 3)
 
-    server.do(core.state_saved, 2)
+    server.call(core.state_saved, 2)
 
     assert (server.raft.saved_index, server.raft.log.truncated_index) == (3, 3)
 
 
-def test_a_state_cannot_be_saved_before_it_is_applied():
-    """D3: driver and core would disagree about what happened."""
-    server = leader_behind(entries=1)
+def test_state_cannot_be_saved_before_it_is_applied():
+    server = leader_with_entries(entries=1)
 
     with pytest.raises(AssertionError):
-        server.do(core.state_saved, 3)
+        server.call(core.state_saved, 3)
 
 
-def test_some_entries_are_kept_for_followers_a_little_late():
-    """§7: they need no snapshot then."""
-    server = leader_behind(entries=9, config=PAPER._replace(log_trailing_entries=4))
-
-    server.save()
-
-    assert (server.raft.last_applied, server.raft.log.truncated_index) == (10, 6)
-
-
-def test_large_entries_are_kept_up_to_a_bound_in_bytes():
-    """O3: ten thousand large entries may not fit in memory, even if no follower lags."""
-    weight = 1 + ENTRY_OVERHEAD_BYTES
-    server = leader_behind(entries=9, config=PAPER._replace(log_trailing_bytes=4 * weight))
+def test_trailing_entries_are_kept():
+    """§7: a follower that lags slightly then needs no snapshot."""
+    server = leader_with_entries(entries=9, config=PAPER._replace(log_trailing_entries=4))
 
     server.save()
 
     assert (server.raft.last_applied, server.raft.log.truncated_index) == (10, 6)
 
 
-def test_entries_that_a_live_follower_lacks_are_kept():
-    """§7: for a follower that answers, the larger bound log_behind_bytes_max applies."""
+def test_trailing_entries_are_bounded_in_bytes():
+    """Ten thousand large entries might not fit in memory."""
+    entry_size = 1 + ENTRY_OVERHEAD_BYTES
+    server = leader_with_entries(
+        entries=9, config=PAPER._replace(log_trailing_bytes=4 * entry_size)
+    )
+
+    server.save()
+
+    assert (server.raft.last_applied, server.raft.log.truncated_index) == (10, 6)
+
+
+def test_entries_needed_by_an_active_follower_are_kept():
+    """§7: the larger limit, log_behind_bytes_max, applies to an active follower."""
     config = PAPER._replace(log_trailing_bytes=0)
-    server = Server(1, config=config).lead().acknowledged(2, 3)
+    server = Server(1, config=config).lead().acked_by(2, 3)
     for _ in range(9):
-        server.do(core.propose, (b"x",))
-    server.acknowledged(2)
+        server.call(core.propose, (b"x",))
+    server.acked_by(2)
 
     server.save()
 
     assert (server.raft.last_applied, server.raft.log.truncated_index) == (10, 1)
 
 
-def test_entries_that_a_live_follower_lacks_are_bounded():
-    """O3: one slow follower must not let the log grow forever."""
-    weight = 1 + ENTRY_OVERHEAD_BYTES
-    keeping = SHORT_LOG._replace(log_behind_bytes_max=8 * weight)
-    server = Server(1, config=keeping).lead().acknowledged(2, 3)
+def test_entries_kept_for_an_active_follower_are_bounded():
+    """One slow follower must not make the log grow without limit."""
+    entry_size = 1 + ENTRY_OVERHEAD_BYTES
+    config = SHORT_LOG._replace(log_behind_bytes_max=8 * entry_size)
+    server = Server(1, config=config).lead().acked_by(2, 3)
     for _ in range(10):
-        server.do(core.propose, (b"x",))
-    server.acknowledged(2)
+        server.call(core.propose, (b"x",))
+    server.acked_by(2)
 
     server.save()
     assert server.raft.log.truncated_index == 3, "server 3 needs from 2 on; eight are kept"
 
 
-def test_the_log_is_not_kept_for_a_silent_follower():
+def test_log_is_not_kept_for_an_inactive_follower():
     """§7: it gets a snapshot when it comes back."""
-    server = leader_behind(entries=4, config=PAPER._replace(log_trailing_entries=0))
+    server = leader_with_entries(entries=4, config=PAPER._replace(log_trailing_entries=0))
 
     server.save()
 
     assert server.raft.log.truncated_index == 5
 
 
-def test_the_log_after_a_snapshot_in_flight_is_kept():
-    """§7: else the follower would need another snapshot after it, and another."""
-    server = leader_behind(entries=4, config=PAPER._replace(log_trailing_entries=0))
+def test_log_after_a_snapshot_in_flight_is_kept():
+    """§7: otherwise the follower would need one snapshot after another."""
+    server = leader_with_entries(entries=4, config=PAPER._replace(log_trailing_entries=0))
     server.save()
-    hear_of_third(server)
-    assert sending_to_third(server).snapshot.last_included_index == 5
-    server.do(core.propose, (b"x",))
-    server.acknowledged(2)
+    reconnect_s3(server)
+    assert transfer_to_s3(server).snapshot.last_included_index == 5
+    server.call(core.propose, (b"x",))
+    server.acked_by(2)
 
     server.save()
 
     assert (server.raft.saved_index, server.raft.log.truncated_index) == (6, 5)
 
 
-def test_the_log_is_not_kept_for_a_follower_that_died_during_its_snapshot():
-    """O2: it may never return; if it does, it gets another snapshot."""
+def test_log_is_not_kept_for_a_follower_that_died_during_its_snapshot():
+    """The follower may never return. If it does, it gets a new snapshot."""
     leader = sending_leader(snapshot_window_bytes=4)
     leader.tick(2 * PAPER.election_ticks_max)
 
-    leader.do(core.propose, (b"x",))
-    leader.acknowledged(2)
+    leader.call(core.propose, (b"x",))
+    leader.acked_by(2)
     leader.save()
 
     assert leader.raft.log.truncated_index == 6
@@ -136,33 +136,31 @@ def test_the_log_is_not_kept_for_a_follower_that_died_during_its_snapshot():
 # Sending.
 
 
-def test_a_snapshot_is_sent_only_to_a_follower_that_answers():
-    """§7: a dead server costs only probes."""
-    leader = leader_behind(entries=4)
+def test_snapshot_is_sent_only_to_an_active_follower():
+    leader = leader_with_entries(entries=4)
     leader.save()
     leader.tick(10)
     assert leader.sent(InstallSnapshot) == []
 
-    hear_of_third(leader)
+    reconnect_s3(leader)
 
     assert len(leader.sent(InstallSnapshot)) == 1
 
 
 def test_chunks_fill_a_window_and_wait_for_replies():
-    """O3: the bytes in flight to one follower are bounded."""
     leader = sending_leader(snapshot_window_bytes=4)
     assert offsets(leader) == [0, 2]
 
-    answer(leader, 2)
+    ack_chunks(leader, 2)
     assert offsets(leader) == [4]
-    answer(leader, 2)
+    ack_chunks(leader, 2)
     assert offsets(leader) == []
 
 
-def test_lost_replies_to_chunks_delay_a_snapshot_only():
-    """Figure 13: without replies the leader goes on from the follower's last offset."""
+def test_transfer_resumes_after_lost_replies():
+    """Figure 13: after a timeout, the leader resumes from the follower's last known offset."""
     leader = sending_leader(snapshot_window_bytes=4)
-    answer(leader, 2)
+    ack_chunks(leader, 2)
     leader.sent(InstallSnapshot)
 
     leader.tick(SHORT_LOG.snapshot_retry_ticks)
@@ -170,28 +168,28 @@ def test_lost_replies_to_chunks_delay_a_snapshot_only():
     assert offsets(leader) == [2, 4]
 
 
-def test_chunks_are_sent_again_after_growing_pauses():
-    """O3: a slow network may still carry the first copies, and more would choke it."""
+def test_chunks_are_retransmitted_with_backoff():
+    """Backing off keeps duplicate chunks from congesting a slow link."""
     leader = sending_leader(snapshot_window_bytes=2)
     leader.sent(InstallSnapshot)
 
     sent_at = []
     for tick in range(150):
         leader.tick()
-        leader.hear(HeartbeatReply, 3, read_round=1)
+        leader.receive(HeartbeatReply, 3, read_round=1)
         sent_at += [tick + 1 for _ in offsets(leader)]
-    answer(leader, 2)
+    ack_chunks(leader, 2)
     leader.sent(InstallSnapshot)
     leader.tick(SHORT_LOG.snapshot_retry_ticks)
 
     assert sent_at == [5, 15, 35, 75]
-    assert offsets(leader) == [2], "backoff ends with news"
+    assert offsets(leader) == [2], "an ack resets the backoff"
 
 
-def test_a_follower_that_reports_no_install_gets_the_snapshot_again():
-    """Figure 13: it may have crashed; a follower that is still installing ignores the chunks."""
+def test_follower_that_reports_no_install_gets_the_snapshot_again():
+    """Figure 13: it may have crashed. A follower that is still installing ignores the chunks."""
     leader = sending_leader(snapshot_window_bytes=100)
-    answer(leader, 10)
+    ack_chunks(leader, 10)
     leader.sent(InstallSnapshot)
 
     leader.tick(SHORT_LOG.snapshot_retry_ticks)
@@ -199,11 +197,11 @@ def test_a_follower_that_reports_no_install_gets_the_snapshot_again():
     assert offsets(leader) == [0, 2, 4, 6, 8]
 
 
-def test_a_follower_that_lost_its_chunks_gets_them_after_a_pause():
+def test_follower_that_lost_its_chunks_gets_them_after_a_timeout():
     """Figure 13: it restarted, and the staged chunks are gone."""
     leader = sending_leader(snapshot_window_bytes=4)
-    answer(leader, 4)
-    answer(leader, 0)
+    ack_chunks(leader, 4)
+    ack_chunks(leader, 0)
     assert offsets(leader) == [0, 2, 4, 6]
 
     leader.tick(SHORT_LOG.snapshot_retry_ticks)
@@ -211,43 +209,43 @@ def test_a_follower_that_lost_its_chunks_gets_them_after_a_pause():
     assert offsets(leader) == [0, 2]
 
 
-def test_late_replies_cause_no_resending():
-    """Figure 13: going back at once would resend a whole window for each of them."""
+def test_delayed_replies_cause_no_retransmission():
+    """Rewinding immediately would resend a whole window for each delayed reply."""
     leader = sending_leader(snapshot_window_bytes=4)
-    answer(leader, 4)
+    ack_chunks(leader, 4)
     leader.sent(InstallSnapshot)
 
     for _ in range(100):
-        answer(leader, 2)
+        ack_chunks(leader, 2)
 
     assert offsets(leader) == []
 
 
-def test_a_reply_ahead_of_the_sent_chunks_is_followed():
-    """Figure 13: the leader goes to the follower's offset, even if it has not sent so much yet."""
+def test_leader_skips_ahead_to_the_followers_offset():
+    """Figure 13: after a rewind, the follower may turn out to have more than was resent."""
     leader = sending_leader(snapshot_window_bytes=4)
-    answer(leader, 4)
-    answer(leader, 0)
+    ack_chunks(leader, 4)
+    ack_chunks(leader, 0)
     leader.tick(SHORT_LOG.snapshot_retry_ticks)
     leader.sent(InstallSnapshot)
 
     for _ in range(2):
-        answer(leader, 8)
+        ack_chunks(leader, 8)
         leader.tick(SHORT_LOG.snapshot_retry_ticks)
 
     assert min(offsets(leader)) == 8
 
 
-def test_a_reply_about_another_snapshot_changes_nothing():
+def test_reply_about_another_snapshot_is_ignored():
     """Figure 13: offsets of different snapshots are unrelated."""
     leader = sending_leader(snapshot_window_bytes=4)
     leader.sent(InstallSnapshot)
 
-    answer(leader, 2, index=4)
-    leader.hear(InstallSnapshotReply, 2, last_included_index=5, next_offset=2)
+    ack_chunks(leader, 2, index=4)
+    leader.receive(InstallSnapshotReply, 2, last_included_index=5, next_offset=2)
 
     assert offsets(leader) == []
-    assert sending_to_third(leader).acked_offset == 0
+    assert transfer_to_s3(leader).acked_offset == 0
 
 
 @pytest.mark.parametrize(
@@ -261,324 +259,321 @@ def test_a_reply_about_another_snapshot_changes_nothing():
     ],
     ids=str,
 )
-def test_a_report_of_another_chunk_changes_nothing(other):
+def test_report_about_another_chunk_is_ignored(other):
     """Figure 13: the driver may report a chunk that was requested earlier."""
     leader = sending_leader(snapshot_window_bytes=4)
-    install = sending_to_third(leader)
+    install = transfer_to_s3(leader)
     install.resume()
-    (wanted,) = core.ready(leader.raft).chunks_to_send
+    (chunk,) = core.ready(leader.raft).chunks_to_send
 
-    core.snapshot_sent(leader.raft, wanted._replace(data=b"ab", **other))
+    core.snapshot_sent(leader.raft, chunk._replace(data=b"ab", **other))
     assert (install.sent_offset, install.chunk_requested) == (0, True)
 
-    core.snapshot_sent(leader.raft, wanted._replace(data=b"ab"))
+    core.snapshot_sent(leader.raft, chunk._replace(data=b"ab"))
     assert (install.sent_offset, install.chunk_requested) == (2, False)
 
 
-def test_a_snapshot_that_cannot_be_read_is_replaced_by_a_newer_one():
-    """§7: the driver has saved another state meanwhile; the leader probes first."""
+def test_snapshot_that_cannot_be_read_is_replaced_by_a_newer_one():
+    """§7: the driver has since saved a newer state, so the leader probes and starts over."""
     leader = sending_leader(snapshot_window_bytes=4)
     leader.sent(InstallSnapshot)
 
-    leader.do(core.snapshot_failed, 3)
+    leader.call(core.snapshot_failed, 3)
 
     assert offsets(leader) == [0, 2]
 
 
-def test_a_report_without_a_snapshot_changes_nothing():
-    """§7: nothing is sent to server 2, nothing received from it, and 9 is no member."""
+def test_snapshot_failed_without_a_transfer_is_ignored():
+    """Server 2 is not being sent a snapshot, and server 9 is not a member."""
     leader = sending_leader(snapshot_window_bytes=4)
     leader.sent(InstallSnapshot)
     before = [progress.state for progress in leader.raft.progress.values()]
 
     for peer in (2, 9):
-        leader.do(core.snapshot_failed, peer)
+        leader.call(core.snapshot_failed, peer)
 
     assert [progress.state for progress in leader.raft.progress.values()] == before
     assert offsets(leader) == []
 
 
-def test_a_snapshot_that_was_installed_is_followed_by_entries():
-    """§7: the leader continues with the next entry."""
+def test_snapshot_that_was_installed_is_followed_by_entries():
     leader = sending_leader(snapshot_window_bytes=100)
-    leader.do(core.propose, (b"more",))
+    leader.call(core.propose, (b"more",))
     leader.sent(AppendEntries)
 
-    leader.hear(AppendEntriesReply, 3, success=True, match_index=5)
+    leader.receive(AppendEntriesReply, 3, success=True, match_index=5)
 
     appends = [append for append in leader.sent(AppendEntries) if append.target == 3]
     assert [(append.prev_log_index, len(append.entries)) for append in appends] == [(5, 1)]
 
 
-def test_an_outdated_snapshot_is_followed_by_another():
-    """§7: the log was compacted past it, so its next entry is gone."""
+def test_outdated_snapshot_is_followed_by_another():
+    """§7: the log was compacted past the first snapshot, so the entry after it is gone."""
     leader = sending_leader(snapshot_window_bytes=100)
-    leader.do(core.propose, (b"x",))
-    leader.acknowledged(2)
+    leader.call(core.propose, (b"x",))
+    leader.acked_by(2)
     leader.save()
     assert leader.raft.log.truncated_index == 6
 
-    leader.hear(AppendEntriesReply, 3, success=True, match_index=5)
+    leader.receive(AppendEntriesReply, 3, success=True, match_index=5)
 
-    assert sending_to_third(leader).snapshot.last_included_index == 6
+    assert transfer_to_s3(leader).snapshot.last_included_index == 6
 
 
-def test_a_state_without_voters_is_not_sent():
+def test_state_without_voters_is_not_sent():
     """§6: a server that joined empty learned the voters from an entry after that state."""
-    wider = Entry(1, MEMBERSHIP, encode_membership(Membership((1, 2, 3))))
-    heir = Server(1, voters=(), term=1, config=SHORT_LOG)
-    heir.hear(AppendEntries, 2, entries=(*commands(1, 1), wider), leader_commit=2)
-    heir.save()
-    heir.lead()
+    first_membership = Entry(1, MEMBERSHIP, encode_membership(Membership((1, 2, 3))))
+    successor = Server(1, voters=(), term=1, config=SHORT_LOG)
+    successor.receive(
+        AppendEntries, 2, entries=(*commands(1, 1), first_membership), leader_commit=2
+    )
+    successor.save()
+    successor.lead()
 
-    hear_of_third(heir)
-    assert (heir.raft.log.truncated_index, heir.sent(InstallSnapshot)) == (2, [])
+    reconnect_s3(successor)
+    assert (successor.raft.log.truncated_index, successor.sent(InstallSnapshot)) == (2, [])
 
-    heir.acknowledged(2)
-    heir.save()
-    assert [chunk.membership.voters for chunk in heir.sent(InstallSnapshot)] == [(1, 2, 3)]
+    successor.acked_by(2)
+    successor.save()
+    assert [chunk.membership.voters for chunk in successor.sent(InstallSnapshot)] == [(1, 2, 3)]
 
 
-def leader_behind(*, entries: int, config: RaftConfig = SHORT_LOG) -> Server:
-    """A leader of three; server 2 holds its entries, and server 3 has never answered."""
-    leader = Server(1, config=config).lead().acknowledged(2)
+def leader_with_entries(*, entries: int, config: RaftConfig = SHORT_LOG) -> Server:
+    """Return the leader of three servers. Server 2 is up to date; server 3 never responded."""
+    leader = Server(1, config=config).lead().acked_by(2)
     for _ in range(entries):
-        leader.do(core.propose, (b"x",))
-    return leader.acknowledged(2)
+        leader.call(core.propose, (b"x",))
+    return leader.acked_by(2)
 
 
 def sending_leader(snapshot_window_bytes: int) -> Server:
-    """A leader that sends server 3 a snapshot at index 5 of ten bytes, in chunks of two."""
+    """Return a leader that is sending server 3 a 10-byte snapshot at index 5, in 2-byte chunks."""
     config = SHORT_LOG._replace(snapshot_window_bytes=snapshot_window_bytes)
-    leader = Server(1, config=config).lead().acknowledged(2)
+    leader = Server(1, config=config).lead().acked_by(2)
     leader.chunk_bytes = 2
-    leader.do(core.propose, (b"abc", b"def", b"ghi", b"j"))
-    leader.acknowledged(2)
+    leader.call(core.propose, (b"abc", b"def", b"ghi", b"j"))
+    leader.acked_by(2)
     leader.save()
-    hear_of_third(leader)
+    reconnect_s3(leader)
     return leader
 
 
-def hear_of_third(leader: Server) -> None:
-    """Server 3 answers a heartbeat, and refuses the probe because it lags far behind."""
-    leader.hear(HeartbeatReply, 3, read_round=1)
-    near = leader.raft.progress[3].next_index - 1
-    leader.hear(AppendEntriesReply, 3, success=False, prev_log_index=near)
+def reconnect_s3(leader: Server) -> None:
+    """Make server 3 reply to a heartbeat, then reject the probe because it is far behind."""
+    leader.receive(HeartbeatReply, 3, read_round=1)
+    prev_log_index = leader.raft.progress[3].next_index - 1
+    leader.receive(AppendEntriesReply, 3, success=False, prev_log_index=prev_log_index)
 
 
-def sending_to_third(leader: Server) -> OutgoingSnapshot:
-    """The progress of the snapshot for server 3."""
+def transfer_to_s3(leader: Server) -> OutgoingSnapshot:
     install = leader.raft.progress[3].install
     assert install is not None
     return install
 
 
-def answer(leader: Server, next_offset: int, index: int = 5) -> None:
-    """Server 3 acknowledges bytes of the snapshot at this index."""
-    leader.hear(InstallSnapshotReply, 3, last_included_index=index, next_offset=next_offset)
+def ack_chunks(leader: Server, next_offset: int, index: int = 5) -> None:
+    """Make server 3 acknowledge the snapshot at `index` up to `next_offset`."""
+    leader.receive(InstallSnapshotReply, 3, last_included_index=index, next_offset=next_offset)
 
 
 def offsets(leader: Server) -> list[int]:
-    """The offsets of the chunks sent since the last call."""
+    """Return the offsets of the chunks sent since the previous call."""
     return [chunk.offset for chunk in leader.sent(InstallSnapshot)]
 
 
-MARK = Snapshot(5, 1, Membership((1, 2, 3)))
-CHUNK = {**MARK._asdict(), "term": 1, "data": b"ab"}
+SNAPSHOT = Snapshot(5, 1, Membership((1, 2, 3)))
+CHUNK = {**SNAPSHOT._asdict(), "term": 1, "data": b"ab"}
 
 
-def test_a_chunk_is_acknowledged_when_it_is_staged():
-    """O3: so the leader's window also bounds what waits for this server's disk."""
+def test_chunk_is_acknowledged_when_it_is_staged():
+    """This makes the leader's window also bound the follower's disk queue."""
     follower = Server(1, term=1)
     for offset in (0, 2):
-        core.step(follower.raft, InstallSnapshot(0, 2, 1, 1, *MARK, offset, b"ab", done=False))
-    duties = core.ready(follower.raft)
-    assert ([chunk.offset for chunk in duties.chunks_received], duties.messages) == ([0, 2], ())
+        core.step(follower.raft, InstallSnapshot(0, 2, 1, 1, *SNAPSHOT, offset, b"ab", done=False))
+    ready = core.ready(follower.raft)
+    assert ([chunk.offset for chunk in ready.chunks_received], ready.messages) == ([0, 2], ())
 
-    follower.do(core.snapshot_staged, 2, 5, 2)
-    follower.do(core.snapshot_staged, 2, 5, 4)
+    follower.call(core.snapshot_staged, 2, 5, 2)
+    follower.call(core.snapshot_staged, 2, 5, 4)
 
     assert [reply.next_offset for reply in follower.sent(InstallSnapshotReply)] == [2, 4]
 
 
-def test_a_complete_snapshot_takes_no_more_chunks():
-    """Figure 13, step 4: it is being verified; the leader is told the staged offset again."""
-    follower = unverified()
+def test_complete_snapshot_takes_no_more_chunks():
+    """Figure 13, step 4: during verification, the follower just repeats its staged offset."""
+    follower = unverified_follower()
 
-    follower.hear(InstallSnapshot, 2, **CHUNK, offset=2, done=True)
+    follower.receive(InstallSnapshot, 2, **CHUNK, offset=2, done=True)
 
     (reply,) = follower.sent(InstallSnapshotReply)
     assert (reply.next_offset, core.ready(follower.raft).chunks_received) == (0, ())
 
 
-@pytest.mark.parametrize("of_another", [(3, 5), (2, 4)])
-def test_only_the_snapshot_that_was_received_can_be_refused(of_another):
-    """D10: another leader may have started its own meanwhile, or this one a later one."""
-    follower = unverified()
+@pytest.mark.parametrize("other_snapshot", [(3, 5), (2, 4)])
+def test_refusal_applies_only_to_the_current_snapshot(other_snapshot):
+    """A different leader, or the same one, may have started another snapshot since."""
+    follower = unverified_follower()
 
-    follower.do(core.snapshot_refused, *of_another)
+    follower.call(core.snapshot_refused, *other_snapshot)
 
     assert follower.raft.receiving is not None
     assert follower.sent(InstallSnapshotReply) == []
 
 
-def test_a_refused_snapshot_is_received_again():
-    """D10: also if the disk was full, and before the last chunk."""
-    follower = unverified(done=False)
+def test_refused_snapshot_is_received_again():
+    """The driver may refuse before the last chunk, for example when the disk is full."""
+    follower = unverified_follower(done=False)
 
-    follower.do(core.snapshot_refused, 2, 5)
+    follower.call(core.snapshot_refused, 2, 5)
 
     assert follower.raft.receiving is None
     assert [reply.next_offset for reply in follower.sent(InstallSnapshotReply)] == [0]
 
 
 @pytest.mark.parametrize("report", [(2, 4, 2), (2, 6, 2), (3, 5, 2), (2, 5, 1), (2, 5, 3)], ids=str)
-def test_only_a_complete_snapshot_of_this_leader_can_be_installed(report):
-    """D10: a report about another snapshot or leader, or about too many bytes, is outdated."""
-    follower = unverified()
+def test_mismatched_staged_report_installs_nothing(report):
+    """A report with the wrong snapshot, leader or offset is stale."""
+    follower = unverified_follower()
 
-    follower.do(core.snapshot_staged, *report)
+    follower.call(core.snapshot_staged, *report)
 
     assert follower.raft.last_applied == 0
 
 
 def test_no_snapshot_is_installed_before_its_last_chunk():
-    """D10: an early or late report belongs to another snapshot."""
     follower = Server(1, term=1)
-    follower.do(core.snapshot_staged, 2, 5, 2)
-    follower.hear(InstallSnapshot, 2, **CHUNK)
+    follower.call(core.snapshot_staged, 2, 5, 2)
+    follower.receive(InstallSnapshot, 2, **CHUNK)
 
-    follower.do(core.snapshot_staged, 2, 5, 2)
+    follower.call(core.snapshot_staged, 2, 5, 2)
 
     assert (follower.raft.last_applied, follower.raft.log.truncated_index) == (0, 0)
 
 
-def test_a_late_report_lowers_no_staged_offset():
-    """Figure 13: reports of another thread may arrive in another order."""
+def test_stale_report_does_not_lower_the_staged_offset():
+    """Reports from another thread may arrive out of order."""
     follower = Server(1, term=1)
-    follower.hear(InstallSnapshot, 2, **CHUNK)
-    follower.hear(InstallSnapshot, 2, **CHUNK, offset=2)
+    follower.receive(InstallSnapshot, 2, **CHUNK)
+    follower.receive(InstallSnapshot, 2, **CHUNK, offset=2)
     follower.sent(InstallSnapshotReply)
 
-    follower.do(core.snapshot_staged, 2, 5, 2)
+    follower.call(core.snapshot_staged, 2, 5, 2)
 
     assert follower.sent(InstallSnapshotReply) == []
 
 
-def test_a_refusal_of_another_snapshot_changes_nothing():
-    """D10: the snapshot that is being received may be valid."""
-    follower = unverified()
+def test_refusal_of_another_snapshot_is_ignored():
+    follower = unverified_follower()
 
-    follower.do(core.snapshot_refused, 2, 4)
-    follower.do(core.snapshot_refused, 3, 5)
+    follower.call(core.snapshot_refused, 2, 4)
+    follower.call(core.snapshot_refused, 3, 5)
 
-    assert (follower.raft.receiving is not None, follower.said) == (True, [])
+    assert (follower.raft.receiving is not None, follower.sent_messages) == (True, [])
 
 
-def test_a_snapshot_that_the_log_caught_up_with_is_not_installed():
-    """Figure 13, step 6: it would remove entries that are acknowledged."""
-    follower = unverified()
-    follower.hear(AppendEntries, 2, entries=commands(1, 1, 1, 1, 1, 1))
+def test_snapshot_that_the_log_caught_up_with_is_not_installed():
+    """Figure 13, step 6: installing it would discard acknowledged entries."""
+    follower = unverified_follower()
+    follower.receive(AppendEntries, 2, entries=commands(1, 1, 1, 1, 1, 1))
 
-    follower.do(core.snapshot_staged, 2, 5, 2)
+    follower.call(core.snapshot_staged, 2, 5, 2)
 
     assert (follower.raft.receiving, follower.raft.log.truncated_index) == (None, 0)
     assert len(follower.terms()) == 6
 
 
 def test_messages_are_ignored_while_a_snapshot_is_being_installed():
-    """D11: the leader sends them again afterwards."""
-    follower = unverified()
-    follower.hear(AppendEntries, 2, entries=commands(1, 1), leader_commit=1)
-    follower.disk_held = True
-    follower.do(core.snapshot_staged, 2, 5, 2)
+    """The leader retransmits them afterwards."""
+    follower = unverified_follower()
+    follower.receive(AppendEntries, 2, entries=commands(1, 1), leader_commit=1)
+    follower.disk_paused = True
+    follower.call(core.snapshot_staged, 2, 5, 2)
     follower.sent(AppendEntriesReply)
 
-    follower.hear(AppendEntries, 2, entries=commands(1, 1, 1), leader_commit=2)
-    follower.hear(InstallSnapshot, 2, **{**CHUNK, "last_included_index": 9})
-    follower.do(core.snapshot_staged, 2, 5, 2)
-    follower.do(core.snapshot_refused, 2, 5)
-    assert (follower.said, follower.raft.last_applied) == ([], 1)
+    follower.receive(AppendEntries, 2, entries=commands(1, 1, 1), leader_commit=2)
+    follower.receive(InstallSnapshot, 2, **{**CHUNK, "last_included_index": 9})
+    follower.call(core.snapshot_staged, 2, 5, 2)
+    follower.call(core.snapshot_refused, 2, 5)
+    assert (follower.sent_messages, follower.raft.last_applied) == ([], 1)
 
     follower.finish_write()
     assert (follower.raft.last_applied, follower.raft.commit_index) == (5, 5)
     assert [reply.match_index for reply in follower.sent(AppendEntriesReply)] == [5]
 
 
-def test_an_install_without_a_leader_is_not_acknowledged():
+def test_install_without_a_leader_is_not_acknowledged():
     """§7: the next leader will probe this server."""
-    follower = unverified()
-    follower.disk_held = True
-    follower.do(core.snapshot_staged, 2, 5, 2)
-    follower.do(core.forget_leader)
+    follower = unverified_follower()
+    follower.disk_paused = True
+    follower.call(core.snapshot_staged, 2, 5, 2)
+    follower.call(core.forget_leader)
 
     follower.finish_write()
 
     assert (follower.raft.last_applied, follower.sent(AppendEntriesReply)) == (5, [])
 
 
-def test_a_damaged_snapshot_is_received_again_from_its_start():
-    """D10: and never installed."""
+def test_corrupt_snapshot_is_requested_again_from_the_start():
     follower = Server(1, term=1)
-    follower.staged_is_sound = False
+    follower.snapshot_is_valid = False
 
-    follower.hear(InstallSnapshot, 2, **CHUNK, done=True)
+    follower.receive(InstallSnapshot, 2, **CHUNK, done=True)
 
     assert [reply.next_offset for reply in follower.sent(InstallSnapshotReply)] == [0]
     assert (follower.raft.receiving, follower.raft.last_applied) == (None, 0)
 
 
-def test_another_leader_sends_the_same_snapshot_from_its_start():
-    """Figure 13: its bytes may differ, and so may its chunks."""
+def test_snapshot_from_a_new_leader_restarts_at_offset_zero():
+    """Figure 13: its bytes and chunk boundaries may differ."""
     follower = Server(1, term=1)
-    follower.hear(InstallSnapshot, 2, **CHUNK)
-    follower.hear(InstallSnapshot, 3, **{**CHUNK, "term": 2}, offset=2)
+    follower.receive(InstallSnapshot, 2, **CHUNK)
+    follower.receive(InstallSnapshot, 3, **{**CHUNK, "term": 2}, offset=2)
     assert [reply.next_offset for reply in follower.sent(InstallSnapshotReply)] == [2, 0]
 
-    follower.hear(InstallSnapshot, 3, **{**CHUNK, "term": 2})
+    follower.receive(InstallSnapshot, 3, **{**CHUNK, "term": 2})
 
     assert [reply.next_offset for reply in follower.sent(InstallSnapshotReply)] == [2]
 
 
-def test_a_late_chunk_of_an_older_snapshot_is_ignored():
-    """Figure 13: it would discard all chunks that arrived since."""
+def test_delayed_chunk_of_an_older_snapshot_is_ignored():
+    """Figure 13: accepting it would discard every chunk received since."""
     follower = Server(1, term=1)
-    follower.hear(InstallSnapshot, 2, **CHUNK)
+    follower.receive(InstallSnapshot, 2, **CHUNK)
 
-    follower.hear(InstallSnapshot, 2, **{**CHUNK, "last_included_index": 4})
+    follower.receive(InstallSnapshot, 2, **{**CHUNK, "last_included_index": 4})
 
     assert follower.raft.receiving is not None
     assert follower.raft.receiving.snapshot.last_included_index == 5
 
 
-def test_a_snapshot_of_committed_entries_is_acknowledged():
+def test_snapshot_of_committed_entries_is_acknowledged():
     """Figure 13, step 6: later entries stay, and a partial later snapshot continues."""
     follower = Server(1, log=(1, 1, 1, 1, 1, 1))
-    follower.hear(InstallSnapshot, 2, **{**CHUNK, "last_included_index": 9})
+    follower.receive(InstallSnapshot, 2, **{**CHUNK, "last_included_index": 9})
 
-    follower.hear(InstallSnapshot, 2, **CHUNK)
+    follower.receive(InstallSnapshot, 2, **CHUNK)
 
     assert [reply.match_index for reply in follower.sent(AppendEntriesReply)] == [5]
     assert (follower.raft.commit_index, len(follower.terms())) == (5, 6)
     assert follower.raft.receiving is not None
 
 
-def test_a_partial_snapshot_before_the_commit_index_is_dropped():
+def test_partial_snapshot_before_the_commit_index_is_dropped():
     """Figure 13, step 5: no leader will finish it."""
     follower = Server(1, term=1)
-    follower.hear(InstallSnapshot, 2, **CHUNK)
-    follower.hear(AppendEntries, 2, entries=commands(1, 1, 1, 1, 1))
+    follower.receive(InstallSnapshot, 2, **CHUNK)
+    follower.receive(AppendEntries, 2, entries=commands(1, 1, 1, 1, 1))
 
-    follower.hear(InstallSnapshot, 2, **CHUNK, offset=2)
+    follower.receive(InstallSnapshot, 2, **CHUNK, offset=2)
 
     assert follower.raft.receiving is None
 
 
-def unverified(*, done: bool = True) -> Server:
-    """A follower that has all chunks of a snapshot at 5, while its driver still verifies them."""
+def unverified_follower(*, done: bool = True) -> Server:
+    """Return a follower whose driver has the chunks of a snapshot at index 5, unverified."""
     follower = Server(1, term=1)
-    core.step(follower.raft, InstallSnapshot(0, 2, 1, 1, *MARK, 0, b"ab", done))
-    duties = core.ready(follower.raft)
-    assert duties.chunks_received[-1].done is done
+    core.step(follower.raft, InstallSnapshot(0, 2, 1, 1, *SNAPSHOT, 0, b"ab", done))
+    ready = core.ready(follower.raft)
+    assert ready.chunks_received[-1].done is done
     follower.staged = b"ab"
     return follower

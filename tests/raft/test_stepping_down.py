@@ -1,4 +1,4 @@
-"""When a leader steps down, transfers leadership or is forgotten, and when it must stay."""
+"""Tests of when a leader must step down or be forgotten, and when it must not."""
 
 from kvorum.messages.peer import (
     NOBODY,
@@ -16,60 +16,58 @@ from kvorum.raft.state.record import RaftConfig, Refusal, Role
 from tests.network import PAPER, Network, Server
 from tests.raft.test_membership import entry
 
-CAREFUL = RaftConfig()
+DEFAULTS = RaftConfig()
 LEASES = RaftConfig(lease_reads=True)
 
 
 # Quorum checks.
 
 
-def test_a_leader_that_hears_no_majority_steps_down():
-    """M2, thesis §6.2: there may be another leader, and its clients should look for it."""
-    leader = Server(1, config=CAREFUL).lead().acknowledged(2)
+def test_leader_steps_down_without_a_quorum():
+    """Thesis §6.2: there may be a newer leader, and clients should look for it."""
+    leader = Server(1, config=DEFAULTS).lead().acked_by(2)
 
-    leader.tick(CAREFUL.election_ticks_max)
-    assert leader.raft.leader_id == 1, "one of two others was heard in this period"
+    leader.tick(DEFAULTS.election_ticks_max)
+    assert leader.raft.leader_id == 1, "server 2 responded in this period"
 
-    leader.tick(CAREFUL.election_ticks_max)
+    leader.tick(DEFAULTS.election_ticks_max)
     assert (leader.raft.role, leader.raft.current_term) == (Role.FOLLOWER, 1)
 
 
-def test_a_leader_that_a_majority_answers_stays():
-    """M2: any reply of a majority is enough."""
-    leader = Server(1, config=CAREFUL).lead()
+def test_leader_with_an_active_quorum_stays():
+    leader = Server(1, config=DEFAULTS).lead()
 
     for _ in range(10):
-        leader.tick(CAREFUL.election_ticks_max // 2)
-        leader.hear(HeartbeatReply, 3, read_round=1)
+        leader.tick(DEFAULTS.election_ticks_max // 2)
+        leader.receive(HeartbeatReply, 3, read_round=1)
 
     assert leader.raft.role is Role.LEADER
 
 
-def test_replies_of_learners_do_not_keep_a_leader():
-    """M2: they cannot commit anything."""
-    leader = Server(1, learners=(4, 5), config=CAREFUL).lead()
+def test_learner_replies_do_not_count_toward_the_quorum():
+    leader = Server(1, learners=(4, 5), config=DEFAULTS).lead()
 
     for _ in range(4):
-        leader.tick(CAREFUL.election_ticks_max // 2)
+        leader.tick(DEFAULTS.election_ticks_max // 2)
         for learner in (4, 5):
-            leader.hear(HeartbeatReply, learner, read_round=1)
+            leader.receive(HeartbeatReply, learner, read_round=1)
 
     assert leader.raft.leader_id == NOBODY
 
 
-def test_a_silent_follower_is_noticed_without_check_quorum_too():
-    """O2: the leader keeps no log and reads no chunk for a dead follower."""
-    leader = Server(1, config=PAPER).lead().acknowledged(2, 3)
+def test_inactive_follower_is_detected_without_check_quorum():
+    """The leader must not retain entries or read chunks for a dead follower."""
+    leader = Server(1, config=PAPER).lead().acked_by(2, 3)
 
     leader.tick(PAPER.election_ticks_max)
-    leader.confirmed(2)
+    leader.confirmed_by(2)
 
     assert leader.raft.progress[2].recent_active
     assert not leader.raft.progress[3].recent_active
 
 
 def test_without_check_quorum_a_leader_stays():
-    """§5.2: the paper's leader steps down only for a later term."""
+    """§5.2: in the paper, a leader steps down only when it sees a higher term."""
     leader = Server(1, config=PAPER).lead()
 
     leader.tick(10 * PAPER.election_ticks_max)
@@ -77,63 +75,63 @@ def test_without_check_quorum_a_leader_stays():
     assert leader.raft.role is Role.LEADER
 
 
-def test_a_candidate_of_a_later_term_can_rejoin():
-    """M2: its refusal tells the leader the later term, and the cluster goes on in that term."""
-    config = CAREFUL._replace(pre_vote=False)
-    group = Network(*(Server(server_id, config=config) for server_id in (1, 2, 3)))
-    group.elect(group.servers[1])
-    group.part({3}, {1, 2})
-    stuck = group.servers[3]
+def test_candidate_with_a_higher_term_can_rejoin():
+    """Its rejection tells the leader about the higher term, which triggers a new election."""
+    config = DEFAULTS._replace(pre_vote=False)
+    network = Network(*(Server(server_id, config=config) for server_id in (1, 2, 3)))
+    network.elect(network.servers[1])
+    network.partition({3}, {1, 2})
+    stuck = network.servers[3]
     stuck.tick(100)
     stuck.outbox.clear()
-    ahead = stuck.raft.current_term
-    group.part()
+    stuck_term = stuck.raft.current_term
+    network.heal()
 
-    group.tick(5 * config.election_ticks_max)
+    network.tick(5 * config.election_ticks_max)
 
-    assert all(server.raft.current_term > ahead for server in group)
-    assert [server.raft.role for server in group].count(Role.LEADER) == 1
+    assert all(server.raft.current_term > stuck_term for server in network)
+    assert [server.raft.role for server in network].count(Role.LEADER) == 1
 
 
-def test_with_pre_vote_a_returning_server_disrupts_no_leader():
-    """Thesis §9.6: it could not win, so it raises no term."""
-    group = Network(*(Server(server_id, config=CAREFUL) for server_id in (1, 2, 3)))
-    leader = group.elect(group.servers[1])
-    group.part({3}, {1, 2})
-    group.tick(5 * CAREFUL.election_ticks_max)
-    group.part()
+def test_rejoining_server_does_not_disrupt_the_leader_with_pre_vote():
+    """Thesis §9.6: it cannot win a pre-vote, so it never raises its term."""
+    network = Network(*(Server(server_id, config=DEFAULTS) for server_id in (1, 2, 3)))
+    leader = network.elect(network.servers[1])
+    network.partition({3}, {1, 2})
+    network.tick(5 * DEFAULTS.election_ticks_max)
+    network.heal()
 
-    group.tick(5 * CAREFUL.election_ticks_max)
+    network.tick(5 * DEFAULTS.election_ticks_max)
 
     assert leader.raft.role is Role.LEADER
-    assert {server.raft.current_term for server in group} == {1}
+    assert {server.raft.current_term for server in network} == {1}
 
 
 # Stalled disks.
 
 
-def test_a_leader_whose_disk_stalls_transfers_leadership():
-    """M8: its heartbeats go on, but it can commit nothing by itself."""
-    leader = Server(1, config=CAREFUL._replace(disk_stall_ticks_max=10)).lead()
-    leader.acknowledged(2, 3).disk_held = True
-    leader.do(core.propose, (b"x",))
-    leader.acknowledged(2)
+def test_leader_whose_disk_stalls_transfers_leadership():
+    """Its heartbeats would otherwise keep it in power while it cannot write."""
+    leader = Server(1, config=DEFAULTS._replace(disk_stall_ticks_max=10)).lead()
+    leader.acked_by(2, 3).disk_paused = True
+    leader.call(core.propose, (b"x",))
+    leader.acked_by(2)
     leader.sent(TimeoutNow)
 
     leader.tick(10)
 
-    assert {message.target for message in leader.sent(TimeoutNow)} == {2}, "it holds the most"
+    assert {message.target for message in leader.sent(TimeoutNow)} == {2}, "it has the longest log"
     leader.tick()
     assert leader.raft.transferee == 2, "the transfer does not restart at every tick"
     assert leader.raft.transfer_elapsed == 1
 
 
-def test_a_leader_whose_disk_stalls_steps_down_without_a_successor():
-    """M8: when it is silent, the others elect a leader."""
+def test_leader_whose_disk_stalls_steps_down_without_a_successor():
+    """Once its heartbeats stop, other servers can elect a leader."""
     config = PAPER._replace(disk_stall_ticks_max=10, transfer_ticks_max=20)
     leader = Server(1, voters=(1,), config=config).lead()
-    leader.disk_held = True
-    leader.do(core.propose, (b"x",))
+    leader.disk_paused = True
+    leader.call(core.propose, (b"x",))
 
     leader.tick(29)
     assert leader.raft.leader_id == 1
@@ -141,86 +139,85 @@ def test_a_leader_whose_disk_stalls_steps_down_without_a_successor():
     leader.tick()
     assert (leader.raft.role, leader.raft.leader_id) == (Role.FOLLOWER, NOBODY)
     leader.tick(100)
-    assert leader.raft.current_term == 1, "nor does it campaign before the write returns"
+    assert leader.raft.current_term == 1, "no campaign until the write completes"
 
 
 # TimeoutNow, forget_leader and leases.
 
 
 def test_only_the_current_leader_may_send_timeout_now():
-    """Thesis §3.10: a late or foreign TimeoutNow would disrupt a working cluster."""
-    follower = Server(1, config=CAREFUL)
-    follower.hear(Heartbeat, 2, term=1)
+    """Thesis §3.10: a TimeoutNow from any other server would disrupt a healthy cluster."""
+    follower = Server(1, config=DEFAULTS)
+    follower.receive(Heartbeat, 2, term=1)
 
-    follower.hear(TimeoutNow, 3)
+    follower.receive(TimeoutNow, 3)
     assert follower.raft.role is Role.FOLLOWER
 
-    follower.hear(TimeoutNow, 2)
+    follower.receive(TimeoutNow, 2)
     (request, _) = follower.sent(RequestVote)
     assert (request.term, request.leadership_transfer) == (2, True), "at once, without PreVote"
 
 
-def test_a_follower_votes_at_once_after_forget_leader():
-    """M2: the driver saw the leader die, so voters need not wait for the timeout."""
-    follower = Server(1, config=CAREFUL)
-    follower.hear(Heartbeat, 2, term=1)
+def test_follower_votes_immediately_after_forget_leader():
+    """If the driver knows that the leader has exited, voters need not wait for the timeout."""
+    follower = Server(1, config=DEFAULTS)
+    follower.receive(Heartbeat, 2, term=1)
 
-    assert follower.do(core.forget_leader) is None
-    follower.hear(RequestVote, 3, term=2)
+    assert follower.call(core.forget_leader) is None
+    follower.receive(RequestVote, 3, term=2)
 
     assert follower.raft.voted_for == 3
 
 
-def test_only_a_follower_forgets_its_leader():
-    """M2: a leader, and a server without a leader, have nothing to forget."""
-    leader = Server(1, config=CAREFUL).lead()
+def test_forget_leader_has_no_effect_on_a_leader():
+    leader = Server(1, config=DEFAULTS).lead()
 
-    assert leader.do(core.forget_leader) is None
+    assert leader.call(core.forget_leader) is None
 
     assert leader.raft.role is Role.LEADER
 
 
 def test_forget_leader_is_refused_with_lease_reads():
-    """R2: a leader's lease relies on its followers not voting."""
+    """A leader's lease depends on its followers not voting."""
     follower = Server(1, config=LEASES)
-    follower.hear(Heartbeat, 2, term=1)
+    follower.receive(Heartbeat, 2, term=1)
 
-    assert follower.do(core.forget_leader) is Refusal.LEASE_READS
+    assert follower.call(core.forget_leader) is Refusal.LEASE_READS
     assert follower.raft.leader_id == 2
 
 
-def test_with_lease_reads_a_restarted_server_first_waits():
-    """R2: it neither votes nor campaigns, since it may have forgotten a leader with a lease."""
+def test_restarted_server_waits_out_a_possible_lease():
+    """It neither votes nor campaigns, because it may have granted a lease before the restart."""
     restarted = Server(1, config=LEASES)
-    restarted.hear(RequestVote, 2, term=1)
-    restarted.do(campaign)
+    restarted.receive(RequestVote, 2, term=1)
+    restarted.call(campaign)
     assert (restarted.raft.voted_for, restarted.raft.role) == (NOBODY, Role.FOLLOWER)
 
     restarted.tick(LEASES.election_ticks_min)
-    restarted.hear(RequestVote, 2, term=1)
+    restarted.receive(RequestVote, 2, term=1)
 
     assert restarted.raft.voted_for == 2
 
 
-def test_an_uncommitted_change_does_not_prevent_a_campaign():
-    """Thesis §4.1: only a change that is committed and not applied does."""
+def test_uncommitted_change_does_not_prevent_a_campaign():
+    """Thesis §4.1: only a change that is committed but not yet applied prevents one."""
     follower = Server(1)
-    wider = Membership((1, 2, 3), learners=(4,))
-    follower.hear(AppendEntries, 2, term=1, entries=(entry(1, wider),))
+    with_learner = Membership((1, 2, 3), learners=(4,))
+    follower.receive(AppendEntries, 2, term=1, entries=(entry(1, with_learner),))
 
-    follower.do(campaign)
+    follower.call(campaign)
 
     assert follower.raft.role is Role.CANDIDATE
 
 
-def test_a_cluster_keeps_its_leader_after_a_removal():
-    """Thesis §4.2.2: the removed server gets no messages, and its terms reach no server."""
-    group = Network(*(Server(server_id, config=CAREFUL) for server_id in (1, 2, 3)))
-    leader = group.elect(group.servers[1])
-    leader.do(core.propose_membership, [Change(Action.REMOVE, 3)])
-    group.deliver()
+def test_cluster_keeps_its_leader_after_a_removal():
+    """Thesis §4.2.2: the removed server stops getting heartbeats, but cannot disrupt the rest."""
+    network = Network(*(Server(server_id, config=DEFAULTS) for server_id in (1, 2, 3)))
+    leader = network.elect(network.servers[1])
+    leader.call(core.propose_membership, [Change(Action.REMOVE, 3)])
+    network.deliver()
     term = leader.raft.current_term
 
-    group.tick(10 * CAREFUL.election_ticks_max)
+    network.tick(10 * DEFAULTS.election_ticks_max)
 
     assert (leader.raft.role, leader.raft.current_term) == (Role.LEADER, term)

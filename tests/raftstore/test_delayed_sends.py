@@ -14,7 +14,7 @@ FIVE = (1, 2, 3, 4, 5)
 def leader(voters=(1, 2, 3), learners=(), config=PAPER):
     """A leader whose followers hold its whole log."""
     found = Server(1, voters=voters, learners=learners, config=config).lead()
-    return found.acknowledged(*(server for server in (*voters, *learners) if server != 1))
+    return found.acked_by(*(server for server in (*voters, *learners) if server != 1))
 
 
 def append(target, index):

@@ -13,7 +13,7 @@ QUORUM = PAPER._replace(check_quorum=True)
 
 def leader(config: RaftConfig = PAPER) -> Server:
     """A leader whose followers hold its whole log."""
-    return Server(1, config=config).lead().acknowledged(2, 3)
+    return Server(1, config=config).lead().acked_by(2, 3)
 
 
 def after_ticks(raft, ticks):
@@ -113,7 +113,7 @@ def test_a_follower_whose_reads_wait_for_its_leader_does_not_sleep():
 def test_a_server_that_waits_for_its_disk_does_not_sleep():
     """M8: ticks measure how long the write takes."""
     server = Server(1)
-    server.disk_held = True
+    server.disk_paused = True
     core.step(server.raft, Heartbeat(0, 2, 1, 5, 0, 0))
     assert core.ready(server.raft).write is not None
 

@@ -35,18 +35,18 @@ class TracedServer(Server):
         self.trace = ServerTrace(partial(next, self.clock))
         super().restart()
 
-    def do(self, event, *arguments, **named):  # noqa: ANN002, ANN003 - as those of the event
+    def call(self, event, *arguments, **named):  # noqa: ANN002, ANN003 - as those of the event
         if event is core.step:
             self.trace.on_messages(RECEIVED, arguments)
-        answer = super().do(event, *arguments, **named)
+        answer = super().call(event, *arguments, **named)
         if event is core.tick:
             self.trace.on_tick(self.raft)
         self.trace.on_end(self.raft)
         return answer
 
-    def _leave(self, *messages):  # noqa: ANN002 - those of Raft
+    def _send(self, *messages):  # noqa: ANN002 - those of Raft
         self.trace.on_messages(SENT, messages)
-        super()._leave(*messages)
+        super()._send(*messages)
 
     def live(self, after=0, every=ALL):
         return self.trace.answer(RaftViewRequest(1, after, every), self.raft)
@@ -78,7 +78,7 @@ def kinds(server, after=0):
 
 def test_an_election_is_kept_though_nobody_watches(network):
     """Votes and roles are rare; heartbeats and appends are not."""
-    network.servers[1].do(core.propose, (b"x",))
+    network.servers[1].call(core.propose, (b"x",))
     network.deliver()
 
     assert kinds(network.servers[1]) == {TAGS[RequestVote], TAGS[RequestVoteReply]}
@@ -93,8 +93,8 @@ def test_both_ends_keep_the_same_messages(network, every):
         server.live(every=every)
     leader = network.servers[1]
     for number in range(12):
-        leader.do(core.propose, (b"x",) * (1 + number % 3))
-        leader.do(core.read, number, lease=False)
+        leader.call(core.propose, (b"x",) * (1 + number % 3))
+        leader.call(core.read, number, lease=False)
         network.deliver()
     network.tick(20)
 
@@ -142,12 +142,12 @@ def test_a_refused_append_is_kept(network):
 def test_a_server_tells_its_marks_and_its_terms(network):
     """The first index of a term is that of the log that is left."""
     leader, successor = network.servers[1], network.servers[2]
-    leader.do(core.propose, (b"x", b"y"))
+    leader.call(core.propose, (b"x", b"y"))
     network.deliver()
     network.elect(successor)
     successor.save()
-    network.part({1, 3}, {2})
-    successor.do(core.propose, (b"z",))
+    network.partition({1, 3}, {2})
+    successor.call(core.propose, (b"z",))
 
     live = successor.live()
     state = dict(live.state)
@@ -161,9 +161,9 @@ def test_the_emptiest_timer_since_the_last_answer_is_told(network):
     """A follower's timer starts anew with each heartbeat, mostly before anybody looks."""
     follower = network.servers[2]
     follower.live()
-    network.part({1}, {2, 3})
+    network.partition({1}, {2, 3})
     follower.tick(6)
-    network.part()
+    network.heal()
     network.servers[1].tick(5)
     network.deliver()
 
@@ -175,13 +175,13 @@ def test_the_emptiest_timer_since_the_last_answer_is_told(network):
 def test_a_snapshot_on_its_way_is_told(network):
     """How much of it the follower has."""
     leader = network.servers[1]
-    network.part({1, 2}, {3})
+    network.partition({1, 2}, {3})
     for _ in range(3):
-        leader.do(core.propose, (b"x" * 2_000,))
+        leader.call(core.propose, (b"x" * 2_000,))
         network.deliver()
     leader.save()
     leader.live()
-    network.part()
+    network.heal()
     network.tick(10)
 
     chunks = [row for row in leader.live().trace if row[1:4] == (SENT, 3, TAGS[InstallSnapshot])]

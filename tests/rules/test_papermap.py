@@ -1,4 +1,4 @@
-"""docs/papermap.md is true: what it names exists, and it names all that exists."""
+"""Checks that docs/papermap.md names only things that exist, and lists every paper test."""
 
 import ast
 import re
@@ -10,56 +10,50 @@ ETCD_CLAIMS = 26
 
 
 def test_every_function_in_the_map_exists():
-    """Each row leads to the code that decides it."""
     assert set(re.findall(r"`(\w+\.py:\w+)`", MAP)) <= {
-        f"{file.name}:{name}" for file in (ROOT / "raft").rglob("*.py") for name in named_in(file)
+        f"{file.name}:{name}"
+        for file in (ROOT / "raft").rglob("*.py")
+        for name in defined_names(file)
     }
 
 
-def test_every_file_of_tests_in_the_map_exists():
-    """Each section leads to the file that proves it, and each of our files proves a section."""
+def test_map_links_to_every_paper_test_file():
     files = {file.name for file in paper_files()}
 
     assert set(re.findall(r"\]\(\.\./tests/paper/([\w.]+)\)", MAP)) == files
 
 
-def test_the_map_names_each_paper_test_and_no_other():
-    """A claim without a test is a hope; a test without a claim proves nothing of the paper."""
+def test_map_lists_exactly_the_paper_tests():
     assert set(re.findall(r"`(test_\w+)`", claims())) == paper_tests()
 
 
-def test_every_claim_of_etcds_paper_tests_is_proven():
-    """Each of etcd's 26 tests has one of ours beside it."""
+def test_every_etcd_paper_test_has_an_equivalent():
     rows = re.findall(r"^\| (Test\w+) \| `(test_\w+)` \|$", MAP, re.MULTILINE)
 
-    assert len({theirs for theirs, _ in rows}) == ETCD_CLAIMS
-    assert {ours for _, ours in rows} <= paper_tests()
+    assert len({etcd_test for etcd_test, _ in rows}) == ETCD_CLAIMS
+    assert {our_test for _, our_test in rows} <= paper_tests()
 
 
 def claims():
-    """The sections of the paper and the thesis, without the index behind them."""
+    """Return the page without its final section on etcd's tests."""
     return MAP.partition("## The paper tests of etcd\n")[0]
 
 
 def paper_files():
-    """The files that prove sections."""
     return sorted((ROOT / "tests/paper").glob("test_*.py"))
 
 
 def paper_tests():
-    """The names of all paper tests."""
-    return {function.name for file in paper_files() for function in proofs_in(file)}
+    return {function.name for file in paper_files() for function in find_tests(file)}
 
 
-def proofs_in(file):
-    """The tests of a file."""
-    parts = ast.parse(file.read_text()).body
+def find_tests(file):
+    nodes = ast.parse(file.read_text()).body
     return [
-        part for part in parts if isinstance(part, ast.FunctionDef) and part.name.startswith("test")
+        node for node in nodes if isinstance(node, ast.FunctionDef) and node.name.startswith("test")
     ]
 
 
-def named_in(file):
-    """The functions, methods and classes of a file."""
+def defined_names(file):
     kinds = ast.FunctionDef | ast.ClassDef
-    return {part.name for part in ast.walk(ast.parse(file.read_text())) if isinstance(part, kinds)}
+    return {node.name for node in ast.walk(ast.parse(file.read_text())) if isinstance(node, kinds)}

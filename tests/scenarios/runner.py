@@ -1,6 +1,6 @@
-"""Runs the commands of a transcript, and writes what the cluster did after each block.
+"""Runs the commands of a transcript and records the cluster's output after each block.
 
-The commands are the methods do_x of Runner; docs/scenarios.md has a line for each.
+Each command is a `do_*` method of `Runner`, and is documented in docs/scenarios.md.
 """
 
 from collections.abc import Callable
@@ -12,45 +12,45 @@ from kvorum.messages.peer import HardState, InstallSnapshot, Membership, Message
 from kvorum.raft import core
 from kvorum.raft.election import campaign
 from kvorum.raft.state.record import ProposedAt, Raft, RaftConfig, Refusal
-from tests.scenarios import arithmetic, choice, wording
-from tests.scenarios.cluster import DAMAGE, Cluster, Server, born
+from tests.scenarios import arithmetic, formatting, selection
+from tests.scenarios.cluster import CORRUPTION, Cluster, Server, initial_state
 
-RULE = "----"
+SEPARATOR = "----"
 
 
-def answered(transcript: str) -> str:
-    """The transcript with the answers that the cluster gives now."""
+def replay(transcript: str) -> str:
+    """Run a transcript's commands, and return it with freshly generated output."""
     runner = Runner()
     blocks = [block.splitlines() for block in transcript.strip().split("\n\n")]
-    return "\n\n".join("\n".join(_answered(runner, block)) for block in blocks) + "\n"
+    return "\n\n".join("\n".join(_replay_block(runner, block)) for block in blocks) + "\n"
 
 
-def _answered(runner: "Runner", block: list[str]) -> list[str]:
-    asked = list(takewhile(lambda line: line != RULE, block))
-    commands = [line for line in asked if not line.startswith("#")]
+def _replay_block(runner: "Runner", block: list[str]) -> list[str]:
+    script = list(takewhile(lambda line: line != SEPARATOR, block))
+    commands = [line for line in script if not line.startswith("#")]
     if not commands:
-        return asked  # prose
-    answer = [line for command in commands for line in runner.run(command)]
-    return [*asked, RULE, *(answer or ["nothing to see"])]
+        return script  # prose
+    output = [line for command in commands for line in runner.run(command)]
+    return [*script, SEPARATOR, *(output or ["(no output)"])]
 
 
 class Runner:
-    """One cluster, and the commands that a transcript can give it."""
+    """Executes transcript commands against one cluster."""
 
     def __init__(self) -> None:
         self.cluster = Cluster(RaftConfig(), 1)
-        self.founders = Membership()
+        self.initial_membership = Membership()
 
     def run(self, command: str) -> list[str]:
-        """Run one command, and return what happened."""
-        verb, *words = command.split()
-        if verb == "quietly":
+        """Run one command and return its output lines."""
+        name, *words = command.split()
+        if name == "quietly":
             self.run(" ".join(words))
             return []
-        if verb in arithmetic.COMMANDS:
-            return [arithmetic.COMMANDS[verb](words)]
-        act: Callable[..., None] = getattr(self, "do_" + verb.replace("-", "_"))
-        act(*words)
+        if name in arithmetic.COMMANDS:
+            return [arithmetic.COMMANDS[name](words)]
+        handler: Callable[..., None] = getattr(self, "do_" + name.replace("-", "_"))
+        handler(*words)
         lines = list(self.cluster.lines)
         self.cluster.lines.clear()
         return lines
@@ -58,30 +58,30 @@ class Runner:
     # Servers.
 
     def do_cluster(self, count: str, *words: str) -> None:
-        """Create servers with empty logs; options: learners, chunk (bytes), and all of Config."""
+        """Create empty servers. Options: `learners`, `chunk` (bytes) and any RaftConfig field."""
         options = arithmetic.options(words)
         learners, chunk = arithmetic.ids(options.pop("learners", "")), options.pop("chunk", "4")
-        numbers: dict[str, Any] = {name: _value(text) for name, text in options.items()}
-        self.cluster = Cluster(RaftConfig()._replace(**numbers), int(chunk))
-        self.founders = Membership(tuple(range(1, int(count) + 1)), (), learners)
-        for number in (*self.founders.voters, *learners):
-            self.cluster.place(number, born(self.founders))
+        settings: dict[str, Any] = {name: _value(text) for name, text in options.items()}
+        self.cluster = Cluster(RaftConfig()._replace(**settings), int(chunk))
+        self.initial_membership = Membership(tuple(range(1, int(count) + 1)), (), learners)
+        for number in (*self.initial_membership.voters, *learners):
+            self.cluster.add(number, initial_state(self.initial_membership))
 
-    def do_given(self, server: str, *words: str) -> None:
-        """Start the server again with a log of these terms, and this term, vote and commit."""
+    def do_set_state(self, server: str, *words: str) -> None:
+        """Restart a server with the given `log` terms, `term`, `vote` and `commit`."""
         options = arithmetic.options(words)
         terms, commit = arithmetic.ids(options.get("log", "")), int(options.get("commit", "0"))
         term = int(options.get("term", max(terms, default=0)))
         hard_state = HardState(term, int(options.get("vote", "0")), commit)
-        saved = born(self.founders, terms)._replace(hard_state=hard_state)
-        self.cluster.place(_number(server), saved)
+        saved = initial_state(self.initial_membership, terms)._replace(hard_state=hard_state)
+        self.cluster.add(_number(server), saved)
 
     def do_join(self, server: str) -> None:
-        """Start a new server that knows no members."""
-        self.cluster.place(_number(server), born(Membership()))
+        """Start a new server with an empty membership."""
+        self.cluster.add(_number(server), initial_state(Membership()))
 
     def do_crash(self, server: str) -> None:
-        """Crash the server: only its disk is left; messages that it sent are still in flight."""
+        """Crash a server. Its disk survives, and so do the messages it has already sent."""
         self.cluster.crash(_number(server))
 
     def do_restart(self, server: str) -> None:
@@ -91,180 +91,184 @@ class Runner:
     # Time, network and disks.
 
     def do_tick(self, server: str, count: str = "1") -> None:
-        """Let ticks pass, one by one."""
+        """Advance a server's clock, one tick at a time."""
         for _ in range(int(count)):
-            self._tell(server, core.tick)
+            self._run(server, core.tick)
 
     def do_timeout(self, server: str) -> None:
-        """Let ticks pass until the server's election timeout."""
+        """Advance a server's clock to its election timeout."""
         raft = self._server(server).running
         for _ in range(raft.election_timeout - raft.election_elapsed):
-            self._tell(server, core.tick)
+            self._run(server, core.tick)
 
     def do_deliver(self, *words: str) -> None:
         """Deliver messages in flight."""
         self.cluster.deliver(self._take(words), together="together" in words)
 
-    def do_repeat(self, *words: str) -> None:
-        """Deliver messages, and keep copies in flight."""
-        kept = list(self.cluster.flight)
-        chosen = self._take(words)
-        self.cluster.flight = kept
-        self.cluster.deliver(chosen)
+    def do_duplicate(self, *words: str) -> None:
+        """Deliver messages, leaving duplicates in flight."""
+        kept = list(self.cluster.in_flight)
+        selected = self._take(words)
+        self.cluster.in_flight = kept
+        self.cluster.deliver(selected)
 
     def do_drop(self, *words: str) -> None:
-        """Lose messages."""
+        """Drop messages in flight."""
         for message in self._take(words):
-            self._say(f"S{message.source} -x S{message.target} {wording.of_message(message)}")
+            self._print(
+                f"S{message.source} -x S{message.target} {formatting.format_message(message)}"
+            )
 
-    def do_damage(self, *words: str) -> None:
-        """Change the first byte of these snapshot chunks."""
+    def do_corrupt(self, *words: str) -> None:
+        """Corrupt the first byte of the selected snapshot chunks."""
         for message in self._take(words):
             assert isinstance(message, InstallSnapshot)
-            self.cluster.flight.append(message._replace(data=DAMAGE + message.data[1:]))
+            self.cluster.in_flight.append(message._replace(data=CORRUPTION + message.data[1:]))
 
     def do_stabilize(self, *servers: str) -> None:
-        """Deliver all messages between these servers, or all, until there are no more."""
+        """Deliver messages between these servers (default: all) until none are left."""
         self.cluster.stabilize(set(map(_number, servers)) or set(self.cluster.servers))
 
-    def do_cut(self, *links: str) -> None:
-        """Lose all messages on these links from now on."""
-        self.cluster.cuts |= self._links(links)
+    def do_partition(self, *links: str) -> None:
+        """Drop all future messages on these links."""
+        self.cluster.blocked |= self._links(links)
 
     def do_heal(self, *links: str) -> None:
-        """End cuts."""
-        self.cluster.cuts -= self._links(links or ("*->*",))
+        """Restore these links (default: all)."""
+        self.cluster.blocked -= self._links(links or ("*->*",))
 
-    def do_disk(self, server: str, what: str) -> None:
-        """Hold: writes do not end; write: the one in flight ends; free: all later ones end too."""
-        found = self._server(server)
-        if what == "hold":
-            found.disk_held = True
+    def do_disk(self, server: str, action: str) -> None:
+        """`pause` stalls writes, `write` completes the current one, `resume` unstalls the disk."""
+        node = self._server(server)
+        if action == "pause":
+            node.disk_paused = True
             return
-        found.disk_held = what != "free"
-        self._say(f"{server} has written")
-        self.cluster.finish_write(found)
-        self.cluster.work(found.number)
+        node.disk_paused = action != "resume"
+        self._print(f"{server} finishes writing")
+        self.cluster.finish_write(node)
+        self.cluster.work(node.number)
 
-    def do_apply(self, server: str, what: str) -> None:
-        """Hold: committed entries are not applied; free: they are, now and later."""
-        found = self._server(server)
-        found.apply_held = what == "hold"
-        if not found.apply_held:
-            self.cluster.apply(found)
-            self.cluster.work(found.number)
+    def do_apply(self, server: str, action: str) -> None:
+        """`pause` stops applying committed entries, and `resume` continues."""
+        node = self._server(server)
+        node.apply_paused = action == "pause"
+        if not node.apply_paused:
+            self.cluster.apply(node)
+            self.cluster.work(node.number)
 
     # Requests to a server.
 
     def do_campaign(self, server: str) -> None:
-        """Let the server campaign now."""
-        self._tell(server, campaign)
+        """Make a server campaign immediately."""
+        self._run(server, campaign)
 
     def do_propose(self, server: str, *names: str) -> None:
         """Propose commands."""
         payloads = [name.encode() for name in names]
-        self._tell(server, lambda raft: core.propose(raft, payloads))
+        self._run(server, lambda raft: core.propose(raft, payloads))
 
     def do_change(self, server: str, *words: str) -> None:
-        """Propose a membership change: actions, each before its server."""
+        """Propose a membership change, given as action and server ID pairs."""
         changes = arithmetic.changes(words)
-        self._tell(server, lambda raft: core.propose_membership(raft, changes))
+        self._run(server, lambda raft: core.propose_membership(raft, changes))
 
     def do_read(self, server: str, *words: str) -> None:
-        """Read with these contexts, all in one turn; with the word lease, by the lease."""
+        """Start reads with these contexts in one turn. The word `lease` makes them lease reads."""
         lease = "lease" in words
         for context in map(int, (word for word in words if word != "lease")):
-            self._ask(server, partial(core.read, context=context, lease=lease))
+            self._call(server, partial(core.read, context=context, lease=lease))
         self.cluster.work(_number(server))
 
     def do_transfer(self, server: str, target: str) -> None:
-        """Ask for a leadership transfer to the target."""
-        self._tell(server, lambda raft: core.transfer_leader(raft, _number(target)))
+        """Request a leadership transfer."""
+        self._run(server, lambda raft: core.transfer_leader(raft, _number(target)))
 
     def do_forget(self, server: str) -> None:
-        """Tell the server that its leader is gone."""
-        self._tell(server, core.forget_leader)
+        """Make a server forget its leader."""
+        self._run(server, core.forget_leader)
 
     def do_save(self, server: str) -> None:
-        """Make the server's state durable; its log may be compacted."""
+        """Persist a server's state machine, which may compact its log."""
         self.cluster.save(self._server(server))
         self.cluster.work(_number(server))
 
     def do_unreachable(self, server: str, peer: str) -> None:
         """Report that the driver lost the connection to peer."""
-        self._tell(server, lambda raft: core.unreachable(raft, _number(peer)))
+        self._run(server, lambda raft: core.unreachable(raft, _number(peer)))
 
     def do_fail_snapshot(self, server: str, peer: str) -> None:
         """Report that the driver can no longer read the snapshot for peer."""
-        self._tell(server, lambda raft: core.snapshot_failed(raft, _number(peer)))
+        self._run(server, lambda raft: core.snapshot_failed(raft, _number(peer)))
 
     # Queries.
 
     def do_status(self, *servers: str) -> None:
-        """Show role, vote and indexes of these servers, or of all that run."""
-        for found in self._chosen(servers):
-            self._say(f"S{found.number} {wording.of_status(found.running)}")
+        """Show the role, vote and indexes of these servers (default: all running)."""
+        for node in self._select(servers):
+            self._print(f"S{node.number} {formatting.format_status(node.running)}")
 
     def do_log(self, *servers: str) -> None:
         """Show the entries in their logs."""
-        for found in self._chosen(servers):
-            self._say(f"S{found.number} {wording.of_log(found.running.log)}")
+        for node in self._select(servers):
+            self._print(f"S{node.number} {formatting.format_log(node.running.log)}")
 
     def do_state(self, *servers: str) -> None:
         """Show the commands that they have applied."""
-        for found in self._chosen(servers):
-            self._say(f"S{found.number} [{' '.join(found.state)}]")
+        for node in self._select(servers):
+            self._print(f"S{node.number} [{' '.join(node.state)}]")
 
     def do_members(self, *servers: str) -> None:
-        """Show the membership in force at each."""
-        for found in self._chosen(servers):
-            self._say(f"S{found.number} {wording.of_membership(found.running.membership)}")
+        """Show their current membership."""
+        for node in self._select(servers):
+            self._print(f"S{node.number} {formatting.format_membership(node.running.membership)}")
 
     def do_progress(self, server: str) -> None:
-        """Show a leader's progress of the other servers."""
+        """Show a leader's view of each follower."""
         for peer, progress in self._server(server).running.progress.items():
             if peer != _number(server):
-                self._say(f"{server} sees S{peer}: {wording.of_progress(progress)}")
+                self._print(f"{server} sees S{peer}: {formatting.format_progress(progress)}")
 
-    def do_flight(self) -> None:
+    def do_in_flight(self) -> None:
         """Show the messages in flight."""
-        for message in self.cluster.flight:
-            self._say(f"S{message.source} -> S{message.target} {wording.of_message(message)}")
+        for message in self.cluster.in_flight:
+            self._print(
+                f"S{message.source} -> S{message.target} {formatting.format_message(message)}"
+            )
 
-    def _ask(self, server: str, event: Callable[[Raft], ProposedAt | Refusal | None]) -> None:
+    def _call(self, server: str, event: Callable[[Raft], ProposedAt | Refusal | None]) -> None:
         outcome = event(self._server(server).running)
         if isinstance(outcome, Refusal):
-            self._say(f"{server} refuses: {outcome.value}")
+            self._print(f"{server} refuses: {outcome.value}")
         elif outcome:
-            self._say(f"{server} appends {outcome.first_index}..{outcome.last_index}")
+            self._print(f"{server} appends {outcome.first_index}..{outcome.last_index}")
 
-    def _tell(self, server: str, event: Callable[[Raft], ProposedAt | Refusal | None]) -> None:
-        self._ask(server, event)
+    def _run(self, server: str, event: Callable[[Raft], ProposedAt | Refusal | None]) -> None:
+        self._call(server, event)
         self.cluster.work(_number(server))
 
     def _server(self, name: str) -> Server:
         return self.cluster.servers[_number(name)]
 
-    def _chosen(self, names: tuple[str, ...]) -> list[Server]:
+    def _select(self, names: tuple[str, ...]) -> list[Server]:
         running = [server for server in self.cluster.servers.values() if server.raft]
         return [self._server(name) for name in names] or running
 
     def _links(self, words: tuple[str, ...]) -> set[tuple[int, int]]:
-        return choice.links(words, self.cluster.servers)
+        return selection.links(words, self.cluster.servers)
 
     def _take(self, words: tuple[str, ...]) -> list[Message]:
         """Remove messages from the network, by identity, since two of them may be equal."""
-        chosen = choice.messages(words, self.cluster.flight)
-        taken = set(map(id, chosen))
-        self.cluster.flight = [m for m in self.cluster.flight if id(m) not in taken]
-        return chosen
+        selected = selection.messages(words, self.cluster.in_flight)
+        taken = set(map(id, selected))
+        self.cluster.in_flight = [m for m in self.cluster.in_flight if id(m) not in taken]
+        return selected
 
-    def _say(self, line: str) -> None:
+    def _print(self, line: str) -> None:
         self.cluster.lines.append(line)
 
 
 def _number(name: str) -> int:
-    assert name.startswith("S"), f"{name} is no server"
+    assert name.startswith("S"), f"{name} is not a server name"
     return int(name[1:])
 
 

@@ -1,4 +1,4 @@
-"""raft/state/progress.py: what a leader may send in each state, and what is in flight."""
+"""Tests for raft/state/progress.py: flow control in each replication state."""
 
 import pytest
 from hypothesis import settings
@@ -12,58 +12,57 @@ MESSAGES_MAX, BYTES_MAX = 4, 100
 SNAPSHOT = Snapshot(7, 2, Membership((1, 2, 3)))
 
 
-class ProgressAgainstALedger(RuleBasedStateMachine):
-    """Progress agrees with a ledger of the appends sent since the last change of state."""
+class ProgressModel(RuleBasedStateMachine):
+    """Checks Progress against a plain list of the appends sent since the last state change."""
 
     def __init__(self) -> None:
         super().__init__()
         self.progress = Progress(10)
-        self.ledger: list[tuple[int, int]] = []
+        self.inflight: list[tuple[int, int]] = []
         self.match = 0
 
     @rule(entries=st.integers(0, 3), size=st.integers(1, 60))
     def send(self, entries: int, size: int) -> None:
-        """Send an append if that is allowed; only a pipeline records it."""
+        """Send an append unless paused. Only the REPLICATE state tracks it as in flight."""
         if self.paused():
             return
         last = self.progress.next_index + entries - 1
         self.progress.on_sent(last, size)
         if self.progress.state is ProgressState.REPLICATE and entries:
-            self.ledger.append((last, size))
+            self.inflight.append((last, size))
 
     @rule(index=st.integers(0, 40))
     def acknowledge(self, index: int) -> None:
-        """Replies arrive late, twice and in any order; only a higher index is new."""
-        news = index > self.match
+        """Acks may be delayed, duplicated or reordered; only a higher index is progress."""
+        advanced = index > self.match
         self.match = max(self.match, index)
-        assert self.progress.on_match(index) is news
-        while self.ledger and self.ledger[0][0] <= index:
-            self.ledger.pop(0)
+        assert self.progress.on_match(index) is advanced
+        while self.inflight and self.inflight[0][0] <= index:
+            self.inflight.pop(0)
 
     @rule(to=st.sampled_from(ProgressState))
     def become(self, to: ProgressState) -> None:
-        """A change of state forgets the appends in flight."""
+        """A state change clears the appends in flight."""
         if to is ProgressState.SNAPSHOT:
             self.progress.become_snapshot(SNAPSHOT)
         elif to is ProgressState.PROBE:
             self.progress.become_probe()
         else:
             self.progress.become_replicate()
-        self.ledger.clear()
+        self.inflight.clear()
 
     @invariant()
-    def keeps_its_account(self) -> None:
-        """The ledger has the same appends in flight, and match_index stays below next_index."""
-        assert list(self.progress.inflight) == self.ledger
-        assert self.progress.inflight_bytes == sum(size for _, size in self.ledger)
+    def inflight_and_indexes_match(self) -> None:
+        assert list(self.progress.inflight) == self.inflight
+        assert self.progress.inflight_bytes == sum(size for _, size in self.inflight)
         assert self.progress.match_index == self.match < self.progress.next_index
 
     @invariant()
     def is_bounded(self) -> None:
-        """A pipeline is paused exactly while the ledger is full; a snapshot stops all appends."""
+        """REPLICATE pauses exactly when the window is full, and SNAPSHOT always pauses."""
         if self.progress.state is ProgressState.REPLICATE:
-            size = sum(size for _, size in self.ledger)
-            assert self.paused() == (len(self.ledger) >= MESSAGES_MAX or size >= BYTES_MAX)
+            size = sum(size for _, size in self.inflight)
+            assert self.paused() == (len(self.inflight) >= MESSAGES_MAX or size >= BYTES_MAX)
         elif self.progress.state is ProgressState.SNAPSHOT:
             assert self.paused()
         assert (self.progress.install is not None) == (
@@ -71,26 +70,25 @@ class ProgressAgainstALedger(RuleBasedStateMachine):
         )
 
     def paused(self) -> bool:
-        """Whether this test's bounds allow no further append."""
         return self.progress.is_paused(MESSAGES_MAX, BYTES_MAX)
 
 
-ProgressAgainstALedger.TestCase.settings = settings(max_examples=60, stateful_step_count=25)
-TestProgressAgainstALedger = ProgressAgainstALedger.TestCase
+ProgressModel.TestCase.settings = settings(max_examples=60, stateful_step_count=25)
+TestProgressModel = ProgressModel.TestCase
 
 
-def test_one_probe_is_sent_until_it_is_answered():
-    """§5.3: one append at a time is enough while the leader does not know where the logs agree."""
+def test_probe_state_sends_one_append_at_a_time():
+    """§5.3: pipelining is wasteful until the leader knows where the logs match."""
     probing = Progress(5)
     assert not probing.is_paused(MESSAGES_MAX, BYTES_MAX)
 
     probing.on_sent(7, 50)
 
     assert probing.is_paused(MESSAGES_MAX, BYTES_MAX)
-    assert probing.next_index == 5, "what a probe carries is not counted on"
+    assert probing.next_index == 5, "a probe does not advance next_index"
 
 
-def test_a_pipeline_runs_ahead_of_the_replies():
+def test_pipeline_runs_ahead_of_the_replies():
     """Thesis §10.2.1: next_index moves when an append is sent, within the window."""
     streaming = replicating(match_index=4)
 
@@ -104,8 +102,8 @@ def test_a_pipeline_runs_ahead_of_the_replies():
 
 
 @pytest.mark.parametrize(("messages_max", "bytes_max"), [(2, 1_000), (1_000, 20)])
-def test_a_full_window_pauses_the_pipeline(messages_max, bytes_max):
-    """O3: it is bounded in messages and in bytes."""
+def test_full_window_pauses_the_pipeline(messages_max, bytes_max):
+    """The window is limited both by message count and by bytes."""
     streaming = replicating()
     streaming.on_sent(1, 10)
     assert not streaming.is_paused(messages_max, bytes_max)
@@ -117,8 +115,7 @@ def test_a_full_window_pauses_the_pipeline(messages_max, bytes_max):
     assert not streaming.is_paused(messages_max, bytes_max)
 
 
-def test_an_append_without_entries_fills_no_window():
-    """It only probes; nothing of it would have to be sent again."""
+def test_empty_append_does_not_use_the_window():
     streaming = replicating(match_index=4)
 
     streaming.on_sent(4, 0)
@@ -128,7 +125,7 @@ def test_an_append_without_entries_fills_no_window():
 
 
 def test_probing_starts_after_match_index():
-    """Later entries that were sent are probably lost."""
+    """The entries sent after it were probably lost."""
     streaming = replicating(match_index=4)
     streaming.on_sent(9, 10)
 
@@ -138,7 +135,7 @@ def test_probing_starts_after_match_index():
     assert (len(streaming.inflight), streaming.inflight_bytes) == (0, 0)
 
 
-def test_a_snapshot_stops_appends_until_it_is_over():
+def test_snapshot_stops_appends_until_it_is_over():
     """§7: the follower needs compacted entries, so it could accept no append."""
     behind = Progress(3)
     behind.become_snapshot(SNAPSHOT)
@@ -152,8 +149,7 @@ def test_a_snapshot_stops_appends_until_it_is_over():
     assert (behind.next_index, behind.install) == (8, None)
 
 
-def test_a_late_reply_changes_nothing():
-    """D8: match_index never falls, and next_index stays above it."""
+def test_stale_ack_is_ignored():
     streaming = replicating(match_index=9)
 
     assert not streaming.on_match(3)
@@ -161,8 +157,8 @@ def test_a_late_reply_changes_nothing():
 
 
 def test_resuming_a_snapshot_requests_its_chunk_again():
-    """Figure 13: the driver's answer to the earlier request no longer counts."""
-    sending = OutgoingSnapshot(
+    """Figure 13: a report for the chunk requested before the rewind no longer counts."""
+    outgoing = OutgoingSnapshot(
         SNAPSHOT,
         5,
         acked_offset=10,
@@ -172,29 +168,28 @@ def test_resuming_a_snapshot_requests_its_chunk_again():
         idle_ticks=9,
     )
 
-    sending.resume()
+    outgoing.resume()
 
-    assert (sending.acked_offset, sending.sent_offset) == (5, 5)
-    assert (sending.chunk_requested, sending.all_sent, sending.idle_ticks) == (False, False, 0)
+    assert (outgoing.acked_offset, outgoing.sent_offset) == (5, 5)
+    assert (outgoing.chunk_requested, outgoing.all_sent, outgoing.idle_ticks) == (False, False, 0)
 
 
-def test_patience_grows_without_replies_and_resets_with_one():
-    """Figure 13: a slow network may still carry the first copies, and more would choke it."""
-    sending = OutgoingSnapshot(SNAPSHOT)
-    grown = []
+def test_snapshot_backoff_doubles_and_resets_on_ack():
+    """Backing off keeps duplicate chunks from congesting a slow link."""
+    outgoing = OutgoingSnapshot(SNAPSHOT)
+    backoffs = []
     for _ in range(6):
-        sending.resume()
-        grown.append(sending.backoff)
-    assert grown == [2, 4, 8, 16, BACKOFF_MAX, BACKOFF_MAX]
+        outgoing.resume()
+        backoffs.append(outgoing.backoff)
+    assert backoffs == [2, 4, 8, 16, BACKOFF_MAX, BACKOFF_MAX]
 
-    sending.idle_ticks = 3
-    sending.on_acknowledged(7)
+    outgoing.idle_ticks = 3
+    outgoing.on_acknowledged(7)
 
-    assert (sending.acked_offset, sending.backoff, sending.idle_ticks) == (7, 1, 0)
+    assert (outgoing.acked_offset, outgoing.backoff, outgoing.idle_ticks) == (7, 1, 0)
 
 
 def replicating(match_index: int = 0) -> Progress:
-    """A follower in state REPLICATE that agrees up to this index."""
     progress = Progress(match_index + 1, match_index)
     progress.become_replicate()
     return progress

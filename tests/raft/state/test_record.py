@@ -1,4 +1,4 @@
-"""raft/state/record.py: settings, and messages that wait until they are durable."""
+"""Tests for raft/state/record.py: settings, and holding messages until state is durable."""
 
 import pytest
 
@@ -16,7 +16,7 @@ from tests.network import Server, commands
 
 
 @pytest.mark.parametrize(
-    "wrong",
+    "overrides",
     [
         {"heartbeat_ticks": 0},
         {"heartbeat_ticks": 15},
@@ -38,64 +38,64 @@ from tests.network import Server, commands
     ],
     ids=str,
 )
-def test_settings_that_contradict_each_other_stop_the_start(wrong):
-    """§5.6: heartbeats must be faster than the shortest timeout; a lease needs check_quorum."""
+def test_inconsistent_settings_are_rejected_at_start(overrides):
     with pytest.raises(AssertionError):
-        Server(1, config=RaftConfig()._replace(**wrong))
+        Server(1, config=RaftConfig()._replace(**overrides))
 
 
 @pytest.mark.parametrize(("drift_percent", "ticks"), [(0, 13), (10, 11), (50, 6), (99, 0)])
-def test_a_lease_is_shorter_than_the_time_without_votes(drift_percent, ticks):
-    """R2: by two ticks, since each clock may be about to tick, and by the clock drift."""
+def test_lease_is_shorter_than_the_no_vote_period(drift_percent, ticks):
+    """It is reduced by two ticks for tick granularity, and then by the allowed drift."""
     config = RaftConfig(election_ticks_min=15, lease_drift_percent=drift_percent)
 
     assert config.lease_ticks() == ticks
 
 
-def test_a_write_and_committed_entries_know_their_last_index():
-    """The driver reports it when they are done."""
+def test_last_index_of_write_and_committed_entries():
     write = Write(1, HardState(1, 0, 0), None, None, 5, commands(1, 1), ())
 
     assert write.last_index == 6
     assert CommittedEntries(5, commands(1, 1)).last_index == 6
-    assert write._replace(entries=()).last_index == 4, "nothing, behind what is there"
+    assert write._replace(entries=()).last_index == 4, "an empty write ends just before first_index"
 
 
-def test_a_reply_waits_until_its_term_is_durable():
-    """D1: after a crash this server would know nothing of that term."""
+def test_reply_waits_until_its_term_is_durable():
+    """Otherwise a crash could make the server forget a term that it has revealed."""
     follower = Server(1)
-    follower.disk_held = True
+    follower.disk_paused = True
 
-    follower.hear(Heartbeat, 2, term=1, read_round=3)
+    follower.receive(Heartbeat, 2, term=1, read_round=3)
     assert follower.sent(HeartbeatReply) == []
 
     follower.finish_write()
     assert [reply.read_round for reply in follower.sent(HeartbeatReply)] == [3]
 
 
-def test_a_reply_of_a_durable_term_is_sent_at_once():
-    """A slow disk must not keep a leader from its majority."""
+def test_reply_in_a_durable_term_is_sent_immediately():
+    """A follower's slow disk must not cost the leader its quorum."""
     follower = Server(1, term=1)
-    follower.disk_held = True
-    follower.hear(AppendEntries, 2, entries=commands(1))
+    follower.disk_paused = True
+    follower.receive(AppendEntries, 2, entries=commands(1))
     assert follower.writing is not None
 
-    follower.hear(Heartbeat, 2, read_round=3)
+    follower.receive(Heartbeat, 2, read_round=3)
 
     assert [reply.read_round for reply in follower.sent(HeartbeatReply)] == [3]
 
 
-def test_only_the_last_waiting_reply_of_a_kind_is_kept():
-    """O3: a slow disk collects one reply of each kind for each server, not a queue."""
+def test_only_the_latest_held_reply_of_each_type_is_kept():
+    """This bounds the backlog behind a slow disk."""
     follower = Server(1)
-    follower.disk_held = True
-    follower.hear(Heartbeat, 2, term=1)
+    follower.disk_paused = True
+    follower.receive(Heartbeat, 2, term=1)
     for number in range(5):
-        follower.hear(Heartbeat, 2, read_round=number + 1)
-    follower.hear(RequestVote, 3)
+        follower.receive(Heartbeat, 2, read_round=number + 1)
+    follower.receive(RequestVote, 3)
     assert len(follower.raft.after_write) == 2
 
     follower.finish_write()
 
-    assert [reply.read_round for reply in follower.said if type(reply) is HeartbeatReply] == [5]
+    assert [
+        reply.read_round for reply in follower.sent_messages if type(reply) is HeartbeatReply
+    ] == [5]
     assert [reply.target for reply in follower.sent(RequestVoteReply)] == [3]

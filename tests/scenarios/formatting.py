@@ -1,4 +1,4 @@
-"""How a transcript shows messages, writes and states, briefly."""
+"""Formats messages, writes and server state for transcripts."""
 
 from kvorum.messages.codec import decode_membership
 from kvorum.messages.peer import (
@@ -28,71 +28,70 @@ from kvorum.raft.state.progress import Progress
 from kvorum.raft.state.record import PersistentState, Raft, Role, SoftState, Write
 
 
-def of_message(message: Message) -> str:
-    """The message's name, term and fields; the caller writes source and target before it."""
-    said = " ".join([f"t{message.term}", *filter(None, _said(message))])
-    return f"{type(message).__name__}({said})"
+def format_message(message: Message) -> str:
+    """Format a message's type, term and fields. The caller adds its source and target."""
+    fields = " ".join([f"t{message.term}", *filter(None, _fields(message))])
+    return f"{type(message).__name__}({fields})"
 
 
-def of_entry(index: int, entry: Entry) -> str:
-    """index/term:content, as 3/1:x."""
+def format_entry(index: int, entry: Entry) -> str:
+    """Format an entry as `index/term:content`, for example `3/1:x`."""
     content = "noop"
     if entry.kind == COMMAND:
         content = entry.payload.decode()
     elif entry.kind == MEMBERSHIP:
-        content = of_membership(decode_membership(entry.payload))
+        content = format_membership(decode_membership(entry.payload))
     return f"{index}/{entry.term}:{content}"
 
 
-def of_entries(first: int, entries: tuple[Entry, ...]) -> str:
-    """Consecutive entries, the first one at index first."""
-    return f"[{' '.join(of_entry(index, entry) for index, entry in enumerate(entries, first))}]"
+def format_entries(first: int, entries: tuple[Entry, ...]) -> str:
+    """Format consecutive entries that start at index `first`."""
+    return f"[{' '.join(format_entry(index, entry) for index, entry in enumerate(entries, first))}]"
 
 
-def of_log(log: Log) -> str:
-    """All entries that are not compacted."""
+def format_log(log: Log) -> str:
     first = log.truncated_index + 1
-    return of_entries(first, log.between(first, log.last_index))
+    return format_entries(first, log.between(first, log.last_index))
 
 
-def of_membership(membership: Membership) -> str:
-    """The non-empty sets of a membership, in the notation of the commands."""
+def format_membership(membership: Membership) -> str:
+    """Format the non-empty sets of a membership, in the syntax that commands use."""
     parts = zip(("voters", "outgoing", "learners", "next", "removed"), membership, strict=True)
-    return f"{{{' '.join(f'{name}={_ids(ids)}' for name, ids in parts if ids) or 'nobody'}}}"
+    return f"{{{' '.join(f'{name}={_ids(ids)}' for name, ids in parts if ids) or 'empty'}}}"
 
 
-def of_soft_state(state: SoftState) -> str:
-    """Role, leader and term."""
-    followed = state.role is Role.FOLLOWER and state.leader_id != NOBODY
-    leader = f" of S{state.leader_id}" if followed else ""
+def format_soft_state(state: SoftState) -> str:
+    has_leader = state.role is Role.FOLLOWER and state.leader_id != NOBODY
+    leader = f" of S{state.leader_id}" if has_leader else ""
     return f"{state.role.value}{leader} t{state.current_term}"
 
 
-def of_write(write: Write, saved: PersistentState) -> str:
-    """What this write changes on the disk."""
-    held = saved.base.last_included_index + len(saved.entries)
+def format_write(write: Write, saved: PersistentState) -> str:
+    """Format what a write changes on the disk."""
+    last_index = saved.base.last_included_index + len(saved.entries)
     parts = []
     if write.hard_state.current_term != saved.hard_state.current_term:
         parts.append(f"t{write.hard_state.current_term}")
     if write.hard_state[:2] != saved.hard_state[:2]:
         voted_for = write.hard_state.voted_for
-        parts.append(f"vote=S{voted_for}" if voted_for else "vote=nobody")
+        parts.append(f"vote=S{voted_for}" if voted_for else "vote=none")
     if write.snapshot:
         index, term, membership = write.snapshot
-        parts.append(f"snapshot {index}/{term} {of_membership(membership)}")
-    elif write.first_index <= held:
-        parts.append(f"{of_entries(write.first_index, write.entries)} over {write.first_index}..")
-        parts[-1] += str(held)
+        parts.append(f"snapshot {index}/{term} {format_membership(membership)}")
+    elif write.first_index <= last_index:
+        parts.append(
+            f"{format_entries(write.first_index, write.entries)} over {write.first_index}.."
+        )
+        parts[-1] += str(last_index)
     elif write.entries:
-        parts.append(of_entries(write.first_index, write.entries))
+        parts.append(format_entries(write.first_index, write.entries))
     if write.base:
         parts.append(f"base {write.base.last_included_index}/{write.base.last_included_term}")
     return " ".join(parts) or "nothing new"
 
 
-def of_status(raft: Raft) -> str:
-    """Role, vote and indexes."""
-    state = of_soft_state(SoftState(raft.role, raft.leader_id, raft.current_term))
+def format_status(raft: Raft) -> str:
+    state = format_soft_state(SoftState(raft.role, raft.leader_id, raft.current_term))
     log = raft.log
     voted = f"voted S{raft.voted_for}" if raft.voted_for else "no vote"
     return (
@@ -101,43 +100,42 @@ def of_status(raft: Raft) -> str:
     )
 
 
-def of_progress(progress: Progress) -> str:
-    """A follower's progress, with the messages in flight to it."""
-    known = f"{progress.state.value} match={progress.match_index} next={progress.next_index}"
+def format_progress(progress: Progress) -> str:
+    text = f"{progress.state.value} match={progress.match_index} next={progress.next_index}"
     if progress.inflight:
-        known += f" inflight={len(progress.inflight)}"
+        text += f" inflight={len(progress.inflight)}"
     if progress.install:
         index, term, _ = progress.install.snapshot
         acked, sent = progress.install.acked_offset, progress.install.sent_offset
-        known += f" snapshot={index}/{term} acked={acked} sent={sent}"
-    return known
+        text += f" snapshot={index}/{term} acked={acked} sent={sent}"
+    return text
 
 
-def _said(message: Message) -> tuple[str, ...]:
+def _fields(message: Message) -> tuple[str, ...]:
     match message:
         case RequestVote() | PreVote():
             transfer = isinstance(message, RequestVote) and message.leadership_transfer
             last = f"last={message.last_log_index}/{message.last_log_term}"
             return last, "transfer" if transfer else ""
         case RequestVoteReply() | PreVoteReply():
-            return ("granted" if message.vote_granted else "refused",)
+            return ("granted" if message.vote_granted else "rejected",)
         case AppendEntries(prev_log_index=index, prev_log_term=term, entries=entries):
             commit = f"commit={message.leader_commit}"
-            return f"prev={index}/{term}", commit, of_entries(index + 1, entries)
+            return f"prev={index}/{term}", commit, format_entries(index + 1, entries)
         case AppendEntriesReply(success=True):
             return (f"match={message.match_index}",)
         case AppendEntriesReply():
             hint = f"hint={message.match_index}/{message.hint_term}"
-            return "refused", f"prev={message.prev_log_index}", hint
+            return "rejected", f"prev={message.prev_log_index}", hint
         case InstallSnapshot():
-            return _said_of_chunk(message)
+            return _chunk_fields(message)
         case InstallSnapshotReply():
             return f"last={message.last_included_index}", f"next_offset={message.next_offset}"
         case _:
-            return _said_in_short(message)
+            return _simple_fields(message)
 
 
-def _said_in_short(message: Message) -> tuple[str, ...]:
+def _simple_fields(message: Message) -> tuple[str, ...]:
     match message:
         case Heartbeat():
             return f"commit={message.leader_commit}", f"round={message.read_round}"
@@ -154,11 +152,11 @@ def _said_in_short(message: Message) -> tuple[str, ...]:
             return ()
 
 
-def _said_of_chunk(message: InstallSnapshot) -> tuple[str, ...]:
+def _chunk_fields(message: InstallSnapshot) -> tuple[str, ...]:
     last = f"last={message.last_included_index}/{message.last_included_term}"
     first, end = message.offset, message.offset + len(message.data)
     done = "done" if message.done else ""
-    return last, of_membership(message.membership), f"bytes={first}..{end}", done
+    return last, format_membership(message.membership), f"bytes={first}..{end}", done
 
 
 def _ids(ids: tuple[int, ...]) -> str:

@@ -1,4 +1,4 @@
-"""Plant one bug in a copy of the source and see what catches it: tests first, then worlds."""
+"""Applies one mutant to a copy of the source, and finds a test or simulation that fails."""
 
 import json
 import os
@@ -15,19 +15,19 @@ from tempfile import TemporaryDirectory
 from typing import NamedTuple
 
 from tests import ROOT, preloaded
-from tests.mutants.mutant import SIMULATION, Mutant, bugged, plant
+from tests.mutants.mutant import SIMULATION, Mutant, apply_mutant, mutate
 
 COPIED = (
     *("messages", "raft", "raftstore", "kv", "storage", "sim", "bench", "tests", "docs"),
     *("__init__.py", "pyproject.toml"),
 )
-LEFT_OUT = shutil.ignore_patterns("__pycache__", "mutants")
+IGNORED = shutil.ignore_patterns("__pycache__", "mutants")
 
 OPTIONS = ("-x", "-q", "-p", "no:cacheprovider")
 WITHOUT_PLUGINS = {"PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}  # loading them takes longer than a test
-TESTS = ("tests/paper", "tests/raft", "tests/messages", "tests/verify", "tests/scenarios")
+TESTS = ("tests/paper", "tests/raft", "tests/messages", "tests/sim", "tests/scenarios")
 TEST_SECONDS_MAX = 180
-WORLD_SECONDS_MAX = 5
+SEED_SECONDS_MAX = 5
 
 
 class Outcome(Enum):
@@ -35,29 +35,29 @@ class Outcome(Enum):
 
     PASSED = "passed"
     FAILED = "failed"
-    HUNG = "hung"  # killed at its deadline; this counts as noticed too
+    HUNG = "hung"  # killed at its timeout, which counts as caught
 
 
 class Verdict(NamedTuple):
-    """The test or world that caught a mutant, or None, and how long the hunt took."""
+    """What caught a mutant (None if it survived), and how long that took."""
 
     mutant: Mutant
     catcher: str | None
     seconds: float
 
 
-class BrokenHuntError(Exception):
-    """A command failed for a reason that has nothing to do with a mutant."""
+class HarnessError(Exception):
+    """A command failed for a reason unrelated to any mutant."""
 
 
 def copy_source(folder: Path) -> Path:
-    """Copy what the hunts run, without tests that only compare the text of the source."""
+    """Copy the source into `folder`, omitting tests that only compare source text."""
     tree = folder / "kvorum"
     tree.mkdir()
     for name in COPIED:
         source = ROOT / name
         if source.is_dir():
-            shutil.copytree(source, tree / name, symlinks=True, ignore=LEFT_OUT)
+            shutil.copytree(source, tree / name, symlinks=True, ignore=IGNORED)
         else:
             shutil.copy2(source, tree / name)
     (tree / "build/editable").mkdir(parents=True)
@@ -65,24 +65,24 @@ def copy_source(folder: Path) -> Path:
     return tree
 
 
-def check_unbugged(tree: Path, mutants: Sequence[Mutant], seeds_first: int) -> None:
-    """Check that each bug has its place, and that the expected tests pass without it."""
+def check_baseline(tree: Path, mutants: Sequence[Mutant], seeds_first: int) -> None:
+    """Check that every mutant applies, and that its catcher passes on unmodified source."""
     for mutant in mutants:
-        bugged(mutant, (tree / mutant.file).read_text())
+        mutate(mutant, (tree / mutant.file).read_text())
     catchers = {mutant.catcher for mutant in mutants}
     nodes = sorted(catchers - {SIMULATION})
     if nodes and _run_tests(tree, *nodes) is not Outcome.PASSED:
-        raise BrokenHuntError("an expected catcher fails without any bug")
-    if SIMULATION in catchers and _run_worlds(tree, seeds_first) is not Outcome.PASSED:
-        raise BrokenHuntError("the simulation fails without any bug")
+        raise HarnessError("an expected catcher fails on unmodified source")
+    if SIMULATION in catchers and _run_simulation(tree, seeds_first) is not Outcome.PASSED:
+        raise HarnessError("the simulation fails on unmodified source")
 
 
-def hunt(original: Path, mutant: Mutant, seeds_first: int, seeds_max: int) -> Verdict:
-    """Run the expected test, and only if it passes, all tests, then very many worlds."""
+def run_mutant(original: Path, mutant: Mutant, seeds_first: int, seeds_max: int) -> Verdict:
+    """Run the expected catcher. If that passes, try all tests, and then many seeds."""
     started = time.monotonic()
     with TemporaryDirectory(prefix="kvorum-mutant-") as folder:
         tree = shutil.copytree(original, Path(folder) / "kvorum", symlinks=True)
-        plant(mutant, tree)
+        apply_mutant(mutant, tree)
         catcher = _expected_catcher(mutant, tree, seeds_first)
         if catcher is None:
             catcher = _other_catcher(original, tree, seeds_max)
@@ -91,7 +91,7 @@ def hunt(original: Path, mutant: Mutant, seeds_first: int, seeds_max: int) -> Ve
 
 def _expected_catcher(mutant: Mutant, tree: Path, seeds: int) -> str | None:
     if mutant.catcher == SIMULATION:
-        outcome = _run_worlds(tree, seeds)
+        outcome = _run_simulation(tree, seeds)
     else:
         outcome = _run_tests(tree, mutant.catcher)
     if outcome is Outcome.PASSED:
@@ -102,15 +102,15 @@ def _expected_catcher(mutant: Mutant, tree: Path, seeds: int) -> str | None:
 def _other_catcher(original: Path, tree: Path, seeds: int) -> str | None:
     if _run_tests(tree, *TESTS) is not Outcome.PASSED:
         if _run_tests(original, *TESTS) is not Outcome.PASSED:
-            raise BrokenHuntError("the tests fail without any bug")
+            raise HarnessError("the tests fail on unmodified source")
         return "another test"
-    if _run_worlds(tree, seeds) is not Outcome.PASSED:
-        return f"{SIMULATION} of {seeds} worlds"
+    if _run_simulation(tree, seeds) is not Outcome.PASSED:
+        return f"{SIMULATION} with {seeds} seeds"
     return None
 
 
 class PreloadedPytest(threading.local):
-    """A process of preloaded.py for each thread that hunts; it ends with this one."""
+    """One pytest fork server (tests/preloaded.py) per thread. It exits with this process."""
 
     def __init__(self) -> None:
         command = [sys.executable, "-P", preloaded.__file__]
@@ -121,7 +121,7 @@ class PreloadedPytest(threading.local):
         )
 
     def run(self, tree: Path, *arguments: str) -> int:
-        """The exit code of pytest in that tree."""
+        """Run pytest in `tree` and return its exit code."""
         assert self._process.stdin
         assert self._process.stdout
         request = json.dumps([str(tree), TEST_SECONDS_MAX, arguments])
@@ -139,25 +139,25 @@ def _run_tests(tree: Path, *nodes: str) -> Outcome:
     return _outcome(code, " ".join(nodes), (tree / preloaded.OUTPUT).read_text())
 
 
-def _run_worlds(tree: Path, seeds: int) -> Outcome:
+def _run_simulation(tree: Path, seeds: int) -> Outcome:
     command = "kvorum.sim", "--jobs=1", f"--seeds={seeds}"
     try:
-        done = subprocess.run(
+        process = subprocess.run(
             (sys.executable, "-m", *command),
             cwd=tree,
             env=os.environ | {"PYTHONPATH": str(tree / "build/editable")},
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
             text=True,
-            timeout=seeds * WORLD_SECONDS_MAX,
+            timeout=seeds * SEED_SECONDS_MAX,
             check=False,
         )
     except subprocess.TimeoutExpired:
         return Outcome.HUNG
-    return _outcome(done.returncode, " ".join(command), done.stdout)
+    return _outcome(process.returncode, " ".join(command), process.stdout)
 
 
 def _outcome(code: int, command: str, output: str) -> Outcome:
-    if code not in {0, 1}:  # such as 4, pytest's for a test that does not exist
-        raise BrokenHuntError(f"{command}: exit {code}\n{output}")
+    if code not in {0, 1}:  # for example 4, which pytest returns for an unknown test
+        raise HarnessError(f"{command}: exit {code}\n{output}")
     return Outcome.FAILED if code else Outcome.PASSED

@@ -1,4 +1,4 @@
-"""All planted bugs, in the order of the table."""
+"""The list of all mutants."""
 
 from tests.mutants import durability, elections, membership, reads, replication, snapshots, wire
 
