@@ -29,7 +29,7 @@ from .loop import Actor, Handler, send
 from .net.curve import Encryption, FirstContact, port_keys
 from .net.keys import ClusterKey, client_port_keys
 from .net.listener import Listener
-from .net.peers import Peers
+from .net.peers import PeerTransport
 from .net.sockets import CLIENT_DOMAIN, Context, Socket
 
 ASK_S = 0.1
@@ -56,7 +56,7 @@ class BootstrapActor(Actor):
         address: NodeAddress,
         key: ClusterKey,
         bootstrap: Bootstrap,
-        peers: Peers,
+        peers: PeerTransport,
         save: Callable[[MemberState], None],
         log: EventLog,
     ) -> None:
@@ -112,14 +112,14 @@ class BootstrapActor(Actor):
                 self._log.event("waiting", "warning", reason=reason)
         self._listen_ticks -= 1
         self._peers.set_endpoints({})
-        self._peers.send_hellos(self._founding.questions())
+        self._peers.send_hellos(self._founding.requests())
         self._log.report_growth("refused_from_peers", self._peers.refused)
 
     def flush(self) -> None:
         """Make a decision durable before any other node hears of it."""
-        if self._founding.decided and self._listen_ticks <= 0:
-            self._save(self._founding.decided)
-            self._founding.become(self._founding.decided)
+        if self._founding.decision and self._listen_ticks <= 0:
+            self._save(self._founding.decision)
+            self._founding.on_saved(self._founding.decision)
 
     def close(self) -> None:
         """Close both ports and all connections."""
@@ -151,7 +151,7 @@ class BootstrapActor(Actor):
             cluster=self._config.cluster,
             node=self._address.node_id,
             name=self._address.name,
-            role=self._founding.member_state.stage,
+            role=self._founding.state.stage,
             leader=0,
             term=0,
             commit_index=0,
@@ -179,7 +179,7 @@ class MemberSearch:
         self._cluster_id = key.cluster
         self._poller: StatusPoller | None = None
 
-    def turn(self) -> dict[int, str]:
+    def poll(self) -> dict[int, str]:
         """Poll without blocking; return the peer endpoints reported so far, by node id."""
         if self._poller is None:
             self._poller = StatusPoller(self._endpoints, STATUS_INTERVAL_S, self._encryption)
@@ -213,12 +213,12 @@ def why_waiting(
         return f"{min(strangers)} has another cluster.key: copy one file to every host"
     if bootstrap.unlisted:
         return f"the cluster exists: {me} asks its member with the id {min(bootstrap.unlisted)}"
-    if bootstrap.differing:
-        other = names[min(bootstrap.differing)]
+    if bootstrap.mismatched:
+        other = names[min(bootstrap.mismatched)]
         return (
             f"{other} has other nodes in its config.yaml than {me}: give every host the same file"
         )
-    if bootstrap.silent and bootstrap.member_state.stage is MemberStage.WAITING:
+    if bootstrap.silent and bootstrap.state.stage is MemberStage.WAITING:
         if any(names[other] in members for other in bootstrap.silent):
             return f"the cluster runs without {me}: `kvorum add {me}` lets it join"
         silent = listed(names[other] for other in sorted(bootstrap.silent))

@@ -25,31 +25,34 @@ from ..messages.access import operator_secret
 from ..messages.hello import MemberStage, MemberState, server_of
 from ..messages.history import CorruptRecord
 from ..messages.payload import UnsupportedFeatureLevel
-from ..messages.peer import HardState, Membership, Snapshot
+from ..messages.peer import SYSTEM_REGION, HardState, Membership, Snapshot
 from ..raft.core import start
 from ..raft.replication import LogRegressionError
 from ..raft.state.record import PersistentState
 from ..raftstore.bootstrap import Bootstrap
-from ..raftstore.peer import Driver
+from ..raftstore.store import Store
 from ..storage.boot import load_region
 from ..storage.directory import NodeDirectory, open_node, set_aside
 from ..storage.errors import REBUILD_HINT, OutOfSpace, StorageUnusable
 from ..storage.identity import Identity
 from ..storage.lmdb_env import RESERVE, ReadFailed
 from ..storage.log import LogStore
+from ..storage.log_writer import LogWriter
 from ..storage.reserve import Reserve
+from ..storage.snapshot import SnapshotReader, SnapshotWriter
 from ..storage.state import StateStore
+from ..storage.state_writer import StateWriter
 from .bootstrap import ASK_S, BootstrapActor, MemberSearch, digest_of, listed
 from .host import affinity as cpu_affinity
 from .host.logging import EventLog
 from .host.resources import measure, raise_descriptor_limit, sizes
 from .kvserver import KVServerActor
-from .log_writer import GROUP, LogWriterActor
+from .log_writer import LogWriterActor
 from .loop import Actor, ActorThread
 from .net.curve import port_keys
 from .net.keys import ClusterKey, read_key
 from .net.member_key import create_member_key, read_member_keys
-from .net.peers import Peers
+from .net.peers import PeerTransport
 from .net.sockets import IO_THREADS, Context, PortUnavailable
 from .net.zap import ZapActor
 from .raft import RaftActor
@@ -144,7 +147,7 @@ class Node:
         self._is_stopping = False
         self._state = StateStore(opened.state, config.storage.disk_reserve_bytes // 2)
         self._log_store = LogStore(opened.log, config.storage.disk_reserve_bytes)
-        self._saved = PersistentState(*load_region(self._log_store, self._state, GROUP))
+        self._saved = PersistentState(*load_region(self._log_store, self._state, SYSTEM_REGION))
 
     def run(self) -> int:
         """Run the node until a signal or a failure stops it; returns the exit code.
@@ -235,7 +238,7 @@ class Node:
             return
         founders = tuple(node for node, _ in self._opened.member.state.initial_members)
         base = Snapshot(0, 0, Membership(founders))
-        self._log_store.reset(GROUP, saved.hard_state, base)
+        self._log_store.reset(SYSTEM_REGION, saved.hard_state, base)
         self._saved = saved._replace(base=base)
 
     def _founding_plans(self) -> list[Plan]:
@@ -243,27 +246,12 @@ class Node:
         return [("zap", self._zap, 0.1), ("founding", self._founding_actor, ASK_S)]
 
     def _plans(self) -> list[Plan]:
-        """All other actors, in the order they start: each finds the ones that it sends to."""
+        """Return the actors in start order: each one starts after those it connects to."""
         tick_s = self._config.raft.tick_ms / 1000
-        # Writes that were accepted before the disk was full go into the half of the reserve that is
-        # a file: if they waited for space, the votes behind them would wait too (O1). The last
-        # eighth is left for votes.
-        reserve_bytes = self._config.storage.disk_reserve_bytes
-        store = LogStore(self._opened.log, reserve_bytes // 8)
-        reserve = Reserve(Path(self._opened.log.path()) / RESERVE, reserve_bytes)
-        clock = time.monotonic
         return [
             ("zap", self._zap, 0.1),
-            (
-                "logwriter",
-                partial(LogWriterActor, self._context, store, reserve, clock, self._log),
-                0.1,
-            ),
-            (
-                "statewriter",
-                partial(StateWriterActor, self._context, self._state, clock, self._log),
-                0.1,
-            ),
+            ("logwriter", self._log_writer, 0.1),
+            ("statewriter", self._state_writer, 0.1),
             ("raft", self._raft, tick_s),
             ("kvserver", self._kvserver, max(KVSERVER_TICK_S, tick_s)),
         ]
@@ -309,20 +297,38 @@ class Node:
             self._log.event("joins_as_new", "warning", cluster=self._key.cluster, reason=JOINS)
         self._events.put(FOUNDED)
 
-    def _peers(self, bootstrap: Bootstrap) -> Peers:
+    def _peers(self, bootstrap: Bootstrap) -> PeerTransport:
         address = self._address
         others = {node.node_id: node.peer for node in self._config.nodes if node is not address}
         bind = (address.host, address.peer_port)
         key, own, node = self._key, self._member_keys, address.node_id
-        return Peers(self._context, key, own, node, bind, others, bootstrap, self._cut_off)
+        return PeerTransport(self._context, key, own, node, bind, others, bootstrap, self._cut_off)
+
+    def _log_writer(self) -> LogWriterActor:
+        # Commands that were accepted before the disk filled up may use the reserve, because their
+        # region's votes queue behind them. The last eighth is kept for the votes themselves.
+        reserve_bytes = self._config.storage.disk_reserve_bytes
+        log = LogStore(self._opened.log, reserve_bytes // 8)
+        reserve = Reserve(Path(self._opened.log.path()) / RESERVE, reserve_bytes)
+        writer = LogWriter(log, reserve, time.monotonic, self._log.event)
+        return LogWriterActor(self._context, writer)
+
+    def _state_writer(self) -> StateWriterActor:
+        states = {SYSTEM_REGION: self._state}
+        writer = StateWriter(
+            states, SnapshotReader, SnapshotWriter, time.monotonic, self._log.event
+        )
+        return StateWriterActor(self._context, writer)
 
     def _raft(self) -> RaftActor:
         config = self._config
-        raft = start(GROUP, self._server, raft_config(config), random.SystemRandom(), self._saved)
+        raft = start(
+            SYSTEM_REGION, self._server, raft_config(config), random.SystemRandom(), self._saved
+        )
         peers, search = self._peers(self._founding()), MemberSearch(config, self._key)
         return RaftActor(
             self._context,
-            Driver(raft, config.raft.tick_ms),
+            Store([raft], config.raft.tick_ms, time.monotonic_ns),
             peers,
             search,
             config.raft.tick_ms,

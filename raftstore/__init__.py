@@ -1,1 +1,1 @@
-"""What connects a Raft core with the other actors of its node; a simulated node uses it too."""
+"""The sans-IO host of a node's Raft groups. The Raft actor and the simulator both run it."""

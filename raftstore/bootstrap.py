@@ -1,21 +1,24 @@
-"""Decides whether a node with an empty directory founds a cluster, or joins one (K1).
+"""Decides whether a node with an empty directory bootstraps a cluster or joins an existing one.
 
-Each directory has a random birth number; a cluster's "births" are those of its founders.
-An empty directory may be new, or its node may have lost its votes and its log. So the node asks all
-other configured nodes, in rounds, and counts only answers to the current round.
-- All others wait too, with the same births as in the round before: the node is a founder. All these
-  directories existed when the second round began, and each still waited after that. So no vote or
-  write that still counts is older than any of them.
-- Another node has decided, and its births include this directory: the node is a founder too.
-- Another node has decided, and its births lack this directory: the node joins as a new member.
-One round is not enough: a node that answered early may found, lose its disk, and wait again.
+An empty directory may be new, or its node may have lost its votes and its log. To tell the two
+apart, every directory has a random incarnation, and a cluster remembers the incarnations of its
+initial members. An empty node polls all other configured nodes in rounds, and counts only responses
+to the current round:
 
-Nodes with the same configuration end up with the same births. A question names the births that its
-sender would found with. A waiting node that has seen other births, or none, starts over before it
-answers. So it drops every answer of a directory that was lost before those births existed.
+- All others are also waiting, with the same incarnations as in the previous round: the node is an
+  initial member. All these directories existed when the second round began and were still empty
+  after that, so no vote or write that still counts can be older than any of them.
+- Another node has decided, and its initial members include this incarnation: the node is one too.
+- Another node has decided without this incarnation: the node joins as a new member.
 
-A node cannot ask a member that it does not know: if all nodes that it knows are empty, they found a
-second cluster (docs/operating.md, "Members").
+One round is not enough: a node that responded early may bootstrap, lose its disk, and wait again.
+
+Nodes with the same configuration agree on the initial members. Each request carries the members
+that its sender would bootstrap with. A waiting node that has seen different ones, or none, restarts
+its rounds before it responds. That discards all responses from directories that were lost earlier.
+
+A node cannot poll a member that it does not know. If all the nodes it knows are empty, they
+bootstrap a second cluster.
 """
 
 from collections.abc import Iterable
@@ -25,134 +28,148 @@ from ..messages.hello import InitialMembers, MemberStage, MemberState, PeerHello
 from ..messages.peer import NOBODY
 from ..raft.state.record import RandomSource
 
-NUMBER_BITS = 62
-"""A round's number has this many random bits, so no two rounds have the same one."""
+ROUND_NUMBER_BITS = 62
+"""Round numbers are random and this wide, so that they never repeat, even across restarts."""
 
 
 class Bootstrap:
-    """One node's side of the founding. It sends nothing while its decision is not durable."""
+    """One node's side of the bootstrap protocol.
+
+    When `decision` is set, the caller must make it durable and then call `on_saved`. The node stays
+    silent in between.
+
+    Args:
+        node: This node's ID.
+        others: The IDs of the other configured nodes.
+        config_digest: A digest of the node list. All initial members must have the same one.
+        state: The directory's durable state.
+        random: The source of round numbers.
+    """
 
     def __init__(
         self,
         node: int,
         others: Iterable[int],
-        nodes: int,
-        member_state: MemberState,
+        config_digest: int,
+        state: MemberState,
         random: RandomSource,
     ) -> None:
-        """`nodes` is a digest of the configuration: all founders must have the same."""
-        self.member_state = member_state
-        self.decided: MemberState | None = None
-        self.differing: set[int] = set()  # others with another configuration
-        self.unlisted: set[int] = set()  # members that the configuration lacks
-        self.newcomer = NOBODY  # the last server that wanted to join
+        self.state = state
+        self.decision: MemberState | None = None
+        self.mismatched: set[int] = set()  # nodes whose configuration differs
+        self.unlisted: set[int] = set()  # members that are missing from the configuration
+        self._joining = NOBODY
         self._node = node
         self._others = frozenset(others)
-        self._nodes = nodes
+        self._config_digest = config_digest
         self._random = random
-        self._waiting: dict[int, int] = {}  # by node: the births in this round's answers
-        self._round_before: InitialMembers = ()
-        self._started_over_for: InitialMembers = ()
-        self._number = random.getrandbits(NUMBER_BITS)
-        if member_state.stage is MemberStage.WAITING:
+        self._responses: dict[int, int] = {}  # the incarnations seen in this round, by node
+        self._previous_round: InitialMembers = ()
+        self._restarted_for: InitialMembers = ()
+        self._number = random.getrandbits(ROUND_NUMBER_BITS)
+        if state.stage is MemberStage.WAITING:
             self._end_rounds()
 
     @property
     def silent(self) -> set[int]:
-        """The others that have not said yet in this round that they wait."""
-        return set(self._others - self._waiting.keys())
+        """The nodes that have not responded in the current round."""
+        return set(self._others - self._responses.keys())
 
-    def questions(self, added: Iterable[int] = ()) -> list[PeerHello]:
-        """The questions to send repeatedly, also to nodes that have answered.
+    def requests(self, added: Iterable[int] = ()) -> list[PeerHello]:
+        """Return the requests to send. Call this periodically, because they may be lost.
 
-        A question may be lost. And a node that answered "waiting" may have become a founder since;
-        if a third node is gone, no round ends, and only that founder's answer can decide.
-        A joining node asks until it is a member, so that the leader hears of it. It also asks the
-        nodes that were `added` since the configuration was written, because one of them may lead.
+        Nodes that have already responded are included: one of them may have decided since, and if a
+        third node is gone, only that decision can end the wait. For a node that is joining, these
+        requests ask the leader to admit it.
+
+        Args:
+            added: Nodes that were added since the configuration was written, and may be the leader.
         """
-        if self.member_state.stage is MemberStage.INITIAL or self.decided:
+        if self.state.stage is MemberStage.INITIAL or self.decision:
             return []
         return [self._hello(other, self._number) for other in sorted(self._others.union(added))]
 
     def on_hello(self, hello: PeerHello) -> list[PeerHello]:
-        """Answer a question; an answer may decide, or lead to the next round's questions."""
-        if hello.nodes == self._nodes:
-            self.differing.discard(hello.source)
+        """Handle a request or response, and return the messages to send."""
+        if hello.nodes == self._config_digest:
+            self.mismatched.discard(hello.source)
         else:
-            self.differing.add(hello.source)
-        if self.decided:
-            return []  # what this node is now is not durable, what it was is no longer true
+            self.mismatched.add(hello.source)
+        if self.decision:
+            return []  # the new state is not durable yet, and the old one is no longer true
         if not hello.is_response:
-            if hello.stage is MemberStage.WAITING:
-                self._start_over_for(hello.initial_members)
-            if (
-                hello.stage is MemberStage.NEW
-                and hello.initial_members == self.member_state.initial_members
-            ):
-                self.newcomer = server_of(hello.source, MemberState(*hello[-3:]))
-            return [self._hello(hello.source, hello.number, is_response=True)]
-        if self.member_state.stage is not MemberStage.WAITING or hello.number != self._number:
+            return self._on_request(hello)
+        if self.state.stage is not MemberStage.WAITING or hello.number != self._number:
             return []
-        if hello.nodes != self._nodes and hello.stage is MemberStage.WAITING:
-            return []  # founders need equal configurations; an existing cluster may have grown
-        return self._on_answer(hello)
+        if hello.nodes != self._config_digest and hello.stage is MemberStage.WAITING:
+            return []  # initial members need equal configurations; a running cluster may have grown
+        return self._on_response(hello)
 
     def on_member(self, node: int) -> None:
-        """A node has sent a message of Raft. If the configuration lacks it, it must be asked too.
+        """Note a Raft message from `node`, and poll it too if it is not in the configuration.
 
-        The cluster has grown then. Without this, a node that began alone would begin again.
+        The cluster has grown in that case. Otherwise a wiped node that once bootstrapped alone
+        would do so again.
         """
-        is_unlisted = self.member_state.stage is MemberStage.WAITING and node not in self._others
+        is_unlisted = self.state.stage is MemberStage.WAITING and node not in self._others
         if is_unlisted and len(self._others) < MEMBERS_MAX:
             self.unlisted.add(node)
             self._others |= {node}
-            self.decided = None
+            self.decision = None
 
-    def become(self, member_state: MemberState) -> None:
-        """What was decided is durable."""
-        assert member_state == self.decided
-        self.member_state, self.decided = member_state, None
+    def on_saved(self, state: MemberState) -> None:
+        """Adopt the decision, now that it is durable."""
+        assert state == self.decision
+        self.state, self.decision = state, None
 
-    def _on_answer(self, hello: PeerHello) -> list[PeerHello]:
+    def take_join_request(self) -> int:
+        """Return the server that has asked to join since the last call, or `NOBODY`."""
+        server, self._joining = self._joining, NOBODY
+        return server
+
+    def _on_request(self, hello: PeerHello) -> list[PeerHello]:
+        members = hello.initial_members
+        if hello.stage is MemberStage.WAITING:
+            self._restart_for(members)
+        if hello.stage is MemberStage.NEW and members == self.state.initial_members:
+            sender = MemberState(hello.incarnation, hello.stage, members)
+            self._joining = server_of(hello.source, sender)
+        return [self._hello(hello.source, hello.number, is_response=True)]
+
+    def _on_response(self, hello: PeerHello) -> list[PeerHello]:
         if hello.stage is not MemberStage.WAITING:
-            is_known = dict(hello.initial_members).get(self._node) == self.member_state.incarnation
-            self._decide(
-                MemberStage.INITIAL if is_known else MemberStage.NEW, hello.initial_members
-            )
-        else:
-            self._waiting[hello.source] = hello.incarnation
-            self._end_rounds()
-            if not self._waiting:
-                return self.questions()
-        return []
+            is_initial = dict(hello.initial_members).get(self._node) == self.state.incarnation
+            stage = MemberStage.INITIAL if is_initial else MemberStage.NEW
+            self._decide(stage, hello.initial_members)
+            return []
+        self._responses[hello.source] = hello.incarnation
+        self._end_rounds()
+        return [] if self._responses else self.requests()
 
     def _end_rounds(self) -> None:
-        """Begin the next round, or the cluster, when all others have said that they wait."""
-        while not (self.silent or self.decided):
-            initial_members = tuple(
-                sorted({**self._waiting, self._node: self.member_state.incarnation}.items())
-            )
-            if initial_members == self._round_before:
-                self._decide(MemberStage.INITIAL, initial_members)
+        """Once all others have responded, decide or start the next round."""
+        while not (self.silent or self.decision):
+            members = tuple(sorted({**self._responses, self._node: self.state.incarnation}.items()))
+            if members == self._previous_round:
+                self._decide(MemberStage.INITIAL, members)
                 return
-            self._begin_round(initial_members)
+            self._begin_round(members)
 
-    def _start_over_for(self, initial_members: InitialMembers) -> None:
-        """Another node may found with these births: no answer that is older may count here."""
-        if initial_members not in ((), self._round_before, self._started_over_for):
-            self._started_over_for = initial_members
+    def _restart_for(self, members: InitialMembers) -> None:
+        """Discard older responses, because another node may bootstrap with these members."""
+        if members not in ((), self._previous_round, self._restarted_for):
+            self._restarted_for = members
             self._begin_round(())
 
-    def _begin_round(self, round_before: InitialMembers) -> None:
-        self._round_before = round_before
-        self._waiting = {}
-        self._number = self._random.getrandbits(NUMBER_BITS)
+    def _begin_round(self, previous_round: InitialMembers) -> None:
+        self._previous_round = previous_round
+        self._responses = {}
+        self._number = self._random.getrandbits(ROUND_NUMBER_BITS)
 
-    def _decide(self, stage: MemberStage, initial_members: InitialMembers) -> None:
-        self.decided = self.member_state._replace(stage=stage, initial_members=initial_members)
+    def _decide(self, stage: MemberStage, members: InitialMembers) -> None:
+        self.decision = self.state._replace(stage=stage, initial_members=members)
 
     def _hello(self, target: int, number: int, *, is_response: bool = False) -> PeerHello:
-        member_state = self.member_state._replace(
-            initial_members=self.member_state.initial_members or self._round_before
-        )
-        return PeerHello(self._nodes, self._node, target, number, is_response, *member_state)
+        incarnation, stage, members = self.state
+        header = (self._config_digest, self._node, target, number, is_response)
+        return PeerHello(*header, incarnation, stage, members or self._previous_round)

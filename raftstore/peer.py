@@ -1,7 +1,7 @@
-"""The driver between a Raft core and its node: messages of other actors in, their duties out.
+"""Drives one region's Raft core: turns local and remote messages into Raft calls, and back.
 
-Real and simulated nodes share it, so both keep the promises that core.py asks of a driver: one
-write at a time, its messages only when it is durable, a snapshot's state before its log.
+The `Peer` keeps the driver's side of the contract in raft/core.py: one log write at a time, its
+messages sent only once it is durable, and a snapshot's state installed before its log.
 """
 
 from collections.abc import Callable
@@ -39,7 +39,8 @@ from ..messages.local import (
 )
 from ..messages.peer import (
     NOBODY,
-    SYSTEM_REGION,
+    AppendEntries,
+    Heartbeat,
     PeerAddress,
     PeerMessage,
     ServerMessage,
@@ -48,27 +49,35 @@ from ..messages.peer import (
     SupportedLevel,
 )
 from ..raft import core, transfer
+from ..raft.membership import membership_at
+from ..raft.state.progress import REPLICATE
+from ..raft.state.quorum import VoteResult, joint_vote_result, majority
 from ..raft.state.record import (
     LEADER,
     ProposedAt,
     Raft,
     Ready,
     Refusal,
-    Role,
     RoleChangeCause,
     RoleChangeReason,
     Write,
 )
-from .addresses import Addresses
-from .counters import RaftCounters
-from .delayed_sends import DelayedSends
-from .idle import idle_ticks
-from .reconcile import admit, dismiss
-from .senders import Senders
+from .reconcile import admit_server, remove_servers
+from .trace import RaftCounters
 
-FULL_TRAILING_BYTES = 262_144
-"""What a full disk keeps of the flushed log. This node may lead next, and a follower that lacks a
-few entries needs them: if its disk is full too, it cannot take a snapshot."""
+FULL_DISK_TRAILING_BYTES = 262_144
+"""How much of the flushed log is kept on a full disk.
+
+This node may become leader, and a follower whose disk is also full cannot take a snapshot instead.
+"""
+
+REMOVE_TICKS = 10
+"""The interval between attempts to remove a server. An earlier removal may still be uncommitted."""
+
+SILENT_TIMEOUTS = 3
+"""A server counts as silent after this many election timeouts. Elections finish sooner."""
+
+NONE: frozenset[int] = frozenset()
 
 ERROR_CODES = {
     Refusal.OVERLOADED: ErrorCode.OVERLOADED,
@@ -77,246 +86,399 @@ ERROR_CODES = {
 }
 """The error code for each reason to refuse a proposal. All other reasons map to NOT_LEADER."""
 
-DISMISS_TICKS = 10
-"""The time between two attempts to remove a server: the last removal may not be committed yet."""
 
-
-class DriverTurn(NamedTuple):
-    """What one turn of the loop sends: to other servers, the KVServer and the LogWriter."""
+class PeerTurn(NamedTuple):
+    """A peer's output for other nodes, the KVServer and the LogWriter."""
 
     to_peers: list[PeerMessage]
     to_server: list[ToServer]
     to_writer: list[WriteLog]
 
 
-class Driver:
-    """One group's Raft among the actors of its node."""
+class Peer:
+    """One region's replica on this node.
 
-    def __init__(self, raft: Raft, tick_ms: int = 10) -> None:
+    Args:
+        raft: The region's Raft core.
+        counters: The node's metrics.
+        tick_ms: The length of a tick. It is used only in log messages.
+    """
+
+    def __init__(self, raft: Raft, counters: RaftCounters, tick_ms: int) -> None:
         self.raft = raft
-        self._tick_ms = tick_ms  # only to tell people how long something took
-        self._handover_reason = ""
-        self.counters = RaftCounters()
-        self.senders = Senders(raft)
-        self.addresses = Addresses(raft)
-        self._space = DiskSpace(has_space=True)
+        self.region = raft.group
+        self.senders = SenderFilter(raft)
+        self._counters = counters
+        self._tick_ms = tick_ms
+        self._transfer_reason = ""
         self._log_trailing_bytes = raft.config.log_trailing_bytes
         self._has_ticked = False
-        self._added: set[int] = set()  # nodes that an operator has added,
-        self._learners: set[int] = set()  # those of them that shall not vote,
-        self._removed: set[int] = set()  # and nodes that an operator has removed
+        self._desired = DesiredMembers(raft.group, (), ())
         self._delayed_sends = DelayedSends()
-        self._turn = DriverTurn([], [], [])
+        self._output = PeerTurn([], [], [])
 
-    def on_peer(self, message: PeerMessage) -> None:
-        """Receive a message of another server of this group; some are for the KVServer."""
-        if not self.senders.hear(message.source):
-            return
-        if isinstance(message, ServerMessage):
-            self._turn.to_server.append(message)
-        elif isinstance(message, PeerAddress):
-            self.addresses.on_announcement(message)
-        else:
-            core.step(self.raft, message)
-
-    def on_newcomer(self, server: int) -> None:
-        """A server that is no member would like to be one; only a leader can do anything."""
-        node = node_of(server)
-        if self._may_change_members and node not in self._removed:
-            is_added, votes = node in self._added, node not in self._learners
-            admit(self.raft, server, self.senders.silent(), is_added=is_added, votes=votes)
-
-    def tick(self) -> None:
-        """One unit of time has passed."""
-        core.tick(self.raft)
-        self.senders.tick()
-        self._has_ticked = True
-        is_time = self._removed and self.raft.clock % DISMISS_TICKS == 0
-        if is_time and self._may_change_members:
-            dismiss(self.raft, self._removed)
+    @property
+    def is_voter(self) -> bool:
+        """Whether this server is a voter in the latest membership."""
+        return self.raft.server_id in self.raft.membership.voters
 
     @property
     def would_campaign(self) -> bool:
-        """Whether the next tick ends the election timeout."""
+        """Whether the next tick would start an election."""
         raft = self.raft
-        return raft.role is not Role.LEADER and raft.election_elapsed + 1 >= raft.election_timeout
+        return raft.role is not LEADER and raft.election_elapsed + 1 >= raft.election_timeout
+
+    def tick(self) -> None:
+        """Advance time by one tick."""
+        core.tick(self.raft)
+        self.senders.tick()
+        self._has_ticked = True
+        removed = self._desired.removed
+        if removed and self.raft.clock % REMOVE_TICKS == 0 and self._may_change_members:
+            remove_servers(self.raft, removed)
+
+    def on_remote(self, message: PeerMessage) -> None:
+        """Handle a message from another replica, unless its sender is not a member."""
+        if not self.senders.admit(message.source):
+            return
+        if isinstance(message, ServerMessage):
+            self._output.to_server.append(message)
+        else:
+            assert not isinstance(message, PeerAddress), "the store handles addresses"
+            core.step(self.raft, message)
+
+    def on_local(self, message: ToRaft) -> None:
+        """Handle a local message for this region, other than `Propose`."""
+        _HANDLERS[type(message)](self, message)
+
+    def propose(self, message: Propose, space: DiskSpace) -> None:
+        """Append a payload to the log, and respond with its index or an error code."""
+        region, number, payload, fits_reserve = message
+        respond = self._output.to_server.append
+        if not (space.has_space or (fits_reserve and space.has_space_for_deletions)):
+            respond(ProposalRefused(region, number, ErrorCode.DISK_FULL))
+            return
+        outcome = core.propose(self.raft, (payload,))
+        if isinstance(outcome, ProposedAt):
+            respond(Proposed(region, number, outcome.term, outcome.first_index))
+        else:
+            respond(ProposalRefused(region, number, ERROR_CODES.get(outcome, ErrorCode.NOT_LEADER)))
+
+    def on_disk_space(self, space: DiskSpace) -> None:
+        """Keep fewer flushed entries while the disk is full."""
+        trailing = self._log_trailing_bytes
+        if not space.has_space:
+            trailing = min(trailing, FULL_DISK_TRAILING_BYTES)
+        self.raft.config = self.raft.config._replace(log_trailing_bytes=trailing)
+
+    def on_join_request(self, server: int) -> None:
+        """As the leader, take the next step to admit a server that wants to join."""
+        node, desired = node_of(server), self._desired
+        if self._may_change_members and node not in desired.removed:
+            is_added, votes = node in dict(desired.endpoints), node not in desired.learners
+            admit_server(self.raft, server, self.senders.silent(), is_added=is_added, votes=votes)
+
+    def turn(self) -> PeerTurn:
+        """Collect everything to send, after all waiting ticks and messages were handled."""
+        self._on_ready(core.ready(self.raft))
+        to_peers, to_server, to_writer = self._output
+        self._output = PeerTurn([], [], [])
+        to_peers = self._delayed_sends.release(self.raft, to_peers, has_ticked=self._has_ticked)
+        self._has_ticked = False
+        return PeerTurn(to_peers, to_server, to_writer)
 
     @property
     def _may_change_members(self) -> bool:
-        """Whether this node leads, and knows what operators wanted before its term.
+        """Whether this server leads, and has applied everything from earlier terms.
 
-        A new leader's state may lag behind its log. It would remove a node that was removed once,
-        and has been added again since.
+        A new leader's state may lag behind its log. It could then remove a node that was removed
+        once and has been added again since.
         """
         raft = self.raft
-        is_leader = raft.role is Role.LEADER
-        return is_leader and raft.log.term_at(raft.last_applied) == raft.current_term
+        return raft.role is LEADER and raft.log.term_at(raft.last_applied) == raft.current_term
 
-    def on_local(self, message: ToRaft) -> None:
-        """Receive a message of another actor of this node."""
-        HANDLERS[type(message)](self, message)
-
-    def idle_ticks(self) -> int:
-        """How many of the next ticks may be handed in together, if no message arrives before."""
-        return idle_ticks(self.raft)
-
-    def turn(self) -> DriverTurn:
-        """Everything to send now; call it after all waiting messages and ticks were handed in."""
-        self._perform(core.ready(self.raft))
-        to_peers, to_server, to_writer = self._turn
-        self._turn = DriverTurn([], [], [])
-        leaving = self._delayed_sends.release(self.raft, to_peers, has_ticked=self._has_ticked)
-        self._has_ticked = False
-        return DriverTurn(leaving, to_server, to_writer)
-
-    def _perform(self, duties: Ready) -> None:
-        soft_state, messages, write, received, wanted, committed, reads = duties
-        to_peers, to_server, to_writer = self._turn
+    def _on_ready(self, ready: Ready) -> None:
+        soft_state, messages, write, chunks_received, chunks_to_send, committed, reads = ready
+        to_peers, to_server, to_writer = self._output
+        region = self.region
         if soft_state is not None:
-            role, leader_id, term, because = soft_state
+            role, leader_id, term, reason = soft_state
             to_server.append(
-                RoleChanged(SYSTEM_REGION, role.value, leader_id, term, self._why(because))
+                RoleChanged(region, role.value, leader_id, term, self._explain(reason))
             )
         to_peers += messages
         if write is not None and write.snapshot is not None:
-            to_server.append(
-                InstallState(SYSTEM_REGION, write.snapshot)
-            )  # on_state_installed() writes the log
+            to_server.append(InstallState(region, write.snapshot))  # the log is written afterwards
         elif write is not None:
-            to_writer.append(_write_log(write))
-        for chunk in received:
-            self.counters.on_chunk(len(chunk.data))
-            to_server.append(StageChunk(SYSTEM_REGION, chunk))
-        to_server += [ReadChunk(SYSTEM_REGION, chunk) for chunk in wanted]
+            to_writer.append(self._log_request(write))
+        for chunk in chunks_received:
+            self._counters.on_chunk(len(chunk.data))
+            to_server.append(StageChunk(region, chunk))
+        for chunk in chunks_to_send:
+            to_server.append(ReadChunk(region, chunk))
         if committed is not None:
-            to_server.append(Committed(SYSTEM_REGION, *committed))
-        to_server += [
-            ReadIndexResponse(SYSTEM_REGION, context, read_index) for context, read_index in reads
-        ]
+            to_server.append(Committed(region, *committed))
+        for context, read_index in reads:
+            to_server.append(ReadIndexResponse(region, context, read_index))
 
-    def _why(self, because: RoleChangeReason | None) -> str:
-        """Why the role changed, as a sentence; empty if this server only followed another one."""
-        if because is None:
+    def _log_request(self, write: Write) -> WriteLog:
+        return WriteLog(self.region, *write[:-1])  # without the messages that wait for the write
+
+    def _explain(self, reason: RoleChangeReason | None) -> str:
+        if reason is None:
             return ""
-        cause, ticks, server = because
-        sentence = cause.value.format(ms=ticks * self._tick_ms, node=node_of(server))
-        is_asked = cause is RoleChangeCause.TRANSFERRED and self._handover_reason
-        return f"{sentence}: {self._handover_reason}" if is_asked else sentence
+        cause, ticks, server = reason
+        text = cause.value.format(ms=ticks * self._tick_ms, node=node_of(server))
+        if cause is RoleChangeCause.TRANSFERRED and self._transfer_reason:
+            return f"{text}: {self._transfer_reason}"
+        return text
 
-    def on_propose(self, message: Propose) -> None:
-        """Append the command to the log, or say why not."""
-        space = self._space
-        if not (space.has_space or (message.fits_reserve and space.has_space_for_deletions)):
-            self._turn.to_server.append(
-                ProposalRefused(SYSTEM_REGION, message.number, ErrorCode.DISK_FULL)
-            )
-            return
-        outcome = core.propose(self.raft, (message.payload,))
-        if isinstance(outcome, ProposedAt):
-            answer = Proposed(SYSTEM_REGION, message.number, outcome.term, outcome.first_index)
-            self._turn.to_server.append(answer)
-        else:
-            self._turn.to_server.append(
-                ProposalRefused(
-                    SYSTEM_REGION, message.number, ERROR_CODES.get(outcome, ErrorCode.NOT_LEADER)
-                )
-            )
+    def _on_read_index_request(self, message: ReadIndexRequest) -> None:
+        is_refused = core.read(self.raft, message.context, lease=message.lease)
+        if is_refused:
+            self._output.to_server.append(ReadIndexResponse(self.region, message.context, None))
 
-    def on_ask_read(self, message: ReadIndexRequest) -> None:
-        """Ask for a read index; a refused read gets None at once, and the KVServer asks again."""
-        if core.read(self.raft, message.context, lease=message.lease):
-            self._turn.to_server.append(ReadIndexResponse(SYSTEM_REGION, message.context, None))
-
-    def on_ask_marks(self, _: LogStatusRequest) -> None:
-        """Report commit index, last index and truncated index, and the counters.
-
-        The leader also reports how many entries of its log each other node does not have yet.
-        """
+    def _on_log_status_request(self, _: LogStatusRequest) -> None:
         raft, log = self.raft, self.raft.log
-        marks = (raft.commit_index, log.last_index, log.truncated_index)
-        behind = tuple(
+        follower_lag = tuple(
             (f"behind_{node_of(server)}", max(0, log.last_index - progress.match_index))
             for server, progress in raft.progress.items()
             if raft.role is LEADER and server != raft.server_id
         )
-        self._turn.to_server.append(
-            LogStatus(SYSTEM_REGION, *marks, (*self.counters.counted(), *behind))
-        )
+        indexes = (raft.commit_index, log.last_index, log.truncated_index)
+        counters = (*self._counters.counted(), *follower_lag)
+        self._output.to_server.append(LogStatus(self.region, *indexes, counters))
 
-    def on_handover(self, message: TransferLeadership) -> None:
-        """Transfer leadership to the target, or to the best successor if none is named."""
-        self._handover_reason = message.reason
+    def _on_transfer_leadership(self, message: TransferLeadership) -> None:
+        self._transfer_reason = message.reason
         voters = {node_of(server): server for server in self.raft.membership.voters}
         target = voters.get(node_of(message.target)) or transfer.best_successor(self.raft)
         if target != NOBODY:
             core.transfer_leader(self.raft, target)
 
-    def on_wanted(self, message: DesiredMembers) -> None:
-        """The members that an operator wants."""
-        self.addresses.on_wanted(message)
-        self._added = {node for node, _ in message.endpoints}
-        self._learners = set(message.learners)
-        self._removed = set(message.removed)
+    def _on_desired_members(self, message: DesiredMembers) -> None:
+        self._desired = message
 
-    def on_chunk_read(self, message: ChunkRead) -> None:
-        """The chunk is complete: send it."""
-        self._turn.to_peers.append(message.chunk)
-        core.snapshot_sent(self.raft, *message[1:])
+    def _on_chunk_read(self, message: ChunkRead) -> None:
+        self._output.to_peers.append(message.chunk)
+        core.snapshot_sent(self.raft, message.chunk, message.expected_bytes)
 
-    def on_state_installed(self, _: StateInstalled) -> None:
-        """Write the log that starts after the snapshot: any earlier, a crash would lose state."""
+    def _on_state_installed(self, _: StateInstalled) -> None:
+        """Reset the log only now. A crash after an earlier reset would lose committed entries."""
         write = self.raft.writing
         assert write is not None and write.snapshot is not None
-        self._turn.to_writer.append(_write_log(write))
+        self._output.to_writer.append(self._log_request(write))
 
-    def on_state_saved(self, message: StateSaved) -> None:
-        """A saved state was applied before, even if Applied arrives only after this message."""
-        core.applied(self.raft, message.saved_index)
+    def _on_state_saved(self, message: StateSaved) -> None:
+        core.applied(self.raft, message.saved_index)  # the Applied message may arrive later
         core.state_saved(self.raft, message.saved_index)
 
-    def on_written(self, message: LogWritten) -> None:
-        """The write is durable: its messages may leave, and Raft may count it."""
+    def _on_log_written(self, message: LogWritten) -> None:
         write = self.raft.writing
         assert write is not None and write.number == message.number
-        self._turn.to_peers.extend(write.messages)
+        self._output.to_peers.extend(write.messages)
         core.persisted(self.raft, write)
 
-    def on_server_message(self, message: ServerMessage) -> None:
-        """Pass a message of the KVServer on to the KVServer of another node."""
-        self._turn.to_peers.append(message._replace(group=self.raft.group))
-
-    def on_space(self, message: DiskSpace) -> None:
-        """A full disk takes only what makes room; replication, votes and heartbeats go on (O1)."""
-        self._space = message
-        trailing = self._log_trailing_bytes
-        if not message.has_space:
-            trailing = min(trailing, FULL_TRAILING_BYTES)
-        self.raft.config = self.raft.config._replace(log_trailing_bytes=trailing)
-        self._turn.to_server.append(message)
+    def _relay(self, message: ServerMessage) -> None:
+        self._output.to_peers.append(message)
 
 
-def _write_log(write: Write) -> WriteLog:
-    return WriteLog(
-        SYSTEM_REGION, *write[:-1]
-    )  # all but its messages: they leave when it is durable
-
-
-HANDLERS: dict[type, Callable[[Driver, Any], None]] = {
-    Propose: Driver.on_propose,
-    ReadIndexRequest: Driver.on_ask_read,
-    LogStatusRequest: Driver.on_ask_marks,
-    TransferLeadership: Driver.on_handover,
-    DesiredMembers: Driver.on_wanted,
-    ChunkRead: Driver.on_chunk_read,
-    StateInstalled: Driver.on_state_installed,
-    LogWritten: Driver.on_written,
-    DiskSpace: Driver.on_space,
-    StateHashRequest: Driver.on_server_message,
-    StateHashReply: Driver.on_server_message,
-    SupportedLevel: Driver.on_server_message,
-    Applied: lambda driver, message: core.applied(driver.raft, message.applied_index),
-    StateSaved: Driver.on_state_saved,
-    SnapshotUnavailable: lambda driver, message: core.snapshot_failed(driver.raft, message.peer),
-    ChunkStaged: lambda driver, message: core.snapshot_staged(driver.raft, *message[1:]),
-    StagingFailed: lambda driver, message: core.snapshot_refused(driver.raft, *message[1:]),
+# ruff: noqa: SLF001 - this table belongs to Peer
+_HANDLERS: dict[type, Callable[[Peer, Any], None]] = {
+    LogWritten: Peer._on_log_written,
+    Applied: lambda peer, message: core.applied(peer.raft, message.applied_index),
+    StateSaved: Peer._on_state_saved,
+    ReadIndexRequest: Peer._on_read_index_request,
+    LogStatusRequest: Peer._on_log_status_request,
+    TransferLeadership: Peer._on_transfer_leadership,
+    DesiredMembers: Peer._on_desired_members,
+    ChunkRead: Peer._on_chunk_read,
+    SnapshotUnavailable: lambda peer, message: core.snapshot_failed(peer.raft, message.peer),
+    ChunkStaged: lambda peer, message: core.snapshot_staged(peer.raft, *message[1:]),
+    StagingFailed: lambda peer, message: core.snapshot_refused(peer.raft, *message[1:]),
+    StateInstalled: Peer._on_state_installed,
+    StateHashRequest: Peer._relay,
+    StateHashReply: Peer._relay,
+    SupportedLevel: Peer._relay,
 }
+
+
+class SenderFilter:
+    """Admits only the messages of a region's members, and tracks which followers are silent.
+
+    Raft trusts every message. A server with a leader knows the membership, and drops messages from
+    anyone else. A server without one may have missed the addition of servers that now lead or need
+    its vote (thesis §4.1), so after a while it also admits unknown servers.
+    """
+
+    def __init__(self, raft: Raft) -> None:
+        self.refused = 0  # the number of messages dropped
+        self._raft = raft
+        self._silent_ticks_max = SILENT_TIMEOUTS * raft.config.election_ticks_max
+        self._leaderless_ticks = 0
+        self._silent_ticks: dict[int, int] = {}  # by follower, while this server leads
+
+    def tick(self) -> None:
+        """Advance time by one tick."""
+        raft, previous = self._raft, self._silent_ticks
+        self._leaderless_ticks = self._leaderless_ticks + 1 if raft.leader_id == NOBODY else 0
+        self._silent_ticks = {server: previous.get(server, 0) + 1 for server in raft.progress}
+
+    def admit(self, server: int) -> bool:
+        """Record a message from `server`, and return whether it should be processed."""
+        self._silent_ticks.pop(server, None)
+        is_admitted = self._admits(server)
+        self.refused += not is_admitted
+        return is_admitted
+
+    def silent(self) -> set[int]:
+        """Return the followers that have not responded to this leader for a long time."""
+        limit = self._silent_ticks_max
+        silent = {server for server, ticks in self._silent_ticks.items() if ticks >= limit}
+        return silent - {self._raft.server_id}
+
+    def _admits(self, server: int) -> bool:
+        raft = self._raft
+        if server == raft.leader_id or server in raft.membership.voters:
+            return True
+        committed = membership_at(raft, raft.commit_index)
+        if server in committed.servers() | raft.membership.servers():
+            return True
+        return server not in committed.removed and self._may_have_missed_members()
+
+    def _may_have_missed_members(self) -> bool:
+        raft = self._raft
+        voters, outgoing, *_ = raft.membership
+        if raft.role is LEADER:  # without check_quorum, a replaced leader keeps leading
+            votes = dict.fromkeys(self.silent(), False)
+            return joint_vote_result(voters, outgoing, votes) is VoteResult.LOST
+        if not voters:  # this node is joining and knows no members yet
+            return raft.leader_id == NOBODY
+        return self._leaderless_ticks >= self._silent_ticks_max
+
+
+class DelayedSends:
+    """Sends a leader's messages to a quorum at once, and to the rest with the next heartbeat.
+
+    A delayed follower handles many appends in one turn and one sync. That yields 8% more puts per
+    second with 64 clients, and saves a fifth of the CPU time of a single put (decision 0009). The
+    `majority_first` setting turns it off.
+
+    The followers that get their messages at once are called prompt. To Raft, the others just look
+    like they are behind a slower network. If a write or read waits for its quorum for a whole tick,
+    a prompt follower may be stuck, so all delayed messages are sent. Each follower's in-flight
+    window bounds how many are held.
+    """
+
+    def __init__(self) -> None:
+        self._prompt = NONE  # a quorum, together with the leader
+        self._appends: dict[int, list[PeerMessage]] = {}  # by follower
+        self._heartbeats: dict[
+            int, Heartbeat
+        ] = {}  # by follower; the latest supersedes earlier ones
+        self._clock = 0  # at the last tick
+        self._awaited: tuple[int | None, int | None] = (None, None)  # at the last tick
+        self._last_index = 0  # at the last heartbeat, when all followers were sent the log
+
+    def release(
+        self, raft: Raft, messages: list[PeerMessage], *, has_ticked: bool
+    ) -> list[PeerMessage]:
+        """Take this turn's messages, and return those to send now, including earlier ones."""
+        if raft.role is not LEADER and not self._appends and not self._heartbeats:
+            return messages
+        send_all = has_ticked and self._on_tick(raft)
+        if not has_ticked and not messages:
+            return []
+        others = [message for message in messages if not self._delay(message)]
+        urgent = {message.target for message in others} if others else ()
+        delayed = NONE if send_all else self._delayed_followers(raft)
+        outgoing: list[PeerMessage] = []
+        for peer in self._appends.keys() | self._heartbeats.keys():
+            if peer in urgent or peer not in delayed:
+                outgoing += self._appends.pop(peer, ())
+                # Without a read round it carries only the commit index, like the next append.
+                is_due = has_ticked or peer in urgent
+                if peer in self._heartbeats and (is_due or self._heartbeats[peer].read_round):
+                    outgoing.append(self._heartbeats.pop(peer))
+        return outgoing + others
+
+    def _on_tick(self, raft: Raft) -> bool:
+        """Return whether to send everything, because a heartbeat is due or a quorum is late.
+
+        After a pause, several ticks arrive at once, and any of them may be the heartbeat.
+        """
+        is_heartbeat = raft.clock - self._clock > raft.heartbeat_elapsed
+        awaited = _awaited(raft)
+        pairs = zip(awaited, self._awaited, strict=True)
+        self._clock, self._awaited = raft.clock, awaited
+        sent_to_all = self._last_index if is_heartbeat else None
+        self._prompt = _prompt_followers(raft, self._prompt, sent_to_all)
+        if is_heartbeat:
+            self._last_index = raft.log.last_index
+        return is_heartbeat or any(now is not None and now == previous for now, previous in pairs)
+
+    def _delay(self, message: PeerMessage) -> bool:
+        """Hold an append or a heartbeat.
+
+        Return False for other messages, which are never delayed.
+        """
+        peer = message.target
+        if type(message) is AppendEntries:
+            if peer in self._heartbeats and not self._heartbeats[peer].read_round:
+                del self._heartbeats[peer]  # the append carries the commit index too
+            self._appends.setdefault(peer, []).append(message)
+        elif type(message) is Heartbeat:
+            previous = self._heartbeats.get(peer)
+            if previous and previous.term == message.term and not message.read_round:
+                message = message._replace(read_round=previous.read_round)
+            self._heartbeats[peer] = message
+        else:
+            return False
+        return True
+
+    def _delayed_followers(self, raft: Raft) -> frozenset[int]:
+        """Return the followers that the quorum does not need, or none during a probe."""
+        if not self._prompt or raft.role is not LEADER or raft.transferee:
+            return NONE
+        progress = raft.progress
+        replicating = frozenset([peer for peer in progress if progress[peer].state is REPLICATE])
+        return replicating - self._prompt if self._prompt <= replicating else NONE
+
+
+def _awaited(raft: Raft) -> tuple[int | None, int | None]:
+    """Return the commit index if entries await a quorum, and the oldest read round that does."""
+    is_committed = raft.commit_index == raft.log.last_index
+    oldest = raft.read_rounds[0].read_round if raft.read_rounds else None
+    return None if is_committed else raft.commit_index, oldest
+
+
+def _prompt_followers(
+    raft: Raft, previous: frozenset[int], sent_to_all: int | None
+) -> frozenset[int]:
+    """Choose enough followers for a quorum, or none during a membership change.
+
+    On a tick, choose those that have acknowledged the most. A delayed follower is ahead only if a
+    prompt one did not respond for a tick. On a heartbeat, prefer the leader's neighbors by ID if
+    they have acknowledged everything sent with the last heartbeat, because on a single machine they
+    run on different cores (decision 0010).
+    """
+    voters = raft.membership.voters
+    is_enabled = raft.config.majority_first and not raft.membership.outgoing
+    if raft.role is not LEADER or not is_enabled:
+        return NONE
+    leader, progress = raft.server_id, raft.progress
+
+    def rank(peer: int) -> tuple[int, bool, int, int]:
+        match_index, distance = progress[peer].match_index, abs(peer - leader)
+        if sent_to_all is None:
+            return -match_index, peer not in previous, distance, peer
+        return 0, match_index < sent_to_all, distance, peer
+
+    candidates = [peer for peer in voters if peer != leader and _is_replicating(raft, peer)]
+    needed = majority(voters) - (leader in voters)
+    return frozenset(sorted(candidates, key=rank)[:needed]) if len(candidates) >= needed else NONE
+
+
+def _is_replicating(raft: Raft, peer: int) -> bool:
+    progress = raft.progress.get(peer)
+    return progress is not None and progress.state is REPLICATE

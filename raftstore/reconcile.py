@@ -1,10 +1,9 @@
-"""How the members change: the leader takes one safe step after the other towards what is wanted.
+"""Moves a region's membership toward the desired one, one safe step at a time.
 
-A node that has lost its disk, or that an operator has added, says again and again that it would
-like to join. Each time the leader takes the next step that is possible: it adds the server as a
-learner, and when that has caught up, makes it a voter and removes the node's earlier ids, in one
-change. So no majority ever counts a server that has forgotten anything, and a new leader can go on
-where the last one stopped.
+A node that was wiped or newly added keeps asking to join, and the leader takes the next possible
+step each time. It first adds the server as a learner. Once that has caught up, a single change
+promotes it and removes the node's earlier server IDs. So no quorum ever counts a server that has
+lost data, and a new leader can continue where the last one stopped.
 """
 
 from collections.abc import Collection
@@ -14,52 +13,62 @@ from ..raft.core import Action, Change, propose_membership
 from ..raft.state.record import Raft
 
 
-def dismiss(raft: Raft, removed: Collection[int]) -> None:
-    """Remove the servers of these nodes, one after the other.
+def remove_servers(raft: Raft, removed: Collection[int]) -> None:
+    """Propose the removal of one server that belongs to a removed node.
 
-    A removal waits until a majority of the remaining voters answers: else nothing would commit.
+    A removal waits until a quorum of the remaining voters is active, or nothing could commit.
     """
     for server in sorted(raft.membership.servers()):
-        if node_of(server) in removed and can_go_on(raft, server):
+        if node_of(server) in removed and has_quorum_without(raft, server):
             propose_membership(raft, [Change(Action.REMOVE, server)])
             return
 
 
-def can_go_on(raft: Raft, without: int) -> bool:
-    """Whether a majority of the voters other than `without` answers."""
-    rest = set(raft.membership.voters) - {without}
-    active = {each for each in rest if each == raft.server_id or raft.progress[each].recent_active}
-    return 2 * len(active) > len(rest)
+def has_quorum_without(raft: Raft, without: int) -> bool:
+    """Return whether a quorum of the voters other than `without` is active."""
+    remaining = set(raft.membership.voters) - {without}
+    active = {
+        voter
+        for voter in remaining
+        if voter == raft.server_id or raft.progress[voter].recent_active
+    }
+    return 2 * len(active) > len(remaining)
 
 
-def admit(raft: Raft, newcomer: int, silent: set[int], *, is_added: bool, votes: bool) -> None:
-    """Take the next step for a server that wants to join: an added node, or an emptied one.
-
-    An operator may want it to stay a learner.
-    """
-    changes = next_changes(raft, newcomer, silent, is_added=is_added, votes=votes)
+def admit_server(
+    raft: Raft, joining: int, silent: set[int], *, is_added: bool, votes: bool
+) -> None:
+    """Propose the next step for a server that wants to join. See `next_changes`."""
+    changes = next_changes(raft, joining, silent, is_added=is_added, votes=votes)
     if changes:
-        propose_membership(raft, changes)  # refused while it lags: it will ask again
+        propose_membership(raft, changes)  # refused while the server lags; it will ask again
 
 
 def next_changes(
-    raft: Raft, newcomer: int, silent: set[int], *, is_added: bool = False, votes: bool = True
+    raft: Raft, joining: int, silent: set[int], *, is_added: bool = False, votes: bool = True
 ) -> list[Change]:
-    """The next changes; none while the node's earlier id still answers, or if nobody added it."""
+    """Return the next membership changes for a joining server, if any are safe.
+
+    Args:
+        raft: The leader.
+        joining: The server ID that asks to join.
+        silent: The servers that have stopped responding. Earlier IDs of the node must be among
+            them.
+        is_added: Whether an operator added the node. If not, it must have an earlier ID.
+        votes: False if the node should remain a learner.
+    """
     membership = raft.membership
     earlier = {
-        server
-        for server in membership.servers() - {newcomer}
-        if node_of(server) == node_of(newcomer)
+        server for server in membership.servers() - {joining} if node_of(server) == node_of(joining)
     }
     is_alive = not earlier <= silent
     if (
-        newcomer in {*membership.voters, *membership.removed}
+        joining in {*membership.voters, *membership.removed}
         or is_alive
         or not (earlier or is_added)
     ):
         return []
-    if newcomer not in membership.servers():
-        return [Change(Action.ADD_LEARNER, newcomer)]
-    promotion = [Change(Action.PROMOTE, newcomer)] if votes else []
+    if joining not in membership.servers():
+        return [Change(Action.ADD_LEARNER, joining)]
+    promotion = [Change(Action.PROMOTE, joining)] if votes else []
     return promotion + [Change(Action.REMOVE, server) for server in sorted(earlier)]

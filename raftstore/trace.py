@@ -1,8 +1,6 @@
-"""Records the messages that one server sent and received, for the web page.
+"""Observability for the Raft actor: a message trace for the web page, and metrics.
 
-Votes and changes of role are rare and always kept. All else is kept only while somebody watches,
-and of appends and reads only a sample: both ends choose the same messages, so that the two halves
-of a message can be joined. Nothing here decides anything.
+Nothing here influences Raft's behavior.
 """
 
 from collections import deque
@@ -15,12 +13,15 @@ from ..messages.client import (
     ROLE_CHANGED,
     ROLES,
     SENT,
+    Counted,
+    Durations,
     RaftView,
     RaftViewRequest,
     TraceRow,
 )
 from ..messages.codec import TAGS
 from ..messages.peer import (
+    SYSTEM_REGION,
     AppendEntries,
     AppendEntriesReply,
     Heartbeat,
@@ -44,75 +45,86 @@ SAMPLED = {
 }
 
 RARE_MAX, SAMPLED_MAX = 4_096, 1_024
-"""Rows that are kept; older ones are forgotten."""
+"""How many rows of each kind are retained."""
 
 ROWS_MAX = 2_048
-"""The most rows of one answer; the rest comes with the next one."""
+"""The most rows in one response. The rest follow in the next one."""
 
 WATCHED_TICKS = 300
-"""How long after a question the trace counts as watched."""
+"""How long the trace counts as watched after a request."""
 
 TERMS_MAX = 8
-"""The latest terms of the log in an answer."""
+"""How many of the log's latest terms a response lists."""
 
 
-class ServerTrace:
-    """The trace of one server."""
+class MessageTrace:
+    """Records the messages that the system region's peer sends and receives.
+
+    Votes and role changes are rare, and always recorded. Everything else is recorded only while
+    someone is watching, and appends and reads only as a sample. Sender and receiver sample the same
+    messages, so that the two records of a message can be joined.
+
+    Args:
+        clock: Returns monotonic microseconds. It is called only for recorded messages.
+    """
 
     def __init__(self, clock: Callable[[], int]) -> None:
-        """The clock tells microseconds and only grows; it is asked only for what is kept."""
         self._clock = clock
         self._rare: deque[TraceRow] = deque(maxlen=RARE_MAX)
         self._sampled: deque[TraceRow] = deque(maxlen=SAMPLED_MAX)
-        self._latest = 0  # the time of the latest row; no two have the same
+        self._latest = 0  # the time of the latest row; row times are unique
         self._is_watched = False
         self._watched_until = 0  # in ticks
-        self._every = 1  # one append in so many entries, one heartbeat in so many rounds of reads
-        self._acknowledges: dict[tuple[int, int], int] = {}  # kept appends, by direction and peer
+        self._every = 1  # the sampling interval, in entries and in read rounds
+        self._awaited_acks: dict[tuple[int, int], int] = {}  # the last index of sampled appends
         self._soft_state: tuple[Role, int, int] | None = None
-        self._left = 1000  # the least part of the election timeout since the last answer
+        self._timeout_left = (
+            1000  # the lowest remaining election timeout since the last view, in permille
+        )
 
     def on_tick(self, raft: Raft) -> None:
-        """One unit of time has passed."""
+        """Track the election timer, and stop sampling when nobody is watching."""
         if self._is_watched:
-            self._left = min(self._left, _left_permille(raft))
+            self._timeout_left = min(self._timeout_left, _timeout_permille(raft))
             self._is_watched = raft.clock < self._watched_until
 
-    def on_messages(self, way: int, messages: Iterable[PeerMessage]) -> None:
-        """Record messages that this server sent (SAID) or received (HEARD)."""
+    def on_messages(self, direction: int, messages: Iterable[PeerMessage]) -> None:
+        """Record messages whose `direction` is `SENT` or `RECEIVED`."""
         for message in messages:
+            if message.group != SYSTEM_REGION:
+                continue
             kind = type(message)
             if kind in RARE:
-                self._rare.append(self._row(way, message))
-            elif self._is_watched and kind in SAMPLED and self._is_in_sample(way, message):
-                self._sampled.append(self._row(way, message))
+                self._rare.append(self._row(direction, message))
+            elif self._is_watched and kind in SAMPLED and self._is_in_sample(direction, message):
+                self._sampled.append(self._row(direction, message))
 
-    def on_end(self, raft: Raft) -> None:
-        """The turn is over."""
+    def on_turn_end(self, raft: Raft) -> None:
+        """Record a role change, if this turn had one."""
         if raft.soft_state_reported is not self._soft_state:
             self._soft_state = raft.soft_state_reported
             state = ROLES.index(raft.role.value), raft.current_term, raft.leader_id, raft.voted_for
-            marks = raft.commit_index, raft.log.last_index
-            self._rare.append((self._time(), ROLE_CHANGED, *state, *marks))
+            indexes = raft.commit_index, raft.log.last_index
+            self._rare.append((self._time(), ROLE_CHANGED, *state, *indexes))
 
-    def answer(self, request: RaftViewRequest, raft: Raft) -> RaftView:
-        """What this server is doing, and the rows after the last one that the asker knows."""
+    def view(self, request: RaftViewRequest, raft: Raft) -> RaftView:
+        """Return the server's state, and the rows after the last one that the client has seen."""
         self._is_watched = True
         self._watched_until = raft.clock + WATCHED_TICKS
         self._every = max(1, request.every)
-        left, self._left = min(self._left, _left_permille(raft)), 1000
-        after = request.after if request.after <= self._latest else 0  # the machine has restarted
+        timeout_left, self._timeout_left = min(self._timeout_left, _timeout_permille(raft)), 1000
+        after = request.after if request.after <= self._latest else 0  # after a reboot
         rows = [
             row
-            for kept in (self._rare, self._sampled)
-            for row in takewhile(lambda row: row[0] > after, reversed(kept))
+            for recorded in (self._rare, self._sampled)
+            for row in takewhile(lambda row: row[0] > after, reversed(recorded))
         ]
         state = (
             ("role", ROLES.index(raft.role.value)),
             ("term", raft.current_term),
             ("leader", raft.leader_id),
             ("voted_for", raft.voted_for),
-            ("timeout_permille", left),
+            ("timeout_permille", timeout_left),
             ("first", raft.log.truncated_index + 1),
             ("last", raft.log.last_index),
             ("commit", raft.commit_index),
@@ -129,23 +141,23 @@ class ServerTrace:
             request.request_id, self._clock(), state, _terms(raft.log), snapshots, trace
         )
 
-    def _row(self, way: int, message: Any) -> TraceRow:  # noqa: ANN401 - any of Raft's
-        """The fields of a message; of entries, members and data only how many there are."""
-        peer = message.source if way == RECEIVED else message.target
+    def _row(self, direction: int, message: Any) -> TraceRow:  # noqa: ANN401 - any Raft message
+        """Flatten a message into a row. Entries, members and data are reduced to their length."""
+        peer = message.source if direction == RECEIVED else message.target
         kind, size = type(message), 0
         if kind is AppendEntries:
             size = sum(map(entry_bytes, message.entries))
         elif kind is InstallSnapshot:
             size = len(message.data)
         fields = [len(value) if hasattr(value, "__len__") else int(value) for value in message[3:]]
-        return (self._time(), way, peer, TAGS[kind], size, *fields)
+        return (self._time(), direction, peer, TAGS[kind], size, *fields)
 
     def _time(self) -> int:
         self._latest = max(self._clock(), self._latest + 1)
         return self._latest
 
-    def _is_in_sample(self, way: int, message: Any) -> bool:  # noqa: ANN401 - any of SAMPLED
-        """Whether to keep this message; sender and receiver must decide alike."""
+    def _is_in_sample(self, direction: int, message: Any) -> bool:  # noqa: ANN401 - any of SAMPLED
+        """Return whether to record a message. Sender and receiver must decide the same way."""
         kind = type(message)
         if kind is Heartbeat or kind is HeartbeatReply:
             read_round: int = message.read_round
@@ -153,30 +165,30 @@ class ServerTrace:
         if kind is AppendEntries:
             before: int = message.prev_log_index
             last = before + len(message.entries)
-            is_kept = before // self._every != last // self._every or before == last
-            if is_kept:
-                self._acknowledges[1 - way, message.target if way == SENT else message.source] = (
-                    last
-                )
-            return is_kept
+            is_sampled = before // self._every != last // self._every or before == last
+            if is_sampled:
+                self._awaited_acks[
+                    1 - direction, message.target if direction == SENT else message.source
+                ] = last
+            return is_sampled
         if kind is AppendEntriesReply:
-            peer = message.target if way == SENT else message.source
-            awaited = self._acknowledges.get((way, peer))
+            peer = message.target if direction == SENT else message.source
+            awaited = self._awaited_acks.get((direction, peer))
             if message.success and (awaited is None or message.match_index < awaited):
                 return False
-            self._acknowledges.pop((way, peer), None)
+            self._awaited_acks.pop((direction, peer), None)
         return True
 
 
-def _left_permille(raft: Raft) -> int:
-    """How much of the election timeout is left; a leader has none that could end."""
+def _timeout_permille(raft: Raft) -> int:
+    """Return the remaining part of the election timeout. A leader's is always 1000."""
     if raft.role is Role.LEADER or not raft.election_timeout:
         return 1000
     return max(0, 1000 - 1000 * raft.election_elapsed // raft.election_timeout)
 
 
 def _terms(log: Log) -> tuple[TraceRow, ...]:
-    """The latest terms in the log, each with the first index of it that is there."""
+    """Return the log's latest terms, each with its first index that is still in the log."""
     terms: list[TraceRow] = []
     last = log.last_index
     while last > log.truncated_index and len(terms) < TERMS_MAX:
@@ -184,3 +196,71 @@ def _terms(log: Log) -> tuple[TraceRow, ...]:
         last = max(log.truncated_index, log.last_possible_match(last, term - 1))
         terms.append((term, last + 1))
     return tuple(reversed(terms))
+
+
+class RaftCounters:
+    """Counts the Raft actor's turns, log writes and commits, and how long they take.
+
+    All counters start at 0 with the node and only grow. Times are in nanoseconds, and the caller
+    passes the current time. Commits are sampled: one append of the system region is timed at a
+    time.
+    """
+
+    def __init__(self) -> None:
+        self._turn_started = 0  # 0 until a message arrives in this turn
+        self._turns = self._busy_ns = 0
+        self._write_started: dict[int, int] = {}  # for in-flight writes with entries, by region
+        self._entries = 0
+        self._writes, self._syncs, self._commits = Durations(), Durations(), Durations()
+        self._append_started = 0
+        self._append_last = 0  # the last index of the append being timed, or 0
+        self._last_index = 0
+        self._snapshot_bytes = 0
+
+    def counted(self) -> Counted:
+        """Return all counters by name."""
+        return (
+            ("raft_turns", self._turns),
+            ("raft_busy_ns", self._busy_ns),
+            ("entries", self._entries),
+            *self._writes.counted("writes"),
+            *self._syncs.counted("syncs"),
+            *self._commits.counted("commits"),
+            ("snapshot_bytes", self._snapshot_bytes),
+        )
+
+    def on_message(self, now: int) -> None:
+        """Start timing the turn, if this is its first message."""
+        if not self._turn_started:
+            self._turn_started = now
+
+    def on_chunk(self, size: int) -> None:
+        """Count the bytes of a received snapshot chunk."""
+        self._snapshot_bytes += size
+
+    def on_write(self, now: int, region: int, entries: int) -> None:
+        """Start timing a log write, unless it has no entries."""
+        if entries:
+            self._write_started[region] = now
+            self._entries += entries
+
+    def on_written(self, now: int, region: int, duration_ns: int) -> None:
+        """Finish timing a log write, on which the LogWriter itself spent `duration_ns`."""
+        if started := self._write_started.pop(region, 0):
+            self._writes.add(now - started)
+            self._syncs.add(duration_ns)
+
+    def on_turn_end(self, now: int, last_index: int, applying_index: int) -> None:
+        """Finish timing the turn. `last_index` is the end of a leader's log, or 0 otherwise."""
+        if self._turn_started:
+            self._turns += 1
+            self._busy_ns += now - self._turn_started
+            self._turn_started = 0
+        if self._append_last and applying_index >= self._append_last:
+            self._commits.add(now - self._append_started)
+            self._append_last = 0
+        if last_index > self._last_index and not self._append_last:
+            self._append_last, self._append_started = last_index, now
+        elif not last_index:
+            self._append_last = 0
+        self._last_index = last_index

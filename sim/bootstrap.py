@@ -42,14 +42,14 @@ class WaitingNode(Process):
         self.after(0, self._ask)
 
     def __str__(self) -> str:
-        return f"S{self.number} does not take part: {self.brain.member_state}"
+        return f"S{self.number} does not take part: {self.brain.state}"
 
     def receive(self, hello: PeerHello) -> None:
         """Another node's question or answer has arrived."""
         self.after(self.timeline.swarm.turn_units, self._on_hello, hello)
 
     def _ask(self, _: object) -> None:
-        self._nodes.send(self, self.brain.questions())
+        self._nodes.send(self, self.brain.requests())
         self._keep()
         self.after(ASK_TICKS * TICK, self._ask)
 
@@ -59,18 +59,18 @@ class WaitingNode(Process):
         self._keep()
 
     def _keep(self) -> None:
-        if self.brain.decided and not self._is_writing:
+        if self.brain.decision and not self._is_writing:
             self._is_writing = True
             self.after(write_units(self, self._disk), self._kept)
 
     def _kept(self, _: object) -> None:
         if self.crashes_now():
             return
-        member_state = self.brain.decided
+        member_state = self.brain.decision
         assert member_state is not None
         self._is_writing = False
         self._disk.member_state = member_state
-        self.brain.become(member_state)
+        self.brain.on_saved(member_state)
         self.timeline.note(self.number, "is now", member_state)
         self.timeline.facts[f"nodes that became {member_state.stage}"] += 1
         if member_state.stage is not MemberStage.WAITING:
@@ -79,8 +79,8 @@ class WaitingNode(Process):
 
     def _end(self) -> None:
         """The write in progress is durable, or it is not."""
-        if self.brain.decided and self._is_writing and self.timeline.random.random() < 0.5:
-            self._disk.member_state = self.brain.decided
+        if self.brain.decision and self._is_writing and self.timeline.random.random() < 0.5:
+            self._disk.member_state = self.brain.decision
         self.timeline.facts["crashes of waiting nodes"] += 1
         self._on_end(self.number)
 
@@ -149,7 +149,7 @@ class WaitingNodes:
 
     def ask_to_join(self, server: Process) -> None:
         """A node that has lost its disk tells all others."""
-        self.send(server, self.brain_of(server.number).questions())
+        self.send(server, self.brain_of(server.number).requests())
 
     def receive(self, hello: PeerHello, server: SimulatedNode | None) -> None:
         """Deliver it to a node that takes part, or to one that does not; else it is lost."""
@@ -167,7 +167,7 @@ class WaitingNodes:
         """Whether the cluster must do without this node: it is being removed, or has no data."""
         laws, member_state = self._laws, self._disks[number].member_state
         is_unwanted = laws.calls.model.members.get(number, number) is None
-        in_logs = [each.driver.raft.membership for each in self.servers.values()]
+        in_logs = [each.raft.membership for each in self.servers.values()]
         memberships = [laws.membership, *in_logs]  # a change counts before it is committed
         is_removed = any(server_of(number, member_state) in each.removed for each in memberships)
         is_lost = number in self._lost and not self.is_member(number)
@@ -208,8 +208,8 @@ class WaitingNodes:
     def _answer(self, hello: PeerHello, server: SimulatedNode) -> None:
         brain = self.brain_of(hello.target)
         self.send(server, brain.on_hello(hello))
-        if brain.newcomer and server.is_alive:
-            server.on_newcomer(brain.newcomer)
+        if (joining := brain.take_join_request()) and server.is_alive:
+            server.on_join_request(joining)
 
     def _on_end(self, number: int) -> None:
         del self.alive[number]

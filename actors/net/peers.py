@@ -1,7 +1,7 @@
 """Connections to the other nodes: one port receives from all, and two sockets send to each.
 
-Only a process with the cluster's key can connect, and it can speak only as the node whose own key
-it has (K7). A reply never goes back over the connection that its request came from.
+Only a process with the cluster key can connect, and it can act only as the node whose member key it
+holds. A response never uses the connection on which its request arrived.
 """
 
 from collections import Counter
@@ -29,11 +29,22 @@ from .listener import Listener
 from .sockets import PEER_DOMAIN, Context, Socket, tcp_dealer
 
 RECEIVED_BYTES_MAX = 4_096
-"""A connection that only sends receives nothing longer than ZMTP's own handshake."""
+"""An outgoing connection receives nothing larger than the ZMTP handshake."""
 
 
-class Peers:
-    """Sends to the other nodes of the cluster, and receives from them."""
+class PeerTransport:
+    """Sends messages to the other nodes, and receives and authenticates theirs.
+
+    Args:
+        context: The ZeroMQ context.
+        key: The cluster key.
+        own_keys: The keys with which this node connects to others.
+        node: This node's ID.
+        bind: The host and port to listen on.
+        endpoints: The configured addresses of the other nodes, by node ID.
+        bootstrap: Answers hellos, and knows the initial members.
+        partitioned: While this is set, all traffic is dropped, to simulate a network partition.
+    """
 
     def __init__(
         self,
@@ -44,78 +55,72 @@ class Peers:
         bind: tuple[str, int],
         endpoints: Mapping[int, str],
         bootstrap: Bootstrap,
-        cut_off: Event,
+        partitioned: Event,
     ) -> None:
-        """`bind` is the host and port to listen at, `endpoints` has the other nodes by id.
-
-        While cut_off is set, everything is lost, as by a broken network.
-        """
-        self._cut_off = cut_off
+        self._partitioned = partitioned
         keys = peer_port_keys(key)
         self.listener = Listener(context, *bind, ENVELOPE_BYTES_MAX, PEER_DOMAIN, keys)
-        self.refused: Counter[str] = Counter()
-        self.newcomers: list[int] = []  # servers that wanted to join since somebody looked
+        self.refused: Counter[str] = Counter()  # dropped frames, by reason
         self._cluster = key.cluster
-        self._has_member_keys = key.has_member_keys
         self._node = node
-        self._founding = bootstrap
-        self._life = bootstrap.member_state
-        self._server = server_of(node, bootstrap.member_state)
-        self.foreign: set[int] = set()  # nodes that sent messages of another founding
+        self._bootstrap = bootstrap
+        self._state = bootstrap.state
+        self._server = server_of(node, bootstrap.state)
+        self.foreign: set[int] = set()  # nodes whose data is from a different bootstrap
 
         self._connect = partial(
             tcp_dealer, context, message_bytes_max=RECEIVED_BYTES_MAX, keys=own_keys
         )
         self._endpoints: dict[int, str] = {}
         self._connections: dict[int, Socket] = {}
-        # Chunks of snapshots have their own connection: heartbeats must not wait behind them (O4).
+        # Snapshot chunks use separate connections, so that heartbeats never queue behind them.
         self._snapshot_connections: dict[int, Socket] = {}
-        self._configured = dict(endpoints)
+        self._seeds = dict(endpoints)
         self.set_endpoints({})
 
     def set_endpoints(self, endpoints: Mapping[int, str]) -> None:
-        """Use these addresses from now on, and the configured ones for all other nodes."""
-        wanted = {**self._configured, **endpoints}
-        wanted.pop(self._node, None)
+        """Connect to these addresses, and to the seed addresses for all other nodes."""
+        desired = {**self._seeds, **endpoints}
+        desired.pop(self._node, None)
         for connections in (self._connections, self._snapshot_connections):
-            for peer, _ in self._endpoints.items() - wanted.items():
+            for peer, _ in self._endpoints.items() - desired.items():
                 connections.pop(peer).close()
-            for peer, endpoint in wanted.items() - self._endpoints.items():
+            for peer, endpoint in desired.items() - self._endpoints.items():
                 connections[peer] = self._connect(endpoint)
-        self._endpoints = wanted
+        self._endpoints = desired
 
-    def learn(self, endpoints: Mapping[int, str]) -> None:
-        """The next set_endpoints() takes these addresses as if the configuration had them."""
-        self._configured.update(endpoints)
+    def add_seeds(self, endpoints: Mapping[int, str]) -> None:
+        """Add to the configured addresses. They take effect at the next `set_endpoints`."""
+        self._seeds.update(endpoints)
 
-    def receive(self, frames: list[bytes]) -> list[PeerMessage]:
-        """Raft's messages in this frame; a frame that does not belong here is counted and dropped.
+    def receive(self, frames: list[bytes]) -> tuple[list[PeerMessage], int]:
+        """Decode a received frame. An invalid one is counted in `refused` and dropped.
 
-        The first of `frames` is the birth number of the connection's key (actors/net/zap.py).
-        A PeerHello, from a node that does not take part yet, is answered at once.
+        A `PeerHello` is answered immediately.
+
+        Args:
+            frames: The incarnation that the connection authenticated as (see zap.py), and the
+                frame.
+
+        Returns:
+            The frame's messages, and the ID of a server that asks to join, or `NOBODY`.
         """
-        if self._cut_off.is_set():
-            return []
+        if self._partitioned.is_set():
+            return [], NOBODY
         try:
             envelope = unpack_envelope(frames[-1])
-            fault = self._fault(frames, envelope)
-            if not fault:
-                hello = unpack_hello(envelope)
-                self._check_sender(
-                    frames[0], hello.incarnation if hello else envelope.incarnations[0]
-                )
-                if hello is None:
-                    return self._opened(envelope)
-                self._on_hello(hello)
-                return []
+            hello = unpack_hello(envelope)
+            self._check_envelope(frames, envelope, hello)
+            if hello is None:
+                return self._unpack(envelope), NOBODY
+            return [], self._on_hello(hello)
         except CodecError as error:
-            fault = str(error)
-        self.refused[fault] += 1
-        return []
+            self.refused[str(error)] += 1
+            return [], NOBODY
 
     def send(self, messages: Iterable[PeerMessage]) -> set[int]:
-        """Send each to its target, in order; returns the peers to which a message was lost."""
-        if self._cut_off.is_set():
+        """Send messages in order, and return the servers to which any was lost."""
+        if self._partitioned.is_set():
             return set()
         by_connection: dict[tuple[bool, int], list[PeerMessage]] = {}
         for message in messages:
@@ -125,78 +130,73 @@ class Peers:
         for (is_chunk, peer), batch in by_connection.items():
             connections = self._snapshot_connections if is_chunk else self._connections
             connection = connections.get(node_of(peer))
-            incarnation = incarnation_of(peer, self._life.initial_members)
+            incarnation = incarnation_of(peer, self._state.initial_members)
             if connection is None or incarnation is None:
-                continue  # this node's configuration does not have that peer
-            initial_members = (self._life.incarnation, incarnation)
-            for frame in pack_messages(self._cluster, self._server, peer, initial_members, batch):
+                continue  # the peer's address or incarnation is unknown
+            incarnations = (self._state.incarnation, incarnation)
+            for frame in pack_messages(self._cluster, self._server, peer, incarnations, batch):
                 if not send(connection, [frame]):
                     lost.add(peer)
         return lost
 
     def send_hellos(self, hellos: Iterable[PeerHello]) -> None:
-        """Send them or lose them; each is repeated until it is answered."""
-        for hello in hellos if not self._cut_off.is_set() else ():
+        """Send hellos without reporting losses, because requests are repeated."""
+        for hello in hellos if not self._partitioned.is_set() else ():
             if connection := self._connections.get(hello.target):
                 send(connection, [pack_hello(self._cluster, hello)])
 
-    def ask_to_join(self) -> None:
-        """Tell all other nodes that this one wants to join: the leader adds it."""
-        self.send_hellos(self._founding.questions(self._connections))
+    def request_join(self) -> None:
+        """Ask all other nodes to admit this one. Only the leader acts on it."""
+        self.send_hellos(self._bootstrap.requests(self._connections))
 
-    def _fault(self, frames: list[bytes], envelope: Envelope) -> str:
-        """Why this envelope does not belong here (D12); empty if it does."""
+    def _check_envelope(
+        self, frames: list[bytes], envelope: Envelope, hello: PeerHello | None
+    ) -> None:
         if len(frames) != 2:
-            return "not one frame"
+            raise CodecError("multipart message")
         if envelope.cluster != self._cluster:
-            return "another cluster"
+            raise CodecError("wrong cluster")
         if node_of(envelope.target) != self._node or node_of(envelope.source) == self._node:
-            return "not from another node to this one"
-        return ""
+            raise CodecError("wrong source or target")
+        if int(frames[0]) != (hello.incarnation if hello else envelope.incarnations[0]):
+            raise CodecError("sender does not match its key")
 
-    def _check_sender(self, proved: bytes, claimed: int) -> None:
-        """The birth number that a frame claims must be that of its connection's key."""
-        if self._has_member_keys and int(proved) != claimed:
-            raise CodecError("not the key of its sender")
-
-    def _on_hello(self, hello: PeerHello) -> None:
+    def _on_hello(self, hello: PeerHello) -> int:
         if hello.source not in self._connections:
-            raise CodecError("not from a node of ours")
-        self.send_hellos(self._founding.on_hello(hello))
-        if self._founding.newcomer:
-            self.newcomers.append(self._founding.newcomer)
-            self._founding.newcomer = NOBODY
+            raise CodecError("unknown node")
+        self.send_hellos(self._bootstrap.on_hello(hello))
+        return self._bootstrap.take_join_request()
 
-    def _opened(self, envelope: Envelope) -> list[PeerMessage]:
-        """Its messages, if both nodes are of one founding, and know each other as such.
+    def _unpack(self, envelope: Envelope) -> list[PeerMessage]:
+        """Return the messages, if both nodes descend from the same bootstrap.
 
-        Empty directories can found a second cluster with the same key. If a directory of the first
-        one came back, its node would replace writes that the second one has acknowledged. What is
-        for an earlier life of this node is lost, as its disk is.
+        Empty directories can bootstrap a second cluster with the same key. If a directory of the
+        first one came back, its node could overwrite writes that the second has acknowledged.
+        Messages for an earlier incarnation of this node are dropped.
         """
-        if self._life.stage is MemberStage.WAITING or envelope.target != self._server:
+        if self._state.stage is MemberStage.WAITING or envelope.target != self._server:
             self._note_member(envelope)
             return []
-        initial_members = (
-            incarnation_of(envelope.source, self._life.initial_members),
-            self._life.incarnation,
+        incarnations = (
+            incarnation_of(envelope.source, self._state.initial_members),
+            self._state.incarnation,
         )
-        if envelope.incarnations != initial_members:
+        if envelope.incarnations != incarnations:
             self.foreign |= {node_of(envelope.source)} & self._connections.keys()
-            raise CodecError("another founding")
+            raise CodecError("different bootstrap")
         return unpack_messages(envelope)
 
     def _note_member(self, envelope: Envelope) -> None:
-        """A node without data learns of added members from what they send to its earlier life."""
+        """Learn of added members from what they send to this node's earlier incarnation."""
         node = node_of(envelope.source)
-        is_unknown = node not in self._connections and len(self._configured) < MEMBERS_MAX
-        if is_unknown and self._life.stage is not MemberStage.INITIAL:
-            self._founding.on_member(node)
+        is_unknown = node not in self._connections and len(self._seeds) < MEMBERS_MAX
+        if is_unknown and self._state.stage is not MemberStage.INITIAL:
+            self._bootstrap.on_member(node)
             for message in unpack_messages(envelope):
                 if type(message) is PeerAddress:
                     endpoint = message.endpoint.decode(errors="replace")
                     if ENDPOINT.fullmatch(endpoint):
-                        self.learn({node: endpoint})
+                        self.add_seeds({node: endpoint})
 
     def close(self) -> None:
         """Close the port and all connections."""

@@ -13,7 +13,7 @@ from ...messages.peer import InstallSnapshot, Message
 from ...raft import core
 from ...raft.reads import has_lease
 from ...raft.state.record import CommittedEntries, Raft, Ready, Role, Write
-from ...raftstore.idle import idle_ticks
+from ...raftstore.store import idle_ticks
 from ..invariants.core import Laws, pending_effects
 from ..network import Network
 from ..timeline import Timeline

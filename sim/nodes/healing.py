@@ -154,8 +154,8 @@ class NodeHealing:
         last = self._nodes.laws.last_index
         nodes = self._nodes.servers.values()
         return all(
-            node.server.machine.applied_index == node.driver.raft.log.last_index == last
-            and node.driver.raft.leader_id
+            node.server.machine.applied_index == node.raft.log.last_index == last
+            and node.raft.leader_id
             for node in nodes
         )
 

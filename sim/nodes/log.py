@@ -1,8 +1,7 @@
 """A node's simulated log: what a crash keeps of hard state and entries, as storage/log.py does."""
 
-from ...messages.local import WriteLog
-from ...messages.peer import COMMAND, NOBODY, Entry, HardState, Snapshot
-from ...storage.log import LoadedLog
+from ...messages.peer import NOBODY, Entry, HardState, Snapshot
+from ...storage.log import LoadedLog, LogWrite
 
 
 class LogDisk:
@@ -31,12 +30,9 @@ class LogDisk:
         """Start the log anew after an installed snapshot (Figure 13, step 7)."""
         self.hard_state, self.base, self.entries = hard_state, snapshot, []
 
-    def write(self, message: WriteLog) -> None:
+    def write(self, write: LogWrite) -> None:
         """One synced transaction."""
-        _, _, hard_state, snapshot, base, first_index, entries = message
-        if snapshot is not None:
-            self.reset(0, hard_state, snapshot)
-            return
+        _, hard_state, base, first_index, entries = write
         self.hard_state = hard_state
         assert first_index <= self.last_index + 1, "a log with a gap"
         del self.entries[first_index - self.base.last_included_index - 1 :]
@@ -44,8 +40,3 @@ class LogDisk:
         if base is not None:
             del self.entries[: base.last_included_index - self.base.last_included_index]
             self.base = base
-
-
-def needs_space(message: WriteLog) -> bool:
-    """Whether it must wait while the disk is full: what has no command fits into the reserve."""
-    return any(entry.kind == COMMAND for entry in message.entries)

@@ -30,8 +30,8 @@ from ...messages.peer import (
 )
 from ...raft import core
 from ...raft.replication import LogRegressionError
-from ...raft.state.record import PersistentState, Role
-from ...raftstore.peer import Driver
+from ...raft.state.record import PersistentState, Raft, Role
+from ...raftstore.store import Store
 from ...storage.boot import load_region
 from ...storage.log import LogStore
 from ...storage.state import StateStore
@@ -43,12 +43,12 @@ from .client_network import ClientNetwork
 from .process import Handler, Process, SimulatedActor
 from .store import SimulatedStore
 from .swarm import NodePlan
-from .writers import LogWriter, NodeDisk, StateWriter
+from .writers import UNITS_PER_S, LogWriterThread, NodeDisk, StateWriterThread
 
 CLUSTER = "simulated"
 KEY_BYTES_MAX, VALUE_BYTES_MAX = 100, 100_000
 FLUSH_BYTES = HISTORY_BYTES = 1 << 30  # so large that flush_keys and ages decide
-UNITS_PER_MS, UNITS_PER_S = 100, 100_000
+UNITS_PER_MS = UNITS_PER_S // 1000
 VOTES = (PreVote, PreVoteReply, RequestVote, RequestVoteReply)
 
 
@@ -87,22 +87,21 @@ class SimulatedNode(Process):
         self._clock_began = shared.timeline.random.getrandbits(40)
         self._request_bytes_max = shared.plan.pending_bytes_max
         self._batch_timer_is_set = False
-        self.driver = self._start_raft()
+        self.raft_store = self._start_raft()
         self.flush_control = self._start_server()
-        chunk_bytes = shared.timeline.swarm.chunk_bytes
-        self._log_writer = LogWriter(self, disk, self._on_log_done)
-        self._state_writer = StateWriter(self, disk, self._store, chunk_bytes, self._on_state_done)
+        self._log_writer = LogWriterThread(self, disk, self._on_log_done)
+        self._state_writer = StateWriterThread(self, disk, self._store, self._on_state_done)
         self._log_actor = SimulatedActor(self, self._log_writer.tick, _nothing)
-        self._state_actor = SimulatedActor(self, _nothing, _nothing)
+        self._state_actor = SimulatedActor(self, self._state_writer.tick, _nothing)
         self._raft_actor = SimulatedActor(
-            self, self.driver.tick, self._flush_raft, self.driver.idle_ticks
+            self, self.raft_store.tick, self._flush_raft, self.raft_store.idle_ticks
         )
         self._server_actor = SimulatedActor(self, self._tick_server, self._flush_server)
         shared.timeline.after(shared.timeline.random.randrange(tick_units), self._on_tick)
         shared.timeline.note(node_id, "starts", disk.log.hard_state)
 
     def __str__(self) -> str:
-        raft, log = self.driver.raft, self.driver.raft.log
+        raft, log = self.raft, self.raft.log
         role = f"paused {raft.role.value}" if self.is_paused else raft.role.value
         marks = f"log {log.truncated_index}..{log.stable_index}..{log.last_index}"
         applied = f"commit {raft.commit_index}, applied {self.server.machine.applied_index}"
@@ -110,6 +109,11 @@ class SimulatedNode(Process):
             f"S{self.number} {role} in term {raft.current_term}, leader S{raft.leader_id}, "
             f"{marks}, {applied}, durable {self._store.applied_index}, {self.server.backlog}"
         )
+
+    @property
+    def raft(self) -> Raft:
+        """The system region's Raft core."""
+        return self.raft_store.system.raft
 
     @property
     def server(self) -> Server:
@@ -129,7 +133,7 @@ class SimulatedNode(Process):
     @property
     def is_leader(self) -> bool:
         """Whether it runs and believes that it leads."""
-        return self.is_running and self.driver.raft.role is Role.LEADER
+        return self.is_running and self.raft.role is Role.LEADER
 
     # What happens to it
 
@@ -137,9 +141,9 @@ class SimulatedNode(Process):
         """A peer's message has arrived."""
         self._raft_actor.put(self._on_peer, message)
 
-    def on_newcomer(self, server: int) -> None:
+    def on_join_request(self, server: int) -> None:
         """A server has asked to join."""
-        self._raft_actor.put(lambda _: self.driver.on_newcomer(server), None)
+        self._raft_actor.put(lambda _: self.raft_store.on_join_request(server), None)
 
     def on_client(self, client: bytes, frame: bytes) -> None:
         """A clerk's frame has arrived."""
@@ -159,7 +163,7 @@ class SimulatedNode(Process):
 
     def lose_connection(self, peer: int) -> None:
         """The connection to a peer broke."""
-        core.unreachable(self.driver.raft, peer)
+        self.raft_store.on_unreachable(peer)
         self._raft_actor.wake()
 
     def _end(self, on_crash: Callable[["SimulatedNode"], None]) -> None:
@@ -175,13 +179,17 @@ class SimulatedNode(Process):
 
     # Its start
 
-    def _start_raft(self) -> Driver:
+    def _start_raft(self) -> Store:
         """As actors/node.py does: log and state are checked against each other (D10)."""
         log, state = cast("LogStore", self.disk.log), cast("StateStore", self._store)
-        saved = PersistentState(*load_region(log, state, 0))
+        saved = PersistentState(*load_region(log, state, SYSTEM_REGION))
         random = Random(self.timeline.random.getrandbits(32))
         config = self.timeline.swarm.config
-        return Driver(core.start(0, self.raft_id, config, random, saved))
+        return Store(
+            [core.start(SYSTEM_REGION, self.raft_id, config, random, saved)],
+            TICK // UNITS_PER_MS,
+            lambda: 0,
+        )
 
     def _start_server(self) -> FlushControl:
         plan, nodes = self._shared.plan, range(1, self.timeline.swarm.voters + 1)
@@ -222,18 +230,18 @@ class SimulatedNode(Process):
             messages = copies
         actor.tell(handle, messages, self.timeline.random.randrange(plan.hop_units) + 1)
 
-    def _on_log_done(self, message: Any) -> None:  # noqa: ANN401 - Written or DiskSpace
-        self._tell(self._raft_actor, self._on_log_writer, [message])
+    def _on_log_done(self, responses: list[Any]) -> None:
+        self._tell(self._raft_actor, self._on_log_writer, responses)
 
-    def _on_state_done(self, message: Any) -> None:  # noqa: ANN401 - any answer of a StateWriter
-        self._tell(self._server_actor, self._on_state_writer, [message])
+    def _on_state_done(self, responses: list[Any]) -> None:
+        self._tell(self._server_actor, self._on_state_writer, responses)
 
     # Raft, as actors/raft.py has it
 
     def _on_peer(self, message: PeerMessage) -> None:
         self.timeline.note(self.number, "<-", message)
         try:
-            self.driver.on_peer(message)
+            self.raft_store.on_remote([message])
         except LogRegressionError as found:
             self._shared.laws.on_older(self.number, str(found), is_right=self.disk.is_forgetful)
             self._give_up_copy()
@@ -244,10 +252,10 @@ class SimulatedNode(Process):
     def _on_local(self, messages: list[Any]) -> None:
         for message in messages:
             self.timeline.note(self.number, "raft <-", message)
-            self.driver.on_local(message)
+        self.raft_store.on_local(messages)
 
     def _flush_raft(self) -> None:
-        to_peers, to_server, to_writer = self.driver.turn()
+        to_peers, to_server, to_writer, *_ = self.raft_store.turn()
         self._send(to_peers)
         if to_writer:
             self._tell(self._log_actor, self._log_writer.handle, list(to_writer))
@@ -267,7 +275,7 @@ class SimulatedNode(Process):
             shared.laws.on_send(self.disk.log, [message])
             shared.network.send([message])
             if not shared.is_up(node_of(message.target)) and self.timeline.random.random() < 0.3:
-                core.unreachable(self.driver.raft, message.target)
+                self.raft_store.on_unreachable(message.target)
 
     def give_up_unnoticed_copy(self) -> None:
         """The simulated operator finds that this node runs on an older copy of its data.
@@ -289,9 +297,9 @@ class SimulatedNode(Process):
         for target in sorted({message.target for message in messages}):
             theirs = [message for message in messages if message.target == target]
             known = incarnation_of(target, self.disk.member_state.initial_members)
-            assert known is not None, f"S{target} is of another founding"
-            initial_members = (self.disk.member_state.incarnation, known)
-            frames = list(pack_messages(CLUSTER, self.raft_id, target, initial_members, theirs))
+            assert known is not None, f"S{target} is from a different bootstrap"
+            incarnations = (self.disk.member_state.incarnation, known)
+            frames = list(pack_messages(CLUSTER, self.raft_id, target, incarnations, theirs))
             copies = [
                 message for frame in frames for message in unpack_messages(unpack_envelope(frame))
             ]

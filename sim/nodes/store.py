@@ -12,7 +12,7 @@ from zlib import crc32
 
 from ...messages.history import Record, decode_record, encode_record
 from ...messages.meta import DEFAULT_SPACE
-from ...messages.peer import InstallSnapshot, Membership, Snapshot
+from ...messages.peer import Membership, Snapshot
 from ...storage.mvcc.keyspaces import Keyspaces
 from ...storage.mvcc.rows import RECORD, Row, flushed, forgotten, order_rows
 from ...storage.state import Frozen
@@ -198,27 +198,6 @@ def _written(durable: Durable, frozen: Frozen, place: int) -> dict[bytes, bytes]
     for key in forgotten(DictRows(rows), compacted, FORGOTTEN_ROWS):
         del rows[key]
     return rows
-
-
-class Staging:
-    """A snapshot on its way in; what is not what was sent is refused, and begins anew."""
-
-    def __init__(self, snapshot: Snapshot) -> None:
-        self.snapshot = snapshot
-        self.arrived: Durable | None = None  # and verified
-        self._data = bytearray()
-
-    def stage(self, chunk: InstallSnapshot) -> bool:
-        """Take the next chunk, the first one anew; False where only a new stream can help."""
-        if chunk.offset == 0:
-            self._data.clear()
-            self.arrived = None
-        if self.arrived is not None or chunk.offset != len(self._data):
-            return False
-        self._data += chunk.data
-        if chunk.done:
-            self.arrived = from_bytes(bytes(self._data), self.snapshot)
-        return not chunk.done or self.arrived is not None
 
 
 def as_bytes(durable: Durable) -> bytes:

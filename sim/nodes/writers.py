@@ -1,36 +1,51 @@
-"""The two slow actors of a simulated node: LogWriter and StateWriter.
+"""Runs the production LogWriter and StateWriter over simulated disks.
 
-Both do one job after the other, as in actors/node/. A job that a crash interrupts has either
-happened as a whole, or not at all.
+This module adds only what a real thread and disk would: each job takes time, and a job that is
+interrupted by a crash has either happened completely or not at all.
 """
 
 from collections import deque
-from collections.abc import Callable
-from typing import Any, NamedTuple
+from collections.abc import Callable, Sequence
+from typing import Any
 
 from ...messages.hello import MemberState
 from ...messages.local import (
     ChunkRead,
-    ChunkStaged,
-    DiskSpace,
     FlushFailed,
     FlushState,
     InstallState,
     LogWritten,
-    ReadChunk,
     SnapshotUnavailable,
     StageChunk,
     StagingFailed,
     StateFlushed,
     StateInstalled,
+    ToStateWriter,
     WriteLog,
 )
-from ...messages.peer import SYSTEM_REGION, HardState, Membership, Snapshot
-from .log import LogDisk, needs_space
+from ...messages.peer import COMMAND, SYSTEM_REGION, HardState, Membership, Snapshot
+from ...storage.errors import OutOfSpace
+from ...storage.log import LogWrite
+from ...storage.log_writer import LogResponse, LogWriter
+from ...storage.snapshot import SnapshotCorrupt, UnknownOffset
+from ...storage.state_writer import StateWriter
+from .log import LogDisk
 from .process import Process
-from .store import SimulatedStore, Staging, StateDisk, as_bytes
+from .store import Durable, SimulatedStore, StateDisk, as_bytes, from_bytes
 
-Answer = Callable[[Any], None]
+Respond = Callable[[list[Any]], None]
+
+UNITS_PER_S = 100_000
+
+FACTS = {
+    StateFlushed: "flushes",
+    FlushFailed: "flushes that found the disk full",
+    ChunkRead: "chunks sent",
+    SnapshotUnavailable: "snapshots given up",
+    StagingFailed: "snapshots refused",
+    StateInstalled: "snapshots installed",
+}
+"""The statistic that each response of the StateWriter increments."""
 
 
 class NodeDisk:
@@ -61,197 +76,279 @@ class NodeDisk:
         self.log, self.state = older.log, older.state
 
 
-class LogWriter:
-    """One write at a time; a write with commands waits while the disk is full."""
+class SimulatedLog:
+    """Stands in for `LogStore`. A write that contains commands fails while the disk is full."""
 
-    def __init__(self, process: Process, disk: NodeDisk, answer: Answer) -> None:
+    def __init__(self, process: Process, disk: NodeDisk) -> None:
+        self._facts = process.timeline.facts
+        self._disk = disk
+
+    def write_all(self, writes: Sequence[LogWrite]) -> None:
+        """Commit the writes, checking that no log is compacted past its durable state."""
+        has_commands = any(entry.kind == COMMAND for write in writes for entry in write.entries)
+        if self._disk.is_full and has_commands:
+            self._facts["writes that found the disk full"] += 1
+            raise OutOfSpace
+        for write in writes:
+            if write.base is not None:
+                durable = self._disk.state.durable.snapshot.last_included_index
+                base = write.base.last_included_index
+                assert base <= durable, f"compaction: log base {base}, durable state at {durable}"
+                self._facts["logs cut"] += 1
+            self._disk.log.write(write)
+        self._facts["writes"] += 1
+
+    def reset(self, region: int, hard_state: HardState, snapshot: Snapshot) -> None:
+        """Restart the log after an installed snapshot."""
+        self._disk.log.reset(region, hard_state, snapshot)
+        self._facts["writes"] += 1
+
+    def delete_compacted(self) -> None:
+        """Do nothing: compaction deletes entries immediately."""
+
+    def unused_bytes(self) -> int:
+        """Return 0: the simulated disk has no sizes."""
+        return 0
+
+    def unmap_pages(self) -> None:
+        """Do nothing: the simulated disk has no pages."""
+
+
+class SimulatedReserve:
+    """Stands in for `Reserve`. Only the nemesis changes how full the disk is."""
+
+    def __init__(self, disk: NodeDisk) -> None:
+        self._disk = disk
+
+    def has_space(self, _unused: int) -> bool:
+        """Return whether the disk has space beyond the reserve."""
+        return self._disk.state.has_space
+
+    def has_space_for_deletions(self, _unused: int) -> bool:
+        """Return whether any of the reserve is left."""
+        return not self._disk.is_full
+
+    def release(self) -> bool:
+        """Return False: a full disk has already used up its reserve."""
+        return False
+
+    def refill(self) -> None:
+        """Do nothing: the nemesis restores the reserve."""
+
+
+class LogWriterThread:
+    """Runs a `LogWriter`. Writes that arrive during a sync form the next batch."""
+
+    def __init__(self, process: Process, disk: NodeDisk, respond: Respond) -> None:
         self._process = process
         self._disk = disk
-        self._answer = answer
-        self._writing: WriteLog | None = None
-        self._unwritten: WriteLog | None = None
-        self._told_space = DiskSpace(has_space=True)
+        self._respond = respond
+        log, reserve = SimulatedLog(process, disk), SimulatedReserve(disk)
+        self._writer = LogWriter(log, reserve, lambda: 0.0, _ignore_event)
+        self._batch: list[WriteLog] = []
+        self._job: Callable[[], list[LogResponse]] | None = None  # the sync in progress
+        self._in_flight: dict[int, WriteLog] = {}  # by region
 
-    def handle(self, messages: list[WriteLog]) -> None:
-        """Raft's requests."""
-        for message in messages:
-            assert self._writing is None and self._unwritten is None, "two writes in flight"
-            self._begin(message)
+    def handle(self, writes: list[WriteLog]) -> None:
+        """Queue writes from Raft."""
+        for write in writes:
+            assert write.region not in self._in_flight, "two writes in flight"
+            self._in_flight[write.region] = write
+        self._batch += writes
+        self._start_batch()
 
     def tick(self) -> None:
-        """Report whether there is space, and retry the write that waits for it (O1)."""
-        self._tell_space(DiskSpace(self._disk.state.has_space, not self._disk.is_full))
-        if self._unwritten is not None:
-            message, self._unwritten = self._unwritten, None
-            self._begin(message)
+        """Tick the writer. That takes time only if it has held writes to retry."""
+        if not self._writer.has_held_writes:
+            self._deliver(self._writer.tick())
+        elif self._job is None:
+            self._start(self._writer.tick)
 
     def crash(self) -> None:
-        """The write in progress is durable, or it is not."""
-        if self._writing is not None and self._process.timeline.random.random() < 0.5:
-            self._store(self._writing)
+        """Complete the sync in progress, or lose it."""
+        if self._job is not None and self._process.timeline.random.random() < 0.5:
+            self._job()
 
-    def _begin(self, message: WriteLog) -> None:
-        self._writing = message
-        self._process.after(write_units(self._process, self._disk), self._finish, message)
+    def _start_batch(self) -> None:
+        if self._job is None and self._batch:
+            batch, self._batch = self._batch, []
+            self._start(lambda: self._writer.write(batch))
 
-    def _finish(self, message: WriteLog) -> None:
-        if self._process.crashes_now():
-            return
-        self._writing = None
-        if self._disk.is_full and needs_space(message):
-            self._unwritten = message
-            self._process.timeline.facts["writes that found the disk full"] += 1
-            self._tell_space(DiskSpace(has_space=False, has_space_for_deletions=False))
-            return
-        self._store(message)
-        self._process.timeline.note(self._process.number, "has written", message)
-        self._answer(LogWritten(SYSTEM_REGION, message.number))
-
-    def _store(self, message: WriteLog) -> None:
-        if message.base is not None:
-            durable = self._disk.state.durable.snapshot.last_included_index
-            cut = message.base.last_included_index
-            assert cut <= durable, f"compaction: the log is cut at {cut}, the state at {durable}"
-            self._process.timeline.facts["logs cut"] += 1
-        self._disk.log.write(message)
-        self._process.timeline.facts["writes"] += 1
-
-    def _tell_space(self, space: DiskSpace) -> None:
-        if space != self._told_space:
-            self._told_space = space
-            self._answer(space)
-
-
-class SnapshotStream(NamedTuple):
-    """A snapshot that is being sent to one follower: its index, and its bytes."""
-
-    last_included_index: int
-    data: bytes
-
-
-class StateWriter:
-    """Flushes the frozen state, reads chunks for followers, stages and installs snapshots."""
-
-    def __init__(
-        self,
-        process: Process,
-        disk: NodeDisk,
-        store: SimulatedStore,
-        chunk_bytes: int,
-        answer: Answer,
-    ) -> None:
-        self._process = process
-        self._disk = disk
-        self._store = store
-        self._chunk_bytes = chunk_bytes
-        self._answer = answer
-        self._jobs: deque[Any] = deque()
-        self._doing: Any = None
-        self._readers: dict[int, SnapshotStream] = {}
-        self._staging: Staging | None = None
-
-    def handle(self, messages: list[Any]) -> None:
-        """The KVServer's requests, some of them forwarded from Raft."""
-        self._jobs += messages
-        self._go_on()
-
-    def abort(self) -> None:
-        """End all snapshots that are being read, and lose one that is only partly staged."""
-        self._readers.clear()
-        self._staging = None if self._staging and not self._staging.arrived else self._staging
-
-    def crash(self) -> None:
-        """The job in progress is done, or it is not."""
-        if self._process.timeline.random.random() < 0.5:
-            if isinstance(self._doing, FlushState) and not self._disk.is_full:
-                self._store.flush()
-            elif isinstance(self._doing, InstallState):
-                self._install(self._doing)
-
-    def _go_on(self) -> None:
-        if self._doing is None and self._jobs:
-            self._doing = self._jobs.popleft()
-            self._process.after(self._units(self._doing), self._finish)
-
-    def _units(self, job: object) -> int:
-        """How long this job takes."""
-        swarm = self._process.timeline.swarm
-        if isinstance(job, FlushState):
-            return swarm.save_units
-        if isinstance(job, InstallState):
-            return write_units(self._process, self._disk)
-        return swarm.stage_units if isinstance(job, StageChunk) else 1
+    def _start(self, job: Callable[[], list[LogResponse]]) -> None:
+        self._job = job
+        self._process.after(write_units(self._process, self._disk), self._finish)
 
     def _finish(self, _: object) -> None:
         if self._process.crashes_now():
             return
-        job, self._doing = self._doing, None
-        WORK[type(job)](self, job)
+        assert self._job is not None
+        job, self._job = self._job, None
+        self._deliver(job())
         if self._process.is_alive:
-            self._go_on()
+            self._start_batch()
 
-    def _on_flush(self, _: FlushState) -> None:
-        if self._disk.is_full:
-            self._process.timeline.facts["flushes that found the disk full"] += 1
-            self._answer(FlushFailed(SYSTEM_REGION))
-            return
+    def _deliver(self, responses: list[LogResponse]) -> None:
+        for response in responses:
+            if isinstance(response, LogWritten):
+                write = self._in_flight.pop(response.region)
+                self._process.timeline.note(self._process.number, "has written", write)
+        if responses:
+            self._respond(responses)
+
+
+class SimulatedState:
+    """Stands in for `StateStore` on the StateWriter's side."""
+
+    def __init__(self, disk: NodeDisk, store: SimulatedStore) -> None:
+        self.disk = disk
+        self._store = store
+
+    def flush(self) -> None:
+        """Write the frozen memtable, unless the disk is full."""
+        if self.disk.is_full:
+            raise OutOfSpace
         self._store.flush()
-        self._process.timeline.facts["flushes"] += 1
-        self._answer(StateFlushed(SYSTEM_REGION))
 
-    def _on_read_chunk(self, message: ReadChunk) -> None:
-        """The first chunk opens the latest state; the follower may want an earlier one."""
-        chunk = message.chunk
-        index, offset = chunk.last_included_index, chunk.offset
-        reader = self._readers.get(chunk.target)
-        if reader is None or reader.last_included_index != index:
-            durable = self._disk.state.durable
-            reader = SnapshotStream(durable.snapshot.last_included_index, as_bytes(durable))
-            self._readers[chunk.target] = reader
-        if reader.last_included_index != index or offset >= len(reader.data):
-            del self._readers[chunk.target]
-            self._process.timeline.facts["snapshots given up"] += 1
-            self._answer(SnapshotUnavailable(SYSTEM_REGION, chunk.target))
+
+class SimulatedReader:
+    """Stands in for `SnapshotReader`."""
+
+    def __init__(self, state: SimulatedState, chunk_bytes: int) -> None:
+        durable = state.disk.state.durable
+        self.index = durable.snapshot.last_included_index
+        self._data = as_bytes(durable)
+        self._chunk_bytes = chunk_bytes
+
+    def chunk(self, offset: int) -> tuple[bytes, bool]:
+        """Return the chunk at this offset, and whether it is the last."""
+        if offset >= len(self._data):
+            raise UnknownOffset
+        end = offset + self._chunk_bytes
+        return self._data[offset:end], end >= len(self._data)
+
+    def expected_bytes(self, _offset: int) -> int:
+        """Return 0, meaning unknown."""
+        return 0
+
+    def close(self) -> None:
+        """Do nothing: the reader holds its own copy."""
+
+
+class SimulatedStager:
+    """Stands in for `SnapshotWriter`."""
+
+    def __init__(self, state: SimulatedState, snapshot: Snapshot) -> None:
+        self.snapshot = snapshot
+        self._disk = state.disk
+        self._data = bytearray()
+        self._verified: Durable | None = None
+
+    def stage(self, offset: int, data: bytes, done: bool) -> None:  # noqa: FBT001 - Figure 13
+        """Store the next chunk. Offset 0 restarts the transfer."""
+        if self._disk.is_full:
+            raise OutOfSpace
+        if offset == 0:
+            self._data.clear()
+            self._verified = None
+        if self._verified is not None or offset != len(self._data):
+            raise SnapshotCorrupt
+        self._data += data
+        if done:
+            self._verified = from_bytes(bytes(self._data), self.snapshot)
+            if self._verified is None:
+                raise SnapshotCorrupt
+
+    def install(self) -> None:
+        """Make the verified state the durable one."""
+        assert self._verified is not None, "installs a snapshot that is not verified"
+        self._disk.state.install(self._verified)
+
+    def lose_chunks(self) -> None:
+        """Lose the chunks of an incomplete transfer."""
+        self._data.clear()
+
+
+class StateWriterThread:
+    """Runs a `StateWriter`, one request at a time."""
+
+    def __init__(
+        self, process: Process, disk: NodeDisk, store: SimulatedStore, respond: Respond
+    ) -> None:
+        self._process = process
+        self._disk = disk
+        self._respond = respond
+        timeline = process.timeline
+        self._writer = StateWriter(
+            {SYSTEM_REGION: SimulatedState(disk, store)},
+            lambda state: SimulatedReader(state, timeline.swarm.chunk_bytes),
+            self._open_stager,
+            lambda: timeline.now / UNITS_PER_S,
+            _ignore_event,
+        )
+        self._stagers: dict[SimulatedState, SimulatedStager] = {}
+        self._queue: deque[ToStateWriter] = deque()
+        self._current: ToStateWriter | None = None
+
+    def handle(self, requests: list[ToStateWriter]) -> None:
+        """Queue requests from the KVServer."""
+        self._queue += requests
+        self._start_next()
+
+    def tick(self) -> None:
+        """Tick the writer."""
+        self._deliver(self._writer.tick())
+
+    def abort(self) -> None:
+        """Close all snapshots that are being sent, and lose those that are partly received."""
+        self._writer.close_readers()
+        for stager in self._stagers.values():
+            stager.lose_chunks()
+
+    def crash(self) -> None:
+        """Complete the request in progress, or lose it."""
+        if self._process.timeline.random.random() < 0.5 and self._current is not None:
+            self._writer.handle(self._current)
+
+    def _open_stager(self, state: SimulatedState, snapshot: Snapshot) -> SimulatedStager:
+        self._stagers[state] = SimulatedStager(state, snapshot)
+        return self._stagers[state]
+
+    def _start_next(self) -> None:
+        if self._current is None and self._queue:
+            self._current = self._queue.popleft()
+            self._process.after(self._duration(self._current), self._finish)
+
+    def _duration(self, request: ToStateWriter) -> int:
+        swarm = self._process.timeline.swarm
+        if isinstance(request, FlushState):
+            return swarm.save_units
+        if isinstance(request, InstallState):
+            return write_units(self._process, self._disk)
+        return swarm.stage_units if isinstance(request, StageChunk) else 1
+
+    def _finish(self, _: object) -> None:
+        if self._process.crashes_now():
             return
-        end = min(offset + self._chunk_bytes, len(reader.data))
-        data, done = reader.data[offset:end], end == len(reader.data)
-        self._process.timeline.facts["chunks sent"] += 1
-        self._answer(ChunkRead(SYSTEM_REGION, chunk._replace(data=data, done=done)))
+        assert self._current is not None
+        request, self._current = self._current, None
+        self._deliver(self._writer.handle(request))
+        if self._process.is_alive:
+            self._start_next()
 
-    def _on_stage_chunk(self, message: StageChunk) -> None:
-        chunk = message.chunk
-        snapshot = Snapshot(*chunk[4:7])
-        if self._staging is None or self._staging.snapshot != snapshot:
-            self._staging = Staging(snapshot)
-        if self._disk.is_full or not self._staging.stage(chunk):
-            self._process.timeline.facts["snapshots refused"] += 1
-            self._answer(StagingFailed(SYSTEM_REGION, chunk.source, chunk.last_included_index))
-        else:
-            end = chunk.offset + len(chunk.data)
-            self._answer(ChunkStaged(SYSTEM_REGION, chunk.source, chunk.last_included_index, end))
-
-    def _on_install(self, message: InstallState) -> None:
-        self._install(message)
+    def _deliver(self, responses: Sequence[Any]) -> None:
         timeline = self._process.timeline
-        timeline.facts["snapshots installed"] += 1
-        if timeline.random.random() < timeline.swarm.crash_installing:
-            timeline.facts["installs cut off"] += 1
-            self._process.crash()
-        self._answer(StateInstalled(SYSTEM_REGION, message.snapshot.last_included_index))
-
-    def _install(self, message: InstallState) -> None:
-        staging = self._staging
-        assert staging is not None and staging.snapshot == message.snapshot
-        assert staging.arrived is not None, "installs what has not arrived"
-        self._disk.state.install(staging.arrived)
+        for response in responses:
+            if fact := FACTS.get(type(response)):
+                timeline.facts[fact] += 1
+            is_install = isinstance(response, StateInstalled)
+            if is_install and timeline.random.random() < timeline.swarm.crash_installing:
+                timeline.facts["installs cut off"] += 1
+                self._process.crash()
+            self._respond([response])
 
 
-WORK: dict[type, Callable[[StateWriter, Any], None]] = {
-    FlushState: StateWriter._on_flush,  # noqa: SLF001 - a table of its own class
-    ReadChunk: StateWriter._on_read_chunk,  # noqa: SLF001
-    StageChunk: StateWriter._on_stage_chunk,  # noqa: SLF001
-    InstallState: StateWriter._on_install,  # noqa: SLF001
-}
+def _ignore_event(*_args: object, **_fields: object) -> None:
+    pass
 
 
 def write_units(process: Process, disk: NodeDisk) -> int:

@@ -38,7 +38,7 @@ def test_a_node_that_nobody_has_added_says_so():
 def test_a_fault_of_the_setup_comes_before_silent_nodes():
     """A node with another key is silent too, but waiting for it does not help."""
     waiting = bootstrap()
-    waiting.differing.add(3)
+    waiting.mismatched.add(3)
     assert "node3 has other nodes in its config.yaml" in why_waiting(waiting, 1, NAMES)
     assert "node2 has another cluster.key" in why_waiting(waiting, 1, NAMES, {"node3", "node2"})
 

@@ -218,7 +218,7 @@ def test_broken_and_foreign_envelopes_are_dropped(cluster):
                 for envelope in envelopes(chance, cluster.key.cluster, at):
                     stranger.send_bytes(envelope)
             stranger.send_bytes(b"two", b"frames")
-            until(partial(cluster.has_logged, at, "refused from peers"))
+            until(partial(cluster.has_logged, at, "peer frames refused"))
 
 
 def test_oversized_frames_end_their_connection(cluster):

@@ -262,6 +262,4 @@ def test_two_foundings_with_one_key_do_not_mix(make_cluster, tmp_path):
     assert get(cluster, b"key") == b"new"
     assert put(cluster, b"key", b"newer") == ACKNOWLEDGED
     assert_agreed(cluster, b"key", b"newer", 2, 3)
-    until(
-        lambda: cluster.has_logged(1, "another founding peer="), what="node1 says why it is alone"
-    )
+    until(lambda: cluster.has_logged(1, "foreign peer peer="), what="node1 says why it is alone")

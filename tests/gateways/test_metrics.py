@@ -14,7 +14,7 @@ from kvorum.messages.client import CountersRequest, StatusRequest
 from kvorum.messages.client_codec import encode
 from kvorum.messages.local import LogStatus
 from kvorum.messages.peer import SYSTEM_REGION
-from kvorum.raftstore.counters import RaftCounters
+from kvorum.raftstore.trace import RaftCounters
 from tests import ROOT
 from tests.kv.conftest import Node
 
@@ -60,8 +60,8 @@ def shown(tmp_path):
         (tmp_path / name).mkdir()
     node, raft = Node(), RaftCounters()
     for took_ms in (1, 100):
-        raft.on_write(1, 5)
-        raft.on_written(1 + 100_000_000, took_ms * 1_000_000)
+        raft.on_write(1, 0, 5)
+        raft.on_written(1 + 100_000_000, 0, took_ms * 1_000_000)
     node.server.on_frame(b"c", b"no request")
     status, counts = told(node, raft)
     counts |= dict(measure(tmp_path, 1_766_000_000)) | {"behind_2": 7}

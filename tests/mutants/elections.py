@@ -215,7 +215,7 @@ MUTANTS = (
     Mutant(
         "sleeps-through-its-timeout",
         "§5.2",
-        "raftstore/idle.py",
+        "raftstore/store.py",
         "return max(0, raft.election_timeout - raft.election_elapsed - 1)",
         "return max(0, raft.election_timeout - raft.election_elapsed)",
         "A follower without a leader campaigns a tick late.",
@@ -224,7 +224,7 @@ MUTANTS = (
     Mutant(
         "sleeps-through-its-quorum-check",
         "disruption",
-        "raftstore/idle.py",
+        "raftstore/store.py",
         "return min(heartbeat, config.election_ticks_max - raft.election_elapsed)",
         "return heartbeat",
         "A leader that has lost its majority notices only at the next heartbeat.",

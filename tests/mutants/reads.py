@@ -190,7 +190,7 @@ MUTANTS = (
     Mutant(
         "sleeps-during-read-round",
         "read IDs",
-        "raftstore/idle.py",
+        "raftstore/store.py",
         "or raft.read_rounds or raft.reads_waiting",
         "or raft.reads_waiting",
         "If a preferred follower hangs, the others get the round only at the next heartbeat.",

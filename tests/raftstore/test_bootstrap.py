@@ -1,4 +1,4 @@
-"""An empty directory gives a node a vote only if nobody has begun without it (K1)."""
+"""An empty node becomes a voter only if the cluster was not bootstrapped without it."""
 
 from random import Random
 
@@ -8,325 +8,323 @@ from kvorum.messages.hello import MemberStage, MemberState, PeerHello, server_of
 from kvorum.messages.peer import NOBODY
 from kvorum.raftstore.bootstrap import Bootstrap
 
-CONFIG, ANOTHER_CONFIG = 7, 8
+CONFIG, OTHER_CONFIG = 7, 8
 
 
-class Meeting:
-    """Nodes 1 to 3, and a mailbox for each: a test says what arrives, and when."""
+class Cluster:
+    """Up to three bootstrapping nodes. The test controls when their messages are delivered."""
 
     def __init__(self) -> None:
         self.nodes: dict[int, Bootstrap] = {}
         self.random = Random(1)
-        self.mail: list[PeerHello] = []
+        self.in_flight: list[PeerHello] = []
 
-    def born(self, node, config=CONFIG):
-        """A node begins with an empty directory."""
+    def start_empty(self, node, config=CONFIG):
+        """Start a node with a new, empty directory."""
         incarnation = (
-            self.nodes[node].member_state.incarnation + 1 if node in self.nodes else 100 * node + 1
+            self.nodes[node].state.incarnation + 1 if node in self.nodes else 100 * node + 1
         )
-        return self.started(node, MemberState(incarnation, MemberStage.WAITING, ()), config)
+        return self.start(node, MemberState(incarnation, MemberStage.WAITING, ()), config)
 
-    def started(self, node, member_state, config=CONFIG):
-        """A node begins with what its directory remembers."""
+    def start(self, node, member_state, config=CONFIG):
+        """Start a node from this durable state."""
         others = {1, 2, 3} - {node}
         self.nodes[node] = Bootstrap(node, others, config, member_state, self.random)
         return self.nodes[node]
 
-    def ask(self, *nodes: int):
-        """These nodes ask all others."""
+    def poll(self, *nodes: int):
+        """Queue the requests of these nodes."""
         for node in nodes:
-            self.mail += self.nodes[node].questions()
+            self.in_flight += self.nodes[node].requests()
 
     def settle(self):
-        """All talk until nobody has anything to say, and what they decide is durable."""
-        while self.mail:
-            hello = self.mail.pop(0)
+        """Deliver messages and save decisions until nothing is left."""
+        while self.in_flight:
+            hello = self.in_flight.pop(0)
             if hello.target in self.nodes:
-                self.mail += self.nodes[hello.target].on_hello(hello)
-                self.keep()
+                self.in_flight += self.nodes[hello.target].on_hello(hello)
+                self.save_decisions()
 
-    def answer(self, asker, asked):
-        """One question and its answer."""
-        for question in self.nodes[asker].questions():
-            if question.target == asked:
-                for found in self.nodes[asked].on_hello(question):
-                    self.nodes[asker].on_hello(found)
+    def exchange(self, source, target):
+        """Deliver one request and its response."""
+        for request in self.nodes[source].requests():
+            if request.target == target:
+                for response in self.nodes[target].on_hello(request):
+                    self.nodes[source].on_hello(response)
 
-    def keep(self):
-        """What was decided is durable."""
+    def save_decisions(self):
+        """Make all decisions durable."""
         for node in self.nodes.values():
-            if node.decided:
-                node.become(node.decided)
+            if node.decision:
+                node.on_saved(node.decision)
 
     def stages(self):
-        """Of each node."""
-        return {at: node.member_state.stage.value for at, node in sorted(self.nodes.items())}
+        """Return each node's stage."""
+        return {item: node.state.stage.value for item, node in sorted(self.nodes.items())}
 
 
 @pytest.fixture
-def meeting():
-    """Nobody is there yet."""
-    return Meeting()
+def cluster():
+    """A cluster with no nodes started yet."""
+    return Cluster()
 
 
-def test_a_cluster_begins_when_all_its_nodes_have_met(meeting):
-    """All remember the same births."""
+def test_a_cluster_bootstraps_when_all_nodes_have_responded(cluster):
     for node in (1, 2, 3):
-        meeting.born(node)
-    meeting.ask(3)
-    meeting.settle()
-    assert meeting.stages() == {1: "waiting", 2: "waiting", 3: "initial"}
+        cluster.start_empty(node)
+    cluster.poll(3)
+    cluster.settle()
+    assert cluster.stages() == {1: "waiting", 2: "waiting", 3: "initial"}
 
-    meeting.ask(1, 2)
-    meeting.settle()
-    assert set(meeting.stages().values()) == {"initial"}
-    assert {node.member_state.initial_members for node in meeting.nodes.values()} == {
+    cluster.poll(1, 2)
+    cluster.settle()
+    assert set(cluster.stages().values()) == {"initial"}
+    assert {node.state.initial_members for node in cluster.nodes.values()} == {
         ((1, 101), (2, 201), (3, 301))
     }
 
 
-def test_a_majority_founds_nothing(meeting):
-    """K1: the third node may be all that is left of a cluster."""
-    meeting.born(1)
-    meeting.born(2)
+def test_a_majority_does_not_bootstrap(cluster):
+    """The third node may be all that is left of an existing cluster."""
+    cluster.start_empty(1)
+    cluster.start_empty(2)
     for _ in range(5):
-        meeting.ask(1, 2)
-        meeting.settle()
+        cluster.poll(1, 2)
+        cluster.settle()
 
-    assert meeting.stages() == {1: "waiting", 2: "waiting"}
-    assert meeting.nodes[1].silent == {3}
+    assert cluster.stages() == {1: "waiting", 2: "waiting"}
+    assert cluster.nodes[1].silent == {3}
 
 
-def test_a_lone_node_asks_nobody():
-    """No other node could know more."""
+def test_a_single_node_bootstraps_alone():
     bootstrap = Bootstrap(4, (), CONFIG, MemberState(9, MemberStage.WAITING, ()), Random(1))
 
-    assert bootstrap.questions() == []
-    assert bootstrap.decided == MemberState(9, MemberStage.INITIAL, ((4, 9),))
+    assert bootstrap.requests() == []
+    assert bootstrap.decision == MemberState(9, MemberStage.INITIAL, ((4, 9),))
 
 
-def test_a_node_that_lost_its_disk_is_new(meeting):
-    """K1: it may have voted, and acknowledged what only one other node has."""
+def test_a_wiped_node_joins_as_a_new_member(cluster):
+    """It may have voted, or acknowledged an entry that only one other node has."""
     for node in (1, 2, 3):
-        meeting.born(node)
+        cluster.start_empty(node)
     for _ in range(2):
-        meeting.ask(1, 2, 3)
-        meeting.settle()
-    initial_members = meeting.nodes[1].member_state.initial_members
+        cluster.poll(1, 2, 3)
+        cluster.settle()
+    initial_members = cluster.nodes[1].state.initial_members
 
-    meeting.born(2)
-    meeting.ask(2)
-    meeting.settle()
+    cluster.start_empty(2)
+    cluster.poll(2)
+    cluster.settle()
 
-    assert meeting.nodes[2].member_state == MemberState(202, MemberStage.NEW, initial_members)
+    assert cluster.nodes[2].state == MemberState(202, MemberStage.NEW, initial_members)
 
 
-def test_a_new_node_asks_to_join(meeting):
-    """Its cluster hears that it is another server now; another cluster does not care."""
+def test_a_join_request_counts_only_in_the_same_cluster(cluster):
     initial_members = ((1, 101), (2, 201), (3, 301))
-    founder = meeting.started(1, MemberState(101, MemberStage.INITIAL, initial_members))
-    stranger = meeting.started(
+    member = cluster.start(1, MemberState(101, MemberStage.INITIAL, initial_members))
+    foreign = cluster.start(
         3, MemberState(301, MemberStage.INITIAL, ((1, 102), (2, 201), (3, 301)))
     )
     member_state = MemberState(202, MemberStage.NEW, initial_members)
-    meeting.started(2, member_state)
+    cluster.start(2, member_state)
 
-    meeting.ask(2)
-    meeting.settle()
+    cluster.poll(2)
+    cluster.settle()
 
-    assert (founder.newcomer, stranger.newcomer) == (server_of(2, member_state), NOBODY)
+    assert (member.take_join_request(), foreign.take_join_request()) == (
+        server_of(2, member_state),
+        NOBODY,
+    )
 
 
-def test_a_node_that_waited_is_asked_again(meeting):
-    """It may have begun since, and the last one that is missing may be gone for good."""
-    waiting = meeting.born(1)
-    meeting.born(2)
-    meeting.answer(1, 2)
+def test_a_node_that_responded_is_polled_again(cluster):
+    """It may have decided since, and the last missing node may be gone for good."""
+    waiting = cluster.start_empty(1)
+    cluster.start_empty(2)
+    cluster.exchange(1, 2)
     assert waiting.silent == {3}
     initial_members = ((1, 101), (2, 201), (3, 301))
-    meeting.started(2, MemberState(201, MemberStage.INITIAL, initial_members))
+    cluster.start(2, MemberState(201, MemberStage.INITIAL, initial_members))
 
-    meeting.ask(1)
-    meeting.settle()
-    assert waiting.member_state == MemberState(101, MemberStage.INITIAL, initial_members)
-
-
-def test_a_founder_asks_nobody_after_a_restart(meeting):
-    """A majority is enough then."""
-    node = meeting.started(1, MemberState(101, MemberStage.INITIAL, ((1, 101), (2, 201), (3, 301))))
-    assert node.questions() == []
-    assert node.decided is None
+    cluster.poll(1)
+    cluster.settle()
+    assert waiting.state == MemberState(101, MemberStage.INITIAL, initial_members)
 
 
-def test_one_round_is_not_enough(meeting):
-    """K1: node 1 would begin with the new directory of node 3, which has voted before it was lost.
+def test_an_initial_member_polls_nobody_after_a_restart(cluster):
+    node = cluster.start(1, MemberState(101, MemberStage.INITIAL, ((1, 101), (2, 201), (3, 301))))
+    assert node.requests() == []
+    assert node.decision is None
 
-    So nodes 1 and 3 could elect a second leader of the term that nodes 2 and 3 have one of.
+
+def test_one_round_is_not_enough(cluster):
+    """Node 1 would bootstrap with the new directory of node 3, whose old one has voted.
+
+    Nodes 1 and 3 could then elect a second leader in a term that nodes 2 and 3 already decided.
     """
     for node in (1, 2, 3):
-        meeting.born(node)
-    meeting.answer(1, 2)
+        cluster.start_empty(node)
+    cluster.exchange(1, 2)
     for other in (1, 3, 1, 3):
-        meeting.answer(2, other)
-    meeting.keep()
-    meeting.answer(3, 2)
-    meeting.keep()
-    assert meeting.stages() == {1: "waiting", 2: "initial", 3: "initial"}
+        cluster.exchange(2, other)
+    cluster.save_decisions()
+    cluster.exchange(3, 2)
+    cluster.save_decisions()
+    assert cluster.stages() == {1: "waiting", 2: "initial", 3: "initial"}
 
-    meeting.born(3)
-    meeting.answer(1, 3)
-    assert meeting.nodes[1].decided is None
-    meeting.answer(1, 2)
-    meeting.keep()
-    meeting.answer(3, 1)
-    meeting.keep()
-    assert meeting.stages() == {1: "initial", 2: "initial", 3: "new"}
+    cluster.start_empty(3)
+    cluster.exchange(1, 3)
+    assert cluster.nodes[1].decision is None
+    cluster.exchange(1, 2)
+    cluster.save_decisions()
+    cluster.exchange(3, 1)
+    cluster.save_decisions()
+    assert cluster.stages() == {1: "initial", 2: "initial", 3: "new"}
 
 
-def test_an_answer_to_an_earlier_round_does_not_count(meeting):
-    """It was given before all directories existed."""
+def test_a_response_to_an_earlier_round_is_ignored(cluster):
     for node in (1, 2, 3):
-        meeting.born(node)
-    asker = meeting.nodes[1]
-    questions = asker.questions()
-    answers = [answer for at in questions for answer in meeting.nodes[at.target].on_hello(at)]
-    for answer in answers:
-        asker.on_hello(answer)  # the first round is over
+        cluster.start_empty(node)
+    source = cluster.nodes[1]
+    requests = source.requests()
+    responses = [
+        exchange for item in requests for exchange in cluster.nodes[item.target].on_hello(item)
+    ]
+    for exchange in responses:
+        source.on_hello(exchange)  # the first round is over
 
-    for late in answers * 2:
-        assert asker.on_hello(late) == []
+    for late in responses * 2:
+        assert source.on_hello(late) == []
 
-    assert asker.decided is None
-    assert asker.silent == {2, 3}
+    assert source.decision is None
+    assert source.silent == {2, 3}
 
 
-def test_rounds_go_on_until_two_agree(meeting):
-    """A disk that is lost between two rounds gives another birth: nobody counts on the old one."""
+def test_rounds_continue_until_two_agree(cluster):
     for node in (1, 2, 3):
-        meeting.born(node)
-    meeting.answer(1, 2)
-    meeting.answer(1, 3)
-    meeting.born(3)
-    meeting.answer(1, 2)
-    meeting.answer(1, 3)
-    assert meeting.nodes[1].decided is None
+        cluster.start_empty(node)
+    cluster.exchange(1, 2)
+    cluster.exchange(1, 3)
+    cluster.start_empty(3)
+    cluster.exchange(1, 2)
+    cluster.exchange(1, 3)
+    assert cluster.nodes[1].decision is None
 
-    meeting.answer(1, 2)
-    meeting.answer(1, 3)
-    assert meeting.nodes[1].decided == MemberState(
+    cluster.exchange(1, 2)
+    cluster.exchange(1, 3)
+    assert cluster.nodes[1].decision == MemberState(
         101, MemberStage.INITIAL, ((1, 101), (2, 201), (3, 302))
     )
 
 
-def test_nobody_hears_of_a_decision_before_it_is_durable(meeting):
-    """After a crash it would not be true."""
+def test_a_decision_is_not_revealed_before_it_is_durable(cluster):
     for node in (1, 2, 3):
-        meeting.born(node)
+        cluster.start_empty(node)
     for _ in range(2):
-        meeting.answer(1, 2)
-        meeting.answer(1, 3)
-    decided = meeting.nodes[1]
-    assert decided.decided is not None
-    (question,) = (at for at in meeting.nodes[2].questions() if at.target == 1)
+        cluster.exchange(1, 2)
+        cluster.exchange(1, 3)
+    decided = cluster.nodes[1]
+    assert decided.decision is not None
+    (request,) = (item for item in cluster.nodes[2].requests() if item.target == 1)
 
-    assert decided.on_hello(question) == []
-    assert decided.questions() == []
-    decided.become(decided.decided)
-    (told,) = decided.on_hello(question)
-    assert (told.stage, told.number, told.is_response) == (
+    assert decided.on_hello(request) == []
+    assert decided.requests() == []
+    decided.on_saved(decided.decision)
+    (response,) = decided.on_hello(request)
+    assert (response.stage, response.number, response.is_response) == (
         MemberStage.INITIAL,
-        question.number,
+        request.number,
         True,
     )
 
 
-def test_nodes_with_other_configurations_do_not_begin_together(meeting):
-    """They would count majorities of other nodes; each knows of the others, and that it is over."""
+def test_nodes_with_different_configurations_do_not_bootstrap_together(cluster):
+    """They would compute different quorums."""
     for node in (1, 2):
-        meeting.born(node)
-    meeting.born(3, config=ANOTHER_CONFIG)
+        cluster.start_empty(node)
+    cluster.start_empty(3, config=OTHER_CONFIG)
     for _ in range(3):
-        meeting.ask(1, 2, 3)
-        meeting.settle()
-    assert set(meeting.stages().values()) == {"waiting"}
-    assert meeting.nodes[1].differing == {3}
-    assert meeting.nodes[3].differing == {1, 2}
+        cluster.poll(1, 2, 3)
+        cluster.settle()
+    assert set(cluster.stages().values()) == {"waiting"}
+    assert cluster.nodes[1].mismatched == {3}
+    assert cluster.nodes[3].mismatched == {1, 2}
 
-    meeting.started(3, meeting.nodes[3].member_state)
+    cluster.start(3, cluster.nodes[3].state)
     for _ in range(2):
-        meeting.ask(1, 2, 3)
-        meeting.settle()
-    assert set(meeting.stages().values()) == {"initial"}
-    assert meeting.nodes[1].differing == set()
+        cluster.poll(1, 2, 3)
+        cluster.settle()
+    assert set(cluster.stages().values()) == {"initial"}
+    assert cluster.nodes[1].mismatched == set()
 
 
 @pytest.mark.parametrize(
     ("incarnation", "stage"), [(101, MemberStage.INITIAL), (109, MemberStage.NEW)]
 )
-def test_a_new_node_knows_who_was_there(meeting, incarnation, stage):
-    """In the end all disks may have been lost once, one after the other."""
-    meeting.born(1)
+def test_a_joined_member_also_knows_the_initial_members(cluster, incarnation, stage):
+    """Over time, every initial member's disk may be replaced."""
+    cluster.start_empty(1)
     initial_members = (
-        (1, meeting.nodes[1].member_state.incarnation if incarnation == 101 else incarnation),
+        (1, cluster.nodes[1].state.incarnation if incarnation == 101 else incarnation),
         (2, 201),
         (3, 301),
     )
-    meeting.started(2, MemberState(202, MemberStage.NEW, initial_members))
-    meeting.answer(1, 2)
+    cluster.start(2, MemberState(202, MemberStage.NEW, initial_members))
+    cluster.exchange(1, 2)
 
-    decided = meeting.nodes[1].decided
+    decided = cluster.nodes[1].decision
     assert decided is not None
     assert (decided.stage, decided.initial_members) == (stage, initial_members)
 
 
-def test_two_founders_cannot_know_different_directories_of_the_third(meeting):
-    """Node 1 never hears from the new directory of node 3, and would refuse it for ever."""
+def test_initial_members_agree_on_the_incarnation_of_a_wiped_node(cluster):
+    """Otherwise node 1 would refuse the new directory of node 3 forever."""
     for node in (1, 2, 3):
-        meeting.born(node)
+        cluster.start_empty(node)
     for other in (2, 3, 3):
-        meeting.answer(1, other)
-    meeting.born(3)
+        cluster.exchange(1, other)
+    cluster.start_empty(3)
     for other in (1, 3, 1):
-        meeting.answer(2, other)
-    meeting.answer(1, 2)
-    meeting.answer(2, 3)
-    meeting.keep()
+        cluster.exchange(2, other)
+    cluster.exchange(1, 2)
+    cluster.exchange(2, 3)
+    cluster.save_decisions()
 
-    meeting.ask(1, 2, 3)
-    meeting.settle()
-    assert {node.member_state.initial_members for node in meeting.nodes.values()} == {
+    cluster.poll(1, 2, 3)
+    cluster.settle()
+    assert {node.state.initial_members for node in cluster.nodes.values()} == {
         ((1, 101), (2, 201), (3, 302))
     }
 
 
-def test_a_late_answer_of_a_lost_founder_does_not_count(meeting):
-    """Node 3 has since helped node 2 to begin with another directory of node 1."""
+def test_a_late_response_from_a_wiped_initial_member_is_ignored(cluster):
+    """Node 3 has since helped node 2 bootstrap with another incarnation of node 1."""
     for node in (1, 2, 3):
-        meeting.born(node)
+        cluster.start_empty(node)
     for other in (2, 3, 2, 3):
-        meeting.answer(1, other)
-    meeting.keep()
-    meeting.mail = meeting.nodes[1].on_hello(meeting.nodes[3].questions()[0])
-    meeting.born(1)
+        cluster.exchange(1, other)
+    cluster.save_decisions()
+    cluster.in_flight = cluster.nodes[1].on_hello(cluster.nodes[3].requests()[0])
+    cluster.start_empty(1)
     for other in (1, 3, 1, 3):
-        meeting.answer(2, other)
+        cluster.exchange(2, other)
 
-    meeting.ask(1, 2, 3)
-    meeting.settle()
-    assert {node.member_state.initial_members for node in meeting.nodes.values()} == {
+    cluster.poll(1, 2, 3)
+    cluster.settle()
+    assert {node.state.initial_members for node in cluster.nodes.values()} == {
         ((1, 102), (2, 201), (3, 301))
     }
 
 
-def test_a_lone_node_asks_a_member_that_calls_it(meeting):
-    """K1: the cluster began with it alone, has grown, and it has lost its disk."""
-    lone = meeting.nodes[1] = Bootstrap(
+def test_a_single_node_polls_an_unlisted_member_that_contacts_it(cluster):
+    """The cluster started with this node alone and has grown, and the node was wiped."""
+    lone = cluster.nodes[1] = Bootstrap(
         1, (), CONFIG, MemberState(102, MemberStage.WAITING, ()), Random(1)
     )
-    meeting.started(2, MemberState(201, MemberStage.NEW, ((1, 101),)), ANOTHER_CONFIG)
+    cluster.start(2, MemberState(201, MemberStage.NEW, ((1, 101),)), OTHER_CONFIG)
 
     lone.on_member(2)
-    meeting.answer(1, 2)
+    cluster.exchange(1, 2)
     lone.on_member(2)
 
-    assert lone.decided == MemberState(102, MemberStage.NEW, ((1, 101),))
+    assert lone.decision == MemberState(102, MemberStage.NEW, ((1, 101),))

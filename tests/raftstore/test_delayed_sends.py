@@ -1,46 +1,46 @@
-"""raftstore/delayed_sends.py: a majority gets appends at once, other followers later."""
+"""A quorum gets the leader's messages at once, and the other followers get them later."""
 
 import pytest
 
 from kvorum.messages.peer import AppendEntries, Heartbeat, Membership, ReadIndexReply
 from kvorum.raft.core import propose
 from kvorum.raft.state.record import RaftConfig, ReadRound
-from kvorum.raftstore.delayed_sends import DelayedSends
+from kvorum.raftstore.peer import DelayedSends
 from tests.network import PAPER, Server, commands
 
 FIVE = (1, 2, 3, 4, 5)
 
 
 def leader(voters=(1, 2, 3), learners=(), config=PAPER):
-    """A leader whose followers hold its whole log."""
-    found = Server(1, voters=voters, learners=learners, config=config).lead()
-    return found.acked_by(*(server for server in (*voters, *learners) if server != 1))
+    """Return a leader whose followers have its whole log."""
+    elected = Server(1, voters=voters, learners=learners, config=config).lead()
+    return elected.acked_by(*(server for server in (*voters, *learners) if server != 1))
 
 
 def append(target, index):
-    """An append of one entry after index."""
+    """Build an append of one entry after `index`."""
     return AppendEntries(0, 1, target, 1, index, 1, 0, commands(1))
 
 
 def heartbeat(target, *, commit=0, read_round=0):
-    """A heartbeat of the leader."""
+    """Build a heartbeat from the leader."""
     return Heartbeat(0, 1, target, 1, commit, read_round)
 
 
 def appends(servers, index):
-    """One append to each server."""
+    """Build one append for each server."""
     return [append(server, index) for server in servers]
 
 
 def after_ticks(raft, ticks=1):
-    """Let so many ticks pass, without a heartbeat."""
+    """Advance the clock without reaching a heartbeat."""
     raft.clock += ticks
     raft.heartbeat_elapsed += ticks
     return raft
 
 
 def after_heartbeat(raft):
-    """Let time pass until the next heartbeat."""
+    """Advance the clock to the next heartbeat."""
     after_ticks(raft, 5)
     raft.heartbeat_elapsed = 0
     return raft
@@ -48,14 +48,13 @@ def after_heartbeat(raft):
 
 @pytest.fixture
 def group():
-    """A leader of three with its delayed sends; server 2 is prompt, server 3 is delayed."""
+    """A leader of three and its `DelayedSends`. Server 2 is prompt, and server 3 is delayed."""
     raft, sends = leader().raft, DelayedSends()
     assert sends.release(after_heartbeat(raft), [], has_ticked=True) == []
     return raft, sends
 
 
-def test_a_majority_gets_appends_at_once_and_the_others_with_the_next_heartbeat(group):
-    """Decision 0009: they get all of them in one turn, in order."""
+def test_a_quorum_gets_appends_at_once_and_the_rest_with_the_next_heartbeat(group):
     raft, sends = group
 
     assert sends.release(raft, appends((2, 3), 1), has_ticked=False) == [append(2, 1)]
@@ -66,7 +65,6 @@ def test_a_majority_gets_appends_at_once_and_the_others_with_the_next_heartbeat(
 
 
 def test_a_heartbeat_among_several_ticks_is_noticed(group):
-    """After a pause a process hands in all ticks that have passed, and only then sends."""
     raft, sends = group
     sends.release(raft, [append(3, 1)], has_ticked=False)
 
@@ -76,7 +74,6 @@ def test_a_heartbeat_among_several_ticks_is_noticed(group):
 
 
 def test_a_leader_that_wakes_late_misses_no_heartbeat(group):
-    """It slept through five ticks, and the heartbeat was at the fourth."""
     raft, sends = group
     sends.release(after_heartbeat(raft), [append(3, 1)], has_ticked=True)
     sends.release(raft, [append(3, 2)], has_ticked=False)
@@ -84,8 +81,8 @@ def test_a_leader_that_wakes_late_misses_no_heartbeat(group):
     assert sends.release(after_ticks(after_heartbeat(raft)), [], has_ticked=True) == [append(3, 2)]
 
 
-def test_delayed_appends_leave_when_a_write_waits_for_a_tick(group):
-    """A prompt follower that hangs costs a tick or two, not the time until the next heartbeat."""
+def test_delayed_appends_are_sent_when_a_write_waits_a_whole_tick(group):
+    """A stuck prompt follower then costs two ticks, not a heartbeat interval."""
     raft, sends = group
     propose(raft, (b"x",))
     assert sends.release(after_ticks(raft), [append(3, 1)], has_ticked=True) == []
@@ -93,8 +90,7 @@ def test_delayed_appends_leave_when_a_write_waits_for_a_tick(group):
     assert sends.release(after_ticks(raft), [], has_ticked=True) == [append(3, 1)]
 
 
-def test_delayed_appends_stay_while_writes_commit(group):
-    """Another write waits at each tick: that is load, and no follower hangs."""
+def test_appends_stay_delayed_while_writes_commit(group):
     raft, sends = group
     for _ in range(3):
         propose(raft, (b"x",))
@@ -102,8 +98,7 @@ def test_delayed_appends_stay_while_writes_commit(group):
         raft.commit_index += 1
 
 
-def test_a_delayed_read_round_leaves_when_a_read_waits_for_a_tick(group):
-    """R1: any majority can confirm it."""
+def test_a_delayed_read_round_is_sent_when_a_read_waits_a_whole_tick(group):
     raft, sends = group
     raft.read_rounds.append(ReadRound(4, 0, ()))
     assert sends.release(after_ticks(raft), [heartbeat(3, read_round=4)], has_ticked=True) == []
@@ -111,8 +106,8 @@ def test_a_delayed_read_round_leaves_when_a_read_waits_for_a_tick(group):
     assert sends.release(after_ticks(raft), [], has_ticked=True) == [heartbeat(3, read_round=4)]
 
 
-def test_a_read_asks_a_majority_and_the_last_round_replaces_earlier_ones(group):
-    """A reply to a later round also confirms the earlier ones (raft/reads.py)."""
+def test_a_later_read_round_supersedes_a_delayed_one(group):
+    """A response to a later round also confirms the earlier ones."""
     raft, sends = group
 
     for number in (4, 5):
@@ -121,17 +116,16 @@ def test_a_read_asks_a_majority_and_the_last_round_replaces_earlier_ones(group):
     assert sends.release(after_heartbeat(raft), [], has_ticked=True) == [heartbeat(3, read_round=5)]
 
 
-def test_a_commit_index_leaves_with_an_urgent_message(group):
-    """R4: a read at the follower must see the commit, and would wait for the next heartbeat."""
+def test_a_commit_index_is_sent_with_an_urgent_message(group):
+    """Otherwise a follower read would wait for the next heartbeat."""
     raft, sends = group
     assert sends.release(raft, [heartbeat(2, commit=1)], has_ticked=False) == []
-    answer = ReadIndexReply(0, 1, 2, 1, 9, 1)
+    response = ReadIndexReply(0, 1, 2, 1, 9, 1)
 
-    assert sends.release(raft, [answer], has_ticked=False) == [heartbeat(2, commit=1), answer]
+    assert sends.release(raft, [response], has_ticked=False) == [heartbeat(2, commit=1), response]
 
 
 def test_a_later_commit_index_does_not_replace_a_read_round(group):
-    """Else the read would wait for the next heartbeat."""
     raft, sends = group
     sends.release(raft, [heartbeat(3, read_round=4)], has_ticked=False)
 
@@ -143,7 +137,7 @@ def test_a_later_commit_index_does_not_replace_a_read_round(group):
 
 
 def test_a_read_round_of_an_earlier_term_is_dropped(group):
-    """R1: its reply would count for a round of this term."""
+    """Its response would count toward a round of the current term."""
     raft, sends = group
     sends.release(raft, [heartbeat(3, read_round=4)], has_ticked=False)
     message = heartbeat(3, commit=1)._replace(term=2)
@@ -154,7 +148,6 @@ def test_a_read_round_of_an_earlier_term_is_dropped(group):
 
 
 def test_an_append_does_not_replace_a_read_round(group):
-    """It has the commit index, but asks for no reply to the round."""
     raft, sends = group
     sends.release(raft, [heartbeat(3, read_round=4)], has_ticked=False)
 
@@ -167,7 +160,6 @@ def test_an_append_does_not_replace_a_read_round(group):
 
 
 def test_a_commit_index_after_a_delayed_append_is_not_lost(group):
-    """The append was created before the commit."""
     raft, sends = group
     sends.release(raft, [append(3, 1)], has_ticked=False)
 
@@ -179,17 +171,15 @@ def test_a_commit_index_after_a_delayed_append_is_not_lost(group):
     ]
 
 
-def test_an_urgent_message_takes_delayed_ones_along(group):
-    """A follower that reads gets the entries that it needs, and waits one tick for the commit."""
+def test_an_urgent_message_flushes_delayed_ones(group):
     raft, sends = group
     sends.release(raft, [append(3, 1)], has_ticked=False)
-    answer = ReadIndexReply(0, 1, 3, 1, 7, 2)
+    response = ReadIndexReply(0, 1, 3, 1, 7, 2)
 
-    assert sends.release(raft, [answer], has_ticked=False) == [append(3, 1), answer]
+    assert sends.release(raft, [response], has_ticked=False) == [append(3, 1), response]
 
 
-def test_a_follower_that_acknowledged_more_becomes_prompt_at_a_tick(group):
-    """A prompt follower that hangs costs a tick or two, once."""
+def test_a_follower_that_is_ahead_becomes_prompt_on_a_tick(group):
     raft, sends = group
     raft.progress[3].match_index += 1
 
@@ -198,20 +188,18 @@ def test_a_follower_that_acknowledged_more_becomes_prompt_at_a_tick(group):
     assert sends.release(raft, appends((2, 3), 1), has_ticked=False) == [append(3, 1)]
 
 
-@pytest.mark.parametrize(("us", "first"), [(1, {2, 3}), (3, {2, 4})])
-def test_of_five_servers_the_two_neighbours_are_prompt(us, first):
-    """They make a majority with the leader; on one machine they use other cores (decision 0010)."""
+@pytest.mark.parametrize(("leader_id", "prompt"), [(1, {2, 3}), (3, {2, 4})])
+def test_the_leaders_neighbors_are_prompt(leader_id, prompt):
     raft, sends = leader(FIVE).raft, DelayedSends()
-    raft.server_id, raft.progress = us, dict.fromkeys(FIVE, raft.progress[2])
+    raft.server_id, raft.progress = leader_id, dict.fromkeys(FIVE, raft.progress[2])
     sends.release(raft, [], has_ticked=True)
 
-    sent = sends.release(raft, appends(set(FIVE) - {us}, 1), has_ticked=False)
+    sent = sends.release(raft, appends(set(FIVE) - {leader_id}, 1), has_ticked=False)
 
-    assert {message.target for message in sent} == first
+    assert {message.target for message in sent} == prompt
 
 
-def test_the_prompt_follower_stays_if_another_is_equal(group):
-    """Each change costs one more turn."""
+def test_the_prompt_follower_is_kept_on_a_tie(group):
     raft, sends = group
     raft.progress[3].match_index += 1
     sends.release(raft, [], has_ticked=True)
@@ -222,8 +210,8 @@ def test_the_prompt_follower_stays_if_another_is_equal(group):
     assert sends.release(raft, appends((2, 3), 1), has_ticked=False) == [append(3, 1)]
 
 
-def test_at_a_heartbeat_a_neighbour_that_answers_is_prompt_again(group):
-    """On one machine it uses another core. It always holds less, since its appends are delayed."""
+def test_a_responsive_neighbor_becomes_prompt_on_a_heartbeat(group):
+    """It is always behind, because its appends are delayed."""
     raft, sends = group
     raft.progress[3].match_index += 1
     sends.release(after_ticks(raft), [], has_ticked=True)
@@ -236,8 +224,7 @@ def test_at_a_heartbeat_a_neighbour_that_answers_is_prompt_again(group):
     assert sends.release(raft, appends((2, 3), 2), has_ticked=False) == [append(3, 2)]
 
 
-def test_at_a_heartbeat_a_neighbour_that_has_not_answered_is_not(group):
-    """It may hang, and each write would wait a tick or two for the others."""
+def test_an_unresponsive_neighbor_stays_delayed_on_a_heartbeat(group):
     raft, sends = group
     propose(raft, (b"x",))
     sends.release(after_heartbeat(raft), [], has_ticked=True)
@@ -250,7 +237,6 @@ def test_at_a_heartbeat_a_neighbour_that_has_not_answered_is_not(group):
 
 @pytest.mark.parametrize("lost", [2, 3])
 def test_no_append_is_delayed_while_a_follower_is_probed(group, lost):
-    """A prompt follower may be gone, and a delayed one should catch up quickly."""
     raft, sends = group
     raft.progress[lost].become_probe()
 
@@ -262,8 +248,7 @@ def test_no_append_is_delayed_while_a_follower_is_probed(group, lost):
     assert {message.target for message in sent} == {2, 3}
 
 
-def test_a_follower_that_was_probed_is_delayed_again(group):
-    """The follower that took its place stays prompt."""
+def test_a_follower_is_delayed_again_after_its_probe(group):
     raft, sends = group
     raft.progress[2].become_probe()
     sends.release(raft, [], has_ticked=True)
@@ -274,7 +259,6 @@ def test_a_follower_that_was_probed_is_delayed_again(group):
 
 
 def test_no_append_is_delayed_during_a_transfer(group):
-    """The transferee must hold the whole log, and voters should learn of it soon."""
     raft, sends = group
     raft.transferee = 3
 
@@ -284,7 +268,7 @@ def test_no_append_is_delayed_during_a_transfer(group):
 
 
 def test_no_append_is_delayed_during_a_membership_change():
-    """Two majorities are needed (thesis §4.3)."""
+    """A joint configuration needs two quorums (thesis §4.3)."""
     raft, sends = leader().raft, DelayedSends()
     raft.memberships[-1] = (0, Membership((1, 2, 3), (1, 2)))
     sends.release(raft, [], has_ticked=True)
@@ -295,15 +279,13 @@ def test_no_append_is_delayed_during_a_membership_change():
 
 
 def test_appends_to_learners_are_delayed():
-    """No commit needs them."""
     raft, sends = leader((1, 2), learners=(3,)).raft, DelayedSends()
     sends.release(raft, [], has_ticked=True)
 
     assert sends.release(raft, appends((2, 3), 1), has_ticked=False) == [append(2, 1)]
 
 
-def test_delayed_messages_leave_when_leadership_is_lost(group):
-    """To their targets they are late messages of an old term."""
+def test_delayed_messages_are_sent_when_leadership_is_lost(group):
     raft, sends = group
     sends.release(raft, [append(3, 1)], has_ticked=False)
     raft.role = Server(2).raft.role
@@ -312,16 +294,14 @@ def test_delayed_messages_leave_when_leadership_is_lost(group):
     assert sends.release(raft, [message], has_ticked=False) == [append(3, 1), message]
 
 
-def test_messages_to_a_removed_server_leave_at_once(group):
-    """The leader no longer tracks its progress."""
+def test_messages_to_a_removed_server_are_sent_at_once(group):
     raft, sends = group
     del raft.progress[3]
 
     assert sends.release(raft, [append(3, 1)], has_ticked=False) == [append(3, 1)]
 
 
-def test_majority_first_can_be_switched_off():
-    """With machines of their own, the quicker of two followers hides the other's pauses."""
+def test_majority_first_can_be_disabled():
     raft, sends = leader(config=RaftConfig(majority_first=False)).raft, DelayedSends()
     sends.release(raft, [], has_ticked=True)
 

@@ -1,30 +1,29 @@
-"""raftstore/idle.py: how many ticks a Raft thread may sleep."""
+"""How many ticks the Raft actor may sleep through."""
 
 import pytest
 
 from kvorum.messages.peer import Heartbeat, ReadIndex, ReadIndexReply
 from kvorum.raft import core, snapshot
 from kvorum.raft.state.record import RaftConfig, Role
-from kvorum.raftstore.idle import idle_ticks
+from kvorum.raftstore.store import idle_ticks
 from tests.network import PAPER, Server
 
 QUORUM = PAPER._replace(check_quorum=True)
 
 
 def leader(config: RaftConfig = PAPER) -> Server:
-    """A leader whose followers hold its whole log."""
+    """Return a leader whose followers have its whole log."""
     return Server(1, config=config).lead().acked_by(2, 3)
 
 
 def after_ticks(raft, ticks):
-    """Let so many ticks pass."""
+    """Tick the core this many times."""
     for _ in range(ticks):
         core.tick(raft)
     return raft
 
 
 def test_a_leader_sleeps_until_its_heartbeat():
-    """It has nothing to send before."""
     raft = leader().raft
     after_ticks(raft, 5 - raft.heartbeat_elapsed)
 
@@ -35,7 +34,7 @@ def test_a_leader_sleeps_until_its_heartbeat():
 
 
 def test_a_leader_wakes_to_check_its_quorum():
-    """Thesis §6.2: a majority must have answered by then."""
+    """Thesis §6.2."""
     raft = leader(QUORUM._replace(heartbeat_ticks=14)).raft
     raft.heartbeat_elapsed = 0
     raft.election_elapsed = raft.config.election_ticks_max - 3
@@ -44,7 +43,6 @@ def test_a_leader_wakes_to_check_its_quorum():
 
 
 def test_a_follower_sleeps_until_it_would_campaign():
-    """§5.2: and each message of its leader delays that."""
     server = Server(1)
     raft = server.raft
     core.step(raft, Heartbeat(0, 2, 1, 0, 0, 0))
@@ -61,7 +59,7 @@ def propose(raft):
 
 
 def read(raft):
-    """Ask for a read that waits for its round."""
+    """Request a read that needs a heartbeat round."""
     core.read(raft, 1)
 
 
@@ -71,21 +69,20 @@ def begin_round(raft):
     core.ready(raft)
 
 
-def hand_over(raft):
-    """Start a transfer to a follower that is not up to date."""
+def start_transfer(raft):
+    """Start a leadership transfer to a follower that is behind."""
     core.propose(raft, (b"x",))
     raft.commit_index = raft.log.last_index
     core.transfer_leader(raft, 2)
 
 
 def send_snapshot(raft):
-    """Send a snapshot, whose chunks may have to be sent again."""
+    """Start sending a snapshot, whose chunks may need to be resent."""
     raft.progress[2].become_snapshot(snapshot.base(raft))
 
 
-@pytest.mark.parametrize("wait", [propose, read, begin_round, hand_over, send_snapshot])
+@pytest.mark.parametrize("wait", [propose, read, begin_round, start_transfer, send_snapshot])
 def test_a_leader_that_waits_for_followers_does_not_sleep(wait):
-    """A tick may send something again, or give something up."""
     raft = leader().raft
     after_ticks(raft, 5 - raft.heartbeat_elapsed)
     assert idle_ticks(raft) > 0
@@ -95,23 +92,25 @@ def test_a_leader_that_waits_for_followers_does_not_sleep(wait):
     assert idle_ticks(raft) == 0
 
 
-def test_a_follower_whose_reads_wait_for_its_leader_does_not_sleep():
-    """A tick gives them up when the reply is overdue."""
+def test_a_follower_with_forwarded_reads_does_not_sleep():
+    """A tick may time them out."""
     raft = Server(1).raft
     core.step(raft, Heartbeat(0, 2, 1, 0, 0, 0))
     core.read(raft, 1)
     assert idle_ticks(raft) == 0
-    (asked,) = [said for said in core.ready(raft).messages if isinstance(said, ReadIndex)]
+    (request,) = [
+        message for message in core.ready(raft).messages if isinstance(message, ReadIndex)
+    ]
     assert idle_ticks(raft) == 0
 
-    core.step(raft, ReadIndexReply(0, 2, 1, 0, asked.read_id, 0))
+    core.step(raft, ReadIndexReply(0, 2, 1, 0, request.read_id, 0))
     core.ready(raft)
 
     assert idle_ticks(raft) > 0
 
 
 def test_a_server_that_waits_for_its_disk_does_not_sleep():
-    """M8: ticks measure how long the write takes."""
+    """Ticks measure how long the write takes."""
     server = Server(1)
     server.disk_paused = True
     core.step(server.raft, Heartbeat(0, 2, 1, 5, 0, 0))
@@ -121,7 +120,6 @@ def test_a_server_that_waits_for_its_disk_does_not_sleep():
 
 
 def test_a_candidate_does_not_sleep():
-    """§5.2: it campaigns again after its timeout."""
     raft = Server(1).raft
     after_ticks(raft, raft.election_timeout)
 

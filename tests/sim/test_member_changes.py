@@ -37,7 +37,7 @@ class Changes:
     def leader(self) -> int:
         """The node that leads; 0: none."""
         leaders = [node for node in self.nodes.running() if node.is_leader]
-        latest = max(leaders, key=lambda node: node.driver.raft.current_term, default=None)
+        latest = max(leaders, key=lambda node: node.raft.current_term, default=None)
         return latest.number if latest else 0
 
     @property
@@ -148,7 +148,7 @@ def test_remove_member_and_wal_replay():
     changes = Changes(5)
     changes.remove(2)
     changes.until(lambda: changes.leader != 0)
-    term = changes.nodes.servers[changes.leader].driver.raft.current_term
+    term = changes.nodes.servers[changes.leader].raft.current_term
     changes.nodes.servers[2].crash()
     changes.until(lambda: 2 in changes.nodes.servers)
 
@@ -158,6 +158,6 @@ def test_remove_member_and_wal_replay():
     assert (
         server_of(2, changes.nodes.disks[2].member_state) in changes.nodes.laws.membership.removed
     )
-    assert changes.nodes.servers[changes.leader].driver.raft.current_term == term
+    assert changes.nodes.servers[changes.leader].raft.current_term == term
     changes.add(2)
     changes.end()

@@ -17,7 +17,7 @@ from kvorum.kv.state.machine import StateMachine
 from kvorum.messages.client import ErrorCode, Result, WriteRequest, WriteResponse
 from kvorum.messages.hello import MemberStage
 from kvorum.raftstore.bootstrap import Bootstrap
-from kvorum.raftstore.peer import Driver
+from kvorum.raftstore.peer import Peer
 from kvorum.sim import __main__ as simulate
 from kvorum.sim.invariants.calls import ClientCalls
 from kvorum.sim.nodes import simulation as world
@@ -96,14 +96,14 @@ def test_a_world_sees_reads_that_do_not_wait(monkeypatch):
 def test_a_world_sees_what_is_told_too_early(monkeypatch):
     """D1, D2: messages that wait for the disk must not leave before it has written."""
 
-    def turn_too_early(driver):
-        done = turn(driver)
-        if driver.raft.writing is not None:
-            done.to_peers.extend(driver.raft.writing.messages)
+    def turn_too_early(peer):
+        done = turn(peer)
+        if peer.raft.writing is not None:
+            done.to_peers.extend(peer.raft.writing.messages)
         return done
 
-    turn = Driver.turn
-    monkeypatch.setattr(Driver, "turn", turn_too_early)
+    turn = Peer.turn
+    monkeypatch.setattr(Peer, "turn", turn_too_early)
 
     failure = first_failure()
     assert "D1" in failure or "D2" in failure
@@ -113,7 +113,7 @@ def test_a_world_sees_an_empty_node_that_votes(monkeypatch):
     """K1: as it was before nodes asked each other whether their cluster exists."""
 
     def begin_at_once(bootstrap):
-        if not bootstrap.decided:
+        if not bootstrap.decision:
             founders = sorted({bootstrap._node, *bootstrap._others})
             bootstrap._decide(MemberStage.INITIAL, tuple((node, 1) for node in founders))
 

@@ -43,8 +43,8 @@ def test_a_stranger_at_the_port_for_nodes_changes_nothing(make_cluster, tmp_path
                 forge(connections, cluster, keys, member, target)
                 forge(connections, cluster, keys, member + incarnation * NODE_IDS, target)
         for at in cluster.ids:
-            until(partial(cluster.has_logged, at, "not the key of its sender"))
-            until(partial(cluster.has_logged, at, "no member"))
+            until(partial(cluster.has_logged, at, "sender does not match its key"))
+            until(partial(cluster.has_logged, at, "peer messages dropped"))
 
 
 def test_a_member_cannot_speak_as_another_one(make_cluster):
@@ -52,7 +52,7 @@ def test_a_member_cannot_speak_as_another_one(make_cluster):
     cluster = make_cluster(3, **SLOW_ELECTIONS)
     with unharmed(cluster) as connections:
         forge(connections, cluster, keys_of(cluster, 1), 2, 3)
-        until(partial(cluster.has_logged, 3, "not the key of its sender"))
+        until(partial(cluster.has_logged, 3, "sender does not match its key"))
 
 
 def test_a_renewed_key_locks_out_the_old_one(make_cluster):

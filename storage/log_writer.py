@@ -1,0 +1,155 @@
+"""Commits Raft's log writes and handles a full disk. Both actors and simulations run it."""
+
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from typing import Protocol
+
+from ..messages.local import DiskSpace, LogWritten, WriteLog
+from ..messages.peer import HardState, Snapshot
+from .errors import OutOfSpace
+from .log import LogWrite
+
+SLOW_WRITE_NS = 100_000_000
+"""A write that takes longer is logged."""
+
+LogResponse = LogWritten | DiskSpace
+
+
+class Log(Protocol):
+    """The part of `LogStore` that the writer uses."""
+
+    def write_all(self, writes: Sequence[LogWrite], /) -> None:
+        """Commit the writes in one transaction, or raise `OutOfSpace`."""
+
+    def reset(self, region: int, hard_state: HardState, snapshot: Snapshot, /) -> None:
+        """Restart a region's log after a snapshot, or raise `OutOfSpace`."""
+
+    def delete_compacted(self) -> None:
+        """Free the space of compacted entries."""
+
+    def unused_bytes(self) -> int:
+        """Return the reusable space inside the log file."""
+
+    def unmap_pages(self) -> None:
+        """Release the memory of pages that were read."""
+
+
+class DiskReserve(Protocol):
+    """The part of `Reserve` that the writer uses."""
+
+    def has_space(self, unused: int, /) -> bool:
+        """Return whether clients may write."""
+
+    def has_space_for_deletions(self, unused: int, /) -> bool:
+        """Return whether commands that free space may be written."""
+
+    def release(self) -> bool:
+        """Give up the reserved space. Return False if there was none."""
+
+    def refill(self) -> None:
+        """Reserve the space again if it is available."""
+
+
+class LogWriter:
+    """Writes the logs of all regions on a node, with one sync per batch.
+
+    A write that does not fit on the disk is held and retried on every tick. Other regions are not
+    blocked by it, so they can still persist terms and votes. Any other storage error propagates and
+    stops the node.
+
+    Args:
+        log: The node's log store.
+        reserve: The disk space to fall back on when a write does not fit.
+        clock: Returns monotonic time in seconds.
+        log_event: Records an event, given its name, level and fields.
+    """
+
+    def __init__(
+        self,
+        log: Log,
+        reserve: DiskReserve,
+        clock: Callable[[], float],
+        log_event: Callable[..., None],
+    ) -> None:
+        self._log = log
+        self._reserve = reserve
+        self._clock = clock
+        self._log_event = log_event
+        self._held: dict[int, WriteLog] = {}  # by region; each has at most one write in flight
+        self._space = DiskSpace(has_space=True)
+
+    @property
+    def has_held_writes(self) -> bool:
+        """Whether any write is waiting for disk space."""
+        return bool(self._held)
+
+    def write(self, batch: Sequence[WriteLog]) -> list[LogResponse]:
+        """Commit a batch with at most one write per region, and return the responses for Raft."""
+        responses: list[LogResponse] = []
+        appends = []
+        for write in batch:
+            assert write.region not in self._held, "two writes in flight for one region"
+            if write.snapshot is None:
+                appends.append(write)
+            else:
+                self._commit([write], responses)
+        if appends:
+            self._commit(appends, responses)
+        return responses
+
+    def tick(self) -> list[LogResponse]:
+        """Check the free space, retry held writes, and return the responses for Raft."""
+        responses: list[LogResponse] = []
+        unused, reserve = self._log.unused_bytes(), self._reserve
+        space = DiskSpace(reserve.has_space(unused), reserve.has_space_for_deletions(unused))
+        self._report_space(space, responses)
+        self._log.unmap_pages()
+        if not space.has_space:
+            with suppress(OutOfSpace):
+                self._log.delete_compacted()
+        if not self._held:
+            reserve.refill()
+            return responses
+        held, self._held = self._held, {}
+        return responses + self.write(list(held.values()))
+
+    def _commit(self, writes: list[WriteLog], responses: list[LogResponse]) -> None:
+        started = self._clock()
+        try:
+            self._execute(writes)
+        except OutOfSpace:
+            self._on_disk_full(writes, responses)
+            return
+        duration_ns = int((self._clock() - started) * 1e9)
+        if duration_ns > SLOW_WRITE_NS:
+            self._log_event("slow_disk", "warning", write_ms=duration_ns // 1_000_000)
+        responses += [LogWritten(write.region, write.number, duration_ns) for write in writes]
+
+    def _execute(self, writes: list[WriteLog]) -> None:
+        region, _, hard_state, snapshot, *_ = writes[0]
+        if snapshot is not None:
+            self._log.reset(region, hard_state, snapshot)
+            return
+        self._log.write_all(
+            [
+                LogWrite(region, hard_state, base, first_index, entries)
+                for region, _, hard_state, _, base, first_index, entries in writes
+            ]
+        )
+
+    def _on_disk_full(self, writes: list[WriteLog], responses: list[LogResponse]) -> None:
+        # Retrying is safe here, unlike after a failed sync, because nothing was written.
+        released = self._reserve.release()
+        self._report_space(DiskSpace(has_space=False, has_space_for_deletions=released), responses)
+        if released:
+            self._commit(writes, responses)
+        elif len(writes) > 1:
+            for write in writes:  # a vote may fit even though another region's entries do not
+                self._commit([write], responses)
+        else:
+            self._held[writes[0].region] = writes[0]
+
+    def _report_space(self, space: DiskSpace, responses: list[LogResponse]) -> None:
+        if space != self._space:
+            self._space = space
+            responses.append(space)

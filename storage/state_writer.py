@@ -1,0 +1,197 @@
+"""Does the slow disk work on the regions' states, so that clients never wait for it.
+
+The writer flushes the memtables that the KVServer has frozen, reads snapshot chunks for followers,
+and stages and installs snapshots from leaders. It has no sockets, so simulations run it too.
+"""
+
+from collections.abc import Callable, Mapping
+from typing import Generic, Protocol, TypeVar
+
+from ..messages.local import (
+    ChunkRead,
+    ChunkStaged,
+    FlushFailed,
+    FlushState,
+    FromStateWriter,
+    InstallState,
+    ReadChunk,
+    SnapshotUnavailable,
+    StageChunk,
+    StagingFailed,
+    StateFlushed,
+    StateInstalled,
+    ToStateWriter,
+)
+from ..messages.peer import InstallSnapshot, Snapshot
+from .errors import OutOfSpace
+from .snapshot import SnapshotCorrupt, UnknownOffset
+
+READER_IDLE_S_MAX = 10.0
+"""An open snapshot pins its disk pages, so it is closed after this long without a read.
+
+By then the follower has finished or died. One that only lost chunks asks again much sooner.
+"""
+
+
+class State(Protocol):
+    """The part of `StateStore` that the writer uses."""
+
+    def flush(self) -> None:
+        """Write the frozen memtable, or raise `OutOfSpace`."""
+
+
+class Reader(Protocol):
+    """The part of `SnapshotReader` that the writer uses."""
+
+    @property
+    def index(self) -> int:
+        """The applied index of the state being read."""
+
+    def chunk(self, offset: int, /) -> tuple[bytes, bool]:
+        """Return a chunk and whether it is the last, or raise `UnknownOffset`."""
+
+    def expected_bytes(self, offset: int, /) -> int:
+        """Estimate the snapshot's total size, or return 0."""
+
+    def close(self) -> None:
+        """Release the state."""
+
+
+class Stager(Protocol):
+    """The part of `SnapshotWriter` that the writer uses."""
+
+    snapshot: Snapshot
+
+    def stage(self, offset: int, data: bytes, done: bool, /) -> None:  # noqa: FBT001 - Figure 13
+        """Store a chunk, or raise `SnapshotCorrupt` or `OutOfSpace`."""
+
+    def install(self) -> None:
+        """Make the staged state the active one, or raise `OutOfSpace`."""
+
+
+StateT = TypeVar("StateT", bound=State)
+
+
+class StateWriter(Generic[StateT]):
+    """Handles the KVServer's requests for disk work, one at a time.
+
+    Args:
+        states: The state store of each region, by region ID.
+        open_reader: Opens a snapshot of a state as it is on disk now.
+        open_stager: Starts receiving the given snapshot into a state.
+        clock: Returns monotonic time in seconds.
+        log_event: Records an event, given its name, level and fields.
+    """
+
+    def __init__(
+        self,
+        states: Mapping[int, StateT],
+        open_reader: Callable[[StateT], Reader],
+        open_stager: Callable[[StateT, Snapshot], Stager],
+        clock: Callable[[], float],
+        log_event: Callable[..., None],
+    ) -> None:
+        self._states = states
+        self._open_reader = open_reader
+        self._open_stager = open_stager
+        self._clock = clock
+        self._log_event = log_event
+        # Each reader with the time of its last use, by (region, follower).
+        self._readers: dict[tuple[int, int], tuple[Reader, float]] = {}
+        self._stagers: dict[int, Stager] = {}  # by region
+        self._held_installs: dict[int, InstallState] = {}  # by region; they wait for disk space
+
+    def handle(self, request: ToStateWriter) -> list[FromStateWriter]:
+        """Execute a request and return its response.
+
+        The list is empty if an install has to wait for disk space. `tick` responds to it later.
+        """
+        match request:
+            case FlushState():
+                return [self._flush(request.region)]
+            case ReadChunk():
+                return [self._read_chunk(*request)]
+            case StageChunk():
+                return [self._stage_chunk(*request)]
+        return self._install(request)
+
+    def tick(self) -> list[FromStateWriter]:
+        """Close idle snapshots, retry held installs, and return the responses to those."""
+        for key, (_, used_at) in list(self._readers.items()):
+            if used_at + READER_IDLE_S_MAX < self._clock():
+                self._close_reader(key)
+        held, self._held_installs = self._held_installs, {}
+        return [response for request in held.values() for response in self._install(request)]
+
+    def close_readers(self) -> None:
+        """Close all snapshots that are being sent."""
+        for key in list(self._readers):
+            self._close_reader(key)
+
+    def _flush(self, region: int) -> StateFlushed | FlushFailed:
+        started = self._clock()
+        try:
+            self._states[region].flush()
+        except OutOfSpace:
+            return FlushFailed(region)
+        flush_ms = round((self._clock() - started) * 1000)
+        self._log_event("state_flushed", "debug", flush_ms=flush_ms, region=region)
+        return StateFlushed(region)
+
+    def _read_chunk(self, region: int, chunk: InstallSnapshot) -> ChunkRead | SnapshotUnavailable:
+        try:
+            reader = self._reader_for(region, chunk)
+            data, done = reader.chunk(chunk.offset)
+        except UnknownOffset:
+            self._close_reader((region, chunk.target))
+            return SnapshotUnavailable(region, chunk.target)
+        expected_bytes = 0 if done else reader.expected_bytes(chunk.offset + len(data))
+        return ChunkRead(region, chunk._replace(data=data, done=done), expected_bytes)
+
+    def _reader_for(self, region: int, chunk: InstallSnapshot) -> Reader:
+        """Return the follower's open snapshot, or open the latest state if it wants another."""
+        key, index = (region, chunk.target), chunk.last_included_index
+        reader, _ = self._readers.get(key, (None, 0.0))
+        if reader is None or reader.index != index:
+            self._close_reader(key)
+            reader = self._open_reader(self._states[region])
+            self._log_event(
+                "snapshot_started", peer=chunk.target, index=reader.index, region=region
+            )
+        self._readers[key] = reader, self._clock()
+        if reader.index != index:
+            raise UnknownOffset(f"the state is at index {reader.index}, not {index}")
+        return reader
+
+    def _close_reader(self, key: tuple[int, int]) -> None:
+        if key in self._readers:
+            reader, _ = self._readers.pop(key)
+            reader.close()
+
+    def _stage_chunk(self, region: int, chunk: InstallSnapshot) -> ChunkStaged | StagingFailed:
+        index = chunk.last_included_index
+        snapshot = Snapshot(index, chunk.last_included_term, chunk.membership)
+        stager = self._stagers.get(region)
+        if stager is None or stager.snapshot != snapshot:
+            stager = self._stagers[region] = self._open_stager(self._states[region], snapshot)
+        try:
+            stager.stage(chunk.offset, chunk.data, chunk.done)
+        except (SnapshotCorrupt, OutOfSpace) as error:
+            self._log_event(
+                "snapshot_refused", "warning", peer=chunk.source, region=region, reason=error
+            )
+            return StagingFailed(region, chunk.source, index)
+        return ChunkStaged(region, chunk.source, index, chunk.offset + len(chunk.data))
+
+    def _install(self, request: InstallState) -> list[FromStateWriter]:
+        region, snapshot = request
+        stager = self._stagers[region]
+        assert stager.snapshot == snapshot
+        try:
+            stager.install()
+        except OutOfSpace:
+            self._held_installs[region] = request
+            return []
+        del self._stagers[region]
+        self._log_event("snapshot_installed", index=snapshot.last_included_index, region=region)
+        return [StateInstalled(region, snapshot.last_included_index)]

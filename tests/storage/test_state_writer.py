@@ -1,0 +1,152 @@
+"""The StateWriter flushes, sends and receives each region's state independently."""
+
+import pytest
+
+from kvorum.messages.local import (
+    ChunkRead,
+    ChunkStaged,
+    FlushFailed,
+    FlushState,
+    InstallState,
+    ReadChunk,
+    SnapshotUnavailable,
+    StageChunk,
+    StagingFailed,
+    StateFlushed,
+    StateInstalled,
+)
+from kvorum.messages.peer import InstallSnapshot
+from kvorum.storage.errors import OutOfSpace
+from kvorum.storage.lmdb_env import open_environment
+from kvorum.storage.snapshot import SnapshotReader, SnapshotWriter
+from kvorum.storage.state import StateStore
+from kvorum.storage.state_writer import READER_IDLE_S_MAX, StateWriter
+from tests.storage.fakes import IDENTITY, fill, pairs, position
+
+REGIONS = (0, 7)
+
+
+class Node:
+    """A StateWriter over two real state stores, with a manual clock."""
+
+    def __init__(self, directory) -> None:
+        directory.mkdir()
+        self.now = 0.0
+        self.states = {
+            region: StateStore(open_environment(directory / str(region), IDENTITY))
+            for region in REGIONS
+        }
+        self.writer = StateWriter(
+            self.states, SnapshotReader, SnapshotWriter, lambda: self.now, lambda *_, **__: None
+        )
+
+    def read(self, region, offset=0):
+        """Request a chunk of the snapshot at index 9 for follower 2."""
+        chunk = InstallSnapshot(region, 1, 2, 1, *position(9), offset, b"", done=False)
+        (response,) = self.writer.handle(ReadChunk(region, chunk))
+        return response
+
+    def close(self):
+        """Close the snapshots and environments."""
+        self.writer.close_readers()
+        for state in self.states.values():
+            state.disk.environment.close()
+
+
+@pytest.fixture
+def leader(directory):
+    """A node whose regions are both at index 9, with different contents."""
+    node = Node(directory / "leader")
+    for region, state in node.states.items():
+        fill(state, 9, {b"region": b"%d" % region})
+    yield node
+    node.close()
+
+
+@pytest.fixture
+def follower(directory):
+    """A node with empty regions."""
+    node = Node(directory / "follower")
+    yield node
+    node.close()
+
+
+def stage_both_regions(leader, follower):
+    """Transfer both snapshots, alternating between the regions chunk by chunk."""
+    offsets = dict.fromkeys(REGIONS, 0)
+    while offsets:
+        for region, offset in list(offsets.items()):
+            chunk = leader.read(region, offset).chunk
+            offsets[region] += len(chunk.data)
+            responses = follower.writer.handle(StageChunk(region, chunk))
+            assert responses == [ChunkStaged(region, 1, 9, offsets[region])]
+            if chunk.done:
+                del offsets[region]
+
+
+def disk_full(*_: object) -> None:
+    """Fail like a write to a full disk."""
+    raise OutOfSpace
+
+
+def test_a_flush_affects_only_its_region(leader, monkeypatch):
+    for state in leader.states.values():
+        state.freeze(b"", position(10), 10, {0: 0})
+    monkeypatch.setattr(leader.states[0], "flush", disk_full)
+
+    assert leader.writer.handle(FlushState(0)) == [FlushFailed(0)]
+    assert leader.writer.handle(FlushState(7)) == [StateFlushed(7)]
+
+    for state in leader.states.values():
+        state.release()
+    assert [state.applied_index for state in leader.states.values()] == [9, 10]
+
+
+def test_two_regions_transfer_snapshots_to_one_follower_concurrently(leader, follower):
+    stage_both_regions(leader, follower)
+
+    for region, state in follower.states.items():
+        responses = follower.writer.handle(InstallState(region, position(9)))
+        state.adopt()
+        assert responses == [StateInstalled(region, 9)]
+        assert pairs(state) == [(b"region", b"%d" % region)]
+
+
+def test_an_install_waits_for_space_without_blocking_other_regions(leader, follower, monkeypatch):
+    stage_both_regions(leader, follower)
+    monkeypatch.setattr(follower.states[0].disk, "transaction", disk_full)
+
+    assert follower.writer.handle(InstallState(0, position(9))) == []
+    assert follower.writer.handle(InstallState(7, position(9))) == [StateInstalled(7, 9)]
+    assert follower.writer.tick() == []
+
+    monkeypatch.undo()
+    assert follower.writer.tick() == [StateInstalled(0, 9)]
+    assert follower.writer.tick() == []
+
+
+def test_a_corrupt_chunk_fails_the_transfer(leader, follower):
+    chunk = leader.read(7).chunk._replace(data=b"garbage")
+
+    assert follower.writer.handle(StageChunk(7, chunk)) == [StagingFailed(7, 1, 9)]
+
+
+def test_an_unknown_offset_makes_the_snapshot_unavailable(leader):
+    assert leader.read(7, offset=1) == SnapshotUnavailable(7, 2)
+
+
+def test_an_idle_snapshot_is_closed(leader):
+    """Otherwise a follower that has finished would pin the pages of old states."""
+    assert isinstance(leader.read(0), ChunkRead)
+    fill(leader.states[0], 10, {})
+    leader.now = READER_IDLE_S_MAX
+    leader.writer.tick()
+    assert isinstance(leader.read(0), ChunkRead)
+
+    leader.now *= 2
+    leader.writer.tick()
+    assert isinstance(leader.read(0), ChunkRead), "it was read recently"
+
+    leader.now = 3 * READER_IDLE_S_MAX + 1
+    leader.writer.tick()
+    assert leader.read(0) == SnapshotUnavailable(0, 2)
