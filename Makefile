@@ -34,12 +34,12 @@ $(NODES): pyproject.toml
 		|| { echo '$(NEEDED)' >&2; exit 1; }
 	@echo 'make: installing Kvorum into .venv'
 	@$(PYTHON) -m venv .venv
-	@$(INSTALL) .
+	@$(INSTALL) '.[etcd]'
 	@touch $@
 
 $(TOOLS): $(NODES)
 	@echo 'make: installing the tools of its tests into .venv'
-	@$(INSTALL) '.[dev,bench]'
+	@$(INSTALL) '.[etcd,dev,bench]'
 	@touch $@
 
 up: $(NODES)

@@ -6,6 +6,7 @@ config.yaml documents each setting; a test keeps its values equal to the default
 import difflib
 import json
 import re
+import sys
 from collections.abc import Collection, Hashable, Iterable, Mapping
 from ipaddress import IPv4Address
 from pathlib import Path
@@ -215,6 +216,10 @@ class Config(Struct, frozen=True):
         """Return a copy with a different list of nodes."""
         return replace(self, nodes=tuple(nodes))
 
+    def with_data_directory(self, path: Path) -> Self:
+        """Return a copy with a different data directory."""
+        return replace(self, data_directory=path)
+
     # A node's ports must be a function of that node alone. Otherwise a membership change would
     # move them at the next restart, or make them collide with those of a node that is running.
 
@@ -284,7 +289,8 @@ def load(
     """Read and validate a config file, then apply overrides from the command line.
 
     Args:
-        path: The file, or None for the defaults. Relative paths in it are relative to the file.
+        path: The file, `-` for standard input, or None for the defaults. Paths in the file are
+            relative to its directory.
         data: Overrides `data_directory`.
         nodes: Replaces `nodes` with this many local nodes: node1, node2, ...
         base_port: Replaces `nodes` with local nodes whose client ports start at `base_port + 1`.
@@ -296,7 +302,7 @@ def load(
     """
     config = _read(path) if path else Config()
     if data is not None:
-        config = replace(config, data_directory=data)
+        config = config.with_data_directory(data)
     if log_format is not None:
         log_format = _convert("the log format", log_format, Literal["human", "json"])
         config = replace(config, logging=replace(config.logging, format=log_format))
@@ -474,7 +480,8 @@ def _is_connectable(address: str) -> bool:
 
 def _read(path: Path) -> Config:
     try:
-        return _parse(path.read_text(encoding="utf-8"), path.parent)
+        text = sys.stdin.read() if path == Path("-") else path.read_text(encoding="utf-8")
+        return _parse(text, path.parent)
     except OSError as error:
         raise ConfigError(f"{path} cannot be read: {error.strerror}") from None
     except UnicodeDecodeError:

@@ -32,9 +32,9 @@ def use_environment(missing: ModuleNotFoundError) -> NoReturn:
 
 def main() -> int:
     """Run the `kvorum` command and return its exit code."""
-    from kvorum.cli import interrupt as ctrl_c  # noqa: PLC0415 - needs import_checkout()
+    from kvorum.cli import interrupt  # noqa: PLC0415 - needs import_checkout()
 
-    ctrl_c.ends_the_program()  # no traceback for a Ctrl-C during the slow imports
+    interrupt.exit_on_interrupt()  # no traceback for a Ctrl-C during the slow imports
     try:
         from kvorum.cli.kvorum.main import main as run  # noqa: PLC0415
     except ModuleNotFoundError as missing:

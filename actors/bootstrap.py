@@ -220,7 +220,7 @@ def why_waiting(
         )
     if bootstrap.silent and bootstrap.state.stage is MemberStage.WAITING:
         if any(names[other] in members for other in bootstrap.silent):
-            return f"the cluster runs without {me}: `kvorum add {me}` lets it join"
+            return f"the cluster runs without {me}: `kvorum member add {me}` lets it join"
         silent = listed(names[other] for other in sorted(bootstrap.silent))
         verb = "does" if len(bootstrap.silent) == 1 else "do"
         return f"a new cluster begins when all its nodes have met: {silent} {verb} not answer yet"

@@ -1,19 +1,16 @@
-"""Ctrl-C while a command is still loading: it ends at once, where Python would print a traceback.
-
-Before Python reads this file, it loads itself for some milliseconds; nothing can be done there.
-"""
+"""Makes Ctrl-C exit without a traceback while a command is still importing its modules."""
 
 import signal
 
-_BEFORE = signal.getsignal(signal.SIGINT)  # a shell may let its background jobs ignore it
+_ORIGINAL_HANDLER = signal.getsignal(signal.SIGINT)  # a shell may make background jobs ignore it
 
 
-def ends_the_program() -> None:
-    """Let Ctrl-C end the program at once, without a traceback."""
-    if _BEFORE is signal.default_int_handler:
+def exit_on_interrupt() -> None:
+    """Make Ctrl-C terminate the process immediately."""
+    if _ORIGINAL_HANDLER is signal.default_int_handler:
         signal.signal(signal.SIGINT, signal.SIG_DFL)
 
 
-def raises() -> None:
-    """Let Ctrl-C raise KeyboardInterrupt again."""
-    signal.signal(signal.SIGINT, _BEFORE)
+def raise_on_interrupt() -> None:
+    """Make Ctrl-C raise `KeyboardInterrupt` again."""
+    signal.signal(signal.SIGINT, _ORIGINAL_HANDLER)

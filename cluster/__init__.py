@@ -1,1 +1,1 @@
-"""How a cluster is started, kept running, shown and stopped; launcher.py is its command line."""
+"""Runs and operates clusters: supervision, membership changes, recovery and test clusters."""

@@ -1,4 +1,4 @@
-"""One node as a subprocess, which is started again, with a growing delay, when it dies."""
+"""A node's process, which is restarted with exponential backoff when it crashes."""
 
 import signal
 import subprocess
@@ -11,181 +11,181 @@ from typing import NamedTuple
 from .logs import last_reason
 
 REFUSED_CODE = 2
-"""The exit code of a node for which a retry is useless: a taken port, another cluster's data."""
+"""The exit code of a node that cannot start until an operator intervenes, e.g. a port is in use."""
 
-DAMAGE_SIGNALS = {signal.SIGBUS, signal.SIGSEGV, signal.SIGABRT}
-"""LMDB reads its file through memory: where that is damaged, the system may end the process."""
+CORRUPTION_SIGNALS = {signal.SIGBUS, signal.SIGSEGV, signal.SIGABRT}
+"""LMDB memory-maps its files, so a corrupt file can kill the process with one of these."""
 
 STOPPED_CODES = {0, -signal.SIGTERM}
-"""Exit codes after SIGTERM; the signal itself ends a node that has no handler yet."""
+"""Exit codes of a clean stop. SIGTERM kills a node that has not installed its handler yet."""
 
 
 class ChildState(Enum):
-    """The state of a node's process, as `status` shows it."""
+    """The state of a node's process, as shown by `kvorum status`."""
 
-    STOPPED = "stopped"  # until a command starts it
-    KILLED = "killed"  # the same, by SIGKILL
+    STOPPED = "stopped"  # stays down until it is started explicitly
+    KILLED = "killed"  # the same, after SIGKILL
     RUNNING = "running"
-    CUT_OFF = "cut off"  # it runs, and nothing passes between it and the other nodes
+    PARTITIONED = "partitioned"  # running, but dropping all traffic to and from its peers
     PAUSED = "paused"
     STOPPING = "stopping"
-    WAITING = "waiting"  # it died, and is started again after a delay
-    REFUSED = "refused"  # it ended with REFUSED_CODE; a command may start it again
+    WAITING = "waiting"  # crashed, and will be restarted after a delay
+    REFUSED = "refused"  # exited with REFUSED_CODE, and is not restarted automatically
 
 
-RUNS = {ChildState.RUNNING, ChildState.CUT_OFF}
-"""States in which a node should answer its clients."""
+SERVING_STATES = {ChildState.RUNNING, ChildState.PARTITIONED}
+"""States in which a node should respond to clients."""
 
 ALLOWED_STATES = {
-    "kill": {*RUNS, ChildState.PAUSED, ChildState.STOPPING},
-    "crash": {*RUNS, ChildState.PAUSED, ChildState.STOPPING},
-    "pause": RUNS,
+    "kill": {*SERVING_STATES, ChildState.PAUSED, ChildState.STOPPING},
+    "crash": {*SERVING_STATES, ChildState.PAUSED, ChildState.STOPPING},
+    "pause": SERVING_STATES,
     "resume": {ChildState.PAUSED},
-    "cut": {ChildState.RUNNING},
-    "heal": {ChildState.CUT_OFF},
+    "partition": {ChildState.RUNNING},
+    "heal": {ChildState.PARTITIONED},
 }
-"""The states in which a verb is possible; any other verb is in all states."""
+"""The states in which each action is allowed. Other actions are always allowed."""
 
 
-class RestartTimes(NamedTuple):
-    """When a node that does not stop is killed, and when one that died is started again."""
+class RestartPolicy(NamedTuple):
+    """When to kill a node that does not stop, and when to restart one that crashed."""
 
-    stop_s: float  # from SIGTERM to SIGKILL
-    delay_s_min: float  # before a restart; it doubles each time
+    stop_s: float  # between SIGTERM and SIGKILL
+    delay_s_min: float  # before the first restart; doubles after each crash
     delay_s_max: float
-    healthy_s: float  # after running for so long, the delay is the shortest again
+    healthy_s: float  # uptime after which the delay is reset
 
 
 class Child:
-    """A node and its process; methods that return text describe what happened, for people."""
+    """Manages one node's process. Methods that return a string return an event to log, or ""."""
 
-    def __init__(self, name: str, command: Sequence[str], log: Path, times: RestartTimes) -> None:
+    def __init__(self, name: str, command: Sequence[str], log: Path, policy: RestartPolicy) -> None:
         self.name = name
         self.state = ChildState.STOPPED
-        self.reason = ""  # why it last ended without a command
+        self.reason = ""  # why it last exited unexpectedly
         self.starts = 0
         self._command = command
         self._log = log
-        self._times = times
+        self._policy = policy
         self._process: subprocess.Popen[bytes] | None = None
-        self._delay_s = times.delay_s_min
+        self._delay_s = policy.delay_s_min
         self._started_at = 0.0
         self._due_at = 0.0  # when to kill it if STOPPING, when to start it if WAITING
         self._start_again = False
-        self._is_cut = False
+        self._is_partitioned = False
 
     @property
     def pid(self) -> int | None:
-        """The process id, while there is a process."""
+        """The process ID, or None if there is no process."""
         return self._process.pid if self._process else None
 
     def start(self, now: float) -> str:
-        """Start it on command; its next restart has the shortest delay."""
+        """Start the node and reset its backoff."""
         if self._process:
-            self._start_again = True  # if it is stopping
-            return f"{self.name} runs already, or starts again when it has stopped"
-        self._delay_s = self._times.delay_s_min
+            self._start_again = True  # in case it is stopping
+            return f"{self.name} is already running, or will start again once it has stopped"
+        self._delay_s = self._policy.delay_s_min
         return self._spawn(now)
 
     def stop(self, now: float) -> str:
-        """Ask it to stop; it stays stopped."""
+        """Send SIGTERM. The node stays stopped until it is started again."""
         self._start_again = False
         if not self._process:
             self.state = ChildState.STOPPED
             return f"{self.name} is stopped"
         self._signal(signal.SIGTERM)
-        self._signal(signal.SIGCONT)  # a paused process receives no SIGTERM
+        self._signal(signal.SIGCONT)  # a paused process cannot handle SIGTERM
         self.state = ChildState.STOPPING
-        self._due_at = now + self._times.stop_s
-        return f"{self.name} is asked to stop"
+        self._due_at = now + self._policy.stop_s
+        return f"stopping {self.name}"
 
     def restart(self, now: float) -> str:
-        """Stop it, and start it as soon as it has stopped."""
+        """Stop the node and start it again as soon as it has exited."""
         if not self._process:
             return self.start(now)
         self.stop(now)
         self._start_again = True
-        return f"{self.name} is asked to stop and start again"
+        return f"restarting {self.name}"
 
-    def can(self, verb: str) -> bool:
-        """Whether the verb is possible now."""
-        return self.state in ALLOWED_STATES.get(verb, ChildState)
+    def allows(self, action: str) -> bool:
+        """Whether the action is allowed in the current state."""
+        return self.state in ALLOWED_STATES.get(action, ChildState)
 
     def kill(self) -> str:
-        """Kill it, as a crash would."""
+        """Send SIGKILL. The node is restarted as after any crash."""
         self._signal(signal.SIGKILL)
-        return ""  # turn() describes how it ended
+        return ""  # turn() reports the exit
 
     def crash(self) -> str:
-        """Kill the node; it stays dead until a command starts it."""
+        """Send SIGKILL. The node stays down until it is started again."""
         self._start_again = False
         self._signal(signal.SIGKILL)
         self.state = ChildState.KILLED
-        return ""  # as above
+        return ""  # turn() reports the exit
 
-    def cut(self) -> str:
-        """Cut the node off from the other nodes; its clients still reach it."""
-        self._tell("cut")
-        self._is_cut = True
-        self.state = ChildState.CUT_OFF
-        return f"{self.name} is cut off from the other nodes"
+    def partition(self) -> str:
+        """Isolate the node from its peers. Clients can still reach it."""
+        self._send("partition")
+        self._is_partitioned = True
+        self.state = ChildState.PARTITIONED
+        return f"{self.name} is partitioned from its peers"
 
     def heal(self) -> str:
-        """Let the node reach the other nodes again; a restart does that too."""
-        self._tell("heal")
-        self._is_cut = False
+        """End a partition. A restart also ends it."""
+        self._send("heal")
+        self._is_partitioned = False
         self.state = ChildState.RUNNING
-        return f"{self.name} reaches the other nodes again"
+        return f"{self.name} is reconnected to its peers"
 
     def pause(self) -> str:
-        """Let it hang, as an overloaded machine would."""
+        """Freeze the process with SIGSTOP."""
         self._signal(signal.SIGSTOP)
         self.state = ChildState.PAUSED
         return f"{self.name} is paused"
 
     def resume(self) -> str:
-        """Let it continue."""
+        """Unfreeze the process with SIGCONT."""
         self._signal(signal.SIGCONT)
-        self.state = ChildState.CUT_OFF if self._is_cut else ChildState.RUNNING
-        return f"{self.name} goes on"
+        self.state = ChildState.PARTITIONED if self._is_partitioned else ChildState.RUNNING
+        return f"{self.name} resumed"
 
     def turn(self, now: float) -> str:
-        """Notice its end, and kill or start it when that is due; empty if nothing happened."""
+        """Reap the process if it has exited, and kill or restart it if that is due."""
         if self._process and (code := self._process.poll()) is not None:
             self._close_input()
             self._process = None
-            return self._on_end(code, now)
+            return self._on_exit(code, now)
         if self.state is ChildState.STOPPING and now >= self._due_at:
             self._due_at = float("inf")
             self._signal(signal.SIGKILL)
-            return f"{self.name} did not stop within {self._times.stop_s:g} s and is killed"
+            return f"{self.name} did not stop within {self._policy.stop_s:g} s; killing it"
         if self.state is ChildState.WAITING and now >= self._due_at:
             return self._spawn(now)
         return ""
 
-    def _on_end(self, code: int, now: float) -> str:
+    def _on_exit(self, code: int, now: float) -> str:
         if self.state is ChildState.STOPPING:
             if self._start_again:
                 return self.start(now)
             self.state = ChildState.STOPPED
             is_expected = code in STOPPED_CODES
-            return f"{self.name} stopped" if is_expected else f"{self.name} {_how_it_ended(code)}"
+            return f"{self.name} stopped" if is_expected else f"{self.name} {_describe_exit(code)}"
         if self.state is ChildState.KILLED:
             return self.start(now) if self._start_again else f"{self.name} was killed"
         if code == REFUSED_CODE:
             self.state = ChildState.REFUSED
-            self.reason = last_reason(self._log) or "it gave no reason"
+            self.reason = last_reason(self._log) or "no reason was logged"
             return f"{self.name} refused to start: {self.reason}"
-        if now - self._started_at >= self._times.healthy_s:
-            self._delay_s = self._times.delay_s_min
-        return self._wait(_how_it_ended(code), now)
+        if now - self._started_at >= self._policy.healthy_s:
+            self._delay_s = self._policy.delay_s_min
+        return self._schedule_restart(_describe_exit(code), now)
 
     def _spawn(self, now: float) -> str:
         self.starts += 1
         self._started_at = now
         try:
             with self._log.open("ab") as log:
-                self._process = subprocess.Popen(  # noqa: S603 - it is our own command
+                self._process = subprocess.Popen(  # noqa: S603 - our own command
                     self._command,
                     stdin=subprocess.PIPE,  # cluster/parent.py reads it
                     stdout=log,
@@ -193,42 +193,46 @@ class Child:
                     start_new_session=True,  # Ctrl-C must reach only the supervisor
                 )
         except OSError as error:
-            return self._wait(f"could not be started: {error}", now)
+            return self._schedule_restart(f"could not be started: {error}", now)
         self.state = ChildState.RUNNING
-        self._is_cut = False
-        again = " again" if self.starts > 1 else ""
-        return f"{self.name} starts{again}, pid {self._process.pid}"
+        self._is_partitioned = False
+        verb = "restarted" if self.starts > 1 else "started"
+        return f"{self.name} {verb} (pid {self._process.pid})"
 
-    def _wait(self, reason: str, now: float) -> str:
+    def _schedule_restart(self, reason: str, now: float) -> str:
         delay_s = self._delay_s
         self.state = ChildState.WAITING
         self.reason = reason
         self._due_at = now + delay_s
-        self._delay_s = min(2 * delay_s, self._times.delay_s_max)
-        return f"{self.name} {reason}; it starts again in {delay_s:g} s"
+        self._delay_s = min(2 * delay_s, self._policy.delay_s_max)
+        return f"{self.name} {reason}; restarting in {delay_s:g} s"
 
     def _close_input(self) -> None:
         if self._process and self._process.stdin:
             with suppress(OSError):  # closing flushes lines that the node can no longer read
                 self._process.stdin.close()
 
-    def _tell(self, order: str) -> None:
-        """Send a line to the node's standard input; the node may just have ended."""
+    def _send(self, command: str) -> None:
+        """Write a line to the node's standard input, ignoring a node that has just exited."""
         if self._process and self._process.stdin:
             with suppress(OSError):
-                self._process.stdin.write(f"{order}\n".encode())
+                self._process.stdin.write(f"{command}\n".encode())
                 self._process.stdin.flush()
 
     def _signal(self, number: signal.Signals) -> None:
-        """Popen sends nothing once the process has ended, so no other process is hit."""
+        """Popen ignores this once the process has exited, so a reused PID is never signalled."""
         if self._process:
             self._process.send_signal(number)
 
 
-def _how_it_ended(code: int) -> str:
+def _describe_exit(code: int) -> str:
     if code >= 0:
-        return f"ended with exit code {code}"
-    hint = ", as a damaged disk may do: see `rebuild`" if -code in DAMAGE_SIGNALS else ""
+        return f"exited with code {code}"
+    hint = (
+        " (if its data is corrupt, see `kvorum member rebuild`)"
+        if -code in CORRUPTION_SIGNALS
+        else ""
+    )
     try:
         return f"was killed by {signal.Signals(-code).name}{hint}"
     except ValueError:

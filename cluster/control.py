@@ -1,4 +1,4 @@
-"""Commands to the supervisor of a cluster, over a socket beside the cluster's data."""
+"""The supervisor's control protocol: JSON requests over a Unix socket in the data directory."""
 
 import json
 import secrets
@@ -9,87 +9,63 @@ import zmq
 from ..actors.loop import send
 from ..actors.net.sockets import Context, local_dealer, local_router
 
-COMMANDS_PER_TURN_MAX = 64
+REQUESTS_PER_TURN_MAX = 64
 
 Report = dict[str, Any]
-"""The answer of a supervisor, or its part about one node; an object of JSON."""
+"""A supervisor's response, or the part of it that describes one node, as a JSON object."""
 
 
-class SupervisorCommand(NamedTuple):
-    """What to do, and to which node; an empty name means the whole cluster."""
+class ControlRequest(NamedTuple):
+    """An action for the supervisor. `node` is empty if it applies to the whole cluster."""
 
     sender: bytes
-    verb: str
+    action: str
     node: str
 
 
-class SupervisorSocket:
-    """Where the supervisor receives commands."""
+class ControlSocket:
+    """The supervisor's end. Access is controlled by the permissions of the socket's directory."""
 
     def __init__(self, endpoint: str) -> None:
-        """At an ipc:// endpoint; the permissions of its directory protect it."""
         self._context: Context = zmq.Context()
         self._socket = local_router(self._context, endpoint)
 
-    def wait(self, timeout_s: float) -> list[SupervisorCommand]:
-        """All commands that have arrived, as soon as there is one; empty after the timeout."""
-        commands: list[SupervisorCommand] = []
+    def receive(self, timeout_s: float) -> list[ControlRequest]:
+        """Wait up to `timeout_s` for a request, then return all that have arrived."""
+        requests: list[ControlRequest] = []
         if self._socket.poll(int(timeout_s * 1000)):
-            while len(commands) < COMMANDS_PER_TURN_MAX and self._socket.poll(0):
-                commands += _read(self._socket.recv_multipart())
-        return commands
+            while len(requests) < REQUESTS_PER_TURN_MAX and self._socket.poll(0):
+                if request := _decode(self._socket.recv_multipart()):
+                    requests.append(request)
+        return requests
 
-    def answer(self, command: SupervisorCommand, report: Report) -> None:
-        """Answer a command; the answer is lost if its sender has gone."""
-        send(self._socket, [command.sender, json.dumps(report).encode()])
+    def respond(self, request: ControlRequest, report: Report) -> None:
+        """Send a response. It is dropped if the sender has disconnected."""
+        send(self._socket, [request.sender, json.dumps(report).encode()])
 
     def close(self) -> None:
-        """Receive no more commands."""
         self._context.destroy(linger=0)
 
 
-def send_command(endpoint: str, verb: str, node: str, timeout_s: float) -> Report | None:
-    """The supervisor's answer to one command; None if there is none in time."""
-    connection = SupervisorConnection(endpoint)
+def send_request(endpoint: str, action: str, node: str, timeout_s: float) -> Report | None:
+    """Send one request to a supervisor and return its response, or None on timeout."""
+    context: Context = zmq.Context()
     try:
-        return connection.send(verb, node, timeout_s)
-    finally:
-        connection.close()
-
-
-class SupervisorConnection:
-    """A connection to the supervisor, for one command at a time."""
-
-    def __init__(self, endpoint: str) -> None:
-        self._context: Context = zmq.Context()
-        self._endpoint = endpoint
-        self._connect()
-
-    def send(self, verb: str, node: str, timeout_s: float) -> Report | None:
-        """The supervisor's answer; None if there is none in time."""
-        send(self._socket, [json.dumps([verb, node]).encode()])
-        if not self._socket.poll(int(timeout_s * 1000)):
-            self._socket.close()
-            self._connect()  # a late answer must not be taken for that to the next command
+        socket = local_dealer(context, endpoint, b"control" + secrets.token_bytes(8))
+        send(socket, [json.dumps([action, node]).encode()])
+        if not socket.poll(int(timeout_s * 1000)):
             return None
-        report: Report = json.loads(self._socket.recv_multipart()[0])
+        report: Report = json.loads(socket.recv_multipart()[0])
         return report
-
-    def close(self) -> None:
-        """Close the connection."""
-        self._context.destroy(linger=0)
-
-    def _connect(self) -> None:
-        name = b"command" + secrets.token_bytes(8)
-        self._socket = local_dealer(self._context, self._endpoint, name)
+    finally:
+        context.destroy(linger=0)
 
 
-def _read(frames: list[bytes]) -> list[SupervisorCommand]:
-    """One command, or none: anything else is dropped."""
+def _decode(frames: list[bytes]) -> ControlRequest | None:
     try:
         sender, body = frames
-        verb, node = json.loads(body)
-    except ValueError:
-        return []
-    well_formed = isinstance(verb, str) and isinstance(node, str)
-    return [SupervisorCommand(sender, verb, node)] if well_formed else []
+        action, node = json.loads(body)
+    except (ValueError, TypeError):
+        return None
+    is_valid = isinstance(action, str) and isinstance(node, str)
+    return ControlRequest(sender, action, node) if is_valid else None

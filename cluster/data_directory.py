@@ -1,4 +1,4 @@
-"""The launcher's files in a data directory: which cluster it is, and whether a supervisor runs."""
+"""The supervisor's files in a data directory: its lock, its socket and its startup record."""
 
 import fcntl
 import json
@@ -11,7 +11,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import NamedTuple
 
-from ..actors.host import members_file as known_members
+from ..actors.host import members_file
 from ..actors.net import keys as cluster_key
 from ..config import DAMAGED, OLDER, ConfigError
 
@@ -20,33 +20,34 @@ LOCK = "launcher.lock"
 SOCKET = "launcher.ipc"
 
 NODE_FILES = {"member", "member.key", "creating", "log", "state"}
-"""What a node makes in its directory (storage/directory.py)."""
+"""The entries that a node creates in its own directory."""
 
 SOCKET_PATH_MAX = 100
-"""A socket's path has at most 107 bytes; if this one is longer, a temporary directory has it."""
+"""Unix socket paths are limited to 107 bytes. Longer ones go in a temporary directory."""
 
-LOCK_S = 0.3
-"""How long become_supervisor() retries, since has_supervisor() holds the lock for a moment."""
+LOCK_RETRY_S = 0.3
+"""How long to retry the lock, because `has_supervisor` also holds it briefly."""
 
 
 class LauncherRecord(NamedTuple):
-    """How the cluster in this directory was last started, for verbs without these options."""
+    """The options of the last `kvorum up` in this directory, so that other commands need none."""
 
     pid: int  # of the supervisor
-    orders: str  # the endpoint where it receives commands
-    config: str | None  # path of the file; None means the defaults
+    endpoint: str  # of its control socket
+    config: str | None  # the config file; None for the defaults
     nodes: int | None
     base_port: int | None
+    etcd_port: int | None
 
 
-def become_supervisor(data: Path) -> bool:
-    """Lock this directory until this process ends; False if another supervisor has locked it.
+def acquire_supervisor_lock(data: Path) -> bool:
+    """Lock the directory until this process exits. Return False if another supervisor holds it.
 
-    The kernel releases the lock with the process, however that ends. The lock is a bare descriptor,
-    since Python would close a file object while it still shuts down.
+    The lock is a raw file descriptor, because Python would close a file object during shutdown,
+    before the process is gone.
     """
     lock = os.open(data / LOCK, os.O_RDWR | os.O_CREAT, 0o600)
-    deadline = time.monotonic() + LOCK_S
+    deadline = time.monotonic() + LOCK_RETRY_S
     while not _lock(lock, fcntl.LOCK_EX):
         if time.monotonic() >= deadline:
             os.close(lock)
@@ -56,27 +57,27 @@ def become_supervisor(data: Path) -> bool:
 
 
 @contextmanager
-def changing_members(data: Path) -> Iterator[None]:
-    """Refuse a second change meanwhile: each would count on the node that the other one takes."""
-    if not os.access(data, os.R_OK):  # the command runs apart from the nodes
+def membership_lock(data: Path) -> Iterator[None]:
+    """Allow one membership change at a time, since each assumes that the other nodes stay up."""
+    if not os.access(data, os.R_OK):  # the command runs on a machine without nodes
         yield
         return
     lock = os.open(data, os.O_RDONLY)
     try:
         if not _lock(lock, fcntl.LOCK_EX):
-            raise ConfigError("another command is changing the members: wait for it, or end it")
+            raise ConfigError("another membership change is in progress: wait for it to finish")
         yield
     finally:
         os.close(lock)
 
 
 def has_supervisor(data: Path) -> bool:
-    """Whether a supervisor runs for this directory."""
+    """Whether a supervisor is running for this directory."""
     return _is_locked(data / LOCK)
 
 
 def has_running_node(data: Path, name: str) -> bool:
-    """Whether a process has opened the data of this node."""
+    """Whether a process has this node's data open."""
     return _is_locked(data / name / "member")
 
 
@@ -92,14 +93,14 @@ def _is_locked(file: Path) -> bool:
 
 
 def write_record(data: Path, record: LauncherRecord) -> None:
-    """Write it atomically."""
-    new = data / f"{RECORD}.new"
-    new.write_text(json.dumps(record._asdict(), indent=2) + "\n")
-    new.replace(data / RECORD)
+    """Write the record atomically."""
+    temporary = data / f"{RECORD}.new"
+    temporary.write_text(json.dumps(record._asdict(), indent=2) + "\n")
+    temporary.replace(data / RECORD)
 
 
 def read_record(data: Path) -> LauncherRecord | None:
-    """The record, or None if there is none or it is damaged."""
+    """Return the record, or None if it is missing or corrupt."""
     try:
         return LauncherRecord(**json.loads((data / RECORD).read_text()))
     except (OSError, ValueError, TypeError):
@@ -107,7 +108,7 @@ def read_record(data: Path) -> LauncherRecord | None:
 
 
 def socket_path(data: Path) -> Path:
-    """Where to put the supervisor's socket."""
+    """Choose a path for the supervisor's control socket."""
     path = data.absolute() / SOCKET
     if len(os.fsencode(path)) <= SOCKET_PATH_MAX:
         return path
@@ -115,23 +116,25 @@ def socket_path(data: Path) -> Path:
 
 
 def remove_socket(data: Path, path: Path) -> None:
-    """Remove the socket at the path that socket_path() returned."""
+    """Remove a socket created at `socket_path(data)`, and its temporary directory if any."""
     path.unlink(missing_ok=True)
     if path.parent != data.absolute():
         path.parent.rmdir()
 
 
-def files_of_cluster(data: Path, names: Iterable[str]) -> list[Path]:
-    """The files of a cluster: its nodes' directories and logs, its key, the launcher's files."""
+def cluster_files(data: Path, names: Iterable[str]) -> list[Path]:
+    """Return the existing files of these nodes, plus the cluster key and the supervisor's files."""
     names = tuple(names)
-    files = [data / f"{name}{older}" for name in names for older in ("", OLDER, DAMAGED)]
-    files += [data / f"{name}.log{old}" for name in (*names, "launcher") for old in ("", ".1")]
-    files += [data / name for name in (RECORD, SOCKET, LOCK, known_members.FILE, cluster_key.FILE)]
+    files = [data / f"{name}{suffix}" for name in names for suffix in ("", OLDER, DAMAGED)]
+    files += [
+        data / f"{name}.log{suffix}" for name in (*names, "launcher") for suffix in ("", ".1")
+    ]
+    files += [data / name for name in (RECORD, SOCKET, LOCK, members_file.FILE, cluster_key.FILE)]
     return [path for path in files if path.exists() and not _is_foreign(path)]
 
 
 def _is_foreign(path: Path) -> bool:
-    """Whether this is a directory with other files, which no node has taken as its own."""
+    """Whether this is somebody else's directory that happens to be named like a node."""
     member = path / "member"
     if not path.is_dir() or (member.exists() and member.stat().st_size):
         return False
@@ -139,7 +142,7 @@ def _is_foreign(path: Path) -> bool:
 
 
 def remove(data: Path, paths: Iterable[Path]) -> None:
-    """Remove these, and the directory if it is empty then."""
+    """Delete the paths, and then the data directory if it is empty."""
     for path in paths:
         if path.is_dir() and not path.is_symlink():
             shutil.rmtree(path)

@@ -1,4 +1,4 @@
-"""`up --detach`: a supervisor in its own session, which reports once how its start went."""
+"""Starts a supervisor in the background and waits for it to report the result of startup."""
 
 import os
 import subprocess
@@ -9,46 +9,50 @@ from .child import REFUSED_CODE
 from .logs import last_reason
 
 ARGUMENT = "--result-fd"
-"""The file descriptor to which a detached supervisor writes the result of its start."""
+"""The option that passes the supervisor a pipe on which to report that result."""
 
 
 def start_detached(command: Sequence[str], log: Path) -> tuple[int, str]:
-    """Start a supervisor; returns 0 when the cluster serves, or its exit code and the reason."""
-    reading, writing = os.pipe()
-    with log.open("ab") as out:
-        process = subprocess.Popen(  # noqa: S603 - it is our own command
-            [*command, ARGUMENT, str(writing)],
+    """Run `command` in a new session, with its output appended to `log`.
+
+    Returns:
+        `(0, "")` once the cluster is serving, or else an exit code and the reason.
+    """
+    read_fd, write_fd = os.pipe()
+    with log.open("ab") as output:
+        process = subprocess.Popen(  # noqa: S603 - our own command
+            [*command, ARGUMENT, str(write_fd)],
             stdin=subprocess.DEVNULL,
-            stdout=out,
-            stderr=out,
-            pass_fds=[writing],
+            stdout=output,
+            stderr=output,
+            pass_fds=[write_fd],
             start_new_session=True,
         )
-    os.close(writing)
+    os.close(write_fd)
     try:
-        with os.fdopen(reading) as result:
-            line = result.readline()  # empty if the supervisor ends without a result
+        with os.fdopen(read_fd) as result:
+            line = result.readline()  # empty if the supervisor exits without reporting
     except KeyboardInterrupt:
         process.terminate()
         process.wait()
         raise
     if line == "\n":
-        process.returncode = 0  # Popen would warn that the process still runs, which is intended
+        process.returncode = 0  # suppresses Popen's warning that the process is still running
         return 0, ""
     code = process.wait()
     refusal = last_reason(log).removeprefix("kvorum: ") if code == REFUSED_CODE else ""
-    ended = f"the supervisor ended with exit code {code}, see {log}"
-    return code or 1, line.strip() or refusal or ended
+    fallback = f"the supervisor exited with code {code}: see {log}"
+    return code or 1, line.strip() or refusal or fallback
 
 
 def result_writer(descriptor: int) -> Callable[[str], None]:
-    """A function that writes why the start failed, or an empty line; to be called once."""
+    """Return a function, to be called once, that reports "" for success or why startup failed."""
 
     def write(reason: str) -> None:
         try:
             with os.fdopen(descriptor, "w") as parent:
                 parent.write(reason.replace("\n", " ") + "\n")
         except BrokenPipeError:
-            pass  # the process that waited for it has ended
+            pass  # the waiting process has exited
 
     return write

@@ -1,4 +1,4 @@
-"""The log files of the nodes and the launcher: bounded, and read for `logs`."""
+"""Rotates and tails the log files of the nodes and the supervisor."""
 
 import json
 import os
@@ -9,20 +9,21 @@ from contextlib import suppress
 from operator import itemgetter
 from pathlib import Path
 
-STAMP = re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3}Z")
-STAMP_ENDS_MAX = 40
-"""The time of a line is within its first characters, in either format."""
+TIMESTAMP = re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3}Z")
+TIMESTAMP_END_MAX = 40
+"""In both log formats, a line's timestamp ends within this many characters."""
 
 
-def log_of(data: Path, name: str) -> Path:
-    """The log file of a node or of the launcher."""
+def log_path(data: Path, name: str) -> Path:
+    """Return the log file of a node, or of the supervisor for the name "launcher"."""
     return data / f"{name}.log"
 
 
-def bound_log(log: Path, bytes_max: int) -> None:
-    """Move the content of a full log to NAME.log.1; the node keeps the file open and appends.
+def rotate_log(log: Path, bytes_max: int) -> None:
+    """If the log exceeds `bytes_max`, copy it to NAME.log.1 and truncate it.
 
-    A line that is written between copying and truncating is lost.
+    The node keeps the file open, so it cannot be renamed. A line written between the copy and the
+    truncation is lost.
     """
     if log.exists() and log.stat().st_size > bytes_max:
         shutil.copyfile(log, log.with_name(f"{log.name}.1"))
@@ -30,22 +31,22 @@ def bound_log(log: Path, bytes_max: int) -> None:
 
 
 class LogTail:
-    """Reads a log file while it grows."""
+    """Follows a growing log file, like `tail -f`."""
 
     def __init__(self, log: Path, lines: int) -> None:
-        """Begin so many lines before the end."""
+        """Start `lines` lines before the end of the file."""
         self._log = log
-        self._position = _start_of_last(log, lines)
-        self._rest = b""
+        self._position = _offset_of_last_lines(log, lines)
+        self._partial_line = b""
 
     def new_lines(self) -> Iterator[str]:
-        """The complete lines since the last call; a truncated file is read from its beginning."""
+        """Yield the complete lines written since the last call. Restarts after a truncation."""
         try:
             with self._log.open("rb") as log:
                 if log.seek(0, os.SEEK_END) < self._position:
-                    self._position, self._rest = 0, b""
+                    self._position, self._partial_line = 0, b""
                 log.seek(self._position)
-                *lines, self._rest = (self._rest + log.read()).split(b"\n")
+                *lines, self._partial_line = (self._partial_line + log.read()).split(b"\n")
                 self._position = log.tell()
         except FileNotFoundError:
             return
@@ -53,23 +54,23 @@ class LogTail:
             yield line.decode(errors="replace")
 
 
-def merged(tails: Mapping[str, LogTail]) -> list[tuple[str, str]]:
-    """The new lines of all logs, each with the name of its log, in the order of time.
+def merge_tails(tails: Mapping[str, LogTail]) -> list[tuple[str, str]]:
+    """Return the new lines of all logs as `(name, line)` pairs, ordered by timestamp.
 
-    A line without a time, as in a traceback, stays behind the line before it.
+    A line without a timestamp, as in a traceback, stays after the line that precedes it.
     """
     lines = []
     for name, tail in tails.items():
-        time = ""
+        timestamp = ""
         for line in tail.new_lines():
-            if found := STAMP.search(line, 0, STAMP_ENDS_MAX):
-                time = found.group()
-            lines.append((time, name, line))
+            if match := TIMESTAMP.search(line, 0, TIMESTAMP_END_MAX):
+                timestamp = match.group()
+            lines.append((timestamp, name, line))
     return [(name, line) for _, name, line in sorted(lines, key=itemgetter(0))]
 
 
 def last_reason(log: Path) -> str:
-    """The reason in the last line of a log, in either format; without one, the line itself."""
+    """Return the `reason` field of a log's last line, or the whole line if it has none."""
     lines = [line.strip() for line in LogTail(log, 3).new_lines() if line.strip()]
     if not lines:
         return ""
@@ -78,15 +79,14 @@ def last_reason(log: Path) -> str:
     return lines[-1].rpartition(" reason=")[2]
 
 
-def _start_of_last(log: Path, lines: int) -> int:
-    """The position of the last lines, so many of them."""
+def _offset_of_last_lines(log: Path, lines: int) -> int:
     try:
         content = log.read_bytes()
     except FileNotFoundError:
         return 0
-    at = len(content)
+    offset = len(content)
     for _ in range(lines + 1):
-        at = content.rfind(b"\n", 0, at)
-        if at < 0:
+        offset = content.rfind(b"\n", 0, offset)
+        if offset < 0:
             return 0
-    return at + 1
+    return offset + 1

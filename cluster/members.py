@@ -1,47 +1,54 @@
-"""What the nodes say of the cluster's members now."""
+"""Polls the nodes for the current membership, and waits for a node to catch up."""
 
 import time
 from collections.abc import Callable, Iterator, Mapping
 from typing import NamedTuple, Self
 
-from ..actors.host.members_file import read_members_file, write_members_file
+from ..actors.host.members_file import write_members_file
 from ..actors.net.curve import encryption_of
-from ..actors.net.keys import read_cluster_id
-from ..cli.kvorum.selection import SelectedCluster
-from ..client.status import Answer, StatusPoller, is_from, latest_members, leadership
-from ..config import NodeAddress
+from ..client.status import Answer, StatusPoller, ask_counters, is_from, latest_members, leadership
+from ..config import ConfigError, NodeAddress
 from ..messages.client import ListedMember, Status
 from ..messages.hello import MemberStage
+from .child import ChildState
+from .handle import ClusterHandle
 
-TURN_S = 0.1
-ANSWER_S = 1.0
-"""How long to wait for nodes that do not answer, the first time."""
+POLL_INTERVAL_S = 0.1
+FIRST_POLL_TIMEOUT_S = 1.0
 
-LATE_S = 3.0
-"""A node counts as lost only after this time: nodes on a busy machine answer late."""
+GRACE_S = 3.0
+"""A node counts as down only after this long, because nodes on a busy machine respond late."""
+
+STALL_TIMEOUT_S = 60.0
+"""Stop waiting for a node to catch up once it has made no progress for this long."""
+
+SNAPSHOT_CHECK_S = 1.0
+COUNTERS_TIMEOUT_S = 0.3
 
 
-class PresentMembers(NamedTuple):
-    """The cluster at one moment; ids stand for nodes."""
+class MembersSnapshot(NamedTuple):
+    """The membership and the nodes' statuses at one moment. All mappings are keyed by node ID."""
 
-    nodes: Mapping[int, NodeAddress]  # those that were removed are among them
-    listed: Mapping[int, ListedMember]  # as the node that knows most has them
-    statuses: Mapping[int, Status]  # of the nodes that answer
+    nodes: Mapping[int, NodeAddress]  # includes removed nodes
+    listed: Mapping[int, ListedMember]  # according to the most up-to-date node
+    statuses: Mapping[int, Status]  # only of nodes that responded
 
     @property
     def voters(self) -> set[int]:
-        """The nodes of which a majority is needed."""
+        """The IDs of the voting members."""
         return {node for node, member in self.listed.items() if member.kind == "voter"}
 
     @property
-    def taking_part(self) -> set[int]:
-        """The nodes that answer, without those that have lost their data or are cut off."""
-        led = {node for node, status in self.statuses.items() if status.leader or not self.leader}
-        return led - self.waiting
+    def active(self) -> set[int]:
+        """The nodes that respond, have their data and are not partitioned from the leader."""
+        connected = {
+            node for node, status in self.statuses.items() if status.leader or not self.leader
+        }
+        return connected - self.waiting
 
     @property
     def waiting(self) -> set[int]:
-        """The nodes that answer and do not take part, mostly because they have no data yet."""
+        """The nodes that respond but do not participate yet, usually because they have no data."""
         return {
             node
             for node, status in self.statuses.items()
@@ -50,94 +57,136 @@ class PresentMembers(NamedTuple):
 
     @property
     def leader(self) -> int:
-        """The node that leads; 0: none does."""
+        """The leader's ID, or 0 if there is no leader."""
         name, _ = leadership(self.statuses.values())
-        return next((node for node, at in self.statuses.items() if at.name == name), 0)
+        return next((node for node, status in self.statuses.items() if status.name == name), 0)
 
     @property
-    def committed(self) -> int:
-        """The last entry that is known to be committed."""
+    def commit_index(self) -> int:
+        """The highest commit index that any node reported."""
         return max((status.commit_index for status in self.statuses.values()), default=0)
 
     def kind(self, node: int) -> str:
-        """The node's kind of membership; empty if it has none."""
+        """Return "voter", "learner", "joining", "removed", or "" for a node that never joined."""
         return self.listed[node].kind if node in self.listed else ""
 
-    def behind(self, node: int) -> int | None:
-        """How many committed entries the node has not applied; None if it does not answer."""
-        status = self.statuses.get(node)
-        return max(0, self.committed - status.applied_index) if status else None
+    def is_member(self, node: int) -> bool:
+        """Whether the node is a voter or a learner."""
+        return self.kind(node) not in {"", "removed"}
+
+
+class CatchUpProgress(NamedTuple):
+    """How far a node has caught up with the leader."""
+
+    node: str
+    applied_index: int
+    commit_index: int
+    snapshot_bytes: int  # received so far
 
 
 class MembersPoller:
-    """Asks all members again and again, also those that the configuration does not have."""
+    """Polls all members, including those missing from the config file. A context manager."""
 
-    def __init__(self, cluster: SelectedCluster) -> None:
+    def __init__(self, cluster: ClusterHandle) -> None:
         self._cluster = cluster
-        self._cluster_id = read_cluster_id(cluster.data)
-        self._known = read_members_file(cluster.data)
+        self._cluster_id = cluster.cluster_id
+        self._known = cluster.known_members()
         self._nodes = cluster.config.nodes
-        self._poller = StatusPoller(self._endpoints(), TURN_S, encryption_of(cluster.config))
+        self._encryption = encryption_of(cluster.config)
+        self._poller = StatusPoller(self._endpoints(), POLL_INTERVAL_S, self._encryption)
 
     def __enter__(self) -> Self:
-        """Begin to ask."""
         return self
 
     def __exit__(self, *_: object) -> None:
-        """Ask no more."""
         self._poller.close()
 
-    def first(self) -> PresentMembers:
-        """The members, once all nodes have answered or timed out."""
-        for present in self.until(ANSWER_S):
-            members = {node for node, member in present.listed.items() if member.kind != "removed"}
-            if members and members <= present.statuses.keys():
-                return present
-        return self.turn()
-
-    def forget_answers(self) -> None:
-        """Ask anew: the last answer of a process that has ended would still count for a while."""
-        self._poller.find({})
-        self._poller.find(self._endpoints())
-
-    def remember(self) -> None:
-        """Note what is known now, as a supervisor would that runs here."""
-        write_members_file(self._cluster.data, self._known)
-
-    def lasting(self, risk: Callable[[PresentMembers], str]) -> str:
-        """The risk, if it still holds after LATE_S; else empty."""
-        found = ""
-        for present in self.until(LATE_S):
-            found = risk(present)
-            if not found:
-                break
-        return found
-
-    def until(self, wait_s: float) -> Iterator[PresentMembers]:
-        """Yield the current members again and again, until the time is over."""
-        deadline = time.monotonic() + wait_s
-        while time.monotonic() < deadline:
-            yield self.turn()
-
-    def turn(self) -> PresentMembers:
-        """The current members, after a short wait for answers."""
-        self._poller.turn(wait_s=TURN_S)
-        _, listed = latest_members(filter(None, map(self._answer, self._nodes)))
+    def poll(self) -> MembersSnapshot:
+        """Wait briefly for responses and return the latest snapshot."""
+        self._poller.turn(wait_s=POLL_INTERVAL_S)
+        _, listed = latest_members(filter(None, map(self._response, self._nodes)))
         self._known = self._known.merge(listed, self._nodes)
         if (nodes := self._known.nodes(self._nodes)) != self._nodes:
             self._nodes = nodes
-            self._poller.find(self._endpoints())  # one that has moved has not answered there yet
-        return PresentMembers(
+            self._poller.find(self._endpoints())
+        responses = {node.node_id: self._response(node) for node in self._nodes}
+        return MembersSnapshot(
             {node.node_id: node for node in (*self._known.removed, *self._nodes)},
             {member.node: member for member in listed},
-            {node.node_id: at.status for node in self._nodes if (at := self._answer(node))},
+            {node_id: response.status for node_id, response in responses.items() if response},
         )
+
+    def poll_for(self, duration_s: float) -> Iterator[MembersSnapshot]:
+        """Yield snapshots until `duration_s` has elapsed."""
+        deadline = time.monotonic() + duration_s
+        while time.monotonic() < deadline:
+            yield self.poll()
+
+    def poll_all(self) -> MembersSnapshot:
+        """Return a snapshot once every member has responded or timed out."""
+        for snapshot in self.poll_for(FIRST_POLL_TIMEOUT_S):
+            members = set(filter(snapshot.is_member, snapshot.listed))
+            if members and members <= snapshot.statuses.keys():
+                return snapshot
+        return self.poll()
+
+    def persistent(self, problem: Callable[[MembersSnapshot], str]) -> str:
+        """Return the problem's description if it holds throughout `GRACE_S`, otherwise ""."""
+        description = ""
+        for snapshot in self.poll_for(GRACE_S):
+            if not (description := problem(snapshot)):
+                break
+        return description
+
+    def wait_for(
+        self,
+        node: NodeAddress,
+        condition: Callable[[MembersSnapshot], bool],
+        on_progress: Callable[[CatchUpProgress], None],
+    ) -> bool:
+        """Wait for a condition while a node catches up. Return False if the node stalls.
+
+        Raises:
+            ConfigError: The node refused to start.
+        """
+        applied = received = 0
+        progressed_at = checked_at = time.monotonic()
+        while (now := time.monotonic()) - progressed_at < STALL_TIMEOUT_S:
+            snapshot = self.poll()
+            if condition(snapshot):
+                return True
+            before, status = (applied, received), snapshot.statuses.get(node.node_id)
+            applied = status.applied_index if status else applied
+            if now - checked_at >= SNAPSHOT_CHECK_S:
+                checked_at = now
+                self._check_started(node)
+                if status:
+                    counters = ask_counters(node.client, COUNTERS_TIMEOUT_S, self._encryption)
+                    received = (counters or {}).get("snapshot_bytes", received)
+            if (applied, received) != before:
+                progressed_at = now
+            on_progress(CatchUpProgress(node.name, applied, snapshot.commit_index, received))
+        return False
+
+    def discard_responses(self) -> None:
+        """Drop cached responses, which may come from a process that has since exited."""
+        self._poller.find({})
+        self._poller.find(self._endpoints())
+
+    def save(self) -> None:
+        """Write the membership learned so far to members.json."""
+        write_members_file(self._cluster.data, self._known)
+
+    def _check_started(self, node: NodeAddress) -> None:
+        report = self._cluster.reports().get(node.name)
+        if report and report["state"] == ChildState.REFUSED.value:
+            raise ConfigError(f"{node.name} refused to start: {report['reason']}")
 
     def _endpoints(self) -> dict[str, str]:
         return {node.name: node.client for node in self._nodes}
 
-    def _answer(self, node: NodeAddress) -> Answer | None:
-        """The node's answer, unless another process listens there."""
-        answer, name = self._poller.answer(node.name), self._cluster.config.cluster
-        is_ours = answer is not None and is_from(answer.status, name, self._cluster_id, node)
-        return answer if is_ours else None
+    def _response(self, node: NodeAddress) -> Answer | None:
+        """Return the node's response, ignoring any other process that listens on its port."""
+        response, name = self._poller.answer(node.name), self._cluster.config.cluster
+        is_ours = response is not None and is_from(response.status, name, self._cluster_id, node)
+        return response if is_ours else None

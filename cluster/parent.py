@@ -1,4 +1,4 @@
-"""What a node does for its supervisor: it ends with it, and cuts itself off when told to."""
+"""The node's side of supervision: exit with the supervisor, and accept simulated partitions."""
 
 import ctypes
 import os
@@ -10,40 +10,40 @@ import time
 from ..actors.host.logging import EventLog
 
 PR_SET_PDEATHSIG = 1
-CHECK_S = 0.2
+POLL_INTERVAL_S = 0.2
 
 
-def end_with_parent(parent: int) -> None:
-    """End this process when its parent, the process with that pid, ends.
+def exit_with_parent(parent: int) -> None:
+    """Arrange for this process to be killed when the process `parent` exits.
 
-    On Linux the kernel sends SIGKILL, which ends even a paused node; no node loses data by it. On
-    other systems a thread checks.
+    On Linux the kernel sends SIGKILL, which works even on a paused node and loses no acknowledged
+    writes. Elsewhere a thread polls.
     """
     if sys.platform == "linux":
         ctypes.CDLL(None, use_errno=True).prctl(PR_SET_PDEATHSIG, signal.SIGKILL)
     else:
-        threading.Thread(target=_watch, args=(parent,), daemon=True).start()
+        threading.Thread(target=_poll_parent, args=(parent,), daemon=True).start()
     if os.getppid() != parent:
-        os.kill(os.getpid(), signal.SIGKILL)  # the parent ended before the call above
+        os.kill(os.getpid(), signal.SIGKILL)  # the parent had already exited
 
 
-def obey_parent(cut_off: threading.Event, log: EventLog) -> None:
-    """Set and clear cut_off as the parent says: `cut` and `heal` are lines on standard input."""
-    threading.Thread(target=_read, args=(cut_off, log), daemon=True).start()
+def listen_to_parent(partitioned: threading.Event, log: EventLog) -> None:
+    """Set and clear `partitioned` when the supervisor writes "partition" or "heal" to stdin."""
+    threading.Thread(target=_read_commands, args=(partitioned, log), daemon=True).start()
 
 
-def _read(cut_off: threading.Event, log: EventLog) -> None:
-    with open(os.dup(0)) as orders:  # noqa: PTH123 - a descriptor of its own: sys.stdin has a lock
-        for order in orders:
-            if order == "cut\n":
-                cut_off.set()
-                log.event("cut_off", "warning", reason="its supervisor was told to")
-            elif order == "heal\n":
-                cut_off.clear()
+def _read_commands(partitioned: threading.Event, log: EventLog) -> None:
+    with open(os.dup(0)) as commands:  # noqa: PTH123 - sys.stdin's lock would block shutdown
+        for command in commands:
+            if command == "partition\n":
+                partitioned.set()
+                log.event("partitioned", "warning", reason="requested through the supervisor")
+            elif command == "heal\n":
+                partitioned.clear()
                 log.event("healed")
 
 
-def _watch(parent: int) -> None:
+def _poll_parent(parent: int) -> None:
     while os.getppid() == parent:
-        time.sleep(CHECK_S)
+        time.sleep(POLL_INTERVAL_S)
     os.kill(os.getpid(), signal.SIGKILL)

@@ -1,57 +1,60 @@
-"""Why a change of the members could leave the cluster without a majority; --force overrules it."""
+"""Checks whether an operation could cost the cluster its quorum.
+
+Each function returns a description of the risk, or "" if the operation is safe.
+"""
 
 from ..config import NodeAddress
-from .members import PresentMembers
+from .members import MembersSnapshot
 
 
-def of_another_voter(present: PresentMembers, node: NodeAddress) -> str:
-    """One more voter raises the majority: the others should reach it if the new one fails.
+def promotion_risk(snapshot: MembersSnapshot, node: NodeAddress) -> str:
+    """Check that the existing voters can form the larger quorum if the new voter fails.
 
-    A single node cannot, and must be allowed to grow.
+    A single-node cluster cannot, but must be allowed to grow.
     """
-    voters = present.voters - {node.node_id}
-    answering = voters & present.taking_part
-    if len(voters) <= 1 or 2 * len(answering) > len(voters) + 1:
+    voters = snapshot.voters - {node.node_id}
+    healthy = voters & snapshot.active
+    if len(voters) <= 1 or 2 * len(healthy) > len(voters) + 1:
         return ""
     return (
-        f"only {len(answering)} of {len(voters)} voters answer: if {node.name} voted too, and then"
-        " failed, nobody could write. Start the others first, remove those that are lost, or say"
-        f" --force to let {node.name} vote anyway"
+        f"only {len(healthy)} of {len(voters)} voters are healthy, so the cluster would lose its"
+        f" quorum if {node.name} became a voter and then failed: start or remove the other voters"
+        " first, or use --force"
     )
 
 
-def of_removal(present: PresentMembers, number: int, name: str) -> str:
-    """The risk of a removal: a majority of the remaining voters must answer."""
-    rest = present.voters - {number}
-    answering = rest & present.taking_part
-    if number not in present.voters or 2 * len(answering) > len(rest):
+def removal_risk(snapshot: MembersSnapshot, node_id: int, name: str) -> str:
+    """Check that a majority of the remaining voters is healthy."""
+    remaining = snapshot.voters - {node_id}
+    healthy = remaining & snapshot.active
+    if node_id not in snapshot.voters or 2 * len(healthy) > len(remaining):
         return ""
     return (
-        f"without {name} only {len(answering)} of {len(rest)} voters answer, which is no majority:"
-        " start the others first, or say --force to remove it as soon as they are one"
+        f"without {name}, only {len(healthy)} of {len(remaining)} voters are healthy, which is not"
+        " a quorum: start the other voters first, or use --force to remove it once they are back"
     )
 
 
-def of_restart(present: PresentMembers, number: int, name: str) -> str:
-    """While a node is away the others must be a majority of all."""
-    voters = present.voters
-    answering = voters & present.taking_part - {number}
-    if number not in voters or 2 * len(answering) > len(voters):
+def restart_risk(snapshot: MembersSnapshot, node_id: int, name: str) -> str:
+    """Check that the other voters form a quorum while this node is down."""
+    voters = snapshot.voters
+    healthy = voters & snapshot.active - {node_id}
+    if node_id not in voters or 2 * len(healthy) > len(voters):
         return ""
-    if len(answering) == len(voters) - 1:
+    if len(healthy) == len(voters) - 1:
         return (
-            f"the cluster cannot do without {name}, as only {len(voters)} of its nodes vote: say"
-            " --force to let clients wait meanwhile"
+            f"a cluster of {len(voters)} voters has no quorum while {name} restarts: use --force"
+            " to accept the downtime"
         )
     return (
-        f"while {name} restarts only {len(answering)} of {len(voters)} voters answer, which is no"
-        " majority: start the others first, or say --force to let clients wait meanwhile"
+        f"while {name} restarts, only {len(healthy)} of {len(voters)} voters are healthy, which is"
+        " not a quorum: start the other voters first, or use --force to accept the downtime"
     )
 
 
-def of_rebuild(present: PresentMembers, number: int, name: str) -> str:
-    """Only a majority of the others can let an empty node vote again."""
-    return of_restart(present, number, name) and (
-        f"too few voters answer to go on without {name}, and if the others do not come back with"
-        " their data, the majority is lost for good: start them first, or say --force to risk that"
+def rebuild_risk(snapshot: MembersSnapshot, node_id: int, name: str) -> str:
+    """Check that the other voters form a quorum, which a wiped node needs in order to rejoin."""
+    return restart_risk(snapshot, node_id, name) and (
+        f"too few voters are healthy to continue without {name}, and the quorum is lost"
+        " permanently unless the others return with their data: start them first, or use --force"
     )

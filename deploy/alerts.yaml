@@ -20,7 +20,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "If cluster {{ $labels.job }} loses one more node, it takes no writes."
-          action: "Start the nodes that are missing, or replace them: `kvorum replace OLD NEW`."
+          action: "Start the nodes that are missing, or replace them: `kvorum member replace OLD NEW`."
 
       - alert: KvorumNodeIsDown
         expr: up{job=~"kvorum.*"} == 0

@@ -60,7 +60,7 @@ spec:
       containers:
         - name: kvorum
           image: kvorum # made by deploy/Dockerfile
-          args: [node, $(NODE), --config, /etc/kvorum/config.yaml, --data, /var/lib/kvorum]
+          args: [node, run, $(NODE), --config, /etc/kvorum/config.yaml, --data, /var/lib/kvorum]
           env:
             - {name: NODE, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
           ports:

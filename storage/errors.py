@@ -1,6 +1,6 @@
 """The errors that the storage layer raises."""
 
-REBUILD_HINT = "run `kvorum rebuild` to wipe the node and resync it from its peers"
+REBUILD_HINT = "run `kvorum member rebuild` to wipe the node and resync it from its peers"
 """The advice in every error about damaged data. It works as long as a quorum has its data."""
 
 

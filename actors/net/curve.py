@@ -52,7 +52,7 @@ class Encryption(NamedTuple):
         if self.covers(endpoint) and not self.public_key:
             raise NoPublicKey(
                 f"{endpoint} is spoken to with the cluster's public key, and none is given:"
-                " `kvorum key --public` prints it where the data is"
+                " `kvorum key show` prints it where the data is"
             )
 
     def told_to_users(self, endpoints: Iterable[str]) -> str | None:

@@ -55,7 +55,7 @@ def read_key(data: Path) -> ClusterKey:
         return _parse(file.read_text())
     except FileNotFoundError:
         raise ConfigError(
-            f'there is no {FILE} in {data}: run "kvorum key" once,'
+            f'there is no {FILE} in {data}: run "kvorum key create" once,'
             " and copy the file to the data directory of every host"
         ) from None
     except OSError as error:

@@ -44,7 +44,7 @@ class Kvorum(System):
 
     def command(self, node: NodeAddress) -> Command:
         """A node that ends with this process."""
-        return [*self._launcher("node", node.name), "--supervisor", str(os.getpid())]
+        return [*self._launcher("node", "run", node.name), "--supervisor", str(os.getpid())]
 
     def _launcher(self, *words: str) -> Command:
         command = [sys.executable, str(self._tree / "launcher.py"), *words]
@@ -83,10 +83,10 @@ class SecuredKvorum(Kvorum):
         """Before the first load, add its user and limit access."""
         if not self._login.exists():
             for words in (
-                ("role", "allow", "load", "read"),
-                ("role", "allow", "load", "write"),
+                ("role", "grant-permission", "load", "read"),
+                ("role", "grant-permission", "load", "write"),
                 ("user", "add", "load", "--role", "load", "--key", str(self._login)),
-                ("access", "limit"),
+                ("auth", "enable"),
             ):
                 output_of(*self._launcher(*words), "--config", str(self._config))
         return super().run(load)

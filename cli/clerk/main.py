@@ -6,7 +6,7 @@ Exit codes: 0 done; 1 not applied; 2 the command makes no sense; 3 unknown, whet
 
 from .. import interrupt as ctrl_c
 
-ctrl_c.ends_the_program()  # while the rest is loaded
+ctrl_c.exit_on_interrupt()  # while the rest is loaded
 
 import argparse
 import os
@@ -28,7 +28,7 @@ from ...client.arguments import (
 )
 from ...client.clerk import Clerk
 from ...client.errors import KvorumError, OutcomeUnknown, Unavailable
-from ...config import ConfigError, seconds
+from ...config import ConfigError, find_config, seconds
 from .help import (
     CHANGE,
     CLUSTER,
@@ -52,9 +52,7 @@ from .transfer import add_export, add_import
 from .txn import add_txn
 from .watch import add_watch
 
-ctrl_c.raises()
-
-CONFIG_FILE = Path("config.yaml")
+ctrl_c.raise_on_interrupt()
 
 
 def main(argv: Sequence[str] | None = None) -> int:
@@ -75,7 +73,7 @@ def main(argv: Sequence[str] | None = None) -> int:
     except (ConfigError, ValueError) as error:
         return fail(str(error), USAGE)
     except KeyboardInterrupt:
-        ctrl_c.ends_the_program()  # a second one, while Python ends
+        ctrl_c.exit_on_interrupt()  # a second one, while Python ends
         return INTERRUPTED
     except BrokenPipeError:  # the reader has closed the pipe, as `head` does
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
@@ -87,7 +85,7 @@ def main(argv: Sequence[str] | None = None) -> int:
 def _servers(arguments: argparse.Namespace) -> Target:
     if arguments.endpoints is not None:
         return Target(endpoints_of(arguments.endpoints))
-    return target_in(arguments.config or (CONFIG_FILE if CONFIG_FILE.exists() else None))
+    return target_in(arguments.config or find_config())
 
 
 def _login(arguments: argparse.Namespace) -> GivenLogin:
@@ -169,7 +167,7 @@ def _add_options(add: Callable[..., argparse.Action]) -> None:
     add("--user", metavar="NAME", default=hidden, help=about)
     about = "be the user of that key, which `kvorum user add --key` has written"
     add("--login", type=Path, metavar="FILE", default=hidden, help=about)
-    about = "of the cluster, if nothing else here tells it: `kvorum key --public` prints it"
+    about = "of the cluster, if nothing else here tells it: `kvorum key show` prints it"
     add("--public-key", metavar="HEX", default=hidden, help=about)
     about = "the keys of that space, which `clerk space create` has made"
     add("--space", type=os.fsencode, metavar="NAME", default=hidden, help=about)

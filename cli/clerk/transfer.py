@@ -5,8 +5,6 @@ An export is of one revision. An import puts key by key, so it may end early and
 
 import argparse
 import base64
-import errno
-import fcntl
 import json
 import os
 import stat
@@ -19,7 +17,6 @@ from pathlib import Path
 from threading import Thread
 from typing import TYPE_CHECKING, BinaryIO, NamedTuple
 
-from ...actors.net.keys import sync_directory
 from ...client.clerk import Clerk
 from ...client.errors import KvorumError
 from ...kv.client.dialogues import Pages, count
@@ -27,6 +24,7 @@ from ...kv.commands.command import key_of
 from ...kv.commands.get import Item
 from ...kv.commands.transaction import put_long
 from ...messages.client import KEY_BYTES_LIMIT, VALUE_BYTES_LIMIT
+from ..files import atomic_output
 from .operations import add_arguments, given_to
 from .output import DONE, as_json, encode_json, fail, say
 
@@ -72,7 +70,7 @@ def export_keys(clerk: Clerk, arguments: argparse.Namespace) -> int:
     """Write a range, as it is at one revision."""
     began, keys = time.monotonic(), 0
     is_shown = arguments.output is None and sys.stdout.isatty()
-    with replaced_by(arguments.output) as output, progress_bar(is_hidden=is_shown) as bar:
+    with atomic_output(arguments.output) as output, progress_bar(is_hidden=is_shown) as bar:
         task = bar.add_task("", total=None, keys=0)
 
         def find_total() -> None:
@@ -170,44 +168,6 @@ def _read(file: Path | None) -> Iterator[BinaryIO]:
     if sys.stdin.isatty():
         sys.stderr.write("type JSON lines; Ctrl-D ends them\n")
     yield sys.stdin.buffer
-
-
-@contextmanager
-def replaced_by(file: Path | None) -> Iterator[BinaryIO]:
-    """Where to write; a file is only replaced by a complete one that is safely on the disk."""
-    if file is None:
-        yield sys.stdout.buffer
-        sys.stdout.buffer.flush()
-        return
-    if file.exists() and not file.is_file():  # a device or a pipe
-        with file.open("wb") as output:
-            yield output
-        return
-    file = file.resolve()
-    part = file.with_name(file.name + ".part")
-    with suppress(FileNotFoundError), part.open("r+b") as left:  # by a command that was killed
-        _claim(left, part)
-        part.unlink()
-    with os.fdopen(os.open(part, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as output:
-        _claim(output, part)
-        try:
-            yield output
-            output.flush()
-            os.fsync(output.fileno())
-            part.replace(file)
-        except BaseException:
-            part.unlink(missing_ok=True)
-            raise
-    sync_directory(file.parent)  # else a power cut may take the new name back
-
-
-def _claim(opened: BinaryIO, part: Path) -> None:
-    """Lock an unfinished file: only the command that holds the lock may rename or remove it."""
-    with suppress(BlockingIOError):
-        fcntl.flock(opened, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        if os.path.samestat(os.fstat(opened.fileno()), part.stat()):
-            return
-    raise OSError(errno.EBUSY, "another command is writing it", str(part))
 
 
 def _size(file: BinaryIO) -> int | None:

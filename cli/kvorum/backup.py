@@ -1,153 +1,172 @@
-"""`kvorum backup`, `restore`, `inspect` and `verify`: all keys of a cluster in one file."""
+"""`kvorum backup`: create, restore, inspect and verify backup files."""
 
-import argparse
-import json
 import os
-import sys
 import time
-from collections.abc import Callable
-from contextlib import redirect_stdout, suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from threading import Thread
-from typing import TYPE_CHECKING
+
+import click
 
 from ...backup.file import BackupFailed, BackupHeader, BackupReader, BackupSummary
 from ...backup.restore import Restore
 from ...backup.take import Backup
-from ...client.arguments import operator_of
 from ...client.clerk import Clerk
 from ...client.errors import KvorumError
+from ...cluster.handle import OperationError, Selector
 from ...messages.codec import INTEGER_MAX
-from ..clerk.output import say_table
-from ..clerk.transfer import progress_bar, replaced_by
-from .selection import CommandFailed, select_running
-
-if TYPE_CHECKING:
-    from rich.progress import Progress, TaskID
-
-
-def run(arguments: argparse.Namespace) -> int:
-    """Run one of the verbs; raises an error unless it is done."""
-    verbs = {"backup": back_up, "restore": restore, "inspect": inspect, "verify": verify}
-    try:
-        verbs[arguments.verb](arguments)
-    except BackupFailed as error:
-        raise CommandFailed(str(error)) from None
-    return 0
+from ..commands import Group
+from ..files import FILE, atomic_output, is_standard_output, seekable_input
+from ..options import ConnectionOptions, connection_options
+from ..output import ExitCode, format_table, report, warn
+from ..progress import KeyCounter
+from .connection import client_target
+from .selection import cluster_options
 
 
-def back_up(arguments: argparse.Namespace) -> None:
-    """Write all keys of a running cluster to a file, as they are now."""
-    began = time.monotonic()
-    with _clerk(arguments) as clerk, progress_bar() as bar:
-        without = [os.fsencode(name) for name in arguments.without]
-        backup = Backup(clerk, without, is_fast=arguments.fast)
-        task = bar.add_task("", total=None, keys=0)
+@click.group(cls=Group)
+def backup() -> None:
+    """Create, restore, inspect and verify backups."""
 
-        def find_total() -> None:
-            with suppress(KvorumError):  # the bar does without
-                bar.update(task, total=backup.count())
 
-        if not bar.disable:  # beside the backup, since it takes a while for a million keys
-            Thread(target=find_total, daemon=True).start()
+@backup.command(
+    examples=["kvorum backup create monday.kvorum", "kvorum backup create - | ssh vault 'cat > b'"]
+)
+@click.argument("file", type=FILE)
+@click.option("--fast", is_flag=True, help="Do not throttle the backup while clients are writing.")
+@click.option("--without", multiple=True, metavar="SPACE", help="Exclude a space. Repeatable.")
+@cluster_options
+@connection_options
+def create(
+    selector: Selector,
+    connection: ConnectionOptions,
+    file: Path,
+    without: tuple[str, ...],
+    *,
+    fast: bool,
+) -> None:
+    """Back up a running cluster to FILE.
+
+    The backup is a consistent snapshot of all spaces at one revision. FILE can be - for standard
+    output.
+    """
+    started = time.monotonic()
+    with _as_failure(), Clerk(client_target(selector, connection)) as clerk, KeyCounter() as bar:
+        job = Backup(clerk, [os.fsencode(space) for space in without], is_fast=fast)
+
+        def count_keys() -> None:
+            with suppress(KvorumError):  # the bar works without a total
+                bar.set_total(job.count())
+
+        if bar.is_visible:  # in the background, since counting a million keys takes a while
+            Thread(target=count_keys, daemon=True).start()
         try:
-            with replaced_by(arguments.file) as output:
-                summary = backup.write(output, _teller(bar, task))
-        except OSError as error:  # also a closed pipe, which is no failure for other verbs
-            raise BackupFailed(f"{arguments.file} is not written: {error.strerror}") from None
-    with redirect_stdout(sys.stderr if _is_standard_output(arguments.file) else sys.stdout):
-        _say(arguments, "backed up", backup.header, summary, time.monotonic() - began)
+            with atomic_output(file) as output:
+                summary = job.write(output, bar.advance)
+        except OSError as error:  # includes a closed pipe, which other commands ignore
+            raise OperationError(f"cannot write {file}: {error.strerror}") from None
+    _report("backed up", job.header, summary, started, stderr=is_standard_output(file))
 
 
-def restore(arguments: argparse.Namespace) -> None:
-    """Put all that a backup has into a running cluster."""
-    began = time.monotonic()
-    with arguments.file.open("rb") as file, _clerk(arguments) as clerk, progress_bar() as bar:
-        backup = BackupReader(file)
-        for _ in backup.blocks():
-            pass  # so that a damaged backup changes nothing
-        restored = Restore(clerk, backup, force=arguments.force)
-        if restored.blocks_done:
-            done = f"{restored.blocks_done:,} of {backup.blocks_count:,} blocks"
-            print(f"going on: {done} are restored already", file=sys.stderr)
-        task = bar.add_task("", total=backup.summary.keys, keys=0)
-        restored.run(_teller(bar, task))
-    _say(arguments, "restored", backup.header, backup.summary, time.monotonic() - began)
+@backup.command(examples=["kvorum backup restore monday.kvorum --data /srv/new"])
+@click.argument("file", type=FILE)
+@click.option("--force", is_flag=True, help="Restore into a non-empty cluster, overwriting keys.")
+@cluster_options
+@connection_options
+def restore(selector: Selector, connection: ConnectionOptions, file: Path, *, force: bool) -> None:
+    """Restore FILE into a running, empty cluster.
+
+    An interrupted restore resumes if you run it again. FILE can be - for standard input.
+    """
+    started, target = time.monotonic(), client_target(selector, connection)
+    with _open_backup(file) as reader, Clerk(target) as clerk:
+        for _ in reader.blocks():
+            pass  # verify first, so that a corrupt backup changes nothing
+        job = Restore(clerk, reader, force=force)
+        if job.blocks_done:
+            warn(
+                f"resuming: {job.blocks_done:,} of {reader.blocks_count:,} blocks already restored"
+            )
+        with KeyCounter(reader.summary.keys) as bar:
+            job.run(bar.advance)
+    _report("restored", reader.header, reader.summary, started)
 
 
-def inspect(arguments: argparse.Namespace) -> None:
-    """Print what a backup has, without reading all of it."""
-    with arguments.file.open("rb") as file:
-        backup = BackupReader(file)
-    if arguments.json:
-        print(json.dumps(_facts(backup.header, backup.summary)))
-        return
-    cluster_id, cluster, revision, made_at = backup.header
-    print(f"cluster {cluster}, id {cluster_id}, revision {revision:,}, made at {made_at}")
-    rows = [("space", "keys", "bytes", "history", "value_bytes_max")]
-    for name, history, value_bytes_max, keys, size in backup.summary.spaces:
-        kept = "all" if history == INTEGER_MAX else f"{history:,}"
-        shown = name.decode(errors="replace") or "-"
-        rows.append((shown, f"{keys:,}", f"{size:,}", kept, f"{value_bytes_max:,}"))
-    say_table(rows)
+@backup.command(examples=["kvorum backup inspect monday.kvorum"])
+@click.argument("file", type=FILE)
+def inspect(file: Path) -> None:
+    """Summarize a backup without reading all of it."""
+    with _open_backup(file) as reader:
+        header, summary = reader.header, reader.summary
+    cluster_id, cluster, revision, created_at = header
+    table = format_table(
+        ("SPACE", "KEYS", "BYTES", "HISTORY", "MAX VALUE"),
+        [
+            (
+                name.decode(errors="replace") or "(default)",
+                keys,
+                size,
+                "all" if history == INTEGER_MAX else history,
+                value_bytes_max,
+            )
+            for name, history, value_bytes_max, keys, size in summary.spaces
+        ],
+    )
+    title = f"cluster {cluster} (ID {cluster_id}) at revision {revision:,}, created {created_at}"
+    report(f"{title}\n{table}", stderr=False, done=True, **_fields(header, summary))
 
 
-def verify(arguments: argparse.Namespace) -> None:
-    """Read all of a backup, and check it."""
-    began = time.monotonic()
-    with arguments.file.open("rb") as file, progress_bar() as bar:
-        backup = BackupReader(file)
-        tell = _teller(bar, bar.add_task("", total=backup.summary.keys, keys=0))
-        for block in backup.blocks():
-            tell(len(block.items))
-    _say(arguments, "verified", backup.header, backup.summary, time.monotonic() - began)
+@backup.command(
+    examples=["kvorum backup verify monday.kvorum"],
+    exit_codes={ExitCode.FAILED: "The backup is corrupt or incomplete."},
+)
+@click.argument("file", type=FILE)
+def verify(file: Path) -> None:
+    """Read a whole backup and check its integrity."""
+    started = time.monotonic()
+    with _open_backup(file) as reader, KeyCounter(reader.summary.keys) as bar:
+        for block in reader.blocks():
+            bar.advance(len(block.items))
+    _report("verified", reader.header, reader.summary, started)
 
 
-def _is_standard_output(file: Path) -> bool:
-    with suppress(OSError):  # there is no standard output
-        return os.path.samestat(file.stat(), os.fstat(sys.stdout.fileno()))
-    return False
+@contextmanager
+def _as_failure() -> Iterator[None]:
+    try:
+        yield
+    except BackupFailed as error:
+        raise OperationError(str(error)) from None
 
 
-def _clerk(arguments: argparse.Namespace) -> Clerk:
-    return Clerk(operator_of(select_running(arguments).config))
+@contextmanager
+def _open_backup(path: Path) -> Iterator[BackupReader]:
+    with _as_failure(), seekable_input(path) as file:
+        yield BackupReader(file)
 
 
-def _teller(bar: "Progress", task: "TaskID") -> Callable[[int], None]:
-    """Moves the bar by so many keys."""
-    counted = 0
-
-    def tell(keys: int) -> None:
-        nonlocal counted
-        counted += keys
-        bar.update(task, completed=counted, keys=counted)
-
-    return tell
-
-
-def _say(
-    arguments: argparse.Namespace,
-    what: str,
+def _report(
+    action: str,
     header: BackupHeader,
     summary: BackupSummary,
-    seconds: float,
+    started: float,
+    *,
+    stderr: bool = False,
 ) -> None:
-    """What was done with which backup."""
-    if arguments.json:
-        print(json.dumps(_facts(header, summary) | {"seconds": round(seconds, 3)}))
-        return
-    left_out = f"; {summary.leased:,} with a lease are left out" if summary.leased else ""
-    print(
-        f"{what} {summary.keys:,} keys of cluster {header.cluster}, revision"
-        f" {header.revision:,}, in {seconds:,.1f} s{left_out}"
+    elapsed = time.monotonic() - started
+    message = (
+        f"{action} {summary.keys:,} keys of cluster {header.cluster} at revision"
+        f" {header.revision:,} in {elapsed:,.1f} s"
     )
+    if summary.leased:
+        message += f"; {summary.leased:,} keys attached to leases are not included"
+    report(message, done=True, stderr=stderr, seconds=round(elapsed, 3), **_fields(header, summary))
 
 
-def _facts(header: BackupHeader, summary: BackupSummary) -> dict[str, object]:
+def _fields(header: BackupHeader, summary: BackupSummary) -> dict[str, object]:
     names = ("history", "value_bytes_max", "keys", "bytes")
     spaces = [
-        {"space": name.decode(errors="replace"), **dict(zip(names, rest, strict=True))}
-        for name, *rest in summary.spaces
+        {"space": name.decode(errors="replace"), **dict(zip(names, values, strict=True))}
+        for name, *values in summary.spaces
     ]
-    totals = {"keys": summary.keys, "leased": summary.leased}
-    return {"done": True, **header._asdict(), **totals, "spaces": spaces}
+    return {**header._asdict(), "keys": summary.keys, "leased": summary.leased, "spaces": spaces}

@@ -1,80 +1,170 @@
-"""What `kvorum etcd-gateway` does with its options."""
+"""`kvorum etcd`: serve the etcd API, and import data from etcd."""
 
 import asyncio
 import gc
 import socket
-from argparse import Namespace
+import time
 from pathlib import Path
 from ssl import SSLContext
+
+import click
 
 from ...actors.host.logging import EventLog
 from ...actors.host.resources import raise_descriptor_limit
 from ...actors.net.sockets import PortUnavailable, listen
 from ...client.arguments import endpoints_of, operator_of
+from ...client.clerk import Clerk
+from ...client.errors import KvorumError
+from ...cluster.handle import ClusterHandle, OperationError, Selector
 from ...config import Config, ConfigError
 from ...gateways.connections import DropReporter
-from ...gateways.etcd.gateway import ServedCluster, cluster_at, exit_on_stop_signals, serve
-from ...gateways.etcd.transport.port import tls_context
+from ...gateways.etcd.importing import TIMEOUT_S, EtcdFailed, EtcdReader, import_keys
+from ..commands import Group
+from ..options import ConnectionOptions, connection_options
+from ..output import ExitCode, report
+from ..progress import KeyCounter
+from .connection import client_target, effective
+from .selection import ETCD_PORT, cluster_options, require_etcd_extra, startup_options
+
+PEM_FILE = click.Path(path_type=Path)
 
 
-def run(arguments: Namespace, config: Config) -> int:
-    """Serve etcd's API until a signal comes."""
-    exit_on_stop_signals()
-    raise_descriptor_limit()
-    gc.freeze()  # what was loaded stays: collections need not visit it
-    if arguments.inherited:
-        _serve_beside(config, arguments.node, *arguments.inherited)
-    else:
-        _serve_apart(arguments, config)
-    return 0
+@click.group(cls=Group)
+def etcd() -> None:
+    """Serve the etcd API, or import keys from etcd."""
 
 
-def _serve_beside(config: Config, name: str, listener: int, stopping: int) -> None:
-    """Serve the port that the node has opened, until the node ends."""
-    cluster = ServedCluster(config.nodes, config.etcd_url, config.node(name).node_id)
-    tls = _tls(config.etcd.cert, config.etcd.key, config.etcd.client_ca)
-    sockets = socket.socket(fileno=listener), socket.socket(fileno=stopping)
-    asyncio.run(
-        serve(
-            sockets[0],
-            cluster,
-            operator_of(config),
-            tls,
-            sockets[1],
-            config.storage.quota_bytes,
-            _reporter(config, name),
-        )
-    )
+@etcd.command(
+    examples=[
+        "kvorum etcd gateway",
+        "kvorum etcd gateway --listen 0.0.0.0:2379 --advertise http://gw.example.com:2379",
+    ],
+    exit_codes={ExitCode.OK: "Stopped by a signal."},
+)
+@click.option(
+    "--listen",
+    "address",
+    default=f"127.0.0.1:{ETCD_PORT}",
+    metavar="HOST:PORT",
+    show_default=True,
+    help="The address that etcd clients connect to.",
+)
+@click.option("--advertise", metavar="URL", help="The URL to report to clients. Default: --listen.")
+@click.option(
+    "--cert", type=PEM_FILE, metavar="FILE", help="Serve TLS with this certificate chain."
+)
+@click.option("--key", type=PEM_FILE, metavar="FILE", help="Its private key. Default: in --cert.")
+@click.option(
+    "--client-ca", type=PEM_FILE, metavar="FILE", help="Require client certificates from this CA."
+)
+@cluster_options
+@connection_options
+def gateway(
+    selector: Selector,
+    connection: ConnectionOptions,
+    address: str,
+    advertise: str | None,
+    cert: Path | None,
+    key: Path | None,
+    client_ca: Path | None,
+) -> None:
+    """Run a standalone etcd gateway.
 
+    To run a gateway next to every node instead, use `kvorum up --etcd` or set etcd.port in the
+    config file.
+    """
+    _prepare_process()
+    from ...gateways.etcd.gateway import cluster_at, serve  # noqa: PLC0415 - needs the extra
 
-def _serve_apart(arguments: Namespace, config: Config) -> None:
-    tls = _tls(arguments.cert, arguments.key, arguments.client_ca)
+    config = ClusterHandle.select(selector, use_record=False).config
+    tls, connection = _tls(cert, key, client_ca), effective(connection)
     try:
-        endpoints = endpoints_of(arguments.endpoints or [node.client for node in config.nodes])
-        (address,) = endpoints_of([arguments.listen])
+        # Even with --endpoints, a readable cluster.key makes the gateway the operator.
+        operator = operator_of(config)
+        if connection.endpoints:
+            operator = operator._replace(endpoints=endpoints_of(connection.endpoints))
+        (address,) = endpoints_of([address])
         host, _, port = address.rpartition(":")
+        if host == "0.0.0.0" and not advertise:  # noqa: S104 - only compared
+            raise ConfigError("--listen 0.0.0.0 needs --advertise: clients cannot connect to it")
+        target = connection._replace(endpoints=None).target(lambda: operator)
         listener = listen(host, int(port))
     except (ValueError, PortUnavailable) as error:
         raise ConfigError(str(error)) from None
-    if host == "0.0.0.0" and not arguments.advertise:  # noqa: S104 - it is what the user wrote
-        raise ConfigError("--advertise is missing: clients cannot connect to 0.0.0.0")
-    url = arguments.advertise or f"{'https' if tls else 'http'}://{address}"
-    print(f"etcd's API is served at {url}", flush=True)
-    operator = operator_of(config)
-    cluster = cluster_at(endpoints, url, operator.encryption)
-    report = _reporter(config, "etcd-gateway")
-    asyncio.run(serve(listener, cluster, operator, tls, None, config.storage.quota_bytes, report))
+    url = advertise or f"{'https' if tls else 'http'}://{address}"
+    report(f"serving the etcd API at {url}", url=url)
+    cluster = cluster_at(target.endpoints, url, target.encryption)
+    drops = _drop_reporter(config, "etcd-gateway")
+    asyncio.run(serve(listener, cluster, target, tls, None, config.storage.quota_bytes, drops))
 
 
-def _reporter(config: Config, name: str) -> DropReporter:
+@etcd.command(hidden=True, examples=["kvorum etcd sidecar node1 3 4"])
+@click.argument("name")
+@click.argument("listener_fd", type=int)
+@click.argument("stop_fd", type=int)
+@startup_options
+@cluster_options
+def sidecar(selector: Selector, name: str, listener_fd: int, stop_fd: int) -> None:
+    """Serve the etcd API on a socket inherited from a node, until that node exits."""
+    _prepare_process()
+    from ...gateways.etcd.gateway import ServedCluster, serve  # noqa: PLC0415 - needs the extra
+
+    config = ClusterHandle.select(selector, use_record=False).config
+    cluster = ServedCluster(config.nodes, config.etcd_url, config.node(name).node_id)
+    tls = _tls(config.etcd.cert, config.etcd.key, config.etcd.client_ca)
+    listener, stopping = socket.socket(fileno=listener_fd), socket.socket(fileno=stop_fd)
+    target, drops = operator_of(config), _drop_reporter(config, name)
+    asyncio.run(serve(listener, cluster, target, tls, stopping, config.storage.quota_bytes, drops))
+
+
+@etcd.command("import", examples=["kvorum etcd import 10.0.0.5:2379"])
+@click.argument("source")
+@cluster_options
+@connection_options
+def import_(selector: Selector, connection: ConnectionOptions, source: str) -> None:
+    """Copy all keys and leases from an etcd cluster.
+
+    SOURCE is etcd's HOST:PORT or URL. The keys are read at a single revision. If the import fails,
+    it is safe to run it again.
+    """
+    started, imported = time.monotonic(), 0
+    target = client_target(selector, connection)
+    try:
+        reader = EtcdReader(source)
+        with Clerk(target, TIMEOUT_S) as clerk, KeyCounter(reader.count) as bar:
+            for count in import_keys(reader, clerk):
+                imported += count
+                bar.advance(count)
+    except (KvorumError, EtcdFailed) as error:
+        raise OperationError(f"{error}; {imported:,} keys were imported") from None
+    elapsed = time.monotonic() - started
+    report(
+        f"imported {imported:,} keys at revision {reader.revision:,} in {elapsed:,.1f} s",
+        keys=imported,
+        revision=reader.revision,
+    )
+
+
+def _prepare_process() -> None:
+    require_etcd_extra()
+    from ...gateways.etcd.gateway import exit_on_stop_signals  # noqa: PLC0415 - needs the extra
+
+    exit_on_stop_signals()
+    raise_descriptor_limit()
+    gc.freeze()  # the loaded modules are permanent, so garbage collections can skip them
+
+
+def _drop_reporter(config: Config, name: str) -> DropReporter:
     return EventLog(name, config.logging.level, config.logging.format).report_growth
 
 
 def _tls(certificate: Path | None, key: Path | None, client_ca: Path | None) -> SSLContext | None:
+    from ...gateways.etcd.transport.port import tls_context  # noqa: PLC0415 - needs the extra
+
     if certificate is None:
         return None
     try:
         return tls_context(certificate, key, client_ca)
-    except OSError as error:  # it is missing, or no certificate
+    except OSError as error:
         reason = error.strerror or error
-        raise ConfigError(f"the certificate {certificate} cannot be used: {reason}") from None
+        raise ConfigError(f"cannot load the TLS certificate {certificate}: {reason}") from None

@@ -1,56 +1,70 @@
-"""`kvorum rescue`: a new cluster from what one node has, when the majority is lost for good."""
+"""`kvorum recover`: build a new cluster from one node after the quorum was lost permanently."""
 
-import argparse
+import shlex
 from pathlib import Path
 
-from msgspec.structs import replace
+import click
 
-from ...actors.net.curve import encryption_of
 from ...actors.net.keys import FILE, client_port_keys, read_key
-from ...client.status import ask_all, leadership
+from ...client.status import leadership
+from ...cluster.handle import ClusterHandle, Selector
 from ...cluster.recovery import recover_cluster
-from ...config import ConfigError, NodeAddress
-from .members import say
-from .progress import waiting_for
-from .selection import SelectedCluster, select
+from ...cluster.view import query_nodes
+from ...config import ConfigError
+from ..commands import Command
+from ..progress import spinner
+from .selection import cluster_options, node_argument, report_node, selector_arguments
 
-ASK_S = 1.0
 
+@click.command(
+    cls=Command,
+    examples=[
+        "kvorum recover node1        # show where its log ends",
+        "kvorum recover node1 --yes",
+    ],
+)
+@node_argument()
+@click.option(
+    "--into",
+    type=click.Path(path_type=Path),
+    metavar="DIR",
+    help="The new data directory. Default: the old one plus -recovered.",
+)
+@click.option("--yes", is_flag=True, help="Recover, instead of only inspecting the node's log.")
+@cluster_options
+def recover(selector: Selector, name: str, into: Path | None, *, yes: bool) -> None:
+    """Recover from the permanent loss of a quorum.
 
-def rescue(arguments: argparse.Namespace) -> int:
-    """Say what a node has, or copy that into a new data directory."""
-    cluster = select(arguments)
-    node, data = cluster.config.node(arguments.node), cluster.data
-    into: Path = (arguments.into or data.with_name(f"{data.name}-rescued")).absolute()
-    _check(cluster, node, into)
-    to_copy = into if arguments.yes else None
-    with waiting_for(f"read the data of {node.name}"):
-        index, term = recover_cluster(data, node.name, node.node_id, to_copy)
-    if to_copy is None:
+    Copies the data of NODE into a new cluster in which it is the only voter. Writes that NODE had
+    not received are lost. The old data is not modified.
+    """
+    cluster = ClusterHandle.select(selector)
+    node, data = cluster.config.node(name), cluster.data
+    into = (into or data.with_name(f"{data.name}-recovered")).absolute()
+    _check(cluster, name, into)
+    with spinner(f"Reading the data of {name}"):
+        index, term = recover_cluster(data, name, node.node_id, into if yes else None)
+    if not yes:
         raise ConfigError(
-            f"the log of {node.name} ends at index {index}, in term {term}. Writes that the lost"
-            " nodes acknowledged after that will be missing: rescue the node whose log ends in the"
-            " latest term, and there at the highest index. Say --yes to go on"
+            f"the log of {name} ends at index {index} in term {term}, and any later writes will be"
+            " lost. Choose the node with the highest term, then the highest index, and add --yes"
         )
-    options = cluster._replace(config=replace(cluster.config, data_directory=into)).arguments()
+    options = shlex.join(selector_arguments(cluster.selector._replace(data=into)))
     public_key = client_port_keys(read_key(into)).public.hex()
-    sentences = (
-        f"a new cluster has all that {node.name} had\n"
-        f"start it with `kvorum up {' '.join(options)}`: the other nodes join it as new ones\n"
-        f"other machines need its cluster.key, and their clients its public key: {public_key}"
+    report_node(
+        f"recovered the data of {name} into a new cluster\n"
+        f"Start it with `kvorum up {options}`. The other nodes will rejoin with empty disks.\n"
+        f"Other hosts need its {FILE}, and remote clients its public key: {public_key}",
+        node,
     )
-    say(sentences, node, is_done=True, as_json=arguments.json)
-    return 0
 
 
-def _check(cluster: SelectedCluster, node: NodeAddress, into: Path) -> None:
-    endpoints = {other.name: other.client for other in cluster.config.nodes}
-    answers = ask_all(endpoints, ASK_S, encryption_of(cluster.config))
-    if leader := leadership(answer.status for answer in answers.values()).leader:
-        raise ConfigError(f"{leader} leads: this cluster has its majority, and needs no rescue")
-    if not (cluster.data / node.name).exists():
-        raise ConfigError(f"{node.name} has no data in {cluster.data}")
+def _check(cluster: ClusterHandle, name: str, into: Path) -> None:
+    if leader := leadership(response.status for response in query_nodes(cluster).values()).leader:
+        raise ConfigError(f"the cluster does not need recovery: {leader} is its leader")
+    if not (cluster.data / name).exists():
+        raise ConfigError(f"{name} has no data in {cluster.data}")
     if not (cluster.data / FILE).exists():
-        raise ConfigError(f"there is no {FILE} in {cluster.data}: put the old cluster's key back")
+        raise ConfigError(f"there is no {FILE} in {cluster.data}: restore the old cluster's key")
     if into.exists():
-        raise ConfigError(f"{into} is there already: say --into another directory")
+        raise ConfigError(f"{into} already exists: choose another directory with --into")

@@ -1,4 +1,4 @@
-"""Shows how the nodes have fared lately: writes, lag, memory and disk, each with a sparkline."""
+"""Sparklines of each node's recent write rate, lag, memory and disk usage."""
 
 from collections import defaultdict, deque
 from collections.abc import Iterable, Mapping, Sequence
@@ -10,85 +10,83 @@ from rich.text import Text
 from ...client.status import Answer
 
 POINT_S = 1.0
-"""The time between two points of a sparkline."""
+"""The interval between two points of a sparkline."""
 
 POINTS_MAX = 30
 POINTS_MIN = 4
 VALUE_WIDTH = 8
-GAPS = 10
-"""Columns of the terminal between those of the table, and around it."""
+PADDING_WIDTH = 10
+"""The total width of the table's padding and margins."""
 
 BARS = "▁▂▃▄▅▆▇█"
 
-MEASURES = ("writes/s", "lag", "memory", "disk")
-"""Lag is the number of entries that the leader has and the node does not."""
+METRICS = ("writes/s", "lag", "memory", "disk")
+"""Lag is the number of the leader's log entries that a node does not have."""
 
-ReadResponse = Mapping[str, float]
-"""What is known of a node, by measure."""
+Sample = Mapping[str, float]
+"""One node's values at one moment, keyed by metric."""
 
 
 class Trends:
-    """The last values of each node; one that does not answer leaves a gap."""
+    """The recent samples of each node. A node that does not respond leaves a gap."""
 
     def __init__(self) -> None:
-        self._points: dict[str, deque[ReadResponse]] = defaultdict(lambda: deque(maxlen=POINTS_MAX))
-        self._due_at = float("-inf")
+        self._points: dict[str, deque[Sample]] = defaultdict(lambda: deque(maxlen=POINTS_MAX))
+        self._next_sample = float("-inf")
 
-    def add(self, nodes: Mapping[str, ReadResponse], now: float) -> None:
-        """Keep the values if the last ones are old enough; call it as often as you like."""
-        if now < self._due_at:
+    def add(self, nodes: Mapping[str, Sample], now: float) -> None:
+        """Record the samples, unless the previous ones are less than `POINT_S` old."""
+        if now < self._next_sample:
             return
-        self._due_at = now + POINT_S
+        self._next_sample = now + POINT_S
         for name, values in nodes.items():
             self._points[name].append(values)
 
     def table(self, names: Sequence[str], width: int) -> Table:
-        """A row for each node, in the width of the terminal: a narrow one has fewer measures.
+        """Render one row per node, with as many metrics as fit in `width` columns.
 
-        All sparklines of a column have the same scale, from 0 to the highest value of any node.
+        The sparklines in a column share one scale, from 0 to the highest value of any node.
         """
-        left = width - max(map(len, names)) - GAPS
-        count = max(1, min(len(MEASURES), left // (VALUE_WIDTH + 1 + POINTS_MIN)))
-        length = max(POINTS_MIN, min(POINTS_MAX, left // count - VALUE_WIDTH - 1))
-        measures = MEASURES[:count]
+        available = width - max(map(len, names)) - PADDING_WIDTH
+        count = max(1, min(len(METRICS), available // (VALUE_WIDTH + 1 + POINTS_MIN)))
+        length = max(POINTS_MIN, min(POINTS_MAX, available // count - VALUE_WIDTH - 1))
+        metrics = METRICS[:count]
         grid = Table(box=box.SIMPLE_HEAD, padding=(0, 1, 0, 0), show_edge=False)
         grid.header_style = grid.border_style = "dim"
         grid.add_column("node", no_wrap=True)
-        for measure in measures:
-            grid.add_column(f"{measure:>{VALUE_WIDTH}}", no_wrap=True)
+        for metric in metrics:
+            grid.add_column(f"{metric:>{VALUE_WIDTH}}", no_wrap=True)
         points = {name: list(self._points[name])[-length:] for name in names}
-        tops = {
-            measure: max(
-                (one.get(measure, 0) for all_ in points.values() for one in all_), default=0
+        maxima = {
+            metric: max(
+                (point.get(metric, 0) for series in points.values() for point in series), default=0
             )
-            for measure in measures
+            for metric in metrics
         }
         for name in names:
-            grid.add_row(
-                name, *(_cell(points[name], measure, tops[measure]) for measure in measures)
-            )
+            grid.add_row(name, *(_cell(points[name], metric, maxima[metric]) for metric in metrics))
         return grid
 
 
-def values_of(answers: Mapping[int, Answer]) -> Mapping[int, ReadResponse]:
-    """The present values of all nodes, by id; the leader knows the lag of those that are silent."""
-    found: dict[int, dict[str, float]] = defaultdict(dict)
-    for node, (status, _, writes_per_s, _, counters) in answers.items():
+def samples_by_node(responses: Mapping[int, Answer]) -> Mapping[int, Sample]:
+    """Extract samples by node ID. The leader reports the lag even of nodes that are down."""
+    samples: dict[int, dict[str, float]] = defaultdict(dict)
+    for node, (status, _, writes_per_s, _, counters) in responses.items():
         if writes_per_s is not None:
-            found[node]["writes/s"] = writes_per_s
-        for measure in ("memory", "disk"):
-            if f"{measure}_bytes" in counters:
-                found[node][measure] = counters[f"{measure}_bytes"]
+            samples[node]["writes/s"] = writes_per_s
+        for metric in ("memory", "disk"):
+            if f"{metric}_bytes" in counters:
+                samples[node][metric] = counters[f"{metric}_bytes"]
         if status.role == "leader":
-            found[node]["lag"] = 0
+            samples[node]["lag"] = 0
             behind = {name: count for name, count in counters.items() if name.startswith("behind_")}
             for name, count in behind.items():
-                found[int(name.removeprefix("behind_"))]["lag"] = count
-    return found
+                samples[int(name.removeprefix("behind_"))]["lag"] = count
+    return samples
 
 
 def sparkline(values: Iterable[float | None], top: float) -> str:
-    """A bar for each value, from 0 to `top`; a gap where there is none."""
+    """Draw one bar per value, scaled from 0 to `top`, with a gap for None."""
     height = len(BARS) - 1
     return "".join(
         " " if value is None else BARS[round(value / top * height) if top else 0]
@@ -96,9 +94,9 @@ def sparkline(values: Iterable[float | None], top: float) -> str:
     )
 
 
-def short(value: float, measure: str) -> str:
+def format_value(value: float, metric: str) -> str:
     """Format a value in at most VALUE_WIDTH characters."""
-    if measure not in {"memory", "disk"}:
+    if metric not in {"memory", "disk"}:
         return f"{value:,.0f}"
     for unit in ("B", "kB", "MB", "GB"):
         if value < 1_000:
@@ -107,8 +105,8 @@ def short(value: float, measure: str) -> str:
     return f"{value:.3g} TB"
 
 
-def _cell(points: list[ReadResponse], measure: str, top: float) -> Text:
-    latest = points[-1].get(measure) if points else None
-    number = "" if latest is None else short(latest, measure)
-    bars = sparkline([point.get(measure) for point in points], top)
+def _cell(points: list[Sample], metric: str, top: float) -> Text:
+    latest = points[-1].get(metric) if points else None
+    number = "" if latest is None else format_value(latest, metric)
+    bars = sparkline([point.get(metric) for point in points], top)
     return Text.assemble(f"{number:>{VALUE_WIDTH}} ", (bars, "cyan"))

@@ -1,24 +1,17 @@
-"""`kvorum import-etcd`: copy all keys of an etcd cluster into a running cluster of Kvorum.
+"""Copies all keys of an etcd cluster into a running Kvorum cluster.
 
 It reads etcd's JSON API, as of one revision. Leases keep their ids, and begin with their full time.
 """
 
-import argparse
 import base64
 import json
-import sys
-import time
 import urllib.request
 from collections.abc import Iterator
 from typing import Any, NamedTuple
 from urllib.error import HTTPError, URLError
 from urllib.parse import urlsplit
 
-from ...cli.clerk.transfer import progress_bar
-from ...cli.kvorum.selection import select_running
-from ...client.arguments import operator_of
 from ...client.clerk import Clerk
-from ...client.errors import KvorumError
 from ...config import ConfigError
 from ...kv.client import op
 from ...kv.commands.command import Request
@@ -95,27 +88,11 @@ class EtcdReader:
         return found
 
 
-def run(arguments: argparse.Namespace) -> int:
-    """Copy all keys; returns 0 if it is done, 1 if not."""
-    began = time.monotonic()
-    config = select_running(arguments).config
-    keys = 0
-    try:
-        etcd = EtcdReader(arguments.endpoint)
-        with Clerk(operator_of(config), TIMEOUT_S) as clerk, progress_bar() as bar:
-            task = bar.add_task("", total=etcd.count, keys=0)
-            leases: dict[int, bool] = {0: True}
-            for page in etcd.pages():
-                keys += _put(clerk, etcd, page, leases)
-                bar.update(task, completed=keys, keys=keys)
-    except (KvorumError, EtcdFailed) as error:
-        done = f"{keys:,} of the keys are imported; to import all again does no harm"
-        print(f"kvorum: {error}\n{done}", file=sys.stderr)
-        return 1
-    seconds = time.monotonic() - began
-    what = f"imported {keys:,} keys of revision {etcd.revision:,}"
-    print(f"{what} in {seconds:,.1f} s", file=sys.stderr)
-    return 0
+def import_keys(etcd: EtcdReader, clerk: Clerk) -> Iterator[int]:
+    """Copy all keys and their leases, yielding the number of keys written for each page."""
+    leases: dict[int, bool] = {0: True}
+    for page in etcd.pages():
+        yield _put(clerk, etcd, page, leases)
 
 
 def _put(clerk: Clerk, etcd: EtcdReader, page: list[EtcdKey], leases: dict[int, bool]) -> int:

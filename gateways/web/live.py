@@ -9,14 +9,12 @@ import json
 import time
 from asyncio import Queue, Task
 from collections.abc import AsyncGenerator, Callable, Coroutine
-from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from typing import Any
 
 from ... import __version__
 from ...actors.net.curve import encryption_of
 from ...client.questions import Question, Questions
-from ...cluster.control import SupervisorConnection
 from ...config import NodeAddress
 from ...messages.client import (
     ClientReply,
@@ -30,7 +28,7 @@ from ...messages.client import (
     StatusRequest,
 )
 from .picture.cluster import ClusterPicture
-from .settings import PageSettings
+from .settings import PageSettings, SupervisorRequest
 
 FRAME_S = 0.1
 REPORT_S = 0.25
@@ -81,7 +79,7 @@ class LiveCluster:
         self._asked.clear()
         self._begin(_every(FRAME_S, self._turn))
         if self._supervisor:
-            self._begin(self._ask_supervisor())
+            self._begin(self._poll_supervisor(self._supervisor))
         for node in self.picture.nodes:
             self._follow(node)
 
@@ -156,18 +154,11 @@ class LiveCluster:
                 for node in self.picture.on_members(name, answer.members, now_us()):
                     self._follow(node)
 
-    async def _ask_supervisor(self) -> None:
-        connection = SupervisorConnection(self._supervisor)
-        thread = ThreadPoolExecutor(1, "supervisor")
-        ask = partial(connection.send, "report", "", UNANSWERED_S)
-        try:
-            while True:
-                report = await asyncio.get_running_loop().run_in_executor(thread, ask)
-                self.picture.on_report(report["nodes"] if report else {})
-                await asyncio.sleep(REPORT_S)
-        finally:
-            thread.submit(connection.close)  # after the question that may be on its way
-            thread.shutdown(wait=False)
+    async def _poll_supervisor(self, request: SupervisorRequest) -> None:
+        while True:
+            report = await asyncio.to_thread(request, "report", "", UNANSWERED_S)
+            self.picture.on_report(report["nodes"] if report else {})
+            await asyncio.sleep(REPORT_S)
 
     def _draw(self) -> None:
         """Make one frame; the viewers that know the same events get the same bytes."""

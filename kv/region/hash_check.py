@@ -54,8 +54,7 @@ class HashCheck:
         if _is_majority(same, machine.membership):
             raise StateMismatch(
                 f"its state at index {self._asked_index} is not that of the majority, nodes"
-                f" {_listed(same)}: `kvorum rebuild` lets the node begin anew, with the data of the"
-                " others"
+                f" {_listed(same)}: `kvorum member rebuild` resyncs it from its peers"
             )
 
     def turn(self, now_ms: int, machine: StateMachine) -> list[StateHashRequest | StateHashReply]:

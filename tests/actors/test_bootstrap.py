@@ -30,8 +30,8 @@ def test_all_missing_nodes_are_named():
 
 
 def test_a_node_that_nobody_has_added_says_so():
-    """It was started on another machine before `kvorum add`: those that run do not know it."""
-    added = "the cluster runs without node1: `kvorum add node1` lets it join"
+    """The node was started before `kvorum member add`, so the members do not know it."""
+    added = "the cluster runs without node1: `kvorum member add node1` lets it join"
     assert why_waiting(bootstrap(), 1, NAMES, members={"node2"}) == added
 
 

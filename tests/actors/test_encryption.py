@@ -37,7 +37,7 @@ def key(tmp_path):
 
 @pytest.fixture
 def public_key(key):
-    """As `kvorum key --public` prints it."""
+    """As `kvorum key show` prints it."""
     return client_port_keys(key).public.hex()
 
 
@@ -54,7 +54,7 @@ def test_only_connections_within_a_machine_are_in_plain_text():
 def test_a_client_without_the_key_does_not_fall_back_to_plain_text():
     """Whoever answers could be anybody, and the login comes first."""
     assert WITHOUT_KEY.keys_for(HERE) is None
-    with pytest.raises(NoPublicKey, match=r"192\.0\.2\.1:7101 .* `kvorum key --public`"):
+    with pytest.raises(NoPublicKey, match=r"192\.0\.2\.1:7101 .* `kvorum key show`"):
         WITHOUT_KEY.keys_for(THERE)
     with pytest.raises(NoPublicKey):
         Clerk(THERE)

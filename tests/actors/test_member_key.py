@@ -27,5 +27,5 @@ def test_a_node_without_its_key_says_what_helps(tmp_path, content):
     file.unlink()
     if content is not None:
         file.write_bytes(content)
-    with pytest.raises(StorageUnusable, match=r"member\.key is .*kvorum rebuild"):
+    with pytest.raises(StorageUnusable, match=r"member\.key is .*kvorum member rebuild"):
         read_member_keys(tmp_path, incarnation, cluster_key)

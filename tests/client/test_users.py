@@ -5,12 +5,12 @@ import os
 import pty
 import subprocess
 import sys
-from unittest.mock import Mock
+from io import StringIO
 
 import pytest
 
 from kvorum import Clerk, Cluster, PermissionDenied
-from kvorum.cli.clerk.transfer import replaced_by
+from kvorum.cli.files import atomic_output
 from kvorum.cli.kvorum import main as launcher
 from kvorum.client.users import Users
 from kvorum.cluster.testing import LAUNCHER
@@ -53,10 +53,10 @@ def test_only_users_are_served_once_access_is_limited(cluster, tmp_path):
     key, newer = tmp_path / "ann.key", tmp_path / "newer.key"
     with cluster.clerk() as anybody:
         anybody.put("users/7", "Ann")
-        kvorum(cluster, "role", "allow", "reader", "read", "--prefix", "users/")
+        kvorum(cluster, "role", "grant-permission", "reader", "read", "--prefix", "users/")
         kvorum(cluster, "user", "add", "ann", "--role", "reader", "--key", str(key))
         kvorum(cluster, "user", "add", "bob", typed=("secret", "secret"))
-        kvorum(cluster, "access", "limit")
+        kvorum(cluster, "auth", "enable")
         with pytest.raises(PermissionDenied, match="serves only users"):
             anybody.get("users/7")
 
@@ -65,17 +65,19 @@ def test_only_users_are_served_once_access_is_limited(cluster, tmp_path):
         assert ann.get("users/7") == b"Ann"
         with pytest.raises(PermissionDenied, match="no role"):
             ann.put("users/7", "Eve")
-        kvorum(cluster, "keys", "make", "ann", str(newer))
-        fingerprint = kvorum(cluster, "keys", "show").split()[1].strip(",")
-        kvorum(cluster, "keys", "revoke", "ann", fingerprint)
+        kvorum(cluster, "user", "add-key", "ann", str(newer))
+        fingerprint = kvorum(cluster, "user", "list").splitlines()[1].split()[2].split(",")[0]
+        kvorum(cluster, "user", "revoke-key", "ann", fingerprint)
         with pytest.raises(PermissionDenied, match="not its password"):
             ann.get("users/7")
     with Clerk(cluster.endpoints, login=str(newer)) as ann:
         assert ann.get("users/7") == b"Ann"
     with Clerk(cluster.endpoints, login=("bob", "secret")) as bob, pytest.raises(PermissionDenied):
         bob.get("users/7")
-    assert json.loads(kvorum(cluster, "access", "open", "--json")) == {
-        "told": ["everybody is served"]
+    assert json.loads(kvorum(cluster, "auth", "disable", "--json")) == {
+        "done": True,
+        "message": "authentication is disabled",
+        "enabled": False,
     }
 
 
@@ -83,7 +85,7 @@ def test_no_user_is_added_whose_secret_nobody_has(cluster, tmp_path, capsys, mon
     """The file for its key cannot be written, or the input ends before a password."""
     port = str(int(cluster.endpoints[0].rpartition(":")[2]) - 1)
     user = ["user", "--data", str(cluster.directory), "--nodes", "1", "--base-port", port]
-    monkeypatch.setattr("getpass.getpass", Mock(side_effect=EOFError))
+    monkeypatch.setattr("sys.stdin", StringIO())
 
     assert launcher.main([*user, "add", "eve", "--key", str(tmp_path)]) == 2
     assert launcher.main([*user, "add", "eve"]) == 2
@@ -100,7 +102,7 @@ def test_there_is_no_administrator_of_a_prefix(cluster):
 
 def test_other_users_of_the_machine_read_no_values(cluster, tmp_path):
     """Neither in a data directory that they may enter, nor in a backup."""
-    with replaced_by(tmp_path / "backup") as output:
+    with atomic_output(tmp_path / "backup") as output:
         output.write(b"all keys")
 
     files = [tmp_path / "backup", *cluster.directory.rglob("data.mdb")]

@@ -54,7 +54,7 @@ class OwnCluster:
 
     def members(self, *options: str) -> dict[str, str]:
         """The role of each."""
-        found = json.loads(self.run("members", "--json", *options))["members"]
+        found = json.loads(self.run("member", "list", "--json", *options))["members"]
         return {member["name"]: member["role"] for member in found}
 
     def wait_for_voters(self, count: int, *options: str) -> None:
@@ -80,26 +80,26 @@ def test_a_cluster_grows_and_shrinks_under_load(own):
     own.run("up", "--detach")
     load = TurnoverLoad(0, f"127.0.0.1:{own.base_port + 1}")
 
-    assert own.run("add", "node2") == "node2 belongs to the cluster\n"
-    assert "does not vote" in own.run("add", "node3", "--learner")
-    assert "for good" in own.run("rebuild", "node2", "--force", code=2)
-    assert "its own place" in own.run("replace", "node2", "node2", code=2)
-    assert "cannot lead" in own.run("transfer", "node3", code=2)
-    assert own.run("promote", "node3") == "node3 belongs to the cluster\n"
-    assert own.run("promote", "node3") == "node3 belongs to the cluster\n"  # as after Ctrl-C
-    assert own.run("transfer", "node3") == "node3 leads\n"
+    assert own.run("member", "add", "node2") == "node2 is a voter\n"
+    assert "is a learner" in own.run("member", "add", "node3", "--learner")
+    assert "permanently" in own.run("member", "rebuild", "node2", "--force", code=2)
+    assert "cannot replace itself" in own.run("member", "replace", "node2", "node2", code=2)
+    assert "cannot become the leader" in own.run("member", "transfer", "node3", code=2)
+    assert own.run("member", "promote", "node3") == "node3 is a voter\n"
+    assert own.run("member", "promote", "node3") == "node3 is a voter\n"  # as after Ctrl-C
+    assert own.run("member", "transfer", "node3") == "node3 is the leader\n"
     assert own.members() == {"node1": "voter", "node2": "voter", "node3": "leader"}
     taken = f"127.0.0.1:{own.base_port + 3}"
-    assert "node3 has port" in own.run("move", "node2", taken, code=2)
-    own.run("move", "node2", f"127.0.0.1:{own.base_port + 9}")
-    assert own.run("replace", "node1", "node4") == "node4 is in the place of node1\n"
+    assert "port of node3" in own.run("member", "move", "node2", taken, code=2)
+    own.run("member", "move", "node2", f"127.0.0.1:{own.base_port + 9}")
+    assert own.run("member", "replace", "node1", "node4") == "replaced node1 with node4\n"
     for name in ("node2", "node4"):
-        assert json.loads(own.run("remove", name, "--json"))["done"]
+        assert json.loads(own.run("member", "remove", name, "--json"))["done"]
 
     assert own.members() == {"node3": "leader"}
     with Clerk(own.directory / "config.yaml") as clerk:  # which has only node1
         assert clerk.count() > 0
-    assert "last one" in own.run("remove", "node3", code=2)
+    assert "last voter" in own.run("member", "remove", "node3", code=2)
     assert load.end() == []
     assert load.written > 0
 
@@ -108,10 +108,10 @@ def test_a_node_that_missed_an_addition_follows_the_new_leader(own):
     """The leader's address is in entries that only this leader can send it; so too when empty."""
     own.configure(1, 2, 3)
     own.run("up", "--detach")
-    own.run("cut", "node3")
-    own.run("add", "node4", "--force")
-    own.run("transfer", "node4")
-    own.run("heal", "node3")
+    own.run("fault", "partition", "node3")
+    own.run("member", "add", "node4", "--force")
+    own.run("member", "transfer", "node4")
+    own.run("fault", "heal", "node3")
 
     def has_caught_up() -> bool:
         nodes = {node["name"]: node for node in json.loads(own.run("status", "--json"))["nodes"]}
@@ -120,7 +120,7 @@ def test_a_node_that_missed_an_addition_follows_the_new_leader(own):
     until(has_caught_up, what="node3 has caught up")
 
     (own.directory / "data/members.json").unlink()  # as on a machine that has lost its disk
-    assert "node3 belongs to the cluster" in own.run("rebuild", "node3")
+    assert "node3 is a voter" in own.run("member", "rebuild", "node3")
 
 
 def test_a_lone_founder_that_lost_its_disk_begins_no_second_cluster(own):
@@ -128,20 +128,20 @@ def test_a_lone_founder_that_lost_its_disk_begins_no_second_cluster(own):
     own.configure(1)
     own.run("up", "--detach")
     for name in ("node2", "node3"):
-        own.run("add", name)
-    own.run("transfer", "node2")
-    own.run("stop", "node1")
+        own.run("member", "add", name)
+    own.run("member", "transfer", "node2")
+    own.run("node", "stop", "node1")
     with Clerk(f"127.0.0.1:{own.base_port + 2}") as clerk:
         clerk.put("kept", "yes")
     (own.directory / "empty").mkdir()
     shutil.copy(own.directory / "data/cluster.key", own.directory / "empty")
 
-    command = [sys.executable, "-m", "kvorum.launcher", "node", "node1", "--data", "empty"]
+    command = [sys.executable, "-m", "kvorum.launcher", "node", "run", "node1", "--data", "empty"]
     with subprocess.Popen(command, cwd=own.directory) as node1:
         try:
             with Clerk(f"127.0.0.1:{own.base_port + 1}", timeout=COMMAND_S) as clerk:
                 assert clerk.get("kept") == b"yes"
-            assert own.run("promote", "node1") == "node1 belongs to the cluster\n"
+            assert own.run("member", "promote", "node1") == "node1 is a voter\n"
         finally:
             node1.terminate()
 
@@ -150,23 +150,23 @@ def test_a_rebuild_ends_when_the_node_takes_part(own):
     """The last answer of its old process does not count; an interrupted rebuild goes on."""
     own.configure(1, 2, 3)
     own.run("up", "--detach")
-    own.run("transfer", "node1")
+    own.run("member", "transfer", "node1")
 
-    own.run("rebuild", "node2")
+    own.run("member", "rebuild", "node2")
 
     node2 = json.loads(own.run("status", "--json"))["nodes"][1]
     assert node2["applied"] and not node2["reason"]
-    own.run("stop", "node3")
+    own.run("node", "stop", "node3")
     (own.directory / "data/node3").rename(own.directory / "data/node3.damaged")
-    assert "node3 belongs to the cluster" in own.run("rebuild", "node3")
+    assert "node3 is a voter" in own.run("member", "rebuild", "node3")
 
 
 def test_a_name_counts_before_an_id(own):
     """The node that is called 1 has id 2."""
     own.configure(1)
     own.run("up", "--detach")
-    own.run("add", "1", "--learner")
-    own.run("remove", "1")
+    own.run("member", "add", "1", "--learner")
+    own.run("member", "remove", "1")
     assert own.members() == {"node1": "leader"}
 
 
@@ -174,19 +174,19 @@ def test_reject_unhealthy_add(own):
     """As etcd: one more voter would leave nobody to spare, while another one is away."""
     own.configure(1, 2, 3)
     own.run("up", "--detach")
-    own.run("stop", "node3")
-    assert "only 2 of 3 voters answer" in own.run("add", "node4", code=2)
-    assert own.run("add", "node4", "--force") == "node4 belongs to the cluster\n"
+    own.run("node", "stop", "node3")
+    assert "only 2 of 3 voters are healthy" in own.run("member", "add", "node4", code=2)
+    assert own.run("member", "add", "node4", "--force") == "node4 is a voter\n"
 
 
 def test_reject_unhealthy_remove(own):
     """As etcd: the others could not go on without it; the one that is away may go."""
     own.configure(1, 2, 3)
     own.run("up", "--detach")
-    own.run("stop", "node3")
-    refusal = json.loads(own.run("remove", "node2", "--json", code=2))
-    assert not refusal["done"] and "which is no majority" in refusal["message"]
-    assert own.run("remove", "node3") == "node3 is removed\n"
+    own.run("node", "stop", "node3")
+    refusal = json.loads(own.run("member", "remove", "node2", "--json", code=2))
+    assert not refusal["done"] and "not a quorum" in refusal["message"]
+    assert own.run("member", "remove", "node3") == "removed node3\n"
     assert sorted(own.members()) == ["node1", "node2"]
 
 
@@ -202,15 +202,15 @@ def test_one_of_three_nodes_is_left_and_rescued(own):
     with Clerk(f"127.0.0.1:{own.base_port + 1}", timeout=60) as clerk:
         clerk.put("a", "1")
         seen = clerk.page("a").revision
-        assert "needs no rescue" in own.run("rescue", "node1", code=2)
+        assert "does not need recovery" in own.run("recover", "node1", code=2)
         own.run("down")
         for lost in ("node2", "node3"):
             shutil.rmtree(own.directory / "data" / lost)
         (own.directory / "data/node1/member.key").unlink()  # the new cluster needs no old key
 
-        assert "ends at index" in own.run("rescue", "node1", code=2)
-        assert "all that node1 had" in own.run("rescue", "node1", "--yes")
-        rescued = ("--data", "data-rescued")
+        assert "ends at index" in own.run("recover", "node1", code=2)
+        assert "recovered the data of node1" in own.run("recover", "node1", "--yes")
+        rescued = ("--data", "data-recovered")
         own.run("up", "--detach", *rescued)
 
         assert clerk.get("a") == b"1"
@@ -226,18 +226,18 @@ def test_a_rescue_raises_the_last_revision_of_the_log(own):
     own.configure(1)
     own.run("up", "--detach")
     own.run("user", "add", "shop", "--key", "shop.key")
-    own.run("access", "limit")
+    own.run("auth", "enable")
     with Clerk(own.directory / "config.yaml") as clerk:
         clerk.call(raise_revision(5 * 10**9))
-    own.run("crash", "node1")
+    own.run("fault", "crash", "node1")
     own.run("down")
 
-    own.run("rescue", "node1", "--yes")
+    own.run("recover", "node1", "--yes")
 
     shutil.rmtree(own.directory / "data")
-    (own.directory / "data-rescued").rename(own.directory / "data")
+    (own.directory / "data-recovered").rename(own.directory / "data")
     own.run("up", "--detach")
-    assert json.loads(own.run("backup", "file", "--json"))["revision"] == 6 * 10**9
+    assert json.loads(own.run("backup", "create", "file", "--json"))["revision"] == 6 * 10**9
 
 
 def test_a_rescue_of_damaged_data_says_so_and_leaves_nothing(own):
@@ -246,13 +246,13 @@ def test_a_rescue_of_damaged_data_says_so_and_leaves_nothing(own):
     own.run("up", "--detach")
     with Clerk(own.directory / "config.yaml") as clerk:
         clerk.put("a", "intact")
-        own.run("restart", "node1")
+        own.run("node", "restart", "node1")
         clerk.append("a", "!")
-    own.run("crash", "node1")
+    own.run("fault", "crash", "node1")
     own.run("down")
     state = own.directory / "data/node1/state/data.mdb"
     state.write_bytes(state.read_bytes().replace(b"intact", b"broken"))
 
-    assert "recover from another node" in own.run("rescue", "node1", "--yes", code=2)
+    assert "recover from another node" in own.run("recover", "node1", "--yes", code=2)
 
     assert list(own.directory.glob("data-*")) == []

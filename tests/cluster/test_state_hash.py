@@ -33,7 +33,7 @@ def test_a_node_whose_state_is_wrong_stops(make_cluster):
     assert cluster.nodes[victim].wait() == REFUSED_CODE
     names = " and ".join(map(str, others))
     assert cluster.has_logged(
-        victim, f"is not that of the majority, nodes {names}: `kvorum rebuild`"
+        victim, f"is not that of the majority, nodes {names}: `kvorum member rebuild`"
     )
     assert "Traceback" not in cluster.log_file(victim).read_text()
     assert all(cluster.nodes[at].is_running() for at in others)

@@ -15,7 +15,7 @@ from pathlib import Path
 import kvorum.actors.node
 from kvorum.actors.net.keys import make_key
 from kvorum.cli.kvorum import main as launcher
-from kvorum.cluster.logs import log_of
+from kvorum.cluster.logs import log_path
 from kvorum.cluster.testing import free_base_port
 from kvorum.config import NodeAddress, local_nodes
 from kvorum.kv.client.server_choice import Credentials
@@ -45,8 +45,10 @@ class Nodes:
         options = ["--nodes", len(self.addresses), "--base-port", self._base_port]
         options += ["--data", self._directory, "--config", self._config]
         options += ["--supervisor", os.getpid()]
-        command = ["node", name, *map(str, options)]
-        log = os.open(log_of(self._directory, name), os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o600)
+        command = ["node", "run", name, *map(str, options)]
+        log = os.open(
+            log_path(self._directory, name), os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o600
+        )
         nothing = os.open(os.devnull, os.O_RDONLY)
         self._running[place] = fork(lambda: launcher.main(command), nothing, log, log)
         os.close(log)

@@ -1,4 +1,4 @@
-"""`kvorum import-etcd`, from a cluster that speaks etcd's API."""
+"""`kvorum etcd import`, from a cluster that speaks etcd's API."""
 
 import base64
 
@@ -32,17 +32,17 @@ def test_keys_and_leases_are_copied(gateway, capsys):
     with Cluster(nodes=1) as cluster, cluster.clerk(timeout=30) as clerk:
         target = ["--nodes", "1", "--base-port", str(cluster._base_port)]
 
-        assert main(["import-etcd", gateway, *target]) == 0
+        assert main(["etcd", "import", gateway, *target]) == 0
 
         found = {item.key: item.value for item in clerk.scan("import/")}
         assert found == {b"import/%04d" % number: b"%d" % number for number in range(KEYS)}
         assert next(clerk.scan("import/")).lease == 4711
         remaining = clerk.time_to_live(4711)
         assert remaining and remaining.ttl == 1000
-    assert "imported " in capsys.readouterr().err
+    assert "imported " in capsys.readouterr().out
 
 
 def test_what_is_no_etcd_is_said(capsys):
     """Nothing is changed then."""
-    assert main(["import-etcd", "127.0.0.1:1", "--nodes", "1"]) == 1
+    assert main(["etcd", "import", "127.0.0.1:1", "--nodes", "1"]) == 1
     assert "no etcd answers at http://127.0.0.1:1" in capsys.readouterr().err

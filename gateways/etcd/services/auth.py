@@ -67,7 +67,7 @@ class AuthService:
         return pb.AuthStatusResponse(header=self._header(), enabled=enabled, authRevision=1)
 
     async def add_user(self, request: pb.AuthUserAddRequest, _: Context) -> pb.AuthUserAddResponse:
-        """Add a user; without a password it can log in only with a key of `kvorum keys`."""
+        """Add a user; without a password it can log in only with a key of `kvorum user add-key`."""
         if not request.name:
             raise failed(errors.USER_EMPTY)
         async with _translating_errors(errors.USER_EXISTS):

@@ -9,7 +9,6 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import Any
 
-from ....cluster.control import Report
 from ....config import Config, NodeAddress, member_address
 from ....messages.client import (
     RECEIVED,
@@ -23,6 +22,7 @@ from ....messages.client import (
 from ....messages.codec import TAGS
 from ....messages.hello import node_of
 from ....messages.peer import PreVote, PreVoteReply, RequestVote, RequestVoteReply
+from ..settings import Report
 from .dialogue import Dialogue, Message
 from .events import ClusterEvents
 from .rates import NO_RATES, Lag, Rates, rates_between
@@ -65,7 +65,7 @@ STATES = {
     "waiting": "killed",
     "refused": "stopped",
     "paused": "paused",
-    "cut off": "cut off",
+    "partitioned": "cut off",
 }
 """A node's state for each state of its process; a running node reports its own."""
 

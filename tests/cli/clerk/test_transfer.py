@@ -6,6 +6,7 @@ import pytest
 
 from kvorum.cli.clerk import transfer
 from kvorum.cli.clerk.output import DONE, INTERRUPTED, NOT_APPLIED, USAGE
+from kvorum.cli.files import atomic_output
 
 TEXT = '{"key": "move/ü", "value": "a\\nb"}\n'.encode()
 BYTES = b'{"key_base64": "bW92ZS//", "value_base64": "/w=="}\n'
@@ -139,8 +140,8 @@ def test_two_commands_do_not_write_one_file(tmp_path):
     """The first one would give the file's name to what the second one has begun."""
     file = tmp_path / "backup"
     (tmp_path / "backup.part").write_bytes(b"of a command that was killed")
-    with transfer.replaced_by(file) as output:
+    with atomic_output(file) as output:
         output.write(b"complete")
-        with pytest.raises(OSError, match="another command"), transfer.replaced_by(file):
+        with pytest.raises(OSError, match="another command"), atomic_output(file):
             pass
     assert file.read_bytes() == b"complete"

@@ -1,4 +1,4 @@
-"""A fixture for tests of the launcher, which checks that no process is left."""
+"""Fixtures for tests of the `kvorum` command."""
 
 import os
 import signal
@@ -6,19 +6,21 @@ from collections.abc import Iterator
 
 import pytest
 
-from kvorum.cli.kvorum import main as launcher
+from kvorum.cli.kvorum import selection
 from tests.cli.kvorum.sandbox import FAKE, Sandbox
 
 
 @pytest.fixture
 def sandbox(tmp_path, monkeypatch) -> Iterator[Sandbox]:
-    """A directory and ports for a cluster; a process that is left fails the test."""
-    monkeypatch.setattr(launcher, "SELF", FAKE)
+    """A directory and ports for a cluster of fake nodes. A leaked process fails the test."""
+    monkeypatch.setattr(selection, "LAUNCHER", FAKE)
+    for name in [name for name in os.environ if name.startswith("KVORUM_")]:
+        monkeypatch.delenv(name)
     monkeypatch.chdir(tmp_path)
-    made = Sandbox(tmp_path / "data")
-    yield made
-    made.run("down")
-    left = made.processes()
+    created = Sandbox(tmp_path / "data")
+    yield created
+    created.run("down")
+    left = created.processes()
     for pid in left:
         os.kill(pid, signal.SIGKILL)
-    assert left == [], "these processes went on"
+    assert left == [], "these processes are still running"

@@ -1,4 +1,4 @@
-"""launcher.py with fake nodes; the supervisor and the nodes that it starts run this file too."""
+"""launcher.py with fake nodes. The supervisor and its nodes are started with this file too."""
 
 import signal
 import sys
@@ -6,10 +6,11 @@ from pathlib import Path
 
 sys.path[:0] = [str(Path(__file__).parents[3] / place) for place in ("build/editable", "")]
 
-from kvorum.cli.kvorum import main as launcher  # noqa: E402 - it is found by now
+from kvorum.cli.kvorum import main as launcher  # noqa: E402 - needs the path above
+from kvorum.cli.kvorum import selection  # noqa: E402
 from tests.cli.kvorum import fake_node  # noqa: E402
 
-launcher.SELF = Path(__file__)
+selection.LAUNCHER = Path(__file__)
 sys.modules["kvorum.actors.node"] = fake_node
 
 if __name__ == "__main__":

@@ -1,9 +1,8 @@
-"""A node without Raft for tests of the launcher; files in the data directory control it.
+"""A node without Raft, controlled by files in the data directory.
 
-NAME.does may hold "refuse SENTENCE", "die", "ignore SIGTERM", "deaf" (it answers nothing), or
-"wait SENTENCE" (it does not take part). `leads` may hold "ID TERM" of the leader; without that file
-node 1 leads term 1. `told.json` has the members that all nodes list: [node, kind, name, client,
-peer] for each.
+- `NAME.behaviour`: "refuse REASON", "die", "ignore SIGTERM", "silent" or "wait REASON".
+- `leader`: the leader's "ID TERM". The default is node 1 in term 1.
+- `listed.json`: the members that every node lists, as [id, kind, name, client, peer].
 """
 
 import json
@@ -34,55 +33,54 @@ from kvorum.messages.client_codec import decode_request, encode
 
 
 def run(config: Config, name: str, data: Path, _: threading.Event) -> int:
-    """Behave as kvorum.actors.node.run does, as seen by a launcher."""
-    address, does = config.node(name), read(data / f"{name}.does")
+    """Stand in for `kvorum.actors.node.run`."""
+    address, behaviour = config.node(name), read(data / f"{name}.behaviour")
     stopping = threading.Event()
-    if does == "ignore SIGTERM":
+    if behaviour == "ignore SIGTERM":
         signal.signal(signal.SIGTERM, signal.SIG_IGN)
     else:
         signal.signal(signal.SIGTERM, lambda *_: stopping.set())
     log = EventLog(name, config.logging.level, config.logging.format)
     log.event("starting")
-    if does.startswith("refuse"):
-        log.event("refused", "error", reason=does[7:])
+    if behaviour.startswith("refuse"):
+        log.event("refused", "error", reason=behaviour[7:])
         return 2
-    if does == "die":
+    if behaviour == "die":
         return 1
     (data / name).mkdir(parents=True, exist_ok=True)
     with zmq.Context() as context, context.socket(zmq.ROUTER) as router:
         router.setsockopt(zmq.LINGER, 0)
         router.bind(f"tcp://{address.client}")
         while not stopping.is_set():
-            if router.poll(20) and does != "deaf":
+            if router.poll(20) and behaviour != "silent":
                 sender, frame = router.recv_multipart()
-                reply = answer(config, name, data, decode_request(frame))
+                reply = respond(config, name, data, decode_request(frame))
                 router.send_multipart([sender, encode(reply)])
     return 0
 
 
-def answer(config, name, data, request):
-    """The reply to a request that launchers make."""
+def respond(config, name, data, request):
     if isinstance(request, ReadRequest):
         return ReadResponse(request.request_id, 1, 0, (None,))
     if isinstance(request, Login):
         return LoginResponse(request.request_id, "", "")
     if isinstance(request, MembersRequest):
-        told = json.loads(read(data / "told.json") or "[]")
-        return MemberList(request.request_id, tuple(ListedMember(*raw) for raw in told))
+        reported = json.loads(read(data / "listed.json") or "[]")
+        return MemberList(request.request_id, tuple(ListedMember(*raw) for raw in reported))
     if isinstance(request, CountersRequest):
         return Counters(request.request_id, (("memory_bytes", 61_300_000), ("behind_3", 70)))
     assert isinstance(request, StatusRequest)
-    leader, term = map(int, (read(data / "leads") or "1 1").split())
+    leader, term = map(int, (read(data / "leader") or "1 1").split())
     node = config.node(name).node_id
     role = "leader" if node == leader else "follower"
     cluster_id = read_key(data).cluster
-    does, reason = read(data / f"{name}.does"), ""
-    if does.startswith("wait"):
-        role, leader, term, reason = "waiting", 0, 0, does[5:]
+    behaviour, reason = read(data / f"{name}.behaviour"), ""
+    if behaviour.startswith("wait"):
+        role, leader, term, reason = "waiting", 0, 0, behaviour[5:]
     head = (request.request_id, config.cluster, node, name, role, leader, term)
     return Status(*head, 4, 3, 5, 0, 100, os.getpid(), cluster_id, reason)
 
 
 def read(file: Path) -> str:
-    """The content of a file; empty if there is none."""
+    """Return the file's content, or "" if it does not exist."""
     return file.read_text() if file.exists() else ""

@@ -1,4 +1,4 @@
-"""A directory and ports for a cluster of fake nodes, and the launcher's command line for it."""
+"""A data directory and ports for a cluster of fake nodes."""
 
 import os
 import socket
@@ -28,12 +28,11 @@ def until(condition: Callable[[], object], what: str) -> None:
 
 
 def free_base_port() -> int:
-    """A base port for which the ports of five nodes are free."""
+    """Return a base port for which the ports of five nodes are free."""
     return next(base for base in _bases if all(is_free(base + offset) for offset in OFFSETS))
 
 
 def is_free(port: int) -> bool:
-    """Whether the port is free."""
     with socket.socket() as probe:
         probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         try:
@@ -44,16 +43,16 @@ def is_free(port: int) -> bool:
 
 
 class Sandbox:
-    """The data and ports of one cluster, and the launcher's verbs for it."""
+    """Runs `kvorum` commands against one cluster."""
 
     def __init__(self, data: Path) -> None:
         self.data = data
         self.base_port = free_base_port()
         self.up_arguments = ("--data", str(data), "--base-port", str(self.base_port))
 
-    def run(self, verb: str, *arguments: str) -> int:
-        """Run a verb in this process, which is quick."""
-        return launcher.main([verb, *arguments, "--data", str(self.data)])
+    def run(self, *arguments: str) -> int:
+        """Run a command in this process and return its exit code."""
+        return launcher.main([*arguments, "--data", str(self.data)])
 
     def up(self, *arguments: str, nodes: int = 1) -> int:
         """Start the cluster in the background; one node is enough for most tests."""
@@ -61,23 +60,23 @@ class Sandbox:
         return launcher.main(["up", "--detach", *self.up_arguments, *count, *arguments])
 
     def spawn(self, *arguments: str) -> subprocess.Popen[str]:
-        """Run the launcher in its own process."""
+        """Run a command in a subprocess."""
         command = [sys.executable, str(FAKE), *arguments]
         pipe = subprocess.PIPE
         return subprocess.Popen(command, stdout=pipe, stderr=pipe, text=True)
 
-    def set_behaviour(self, name: str, does: str) -> None:
-        """Set what a fake node does when it starts."""
+    def set_behaviour(self, name: str, behaviour: str) -> None:
+        """Set what a fake node does when it starts. See fake_node.py."""
         self.data.mkdir(exist_ok=True)
-        (self.data / f"{name}.does").write_text(does)
+        (self.data / f"{name}.behaviour").write_text(behaviour)
 
     def log(self, name: str = "launcher") -> str:
-        """The log of a node or of the launcher."""
+        """Return the log of a node or of the supervisor."""
         file = self.data / f"{name}.log"
         return file.read_text() if file.exists() else ""
 
     def processes(self) -> list[int]:
-        """All processes with this data directory in their command line, without zombies."""
+        """Return the live processes whose command line mentions this data directory."""
         return [
             int(process.name)
             for process in Path("/proc").iterdir()
@@ -86,7 +85,7 @@ class Sandbox:
 
 
 def command_line(process: Path) -> str:
-    """The command line of a process; empty if it has ended."""
+    """Return a process's command line, or "" if it has exited."""
     try:
         return (process / "cmdline").read_bytes().replace(b"\0", b" ").decode(errors="replace")
     except OSError:

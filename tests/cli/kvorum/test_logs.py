@@ -1,26 +1,24 @@
-"""Log files: bounded while a node writes to them, and read from their end."""
+"""Rotating, tailing and merging log files."""
 
 import json
 
 from kvorum.actors.host.logging import EventLog
-from kvorum.cluster.logs import LogTail, bound_log, merged
+from kvorum.cluster.logs import LogTail, merge_tails, rotate_log
 
 
-def test_a_full_log_is_moved_and_truncated(tmp_path):
-    """A process that has it open goes on writing at its beginning."""
+def test_full_log_is_rotated_while_it_is_open(tmp_path):
     log = tmp_path / "node1.log"
     with log.open("a") as writer:
         print("x" * 100, file=writer, flush=True)
-        bound_log(log, 1_000)
+        rotate_log(log, 1_000)
         assert not (tmp_path / "node1.log.1").exists()
-        bound_log(log, 100)
+        rotate_log(log, 100)
         print("after", file=writer, flush=True)
     assert (tmp_path / "node1.log.1").read_text() == "x" * 100 + "\n"
     assert log.read_text() == "after\n"
 
 
-def test_a_tail_begins_some_lines_before_the_end(tmp_path):
-    """Or at the beginning, or with the next line."""
+def test_tail_starts_the_given_number_of_lines_before_the_end(tmp_path):
     log = tmp_path / "node1.log"
     log.write_text("one\ntwo\nthree\n")
     assert list(LogTail(log, 2).new_lines()) == ["two", "three"]
@@ -29,8 +27,7 @@ def test_a_tail_begins_some_lines_before_the_end(tmp_path):
     assert list(LogTail(tmp_path / "none.log", 9).new_lines()) == []
 
 
-def test_a_tail_returns_complete_lines(tmp_path):
-    """Half a line waits for its end; a truncated file is read from its beginning."""
+def test_tail_returns_only_complete_lines_and_survives_truncation(tmp_path):
     log = tmp_path / "node1.log"
     log.write_text("old\n")
     tail = LogTail(log, 0)
@@ -44,8 +41,7 @@ def test_a_tail_returns_complete_lines(tmp_path):
     assert list(tail.new_lines()) == ["new"]
 
 
-def test_an_unknown_fact_is_null_or_left_out(capsys):
-    """Such as the leader, if a follower knows none."""
+def test_none_field_is_null_in_json_and_omitted_in_text(capsys):
     for form in ("human", "json"):
         EventLog("node1", "info", form).event("became", role="follower", leader=None, term=1)
     human, as_json = capsys.readouterr().err.splitlines()
@@ -54,8 +50,7 @@ def test_an_unknown_fact_is_null_or_left_out(capsys):
     assert (facts["event"], facts["leader"], facts["term"]) == ("became", None, 1)
 
 
-def test_logs_are_merged_in_the_order_of_time(tmp_path):
-    """In both formats; a traceback stays behind its line."""
+def test_logs_are_merged_by_time_with_tracebacks_kept_in_place(tmp_path):
     a, b = tmp_path / "a.log", tmp_path / "b.log"
     a.write_text("2026-01-01T10:00:00.001Z error   a failed\n    trace\n")
     with a.open("a") as log:
@@ -63,10 +58,10 @@ def test_logs_are_merged_in_the_order_of_time(tmp_path):
     b.write_text('{"time": "2026-01-01T10:00:00.005Z", "event": "x"}\n')
     tails = {name: LogTail(tmp_path / f"{name}.log", 9) for name in "ab"}
 
-    assert [(name, line.split()[-1]) for name, line in merged(tails)] == [
+    assert [(name, line.split()[-1]) for name, line in merge_tails(tails)] == [
         ("a", "failed"),
         ("a", "trace"),
         ("b", '"x"}'),
         ("a", "last"),
     ]
-    assert merged(tails) == []
+    assert merge_tails(tails) == []

@@ -1,4 +1,4 @@
-"""The members of a cluster as the launcher follows them, and what it refuses to change."""
+"""How the supervisor follows the membership, and which changes are rejected."""
 
 import json
 from collections.abc import Iterator
@@ -8,54 +8,53 @@ import pytest
 
 from kvorum.actors.host.members_file import KnownMembers, read_members_file, write_members_file
 from kvorum.actors.net.keys import make_key
-from kvorum.cli.kvorum.screen import NodeView, View, as_json, headline
+from kvorum.cli.kvorum.screen import headline, status_object
 from kvorum.client.status import Answer, Leadership
-from kvorum.cluster import safety as risks
-from kvorum.cluster.data_directory import changing_members
-from kvorum.cluster.members import MembersPoller, PresentMembers
+from kvorum.cluster import safety
+from kvorum.cluster.data_directory import membership_lock
+from kvorum.cluster.members import MembersPoller, MembersSnapshot
+from kvorum.cluster.view import ClusterView, NodeView
 from kvorum.config import ConfigError, NodeAddress, local_nodes
 from kvorum.kv.server.admin import JOINING
 from kvorum.messages.client import ListedMember, Status
 from tests.cli.kvorum.sandbox import Sandbox, until
 
-FOUNDERS = local_nodes(7100, 3)
+INITIAL = local_nodes(7100, 3)
 NODE4 = NodeAddress("node4", 4, "127.0.0.1", 7104, 7204)
 
 
 def listed(address: NodeAddress, kind: str = "voter") -> ListedMember:
-    """As a node lists a member whose address is replicated."""
     return ListedMember(address.node_id, kind, address.name, address.client, address.peer)
 
 
-def tell(sandbox: Sandbox, *members: ListedMember) -> None:
-    """Let all fake nodes list these members."""
+def set_members(sandbox: Sandbox, *members: ListedMember) -> None:
+    """Make all fake nodes list these members."""
     (sandbox.data / "new.json").write_text(json.dumps(members))
-    (sandbox.data / "new.json").replace(sandbox.data / "told.json")
+    (sandbox.data / "new.json").replace(sandbox.data / "listed.json")
 
 
-def test_what_is_known_of_the_members_changes_the_configuration():
-    """Nodes are added, move and are removed; what nobody has changed is as configured."""
-    known, moved = KnownMembers("id"), FOUNDERS[1]._replace(client_port=9)
-    told = [ListedMember(1, "removed", "", "", ""), listed(moved), listed(NODE4, "joining")]
+def test_known_members_track_added_moved_and_removed_nodes():
+    known, moved = KnownMembers("id"), INITIAL[1]._replace(client_port=9)
+    reported = [ListedMember(1, "removed", "", "", ""), listed(moved), listed(NODE4, "joining")]
 
-    known = known.merge(told, FOUNDERS)
+    known = known.merge(reported, INITIAL)
 
-    assert known.nodes(FOUNDERS) == (moved, FOUNDERS[2], NODE4)
-    known = known.merge([listed(FOUNDERS[0]), listed(NODE4, "removed")], known.nodes(FOUNDERS))
-    assert known.nodes(FOUNDERS) == (FOUNDERS[0], moved, FOUNDERS[2])
+    assert known.nodes(INITIAL) == (moved, INITIAL[2], NODE4)
+    known = known.merge([listed(INITIAL[0]), listed(NODE4, "removed")], known.nodes(INITIAL))
+    assert known.nodes(INITIAL) == (INITIAL[0], moved, INITIAL[2])
     assert known.removed == (NODE4,)
 
 
 @pytest.mark.parametrize("name", ["../../home", "launcher", ""])
-def test_a_name_that_is_none_is_no_member_here(name):
-    """Any client may write one, and it would become a directory."""
-    told = listed(NODE4)._replace(name=name)
-    assert KnownMembers("id").merge([told], FOUNDERS) == KnownMembers("id")
+def test_member_with_an_invalid_name_is_ignored(name):
+    """A client can write any name, and it would become a directory."""
+    reported = listed(NODE4)._replace(name=name)
+    assert KnownMembers("id").merge([reported], INITIAL) == KnownMembers("id")
 
 
-def test_a_damaged_record_of_the_members_is_refused(tmp_path):
-    """The configuration may have only removed nodes: empty ones would begin a new cluster."""
-    known = KnownMembers(make_key(tmp_path).cluster, (NODE4,), FOUNDERS)
+def test_corrupt_members_file_is_rejected(tmp_path):
+    """The config may list only removed nodes, which would bootstrap a new cluster."""
+    known = KnownMembers(make_key(tmp_path).cluster, (NODE4,), INITIAL)
     write_members_file(tmp_path, known)
     assert read_members_file(tmp_path) == known
 
@@ -70,18 +69,17 @@ def test_a_damaged_record_of_the_members_is_refused(tmp_path):
             read_members_file(tmp_path)
 
 
-def test_no_cluster_begins_beside_the_data_of_unknown_nodes(sandbox, capsys):
-    """They were added to a cluster whose members.json is lost, and all others were removed."""
+def test_no_cluster_is_bootstrapped_next_to_data_of_unknown_nodes(sandbox, capsys):
+    """This happens if members.json is lost after all initial members were removed."""
     (sandbox.data / "node7").mkdir(parents=True)
     (sandbox.data / "node7" / "member").touch()
 
     assert sandbox.up() == 2
 
-    assert "has data of node7, and of no node in the configuration" in capsys.readouterr().err
+    assert "has data of node7 but not of any configured node" in capsys.readouterr().err
 
 
-def test_a_supervisor_follows_the_members(sandbox, capsys):
-    """It starts a node that was added, moves it and stops it; the next `up` knows all that."""
+def test_supervisor_starts_moves_and_stops_members_and_remembers_them(sandbox, capsys):
     node2 = NodeAddress("node2", 2, "127.0.0.1", sandbox.base_port + 2, sandbox.base_port + 102)
     moved = node2._replace(client_port=sandbox.base_port + 3)
 
@@ -94,13 +92,13 @@ def test_a_supervisor_follows_the_members(sandbox, capsys):
     assert sandbox.up() == 0
     first = f"127.0.0.1:{sandbox.base_port + 1}"
     for address in (node2, moved):
-        tell(sandbox, listed(address))
+        set_members(sandbox, listed(address))
         until(partial(runs_at, first, address.client), "node2 is there")
     assert sandbox.run("down") == 0
     assert sandbox.up() == 0
     until(partial(runs_at, first, moved.client), "node2 is there again")
 
-    tell(sandbox, listed(moved, "removed"))
+    set_members(sandbox, listed(moved, "removed"))
 
     until(lambda: "node2 stopped" in sandbox.log().rpartition("is up")[2], "node2 stops")
     assert runs_at(first)
@@ -108,118 +106,118 @@ def test_a_supervisor_follows_the_members(sandbox, capsys):
     assert sandbox.run("logs", "node2") == 0
     assert sandbox.run("down") == 0
     assert sandbox.run("wipe", "--yes") == 0
-    assert [path.name for path in sandbox.data.iterdir()] == ["told.json"]
+    assert [path.name for path in sandbox.data.iterdir()] == ["listed.json"]
 
 
-def test_changes_that_cannot_work_are_refused(sandbox, capsys):
-    """An unreachable address, somebody's directory, and a second change at the same time."""
+def test_impossible_changes_are_rejected(sandbox, capsys):
+    """An unreachable address, somebody else's directory, and a concurrent change."""
     (sandbox.data / "photos/2026").mkdir(parents=True)
-    tell(sandbox, ListedMember(1, "voter", "", "", ""))
+    set_members(sandbox, ListedMember(1, "voter", "", "", ""))
     assert sandbox.up() == 0
 
-    assert sandbox.run("move", "node1", "203.0.113.9:7101", "--force") == 2
+    assert sandbox.run("member", "move", "node1", "203.0.113.9:7101", "--force") == 2
     assert "could not reach" in capsys.readouterr().err
-    assert sandbox.run("add", "photos") == 2
+    assert sandbox.run("member", "add", "photos") == 2
     assert "is not empty" in capsys.readouterr().err
-    with changing_members(sandbox.data):
-        assert sandbox.run("rebuild", "node1") == 2
-    assert "another command" in capsys.readouterr().err
+    with membership_lock(sandbox.data):
+        assert sandbox.run("member", "rebuild", "node1") == 2
+    assert "another membership change" in capsys.readouterr().err
 
 
-def test_a_cluster_starts_without_its_learners(sandbox):
-    """Else nobody could remove a node whose addition has failed."""
+def test_cluster_starts_without_its_learners(sandbox):
+    """Otherwise a node whose addition failed could never be removed."""
     learner = local_nodes(sandbox.base_port, 2)[1]
     sandbox.set_behaviour("node2", "refuse its port is taken")
     write_members_file(sandbox.data, KnownMembers(make_key(sandbox.data).cluster, (learner,)))
-    tell(sandbox, listed(learner, "joining"))
+    set_members(sandbox, listed(learner, "joining"))
     assert sandbox.up() == 0
 
 
-def test_status_shows_the_members_that_raft_has():
-    """K9: a node that only the configuration has, or that only learns, is not taken for a voter."""
-    told = listed(FOUNDERS[0]), listed(FOUNDERS[1], "learner"), listed(NODE4)
+def test_status_shows_the_membership_of_raft_not_of_the_config():
+    reported = listed(INITIAL[0]), listed(INITIAL[1], "learner"), listed(NODE4)
     nodes = tuple(
-        NodeView(address, None, 1, Answer(status, 0.0, None, told))
-        for address, status in zip(FOUNDERS, present(3, 1, 2, 3).statuses.values(), strict=True)
+        NodeView(address, None, 1, Answer(status, 0.0, None, reported))
+        for address, status in zip(INITIAL, snapshot(3, 1, 2, 3).statuses.values(), strict=True)
     )
-    view = View("kvorum", Leadership("node1", 1), nodes, ())
+    view = ClusterView("kvorum", Leadership("node1", 1), nodes)
 
-    assert str(headline(view)).endswith("2 of 2 nodes answer")
-    kinds = [node["member"] for node in json.loads(as_json(view))["nodes"]]
-    assert kinds == ["voter", "learner", "no member"]
-    assert list(view.differences()) == [
-        "node3 is only in the configuration: `kvorum add node3` lets it join",
-        "node4 belongs to the cluster too, at 127.0.0.1:7104: write it into the configuration",
+    assert str(headline(view)).endswith("2 of 2 nodes up")
+    kinds = [node["member"] for node in json.loads(json.dumps(status_object(view)))["nodes"]]
+    assert kinds == ["voter", "learner", "non-member"]
+    assert list(view.config_differences()) == [
+        "node3 is configured but not a member: run `kvorum member add node3`",
+        "node4 at 127.0.0.1:7104 is a member but is not configured: add it to the config file",
     ]
 
 
-def present(voters: int, *answering: int) -> PresentMembers:
-    """A cluster of so many voters, of which these answer."""
+def snapshot(voters: int, *responding: int) -> MembersSnapshot:
+    """Build a cluster of `voters` nodes, of which the given ones respond."""
     nodes = {node.node_id: node for node in local_nodes(7100, voters)}
     kinds = {number: listed(node) for number, node in nodes.items()}
     head = (0, "kvorum")
     statuses = {
         number: Status(*head, number, f"node{number}", "follower", 1, 1, 9, 9, 9, 0, 0, 1)
-        for number in answering
+        for number in responding
     }
-    return PresentMembers(nodes, kinds, statuses)
+    return MembersSnapshot(nodes, kinds, statuses)
 
 
 @pytest.mark.parametrize(
     ("cluster", "add", "remove", "restart"),
     [
-        (present(1, 1), True, False, False),
-        (present(2, 1, 2), True, True, False),
-        (present(3, 1, 2, 3), True, True, True),
-        (present(3, 1, 2), False, False, False),
-        (present(5, 1, 2, 3, 4), True, True, True),
-        (present(5, 2, 3, 4), False, True, True),
+        (snapshot(1, 1), True, False, False),
+        (snapshot(2, 1, 2), True, True, False),
+        (snapshot(3, 1, 2, 3), True, True, True),
+        (snapshot(3, 1, 2), False, False, False),
+        (snapshot(5, 1, 2, 3, 4), True, True, True),
+        (snapshot(5, 2, 3, 4), False, True, True),
     ],
 )
-def test_a_change_that_risks_the_majority_is_refused(cluster, add, remove, restart):
-    """Of etcd's: RejectUnhealthyAdd, RejectUnhealthyRemove. Node 1 is to go, node 9 to come."""
+def test_change_that_risks_the_quorum_is_rejected(cluster, add, remove, restart):
+    """Like etcd's RejectUnhealthyAdd and RejectUnhealthyRemove. Node 1 leaves, node 9 joins."""
     newcomer = NODE4._replace(node_id=9)
-    assert (risks.of_another_voter(cluster, newcomer) == "") is add
-    assert (risks.of_removal(cluster, 1, "node1") == "") is remove
-    assert (risks.of_restart(cluster, 1, "node1") == "") is restart
+    assert (safety.promotion_risk(cluster, newcomer) == "") is add
+    assert (safety.removal_risk(cluster, 1, "node1") == "") is remove
+    assert (safety.restart_risk(cluster, 1, "node1") == "") is restart
 
 
-def test_a_node_that_answers_late_is_not_lost():
-    """On a busy machine a command would be refused for no reason."""
+def test_node_that_responds_late_is_not_considered_down():
 
     class Late(MembersPoller):
-        def __init__(self, *seen: PresentMembers) -> None:
+        def __init__(self, *seen: MembersSnapshot) -> None:
             self._seen = seen
 
-        def until(self, _: float) -> Iterator[PresentMembers]:
+        def poll_for(self, _: float) -> Iterator[MembersSnapshot]:
             yield from self._seen
 
-    risk = partial(risks.of_removal, number=1, name="node1")
-    assert Late(present(3, 1, 2), present(3, 1, 2, 3)).lasting(risk) == ""
-    assert "only 1 of 2 voters answer" in Late(present(3, 1, 2), present(3, 1, 2)).lasting(risk)
+    risk = partial(safety.removal_risk, node_id=1, name="node1")
+    assert Late(snapshot(3, 1, 2), snapshot(3, 1, 2, 3)).persistent(risk) == ""
+    assert "only 1 of 2 voters are healthy" in Late(
+        snapshot(3, 1, 2), snapshot(3, 1, 2)
+    ).persistent(risk)
 
 
-@pytest.mark.parametrize("told", [{"reason": "it has no data yet"}, {"leader": 0}])
-def test_a_voter_that_answers_and_cannot_vote_makes_no_majority(told):
-    """It has lost its disk, or is cut off. A second empty node would end the cluster for good."""
-    cluster = present(3, 1, 2, 3)
+@pytest.mark.parametrize("reported", [{"reason": "it has no data yet"}, {"leader": 0}])
+def test_voter_that_responds_but_cannot_vote_does_not_count(reported):
+    """It has lost its disk or is partitioned. Wiping a second node would destroy the cluster."""
+    cluster = snapshot(3, 1, 2, 3)
     changed = {
         2: cluster.statuses[2]._replace(role="leader"),
-        3: cluster.statuses[3]._replace(**told),
+        3: cluster.statuses[3]._replace(**reported),
     }
     cluster = cluster._replace(statuses={**cluster.statuses, **changed})
 
-    assert risks.of_restart(cluster, 1, "node1")
-    assert risks.of_removal(cluster, 1, "node1")
-    assert risks.of_another_voter(cluster, NODE4)
+    assert safety.restart_risk(cluster, 1, "node1")
+    assert safety.removal_risk(cluster, 1, "node1")
+    assert safety.promotion_risk(cluster, NODE4)
 
 
-@pytest.mark.parametrize("told", [{"reason": JOINING}, {"role": "waiting"}])
-def test_an_empty_voter_does_not_count_while_nobody_leads(told):
-    """In its first moments it gives no reason."""
-    cluster = present(3, 1, 2, 3)
-    empty = cluster.statuses[3]._replace(**told)
+@pytest.mark.parametrize("reported", [{"reason": JOINING}, {"role": "waiting"}])
+def test_empty_voter_does_not_count_while_there_is_no_leader(reported):
+    """Just after starting, it reports no reason yet."""
+    cluster = snapshot(3, 1, 2, 3)
+    empty = cluster.statuses[3]._replace(**reported)
     cluster = cluster._replace(statuses={**cluster.statuses, 3: empty})
 
     assert cluster.waiting == {3}
-    assert "for good" in risks.of_rebuild(cluster, 1, "node1")
+    assert "permanently" in safety.rebuild_risk(cluster, 1, "node1")

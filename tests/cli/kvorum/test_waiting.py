@@ -1,21 +1,19 @@
-"""`status` and `up` say why nodes do not take part."""
+"""`status` and `up` explain why nodes are not participating."""
 
 from tests.cli.kvorum.sandbox import until
-from tests.cli.kvorum.test_verbs import status
+from tests.cli.kvorum.test_commands import status
 
-REASON = "a new cluster begins when all its nodes have met: node3 does not answer yet"
+REASON = "bootstrap is waiting for node3"
 
 
-def let_wait(sandbox, *names: str):
-    """Make these nodes wait for the third one."""
+def make_wait(sandbox, *names: str):
     for name in names:
         sandbox.set_behaviour(name, f"wait {REASON}")
 
 
-def test_status_says_why_nodes_do_not_take_part(sandbox, capsys):
-    """The table has each reason once, JSON has it for each node."""
+def test_status_shows_each_waiting_reason_once(sandbox, capsys):
     assert sandbox.up(nodes=3) == 0
-    let_wait(sandbox, "node2", "node3")
+    make_wait(sandbox, "node2", "node3")
     nodes = status(sandbox, capsys)["nodes"]
     assert [(node["role"], node["reason"]) for node in nodes] == [
         ("leader", None),
@@ -24,31 +22,30 @@ def test_status_says_why_nodes_do_not_take_part(sandbox, capsys):
     ]
     sandbox.run("status")
     assert capsys.readouterr().out.count(REASON) == 1
-    until(lambda: REASON in sandbox.log(), "the log of the launcher has it")
+    until(lambda: REASON in sandbox.log(), "the supervisor logs it")
     assert sandbox.log().count(REASON) == 1
 
 
-def test_status_says_why_a_node_does_not_run(sandbox, capsys):
-    """S6: a node whose state is wrong cannot answer any more; its supervisor knows the reason."""
+def test_status_shows_why_a_node_refused_to_start(sandbox, capsys):
+    """The node cannot respond, so the reason comes from its supervisor."""
     sandbox.set_behaviour("node3", "refuse its state is wrong")
     assert sandbox.up(nodes=3) == 0
     nodes = status(sandbox, capsys)["nodes"]
     assert [node["reason"] for node in nodes] == [None, None, "its state is wrong"]
     sandbox.run("status")
-    assert "node3 does not run: its state is wrong\n" in capsys.readouterr().out
+    assert "node3 refused to start: its state is wrong\n" in capsys.readouterr().out
 
 
-def test_up_says_why_a_new_cluster_did_not_begin(sandbox, capsys):
-    """Its error has the reason of the nodes."""
-    let_wait(sandbox, "node1", "node2")
-    sandbox.set_behaviour("node3", "deaf")
+def test_up_explains_why_bootstrap_timed_out(sandbox, capsys):
+    make_wait(sandbox, "node1", "node2")
+    sandbox.set_behaviour("node3", "silent")
     assert sandbox.up("--timeout", "2", nodes=3) == 1
-    assert f"no write was taken in time: {REASON}\n" in capsys.readouterr().err
+    assert f"timed out waiting for a leader: {REASON}\n" in capsys.readouterr().err
 
 
-def test_up_does_not_wait_for_a_cluster_that_cannot_begin(sandbox, capsys):
-    """A new cluster needs all nodes, and one refuses; an existing cluster needs a majority."""
-    let_wait(sandbox, "node1", "node2")
+def test_up_fails_fast_if_bootstrap_is_impossible(sandbox, capsys):
+    """Bootstrap needs every node, whereas an existing cluster needs only a quorum."""
+    make_wait(sandbox, "node1", "node2")
     sandbox.set_behaviour("node3", "refuse port 1 is taken")
     assert sandbox.up(nodes=3) == 2
     assert "node3 refused to start: port 1 is taken\n" in capsys.readouterr().err

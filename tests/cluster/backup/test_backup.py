@@ -1,4 +1,4 @@
-"""`kvorum backup` and `kvorum restore` with real clusters."""
+"""`kvorum backup create` and `kvorum backup restore` with real clusters."""
 
 import json
 import signal
@@ -12,6 +12,7 @@ import pytest
 
 from kvorum import Clerk, Compacted, op
 from kvorum.cli.kvorum import main as launcher
+from kvorum.cluster.testing import LAUNCHER
 from kvorum.kv.commands.spaces import in_space
 from tests import ROOT
 from tests.cluster.harness.cluster import Cluster, until
@@ -34,7 +35,7 @@ def test_a_backup_is_of_one_revision_while_clients_write(make_cluster, tmp_path,
         clerk.append("long", "y" * 800_000)
         with writing(clerk) as count:
             until(lambda: count() > 10, what="writes")
-            assert run("backup", old, tmp_path) == 0
+            assert run("create", old, tmp_path) == 0
         written = count()
 
         assert run("restore", new, tmp_path) == 0
@@ -62,7 +63,7 @@ def test_a_restore_that_was_killed_goes_on(make_cluster, tmp_path, capsys):
         Clerk(new.endpoints(), timeout=60) as restored,
     ):
         fill(clerk)
-        assert run("backup", old, tmp_path) == 0
+        assert run("create", old, tmp_path) == 0
         command = [sys.executable, "-m", DYING, str(tmp_path / "backup"), *new.endpoints(), "3000"]
         ended = subprocess.run(command, cwd=ROOT, check=False)
         assert ended.returncode == -signal.SIGKILL
@@ -70,7 +71,7 @@ def test_a_restore_that_was_killed_goes_on(make_cluster, tmp_path, capsys):
 
         assert run("restore", new, tmp_path) == 0
 
-        assert "are restored already" in capsys.readouterr().err
+        assert "already restored" in capsys.readouterr().err
         assert [item[:2] for item in restored.scan()] == [item[:2] for item in clerk.scan()]
         revisions = {item.create_revision for item in restored.scan(keys_only=True)}
         assert max(revisions) - min(revisions) + 1 == len(revisions) == KEYS // 1_000
@@ -81,7 +82,7 @@ def test_a_cluster_with_keys_is_not_overwritten(make_cluster, tmp_path, capsys):
     cluster = make_cluster(1)
     with Clerk(cluster.endpoints(), timeout=60) as clerk:
         clerk.put("a", "old")
-        assert run("backup", cluster, tmp_path) == 0
+        assert run("create", cluster, tmp_path) == 0
         clerk.put("a", "new")
         clerk.put("b", "new")
 
@@ -96,16 +97,19 @@ def test_a_cluster_with_keys_is_not_overwritten(make_cluster, tmp_path, capsys):
 def test_a_piped_backup_is_intact_and_goes_to_no_wrong_cluster(make_cluster, tmp_path, capsys):
     """A mistyped --data, or that of another cluster, leads to the same ports."""
     cluster, other = make_cluster(1), tmp_path / "other"
-    command = [sys.executable, str(launcher.SELF), "backup", "/dev/stdout"]
+    command = [sys.executable, str(LAUNCHER), "backup", "create", "-"]
     command += ["--config", str(cluster.config_file(1)), "--data", str(cluster.directory)]
     (tmp_path / "backup").write_bytes(subprocess.check_output(command, timeout=60))
     assert run("verify", cluster, tmp_path) == 0
+    command[3] = "restore"
+    piped = (tmp_path / "backup").read_bytes()
+    assert b"restored" in subprocess.check_output([*command, "--force"], input=piped, timeout=60)
 
     assert run("restore", cluster, tmp_path, "--force", "--data", str(other)) == 2
     assert "no cluster.key" in capsys.readouterr().err
-    assert launcher.main(["key", "--data", str(other)]) == 0
+    assert launcher.main(["key", "create", "--data", str(other)]) == 0
     assert run("restore", cluster, tmp_path, "--force", "--data", str(other)) == 2
-    assert "another cluster" in capsys.readouterr().err
+    assert "a different cluster" in capsys.readouterr().err
 
 
 def test_a_space_without_history_can_be_left_out(make_cluster, tmp_path, capsys):
@@ -116,11 +120,11 @@ def test_a_space_without_history_can_be_left_out(make_cluster, tmp_path, capsys)
         fill(clerk)
         with writing(clerk, "queue") as count:
             until(lambda: count() > 10, what="writes")
-            assert run("backup", cluster, tmp_path) == 1
+            assert run("create", cluster, tmp_path) == 1
             assert "--without queue leaves it out" in capsys.readouterr().err
             assert list(tmp_path.glob("backup*")) == []
 
-            assert run("backup", cluster, tmp_path, "--without", "queue") == 0
+            assert run("create", cluster, tmp_path, "--without", "queue") == 0
 
         assert run("verify", cluster, tmp_path) == 0
 
@@ -157,4 +161,5 @@ def writing(clerk, space="elsewhere"):
 def run(verb: str, cluster: Cluster, directory: Path, *options: str) -> int:
     """The exit code of a command line."""
     selected = ["--config", str(cluster.config_file(1)), "--data", str(cluster.directory)]
-    return launcher.main([verb, str(directory / "backup"), *selected, *options])
+    selected = [] if verb in {"inspect", "verify"} else selected
+    return launcher.main(["backup", verb, str(directory / "backup"), *selected, *options])

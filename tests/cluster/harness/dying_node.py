@@ -13,7 +13,7 @@ from kvorum.actors.net.zap import ZapActor
 from kvorum.actors.node import run
 from kvorum.actors.raft import RaftActor
 from kvorum.actors.state_writer import StateWriterActor
-from kvorum.cluster.parent import end_with_parent
+from kvorum.cluster.parent import exit_with_parent
 from kvorum.config import load
 
 ACTORS: dict[str, Any] = {
@@ -39,7 +39,7 @@ def fail_on_command(name: str, actor_type: Any, file: Path) -> None:  # noqa: AN
 
 if __name__ == "__main__":
     node, config, data, parent = sys.argv[1:]
-    end_with_parent(int(parent))
+    exit_with_parent(int(parent))
     for name, actor_type in ACTORS.items():
         fail_on_command(name, actor_type, Path(data) / "die")
     sys.exit(run(load(Path(config)), node, Path(data)))

@@ -7,7 +7,7 @@ import sys
 from pathlib import Path
 
 from kvorum.actors.node import run
-from kvorum.cluster.parent import end_with_parent
+from kvorum.cluster.parent import exit_with_parent
 from kvorum.config import load
 from kvorum.kv.commands import LEVEL, SINCE, encode
 from kvorum.kv.commands.increment import increment
@@ -17,7 +17,7 @@ NEWER = LEVEL + 1
 
 if __name__ == "__main__":
     name, config, data, parent = sys.argv[1:]
-    end_with_parent(int(parent))
+    exit_with_parent(int(parent))
     StateMachine.known_level = NEWER
     SINCE[encode(increment("key").command)[0]] = NEWER
     sys.exit(run(load(Path(config)), name, Path(data)))

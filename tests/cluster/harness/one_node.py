@@ -7,10 +7,10 @@ import sys
 from pathlib import Path
 
 from kvorum.actors.node import run
-from kvorum.cluster.parent import end_with_parent
+from kvorum.cluster.parent import exit_with_parent
 from kvorum.config import load
 
 if __name__ == "__main__":
     name, config, data, parent = sys.argv[1:]
-    end_with_parent(int(parent))
+    exit_with_parent(int(parent))
     sys.exit(run(load(Path(config)), name, Path(data)))

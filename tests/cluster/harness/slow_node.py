@@ -11,7 +11,7 @@ from pathlib import Path
 import lmdb
 
 from kvorum.actors.node import run
-from kvorum.cluster.parent import end_with_parent
+from kvorum.cluster.parent import exit_with_parent
 from kvorum.config import load
 from kvorum.storage.lmdb_env import Disk
 from tests.cluster.harness.cluster import pause
@@ -33,6 +33,6 @@ def slow_down_on_command(file: Path) -> None:
 
 if __name__ == "__main__":
     node, config, data, parent = sys.argv[1:]
-    end_with_parent(int(parent))
+    exit_with_parent(int(parent))
     slow_down_on_command(Path(data) / "slow")
     sys.exit(run(load(Path(config)), node, Path(data)))

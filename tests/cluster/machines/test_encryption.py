@@ -169,7 +169,7 @@ def test_nobody_on_the_way_can_read_what_clients_say(tmp_path, machines):
     with ServedCluster(tmp_path, machines) as cluster:
         at = ("--endpoints", cluster.endpoints)
         cluster.kvorum("user", "add", "shop", "--key", str(login))
-        public_key = cluster.kvorum("key", "--public").strip()
+        public_key = cluster.kvorum("key", "show").strip()
         with sniffed(machines[0], seen):
             cluster.clerk("put", "secret", VALUE, *at, "--login", str(login))
             assert VALUE in cluster.clerk("get", "secret", *at, "--public-key", public_key)
@@ -178,7 +178,7 @@ def test_nobody_on_the_way_can_read_what_clients_say(tmp_path, machines):
         assert VALUE in cluster.clerk("get", "secret", "--config", str(config))
 
         told = cluster.clerk("get", "secret", *at, code=2)
-        assert "`kvorum key --public` prints it" in told
+        assert "`kvorum key show` prints it" in told
         told = cluster.clerk("get", "secret", *at, "--public-key", "none", code=1)
         assert "public_key" in told
         told = cluster.clerk("get", "secret", *at, "--public-key", 64 * "7", code=1)
@@ -193,12 +193,12 @@ def test_operators_need_no_key_but_the_clusters_own(tmp_path, machines):
         assert all(
             node["alive"] for node in json.loads(cluster.kvorum("status", "--json"))["nodes"]
         )
-        assert "node4 belongs to the cluster" in cluster.kvorum("add", "node4")
-        assert "node4 leads" in cluster.kvorum("transfer", "node4")
-        assert "node1 is removed" in cluster.kvorum("remove", "node1")
-        cluster.kvorum("restart", "node2")
-        assert "backed up" in cluster.kvorum("backup", str(tmp_path / "all.backup"))
-        assert "everybody is served" in cluster.kvorum("access", "show")
+        assert "node4 is a voter" in cluster.kvorum("member", "add", "node4")
+        assert "node4 is the leader" in cluster.kvorum("member", "transfer", "node4")
+        assert "removed node1" in cluster.kvorum("member", "remove", "node1")
+        cluster.kvorum("node", "restart", "node2")
+        assert "backed up" in cluster.kvorum("backup", "create", str(tmp_path / "all.backup"))
+        assert "authentication is disabled" in cluster.kvorum("auth", "status")
 
 
 def test_gateways_serve_what_encrypted_nodes_have(tmp_path, machines):

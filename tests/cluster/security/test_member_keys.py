@@ -61,9 +61,9 @@ def test_a_renewed_key_locks_out_the_old_one(make_cluster):
     assert put(cluster, b"old", b"value") == ACKNOWLEDGED
     stolen = keys_of(cluster, 1)
     options = ["--config", str(cluster.config_file(1)), "--data", str(cluster.directory)]
-    assert launcher.main(["key", "--renew", *options]) == 2  # the nodes would keep the old one
+    assert launcher.main(["key", "rotate", *options]) == 2  # the nodes would keep the old one
     cluster.stop()
-    assert launcher.main(["key", "--renew", *options]) == 0
+    assert launcher.main(["key", "rotate", *options]) == 0
     cluster.start()
 
     with unharmed(cluster) as connections:

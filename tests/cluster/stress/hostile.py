@@ -19,7 +19,8 @@ from pathlib import Path
 from random import Random
 from typing import NamedTuple
 
-from kvorum.cluster.testing import Cluster, is_free
+from kvorum.cluster.network import is_free
+from kvorum.cluster.testing import Cluster
 from kvorum.config import local_nodes
 from tests.cluster.stress.hostile_bytes import (
     ZMTP_READY,

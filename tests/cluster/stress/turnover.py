@@ -99,21 +99,21 @@ class Turnover:
                 yield f"{name} is killed", partial(self._kill, name)
                 yield f"{name} loses its disk", partial(self._wipe, name)
                 yield f"{name} is replaced", partial(self._replace, name)
-                yield "all nodes restart", partial(self.do, "restart")
+                yield "all nodes restart", partial(self.do, "node", "restart")
 
     def _kill(self, name: str) -> None:
         """Kill a node; its supervisor starts it again."""
-        self.do("kill", name)
-        self.do("start", name)
+        self.do("fault", "kill", name)
+        self.do("node", "start", name)
 
     def _wipe(self, name: str) -> None:
-        self.do("rebuild", name)  # returns when it votes again
+        self.do("member", "rebuild", name)  # returns when it votes again
         shutil.rmtree(self.data / f"{name}.damaged")
 
     def _replace(self, name: str) -> None:
         self._last += 1
         successor = f"node{self._last}"
-        self.do("replace", name, successor)
+        self.do("member", "replace", name, successor)
         self.names[self.names.index(name)] = successor
         shutil.rmtree(self.data / name)
 

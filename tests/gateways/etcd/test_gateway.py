@@ -22,7 +22,7 @@ from tests import ROOT
 from tests.cluster.harness.cluster import until
 
 TIMEOUT_S = 30
-COMMAND = [sys.executable, str(ROOT / "launcher.py"), "etcd-gateway"]
+COMMAND = [sys.executable, str(ROOT / "launcher.py"), "etcd", "gateway"]
 
 
 def free_port() -> int:

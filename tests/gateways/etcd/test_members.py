@@ -53,7 +53,7 @@ def test_a_member_has_no_name_until_it_comes(cluster: Cluster, tmp_path: Path):
 
     config = tmp_path / "both.yaml"
     config.write_text(yaml.safe_dump({"nodes": nodes, "etcd": {"port": ETCD_PORT}}))
-    command = [sys.executable, str(ROOT / "launcher.py"), "node", "node2"]
+    command = [sys.executable, str(ROOT / "launcher.py"), "node", "run", "node2"]
     command += ["--config", str(config), "--data", str(cluster.directory)]
     with subprocess.Popen(command) as process:
         try:

@@ -22,7 +22,7 @@ def settings(tmp_path) -> PageSettings:
     """The page of node1 in a cluster on this machine."""
     make_key(tmp_path)
     config = load(None, data=tmp_path)
-    return PageSettings(config, config.nodes[0], "")
+    return PageSettings(config, config.nodes[0], None)
 
 
 @pytest.fixture
@@ -73,7 +73,7 @@ def test_a_cluster_of_known_users_shows_no_keys_and_obeys_no_button(settings, pa
         raise PermissionDenied(b"", "log in first")
 
     monkeypatch.setattr(AsyncClerk, "call", refuse)
-    supervised = settings._replace(supervisor="ipc:///nowhere")
+    supervised = settings._replace(supervisor=lambda *_: None)
     assert answer(supervised, "/api/leases", page).status == 403
     assert answer(supervised, "/api/nodes/node1/kill", page, "POST").status == 403
 
@@ -85,7 +85,7 @@ def test_no_button_harms_a_cluster_that_does_not_answer(settings, page, monkeypa
         raise KvorumError(b"", "nobody answers")
 
     monkeypatch.setattr(AsyncClerk, "call", fail)
-    supervised = settings._replace(supervisor="ipc:///nowhere")
+    supervised = settings._replace(supervisor=lambda *_: None)
     assert answer(supervised, "/api/nodes/node1/kill", page, "POST").status == 503
 
 

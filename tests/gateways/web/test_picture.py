@@ -129,7 +129,7 @@ def test_a_node_that_falls_silent_is_down_and_comes_back(picture):
     [
         ("killed", "killed", ["node3 was killed", "node3 is back"]),
         ("paused", "paused", ["node3 is paused", "node3 goes on"]),
-        ("cut off", "cut off", ["node3 was cut off", "node3 reaches the others again"]),
+        ("partitioned", "cut off", ["node3 was cut off", "node3 reaches the others again"]),
     ],
 )
 def test_the_supervisor_knows_why_a_node_is_away(picture, state, shown, sentences):

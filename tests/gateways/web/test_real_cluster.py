@@ -89,13 +89,13 @@ def test_monitoring_needs_no_token_and_tells_why_a_node_is_not_ready(cluster):
     assert ask("/")[0] == 403
 
     for name in ("node2", "node3"):
-        run("pause", name, "--data", str(data))
+        run("fault", "pause", name, "--data", str(data))
     until(lambda: ask("/ready")[0] == 503, what="node1 knows no leader")
     assert "no leader" in ask("/ready")[1]
     assert ask("/health") == (200, "ok\n")
     assert "\nkvorum_ready 0.0\n" in ask("/metrics")[1]
     for name in ("node2", "node3"):
-        run("resume", name, "--data", str(data))
+        run("fault", "resume", name, "--data", str(data))
     until(lambda: ask("/ready")[0] == 200, what="node1 is ready again")
 
 

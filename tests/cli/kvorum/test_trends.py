@@ -1,8 +1,15 @@
-"""cli/kvorum/trends.py: the latest values of each node, and how they came to be."""
+"""The sparklines of the live view."""
 
 from rich.console import Console
 
-from kvorum.cli.kvorum.trends import POINT_S, POINTS_MAX, Trends, short, sparkline, values_of
+from kvorum.cli.kvorum.trends import (
+    POINT_S,
+    POINTS_MAX,
+    Trends,
+    format_value,
+    samples_by_node,
+    sparkline,
+)
 from kvorum.client.status import Answer
 from kvorum.messages.client import Status
 
@@ -11,43 +18,39 @@ FOLLOWER = LEADER._replace(node=1, name="node1", role="follower")
 
 
 def lines_of(trends, width):
-    """The rows of the table, by node."""
+    """Render the table and return its lines."""
     console = Console(width=width)
     with console.capture() as captured:
         console.print(trends.table(["node1", "node2"], width))
     return [line.rstrip() for line in captured.get().splitlines()]
 
 
-def test_a_sparkline_begins_at_zero_and_has_gaps():
-    """So one can see how much it is, and when a node was silent."""
+def test_sparkline_starts_at_zero_and_shows_gaps():
     assert sparkline([0, 5, None, 10], 10) == "▁▅ █"
     assert sparkline([0, 0], 0) == "▁▁"
 
 
-def test_numbers_are_short():
-    """They stand beside their sparkline."""
-    assert [short(bytes_, "memory") for bytes_ in (900, 61_300_000, 7_250_000_000)] == [
+def test_values_are_abbreviated():
+    assert [format_value(bytes_, "memory") for bytes_ in (900, 61_300_000, 7_250_000_000)] == [
         "900 B",
         "61.3 MB",
         "7.25 GB",
     ]
-    assert short(12_345.6, "writes/s") == "12,346"
+    assert format_value(12_345.6, "writes/s") == "12,346"
 
 
-def test_the_leader_knows_how_far_a_dead_node_lags():
-    """It does not say so itself."""
+def test_lag_of_a_dead_node_comes_from_the_leader():
     counters = {"behind_1": 0, "behind_3": 70, "memory_bytes": 5}
     answers = {1: Answer(FOLLOWER, 0.0, 4.0), 2: Answer(LEADER, 0.0, None, (), counters)}
 
-    assert values_of(answers) == {
+    assert samples_by_node(answers) == {
         1: {"writes/s": 4.0, "lag": 0},
         2: {"lag": 0, "memory": 5},
         3: {"lag": 70},
     }
 
 
-def test_a_sparkline_is_as_long_as_the_terminal_allows():
-    """With one point a second; all nodes have the same scale."""
+def test_sparklines_fill_the_terminal_and_share_a_scale():
     trends = Trends()
     for second in range(POINTS_MAX + 5):
         for moment in (0.0, 0.4 * POINT_S):
@@ -59,8 +62,7 @@ def test_a_sparkline_is_as_long_as_the_terminal_allows():
     assert max(map(len, narrow)) < 80
 
 
-def test_a_narrow_terminal_shows_fewer_measures_and_whole_numbers():
-    """The last ones matter least."""
+def test_narrow_terminal_drops_metrics_instead_of_truncating_values():
     trends = Trends()
     trends.add({"node1": {"writes/s": 12_345, "memory": 5}, "node2": {"lag": 7}}, 0.0)
 

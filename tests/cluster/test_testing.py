@@ -1,4 +1,4 @@
-"""kvorum.Cluster, the temporary cluster for tests of users."""
+"""`kvorum.Cluster`, the temporary cluster for users' tests."""
 
 import shutil
 import subprocess
@@ -14,7 +14,7 @@ DEADLINE_S = 20.0
 
 
 def is_alive(pid: int) -> bool:
-    """Whether a process runs; a zombie does not."""
+    """Whether the process exists and is not a zombie."""
     try:
         state = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0]
     except OSError:
@@ -22,8 +22,7 @@ def is_alive(pid: int) -> bool:
     return state != "Z"
 
 
-def test_a_node_can_be_killed_stopped_and_started():
-    """A killed node stays dead until it is started; a majority works without it."""
+def test_node_can_be_killed_stopped_and_started():
     with Cluster(nodes=3) as cluster, cluster.clerk(timeout=30) as clerk:
         clerk.put("k", "1")
         victim = cluster.leader()
@@ -31,22 +30,21 @@ def test_a_node_can_be_killed_stopped_and_started():
         clerk.append("k", "2")
         assert cluster.leader() != victim
         cluster.start(victim)
-        cluster.start(victim)  # it runs already
+        cluster.start(victim)  # already running
         other = cluster.leader()
         assert cluster.stop_node(other) == 0
         clerk.append("k", "3")
         assert clerk.get("k") == b"123"
         assert "role" in cluster.log(victim)
-        with pytest.raises(ValueError, match="no node is called node9: there are node1, node2"):
+        with pytest.raises(ValueError, match="unknown node node9: the nodes are node1, node2"):
             cluster.kill("node9")
         cluster.kill(victim)
-        cluster.kill(victim)  # it is dead already
-        with pytest.raises(ValueError, match=f"{victim} does not run"):
+        cluster.kill(victim)  # already dead
+        with pytest.raises(ValueError, match=f"cannot pause {victim}"):
             cluster.pause(victim)
 
 
-def test_stop_ends_all_processes_and_removes_all_files():
-    """Also the processes of paused nodes."""
+def test_stop_kills_even_paused_nodes_and_deletes_all_files():
     with Cluster(nodes=2) as cluster:
         pids = [process.pid for process in cluster._processes.values()]
         cluster.pause("node1")
@@ -57,8 +55,7 @@ def test_stop_ends_all_processes_and_removes_all_files():
     assert not cluster.directory.exists()
 
 
-def test_the_nodes_end_with_the_process_that_started_them():
-    """Also if that is killed."""
+def test_nodes_exit_when_their_parent_is_killed():
     program = (
         "from kvorum import Cluster; import os, signal\n"
         "cluster = Cluster(nodes=1)\n"
@@ -77,19 +74,18 @@ def test_the_nodes_end_with_the_process_that_started_them():
     shutil.rmtree(directory)
 
 
-def test_a_thread_that_makes_a_cluster_may_end():
-    """The kernel ends a node with the thread that started it, so Cluster has a thread for that."""
-    made: list[Cluster] = []
-    thread = threading.Thread(target=lambda: made.append(Cluster(nodes=1)))
+def test_cluster_outlives_the_thread_that_created_it():
+    """The kernel kills a node when the thread that spawned it exits."""
+    created: list[Cluster] = []
+    thread = threading.Thread(target=lambda: created.append(Cluster(nodes=1)))
     thread.start()
     thread.join()
 
-    with made[0] as cluster, cluster.clerk(timeout=30) as clerk:
+    with created[0] as cluster, cluster.clerk(timeout=30) as clerk:
         clerk.put("k", "v")
 
 
-def test_a_bad_config_is_reported(tmp_path):
-    """With the sentence in the log of the node."""
+def test_invalid_config_is_reported(tmp_path):
     config = tmp_path / "config.yaml"
     config.write_text("raft: {tick_ms: 0}\n")
     with pytest.raises(

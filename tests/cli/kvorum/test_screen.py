@@ -1,18 +1,18 @@
-"""cli/kvorum/screen.py: the nodes as a table, in the width that the terminal has."""
+"""The table of nodes."""
 
 import pytest
 from rich.console import Console
 
-from kvorum.cli.kvorum.screen import NodeView, View, table
+from kvorum.cli.kvorum.screen import table
 from kvorum.client.status import Leadership
 from kvorum.cluster.child import ChildState
+from kvorum.cluster.view import ClusterView, NodeView
 from kvorum.config import local_nodes
 
-VIEW = View(
+VIEW = ClusterView(
     "kvorum",
     Leadership("node1", 3),
     tuple(NodeView(node, ChildState.KILLED, 4711, None) for node in local_nodes(7100, 3)),
-    (),
 )
 
 
@@ -24,8 +24,7 @@ VIEW = View(
         (30, ["node", "role", "term", "commit"]),
     ],
 )
-def test_a_narrow_terminal_shows_fewer_columns_and_whole_words(width, columns):
-    """What matters least is left out first."""
+def test_narrow_terminal_drops_columns_instead_of_truncating_cells(width, columns):
     console = Console(width=width)
     with console.capture() as captured:
         console.print(table(VIEW))

@@ -1,0 +1,191 @@
+"""The click classes and the error handling that both commands are built on."""
+
+import os
+import sys
+from collections.abc import Mapping, Sequence
+from importlib import import_module
+from typing import Any
+
+import click
+from click.shell_completion import get_completion_class, shell_complete
+
+from ..config import ConfigError
+from .interrupt import exit_on_interrupt
+from .output import JSON_FLAG, ExitCode, print_json, report
+
+EXIT_CODES = {
+    ExitCode.OK: "Success.",
+    ExitCode.FAILED: "The operation failed or did not finish.",
+    ExitCode.INVALID: "Invalid arguments, config or data.",
+    ExitCode.INTERRUPTED: "Interrupted with Ctrl-C.",
+}
+
+CONTEXT_SETTINGS = {"help_option_names": ["-h", "--help"], "max_content_width": 100}
+
+GLOBAL_OPTIONS = {
+    **dict.fromkeys(("--config", "--data", "--nodes", "--base-port"), 1),
+    **dict.fromkeys(("--endpoints", "--user", "--login", "--public-key"), 1),
+    **dict.fromkeys(("--json", "--password-stdin"), 0),
+}
+"""Options that may also precede the command's name, with the number of values each takes."""
+
+
+class Command(click.Command):
+    """A command that accepts --json and whose help ends with examples and exit codes."""
+
+    def __init__(
+        self,
+        *args: Any,  # noqa: ANN401 - passed on to click
+        examples: Sequence[str],
+        exit_codes: Mapping[ExitCode, str] | None = None,
+        **kwargs: Any,  # noqa: ANN401
+    ) -> None:
+        """Create a command.
+
+        Args:
+            *args: See `click.Command`.
+            examples: Complete command lines.
+            exit_codes: Descriptions that replace those in `EXIT_CODES`.
+            **kwargs: See `click.Command`.
+        """
+        super().__init__(*args, **kwargs)
+        self.examples = examples
+        self.exit_codes = {**EXIT_CODES, **(exit_codes or {})}
+        self.params.append(
+            click.Option(
+                ["--json"],
+                is_flag=True,
+                expose_value=False,
+                callback=lambda ctx, _, value: ctx.meta.update({JSON_FLAG: value}),
+                help="Print the output as JSON.",
+            )
+        )
+
+    def format_epilog(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:  # noqa: ARG002
+        with formatter.section("Examples"):
+            for example in self.examples:
+                formatter.write(f"  {example}\n")
+        with formatter.section("Exit codes"):
+            formatter.write_dl([(str(code.value), text) for code, text in self.exit_codes.items()])
+
+
+class Group(click.Group):
+    """A group that lists its commands in the order of definition, and can import them on demand."""
+
+    command_class = Command
+
+    def __init__(
+        self,
+        *args: Any,  # noqa: ANN401 - passed on to click
+        lazy_commands: Mapping[str, str] | None = None,
+        **kwargs: Any,  # noqa: ANN401
+    ) -> None:
+        """Create a group.
+
+        Args:
+            *args: See `click.Group`.
+            lazy_commands: Maps each command's name to the module that defines it under that name.
+            **kwargs: See `click.Group`.
+        """
+        super().__init__(*args, **kwargs)
+        self._lazy_commands = lazy_commands or {}
+
+    def list_commands(self, ctx: click.Context) -> list[str]:  # noqa: ARG002
+        return [*self._lazy_commands, *self.commands]
+
+    def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
+        if module := self._lazy_commands.get(cmd_name):
+            command: click.Command = vars(import_module(module))[cmd_name]
+            return command
+        return super().get_command(ctx, cmd_name)
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        """Move leading `GLOBAL_OPTIONS` behind the command's name, where click expects them."""
+        end = 0
+        while end < len(args) and (option := args[end].partition("=")[0]) in GLOBAL_OPTIONS:
+            end += 1 if "=" in args[end] else 1 + GLOBAL_OPTIONS[option]
+        return super().parse_args(ctx, [*args[end : end + 1], *args[:end], *args[end + 1 :]])
+
+    def resolve_command(
+        self, ctx: click.Context, args: list[str]
+    ) -> tuple[str | None, click.Command | None, list[str]]:
+        """Resolve a command. For an unknown name, suggest the groups that have such a command."""
+        name = args[0]
+        if not ctx.resilient_parsing and self.get_command(ctx, name) is None:
+            groups = {other: self.get_command(ctx, other) for other in self.list_commands(ctx)}
+            matches = [
+                f"'{ctx.command_path} {other} {name}'"
+                for other, group in groups.items()
+                if isinstance(group, click.Group) and name in group.commands
+            ]
+            if matches:
+                ctx.fail(f"No such command '{name}'. Did you mean {' or '.join(matches)}?")
+        return super().resolve_command(ctx, args)
+
+
+def completion_command(program: str) -> click.Command:
+    """Build the `completion` command of a program."""
+
+    @click.command(
+        cls=Command,
+        examples=[
+            f'eval "$({program} completion bash)"  # in ~/.bashrc',
+            f'eval "$({program} completion zsh)"   # in ~/.zshrc',
+            f"{program} completion fish > ~/.config/fish/completions/{program}.fish",
+        ],
+    )
+    @click.argument("shell", type=click.Choice(["bash", "zsh", "fish"]))
+    @click.pass_context
+    def completion(ctx: click.Context, /, shell: str) -> None:
+        """Print a shell completion script."""
+        completer = get_completion_class(shell)
+        assert completer
+        root = ctx.find_root().command
+        report(completer(root, {}, program, _completion_variable(program)).source())
+
+    return completion
+
+
+def run(
+    root: click.Command, argv: Sequence[str] | None, failures: tuple[type[Exception], ...]
+) -> int:
+    """Run a command line, report any error as one sentence, and return the exit code.
+
+    Args:
+        root: The program's top-level group.
+        argv: The arguments, or None for `sys.argv`.
+        failures: The exceptions that mean `ExitCode.FAILED`.
+    """
+    program, args = str(root.name), list(sys.argv[1:] if argv is None else argv)
+    if instruction := os.environ.get(variable := _completion_variable(program)):
+        return shell_complete(root, {}, program, variable, instruction)
+    as_json = "--json" in args  # parsing may fail before click has seen the flag
+    expected: tuple[type[Exception], ...] = (*failures, ConfigError, OSError)
+    try:
+        with root.make_context(program, args) as ctx:
+            root.invoke(ctx)
+    except click.exceptions.Exit as request:
+        return int(request.exit_code)
+    except click.ClickException as error:
+        error.show()
+        if as_json:
+            print_json({"done": False, "message": error.format_message()})
+        return error.exit_code
+    except (KeyboardInterrupt, click.Abort):
+        exit_on_interrupt()  # in case of a second Ctrl-C during shutdown
+        return ExitCode.INTERRUPTED
+    except BrokenPipeError:  # the reader exited early, as `head` does
+        os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
+    except expected as error:
+        message = str(error)
+        if isinstance(error, OSError) and error.filename:
+            message = f"{error.filename}: {error.strerror}"
+        if as_json:
+            print_json({"done": False, "message": message})
+        print(f"{program}: {message}", file=sys.stderr)
+        return ExitCode.FAILED if isinstance(error, failures) else ExitCode.INVALID
+    return ExitCode.OK
+
+
+def _completion_variable(program: str) -> str:
+    return f"_{program.upper()}_COMPLETE"

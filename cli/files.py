@@ -1,0 +1,84 @@
+"""File arguments. `-` means standard input or standard output."""
+
+import errno
+import fcntl
+import os
+import shutil
+import sys
+import tempfile
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from typing import BinaryIO
+
+import click
+
+from ..actors.net.keys import sync_directory
+
+STANDARD_STREAM = Path("-")
+
+FILE = click.Path(path_type=Path, allow_dash=True, readable=False)
+"""The click type of a file argument. Errors are reported when the file is opened."""
+
+
+@contextmanager
+def seekable_input(path: Path) -> Iterator[BinaryIO]:
+    """Open a file for reading. Standard input is first copied to a temporary file."""
+    if path != STANDARD_STREAM:
+        with path.open("rb") as file:
+            yield file
+        return
+    with tempfile.TemporaryFile() as copy:
+        shutil.copyfileobj(sys.stdin.buffer, copy)
+        copy.seek(0)
+        yield copy
+
+
+@contextmanager
+def atomic_output(path: Path | None) -> Iterator[BinaryIO]:
+    """Open a private file that replaces `path` only once it is complete and synced.
+
+    Standard output (`-` or None), devices and pipes are written to directly.
+    """
+    if path is None or path == STANDARD_STREAM:
+        yield sys.stdout.buffer
+        sys.stdout.buffer.flush()
+        return
+    if path.exists() and not path.is_file():
+        with path.open("wb") as output:
+            yield output
+        return
+    path = path.resolve()
+    partial = path.with_name(path.name + ".part")
+    with suppress(FileNotFoundError), partial.open("r+b") as stale:  # left by a killed command
+        _lock(stale, partial)
+        partial.unlink()
+    with os.fdopen(os.open(partial, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as output:
+        _lock(output, partial)
+        try:
+            yield output
+            output.flush()
+            os.fsync(output.fileno())
+            partial.replace(path)
+        except BaseException:
+            partial.unlink(missing_ok=True)
+            raise
+    sync_directory(path.parent)  # otherwise a power failure could undo the rename
+
+
+def is_standard_output(path: Path) -> bool:
+    """Whether writing to the path writes to standard output, as `-` and /dev/stdout do."""
+    with suppress(OSError):
+        return path == STANDARD_STREAM or os.path.samestat(
+            path.stat(), os.fstat(sys.stdout.fileno())
+        )
+    return False
+
+
+def _lock(file: BinaryIO, path: Path) -> None:
+    """Lock a partial file. Only the command that holds the lock may rename or delete it."""
+    with suppress(BlockingIOError):
+        fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        if os.path.samestat(os.fstat(file.fileno()), path.stat()):
+            return
+    raise OSError(errno.EBUSY, "another command is writing it", str(path))

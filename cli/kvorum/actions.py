@@ -1,0 +1,44 @@
+"""Runs supervisor actions for `kvorum node` and `kvorum fault`, and displays their progress."""
+
+from collections.abc import Callable
+
+from ...cluster.handle import ClusterHandle, Selector
+from ...cluster.members import CatchUpProgress
+from ...cluster.operations import apply_action, rolling_restart
+from ..output import report, warn
+from ..progress import spinner, status_bar
+from .selection import report_node
+
+
+class CatchUpDisplay:
+    """Shows a node's catch-up progress on a `status_bar`."""
+
+    def __init__(self, update: Callable[[str, int, int], None]) -> None:
+        self._update = update
+
+    def on_notice(self, message: str) -> None:
+        warn(message)
+
+    def on_progress(self, progress: CatchUpProgress) -> None:
+        name, applied, committed, snapshot_bytes = progress
+        amount = f"{applied:,} of {committed:,} entries"
+        if snapshot_bytes and not applied:
+            amount = f"{snapshot_bytes / 1e6:,.1f} MB of the snapshot"
+        self._update(f"{name}: {amount}", applied, committed)
+
+
+def run_action(selector: Selector, action: str, name: str) -> None:
+    """Apply an action to a node and print its new state."""
+    cluster = ClusterHandle.select(selector)
+    node = cluster.config.node(name)
+    with spinner(f"Waiting to {action} {name}"):
+        state = apply_action(cluster, action, name)
+    was_killed = action in {"kill", "crash"}
+    report_node(f"{name} was killed" if was_killed else f"{name} is {state.value}", node)
+
+
+def restart_all(cluster: ClusterHandle, *, force: bool) -> None:
+    """Do a rolling restart and print which nodes were restarted."""
+    with status_bar("Restarting the nodes") as update:
+        names = list(rolling_restart(cluster, CatchUpDisplay(update).on_progress, force=force))
+    report(f"restarted {', '.join(names)}", nodes=names)

@@ -1,0 +1,274 @@
+"""Commands for a whole cluster: `up`, `down`, `status`, `logs` and `wipe`."""
+
+import os
+import signal
+import sys
+import time
+
+import click
+
+from ...cluster import data_directory, detach, operations
+from ...cluster.child import REFUSED_CODE, ChildState
+from ...cluster.handle import ClusterHandle, OperationError, Selector
+from ...cluster.logs import LogTail, log_path, merge_tails
+from ...cluster.members import MembersPoller
+from ...cluster.supervisor import Observer, StartupWaiter, Supervisor
+from ...cluster.view import StatusReader
+from ...config import ConfigError, seconds
+from ..commands import Command
+from ..options import ConnectionOptions, connection_options
+from ..output import ExitCode, print_json, report, wants_json, warn
+from ..progress import spinner
+from . import screen
+from .connection import status_reader
+from .selection import (
+    cluster_options,
+    node_argument,
+    select_to_start,
+    startup_options,
+    subprocess_command,
+    warn_if_config_ignored,
+)
+
+WATCH_INTERVAL_S = 0.5
+LOG_POLL_INTERVAL_S = 0.2
+
+
+@click.command(
+    cls=Command,
+    examples=["kvorum up", "kvorum up --detach --etcd", "kvorum up --nodes 5 --data /tmp/five"],
+    exit_codes={ExitCode.FAILED: "With --detach: the cluster did not start in time."},
+)
+@click.option(
+    "-d", "--detach", "background", is_flag=True, help="Return once the cluster accepts writes."
+)
+@click.option(
+    "--timeout",
+    default=30.0,
+    metavar="SECONDS",
+    show_default=True,
+    help="How long --detach waits.",
+)
+@click.option(detach.ARGUMENT, "result_fd", type=int, hidden=True)
+@startup_options
+@cluster_options
+def up(selector: Selector, *, background: bool, timeout: float, result_fd: int | None) -> None:
+    """Start a cluster.
+
+    Runs the nodes whose host is this machine, and restarts any that crash. Without a config file,
+    that is three nodes on ports 7101 to 7103. In the foreground, the command shows a live view of
+    the cluster until you press Ctrl-C.
+    """
+    seconds("--timeout", timeout)
+    cluster = _prepare(selector)
+    if result_fd:
+        waiter = StartupWaiter(time.monotonic() + timeout, detach.result_writer(result_fd))
+        _supervise(cluster, screen.EventPrinter(cluster.config.logging.format), waiter)
+        return
+    warn_if_config_ignored(cluster)
+    page = _page_url(cluster)
+    if background:
+        # --json describes this command's own output, not the format of the log files.
+        log_format = selector.log_format
+        _start_detached(
+            cluster._replace(selector=cluster.selector._replace(log_format=log_format)), timeout
+        )
+    elif sys.stdout.isatty() and not wants_json():
+        location = f"Data and logs are in {cluster.data}"
+        lines = [*_addresses(cluster, clients=False), f"Ctrl-C stops the cluster. {location}"]
+        with screen.LiveScreen("\n".join(lines), f"Stopped. {location}") as live:
+            _supervise(cluster, live)
+    else:
+        printer = screen.EventPrinter(cluster.config.logging.format)
+        if page:
+            printer.on_event(f"web page: {page}")
+        _supervise(cluster, printer)
+
+
+@click.command(cls=Command, examples=["kvorum down", "kvorum down --data /tmp/five"])
+@cluster_options
+def down(selector: Selector) -> None:
+    """Stop a cluster and keep its data."""
+    cluster = ClusterHandle.select(selector)
+    with spinner("Stopping the nodes"):
+        was_running = operations.shut_down(cluster)
+    report("stopped" if was_running else f"no cluster is running in {cluster.data}")
+
+
+@click.command(
+    cls=Command,
+    examples=["kvorum status", "kvorum status --watch", "kvorum status --json | jq .leader"],
+    exit_codes={ExitCode.OK: "The cluster has a leader.", ExitCode.FAILED: "It has no leader."},
+)
+@click.option("-w", "--watch", is_flag=True, help="Refresh until Ctrl-C.")
+@cluster_options
+@connection_options
+def status(selector: Selector, connection: ConnectionOptions, *, watch: bool) -> None:
+    """Show cluster status."""
+    reader = status_reader(selector, connection)
+    if watch:
+        _watch(reader)
+        return
+    view = reader.read()
+    if wants_json():
+        print_json(screen.status_object(view))
+    elif any(node.state or node.response for node in view.nodes):
+        screen.console().print(screen.overview(view), *screen.lags(view), sep="\n", highlight=False)
+    else:
+        endpoints = ", ".join(node.address.client for node in view.nodes)
+        raise OperationError(f"no node responded at {endpoints}: start them with `kvorum up`")
+    if not view.leadership.leader:
+        raise click.exceptions.Exit(ExitCode.FAILED)
+
+
+@click.command(cls=Command, examples=["kvorum logs", "kvorum logs node2 --follow"])
+@node_argument(required=False)
+@click.option("-f", "--follow", is_flag=True, help="Keep printing new lines until Ctrl-C.")
+@click.option(
+    "-n",
+    "--lines",
+    type=click.IntRange(min=0),
+    default=100,
+    metavar="N",
+    show_default=True,
+    help="Start with the last N lines of each log.",
+)
+@cluster_options
+def logs(selector: Selector, name: str | None, lines: int, *, follow: bool) -> None:
+    """Print the nodes' logs.
+
+    Without NODE, all logs are merged by time. The NODE `launcher` is the supervisor's log.
+    """
+    cluster = ClusterHandle.select(selector)
+    names = [name] if name else [*(node.name for node in cluster.config.nodes), "launcher"]
+    if name and name not in {"launcher", *(node.name for node in cluster.known_members().removed)}:
+        cluster.config.node(name)
+    files = {source: log_path(cluster.data, source) for source in names}
+    if not follow and not any(file.exists() for file in files.values()):
+        raise OperationError(f"there are no logs{f' of {name}' if name else ''} in {cluster.data}")
+    tails = {source: LogTail(file, lines) for source, file in files.items()}
+    while True:
+        for source, line in merge_tails(tails):
+            if wants_json():
+                print_json({"node": source, "line": line})
+            else:
+                print(line if name else f"{source:<8} | {line}", flush=follow)
+        if not follow:
+            return
+        time.sleep(LOG_POLL_INTERVAL_S)
+
+
+@click.command(cls=Command, examples=["kvorum wipe        # list the files", "kvorum wipe --yes"])
+@click.option("--yes", is_flag=True, help="Delete the files instead of only listing them.")
+@cluster_options
+def wipe(selector: Selector, *, yes: bool) -> None:
+    """Delete all data of a stopped cluster."""
+    cluster = ClusterHandle.select(selector)
+    operations.check_stopped(cluster)
+    files = operations.cluster_files(cluster)
+    if not files:
+        report(f"nothing to delete in {cluster.data}")
+    elif yes:
+        data_directory.remove(cluster.data, files)
+        report(f"wiped {cluster.data}")
+    else:
+        names = ", ".join(file.name for file in files)
+        raise ConfigError(f"this would delete {names} from {cluster.data}: add --yes to confirm")
+
+
+def _prepare(selector: Selector) -> ClusterHandle:
+    """Create the data directory and the key, and check that there is a node to start."""
+    cluster = select_to_start(selector)
+    if data_directory.has_supervisor(cluster.data):
+        raise ConfigError(f"a cluster is already running in {cluster.data}: see `kvorum status`")
+    cluster.data.mkdir(mode=0o700, parents=True, exist_ok=True)
+    cluster.ensure_key()
+    if not cluster.local_nodes:
+        with MembersPoller(cluster) as poller:
+            poller.poll_all()  # a node may have been added since a supervisor last ran here
+            poller.save()
+        cluster = select_to_start(selector)
+    if not cluster.local_nodes:
+        raise ConfigError(
+            "no node of this cluster is on this machine: check `host` in the config file, or add"
+            " one with `kvorum member add`"
+        )
+    return cluster
+
+
+def _start_detached(cluster: ClusterHandle, timeout: float) -> None:
+    command = subprocess_command(cluster, "up", "--timeout", str(timeout))
+    with spinner("Waiting for the nodes to elect a leader"):
+        code, reason = detach.start_detached(command, log_path(cluster.data, "launcher"))
+    if code:
+        error_type = ConfigError if code == REFUSED_CODE else OperationError
+        raise error_type(f"the cluster did not start: {reason}")
+    reports = cluster.request("report")
+    for name, node in reports.items():
+        if node["state"] != ChildState.RUNNING.value:
+            warn(operations.describe_failure(name, node))
+    waiting_reasons = {node["waiting_reason"] for node in reports.values()}
+    for reason in sorted(waiting_reasons - {""}):
+        warn(reason)
+    config = cluster.config
+    lines = [
+        f"{config.cluster} is up" if "" in waiting_reasons else f"{config.cluster} is starting",
+        *_addresses(cluster, clients=True),
+        "Run `kvorum status` to check on it and `kvorum down` to stop it.",
+    ]
+    report(
+        "\n".join(lines),
+        endpoints=[node.client for node in config.nodes],
+        etcd=list(filter(None, map(config.etcd_url, config.nodes))),
+        web=_page_url(cluster) or None,
+    )
+
+
+def _supervise(
+    cluster: ClusterHandle, observer: Observer, waiter: StartupWaiter | None = None
+) -> None:
+    if not data_directory.acquire_supervisor_lock(cluster.data):
+        raise ConfigError(f"a cluster is already running in {cluster.data}: see `kvorum status`")
+    socket = data_directory.socket_path(cluster.data)
+    socket.unlink(missing_ok=True)
+    endpoint, pid = f"ipc://{socket}", os.getpid()
+
+    def node_command(name: str) -> list[str]:
+        return subprocess_command(cluster, "node", "run", name, "--supervisor", str(pid))
+
+    supervisor = Supervisor(cluster.config, node_command, endpoint, observer, waiter)
+    for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+        signal.signal(number, lambda *_: supervisor.request_stop())
+    data_directory.write_record(cluster.data, cluster.record(pid, endpoint))
+    try:
+        raise click.exceptions.Exit(supervisor.run())
+    finally:
+        data_directory.remove_socket(cluster.data, socket)
+
+
+def _addresses(cluster: ClusterHandle, *, clients: bool) -> list[str]:
+    config = cluster.config
+    addresses = {
+        "Clients": ",".join(node.client for node in config.nodes) if clients else "",
+        "etcd API": ",".join(filter(None, map(config.etcd_url, config.nodes))),
+        "Web page": _page_url(cluster),
+    }
+    return [f"{label + ':':<10}{address}" for label, address in addresses.items() if address]
+
+
+def _page_url(cluster: ClusterHandle) -> str:
+    addresses = filter(None, map(cluster.config.page_address, cluster.local_nodes))
+    return next((f"http://{address}/" for address in addresses), "")
+
+
+def _watch(reader: StatusReader) -> None:
+    if sys.stdout.isatty() and not wants_json():
+        with screen.LiveScreen("Press Ctrl-C to exit.", "") as live:
+            for view in reader.watch(WATCH_INTERVAL_S, with_counters=True):
+                live.on_view(view)
+        return
+    for view in reader.watch(WATCH_INTERVAL_S, with_counters=False):
+        if wants_json():
+            print_json(screen.status_object(view))
+        else:
+            screen.console().print(screen.overview(view))

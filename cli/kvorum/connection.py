@@ -1,0 +1,41 @@
+"""Connects the commands that act as clients, either by config file or by --endpoints."""
+
+import click
+from click.core import ParameterSource
+
+from ...client.arguments import Target, operator_of
+from ...cluster.handle import ClusterHandle, Selector
+from ...cluster.view import StatusReader, check_identity
+from ..options import ConnectionOptions
+from .selection import select_existing
+
+
+def effective(connection: ConnectionOptions) -> ConnectionOptions:
+    """Drop KVORUM_ENDPOINTS if the command line selects a cluster, since options take priority."""
+    source = click.get_current_context().get_parameter_source
+    is_selected = any(
+        source(name) is ParameterSource.COMMANDLINE
+        for name in ("config", "data", "nodes", "base_port")
+    )
+    if is_selected and source("endpoints") is ParameterSource.ENVIRONMENT:
+        return connection._replace(endpoints=None)
+    return connection
+
+
+def client_target(selector: Selector, connection: ConnectionOptions) -> Target:
+    """Return the target for a client. By default it logs in as the operator, using cluster.key."""
+
+    def local_target() -> Target:
+        cluster = select_existing(selector)
+        check_identity(cluster)
+        return operator_of(cluster.config)
+
+    return effective(connection).target(local_target)
+
+
+def status_reader(selector: Selector, connection: ConnectionOptions) -> StatusReader:
+    """Return a reader for the cluster's status, which needs no login."""
+    if effective(connection).endpoints:
+        target = client_target(selector, connection._replace(user=None))
+        return StatusReader.for_endpoints(target.endpoints, target.encryption)
+    return StatusReader.for_cluster(ClusterHandle.select(selector))

@@ -1,0 +1,64 @@
+"""`kvorum key`: manage cluster.key, the secret that a cluster's nodes share."""
+
+import click
+
+from ...actors.net.keys import FILE, client_port_keys, make_key, read_key, renew_key
+from ...cluster.handle import ClusterHandle, Selector
+from ...cluster.operations import check_stopped
+from ...config import ConfigError
+from ..commands import Group
+from ..output import report
+from .selection import cluster_options
+
+
+@click.group(cls=Group)
+def key() -> None:
+    """Create, show or rotate the cluster key."""
+
+
+@key.command(examples=["kvorum key create --data /var/lib/kvorum"])
+@cluster_options
+def create(selector: Selector) -> None:
+    """Create the key of a new multi-host cluster.
+
+    Run this once, and copy cluster.key to the data directory of every host. For a cluster on a
+    single machine, `kvorum up` creates the key itself.
+    """
+    data = ClusterHandle.select(selector, use_record=False).data
+    file = data / FILE
+    if file.exists():
+        raise ConfigError(f"{file} already exists: copy it to the data directory of every host")
+    data.mkdir(mode=0o700, parents=True, exist_ok=True)
+    cluster_id = make_key(data).cluster
+    report(
+        f"created {file} for cluster {cluster_id}\n"
+        "Copy it to the data directory of every host, and keep it secret.",
+        cluster_id=cluster_id,
+        file=str(file),
+    )
+
+
+@key.command(examples=['clerk --endpoints h1:7101 --public-key "$(kvorum key show)" get greeting'])
+@cluster_options
+def show(selector: Selector) -> None:
+    """Print the public key, which remote clients need."""
+    data = ClusterHandle.select(selector, use_record=False).data
+    public_key = client_port_keys(read_key(data)).public.hex()
+    report(public_key, public_key=public_key)
+
+
+@key.command(examples=["kvorum down && kvorum key rotate"])
+@cluster_options
+def rotate(selector: Selector) -> None:
+    """Replace the secret of a stopped cluster.
+
+    Use this if cluster.key or a disk was stolen. The public key changes too.
+    """
+    cluster = ClusterHandle.select(selector)
+    check_stopped(cluster)
+    renew_key(cluster.data)
+    report(
+        f"wrote a new secret to {cluster.data / FILE}\n"
+        "Copy it to every host before starting the nodes, and give remote clients the new public"
+        " key from `kvorum key show`."
+    )

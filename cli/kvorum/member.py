@@ -1,0 +1,204 @@
+"""`kvorum member`: list and change the members of a running cluster."""
+
+from collections.abc import Callable
+from typing import NamedTuple
+
+import click
+
+from ...client.arguments import operator_of
+from ...cluster.changes import ChangeResult, MemberChanges, change_members
+from ...cluster.handle import OperationError, Selector
+from ...cluster.view import NON_MEMBER, ClusterView
+from ...config import ConfigError
+from ..commands import Group
+from ..options import ConnectionOptions, connection_options
+from ..output import format_table, report
+from ..progress import status_bar
+from .actions import CatchUpDisplay
+from .connection import effective, status_reader
+from .selection import cluster_options, node_argument, report_node, select_existing
+
+force_option = click.option(
+    "--force", is_flag=True, help="Proceed even if the cluster could lose its quorum."
+)
+
+
+class MemberRow(NamedTuple):
+    """One row of `kvorum member list`."""
+
+    name: str
+    id: int
+    role: str
+    alive: bool
+    lag: int | None  # committed entries that it has not applied; None if it is down
+    client: str
+    note: str
+
+
+@click.group(cls=Group)
+def member() -> None:
+    """List, add, remove and replace members."""
+
+
+@member.command("list", examples=["kvorum member list"])
+@cluster_options
+@connection_options
+def list_members(selector: Selector, connection: ConnectionOptions) -> None:
+    """List the members, with their roles and lag."""
+    view = status_reader(selector, connection).read()
+    if not view.listed:
+        raise OperationError("no node is responding: see `kvorum status`")
+    rows = _rows(view)
+    table = format_table(
+        ("NAME", "ID", "ROLE", "CLIENT", "LAG", ""),
+        [
+            (row.name, row.id, row.role, row.client, "-" if row.lag is None else row.lag, row.note)
+            for row in rows
+        ],
+    )
+    report(table, members=[row._asdict() for row in rows])
+
+
+@member.command(examples=["kvorum member add node4", "kvorum member add node4 --learner"])
+@node_argument()
+@click.option("--learner", is_flag=True, help="Keep it a non-voting learner until it is promoted.")
+@force_option
+@cluster_options
+@connection_options
+def add(
+    selector: Selector, connection: ConnectionOptions, name: str, *, learner: bool, force: bool
+) -> None:
+    """Add a node to the cluster.
+
+    The node joins as a learner and becomes a voter once it has caught up. If NODE is not in the
+    config file, it gets a new ID and free ports on this machine, and the supervisor starts it.
+    """
+    _change(selector, connection, lambda changes: changes.add(name, learner=learner), force=force)
+
+
+@member.command(examples=["kvorum member remove node1"])
+@node_argument()
+@force_option
+@cluster_options
+@connection_options
+def remove(selector: Selector, connection: ConnectionOptions, name: str, *, force: bool) -> None:
+    """Remove a node from the cluster.
+
+    NODE is a name or an ID. Its data directory is not deleted.
+    """
+    _change(selector, connection, lambda changes: changes.remove(name), force=force)
+
+
+@member.command(examples=["kvorum member replace node1 node4"])
+@node_argument()
+@click.argument("new")
+@force_option
+@cluster_options
+@connection_options
+def replace(
+    selector: Selector, connection: ConnectionOptions, name: str, new: str, *, force: bool
+) -> None:
+    """Replace NODE with the node NEW.
+
+    NEW is added first, and NODE is removed once NEW has caught up.
+    """
+    _change(selector, connection, lambda changes: changes.replace(name, new), force=force)
+
+
+@member.command(examples=["kvorum member promote node4"])
+@node_argument()
+@force_option
+@cluster_options
+@connection_options
+def promote(selector: Selector, connection: ConnectionOptions, name: str, *, force: bool) -> None:
+    """Promote a learner to a voter."""
+    _change(selector, connection, lambda changes: changes.promote(name), force=force)
+
+
+@member.command(examples=["kvorum member move node2 10.0.0.2:7101"])
+@node_argument()
+@click.argument("address", metavar="HOST:PORT")
+@force_option
+@cluster_options
+@connection_options
+def move(
+    selector: Selector, connection: ConnectionOptions, name: str, address: str, *, force: bool
+) -> None:
+    """Change a node's address.
+
+    HOST:PORT is the new client address. The peer port shifts by the same amount as the client port.
+    """
+    _change(selector, connection, lambda changes: changes.move(name, address), force=force)
+
+
+@member.command(examples=["kvorum member rebuild node2"])
+@node_argument()
+@force_option
+@cluster_options
+@connection_options
+def rebuild(selector: Selector, connection: ConnectionOptions, name: str, *, force: bool) -> None:
+    """Wipe a node and resync it from its peers.
+
+    Run this on the node's machine. Its old data is kept in NODE.damaged.
+    """
+    _change(selector, connection, lambda changes: changes.rebuild(name), force=force)
+
+
+@member.command(examples=["kvorum member transfer node3"])
+@node_argument()
+@cluster_options
+@connection_options
+def transfer(selector: Selector, connection: ConnectionOptions, name: str) -> None:
+    """Transfer leadership to a node."""
+    _change(selector, connection, lambda changes: changes.transfer(name), force=False)
+
+
+def _change(
+    selector: Selector,
+    connection: ConnectionOptions,
+    operation: Callable[[MemberChanges], ChangeResult],
+    *,
+    force: bool,
+) -> None:
+    connection = effective(connection)
+    if connection.endpoints:
+        # Falling back to the local cluster would change a different one than `member list` shows.
+        raise ConfigError(
+            "membership changes need every node's peer address: select the cluster with --config or"
+            " --data instead of --endpoints or KVORUM_ENDPOINTS"
+        )
+    cluster = select_existing(selector)
+    target = connection.target(lambda: operator_of(cluster.config))
+    with (
+        status_bar("Checking the members") as update,
+        change_members(cluster, target, CatchUpDisplay(update), force=force) as changes,
+    ):
+        result = operation(changes)
+    report_node(result.message, result.node, done=result.done)
+
+
+def _rows(view: ClusterView) -> list[MemberRow]:
+    rows = {
+        listed.node: MemberRow(
+            listed.name or str(listed.node),
+            listed.node,
+            listed.kind,
+            alive=False,
+            lag=None,
+            client=listed.client,
+            note="address unknown",
+        )
+        for listed in view.listed
+    }
+    for node in view.nodes:
+        name, node_id, role = node.address.name, node.address.node_id, view.membership(node)
+        note = "" if node.response else "not responding"
+        if role == NON_MEMBER:
+            note = f"run `kvorum member add {name}` to add it"
+        elif name == view.leadership.leader:
+            role = "leader"
+        alive = node.response is not None
+        rows[node_id] = MemberRow(
+            name, node_id, role, alive, view.lag(node), node.address.client, note
+        )
+    return [row for _, row in sorted(rows.items()) if row.role != "removed"]

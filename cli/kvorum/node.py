@@ -1,0 +1,117 @@
+"""`kvorum node`: run, start, stop and restart nodes.
+
+Every node process imports this module, so anything that only some commands need is imported late.
+"""
+
+import threading
+from functools import partial
+
+import click
+
+from ...actors.host.logging import EventLog
+from ...actors.host.sidecars import beside
+from ...cluster.control import send_request
+from ...cluster.data_directory import read_record
+from ...cluster.handle import ClusterHandle, Selector
+from ...cluster.parent import exit_with_parent, listen_to_parent
+from ...gateways.etcd.sidecar import etcd_gateway
+from ...gateways.web.settings import web_gateway
+from ..commands import Group
+from ..output import ExitCode
+from .selection import (
+    cluster_options,
+    node_argument,
+    select_to_start,
+    startup_options,
+    subprocess_command,
+    warn_if_config_ignored,
+)
+
+
+@click.group(cls=Group)
+def node() -> None:
+    """Run, start, stop or restart a node."""
+
+
+@node.command(
+    examples=["kvorum node run node2 --config /etc/kvorum/config.yaml --data /var/lib/kvorum"],
+    exit_codes={
+        ExitCode.OK: "Stopped by a signal.",
+        ExitCode.FAILED: "The node crashed or its disk failed. Restart it.",
+        ExitCode.INVALID: "The node cannot start, and its log says why. Do not restart it.",
+    },
+)
+@node_argument()
+@click.option("--supervisor", "supervisor_pid", type=int, hidden=True)
+@startup_options
+@cluster_options
+def run(selector: Selector, name: str, supervisor_pid: int | None) -> None:
+    """Run one node in the foreground.
+
+    Use this under systemd or in a container. The node logs to standard error and stops on SIGTERM.
+    """
+    if supervisor_pid:
+        exit_with_parent(supervisor_pid)
+    cluster = select_to_start(selector)
+    config = cluster.config
+    config.node(name)
+    log, partitioned = (
+        EventLog(name, config.logging.level, config.logging.format),
+        threading.Event(),
+    )
+    record = read_record(cluster.data) if supervisor_pid else None
+    gateways = [
+        *web_gateway(config, name, partial(send_request, record.endpoint) if record else None),
+        *etcd_gateway(config, name, [*subprocess_command(cluster, "etcd", "sidecar", name), "--"]),
+    ]
+    if supervisor_pid:
+        listen_to_parent(partitioned, log)
+    else:
+        warn_if_config_ignored(cluster)
+    from ...actors.node import run as run_node  # noqa: PLC0415 - loads LMDB and the whole server
+
+    with beside(gateways, log):
+        raise click.exceptions.Exit(run_node(config, name, cluster.data, partitioned))
+
+
+@node.command(examples=["kvorum node start node2"])
+@node_argument()
+@cluster_options
+def start(selector: Selector, name: str) -> None:
+    """Start a stopped node and wait until it responds."""
+    from .actions import run_action  # noqa: PLC0415
+
+    run_action(selector, "start", name)
+
+
+@node.command(examples=["kvorum node stop node2"])
+@node_argument()
+@cluster_options
+def stop(selector: Selector, name: str) -> None:
+    """Stop a node gracefully.
+
+    A leader transfers leadership first. The node stays down until `kvorum node start`.
+    """
+    from .actions import run_action  # noqa: PLC0415
+
+    run_action(selector, "stop", name)
+
+
+@node.command(
+    examples=["kvorum node restart node2", "kvorum node restart        # rolling restart"]
+)
+@node_argument(required=False)
+@click.option("--force", is_flag=True, help="Do a rolling restart even if it costs the quorum.")
+@cluster_options
+def restart(selector: Selector, name: str | None, *, force: bool) -> None:
+    """Restart one node, or all nodes one at a time.
+
+    Without NODE, each node on this machine is restarted once the previous one has caught up, so the
+    cluster stays available. The leader goes last.
+    """
+    from .actions import restart_all, run_action  # noqa: PLC0415
+
+    if name:
+        run_action(selector, "restart", name)
+    else:
+        restart_all(ClusterHandle.select(selector), force=force)

@@ -1,0 +1,122 @@
+"""The connection options of both commands, their KVORUM_* variables, and password input."""
+
+import getpass
+import os
+import sys
+from collections.abc import Callable
+from functools import wraps
+from pathlib import Path
+from typing import Any, NamedTuple
+
+import click
+
+from ..client.arguments import Target, endpoints_of, target_of
+from ..config import ConfigError
+
+
+class ConnectionOptions(NamedTuple):
+    """Where to connect and how to log in, as given on the command line or in the environment."""
+
+    endpoints: str | None = None
+    user: str | None = None
+    password_stdin: bool = False
+    login: Path | None = None
+    public_key: str | None = None
+
+    def target(self, default: Callable[[], Target]) -> Target:
+        """Build the client's target, asking for the password if necessary.
+
+        Args:
+            default: Returns the target to use if there are no endpoints.
+
+        Raises:
+            ConfigError: An endpoint, the key file or the public key is invalid.
+        """
+        try:
+            servers = endpoints_of(self.endpoints) if self.endpoints else default()
+        except ValueError as error:
+            raise ConfigError(str(error)) from None
+        key_file = Path("/dev/stdin") if self.login == Path("-") else self.login
+        return target_of(servers, key_file or self._credentials(), self.public_key)
+
+    def _credentials(self) -> tuple[str, str] | None:
+        if not self.user:
+            return None
+        name, colon, password = self.user.partition(":")
+        if colon:
+            return name, password
+        if self.password_stdin:
+            return name, _read_password_line()
+        return name, os.environ.get("KVORUM_PASSWORD") or _prompt(f"Password for {name}: ")
+
+
+def connection_options(command: Callable[..., Any]) -> Callable[..., Any]:
+    """Add the connection options to a command, which receives them as `connection`."""
+
+    @click.option(
+        "--endpoints",
+        metavar="HOST:PORT,...",
+        envvar="KVORUM_ENDPOINTS",
+        show_envvar=True,
+        help="Connect to these nodes instead of those in the config file.",
+    )
+    @click.option(
+        "--user",
+        metavar="NAME[:PASSWORD]",
+        envvar="KVORUM_USER",
+        show_envvar=True,
+        help="Log in as this user. The password comes from KVORUM_PASSWORD or a prompt.",
+    )
+    @click.option("--password-stdin", is_flag=True, help="Read that password from standard input.")
+    @click.option(
+        "--login",
+        type=click.Path(path_type=Path, allow_dash=True),
+        metavar="FILE",
+        envvar="KVORUM_LOGIN",
+        show_envvar=True,
+        help="Log in with a user's key file.",
+    )
+    @click.option(
+        "--public-key",
+        metavar="HEX",
+        envvar="KVORUM_PUBLIC_KEY",
+        show_envvar=True,
+        help="The cluster's public key, from `kvorum key show`.",
+    )
+    @wraps(command)
+    def wrapper(**kwargs: Any) -> None:  # noqa: ANN401 - the command's own parameters
+        values = [kwargs.pop(name) for name in ConnectionOptions._fields]
+        command(connection=ConnectionOptions(*values), **kwargs)
+
+    return wrapper
+
+
+def read_new_password(name: str) -> str:
+    """Get a new password from KVORUM_NEW_PASSWORD, piped input, or a prompt with confirmation.
+
+    It is never an argument, because other users of the machine can see a process's arguments.
+    """
+    if password := os.environ.get("KVORUM_NEW_PASSWORD"):
+        return password
+    if not sys.stdin.isatty():
+        return _read_password_line()
+    password = _prompt(f"New password for {name}: ")
+    if _prompt("Repeat the password: ") != password:
+        raise ConfigError("the passwords do not match")
+    return password
+
+
+def _read_password_line() -> str:
+    if password := sys.stdin.readline().rstrip("\r\n"):
+        return password
+    raise ConfigError("expected a password on standard input")
+
+
+def _prompt(prompt: str) -> str:
+    try:
+        password = getpass.getpass(prompt)
+    except EOFError:
+        password = ""
+    if not password:
+        raise ConfigError("no password was entered")
+    return password

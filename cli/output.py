@@ -1,0 +1,68 @@
+"""Output and exit codes, shared by the `kvorum` and `clerk` commands.
+
+Results go to standard output, as text or as one JSON object. Warnings, errors and progress go to
+standard error.
+"""
+
+import json
+import sys
+from collections.abc import Iterable, Sequence
+from enum import IntEnum
+
+import click
+
+JSON_FLAG = "kvorum.json"
+"""The key in `click.Context.meta` that records whether --json was given."""
+
+
+class ExitCode(IntEnum):
+    """The exit code of a command."""
+
+    OK = 0
+    FAILED = 1  # the operation failed, or has not finished
+    INVALID = 2  # invalid arguments, config or data; retrying will not help
+    INTERRUPTED = 130
+
+
+def wants_json() -> bool:
+    """Whether the running command was given --json."""
+    return bool(click.get_current_context().meta.get(JSON_FLAG))
+
+
+def print_json(value: object, *, stderr: bool = False) -> None:
+    """Print a value as one line of JSON."""
+    click.echo(json.dumps(value), err=stderr)
+
+
+def report(message: str, *, done: bool = True, stderr: bool = False, **fields: object) -> None:
+    """Print a command's result.
+
+    Args:
+        message: The result for people. With --json it becomes the `message` field.
+        done: If false, exit with `ExitCode.FAILED` after printing.
+        stderr: Print to standard error, because standard output carries data.
+        **fields: Additional fields for --json.
+    """
+    if wants_json():
+        print_json({"done": done, "message": message, **fields}, stderr=stderr)
+    elif message:
+        click.echo(message, err=stderr)
+    if not done:
+        raise click.exceptions.Exit(ExitCode.FAILED)
+
+
+def warn(message: str) -> None:
+    """Print a message to standard error, prefixed with the program's name."""
+    program = click.get_current_context().find_root().info_name
+    print(f"{program}: {message}", file=sys.stderr)
+
+
+def format_table(header: Sequence[str], rows: Iterable[Sequence[object]]) -> str:
+    """Lay out a plain-text table. Integers get thousands separators and are right-aligned."""
+    columns = []
+    for column in zip(header, *rows, strict=True):
+        cells = [f"{cell:,}" if isinstance(cell, int) else str(cell) for cell in column]
+        width = max(map(len, cells))
+        is_numeric = any(isinstance(cell, int) for cell in column)
+        columns.append([cell.rjust(width) if is_numeric else cell.ljust(width) for cell in cells])
+    return "\n".join("  ".join(row).rstrip() for row in zip(*columns, strict=True))

@@ -1,0 +1,75 @@
+"""Progress indicators. They appear on standard error, and only if that is a terminal."""
+
+import sys
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from typing import Self
+
+from rich.console import Console
+from rich.progress import (
+    BarColumn,
+    Progress,
+    ProgressColumn,
+    SpinnerColumn,
+    TextColumn,
+    TimeElapsedColumn,
+    TimeRemainingColumn,
+)
+
+
+@contextmanager
+def spinner(description: str) -> Iterator[None]:
+    """Show a description and the elapsed time while the block runs."""
+    columns = SpinnerColumn(), TextColumn("{task.description}"), TimeElapsedColumn()
+    with _progress(*columns) as progress:
+        progress.add_task(description, total=None)
+        yield
+
+
+@contextmanager
+def status_bar(description: str) -> Iterator[Callable[[str, int, int], None]]:
+    """Show a bar, and yield a function that sets its description, position and total."""
+    with _progress(SpinnerColumn(), TextColumn("{task.description}"), BarColumn()) as progress:
+        task = progress.add_task(description, total=None)
+        yield lambda text, completed, total: progress.update(
+            task, description=text, completed=completed, total=total
+        )
+
+
+class KeyCounter:
+    """A progress bar that counts keys. Use it as a context manager."""
+
+    def __init__(self, total: int | None = None) -> None:
+        columns = BarColumn(), TextColumn("{task.completed:,} keys"), TimeRemainingColumn()
+        self._progress = _progress(*columns)
+        self._task = self._progress.add_task("", total=total)
+
+    def __enter__(self) -> Self:
+        self._progress.__enter__()
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._progress.__exit__(None, None, None)
+
+    @property
+    def is_visible(self) -> bool:
+        """Whether the bar is being displayed."""
+        return not self._progress.disable
+
+    def set_total(self, total: int) -> None:
+        """Set the expected number of keys."""
+        self._progress.update(self._task, total=total)
+
+    def advance(self, keys: int) -> None:
+        """Count more keys."""
+        self._progress.advance(self._task, keys)
+
+
+def _progress(*columns: ProgressColumn) -> Progress:
+    return Progress(
+        *columns,
+        console=Console(stderr=True),
+        disable=not sys.stderr.isatty(),
+        transient=True,
+        redirect_stdout=False,  # it may carry a backup
+    )

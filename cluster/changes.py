@@ -1,0 +1,388 @@
+"""Membership changes and leadership transfer, as multi-step operations that wait for the result.
+
+Every operation is idempotent, so an interrupted one can be run again.
+"""
+
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from functools import partial
+from itertools import count
+from pathlib import Path
+from typing import NamedTuple, Protocol
+
+from ..client.arguments import Target
+from ..client.clerk import Clerk
+from ..client.errors import Unavailable
+from ..config import (
+    DAMAGED,
+    LAG_MAX,
+    ConfigError,
+    NodeAddress,
+    check_ports,
+    is_loopback,
+    parse_node,
+)
+from . import safety
+from .data_directory import has_running_node, has_supervisor, membership_lock
+from .handle import ClusterHandle, OperationError
+from .members import CatchUpProgress, MembersPoller, MembersSnapshot
+from .network import is_free, is_local
+from .operations import apply_action
+
+TRANSFER_TIMEOUT_S = 5.0
+REMOVAL_TIMEOUT_S = 60.0
+
+
+class ChangeResult(NamedTuple):
+    """The result of a change. If it is not `done`, `message` says what is still pending."""
+
+    message: str
+    node: NodeAddress | None
+    done: bool = True
+
+
+class ChangeListener(Protocol):
+    """Receives updates while a change waits for a node."""
+
+    def on_notice(self, message: str) -> None:
+        """Tell the operator about something they need to do for the change to complete."""
+
+    def on_progress(self, progress: CatchUpProgress) -> None:
+        """Report how far the node has caught up."""
+
+
+@contextmanager
+def change_members(
+    cluster: ClusterHandle, target: Target, listener: ChangeListener, *, force: bool = False
+) -> Iterator["MemberChanges"]:
+    """Lock out other changes from this data directory, and yield the available operations.
+
+    Args:
+        cluster: The cluster to change.
+        target: The credentials and encryption for requests. Its endpoints are ignored.
+        listener: Receives progress updates.
+        force: Skip the checks that protect the quorum.
+
+    Raises:
+        ConfigError: The change is invalid or unsafe, or another one is in progress.
+        OperationError: The cluster has no leader.
+    """
+    with membership_lock(cluster.data), MembersPoller(cluster) as poller:
+        try:
+            yield MemberChanges(cluster, target, poller, listener, force=force)
+        except Unavailable:
+            raise OperationError(
+                "the cluster has no leader, which even --force needs: start a majority of the"
+                " voters and try again, or run `kvorum recover` if they are permanently lost"
+            ) from None
+
+
+class MemberChanges:
+    """Changes the membership of a running cluster. Create it with `change_members`."""
+
+    def __init__(
+        self,
+        cluster: ClusterHandle,
+        target: Target,
+        poller: MembersPoller,
+        listener: ChangeListener,
+        *,
+        force: bool,
+    ) -> None:
+        self._cluster = cluster
+        self._target = target
+        self._poller = poller
+        self._listener = listener
+        self._force = force
+        self._snapshot = poller.poll_all()
+        if not self._snapshot.listed:
+            raise ConfigError("no node is responding: see `kvorum status`")
+
+    def add(self, name: str, *, learner: bool = False) -> ChangeResult:
+        """Add a node as a learner and, unless `learner` is set, promote it once it has caught up.
+
+        A name that is not in the config file gets a new ID and free ports on this machine.
+        """
+        node = self._node_to_add(name)
+        if not learner:
+            return self._make_voter(node)
+        if self._snapshot.kind(node.node_id) == "voter":
+            raise ConfigError(f"{name} is already a voter: remove it before adding it as a learner")
+        return self._make_learner(node)
+
+    def promote(self, name: str) -> ChangeResult:
+        """Promote a learner to a voter."""
+        return self._make_voter(self._member(name))
+
+    def remove(self, name: str) -> ChangeResult:
+        """Remove a member, given by name or ID."""
+        node_id = self._node_id(name)
+        node = self._snapshot.nodes.get(node_id)
+        if not self._snapshot.voters - {node_id}:
+            raise ConfigError(f"{name} is the last voter and cannot be removed")
+        self._check(partial(safety.removal_risk, node_id=node_id, name=name))
+        with self._clerk(excluding=node_id) as clerk:
+            clerk.remove_member(node_id)
+        for snapshot in self._poller.poll_for(REMOVAL_TIMEOUT_S):
+            # Also wait for the supervisor to release the node, so that its data can be deleted.
+            if not (snapshot.is_member(node_id) or (node and node.name in self._cluster.reports())):
+                self._snapshot = snapshot
+                return ChangeResult(f"removed {name}", node)
+        return ChangeResult(
+            f"{name} is not removed yet: see `kvorum member list`", node, done=False
+        )
+
+    def replace(self, old: str, new: str) -> ChangeResult:
+        """Replace a member with a new node, keeping as many voters healthy as possible."""
+        old_id, node = self._node_id(old), self._node_to_add(new)
+        if old_id == node.node_id:
+            raise ConfigError(f"{new} cannot replace itself: use `kvorum member rebuild {new}`")
+        is_voter = self._snapshot.kind(node.node_id) == "voter"
+        if not is_voter and not (result := self._make_learner(node)).done:
+            return result
+        steps = [partial(self._make_voter, node), partial(self.remove, old)]
+        if self._is_down(old_id):
+            steps.reverse()  # otherwise the dead node would count towards a larger quorum
+        for step in steps:
+            if not (result := step()).done:
+                return result
+        return ChangeResult(f"replaced {old} with {new}", node)
+
+    def rebuild(self, name: str) -> ChangeResult:
+        """Wipe a local node and resync it from its peers. Its old data is kept for inspection."""
+        cluster, node = self._cluster, self._member(name)
+        kind = self._snapshot.kind(node.node_id)
+        directory, old_data = cluster.data / name, cluster.data / f"{name}{DAMAGED}"
+        was_interrupted = old_data.exists() and node.node_id in self._snapshot.waiting
+        if not is_local(node.host):
+            raise ConfigError(f"the data of {name} is on {node.host}: run this command there")
+        if kind == "voter" and len(self._snapshot.voters) <= 2:
+            raise ConfigError(
+                f"wiping {name} would lose the quorum permanently: add nodes until there are three"
+                " voters. If its data is corrupt, recover another node or restore a backup"
+            )
+        self._check(partial(safety.rebuild_risk, node_id=node.node_id, name=name))
+        if directory.exists() and not was_interrupted:
+            self._move_aside(name, old_data)
+        elif not old_data.exists():
+            self._stop(name)  # the process may have outlived its directory
+        note = f"; its old data is in {old_data}" if old_data.exists() else ""
+        if not has_supervisor(cluster.data):
+            return ChangeResult(f"start {name} to resync it{note}", node, done=False)
+        apply_action(cluster, "start", name)
+        self._poller.discard_responses()
+        result = self._make_learner(node) if kind == "learner" else self._make_voter(node)
+        return result._replace(message=result.message + note)
+
+    def move(self, name: str, address: str) -> ChangeResult:
+        """Change a member's client `host:port`. Its peer port shifts by the same amount.
+
+        A node that stays on this machine is restarted at the new address with its data.
+        """
+        before = self._member(name)
+        node = _with_address(before, address)
+        self._check_address(node)
+        self._check_ports_free(node, before)
+        self._check(partial(safety.restart_risk, node_id=node.node_id, name=name))
+        self._register(node, voter=self._snapshot.kind(node.node_id) != "learner")
+
+        def has_moved(snapshot: MembersSnapshot) -> bool:
+            is_active = bool(snapshot.leader) and node.node_id in snapshot.active
+            return snapshot.nodes[node.node_id] == node and is_active
+
+        if self._wait(node, has_moved):
+            return ChangeResult(f"moved {name} to {node.client}", node)
+        return ChangeResult(
+            f"{name} is expected at {node.client}: start it there", node, done=False
+        )
+
+    def transfer(self, name: str) -> ChangeResult:
+        """Transfer leadership to a voter."""
+        node = self._node(name)
+        if node.node_id not in self._snapshot.voters:
+            raise ConfigError(f"{name} cannot become the leader: it is not a voter")
+        if self._is_down(node.node_id):
+            raise ConfigError(f"{name} cannot become the leader: it is not responding")
+        with self._clerk() as clerk:
+            clerk.lead(node.node_id)
+        for snapshot in self._poller.poll_for(TRANSFER_TIMEOUT_S):
+            if snapshot.leader == node.node_id:
+                return ChangeResult(f"{name} is the leader", node)
+        return ChangeResult(
+            f"{name} did not become the leader: it may be lagging", node, done=False
+        )
+
+    def _make_learner(self, node: NodeAddress) -> ChangeResult:
+        self._register(node, voter=False)
+
+        def has_caught_up(snapshot: MembersSnapshot) -> bool:
+            status = snapshot.statuses.get(node.node_id)
+            if not (status and status.leader and status.applied_index):
+                return False
+            return snapshot.commit_index - status.applied_index <= LAG_MAX
+
+        if self._wait(node, has_caught_up):
+            return ChangeResult(f"{node.name} is a learner and has caught up", node)
+        return _pending(node)
+
+    def _make_voter(self, node: NodeAddress) -> ChangeResult:
+        if self._snapshot.kind(node.node_id) != "voter":
+            self._check(partial(safety.promotion_risk, node=node))
+            self._register(node, voter=True)
+
+        def is_voting(snapshot: MembersSnapshot) -> bool:
+            # A node that lost its disk is still listed as a voter, so check that it is active.
+            return bool(snapshot.leader) and node.node_id in snapshot.voters & snapshot.active
+
+        is_done = self._wait(node, is_voting)
+        if self._snapshot.nodes.get(node.node_id, node).name != node.name:
+            raise ConfigError(f"a concurrent command took the ID of {node.name}: add it again")
+        return ChangeResult(f"{node.name} is a voter", node) if is_done else _pending(node)
+
+    def _register(self, node: NodeAddress, *, voter: bool) -> None:
+        """Record the node's address and role in the desired membership."""
+        others = self._snapshot.statuses.keys() - {node.node_id}
+        with self._clerk(excluding=node.node_id if others else 0) as clerk:
+            if voter:
+                clerk.set_member(node.node_id, node.name, node.client, node.peer)
+            else:
+                clerk.set_learner(node.node_id, node.name, node.client, node.peer)
+
+    def _clerk(self, excluding: int = 0) -> Clerk:
+        """Connect to the responding nodes, except one that is joining or leaving."""
+        node_ids = self._snapshot.statuses.keys() - {excluding}
+        endpoints = [self._snapshot.nodes[node_id].client for node_id in node_ids]
+        return Clerk(self._target._replace(endpoints=endpoints))
+
+    def _wait(self, node: NodeAddress, condition: Callable[[MembersSnapshot], bool]) -> bool:
+        snapshot = self._snapshot
+        is_supervised = is_local(node.host) and has_supervisor(self._cluster.data)
+        is_running = snapshot.nodes.get(node.node_id) == node and node.node_id in snapshot.statuses
+        if not is_supervised and not is_running:
+            self._listener.on_notice(
+                f"waiting for {node.name}: start it at {node.client} (peer_port {node.peer_port}),"
+                " and make sure that it runs nowhere else"
+            )
+        is_done = self._poller.wait_for(node, condition, self._listener.on_progress)
+        self._snapshot = self._poller.poll()
+        return is_done
+
+    def _check(self, risk: Callable[[MembersSnapshot], str]) -> None:
+        if not self._force and (description := self._poller.persistent(risk)):
+            raise ConfigError(description)
+
+    def _is_down(self, node_id: int) -> bool:
+        return bool(
+            self._poller.persistent(lambda latest: "" if node_id in latest.statuses else "down")
+        )
+
+    def _members(self) -> list[NodeAddress]:
+        snapshot = self._snapshot
+        return [node for node in snapshot.nodes.values() if snapshot.is_member(node.node_id)]
+
+    def _find(self, name: str) -> NodeAddress | None:
+        return next((node for node in self._snapshot.nodes.values() if node.name == name), None)
+
+    def _node(self, name: str) -> NodeAddress:
+        if node := self._find(name):
+            return node
+        names = ", ".join(sorted(member.name for member in self._members()))
+        raise ConfigError(f"unknown node {name}: the members are {names}")
+
+    def _member(self, name: str) -> NodeAddress:
+        node = self._node(name)
+        if not self._snapshot.is_member(node.node_id):
+            raise ConfigError(f"{name} is not a member: run `kvorum member add {name}`")
+        return node
+
+    def _node_id(self, name: str) -> int:
+        """Resolve a name, or the ID of a member whose name is not known on this machine."""
+        if not self._find(name) and name.isdecimal() and int(name) in self._snapshot.listed:
+            return int(name)
+        return self._node(name).node_id
+
+    def _node_to_add(self, name: str) -> NodeAddress:
+        directory, node = self._cluster.data / name, self._find(name)
+        if node is None:
+            node = self._allocate_node(name)
+            if any(directory.glob("*")):
+                raise ConfigError(f"{directory} is not empty: move it away or choose another name")
+        self._check_address(node)
+        was_removed = self._snapshot.kind(node.node_id) == "removed"
+        if was_removed and is_local(node.host) and directory.exists():
+            raise ConfigError(f"{directory} has data from before {name} was removed: delete it")
+        return node
+
+    def _allocate_node(self, name: str) -> NodeAddress:
+        """Choose an unused ID and the next free ports on this machine."""
+        config, nodes = self._cluster.config, self._snapshot.nodes
+        local = [node for node in nodes.values() if is_local(node.host)]
+        if not local:
+            raise ConfigError(
+                f"no node of this cluster runs on this machine: add {name} and its host to the"
+                " config file, or run this command on the machine that will host it"
+            )
+        host = local[0].host
+        taken = {port for node in nodes.values() for port in config.ports(node).values()}
+
+        def next_free(after: int) -> int:
+            port = next(p for p in count(after + 1) if p not in taken and is_free(p, host))
+            taken.add(port)
+            return port
+
+        entry = {
+            "name": name,
+            "id": max(*nodes, *self._snapshot.listed) + 1,
+            "host": host,
+            "client_port": next_free(max(node.client_port for node in local)),
+            "peer_port": next_free(max(node.peer_port for node in local)),
+        }
+        return parse_node("node", entry)
+
+    def _check_address(self, node: NodeAddress) -> None:
+        """Reject a port that another member uses, or loopback mixed with remote addresses."""
+        members = self._members()
+        for other in members:
+            is_same = other.node_id == node.node_id
+            for near, far in [(other, node)] if is_same else [(other, node), (node, other)]:
+                if is_loopback(near.host) and not is_local(far.host):
+                    raise ConfigError(
+                        f"a node on {far.host} could not reach {near.name} at {near.client}: give"
+                        " every node a network address first, with `kvorum member move`"
+                    )
+        others = [other for other in members if other.node_id != node.node_id]
+        check_ports(self._cluster.config.with_nodes([*others, node]))
+
+    def _check_ports_free(self, node: NodeAddress, before: NodeAddress) -> None:
+        own = {before.client_port, before.peer_port} if before.host == node.host else set()
+        for port in sorted({node.client_port, node.peer_port} - own):
+            if is_local(node.host) and not is_free(port, node.host):
+                raise ConfigError(f"port {port} is in use by another program: choose another")
+
+    def _move_aside(self, name: str, destination: Path) -> None:
+        if destination.exists():
+            raise ConfigError(f"{destination} is left over from an earlier rebuild: delete it")
+        self._stop(name)
+        (self._cluster.data / name).rename(destination)
+
+    def _stop(self, name: str) -> None:
+        if has_supervisor(self._cluster.data):
+            apply_action(self._cluster, "stop", name)
+        elif has_running_node(self._cluster.data, name):
+            raise ConfigError(f"{name} is running without a supervisor: stop it first")
+
+
+def _pending(node: NodeAddress) -> ChangeResult:
+    message = (
+        f"{node.name} will join once it is running and has caught up: see `kvorum member list`"
+    )
+    return ChangeResult(message, node, done=False)
+
+
+def _with_address(node: NodeAddress, address: str) -> NodeAddress:
+    host, _, port = address.rpartition(":")
+    if not host or not port.isdecimal():
+        raise ConfigError(f"invalid address {address}: it must be HOST:PORT")
+    shift = int(port) - node.client_port
+    ports = {"client_port": node.client_port + shift, "peer_port": node.peer_port + shift}
+    return parse_node("node", {"name": node.name, "id": node.node_id, "host": host} | ports)

@@ -1,0 +1,178 @@
+"""Locates a cluster from its config file and data directory, and talks to its supervisor."""
+
+from pathlib import Path
+from typing import NamedTuple, Self
+
+from ..actors.host.members_file import KnownMembers, read_members_file
+from ..actors.net.keys import FILE as KEY_FILE
+from ..actors.net.keys import make_key, read_cluster_id, read_key
+from ..config import Config, ConfigError, NodeAddress, find_config, load
+from .control import Report, send_request
+from .data_directory import LauncherRecord, has_supervisor, read_record
+from .network import is_local
+
+SUPERVISOR_TIMEOUT_S = 5.0
+
+
+class OperationError(Exception):
+    """A valid operation on a cluster could not be completed."""
+
+
+class NoSupervisorError(OperationError):
+    """The cluster has no running supervisor, or it does not respond."""
+
+
+class Selector(NamedTuple):
+    """The options that select a cluster. See `config.load` for their meaning."""
+
+    config: Path | None = None
+    data: Path | None = None
+    nodes: int | None = None
+    base_port: int | None = None
+    log_format: str | None = None
+    etcd_port: int | None = None
+
+    def load(self) -> Config:
+        """Load the config file with these overrides."""
+        return load(
+            self.config,
+            data=self.data,
+            nodes=self.nodes,
+            base_port=self.base_port,
+            log_format=self.log_format,
+            etcd_port=self.etcd_port,
+        )
+
+
+class ClusterHandle(NamedTuple):
+    """A cluster whose data directory is on this machine.
+
+    Attributes:
+        config: Its settings. `config.nodes` includes the changes recorded in members.json.
+        selector: Options with absolute paths that select this cluster from another process.
+    """
+
+    config: Config
+    selector: Selector
+
+    @classmethod
+    def select(cls, selector: Selector, *, use_record: bool = True) -> Self:
+        """Load the cluster that the options select.
+
+        Args:
+            selector: Without a config file, ./config.yaml is used if it is a Kvorum config.
+            use_record: Fill in the options of the last `kvorum up` in the data directory, unless
+                the selector contradicts them.
+
+        Raises:
+            ConfigError: The config file or members.json is invalid.
+        """
+        explicit_file = selector.config
+        file = explicit_file or find_config()
+        selector = selector._replace(config=file)
+        config = selector.load()
+        data = config.data_directory.absolute()
+        selector = selector._replace(config=_absolute(file), data=data)
+        has_layout = selector.nodes is not None or selector.base_port is not None
+        record = read_record(data) if use_record and not has_layout else None
+        recorded_file = Path(record.config) if record and record.config else None
+        if record and (explicit_file is None or selector.config == recorded_file):
+            selector = selector._replace(
+                config=recorded_file,
+                nodes=record.nodes,
+                base_port=record.base_port,
+                etcd_port=record.etcd_port,
+            )
+            config = selector.load()
+        config = config.with_data_directory(data)
+        return cls(config.with_nodes(read_members_file(data).nodes(config.nodes)), selector)
+
+    @property
+    def data(self) -> Path:
+        """The directory that holds the cluster's data and logs."""
+        return self.config.data_directory
+
+    @property
+    def cluster_id(self) -> str:
+        """The ID in cluster.key, or "" if that file cannot be read."""
+        return read_cluster_id(self.data)
+
+    @property
+    def local_nodes(self) -> list[NodeAddress]:
+        """The nodes whose host is this machine."""
+        return [node for node in self.config.nodes if is_local(node.host)]
+
+    def known_members(self) -> KnownMembers:
+        """Read members.json again."""
+        return read_members_file(self.data)
+
+    def record(self, pid: int, endpoint: str) -> LauncherRecord:
+        """Build the record of a supervisor that runs this cluster."""
+        selector = self.selector
+        file = str(selector.config) if selector.config else None
+        return LauncherRecord(
+            pid, endpoint, file, selector.nodes, selector.base_port, selector.etcd_port
+        )
+
+    def request(self, action: str, node: str = "") -> Report:
+        """Send an action to the supervisor and return its reports, keyed by node name.
+
+        Raises:
+            NoSupervisorError: No supervisor is running, or it did not respond.
+            ConfigError: The supervisor rejected the action.
+        """
+        record = read_record(self.data)
+        if record is None or not has_supervisor(self.data):
+            raise NoSupervisorError(
+                f"no cluster is running in {self.data}: this command works only for nodes that"
+                " were started with `kvorum up`"
+            )
+        response = send_request(record.endpoint, action, node, SUPERVISOR_TIMEOUT_S)
+        if response is None:
+            raise NoSupervisorError(f"the supervisor (pid {record.pid}) is not responding")
+        if response["error"]:
+            raise ConfigError(response["error"])
+        reports: Report = response["nodes"]
+        return reports
+
+    def reports(self) -> Report:
+        """Return the supervisor's reports by node name, or {} if there is no supervisor."""
+        try:
+            return self.request("report")
+        except NoSupervisorError:
+            return {}
+
+    def ensure_key(self) -> None:
+        """Create cluster.key for a new single-machine cluster, or check that it exists.
+
+        Raises:
+            ConfigError: The key is corrupt or missing, or the data belongs to other nodes.
+        """
+        data, nodes = self.data, self.config.nodes
+        self._check_data_belongs_to_nodes()
+        if not (data / KEY_FILE).exists():
+            for node in nodes:
+                if any((data / node.name).glob("*")):
+                    raise ConfigError(
+                        f"{data} has data of {node.name} but no {KEY_FILE}: restore the key that"
+                        " the node was started with, or delete the data with `kvorum wipe`"
+                    )
+            if all(is_local(node.host) for node in nodes):
+                make_key(data)
+        read_key(data)
+
+    def _check_data_belongs_to_nodes(self) -> None:
+        # Added nodes are recorded only in members.json. If that file is lost, the configured nodes
+        # would bootstrap a second cluster next to the existing data.
+        configured = {node.name for node in self.config.nodes}
+        removed = {node.name for node in self.known_members().removed}
+        on_disk = {file.parent.name for file in self.data.glob("*/member")}
+        if (unknown := on_disk - configured - removed) and not on_disk & configured:
+            raise ConfigError(
+                f"{self.data} has data of {', '.join(sorted(unknown))} but not of any configured"
+                " node: add those nodes to the config file, or use another data directory"
+            )
+
+
+def _absolute(file: Path | None) -> Path | None:
+    return file if file is None or file == Path("-") else file.absolute()

@@ -1,0 +1,153 @@
+"""Operations on the processes and files of a cluster on this machine."""
+
+import os
+import signal
+import time
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+
+from ..actors.net.curve import NoPublicKey
+from ..config import ConfigError
+from . import data_directory, safety
+from .child import ChildState
+from .control import Report
+from .handle import ClusterHandle, NoSupervisorError, OperationError
+from .members import CatchUpProgress, MembersPoller, MembersSnapshot
+from .view import STATUS_TIMEOUT_S, query_nodes
+
+ACTION_TIMEOUT_S = 30.0
+POLL_INTERVAL_S = 0.05
+
+SUPERVISOR_EXIT_S = 5.0
+"""Time for the supervisor to exit, on top of the stop timeout of its nodes."""
+
+_IS_COMPLETE: dict[str, Callable[[Report, Report], bool]] = {
+    "start": lambda report, _: report["responds"],
+    "stop": lambda report, _: report["state"] == "stopped",
+    "restart": lambda report, before: report["responds"] and report["pid"] != before["pid"],
+    "kill": lambda report, before: report["pid"] != before["pid"],
+    "crash": lambda report, _: not report["pid"],
+    "pause": lambda report, _: report["state"] == "paused",
+    "resume": lambda report, _: report["state"] in {"running", "partitioned"},
+    "partition": lambda report, _: report["state"] == "partitioned",
+    "heal": lambda report, _: report["state"] == "running",
+}
+"""Whether each action has taken effect, given the node's current and initial reports."""
+
+
+def apply_action(cluster: ClusterHandle, action: str, name: str) -> ChildState:
+    """Have the supervisor act on a node, wait for the effect, and return the node's new state.
+
+    Args:
+        cluster: A cluster that was started with `kvorum up`.
+        action: start, stop, restart, kill, crash, pause, resume, partition or heal.
+        name: The node.
+
+    Raises:
+        ConfigError: The action is not possible in the node's current state.
+        OperationError: There is no supervisor, the node failed to start, or the wait timed out.
+    """
+    before = cluster.request("report").get(name, {})
+    cluster.request(action, name)
+    deadline = time.monotonic() + ACTION_TIMEOUT_S
+    while not _IS_COMPLETE[action](report := cluster.request("report")[name], before):
+        if action in {"start", "restart"} and report["state"] in {"refused", "waiting"}:
+            raise OperationError(describe_failure(name, report))
+        if time.monotonic() >= deadline:
+            raise OperationError(
+                f"{name} is still {report['state']} after {ACTION_TIMEOUT_S:g} s:"
+                f" see `kvorum logs {name}`"
+            )
+        time.sleep(POLL_INTERVAL_S)
+    return ChildState(report["state"])
+
+
+def describe_failure(name: str, report: Report) -> str:
+    """Explain why a node is not running, from its supervisor's report."""
+    state, reason = report["state"], report["reason"]
+    summary = "refused to start" if state == ChildState.REFUSED.value else f"is {state}"
+    return f"{name} {summary}: {reason}" if reason else f"{name} {summary}"
+
+
+def rolling_restart(
+    cluster: ClusterHandle, on_progress: Callable[[CatchUpProgress], None], *, force: bool
+) -> Iterator[str]:
+    """Restart this machine's nodes one at a time, yielding each name once it has caught up.
+
+    The leader goes last, so that leadership changes only once.
+
+    Raises:
+        ConfigError: Other nodes are down, so a restart would cost the quorum, and not `force`.
+        OperationError: A node did not restart or did not catch up.
+    """
+    for name in _restart_order(cluster, force=force):
+        apply_action(cluster, "restart", name)
+        node = cluster.config.node(name)
+        with MembersPoller(cluster) as poller:
+            has_caught_up = partial(_has_applied, node.node_id, poller.poll_all().commit_index)
+            if not poller.wait_for(node, has_caught_up, on_progress):
+                raise OperationError(
+                    f"{name} is not catching up, so the remaining nodes were not restarted:"
+                    f" see `kvorum logs {name}`"
+                )
+        yield name
+
+
+def shut_down(cluster: ClusterHandle) -> bool:
+    """Stop the supervisor and its nodes, and wait. Return False if none was running.
+
+    Raises:
+        OperationError: The supervisor did not exit in time and was killed.
+    """
+    record = data_directory.read_record(cluster.data)
+    if record is None or not data_directory.has_supervisor(cluster.data):
+        return False
+    with suppress(NoSupervisorError, ProcessLookupError):
+        os.kill(record.pid, signal.SIGCONT)  # it may have been suspended with Ctrl-Z
+        cluster.request("down")
+    timeout_s = cluster.config.supervisor.stop_timeout_ms / 1000 + SUPERVISOR_EXIT_S
+    deadline = time.monotonic() + timeout_s
+    while data_directory.has_supervisor(cluster.data):
+        if time.monotonic() >= deadline:
+            os.kill(record.pid, signal.SIGKILL)  # its nodes exit with it
+            raise OperationError(
+                f"the supervisor (pid {record.pid}) did not stop in time and was killed"
+            )
+        time.sleep(POLL_INTERVAL_S)
+    return True
+
+
+def check_stopped(cluster: ClusterHandle) -> None:
+    """Raise `ConfigError` if the cluster's supervisor or any of its nodes is running."""
+    if data_directory.has_supervisor(cluster.data):
+        raise ConfigError(f"the cluster in {cluster.data} is running: stop it with `kvorum down`")
+    with suppress(NoPublicKey):  # cluster.key is missing, so no node can be running
+        if running := query_nodes(cluster, STATUS_TIMEOUT_S / 2):
+            raise ConfigError(f"these nodes are still running: {', '.join(running)}; stop them")
+
+
+def cluster_files(cluster: ClusterHandle) -> list[Path]:
+    """Return the cluster's files in its data directory, including those of removed nodes."""
+    nodes = (*cluster.config.nodes, *cluster.known_members().removed)
+    return data_directory.cluster_files(cluster.data, dict.fromkeys(node.name for node in nodes))
+
+
+def _restart_order(cluster: ClusterHandle, *, force: bool) -> list[str]:
+    names = list(cluster.request("report"))
+    with MembersPoller(cluster) as poller:
+        snapshot = poller.poll_all()
+        # With one or two voters, every restart costs the quorum, so there is nothing to wait for.
+        if len(snapshot.voters) > 2 and not force:
+            for node_id, node in snapshot.nodes.items():
+                check = partial(safety.restart_risk, node_id=node_id, name=node.name)
+                if node.name in names and (risk := poller.persistent(check)):
+                    raise ConfigError(risk)
+    leader = snapshot.nodes[snapshot.leader].name if snapshot.leader else ""
+    return sorted(names, key=lambda name: name == leader)
+
+
+def _has_applied(node_id: int, index: int, snapshot: MembersSnapshot) -> bool:
+    status = snapshot.statuses.get(node_id)
+    return bool(status and status.leader and status.applied_index >= index)

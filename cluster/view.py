@@ -1,0 +1,207 @@
+"""A point-in-time view of a cluster, combining node statuses with the supervisor's reports."""
+
+import time
+from collections.abc import Iterable, Iterator, Mapping
+from typing import NamedTuple, Self
+
+from ..actors.host.members_file import KnownMembers, Nodes
+from ..actors.net.curve import Encryption, encryption_of
+from ..client.status import (
+    Answer,
+    Leadership,
+    StatusPoller,
+    ask_all,
+    is_from,
+    latest_members,
+    leadership,
+)
+from ..config import ConfigError, NodeAddress, member_address
+from ..messages.client import ListedMember, Status
+from .child import SERVING_STATES, ChildState
+from .control import Report
+from .handle import ClusterHandle, OperationError
+
+STATUS_TIMEOUT_S = 1.0
+
+NON_MEMBER = "non-member"
+"""The membership of a node that appears only in the config file."""
+
+
+class NodeView(NamedTuple):
+    """What is known about one node."""
+
+    address: NodeAddress
+    state: ChildState | None  # None unless this machine's supervisor manages the node
+    pid: int | None
+    response: Answer | None  # None if the node did not respond
+    startup_error: str = ""
+
+
+class ClusterView(NamedTuple):
+    """What is known about a cluster."""
+
+    cluster: str
+    leadership: Leadership
+    nodes: tuple[NodeView, ...]
+    configured: Nodes = ()  # the nodes in this machine's config; empty if that is all of them
+
+    @property
+    def listed(self) -> tuple[ListedMember, ...]:
+        """The member list of the most up-to-date node."""
+        return latest_members(node.response for node in self.nodes if node.response)[1]
+
+    @property
+    def members(self) -> list[NodeView]:
+        """The nodes that are members, or all nodes if the membership is unknown."""
+        return [node for node in self.nodes if self.membership(node) not in {NON_MEMBER, "removed"}]
+
+    def membership(self, node: NodeView) -> str:
+        """Return "voter", "learner", "joining", "removed", `NON_MEMBER`, or "" if unknown."""
+        kinds = {member.node: member.kind for member in self.listed}
+        return kinds.get(node.address.node_id, NON_MEMBER) if kinds else ""
+
+    def lag(self, node: NodeView) -> int | None:
+        """Return how many committed entries a node has not applied, or None if it is down."""
+        if node.response is None:
+            return None
+        commits = (other.response.status.commit_index for other in self.members if other.response)
+        return max(0, max(commits, default=0) - node.response.status.applied_index)
+
+    def config_differences(self) -> Iterator[str]:
+        """Describe each difference between the membership and the config file, with its fix."""
+        for node in self.nodes:
+            name, membership = node.address.name, self.membership(node)
+            if membership == "removed":
+                yield f"{name} was removed from the cluster: delete it from the config file"
+            elif membership == NON_MEMBER and not (node.response and node.response.status.reason):
+                yield f"{name} is configured but not a member: run `kvorum member add {name}`"
+        addresses = self.configured or [node.address for node in self.nodes]
+        configured = {address.node_id: address for address in addresses}
+        for member in self.listed:
+            if member.kind == "removed":
+                continue
+            if member.node not in configured:
+                name = member.name or f"node {member.node}"
+                where = f" at {member.client}" if member.client else ""
+                yield f"{name}{where} is a member but is not configured: add it to the config file"
+            elif member.client not in {"", configured[member.node].client}:
+                yield f"{member.name} has moved to {member.client}: update the config file"
+
+
+class StatusReader:
+    """Builds views of a cluster, including members that are missing from the local config."""
+
+    def __init__(
+        self, name: str, nodes: Nodes, encryption: Encryption, local: ClusterHandle | None
+    ) -> None:
+        self._name = name
+        self._configured = nodes
+        self._nodes = nodes
+        self._encryption = encryption
+        self._local = local
+        self._cluster_id = local.cluster_id if local else ""
+
+    @classmethod
+    def for_cluster(cls, cluster: ClusterHandle) -> Self:
+        """Read the status of a cluster whose config is on this machine."""
+        config = cluster.config
+        return cls(config.cluster, config.nodes, encryption_of(config), cluster)
+
+    @classmethod
+    def for_endpoints(cls, endpoints: Iterable[str], encryption: Encryption) -> Self:
+        """Read the status of the cluster behind some `host:port` client endpoints.
+
+        Raises:
+            OperationError: None of the endpoints responded.
+        """
+        by_name = {endpoint: endpoint for endpoint in endpoints}
+        responses = ask_all(by_name, STATUS_TIMEOUT_S, encryption)
+        if not responses:
+            raise OperationError(f"no node responded at {', '.join(by_name)}")
+        nodes: dict[int, NodeAddress] = {}
+        for endpoint, response in responses.items():
+            host, _, port = endpoint.rpartition(":")
+            status = response.status
+            nodes[status.node] = NodeAddress(status.name, status.node, host, int(port), 0)
+        name = next(iter(responses.values())).status.cluster
+        return cls(name, tuple(nodes.values()), encryption, None)
+
+    def read(self) -> ClusterView:
+        """Query every node once."""
+        reports = self._reports()
+        endpoints = _endpoints(self._nodes, reports)
+        responses = ask_all(endpoints, STATUS_TIMEOUT_S, self._encryption)
+        self._discover_members(responses)
+        if (all_endpoints := _endpoints(self._nodes, reports)) != endpoints:
+            # Query all of them again, so that the responses are from the same moment.
+            responses = ask_all(all_endpoints, STATUS_TIMEOUT_S, self._encryption)
+        return self._view(reports, responses)
+
+    def watch(self, interval_s: float, *, with_counters: bool) -> Iterator[ClusterView]:
+        """Yield a new view every `interval_s` seconds, forever."""
+        poller = StatusPoller({}, interval_s, self._encryption, with_counters=with_counters)
+        try:
+            while True:
+                if self._local:
+                    self._configured = self._local.known_members().nodes(self._configured)
+                deadline = time.monotonic() + interval_s
+                while (remaining_s := deadline - time.monotonic()) > 0:
+                    self._discover_members(poller.answers())
+                    poller.find(_endpoints(self._nodes, {}))
+                    poller.turn(wait_s=remaining_s)
+                yield self._view(self._reports(), poller.answers())
+        finally:
+            poller.close()
+
+    def _reports(self) -> Report:
+        return self._local.reports() if self._local else {}
+
+    def _discover_members(self, responses: Mapping[str, Answer]) -> None:
+        if listed := self._view({}, responses).listed:
+            addresses = (member_address(member) for member in listed if member.kind != "removed")
+            self._nodes = KnownMembers("", tuple(filter(None, addresses))).nodes(self._configured)
+
+    def _view(self, reports: Report, responses: Mapping[str, Answer]) -> ClusterView:
+        nodes = []
+        for address in self._nodes:
+            response, report = responses.get(address.name), reports.get(address.name)
+            if response and not is_from(response.status, self._name, self._cluster_id, address):
+                response = None  # some other process is listening on that port
+            pid = response.status.pid if response else report["pid"] if report else None
+            state = ChildState(report["state"]) if report else None
+            error = report["reason"] if report and state is ChildState.REFUSED else ""
+            nodes.append(NodeView(address, state, pid, response, error))
+        statuses = [node.response.status for node in nodes if node.response]
+        configured = self._configured if self._local else ()
+        return ClusterView(self._name, leadership(statuses), tuple(nodes), configured)
+
+
+def query_nodes(cluster: ClusterHandle, timeout_s: float = STATUS_TIMEOUT_S) -> dict[str, Answer]:
+    """Return the responses from the cluster's client ports by node name, whoever sent them."""
+    return ask_all(_endpoints(cluster.config.nodes, {}), timeout_s, encryption_of(cluster.config))
+
+
+def check_identity(cluster: ClusterHandle) -> None:
+    """Raise `ConfigError` if a different cluster is listening on this cluster's ports."""
+    if cluster_id := cluster.cluster_id:
+        for name, response in query_nodes(cluster).items():
+            if response.status.cluster_id != cluster_id:
+                raise ConfigError(
+                    f"{cluster.config.node(name).client} belongs to a different cluster than the"
+                    f" one in {cluster.data}: select that cluster with --data, or stop it"
+                )
+
+
+def waiting_reason(status: Status) -> str:
+    """Return why a node is not participating, with a leading "it" replaced by its name."""
+    subject, _, rest = status.reason.partition(" ")
+    return f"{status.name} {rest}" if subject == "it" else status.reason
+
+
+def _endpoints(nodes: Nodes, reports: Report) -> dict[str, str]:
+    """Return client endpoints by name, skipping nodes that are known to be down."""
+    return {
+        node.name: node.client
+        for node in nodes
+        if node.name not in reports or ChildState(reports[node.name]["state"]) in SERVING_STATES
+    }
