@@ -34,8 +34,7 @@ if TYPE_CHECKING:
     from .cluster.testing import Cluster, ClusterFailed
     from .config import ConfigError
     from .kv.client import op
-    from .kv.commands.get import Item
-    from .kv.commands.watch import Event
+    from .kv.client.op import Event, Item
     from .recipes.cache import Cache
     from .recipes.election import Election
     from .recipes.lock import Lock

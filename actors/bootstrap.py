@@ -14,7 +14,6 @@ from ..config import Config, NodeAddress, is_loopback, member_address
 from ..messages.client import (
     ClientReply,
     ClientRequest,
-    ErrorCode,
     ErrorResponse,
     Status,
     StatusRequest,
@@ -22,6 +21,7 @@ from ..messages.client import (
 )
 from ..messages.client_codec import REQUEST_BYTES_MAX, decode_request, encode
 from ..messages.codec import CodecError
+from ..messages.errors import ErrorCode
 from ..messages.hello import MemberStage, MemberState
 from ..raftstore.bootstrap import Bootstrap
 from .host.logging import EventLog

@@ -1,18 +1,21 @@
-"""The KVServer actor: connects kv/server/server.py with clerks, Raft and the StateWriter."""
+"""The KVServer actor: connects the `Server` core to clients, Raft and the StateWriter."""
 
 import time
 
-from ..kv.region.reads import LONG_BYTES
-from ..kv.server.flush import FlushControl
+import zmq
+
+from ..kv.commands.command import approximate_size
+from ..kv.region.host import ResponseBudget
+from ..kv.region.reads import LARGE_BYTES
+from ..kv.server.server import Server
 from ..messages import local_codec
 from ..messages.client import ReadResponse
 from ..messages.client_codec import REQUEST_BYTES_MAX, encode
 from ..messages.hello import node_of
-from ..messages.local import ProposalRefused, Propose, RoleChanged
+from ..messages.local import Committed, ProposalRefused, Propose, RoleChanged
 from .host.logging import EventLog
 from .loop import PARTS_MAX, Actor, Handler, send, send_local
 from .net.keys import CurveKeys
-from .net.large_replies import LongReplies
 from .net.listener import Listener
 from .net.sockets import (
     CLIENT_DOMAIN,
@@ -25,41 +28,46 @@ from .net.sockets import (
 
 KVSERVER = b"kvserver"
 
-LONG_REPLY_CHECK_MS = 10
-"""How often to check whether a long answer was sent: other answers wait for its memory."""
-
-ENDS_BATCH = {RoleChanged, ProposalRefused}
-"""After these messages, the batch that was proposed may never be committed."""
+LARGE_RESPONSE_POLL_MS = 10
+"""How often to check whether large responses were sent, which frees budget for further ones."""
 
 
 class KVServerActor(Actor):
-    """The thread that owns the state."""
+    """The thread that owns the state machines and the client port.
+
+    Args:
+        context: The node's ZeroMQ context.
+        server: The core to drive.
+        bind: The host and port for clients.
+        keys: The CURVE keys for the client port, or None for plaintext only.
+        stop_s_max: How long a shutdown waits for leadership transfers and flushes.
+        log: The node's event log.
+    """
 
     def __init__(
         self,
         context: Context,
-        flush_control: FlushControl,
+        server: Server,
         bind: tuple[str, int],
         keys: CurveKeys | None,
         stop_s_max: float,
         log: EventLog,
     ) -> None:
-        self._flush_control = flush_control
-        self._server = flush_control.server
-        self._counters = self._server.counters
+        self._server = server
+        self._metrics = server.metrics
         self._log = log
         self._stop_s_max = stop_s_max
-        self._stop_by: float | None = None
+        self._stop_deadline: float | None = None
         self._listener = Listener(context, *bind, REQUEST_BYTES_MAX, CLIENT_DOMAIN, keys)
         self._raft = local_dealer(context, INPROC_KVSERVER, KVSERVER)
         self._state_writer = local_dealer(context, INPROC_STATEWRITER, KVSERVER)
-        self._long_replies = LongReplies(self._server.unsent)
-        self._disagreement = ""
+        self._large_responses = LargeResponses(server.response_budget)
+        self._disagreeing: set[int] = set()  # the regions whose hash mismatch was logged
         self._had_space = True
-        send_local(self._raft, [local_codec.encode([])])  # Raft waits for a first message
+        send_local(self._raft, [local_codec.encode([])])  # Raft's ROUTER must hear from us first
 
     def sockets(self) -> dict[Socket, Handler]:
-        """Committed entries come before new requests."""
+        """Return the sockets in priority order: committed entries come before new requests."""
         return {
             self._raft: self._on_raft,
             self._state_writer: self._on_state_writer,
@@ -67,97 +75,137 @@ class KVServerActor(Actor):
         }
 
     def tick(self) -> None:
-        """Flush the memtable when it is old enough, and log what is wrong with clients."""
-        self._flush_control.freeze_if_due(time.monotonic())
+        """Start the flushes that are due, and log changes in the node's health."""
+        server = self._server
+        server.tick(time.monotonic())
         if self._listener.end_flood():
             self.has_new_sockets = True
-        if self._server.room.has_space != self._had_space:
-            self._had_space = self._server.room.has_space
+        if server.disk.has_space != self._had_space:
+            self._had_space = server.disk.has_space
             self._log.event("disk_has_space" if self._had_space else "disk_full", "warning")
-        self._log.report_growth("refused_from_clients", {"bad_frames": self._server.bad_frames})
+        self._log.report_growth("refused_from_clients", {"bad_frames": server.bad_frames})
         self._log.report_growth("flooded_by_clients", {"floods": self._listener.floods})
-        disagreement = self._server.hash_check.disagreement
-        if disagreement and not self._disagreement:
-            self._log.event("states_differ", "warning", reason=disagreement)
-        self._disagreement = disagreement
+        for region in server.regions.values():
+            if not region.hash_check.disagreement:
+                self._disagreeing.discard(region.id)
+            elif region.id not in self._disagreeing:
+                self._disagreeing.add(region.id)
+                self._log.event("states_differ", "warning", reason=region.hash_check.disagreement)
 
     def flush(self) -> None:
-        """Send what this turn has led to; replies first, so that clients can go on."""
+        """Send the messages of this turn. Responses go first, so that clients can continue."""
         if self.has_new_sockets:
             self._server.on_disconnected()
-        self._long_replies.check()
+        self._large_responses.release_sent()
         now = time.monotonic_ns()
-        if self._counters.heard or self._counters.waiting:
-            self._counters.on_flush(now)
-        to_raft, to_writer, replies = self._flush_control.turn(now // 1_000_000)
+        self._metrics.on_frames_decoded(now)
+        to_raft, to_state_writer, replies = self._server.turn(now // 1_000_000)
         router = self._listener.router
         for client, reply in replies:
             frame = encode(reply)
-            if len(frame) >= LONG_BYTES and isinstance(reply, ReadResponse):
-                self._long_replies.send(router, client, reply, frame)
+            if isinstance(reply, ReadResponse) and len(frame) >= LARGE_BYTES:
+                self._large_responses.send(router, client, reply, frame)
             else:
                 send(router, [client, frame])
         if to_raft:
             if Propose in map(type, to_raft):
-                self._counters.on_left(now)
+                self._metrics.on_proposed(now)
             send_local(self._raft, [local_codec.encode(to_raft)])
-        if to_writer:
-            send_local(self._state_writer, [local_codec.encode(to_writer)])
-        self._counters.on_end(time.monotonic_ns())
+        if to_state_writer:
+            send_local(self._state_writer, [local_codec.encode(to_state_writer)])
+        self._metrics.on_turn_end(time.monotonic_ns())
 
     def wait_ms(self, until_tick_ms: int) -> int:
-        """Until the next tick, or sooner for a delayed batch or a long answer."""
-        if self._server.is_delayed:
+        """Return how long to poll: until the next tick, or less if work is pending."""
+        if self._server.needs_turn:
             return min(1, until_tick_ms)
-        if self._long_replies.are_waiting:
-            return min(LONG_REPLY_CHECK_MS, until_tick_ms)
+        if self._large_responses:
+            return min(LARGE_RESPONSE_POLL_MS, until_tick_ms)
         return until_tick_ms
 
     def can_stop(self) -> bool:
-        """Once leadership is handed over and the state is flushed, or it takes too long."""
-        if self._stop_by is None:
-            self._stop_by = time.monotonic() + self._stop_s_max
-            self._flush_control.stop()
+        """Begin the shutdown on the first call; return True once it is complete or overdue."""
+        if self._stop_deadline is None:
+            self._stop_deadline = time.monotonic() + self._stop_s_max
+            self._server.begin_shutdown()
             return False
-        return self._flush_control.is_safe or time.monotonic() >= self._stop_by
+        return self._server.can_stop or time.monotonic() >= self._stop_deadline
 
     def close(self) -> None:
-        """Close the port too."""
+        """Close all sockets, including the client port."""
         super().close()
         self._listener.close()
 
     def _on_client(self, frames: list[bytes]) -> None:
-        counters = self._counters
-        if not counters.heard:
-            counters.on_first_frame(time.monotonic_ns())
-        counters.heard += 1
+        self._metrics.on_frame(time.monotonic_ns)
         if len(frames) == 2:
             self._server.on_frame(frames[0], frames[1])
-        else:
-            self._server.bad_frames += 1
-            if len(frames) >= PARTS_MAX:  # receiving the remaining parts would take seconds
-                self._listener.disconnect_all()
-                self.has_new_sockets = True
+            return
+        self._server.on_bad_frame()
+        if len(frames) >= PARTS_MAX:  # receiving the remaining parts could take seconds
+            self._listener.disconnect_all()
+            self.has_new_sockets = True
 
     def _on_raft(self, frames: list[bytes]) -> None:
-        began = time.monotonic_ns()
-        self._counters.on_message(began)
-        applied_index = self._server.machine.applied_index
+        received_at = time.monotonic_ns()
+        self._metrics.on_local_message(received_at)
+        has_applied = False
         for message in local_codec.decode(frames[-1]):
-            if type(message) in ENDS_BATCH:
-                self._counters.abandon()
-            if type(message) is RoleChanged:
+            if type(message) is Committed:
+                has_applied = True
+            elif type(message) is ProposalRefused:
+                self._metrics.discard_batch()
+            elif type(message) is RoleChanged:
+                self._metrics.discard_batch()
                 self._log_role(message)
-            self._flush_control.on_raft(message)
-        if self._counters.left_at and self._server.machine.applied_index > applied_index:
-            self._counters.on_applied(began, time.monotonic_ns())
-
-    def _log_role(self, message: RoleChanged) -> None:
-        _, role, leader, term, because = message
-        followed = node_of(leader) or None
-        self._log.event("became", role=role, leader=followed, term=term, because=because or None)
+            self._server.on_raft(message)
+        if has_applied and self._metrics.is_timing_batch:
+            self._metrics.on_applied(received_at, time.monotonic_ns())
 
     def _on_state_writer(self, frames: list[bytes]) -> None:
-        self._counters.on_message(time.monotonic_ns())
+        self._metrics.on_local_message(time.monotonic_ns())
         for message in local_codec.decode(frames[-1]):
-            self._flush_control.on_state_writer(message)
+            self._server.on_state_writer(message)
+
+    def _log_role(self, message: RoleChanged) -> None:
+        _, role, leader_id, term, reason = message
+        leader = node_of(leader_id) or None
+        self._log.event("became", role=role, leader=leader, term=term, because=reason or None)
+
+
+class LargeResponses:
+    """Sends large read responses, and refunds their budget once ZeroMQ is done with them."""
+
+    def __init__(self, budget: ResponseBudget) -> None:
+        self._budget = budget
+        self._unsent: list[tuple[zmq.MessageTracker, bytes, int]] = []
+
+    def __len__(self) -> int:
+        return len(self._unsent)
+
+    def send(self, socket: Socket, client: bytes, reply: ReadResponse, frame: bytes) -> None:
+        """Send a response, or drop it if the client is gone or its queue is full."""
+        size = sum(map(approximate_size, reply.values))
+        try:
+            tracker = socket.send_multipart([client, frame], zmq.NOBLOCK, copy=False, track=True)
+        except zmq.ZMQError as error:
+            if error.errno not in (zmq.EAGAIN, zmq.EHOSTUNREACH):
+                raise
+            tracker = None
+        if size < LARGE_BYTES:  # it was never charged
+            return
+        if tracker is None:
+            self._budget.release(client, size)
+        else:
+            self._unsent.append((tracker, client, size))
+
+    def release_sent(self) -> None:
+        """Refund the budget of the responses that have been sent."""
+        if not self._unsent:
+            return
+        unsent, self._unsent = self._unsent, []
+        for tracker, client, size in unsent:
+            if tracker.done:
+                self._budget.release(client, size)
+            else:
+                self._unsent.append((tracker, client, size))

@@ -16,10 +16,12 @@ import zmq
 
 from ..config import OLDER, Config, ConfigError, NodeAddress, raft_config
 from ..kv.region.hash_check import StateMismatch
-from ..kv.server.admin import About, Limits
-from ..kv.server.flush import FlushAt, FlushControl, load_machine
+from ..kv.region.host import Limits
+from ..kv.region.region import RegionSetup
+from ..kv.server.admin import NodeInfo
+from ..kv.server.flush import FlushLimits
+from ..kv.server.metrics import HostProbe
 from ..kv.server.server import Server
-from ..kv.state.machine import StateMachine
 from ..messages.access import digest_of as digest_of_secret
 from ..messages.access import operator_secret
 from ..messages.hello import MemberStage, MemberState, server_of
@@ -338,7 +340,7 @@ class Node:
     def _kvserver(self) -> KVServerActor:
         config, address = self._config, self._address
         endpoints = {node.node_id: node.client for node in config.nodes}
-        about = About(
+        about = NodeInfo(
             config.cluster,
             address.node_id,
             address.name,
@@ -356,18 +358,19 @@ class Node:
             config.limits.reads_max,
             config.storage.history_ms,
             config.storage.history_bytes,
+            config.storage.quota_bytes,
         )
-        load = partial(load_machine, StateMachine, self._state, self._saved.base)
-        data = self._opened.path
-        server = Server(about, limits, load(), self._saved.hard_state.commit_index)
-        server.counters.measure = partial(measure, data, int(time.time()))
-        server.last_minutes.measure = partial(sizes, data)
-        flush_at = FlushAt(
+        saved, data = self._saved, self._opened.path
+        system = RegionSetup(
+            SYSTEM_REGION, self._server, self._state, saved.base, saved.hard_state.commit_index
+        )
+        probe = HostProbe(partial(measure, data, int(time.time())), partial(sizes, data))
+        flush_at = FlushLimits(
             config.storage.flush_bytes, config.storage.flush_keys, config.storage.flush_ms / 1000
         )
         return KVServerActor(
             self._context,
-            FlushControl(server, self._state, load, flush_at, time.monotonic()),
+            Server(about, limits, flush_at, [system], time.monotonic(), probe),
             (address.host, address.client_port),
             port_keys(config, address, self._key),
             config.raft.transfer_timeout_ms / 1000,

@@ -11,12 +11,10 @@ from typing import Any
 
 from ..client.clerk import Clerk
 from ..client.errors import NoSuchSpace
-from ..kv.client.op import missing
-from ..kv.commands.command import Request
-from ..kv.commands.compact import raise_revision
-from ..kv.commands.scan import page
-from ..kv.commands.spaces import create_space, in_space
-from ..kv.commands.transaction import Compare, put_long, transaction
+from ..kv.client import op
+from ..kv.client.op import Request, create_space, in_space, missing, page, raise_revision
+from ..kv.client.op import txn as transaction
+from ..kv.commands.transaction import Compare
 from ..messages.meta import DEFAULT_SPACE
 from .file import BackupBlock, BackupFailed, BackupReader
 from .take import SPACES, Tell
@@ -91,7 +89,7 @@ def _restored(block: BackupBlock, *, is_forced: bool) -> Request[int]:
         writes = [create_space(space, *options)]
     else:
         when = [] if is_forced else [missing(items[0][0])]
-        writes = [put_long(key, value) for key, value in items]
+        writes = [op.put(key, value) for key, value in items]
     request = transaction(when, [*writes, create_revision], [create_revision])
 
     def result(told: Any) -> int:  # noqa: ANN401 - as transaction() gets it

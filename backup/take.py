@@ -8,10 +8,9 @@ from typing import Any, BinaryIO, TypeVar
 from ..client.clerk import Clerk
 from ..client.errors import Compacted, FutureRevision, NoSuchSpace
 from ..kv.client.dialogues import Pages
-from ..kv.commands.command import Request
-from ..kv.commands.scan import page
-from ..kv.commands.spaces import ListSpaces, in_space
-from ..kv.commands.transaction import transaction
+from ..kv.client.op import Request, in_space, page
+from ..kv.client.op import txn as transaction
+from ..kv.commands.spaces import ListSpaces
 from ..messages.meta import DEFAULT_SPACE
 from .file import BackupBlock, BackupFailed, BackupHeader, BackupSummary, BackupWriter, SavedSpace
 

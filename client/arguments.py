@@ -11,8 +11,8 @@ from ..actors.host.members_file import read_members_file
 from ..actors.net.curve import WITHOUT_KEY, Encryption, encryption_by, encryption_of
 from ..actors.net.keys import read_key
 from ..config import Config, ConfigError, load
+from ..kv.client.op import Request
 from ..kv.client.server_choice import Credentials
-from ..kv.commands.command import Request
 from ..messages.access import operator_secret
 from ..messages.client import LEASE, LINEARIZABLE, STALE, WAIT
 

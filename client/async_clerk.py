@@ -18,14 +18,14 @@ from ..actors.clerk.aio import BatchedClerk, batching_of
 from ..actors.clerk.connections import Connections
 from ..kv.client.dialogues import Dialogue, Pages, count
 from ..kv.client.draft import Draft
-from ..kv.client.outcomes import Ok, Settled, Why
+from ..kv.client.op import Item, Request, Text, in_space, name_of
+from ..kv.client.outcomes import Ok, Settled
 from ..kv.client.read_calls import ReadCall
 from ..kv.client.watch import Watching
 from ..kv.commands import encode
-from ..kv.commands.command import Rejected, Request, Text
-from ..kv.commands.get import Item
-from ..kv.commands.spaces import in_space, name_of
+from ..kv.commands.command import Rejected
 from ..messages.client import Operation, Status
+from ..messages.errors import ErrorCode
 from .arguments import TIMEOUT_S, GivenLogin, Servers, level_of, requests_of, target_of
 from .errors import ClerkClosed, Compacted, all_done, error_of, key_in
 from .lease import AsyncLease, AsyncRenewals
@@ -186,7 +186,7 @@ class AsyncClerk(Verbs):
         if loop is not self._loop:
             self._adopt(loop, operation)
         if self._is_closed:
-            raise ClerkClosed(key_in(operation), Why.CLOSED.value)
+            raise ClerkClosed(key_in(operation), ErrorCode.CLOSED.message)
         assert self._batched is not None
         if not self._batched.is_called:
             self._batched.call()

@@ -17,11 +17,9 @@ from typing import Any, Self, TypeVar, cast
 from ..actors.clerk.threaded import ClerkLoop, Promise, SpaceLoop, Waiter
 from ..kv.client.dialogues import Dialogue, Pages, count
 from ..kv.client.draft import Draft
+from ..kv.client.op import Item, Request, Text, WatchResponse, name_of
 from ..kv.client.watch import Watching
-from ..kv.commands.command import Rejected, Request, Text
-from ..kv.commands.get import Item
-from ..kv.commands.spaces import name_of
-from ..kv.commands.watch import WatchResponse
+from ..kv.commands.command import Rejected
 from ..messages.client import Status
 from .arguments import TIMEOUT_S, GivenLogin, Servers, requests_of, target_of
 from .errors import Compacted, KvorumError, all_done, result_or_error

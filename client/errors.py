@@ -3,12 +3,13 @@
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any, TypeVar
 
-from ..kv.client.outcomes import Failed, Unknown, Why
-from ..kv.commands.command import PARTS_MAX, SizeLimits
+from ..kv.client.outcomes import Failed, Unknown
 from ..kv.commands.leases import Renew
-from ..kv.commands.spaces import InSpace
-from ..kv.commands.transaction import BYTES_MAX, RESULT_BYTES_MAX, Transaction
+from ..kv.commands.transaction import RESULT_BYTES_MAX, Transaction
+from ..kv.commands.validate import LIST_LENGTH_MAX, SizeLimits
+from ..kv.commands.validate import TXN_BYTES_MAX as BYTES_MAX
 from ..messages.codec import INTEGER_MAX
+from ..messages.errors import ErrorCode
 
 Given = TypeVar("Given")
 T = TypeVar("T")
@@ -105,40 +106,40 @@ class ClerkClosed(NotApplied):
     """The clerk was closed, or this process is a fork of the one that made it."""
 
 
-_BY_REASON: dict[Why, type[NotApplied]] = {
-    Why.OVERLOADED: Overloaded,
-    Why.QUEUE_FULL: Overloaded,
-    Why.DISK_FULL: DiskFull,
-    Why.TOO_LARGE: TooLarge,
-    Why.UNAVAILABLE: Unavailable,
-    Why.ENCRYPTED: Unavailable,
-    Why.NOT_ENCRYPTED: Unavailable,
-    Why.HUNG_UP: Unavailable,
-    Why.TOO_MANY_KEYS: TooLarge,
-    Why.TOO_MANY_SPACES: TooLarge,
-    Why.TOO_MANY_LEASES: TooLarge,
-    Why.LEASE_NOT_FOUND: LeaseExpired,
-    Why.SPACE_NOT_FOUND: NoSuchSpace,
-    Why.COMPACTED: Compacted,
-    Why.FUTURE_REVISION: FutureRevision,
-    Why.NOT_A_NUMBER: NotANumber,
-    Why.UNAUTHENTICATED: PermissionDenied,
-    Why.INVALID_CREDENTIALS: PermissionDenied,
-    Why.PERMISSION_DENIED: PermissionDenied,
-    Why.BAD_VERSION: WrongVersion,
-    Why.UNSUPPORTED: WrongVersion,
-    Why.CLOSED: ClerkClosed,
+_BY_REASON: dict[ErrorCode, type[NotApplied]] = {
+    ErrorCode.OVERLOADED: Overloaded,
+    ErrorCode.QUEUE_FULL: Overloaded,
+    ErrorCode.DISK_FULL: DiskFull,
+    ErrorCode.TOO_LARGE: TooLarge,
+    ErrorCode.UNAVAILABLE: Unavailable,
+    ErrorCode.ENCRYPTED: Unavailable,
+    ErrorCode.NOT_ENCRYPTED: Unavailable,
+    ErrorCode.HUNG_UP: Unavailable,
+    ErrorCode.TOO_MANY_KEYS: TooLarge,
+    ErrorCode.TOO_MANY_SPACES: TooLarge,
+    ErrorCode.TOO_MANY_LEASES: TooLarge,
+    ErrorCode.LEASE_NOT_FOUND: LeaseExpired,
+    ErrorCode.SPACE_NOT_FOUND: NoSuchSpace,
+    ErrorCode.COMPACTED: Compacted,
+    ErrorCode.FUTURE_REVISION: FutureRevision,
+    ErrorCode.NOT_A_NUMBER: NotANumber,
+    ErrorCode.UNAUTHENTICATED: PermissionDenied,
+    ErrorCode.INVALID_CREDENTIALS: PermissionDenied,
+    ErrorCode.PERMISSION_DENIED: PermissionDenied,
+    ErrorCode.BAD_VERSION: WrongVersion,
+    ErrorCode.UNSUPPORTED: WrongVersion,
+    ErrorCode.CLOSED: ClerkClosed,
 }
 
 KEY_SHOWN_BYTES_MAX = 64
 
 
 _LIMITS = {
-    Why.COMPACTED: "the oldest that can be read is {}",
-    Why.FUTURE_REVISION: "the latest is {}",
-    Why.TOO_MANY_KEYS: "at most {} at a time",
-    Why.TOO_MANY_SPACES: "at most {}",
-    Why.TOO_MANY_LEASES: "at most {}",
+    ErrorCode.COMPACTED: "the oldest that can be read is {}",
+    ErrorCode.FUTURE_REVISION: "the latest is {}",
+    ErrorCode.TOO_MANY_KEYS: "at most {} at a time",
+    ErrorCode.TOO_MANY_SPACES: "at most {}",
+    ErrorCode.TOO_MANY_LEASES: "at most {}",
 }
 
 
@@ -146,15 +147,15 @@ def error_of(
     outcome: Failed | Unknown, operation: Iterable[Any], limits: SizeLimits
 ) -> KvorumError:
     """What to raise for a call that ended so."""
-    key, reason = key_in(operation), outcome.why.value
+    key, reason = key_in(operation), outcome.code.message
     if isinstance(outcome, Unknown):
         return OutcomeUnknown(key, f"{reason}, and the change may have been made or not")
-    if outcome.why is Why.TOO_LARGE:
+    if outcome.code is ErrorCode.TOO_LARGE:
         what, limit = _too_large(operation, outcome.limit, limits)
         reason = f"the {what} is {reason}: at most {limit}"
-    elif outcome.why in _LIMITS:
-        reason = f"{reason}: {_LIMITS[outcome.why].format(outcome.limit)}"
-    error = _BY_REASON.get(outcome.why, NotApplied)(key, reason)
+    elif outcome.code in _LIMITS:
+        reason = f"{reason}: {_LIMITS[outcome.code].format(outcome.limit)}"
+    error = _BY_REASON.get(outcome.code, NotApplied)(key, reason)
     error.limit = outcome.limit
     return error
 
@@ -176,12 +177,11 @@ def all_done(results: list[Any]) -> list[Any]:
 
 def _too_large(operation: Iterable[Any], limit: int, limits: SizeLimits) -> tuple[str, str]:
     """What is, and how large it may be; limit: the one that only the state could tell."""
-    operation = _without_space(operation)
     if limit:
         is_result = limit == RESULT_BYTES_MAX and isinstance(operation, Transaction)
         return "result" if is_result else "value", f"{limit} bytes"
     if isinstance(operation, Renew):
-        return "list of leases", str(PARTS_MAX)
+        return "list of leases", str(LIST_LENGTH_MAX)
     parts = list(_parts(operation))
     if any(len(key_in(part)) > limits.key_bytes_max for part in parts):
         return "key", f"{limits.key_bytes_max} bytes"
@@ -191,13 +191,12 @@ def _too_large(operation: Iterable[Any], limit: int, limits: SizeLimits) -> tupl
         (len(field) for part in parts for field in part if type(field) is bytes), default=0
     )
     if isinstance(operation, Transaction) and longest <= limits.value_bytes_max:
-        return "transaction", f"{BYTES_MAX} bytes and {PARTS_MAX} operations"
+        return "transaction", f"{BYTES_MAX} bytes and {LIST_LENGTH_MAX} operations"
     return "value", f"{limits.value_bytes_max} bytes"
 
 
 def _parts(operation: Iterable[Any]) -> Iterator[Iterable[Any]]:
     """The compares and operations of a transaction, and of those in it; any other one itself."""
-    operation = _without_space(operation)
     if isinstance(operation, Transaction):
         yield from operation.compares
         for part in (*operation.then, *operation.otherwise):
@@ -208,11 +207,7 @@ def _parts(operation: Iterable[Any]) -> Iterator[Iterable[Any]]:
 
 def key_in(operation: Iterable[Any]) -> bytes:
     """The key that it is about, which is its first field; nothing, if it is about several."""
-    return next((field for field in _without_space(operation) if type(field) is bytes), b"")
-
-
-def _without_space(operation: Iterable[Any]) -> Iterable[Any]:
-    return _without_space(operation.operation) if isinstance(operation, InSpace) else operation
+    return next((field for field in operation if type(field) is bytes), b"")
 
 
 def _shown(key: bytes) -> str:

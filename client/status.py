@@ -183,7 +183,7 @@ def ask_counters(
         if not socket.poll(max(0, int((deadline - time.monotonic()) * 1000))):
             return None
         reply = decode_reply(socket.recv())
-        return dict(reply.counted) if isinstance(reply, Counters) else None
+        return dict(reply.counters) if isinstance(reply, Counters) else None
     except CodecError:
         return None  # it is not a node that listens there
     finally:
@@ -313,7 +313,7 @@ class _Connection:
         elif isinstance(reply, MemberList):
             self._members = reply.members
         elif isinstance(reply, Counters):
-            self._counters = dict(reply.counted)
+            self._counters = dict(reply.counters)
         elif isinstance(reply, Status):
             self._heard_at = time.monotonic()
             self.answer = _with_rate(reply, self.answer)._replace(

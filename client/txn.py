@@ -5,11 +5,13 @@ from typing import Any, Self, TypeVar
 
 from ..kv.client.dialogues import Dialogue
 from ..kv.client.draft import Draft
+from ..kv.client.op import Text, key_of, value_of
 from ..kv.client.outcomes import rejected
-from ..kv.commands.command import Amount, Rejected, SizeLimits, Text, key_of, value_of
+from ..kv.commands.command import Rejected, Signed
 from ..kv.commands.delete import Delete
 from ..kv.commands.increment import Increment
 from ..kv.commands.put import Append, Put
+from ..kv.commands.validate import SizeLimits
 from .errors import Conflict, error_of
 
 T = TypeVar("T")
@@ -39,7 +41,7 @@ class TransactionWrites:
 
     def increment(self, key: Text, amount: int = 1) -> None:
         """Add to a number in decimal digits, a missing key being 0."""
-        self._draft.write(Increment(key_of(key), Amount(amount)), self._space)
+        self._draft.write(Increment(key_of(key), Signed(amount)), self._space)
 
     def delete(self, key: Text) -> None:
         """Remove a key."""
@@ -132,4 +134,4 @@ def conflict() -> Conflict:
 
 def impossible(error: Rejected) -> Exception:
     """What to raise for a write that the transaction's own reads show to be impossible."""
-    return error_of(rejected(error.reason, error.limit), (), SizeLimits())
+    return error_of(rejected(error.code, error.limit), (), SizeLimits())

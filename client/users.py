@@ -10,17 +10,16 @@ from contextlib import suppress
 from typing import Literal, NamedTuple
 
 from ..kv.client import op
-from ..kv.commands.command import Text, value_of
-from ..kv.commands.scan import range_of
+from ..kv.client.op import Text, range_of, value_of
 from ..messages.access import (
     ADMIN,
-    LIMITED,
+    AUTH_ENABLED,
     PASSWORD_BYTES,
     READ,
-    ROLE,
+    ROLE_PREFIX,
     SALT_DIGITS,
     SECRETS_MAX,
-    USER,
+    USER_PREFIX,
     USERS,
     WRITE,
     Permission,
@@ -30,7 +29,7 @@ from ..messages.access import (
     digest_of,
     encode_role,
     encode_user,
-    secret_of,
+    password_secret,
 )
 from ..recipes.both_clerks import AnyClerk, Recipe, Steps, for_both_clerks
 from .errors import NoSuchSpace
@@ -64,28 +63,28 @@ class Users(Recipe[AnyClerk]):
     def limit(self) -> Steps[None]:
         """From now on, serve only users, and only what their roles allow."""
         yield self.clerk.create_space(USERS)
-        yield self._space.put(LIMITED, b"")
+        yield self._space.put(AUTH_ENABLED, b"")
 
     @for_both_clerks
     def unlimit(self) -> Steps[None]:
         """Serve everybody; the users stay."""
         yield self.clerk.create_space(USERS)
-        yield self._space.delete(LIMITED)
+        yield self._space.delete(AUTH_ENABLED)
 
     @for_both_clerks
     def is_limited(self) -> Steps[bool]:
         """Whether only users are served."""
         with suppress(NoSuchSpace):
-            return (yield self._space.get(LIMITED, None)) is not None
+            return (yield self._space.get(AUTH_ENABLED, None)) is not None
         return False
 
     @for_both_clerks
     def add(self, name: str, password: str = "", roles: Iterable[str] = ()) -> Steps[bytes]:
         """Add a user; returns its secret, a new one where no password is given."""
         salt = secrets.token_hex(SALT_DIGITS // 2)
-        secret = secret_of(password, salt) if password else secrets.token_bytes(SECRET_BYTES)
+        secret = password_secret(password, salt) if password else secrets.token_bytes(SECRET_BYTES)
         user = User(salt, (digest_of(secret),), tuple(role.encode() for role in roles))
-        key = _key(USER, name)
+        key = _key(USER_PREFIX, name)
         yield self.clerk.create_space(USERS)
         if not (yield self._space.create(key, encode_user(user))):
             raise ValueError(f"there is a user {name} already")
@@ -101,7 +100,7 @@ class Users(Recipe[AnyClerk]):
         """Set a user's password, and revoke all of its keys."""
 
         def change(user: User) -> User:
-            return user._replace(digests=(digest_of(secret_of(password, user.salt)),))
+            return user._replace(digests=(digest_of(password_secret(password, user.salt)),))
 
         yield from self._change_user(name, change)
 
@@ -195,7 +194,7 @@ class Users(Recipe[AnyClerk]):
     def add_role(self, role: str) -> Steps[None]:
         """Add a role that allows nothing yet."""
         yield self.clerk.create_space(USERS)
-        if not (yield self._space.create(_key(ROLE, role), encode_role(()))):
+        if not (yield self._space.create(_key(ROLE_PREFIX, role), encode_role(()))):
             raise ValueError(f"there is a role {role} already")
 
     @for_both_clerks
@@ -209,7 +208,7 @@ class Users(Recipe[AnyClerk]):
     @for_both_clerks
     def remove_role(self, role: str) -> Steps[None]:
         """Forget a role, and take it from all users."""
-        if not (yield self._space.delete(_key(ROLE, role))):
+        if not (yield self._space.delete(_key(ROLE_PREFIX, role))):
             raise LookupError(f"there is no role {role}")
         for user in (yield from self._users()):
             if role in user.roles:
@@ -224,14 +223,14 @@ class Users(Recipe[AnyClerk]):
     def roles(self) -> Steps[dict[str, tuple[Permission, ...]]]:
         """All roles, and what they allow."""
         try:
-            page = yield self._space.page(*range_of(ROLE))
+            page = yield self._space.page(*range_of(ROLE_PREFIX))
         except NoSuchSpace:
             return {}
-        return {_name(ROLE, item.key): decode_role(item.value) for item in page.items}
+        return {_name(ROLE_PREFIX, item.key): decode_role(item.value) for item in page.items}
 
     def _users(self) -> Steps[list[UserInfo]]:
         found: list[UserInfo] = []
-        rest: tuple[bytes, bytes] | None = range_of(USER)
+        rest: tuple[bytes, bytes] | None = range_of(USER_PREFIX)
         while rest:
             try:
                 page = yield self._space.page(*rest)
@@ -241,7 +240,7 @@ class Users(Recipe[AnyClerk]):
                 _, digests, roles = decode_user(item.value)
                 names = [role.decode() for role in roles]
                 found.append(
-                    UserInfo(_name(USER, item.key), names, list(map(_fingerprint, digests)))
+                    UserInfo(_name(USER_PREFIX, item.key), names, list(map(_fingerprint, digests)))
                 )
             rest = page.rest
         return found
@@ -253,7 +252,7 @@ class Users(Recipe[AnyClerk]):
             changed = change(decode_user(value))
             return changed and encode_user(changed)
 
-        yield from self._change(_key(USER, name), replace)
+        yield from self._change(_key(USER_PREFIX, name), replace)
 
     def _change_role(
         self, role: str, change: Callable[[tuple[Permission, ...]], tuple[Permission, ...]]
@@ -261,7 +260,7 @@ class Users(Recipe[AnyClerk]):
         def replace(value: bytes | None) -> bytes:
             return encode_role(change(decode_role(value) if value is not None else ()))
 
-        yield from self._change(_key(ROLE, role), replace)
+        yield from self._change(_key(ROLE_PREFIX, role), replace)
 
     def _change(self, key: bytes, replace: Callable[[bytes | None], bytes | None]) -> Steps[None]:
         """Replace a record by a function of it; retry if another client changed it first."""

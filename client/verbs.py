@@ -9,8 +9,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Generic, Literal, ParamSpec, Protocol, TypeVar, overload
 
 from ..kv.client import op
-from ..kv.commands.command import Request
-from ..kv.commands.get import Item
+from ..kv.client.op import Item, Request
 
 if TYPE_CHECKING:
     import asyncio

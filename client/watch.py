@@ -14,10 +14,10 @@ from functools import partial
 from queue import Empty, SimpleQueue
 from typing import Any, Self, cast
 
+from ..kv.client.op import Event, Request, WatchResponse
 from ..kv.client.router import CALLS_MAX
 from ..kv.client.watch import Watching
-from ..kv.commands.command import Command, Request
-from ..kv.commands.watch import Event, WatchResponse
+from ..kv.commands.command import Command
 from .errors import ClerkClosed, Compacted
 
 Coming = Future[WatchResponse] | asyncio.Future[WatchResponse]

@@ -8,11 +8,11 @@ from ..actors.host.members_file import KnownMembers, read_members_file, write_me
 from ..actors.net.keys import make_key, read_key
 from ..actors.net.member_key import create_member_key
 from ..config import ConfigError
+from ..kv.client.op import set_member
 from ..kv.commands import encode
 from ..kv.commands.compact import RaiseRevision
-from ..kv.commands.members import set_member
-from ..kv.server.flush import load_machine
-from ..kv.state.machine import FIRST_LEVEL, StateMachine
+from ..kv.region.region import load_machine
+from ..kv.state.machine import INITIAL_FEATURE_LEVEL, StateMachine
 from ..kv.state.sessions import SESSION_IDLE_MS
 from ..messages.access import OPERATOR
 from ..messages.codec import INTEGER_MAX, encode_membership
@@ -21,8 +21,8 @@ from ..messages.history import CorruptRecord
 from ..messages.payload import (
     Payload,
     SessionOpen,
+    SessionWrite,
     UnsupportedFeatureLevel,
-    UserExecution,
     encode_payload,
 )
 from ..messages.peer import COMMAND, MEMBERSHIP, SYSTEM_REGION, Entry, Membership
@@ -126,7 +126,7 @@ def _force_single_voter(copy: NodeDirectory, server: int) -> None:
     membership = Membership((server,), learners=learners)
     write = _recovery_write(state, saved, node_of(server))
     payload = Payload(
-        FIRST_LEVEL, SESSION_IDLE_MS + 1, 0, (SessionOpen(SESSION, INTEGER_MAX), write)
+        INITIAL_FEATURE_LEVEL, SESSION_IDLE_MS + 1, 0, (SessionOpen(SESSION, INTEGER_MAX), write)
     )
     term, (last_index, _) = hard_state.current_term, _last_position(saved)
     added = (
@@ -137,7 +137,7 @@ def _force_single_voter(copy: NodeDirectory, server: int) -> None:
     log.write(SYSTEM_REGION, committed, None, last_index + 1, added)
 
 
-def _recovery_write(state: StateStore, saved: RecoveredState, node: int) -> UserExecution:
+def _recovery_write(state: StateStore, saved: RecoveredState, node: int) -> SessionWrite:
     """Build the write that raises the revision and makes the node a voter.
 
     It runs as the operator, in case authentication is enabled. The log is applied in memory first,
@@ -147,6 +147,6 @@ def _recovery_write(state: StateStore, saved: RecoveredState, node: int) -> User
     for entry in saved.entries[machine.applied_index - saved.base.last_included_index :]:
         machine.apply(machine.applied_index + 1, entry)
     operations = [encode(RaiseRevision(machine.revision + REVISIONS_SKIPPED))]
-    if member := machine.members.get(node):
+    if member := machine.catalog.members.get(node):
         operations.append(encode(set_member(node, member.name, member.client, member.peer).command))
-    return UserExecution(OPERATOR, SESSION, 1, 1, tuple(operations))
+    return SessionWrite(SESSION, 1, 1, tuple(operations), OPERATOR)

@@ -1,4 +1,5 @@
-"""What it means: operations, the state that they lead to, and the brains of KVServer and Clerk.
+"""The key-value store's logic, without sockets, clocks, threads or disks.
 
-Pure: the same messages in, the same messages out. Imports messages/ only.
+commands/ defines what clients can do, state/ applies it, region/ and server/ handle requests on a
+node, and client/ sends them.
 """

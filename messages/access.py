@@ -1,7 +1,7 @@
-"""Users and roles as they are stored in a space of their own, and the secrets of logins.
+"""The storage format of users and roles, and the secrets that clients log in with.
 
-Only administrators see that space. It works like any other: what is written there holds from that
-revision on, and goes into snapshots and backups with all else.
+Users and roles are ordinary keys in a space that only administrators can access. A change to them
+takes effect at its revision, and they are included in snapshots and backups.
 """
 
 import hashlib
@@ -13,114 +13,110 @@ import msgpack
 from .codec import CodecError
 
 USERS = b"kvorum.users"
-"""The space of users and roles. While it has the key LIMITED, clients must log in."""
+"""The name of the space that holds users and roles."""
 
-LIMITED = b"limited"
-USER, ROLE = b"user/", b"role/"
-"""The prefixes of the keys of users and of roles in that space."""
+AUTH_ENABLED = b"auth_enabled"
+"""While this key exists in the users space, clients must log in."""
+
+USER_PREFIX, ROLE_PREFIX = b"user/", b"role/"
 
 READ, WRITE, ADMIN = 1, 2, 4
-"""The bits of a permission; an administrator may do everything, everywhere."""
+"""The action bits of a permission. ADMIN allows everything, in every space."""
 
 OPERATOR = b""
-"""The user name of a client with cluster.key. It may do everything, and cannot be locked out."""
+"""The user name of a client that has cluster.key. It may do everything and cannot be locked out."""
 
 SALT_DIGITS = 32
 
 PASSWORD_BYTES = 32
-"""The length of a secret derived from a password. Keys are longer, so nodes tell them apart."""
+"""The length of a secret derived from a password. Keys are longer, which tells the two apart."""
 
 SECRETS_MAX = 4
-"""The most secrets of one user: a new one is handed out before the old one is revoked."""
+"""The most secrets per user. Several are needed to rotate a key without downtime."""
 
 
 class User(NamedTuple):
     """A user's credentials and roles."""
 
-    salt: str  # of its password
-    digests: tuple[bytes, ...]  # of its secrets
+    salt: str  # for deriving a secret from the password
+    digests: tuple[bytes, ...]  # of the valid secrets
     roles: tuple[bytes, ...]
 
 
 class Permission(NamedTuple):
-    """What a role may do with the keys from first up to last, without it."""
+    """Allows actions on the keys in `[start, end)`."""
 
-    may: int
-    space: bytes | None  # None: all
-    first: bytes = b""
-    last: bytes = b""  # empty: there is no end
+    actions: int  # READ, WRITE and ADMIN bits
+    space: bytes | None  # None for all spaces
+    start: bytes = b""
+    end: bytes = b""  # empty for no upper bound
 
 
 def encode_user(user: User) -> bytes:
-    """The bytes that are stored for a user."""
+    """Encode a user for storage."""
     packed: bytes = msgpack.packb(user)
     return packed
 
 
 def decode_user(value: bytes) -> User:
-    """What encode_user was given; CodecError if it is damaged."""
-    salt, digests, roles = _unpack(value, 3)
-    named = (*_texts(digests), *_texts(roles))
-    if type(salt) is not str or not all(type(text) is bytes for text in named):
-        raise CodecError("not a user")
+    """Decode a stored user, or raise CodecError if the record is malformed."""
+    salt, digests, roles = _array(_unpack(value), 3)
+    items = (*_array(digests), *_array(roles))
+    if type(salt) is not str or not all(type(item) is bytes for item in items):
+        raise CodecError("malformed user record")
     return User(salt, digests, roles)
 
 
 def encode_role(permissions: tuple[Permission, ...]) -> bytes:
-    """The bytes that are stored for a role."""
+    """Encode a role's permissions for storage."""
     packed: bytes = msgpack.packb(permissions)
     return packed
 
 
 def decode_role(value: bytes) -> tuple[Permission, ...]:
-    """What encode_role was given; CodecError if it is damaged."""
-    found = []
-    for raw in _unpack(value, None):
-        if type(raw) is not tuple or len(raw) != len(Permission._fields):
-            raise CodecError("not a permission")
-        may, space, first, last = raw
-        is_one = type(may) is int and (space is None or type(space) is bytes)
-        if not (is_one and type(first) is type(last) is bytes):
-            raise CodecError("a permission with a field of another type")
-        found.append(Permission(*raw))
-    return tuple(found)
+    """Decode a stored role, or raise CodecError if the record is malformed."""
+    permissions = []
+    for fields in _array(_unpack(value)):
+        actions, space, start, end = _array(fields, len(Permission._fields))
+        has_valid_space = space is None or type(space) is bytes
+        if not (type(actions) is int and has_valid_space and type(start) is type(end) is bytes):
+            raise CodecError("malformed permission")
+        permissions.append(Permission(actions, space, start, end))
+    return tuple(permissions)
 
 
-def secret_of(password: str, salt: str) -> bytes:
-    """The secret that a password stands for. It takes a client 50 ms, and so does each guess."""
+def password_secret(password: str, salt: str) -> bytes:
+    """Derive the login secret from a password with scrypt. Each guess costs about 50 ms."""
     return hashlib.scrypt(
         password.encode(), salt=salt.encode(), n=2**14, r=8, p=1, dklen=PASSWORD_BYTES
     )
 
 
 def operator_secret(cluster_secret: bytes) -> bytes:
-    """The operator's secret, derived from the cluster's key."""
+    """Derive the operator's login secret from the secret in cluster.key."""
     return hmac.digest(cluster_secret, b"operator", "sha256")
 
 
 def digest_of(secret: bytes) -> bytes:
-    """The digest that servers keep of a secret; it is of no use for logging in."""
+    """Return the digest that servers store instead of a secret. It cannot be used to log in."""
     return hashlib.sha256(secret).digest()
 
 
-def is_known(secret: bytes, digests: tuple[bytes, ...]) -> bool:
-    """Whether the secret matches one of these digests, compared in constant time."""
+def matches_any(secret: bytes, digests: tuple[bytes, ...]) -> bool:
+    """Return whether the secret matches one of the digests, comparing in constant time."""
     digest = digest_of(secret)
-    found = [hmac.compare_digest(digest, known) for known in digests]
-    return True in found
+    matches = [hmac.compare_digest(digest, stored) for stored in digests]
+    return True in matches
 
 
-def _unpack(value: bytes, length: int | None) -> tuple[Any, ...]:
+def _unpack(value: bytes) -> object:
     try:
-        found = msgpack.unpackb(value, use_list=False)
+        return msgpack.unpackb(value, use_list=False)
     except ValueError as error:
-        raise CodecError("not the record of a user or role") from error
-    if type(found) is not tuple or length not in (None, len(found)):
-        raise CodecError("not the record of a user or role")
-    return found
+        raise CodecError("a user or role record is not valid msgpack") from error
 
 
-def _texts(given: object) -> tuple[Any, ...]:
-    if type(given) is not tuple:
-        raise CodecError("not an array")
-    return given
+def _array(value: object, length: int | None = None) -> tuple[Any, ...]:
+    if type(value) is not tuple or length not in (None, len(value)):
+        raise CodecError("a user or role record has the wrong shape")
+    return value

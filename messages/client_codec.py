@@ -1,7 +1,6 @@
-"""Encode and decode the messages between clerks and servers: msgpack arrays [tag, *fields].
+"""Encodes and decodes the client protocol as msgpack arrays `[tag, *fields]`.
 
-As in codec.py, decoding checks everything, and raises CodecError if it is wrong. Only the fields of
-operations are not checked here: kv/commands knows them.
+Decoding validates everything except the fields of operations (see kv/commands/validate.py).
 """
 
 from collections.abc import Callable
@@ -12,13 +11,14 @@ import msgpack
 from .client import (
     VALUE_BYTES_LIMIT,
     BatchResult,
+    CancelRead,
     ClientList,
     ClientReply,
     ClientRequest,
     ClientsRequest,
+    CounterList,
     Counters,
     CountersRequest,
-    ErrorCode,
     ErrorResponse,
     Hello,
     ListedMember,
@@ -45,19 +45,20 @@ from .client import (
     WriteResponse,
 )
 from .codec import ENTRY_BYTES_MAX, INTEGER_MAX, CodecError
+from .errors import ErrorCode
 
 REQUEST_BYTES_MAX = ENTRY_BYTES_MAX - 8_192
-"""A longer request is refused: with the bytes that a batch adds, it must fit into one entry."""
+"""The size limit for a request, which must fit into one log entry along with the batch header."""
 
 REPLY_BYTES_MAX = 12 * 1024 * 1024
-"""A clerk refuses a longer reply; the server splits values to stay below half of this."""
+"""The size limit for a response. Servers split large results to stay well below it."""
 
 OPERATIONS_MAX = 4_096
-"""The most operations in one frame, and the most results in one reply."""
+"""The most operations in one request."""
 
 TEXT_BYTES_MAX = 1_024
 
-TAGS: dict[type, int] = {  # on wire: append, never renumber
+TAGS: dict[type, int] = {  # part of the wire format: never reuse a tag
     Hello: 1,
     OpenSession: 2,
     WriteRequest: 3,
@@ -69,6 +70,7 @@ TAGS: dict[type, int] = {  # on wire: append, never renumber
     Login: 8,
     SamplesRequest: 10,
     ClientsRequest: 11,
+    CancelRead: 12,
     Welcome: 65,
     SessionOpened: 66,
     WriteResponse: 67,
@@ -82,204 +84,180 @@ TAGS: dict[type, int] = {  # on wire: append, never renumber
     Samples: 75,
     ClientList: 76,
 }
-_FIRST_REPLY = 65
+_FIRST_REPLY_TAG = 65
+
+_Reader = Callable[[object], object]
 
 
 def encode(message: ClientRequest | ClientReply) -> bytes:
-    """The frame of a message."""
+    """Encode a request or a response as one frame."""
     frame: bytes = msgpack.packb((TAGS[type(message)], *message))
     return frame
 
 
-def decode_request(data: bytes) -> ClientRequest:
-    """Decode and check a clerk's request."""
-    array = _parse(data, REQUEST_BYTES_MAX)
-    if array[0] >= _FIRST_REPLY:
-        raise CodecError("a reply where a request belongs")
-    request: ClientRequest = _read(array)
+def decode_request(frame: bytes) -> ClientRequest:
+    """Decode a client's request, or raise CodecError if it is malformed."""
+    array = _unpack(frame, REQUEST_BYTES_MAX, OPERATIONS_MAX)
+    if array[0] >= _FIRST_REPLY_TAG:
+        raise CodecError("expected a request, got a response")
+    request: ClientRequest = _read_message(array)
     return request
 
 
-def decode_reply(data: bytes) -> ClientReply:
-    """Decode and check a server's reply."""
-    array = _parse(data, REPLY_BYTES_MAX)
-    if array[0] < _FIRST_REPLY:
-        raise CodecError("a request where a reply belongs")
-    reply: ClientReply = _read(array)
+def decode_reply(frame: bytes) -> ClientReply:
+    """Decode a server's response, or raise CodecError if it is malformed."""
+    array = _unpack(frame, REPLY_BYTES_MAX, REPLY_BYTES_MAX)
+    if array[0] < _FIRST_REPLY_TAG:
+        raise CodecError("expected a response, got a request")
+    reply: ClientReply = _read_message(array)
     return reply
 
 
-def _parse(data: bytes, bytes_max: int) -> tuple[Any, ...]:
-    """Parse msgpack; the array must start with a known tag."""
-    if len(data) > bytes_max:
-        raise CodecError("a frame over its bound")
+def _unpack(frame: bytes, bytes_max: int, array_length_max: int) -> tuple[Any, ...]:
+    if len(frame) > bytes_max:
+        raise CodecError(f"the frame exceeds {bytes_max} bytes")
     try:
         array = msgpack.unpackb(
-            data,
+            frame,
             use_list=False,
-            max_array_len=OPERATIONS_MAX if bytes_max < REPLY_BYTES_MAX else bytes_max,
+            max_array_len=array_length_max,
             max_bin_len=VALUE_BYTES_LIMIT,
             max_str_len=TEXT_BYTES_MAX,
             max_map_len=0,
             max_ext_len=0,
-            object_pairs_hook=_refuse,
-            ext_hook=_refuse,
+            object_pairs_hook=_reject,
+            ext_hook=_reject,
         )
     except ValueError as error:
-        raise CodecError("not msgpack, or not within bounds") from error
-    if not (type(array) is tuple and array and type(array[0]) is int and array[0] in _BY_TAG):
-        raise CodecError("not an array that opens with a known tag")
+        raise CodecError("the frame is not valid msgpack or exceeds a size limit") from error
+    if not (type(array) is tuple and array and type(array[0]) is int and array[0] in _SCHEMAS):
+        raise CodecError("the frame is not an array that starts with a known tag")
     return array
 
 
-def _read(array: tuple[Any, ...]) -> Any:
-    """The message in this array, checked.
-
-    The messages of a put, Writes and Wrote, have three integers and one other field. Checking these
-    without the rules takes 0.2 us instead of 1.5; if a check fails, the rules raise the error.
-    """
-    message_type, rules, read_last = _BY_TAG[array[0]]
-    if len(array) != len(rules):
-        raise CodecError("a field too many or too few")
-    if read_last is not None:
-        _, a, b, c, last = array
-        is_whole = type(a) is type(b) is type(c) is int
-        if is_whole and 0 <= a <= INTEGER_MAX and 0 <= b <= INTEGER_MAX and 0 <= c <= INTEGER_MAX:
-            return tuple.__new__(message_type, (a, b, c, read_last(last)))
-    fields = [read(value) for read, value in zip(rules, array, strict=True)]
-    return message_type(*fields[1:])
+def _read_message(array: tuple[Any, ...]) -> Any:
+    message_type, length, integer_fields, other_fields = _SCHEMAS[array[0]]
+    _, *fields = array
+    if len(fields) != length:
+        raise CodecError("the message has the wrong number of fields")
+    for index in integer_fields:  # checked inline: a call per field would dominate decoding a put
+        field = fields[index]
+        if type(field) is not int or not 0 <= field <= INTEGER_MAX:
+            raise CodecError("expected a non-negative 64-bit integer")
+    for index, read in other_fields:
+        fields[index] = read(fields[index])
+    return tuple.__new__(message_type, fields)
 
 
-def _refuse(*_: object) -> object:
-    raise CodecError("a map or an extension")
+def _reject(*_: object) -> object:
+    raise CodecError("maps and extension types are not allowed")
 
 
 def _read_integer(value: object) -> int:
     if type(value) is int and 0 <= value <= INTEGER_MAX:
         return value
-    raise CodecError("not an integer within its range")
+    raise CodecError("expected a non-negative 64-bit integer")
 
 
 def _read_text(value: object) -> str:
     if type(value) is str:
         return value
-    raise CodecError("not a text")
+    raise CodecError("expected a string")
+
+
+def _read_array(value: object, length: int | None = None) -> tuple[Any, ...]:
+    if type(value) is not tuple or (length is not None and len(value) != length):
+        raise CodecError("expected an array" + (f" of {length} fields" if length else ""))
+    return value
 
 
 def _read_operations(value: object) -> tuple[Operation, ...]:
-    """Arrays that start with a number; no operation at all only acknowledges results."""
-    if type(value) is not tuple:
-        raise CodecError("operations are not an array")
-    for raw in value:
-        if type(raw) is not tuple or not raw or type(raw[0]) is not int:
-            raise CodecError("an operation is not an array that opens with a number")
-    return value
+    operations = _read_array(value)
+    for operation in operations:
+        if type(operation) is not tuple or not operation or type(operation[0]) is not int:
+            raise CodecError("an operation is not an array that starts with an opcode")
+    return operations
 
 
 def _read_values(value: object) -> tuple[Any, ...]:
-    if type(value) is not tuple:
-        raise CodecError("values are not an array")
-    for found in value:
-        if type(found) is tuple:
-            _check_reason(*(found or (None,)))
-    return value
+    values = _read_array(value)
+    for result in values:
+        if type(result) is tuple:
+            _check_code(*(result or (None,)))
+    return values
 
 
-def _read_executed(value: object) -> tuple[BatchResult, ...]:
-    if type(value) is not tuple:
-        raise CodecError("what was executed is not an array")
-    return tuple([_read_together(raw) for raw in value])
+def _read_batches(value: object) -> tuple[BatchResult, ...]:
+    return tuple(map(_read_batch, _read_array(value)))
 
 
-def _read_together(raw: object) -> BatchResult:
-    """Operations that were executed together."""
-    if type(raw) is not tuple or len(raw) != 3 or type(raw[2]) is not tuple:
-        raise CodecError("what was executed together is not [sequence, revision, results]")
-    last_sequence, revision, results = raw
-    _read_integer(last_sequence)
-    _read_integer(revision)
-    return BatchResult(last_sequence, revision, tuple([_read_result(result) for result in results]))
+def _read_batch(value: object) -> BatchResult:
+    last_sequence, revision, raw_results = _read_array(value, 3)
+    results = tuple(map(_read_result, _read_array(raw_results)))
+    return BatchResult(_read_integer(last_sequence), _read_integer(revision), results)
 
 
-def _read_result(raw: object) -> Result:
-    if type(raw) is not tuple or len(raw) != 3:
-        raise CodecError("a result is not [revision, reason, value]")
-    _read_integer(raw[0])
-    _check_reason(*raw[1:])
-    return Result(*raw)
+def _read_result(value: object) -> Result:
+    revision, code, result = _read_array(value, 3)
+    _check_code(code, result)
+    return Result(_read_integer(revision), code, result)
 
 
-def _check_reason(reason: object, *told: object) -> None:
-    """Check a reason; every reason but NONE must be followed by a limit."""
-    if _read_integer(reason) != ErrorCode.NONE:
-        _read_integer(told[0] if told else None)
+def _check_code(code: object, *rest: object) -> None:
+    """Check an error code. Every code except OK must be followed by a number."""
+    if _read_integer(code) != ErrorCode.OK:
+        _read_integer(rest[0] if rest else None)
 
 
-def _read_counted(value: object) -> tuple[tuple[str, int], ...]:
-    if type(value) is not tuple:
-        raise CodecError("counters are not an array")
-    for raw in value:
-        if type(raw) is not tuple or len(raw) != 2:
-            raise CodecError("a counter is not [text, integer]")
-        _read_text(raw[0])
-        _read_integer(raw[1])
-    return value
+def _read_counters(value: object) -> CounterList:
+    pairs = (_read_array(pair, 2) for pair in _read_array(value))
+    return tuple([(_read_text(name), _read_integer(count)) for name, count in pairs])
 
 
 def _read_members(value: object) -> tuple[ListedMember, ...]:
-    if type(value) is not tuple:
-        raise CodecError("members are not an array")
-    for raw in value:
-        if type(raw) is not tuple or len(raw) != len(ListedMember._fields):
-            raise CodecError("a member is not [node, kind, name, client, peer]")
-        _read_integer(raw[0])
-        for text in raw[1:]:
-            _read_text(text)
-    return tuple(map(ListedMember._make, value))
+    rows = (_read_array(row, len(ListedMember._fields)) for row in _read_array(value))
+    return tuple(
+        [ListedMember(_read_integer(node), *map(_read_text, rest)) for node, *rest in rows]
+    )
 
 
 def _read_rows(value: object) -> tuple[TraceRow, ...]:
-    if type(value) is not tuple:
-        raise CodecError("rows are not an array")
-    for row in value:
-        if type(row) is not tuple or set(map(type, row)) != {int}:
-            raise CodecError("a row is not an array of integers")
+    rows = _read_array(value)
+    for row in rows:
+        if set(map(type, _read_array(row))) != {int}:
+            raise CodecError("expected an array of integers")
         _read_integer(min(row))
         _read_integer(max(row))
-    return value
+    return rows
 
 
 def _read_watches(value: object) -> tuple[WatchedRange, ...]:
-    if type(value) is not tuple:
-        raise CodecError("watches are not an array")
-    for raw in value:
-        if type(raw) is not tuple or tuple(map(type, raw)) != (bytes, bytes, bytes, int):
-            raise CodecError("a watch is not [space, first, last, clients]")
-        _read_integer(raw[-1])
-    return tuple(map(WatchedRange._make, value))
+    rows = _read_array(value)
+    for row in rows:
+        if tuple(map(type, _read_array(row))) != (bytes, bytes, bytes, int):
+            raise CodecError("expected [space, start, end, clients]")
+        _read_integer(row[-1])
+    return tuple(map(WatchedRange._make, rows))
 
 
-_READERS: dict[object, Callable[[object], object]] = {
-    int: _read_integer,
+_READERS: dict[object, _Reader] = {
     str: _read_text,
     tuple[Operation, ...]: _read_operations,
     tuple[Any, ...]: _read_values,
-    tuple[BatchResult, ...]: _read_executed,
-    tuple[tuple[str, int], ...]: _read_counted,
+    tuple[BatchResult, ...]: _read_batches,
+    CounterList: _read_counters,
     tuple[ListedMember, ...]: _read_members,
     tuple[TraceRow, ...]: _read_rows,
     tuple[WatchedRange, ...]: _read_watches,
 }
 
-_Reader = Callable[[object], object]
+
+def _schema(message_type: type) -> tuple[type, int, list[int], list[tuple[int, _Reader]]]:
+    """Return a type, its field count, the indexes of its integers, and readers for the rest."""
+    hints = list(enumerate(get_type_hints(message_type).values()))
+    integers = [index for index, hint in hints if hint is int]
+    others = [(index, _READERS[hint]) for index, hint in hints if hint is not int]
+    return message_type, len(hints), integers, others
 
 
-def _rules(message_type: type) -> tuple[type, tuple[_Reader, ...], _Reader | None]:
-    """Readers for the tag and all fields; the last one again, if it follows three integers."""
-    kinds = (int, *get_type_hints(message_type).values())
-    readers = tuple(_READERS[kind] for kind in kinds)
-    is_common = kinds[:-1] == (int,) * 4
-    return message_type, readers, readers[-1] if is_common else None
-
-
-_BY_TAG = {tag: _rules(message_type) for message_type, tag in TAGS.items()}
+_SCHEMAS = {tag: _schema(message_type) for message_type, tag in TAGS.items()}

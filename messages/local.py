@@ -18,7 +18,7 @@ that KVServers on different nodes exchange (`ServerMessage`), and answers `RaftV
 
 from typing import NamedTuple
 
-from .client import Counted, RaftView, RaftViewRequest
+from .client import CounterList, RaftView, RaftViewRequest
 from .peer import Entry, HardState, InstallSnapshot, ServerMessage, Snapshot
 
 
@@ -109,7 +109,7 @@ class LogStatus(NamedTuple):
     commit_index: int
     last_index: int
     truncated_index: int
-    counters: Counted = ()
+    counters: CounterList = ()
 
 
 class TransferLeadership(NamedTuple):

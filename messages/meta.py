@@ -1,4 +1,4 @@
-"""What the state machine keeps beside the keys, as it lies on disk and travels in a snapshot."""
+"""The state machine's metadata, as stored next to the keys on disk and in snapshots."""
 
 import re
 from typing import Any, NamedTuple
@@ -10,69 +10,91 @@ from .client import VALUE_BYTES_LIMIT
 from .codec import INTEGER_MAX
 
 ENDPOINT = re.compile(r"[A-Za-z0-9][A-Za-z0-9.-]*:[0-9]{1,5}")
-"""A host and its port; a socket refuses to connect to anything else."""
+"""Matches host:port. ZeroMQ raises an error when asked to connect to anything else."""
 
 SPACES_MAX = 64
-"""Each takes two databases of every node, which LMDB looks at with each transaction."""
+"""Each space needs two LMDB databases, and every LMDB transaction pays for all open databases."""
+
+NOSPACE, CORRUPT = 1, 2
+"""The kinds of alarms, numbered as in etcd. NOSPACE rejects all writes that add data."""
 
 
 class Space(NamedTuple):
-    """A set of keys of its own, with a name."""
+    """A named, independent set of keys."""
 
     name: bytes
-    place: int  # which databases of a node hold its keys: below SPACES_MAX
-    create_revision: int  # the revision that created it
-    history: int  # so many revisions of its past can be read, if the store keeps them
+    id: int  # never reused
+    database: int  # the index of the LMDB database that holds its keys; reused after a drop
+    create_revision: int
+    history: int  # how many revisions stay readable, unless they are compacted first
     value_bytes_max: int
 
 
-DEFAULT_SPACE = Space(b"", 0, 0, INTEGER_MAX, VALUE_BYTES_LIMIT)
-"""The default space: it holds the keys of requests that name no space."""
+DEFAULT_SPACE = Space(b"", 0, 0, 0, INTEGER_MAX, VALUE_BYTES_LIMIT)
+"""Holds the keys of commands that do not name a space."""
+
+
+class Alarm(NamedTuple):
+    """An active alarm."""
+
+    kind: int
+    member: int  # an arbitrary ID chosen by whoever raised it
+
+
+QUOTA_ALARM = Alarm(NOSPACE, 0)
+"""The alarm that the leader raises when the storage quota is exceeded."""
 
 
 class MemberAddress(NamedTuple):
-    """A node that came after the cluster was founded, or has moved since."""
+    """A node that was added or moved after the cluster was bootstrapped."""
 
     name: str
     client: str  # host:port for clients
-    peer: str  # and for other nodes
-    votes: bool = True  # True: it votes once it has caught up; False: it stays a learner
+    peer: str  # host:port for other nodes
+    votes: bool = True  # whether it is promoted to a voter once it has caught up
 
 
 Members = dict[int, MemberAddress | None]
-"""By node; None: it was removed. The others are where the nodes' configuration has them."""
+"""By node ID; None marks a removed node. Unlisted nodes have the addresses in config.yaml."""
 
 
 class Meta(NamedTuple):
-    """A state's feature level, revisions and hash, its spaces, its leases and its sessions."""
+    """All replicated state except the keys."""
 
-    level: int
+    feature_level: int
     revision: int
-    compacted: int  # the oldest revision that can be read
+    compacted: int  # the oldest revision that clients can read
+    history_start: int  # the oldest revision that storage retains: `compacted`, or one below
     state_hash: int
-    scrubbed: tuple[bytes, bytes]  # the space and key at which hashing the stored keys goes on
-    spaces: tuple[Space, ...]  # all except HOME
-    leases: tuple[Any, ...]
+    scrub_position: tuple[bytes, bytes]  # the space and key at which hashing stored keys resumes
+    spaces: tuple[Space, ...]  # without the default space
+    last_space_id: int
     members: Members
+    alarms: tuple[Alarm, ...]
+    leases: tuple[Any, ...]
     sessions: tuple[Any, ...]
 
 
 def encode_meta(meta: Meta) -> bytes:
-    """Its bytes, the same on every server at the same index."""
+    """Encode the metadata. The bytes are identical on every replica at the same log index."""
     packed: bytes = msgpack.packb(meta)
     return packed
 
 
 def decode_meta(data: bytes) -> Meta:
-    """What encode_meta was given; the store's checksum vouches for the bytes."""
-    found = Meta._make(msgpack.unpackb(data, use_list=False, strict_map_key=False))
-    members = {node: member and MemberAddress(*member) for node, member in found.members.items()}
-    return found._replace(spaces=tuple(map(Space._make, found.spaces)), members=members)
+    """Decode the metadata. The caller has already verified its checksum."""
+    meta = Meta._make(msgpack.unpackb(data, use_list=False, strict_map_key=False))
+    return meta._replace(
+        spaces=tuple(map(Space._make, meta.spaces)),
+        members={node: fields and MemberAddress(*fields) for node, fields in meta.members.items()},
+        alarms=tuple(map(Alarm._make, meta.alarms)),
+    )
 
 
-def chained(state_hash: int, added: Any) -> int:  # noqa: ANN401 - any plain values
-    """The next hash of a state, from the last one and the added values.
+def extend_hash(state_hash: int, values: Any) -> int:  # noqa: ANN401 - any plain values
+    """Add `values` to a state hash.
 
-    After the same additions, two different hashes stay different: a property of crc32.
+    CRC-32 is invertible in its starting value, so two hashes that differ keep differing after the
+    same values are added to both.
     """
-    return crc32(msgpack.packb(added), state_hash)
+    return crc32(msgpack.packb(values), state_hash)

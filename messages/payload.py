@@ -1,95 +1,87 @@
-"""The payload of a command's log entry: a batch of clerks' requests, and the time that passed.
+"""The payload of a command entry in the log: a batch of client requests and the leader's inputs.
 
-One entry holds a whole batch, so under load hundreds of writes share what Raft and the disk do for
-an entry. The format is independent of the client protocol, which may change without a change to
-logs. An entry starts with the feature level that a node needs to understand it.
+One entry holds a whole batch, so under load hundreds of writes share the cost of replicating and
+syncing it. Everything that applying an entry depends on, such as time and limits, is in the entry.
+The format is independent of the client protocol, and starts with the feature level it requires.
 """
 
 from typing import Any, NamedTuple
 
 import msgpack
 
-from .client import Operation
+from .client import VALUE_BYTES_LIMIT, Operation
 from .codec import ENTRY_BYTES_MAX, CodecError
 
 PAYLOAD_BYTES_MAX = 512 * 1024
-"""An entry ends at this size; a single larger request gets an entry of its own."""
+"""An entry ends at this size. A larger request gets an entry of its own."""
 
 REQUESTS_MAX = 4_096
 """The most requests in one entry."""
 
 
 class SessionOpen(NamedTuple):
-    """Open this session, unless the replicated clock has passed before_ms."""
+    """Open a session, unless the replicated clock has passed `before_ms`."""
 
     session: int
     before_ms: int
 
 
-class Execution(NamedTuple):
-    """Execute these operations of a session; the fields are those of messages.client.Writes."""
+class SessionWrite(NamedTuple):
+    """Execute a session's writes with a user's permissions. See `WriteRequest` for the fields."""
 
     session: int
     first_sequence: int
     acknowledged_below: int
     operations: tuple[Operation, ...]
+    user: bytes | None = None  # None if the client has not logged in; b"" for the operator
 
 
-class UserExecution(NamedTuple):
-    """An execution by a logged-in user (empty: the operator), limited to what that user may do."""
+LogRequest = SessionOpen | SessionWrite
 
-    user: bytes
-    session: int
-    first_sequence: int
-    acknowledged_below: int
-    operations: tuple[Operation, ...]
-
-
-LogRequest = SessionOpen | Execution | UserExecution
-
-OPENING, EXECUTION, USER_EXECUTION = 1, 2, 3
-"""The tags of requests in the log: append, never renumber."""
-
-_TYPES = {OPENING: SessionOpen, EXECUTION: Execution, USER_EXECUTION: UserExecution}
-_NUMBERS = {request: number for number, request in _TYPES.items()}
+_TYPES: dict[int, Any] = {1: SessionOpen, 2: SessionWrite}  # never reuse a tag
+_TAGS = {request_type: tag for tag, request_type in _TYPES.items()}
 
 
 class Payload(NamedTuple):
-    """What the leader adds, and requests in their order."""
+    """The contents of one command entry."""
 
-    level: int  # the feature level that a node needs to understand this
-    elapsed_ms: int  # since the last entry
-    compact: int  # forget what was before this revision; 0: nothing more
+    feature_level: int  # what a node must support to apply this entry
+    elapsed_ms: int  # advances the replicated clock
+    compact: int  # discard the history before this revision; 0 for no change
     requests: tuple[LogRequest, ...]
+    value_bytes_max: int = VALUE_BYTES_LIMIT  # the leader's setting
+    is_over_quota: bool = False  # raise the NOSPACE alarm before executing the requests
 
 
-class UnsupportedFeatureLevel(Exception):  # noqa: N818 - named as it is said
-    """An entry of a later feature level than this program knows."""
+class UnsupportedFeatureLevel(Exception):  # noqa: N818 - mirrors ErrorCode.UNSUPPORTED
+    """The log or the stored state requires a newer version of Kvorum."""
 
 
 def encode_payload(payload: Payload) -> bytes:
-    """The payload of a COMMAND entry."""
-    level, elapsed_ms, compact, requests = payload
-    numbered = [(_NUMBERS[type(request)], *request) for request in requests]
-    data: bytes = msgpack.packb((level, elapsed_ms, compact, numbered))
+    """Encode the payload of a COMMAND entry."""
+    feature_level, elapsed_ms, compact, requests, *settings = payload
+    tagged = [(_TAGS[type(request)], *request) for request in requests]
+    data: bytes = msgpack.packb((feature_level, elapsed_ms, compact, tagged, *settings))
     assert len(data) <= ENTRY_BYTES_MAX
     return data
 
 
-def decode_payload(data: bytes, level_max: int) -> Payload:
-    """Decode an entry; TooNew if its level is above level_max, CodecError if it is damaged."""
+def decode_payload(data: bytes, supported_level: int) -> Payload:
+    """Decode the payload of a COMMAND entry.
+
+    Raises:
+        UnsupportedFeatureLevel: The entry's feature level is above `supported_level`.
+        CodecError: The payload is malformed.
+    """
     try:
-        level, *rest = msgpack.unpackb(data, use_list=False)
-        if level > level_max:
+        feature_level, *rest = msgpack.unpackb(data, use_list=False)
+        if feature_level > supported_level:
             raise UnsupportedFeatureLevel(
-                f"the log needs feature level {level}, and this program knows {level_max}:"
-                " install the version that the other nodes run"
+                f"the log requires feature level {feature_level}, but this version supports only"
+                f" {supported_level}; install the version the other nodes run"
             )
-        elapsed_ms, compact, numbered = rest
-        return Payload(level, elapsed_ms, compact, tuple(map(_request, numbered)))
+        elapsed_ms, compact, tagged, value_bytes_max, is_over_quota = rest
+        requests = tuple([_TYPES[request[0]]._make(request[1:]) for request in tagged])
+        return Payload(feature_level, elapsed_ms, compact, requests, value_bytes_max, is_over_quota)
     except (ValueError, TypeError, LookupError) as error:
-        raise CodecError("not the payload of a command") from error
-
-
-def _request(raw: tuple[Any, ...]) -> Any:  # noqa: ANN401 - one of _TYPES
-    return _TYPES[raw[0]]._make(raw[1:])  # type: ignore[attr-defined]
+        raise CodecError("malformed command payload") from error

@@ -7,7 +7,7 @@ messages sent only once it is durable, and a snapshot's state installed before i
 from collections.abc import Callable
 from typing import Any, NamedTuple
 
-from ..messages.client import ErrorCode
+from ..messages.errors import ErrorCode
 from ..messages.hello import node_of
 from ..messages.local import (
     Applied,

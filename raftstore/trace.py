@@ -13,7 +13,7 @@ from ..messages.client import (
     ROLE_CHANGED,
     ROLES,
     SENT,
-    Counted,
+    CounterList,
     Durations,
     RaftView,
     RaftViewRequest,
@@ -217,7 +217,7 @@ class RaftCounters:
         self._last_index = 0
         self._snapshot_bytes = 0
 
-    def counted(self) -> Counted:
+    def counted(self) -> CounterList:
         """Return all counters by name."""
         return (
             ("raft_turns", self._turns),

@@ -18,7 +18,7 @@ from ..client.async_clerk import AsyncClerk
 from ..client.clerk import Clerk
 from ..client.errors import Compacted, KvorumError, NotApplied
 from ..client.lease import AsyncLease, Lease
-from ..kv.commands.watch import Event
+from ..kv.client.op import Event
 
 P = ParamSpec("P")
 T = TypeVar("T")

@@ -6,9 +6,7 @@ from collections.abc import ItemsView, Iterable, Iterator, Mapping, ValuesView
 from typing import Any, NamedTuple, Self
 
 from ..client.errors import ClerkClosed, Compacted, KvorumError, TooLarge
-from ..kv.commands.command import Text, value_of
-from ..kv.commands.scan import range_of
-from ..kv.commands.watch import Event
+from ..kv.client.op import Event, Text, range_of, value_of
 from .both_clerks import AnyClerk, Recipe, Steps, for_both_clerks
 
 

@@ -5,8 +5,7 @@ from typing import Self
 
 from ..client.errors import LeaseExpired
 from ..kv.client import op
-from ..kv.commands.command import Text, value_of
-from ..kv.commands.scan import range_of
+from ..kv.client.op import Text, range_of, value_of
 from .both_clerks import AnyClerk, Recipe, Steps, for_both_clerks
 from .lock import Lock
 

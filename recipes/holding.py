@@ -1,7 +1,7 @@
 """What one client has, and nobody else, as long as its lease lives."""
 
 from ..kv.client import op
-from ..kv.commands.command import Text, value_of
+from ..kv.client.op import Text, value_of
 from ..kv.commands.transaction import Compare
 from .both_clerks import AnyClerk, AnyLease, Recipe
 

@@ -12,7 +12,7 @@ from typing import Self
 
 from ..client.errors import KvorumError, LeaseExpired
 from ..kv.client import op
-from ..kv.commands.command import Text
+from ..kv.client.op import Text
 from .both_clerks import AnyClerk, AnyLease, Steps, for_both_clerks
 from .holding import Holding, prefix_of
 

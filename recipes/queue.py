@@ -15,8 +15,7 @@ from typing import Any, Self
 
 from ..client.errors import KvorumError, LeaseExpired
 from ..kv.client import op
-from ..kv.commands.command import Request, Text
-from ..kv.commands.scan import range_of
+from ..kv.client.op import Request, Text, range_of
 from .both_clerks import AnyClerk, AnyLease, Recipe, Steps, for_both_clerks
 from .holding import Holding, prefix_of
 

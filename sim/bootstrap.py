@@ -166,7 +166,7 @@ class WaitingNodes:
     def is_absent(self, number: int) -> bool:
         """Whether the cluster must do without this node: it is being removed, or has no data."""
         laws, member_state = self._laws, self._disks[number].member_state
-        is_unwanted = laws.calls.model.members.get(number, number) is None
+        is_unwanted = laws.calls.model.contents.members.get(number, number) is None
         in_logs = [each.raft.membership for each in self.servers.values()]
         memberships = [laws.membership, *in_logs]  # a change counts before it is committed
         is_removed = any(server_of(number, member_state) in each.removed for each in memberships)

@@ -4,7 +4,7 @@ from collections.abc import Callable
 
 from ..kv.commands.command import Value
 from ..kv.commands.members import RemoveMember, SetLearner, SetMember
-from ..kv.state.machine import FIRST_LEVEL
+from ..kv.state.machine import INITIAL_FEATURE_LEVEL
 from ..messages.hello import MemberStage, server_of
 from .nodes.clerks import SimulatedClerks
 from .nodes.node import endpoints
@@ -55,7 +55,7 @@ class Operator:
     def _turn(self, _: object) -> None:
         """Requests may be lost, and may come late: so each turn begins with what there is."""
         nodes, leaving = self._nodes, self._nodes.waiting.leaving
-        members, removed = nodes.calls.model.members, nodes.laws.membership.removed
+        members, removed = nodes.calls.model.contents.members, nodes.laws.membership.removed
         for number, disk in nodes.disks.items():
             is_wanted = members.get(number, number) is not None
             is_waiting = disk.member_state.stage is MemberStage.WAITING
@@ -77,7 +77,7 @@ class Operator:
         if number in self._nodes.servers:
             self._nodes.servers[number].crash()
         self._nodes.waiting.lose_disk(number)
-        self._nodes.laws.levels[number] = FIRST_LEVEL + 1
+        self._nodes.laws.levels[number] = INITIAL_FEATURE_LEVEL + 1
         self._nodes.waiting.leaving.discard(number)
         self._nodes.facts["nodes removed"] += 1
 

@@ -2,10 +2,10 @@
 
 from functools import partial
 
-from ..kv.client.outcomes import Failed, Ok, Outcome, Why
+from ..kv.client.op import Event, Request, WatchResponse
+from ..kv.client.outcomes import Failed, Ok, Outcome
 from ..kv.client.watch import Watching
-from ..kv.commands.command import Request
-from ..kv.commands.watch import Event, WatchResponse
+from ..messages.errors import ErrorCode
 from .invariants.watches import WatchReport, check_watch
 from .nodes.clerks import SimulatedClerk
 from .nodes.nodes import Nodes
@@ -66,7 +66,9 @@ class SimulatedWatcher:
             watching.on_answer(question, question.returns(*outcome))
             self._hear([watching.events.popleft() for _ in range(len(watching.events))])
             return
-        assert isinstance(outcome, Failed) and outcome.why is Why.COMPACTED, f"watch: {outcome}"
+        assert isinstance(outcome, Failed) and outcome.code is ErrorCode.COMPACTED, (
+            f"watch: {outcome}"
+        )
         if not watching.on_compacted(question, outcome.limit):
             self._timeline.facts["watches ended by compaction"] += 1
             self._check()
@@ -87,6 +89,6 @@ class SimulatedWatcher:
         model = self._calls.model.at(self._watching.revision)
         written = [
             Event(key, new and new.value, revision, new.version if new else 0, old and old.value)
-            for revision, key, new, old in model.transitions(b"", b"", self._report.after)
+            for revision, key, new, old in model.keys().transitions(b"", b"", self._report.after)
         ]
         check_watch(self._report, written, self._watching.revision)

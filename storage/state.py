@@ -149,6 +149,11 @@ class StateStore:
         return self.keyspaces.memtable_bytes + rewritten * self._page_bytes
 
     @property
+    def data_bytes(self) -> int:
+        """The size of all keys and their history, on disk and in memory."""
+        return self._data_pages * self._page_bytes + self.keyspaces.unflushed_bytes
+
+    @property
     def is_flushing(self) -> bool:
         """Whether a frozen memtable is waiting for flush() or release()."""
         return self._frozen is not None
@@ -250,6 +255,9 @@ class StateStore:
         self._saved = read_header(newer)
         stats = [newer.stat(database) for database in self.slots[self._saved.slot]]
         self._leaf_pages = sum(stat["leaf_pages"] for stat in stats)
+        self._data_pages = self._leaf_pages + sum(
+            stat["branch_pages"] + stat["overflow_pages"] for stat in stats
+        )
         self._page_bytes = stats[0]["psize"]
 
     def _rows(self, place: int) -> LmdbRows:

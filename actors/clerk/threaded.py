@@ -20,13 +20,14 @@ from typing import Any, Generic, Protocol, TypeVar, cast
 
 from ...client.arguments import Target, level_of
 from ...client.errors import ClerkClosed, error_of, key_in
-from ...kv.client.outcomes import Failed, Ok, Outcome, Settled, Why
+from ...kv.client.op import Request, in_space
+from ...kv.client.outcomes import Failed, Ok, Outcome, Settled
 from ...kv.client.read_calls import ReadCall
 from ...kv.client.writing import ACKNOWLEDGE_S
 from ...kv.commands import encode
-from ...kv.commands.command import Request, SizeLimits
-from ...kv.commands.spaces import in_space
+from ...kv.commands.validate import SizeLimits
 from ...messages.client import Operation
+from ...messages.errors import ErrorCode
 from .connections import Connections
 
 CLOSE_S = 5.0
@@ -204,7 +205,7 @@ class ClerkLoop:
             reason = "a clerk does not survive a fork: make another one in here"
             raise ClerkClosed(key_in(operation), reason)
         if self._is_closing:
-            raise ClerkClosed(key_in(operation), Why.CLOSED.value)
+            raise ClerkClosed(key_in(operation), ErrorCode.CLOSED.message)
         self._inbox.append(submitted)
         if self._is_asleep:
             self._is_asleep = False
@@ -309,7 +310,7 @@ class ClerkLoop:
                 submitted = self._inbox.popleft()
                 token = submitted[0] if len(submitted) == 3 else submitted[1].token
                 assert token is not None
-                token.settle(Failed(Why.CLOSED), self._router.limits)
+                token.settle(Failed(ErrorCode.CLOSED), self._router.limits)
 
     def _tell(self) -> None:
         """Each is told before it is taken off: one more time does no harm, never would."""

@@ -7,7 +7,7 @@ import time
 from contextlib import suppress
 from pathlib import Path
 
-from ...messages.client import Counted
+from ...messages.client import CounterList
 
 PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")
 BLOCK_BYTES = 512
@@ -61,7 +61,7 @@ def has_descriptors_for_clients(reserved: int = DESCRIPTORS_RESERVED) -> bool:
     return lowest < resource.getrlimit(resource.RLIMIT_NOFILE)[0] - reserved
 
 
-def measure(data: Path, started_s: int) -> Counted:
+def measure(data: Path, started_s: int) -> CounterList:
     """Look at this process, which started at that time and keeps its data in that directory.
 
     Returns nothing while no descriptor is free: the node must not fail because of that.
@@ -71,7 +71,7 @@ def measure(data: Path, started_s: int) -> Counted:
     return ()
 
 
-def _measure(data: Path, started_s: int) -> Counted:
+def _measure(data: Path, started_s: int) -> CounterList:
     disk = os.statvfs(data)
     return (
         ("started_s", started_s),

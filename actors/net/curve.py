@@ -12,7 +12,8 @@ import zmq
 from zmq.utils.monitor import parse_monitor_message
 
 from ...config import Config, ConfigError, NodeAddress, is_loopback, parse_public_key
-from ...kv.client.outcomes import Failed, Settled, Why
+from ...kv.client.outcomes import Failed, Settled
+from ...messages.errors import ErrorCode
 from .keys import ClusterKey, CurveKeys, client_port_keys, read_key
 from .sockets import Context, tcp_dealer
 
@@ -107,14 +108,14 @@ class Handshake:
         )
         self._monitor = self._socket.get_monitor_socket()
 
-    def fault(self) -> Why | None:
+    def fault(self) -> ErrorCode | None:
         """Why the handshake failed; None if it has not failed so far."""
         if not self._monitor.poll(0):
             return None
         event = parse_monitor_message(self._monitor.recv_multipart())["event"]
         if event == HUNG_UP:
-            return Why.HUNG_UP
-        return Why.NOT_ENCRYPTED if self._is_encrypted else Why.ENCRYPTED
+            return ErrorCode.HUNG_UP
+        return ErrorCode.NOT_ENCRYPTED if self._is_encrypted else ErrorCode.ENCRYPTED
 
     def close(self) -> None:
         """End the attempt."""
@@ -127,7 +128,7 @@ class FirstContact:
     """Finds out whether keys are the reason that servers cannot be reached."""
 
     def __init__(self, context: Context, encryption: Encryption) -> None:
-        self.faults: dict[str, Why] = {}  # by server, as its latest handshake has ended
+        self.faults: dict[str, ErrorCode] = {}  # by server, as its latest handshake has ended
         self._context = context
         self._encryption = encryption
         self._handshake: Handshake | None = None
@@ -144,7 +145,7 @@ class FirstContact:
             self.close()
             if not fault:
                 self.faults.pop(self._endpoint, None)
-            elif fault is not Why.HUNG_UP or self._endpoint not in self.faults:
+            elif fault is not ErrorCode.HUNG_UP or self._endpoint not in self.faults:
                 self.faults[self._endpoint] = fault
         self._endpoint = endpoints[self._attempts % len(endpoints)]
         self._attempts += 1
@@ -153,8 +154,8 @@ class FirstContact:
 
     def explain(self, settled: list[Settled]) -> list[Settled]:
         """Return these calls, with the reason added to each one that reached no server."""
-        silent = Failed(Why.UNAVAILABLE)
-        explained = Failed(next(iter(self.faults.values()), Why.UNAVAILABLE))
+        silent = Failed(ErrorCode.UNAVAILABLE)
+        explained = Failed(next(iter(self.faults.values()), ErrorCode.UNAVAILABLE))
         return [(token, explained if how == silent else how) for token, how in settled]
 
     def close(self) -> None:

@@ -3,7 +3,7 @@
 import argparse
 import os
 
-from ...kv.commands.command import key_of
+from ...kv.client.op import key_of
 
 RANGED = {"get": "scan", "delete": "delete_range"}
 """The operation that each verb becomes when it gets a range."""

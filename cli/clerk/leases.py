@@ -5,7 +5,7 @@ import time
 
 from ...client.clerk import Clerk
 from ...kv.client.kept_leases import RENEWALS
-from ...kv.commands.leases import leases, time_to_live
+from ...kv.client.op import leases, time_to_live
 from .operations import FAILURES, ShownResult, add_arguments, given_to, show
 from .output import DONE, as_json, encode_json, say
 

@@ -12,10 +12,8 @@ from ...client.arguments import LEVELS
 from ...client.clerk import Clerk
 from ...client.verbs import VERBS, WriteVerb
 from ...kv.client.dialogues import Pages, count
-from ...kv.client.op import previous, txn, with_revision
-from ...kv.commands.command import Request
-from ...kv.commands.get import Item
-from ...kv.commands.scan import COUNTED_KEYS, PAGE_KEYS, SORTS, Page, page, sort
+from ...kv.client.op import Item, Page, Request, page, previous, sort, txn, with_revision
+from ...kv.commands.scan import PAGE_KEYS, PAGE_STEPS, SORT_OPTIONS
 from ...messages.client import VALUE_BYTES_LIMIT
 from .etcdctl import FILTERS, RANGED, add_range, choice_of, make_optional, translate
 from .output import (
@@ -147,8 +145,8 @@ def add_operation(parser: argparse.ArgumentParser, name: str) -> None:
 
 
 def _add_sort(add: Callable[..., argparse.Action]) -> None:
-    about = f"the first keys in that order, up to {PAGE_KEYS:,} of a range of {COUNTED_KEYS:,}"
-    add("--sort", "--sort-by", dest="by", type=choice_of, choices=SORTS, help=about)
+    about = f"the first keys in that order, up to {PAGE_KEYS:,} of a range of {PAGE_STEPS:,}"
+    add("--sort", "--sort-by", dest="by", type=choice_of, choices=SORT_OPTIONS, help=about)
 
 
 def add_arguments(

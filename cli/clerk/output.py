@@ -8,7 +8,7 @@ from itertools import islice
 from json import JSONEncoder
 from typing import Any
 
-from ...kv.commands.get import Item
+from ...kv.client.op import Item
 
 DONE, NOT_APPLIED, USAGE, UNKNOWN, MISSING = range(5)
 """Exit codes."""

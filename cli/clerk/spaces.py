@@ -4,7 +4,7 @@ import argparse
 import sys
 
 from ...client.clerk import Clerk
-from ...kv.commands.spaces import spaces
+from ...kv.client.op import spaces
 from ...messages.codec import INTEGER_MAX
 from .operations import add_arguments, given_to
 from .output import DONE, encode_json, say, say_table

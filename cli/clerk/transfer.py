@@ -19,10 +19,9 @@ from typing import TYPE_CHECKING, BinaryIO, NamedTuple
 
 from ...client.clerk import Clerk
 from ...client.errors import KvorumError
+from ...kv.client import op
 from ...kv.client.dialogues import Pages, count
-from ...kv.commands.command import key_of
-from ...kv.commands.get import Item
-from ...kv.commands.transaction import put_long
+from ...kv.client.op import Item, key_of
 from ...messages.client import KEY_BYTES_LIMIT, VALUE_BYTES_LIMIT
 from ..files import atomic_output
 from .operations import add_arguments, given_to
@@ -96,7 +95,7 @@ def import_keys(clerk: Clerk, arguments: argparse.Namespace) -> int:
             task = bar.add_task("", total=_size(file), keys=0)
             for pairs, end in _chunks(file):
                 for key, value in pairs:
-                    pipeline.call(put_long(key, value))
+                    pipeline.call(op.put(key, value))
                 pipeline.wait()
                 keys += len(pairs)
                 bar.update(task, completed=end, keys=keys)

@@ -16,18 +16,18 @@ from pathlib import Path
 from typing import Any, NamedTuple, TypeVar
 
 from ...client.clerk import Clerk
-from ...kv.commands.command import PARTS_MAX, Request, key_of
-from ...kv.commands.spaces import in_space
+from ...kv.client.op import Request, in_space, key_of
+from ...kv.client.op import txn as transaction
 from ...kv.commands.transaction import (
-    CREATED,
+    CREATE_REVISION,
     LEASE,
-    MODIFIED,
+    MOD_REVISION,
     RELATIONS,
     VALUE,
     VERSION,
     Compare,
-    transaction,
 )
+from ...kv.commands.validate import LIST_LENGTH_MAX
 from .etcdctl import translate
 from .operations import answer_of, perform, request_of, tell
 from .output import DONE, NOT_APPLIED, USAGE, encode_json, fail, say
@@ -37,8 +37,8 @@ T = TypeVar("T")
 FIELDS = {
     **dict.fromkeys(("value", "val"), VALUE),
     **dict.fromkeys(("version", "ver"), VERSION),
-    **dict.fromkeys(("create", "create_revision", "c"), CREATED),
-    **dict.fromkeys(("mod", "mod_revision", "m"), MODIFIED),
+    **dict.fromkeys(("create", "create_revision", "c"), CREATE_REVISION),
+    **dict.fromkeys(("mod", "mod_revision", "m"), MOD_REVISION),
     "lease": LEASE,
 }
 """What is compared, by etcdctl's names and ours."""
@@ -148,8 +148,10 @@ def _part(lines: Lines, parse: Callable[[str], T], title: str) -> list[T]:
     for number, line in lines:
         if not line.strip():
             break
-        if len(found) == PARTS_MAX:
-            raise ValueError(f"line {number}: a part of a transaction has up to {PARTS_MAX} lines")
+        if len(found) == LIST_LENGTH_MAX:
+            raise ValueError(
+                f"line {number}: a part of a transaction has up to {LIST_LENGTH_MAX} lines"
+            )
         try:
             if not line.lstrip().startswith("#"):
                 found.append(parse(line.strip()))

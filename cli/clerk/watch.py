@@ -11,8 +11,8 @@ from typing import Any
 
 from ...client.clerk import Clerk
 from ...client.watch import Watch
+from ...kv.client.op import Event
 from ...kv.client.watch import Watching
-from ...kv.commands.watch import Event
 from .operations import add_arguments, given_to
 from .output import DONE, NOT_APPLIED, as_json, encode_json, fail, say, say_bytes, say_row
 

@@ -15,7 +15,7 @@ from ...client.clerk import Clerk
 from ...client.users import KINDS, May, Users
 from ...cluster.handle import Selector
 from ...config import ConfigError
-from ...kv.commands.scan import range_of
+from ...kv.client.op import range_of
 from ...messages.access import ADMIN, Permission
 from ..commands import Group
 from ..files import FILE, STANDARD_STREAM

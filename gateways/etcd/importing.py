@@ -14,8 +14,7 @@ from urllib.parse import urlsplit
 from ...client.clerk import Clerk
 from ...config import ConfigError
 from ...kv.client import op
-from ...kv.commands.command import Request
-from ...kv.commands.transaction import put_long
+from ...kv.client.op import Request
 
 PAGE_KEYS = 200
 """The keys in one answer of etcd; each value may have 1.5 MiB."""
@@ -108,7 +107,7 @@ def _put(clerk: Clerk, etcd: EtcdReader, page: list[EtcdKey], leases: dict[int, 
 
 
 def _put_one(key: bytes, value: bytes, lease: int) -> Request[Any]:
-    return op.put(key, value, lease=lease) if lease else put_long(key, value)
+    return op.put(key, value, lease=lease)
 
 
 def _range(first: bytes, **options: Any) -> dict[str, Any]:  # noqa: ANN401 - as JSON has them

@@ -11,8 +11,8 @@ from typing import Any
 from ...client.arguments import Target
 from ...client.async_clerk import AsyncClerk
 from ...client.errors import Compacted, KvorumError, PermissionDenied
-from ...kv.commands.get import Item
-from ...kv.commands.scan import COUNTED_KEYS, count_page, range_of
+from ...kv.client.op import Item, count_page, range_of
+from ...kv.commands.scan import PAGE_STEPS
 from .live import event_of
 
 LEVEL = "stale"
@@ -27,7 +27,7 @@ SAMPLE_BYTES = 96
 VALUE_BYTES = 65_536
 """How much of a value is sent, unless the page asks for all of it."""
 
-COUNTED_MAX = 10 * COUNTED_KEYS
+COUNTED_MAX = 10 * PAGE_STEPS
 """Counting keys stops here, as it costs the node time; the page then shows a lower bound."""
 
 PAGES_MAX = 20
@@ -135,7 +135,7 @@ class KeyBrowser:
             try:
                 news = await self._clerk.changes(key, key + b"\0", after, level=LEVEL)
             except Compacted as error:
-                after = error.limit
+                after = error.limit - 1
                 continue
             for event in news.events:
                 size = None if event.value is None else len(event.value)

@@ -149,7 +149,7 @@ class LiveCluster:
             if isinstance(answer, Status):
                 self.picture.on_status(name, answer, now_us())
             elif isinstance(answer, Counters):
-                self.picture.on_counters(name, dict(answer.counted), now_us())
+                self.picture.on_counters(name, dict(answer.counters), now_us())
             elif isinstance(answer, MemberList):
                 for node in self.picture.on_members(name, answer.members, now_us()):
                     self._follow(node)

@@ -36,7 +36,7 @@ class Monitoring:
         if request.path == "/ready" or status is None:
             return _verdict(why_not_ready(status))
         counters = await self._questions.ask(self._name, CountersRequest, ANSWER_S)
-        counts = dict(counters.counted) if isinstance(counters, Counters) else {}
+        counts = dict(counters.counters) if isinstance(counters, Counters) else {}
         return HttpResponse(200, *exposition(status, counts, request.headers.get("accept", "")))
 
     def close(self) -> None:

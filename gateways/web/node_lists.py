@@ -44,8 +44,8 @@ class NodeLists:
             {
                 "node": name,
                 "space": _text(watched.space),
-                "first": _text(watched.first),
-                "last": _text(watched.last),
+                "first": _text(watched.start),
+                "last": _text(watched.end),
                 "clients": watched.clients,
             }
             for name, told in (await self._clients()).items()

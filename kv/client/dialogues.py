@@ -7,9 +7,8 @@ from collections.abc import Generator
 from functools import partial
 from typing import Any, TypeVar
 
-from ..commands.command import Request, Text
-from ..commands.get import Item
-from ..commands.scan import PAGE_KEYS, Page, count_page, page, range_of
+from ..commands.scan import PAGE_KEYS
+from .op import Item, Page, Request, Text, count_page, page, range_of
 
 T = TypeVar("T")
 

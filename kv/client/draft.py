@@ -11,15 +11,13 @@ from typing import Any, TypeVar
 
 from ...messages.client import VALUE_BYTES_LIMIT
 from ...messages.history import Record
-from ..commands.command import Request, Text, key_of
 from ..commands.delete import Delete
-from ..commands.get import Item
 from ..commands.increment import Increment
 from ..commands.put import Append, Put
-from ..commands.scan import Page, page, range_of
-from ..commands.spaces import in_space, name_of
-from ..commands.transaction import MODIFIED, UNCHANGED, VERSION, Compare, transaction
+from ..commands.transaction import MOD_REVISION, UNCHANGED, VERSION, Compare
 from .dialogues import Dialogue
+from .op import Item, Page, Request, Text, in_space, key_of, name_of, page, range_of
+from .op import txn as transaction
 
 T = TypeVar("T")
 
@@ -42,7 +40,10 @@ class OneKey:
         """The value, None where there is none."""
         return self.value
 
-    def has(self, _: bytes) -> bool:
+    def keys(self, _: bytes | None) -> "OneKey":
+        return self
+
+    def exists(self, _: bytes) -> bool:
         """Whether there is a value."""
         return self.value is not None
 
@@ -164,4 +165,4 @@ def _is_as_read(place: Place, item: Item | None) -> Compare:
     space, key = place
     if item is None:
         return Compare(VERSION, 0, key, key + b"\0", 0, space)
-    return Compare(MODIFIED, 0, key, key + b"\0", item.mod_revision, space)
+    return Compare(MOD_REVISION, 0, key, key + b"\0", item.mod_revision, space)

@@ -2,7 +2,8 @@
 
 from random import Random
 
-from .outcomes import NEVER, Why
+from ...messages.errors import ErrorCode
+from .outcomes import NEVER
 
 WINDOW_FIRST, WINDOW_MAX = 64, 8_192
 """Calls on their way: few to a server that may not lead, twice as many after each answer, half as
@@ -22,7 +23,7 @@ class FlowControl:
     def __init__(self, random: Random) -> None:
         self.window = WINDOW_FIRST
         self.not_before = -NEVER
-        self.why = Why.UNAVAILABLE  # what a call that ends now has waited for
+        self.code = ErrorCode.UNAVAILABLE  # what a call that ends now has waited for
         self._random = random
         self._back_off_s = BACK_OFF_S_MIN
 
@@ -30,22 +31,22 @@ class FlowControl:
         """Another server is asked: it may do better, and may not lead."""
         self.window = WINDOW_FIRST
         self.not_before = -NEVER
-        self.why = Why.UNAVAILABLE
+        self.code = ErrorCode.UNAVAILABLE
 
     def on_answer(self) -> None:
         """Something was done."""
         if self.window < WINDOW_MAX:
             self.window *= 2
-        self.why = Why.UNAVAILABLE
+        self.code = ErrorCode.UNAVAILABLE
         self._back_off_s = BACK_OFF_S_MIN
 
     def ask_for_less(self) -> None:
         """So many answers together were too long; the server is well, so there is no wait."""
         self.window = max(1, self.window // 2)
 
-    def back_off(self, now: float, why: Why, size: int = 0) -> None:
+    def back_off(self, now: float, code: ErrorCode, size: int = 0) -> None:
         """Back off after a server refused `size` bytes; ignore refusals during the wait."""
-        self.why = why
+        self.code = code
         if now < self.not_before:
             return
         self.window = max(1, self.window // 2)

@@ -6,10 +6,11 @@ from dataclasses import dataclass
 from itertools import islice
 from typing import Any
 
-from ...messages.client import STALE, WAIT, ErrorCode, Operation, ReadRequest, ReadResponse
+from ...messages.client import STALE, WAIT, Operation, ReadRequest, ReadResponse
 from ...messages.client_codec import OPERATIONS_MAX
-from ..commands.command import HEAVY
-from .outcomes import NEVER, Failed, Ok, Outcome, Settled, Token, Why, rejected
+from ...messages.errors import ErrorCode
+from ..commands import Cost, cost_of
+from .outcomes import NEVER, Failed, Ok, Outcome, Settled, Token, rejected
 
 LOST_CHECK_S = 1.0
 """The least time between two searches for lost requests: each looks at all of them."""
@@ -36,8 +37,8 @@ class Asked:
     def join(self, message: ReadResponse) -> Sequence[Any]:
         """The values of all calls, nothing if this piece does not complete them."""
         pieces = self.pieces = self.pieces or {}
-        room = len(self.calls) - message.first
-        pieces.update(enumerate(islice(message.values, max(0, room)), message.first))
+        room = len(self.calls) - message.offset
+        pieces.update(enumerate(islice(message.values, max(0, room)), message.offset))
         places = range(len(self.calls))
         return [pieces[place] for place in places] if len(pieces) == len(places) else ()
 
@@ -116,7 +117,7 @@ class ReadCalls:
             return []  # asked again meanwhile, and so answered by another id
         calls = asked.calls
         values: Sequence[Any] = message.values * (len(calls) if asked.level == WAIT else 1)
-        if message.first or len(values) != len(calls):
+        if message.offset or len(values) != len(calls):
             values = asked.join(message)
             if not values:
                 return []
@@ -153,7 +154,7 @@ class ReadCalls:
         first = min((asked.lost_at for asked in self._asked.values()), default=NEVER)
         self.lost_at = max(first, now + LOST_CHECK_S)
 
-    def expire(self, now: float, why: Why) -> list[Settled]:
+    def expire(self, now: float, code: ErrorCode) -> list[Settled]:
         """Settle the reads whose deadline has passed."""
         if now < self.due:
             return []
@@ -164,7 +165,7 @@ class ReadCalls:
                 if call.token is None:
                     continue
                 if call.deadline <= now:
-                    settled.append((call.token, Failed(why)))
+                    settled.append((call.token, Failed(code)))
                     call.token = None
                 else:
                     self.due = min(self.due, call.deadline)
@@ -172,9 +173,9 @@ class ReadCalls:
         self._forget_settled()
         return settled
 
-    def give_up_all(self, why: Why) -> list[Settled]:
+    def give_up_all(self, code: ErrorCode) -> list[Settled]:
         """Settle every read."""
-        return self.expire(NEVER, why)
+        return self.expire(NEVER, code)
 
     def _forget_settled(self) -> None:
         """Nobody asks for them any more; in a request on its way they keep their places."""
@@ -196,7 +197,7 @@ class ReadCalls:
 def _together(calls: list[ReadCall]) -> list[ReadCall]:
     """The first of them that may be one request: a heavy one is asked alone."""
     for place, call in enumerate(calls):
-        if call.operation[0] & HEAVY:
+        if cost_of(call.operation) is Cost.HEAVY:
             return calls[: place or 1]
     return calls
 
@@ -204,4 +205,4 @@ def _together(calls: list[ReadCall]) -> list[ReadCall]:
 def _outcome(value: tuple[Any, ...], revision: int) -> Outcome:
     """Of an answer that is an array: it opens with a reason."""
     reason, *rest = value
-    return Ok(tuple(rest), revision) if reason == ErrorCode.NONE else rejected(reason, rest[0])
+    return Ok(tuple(rest), revision) if reason == ErrorCode.OK else rejected(reason, rest[0])

@@ -15,7 +15,6 @@ from ...messages.client import (
     ClientReply,
     ClientRequest,
     Counters,
-    ErrorCode,
     ErrorResponse,
     Hello,
     LoginResponse,
@@ -30,10 +29,10 @@ from ...messages.client import (
     WriteResponse,
 )
 from ...messages.codec import CodecError
-from ..commands import OPERATIONS
-from ..commands.command import READ, SizeLimits, Validator
+from ...messages.errors import ErrorCode
+from ..commands.validate import SizeLimits, Validator
 from .flow_control import FlowControl
-from .outcomes import Failed, Settled, Token, Why
+from .outcomes import Failed, Settled, Token
 from .read_calls import ReadCall, ReadCalls
 from .server_choice import Alarm, Credentials, LoginSteps, ServerChoice
 from .write_queue import Bounds
@@ -62,9 +61,9 @@ A clerk that knows only one node asks with its first call."""
 ELSEWHERE = {ErrorCode.NOT_LEADER, ErrorCode.LEADERSHIP_LOST, ErrorCode.STOPPING}
 """Refusals that mean: ask another server. After any other, the same one is asked again later."""
 
-FINAL = {
-    ErrorCode.BAD_VERSION: Why.BAD_VERSION,
-    ErrorCode.INVALID_CREDENTIALS: Why.INVALID_CREDENTIALS,
+FINAL: dict[int, ErrorCode] = {
+    ErrorCode.BAD_VERSION: ErrorCode.BAD_VERSION,
+    ErrorCode.INVALID_CREDENTIALS: ErrorCode.INVALID_CREDENTIALS,
 }
 """Refusals that end all calls."""
 
@@ -88,8 +87,8 @@ class Router:
         self.watch_lost_s = WATCH_LOST_S
         self._choice = ServerChoice(endpoints, random, now)
         self._login = LoginSteps(credentials)
-        self._writes = Validator(OPERATIONS, self.limits)
-        self._queries = Validator(OPERATIONS, self.limits, READ)
+        self._writes = Validator(self.limits)
+        self._queries = Validator(self.limits, reads=True)
         self._settled: list[Settled] = []
         self._writing = Writing(BOUNDS, random, now, self._settled)
         self._queue = self._writing.queue
@@ -135,7 +134,7 @@ class Router:
         if refused is not None:
             self._settled.append((token, refused))
         elif not self._queue.submit(token, operation, deadline):
-            self._settled.append((token, Failed(Why.QUEUE_FULL)))
+            self._settled.append((token, Failed(ErrorCode.QUEUE_FULL)))
 
     def read(self, level: int, call: ReadCall) -> None:
         """Take a read; it may be answered before writes that were taken before."""
@@ -146,7 +145,7 @@ class Router:
         if refused is not None:
             self._settled.append((token, refused))
         elif not (self._watches if level == WAIT else self._reads).submit(level, call):
-            self._settled.append((token, Failed(Why.QUEUE_FULL)))
+            self._settled.append((token, Failed(ErrorCode.QUEUE_FULL)))
 
     def on_reply(self, endpoint: str, reply: ClientReply, now: float) -> None:
         """A server said something; some replies count only from the server in use."""
@@ -168,7 +167,7 @@ class Router:
     def on_no_descriptor(self, endpoint: str, now: float) -> None:
         """This process has no descriptor left for a connection: another server is no help."""
         if endpoint == self._choice.endpoint:
-            self._give_up_all(Why.NO_DESCRIPTOR)
+            self._give_up_all(ErrorCode.NO_DESCRIPTOR)
         else:
             self.on_unreachable(endpoint, now)
 
@@ -177,10 +176,10 @@ class Router:
         self._now = now
         queue, reads = self._queue, self._reads
         if now >= queue.due:
-            self._settled += queue.expire(now, self._writing.flow_control.why)
+            self._settled += queue.expire(now, self._writing.flow_control.code)
         for waiting in (reads, self._watches):
             if now >= waiting.due:
-                self._settled += waiting.expire(now, self._read_flow_control.why)
+                self._settled += waiting.expire(now, self._read_flow_control.code)
         if now >= self._watches.lost_at:
             self._watches.ask_lost_again(now)
         requests: list[Request] = []
@@ -213,7 +212,7 @@ class Router:
 
     def close(self) -> list[Settled]:
         """End every call as what is known of it."""
-        self._give_up_all(Why.CLOSED)
+        self._give_up_all(ErrorCode.CLOSED)
         return self.take_settled()
 
     def _requests(self) -> list[Request]:
@@ -280,8 +279,8 @@ class Router:
         limits = SizeLimits(reply.key_bytes_max, reply.value_bytes_max)
         if limits != self.limits:
             self.limits = limits
-            self._writes = Validator(OPERATIONS, limits)
-            self._queries = Validator(OPERATIONS, limits, READ)
+            self._writes = Validator(limits)
+            self._queries = Validator(limits, reads=True)
         choice = self._choice
         in_use = endpoint == choice.endpoint and reply.request_id >= self._first_id
         if reply.leader in ("", choice.endpoint):
@@ -348,7 +347,7 @@ class Router:
         if self._concerns_all(reply, in_use=in_use):
             return
         is_write = self._writing.concerns(reply)
-        if is_write and not reply.session and reply.reason == ErrorCode.SESSION_EXPIRED:
+        if is_write and not reply.session and reply.code == ErrorCode.SESSION_EXPIRED:
             self._choice.is_greeted = False  # the next Welcome tells anew until when it may open
         if is_write:
             is_news = self._writing.on_refused(endpoint, reply, in_use=in_use)
@@ -357,25 +356,25 @@ class Router:
         is_idle = is_write and not self.has_work  # then only an acknowledgement was refused
         if not in_use or not (is_news or is_idle):
             return
-        if reply.reason == ErrorCode.UNAUTHENTICATED:
+        if reply.code == ErrorCode.UNAUTHENTICATED:
             self._log_in(endpoint)
-        elif reply.reason in ELSEWHERE:
+        elif reply.code in ELSEWHERE:
             self._move(lambda now: self._choice.follow(reply.leader, now))
         elif is_write:
             self._writing.back_off(reply, self._now)
-        elif reply.reason == ErrorCode.TOO_LARGE:
+        elif reply.code == ErrorCode.TOO_LARGE:
             self._read_flow_control.ask_for_less()
         else:
-            self._read_flow_control.back_off(self._now, Why.OVERLOADED)
+            self._read_flow_control.back_off(self._now, ErrorCode.OVERLOADED)
 
     def _concerns_all(self, reply: ErrorResponse, *, in_use: bool) -> bool:
         """Act on a refusal that is not about single calls; returns whether it was one."""
-        if reply.reason in FINAL:
+        if reply.code in FINAL:
             if in_use:  # no server of this cluster will say anything else
                 self._login.on_refused()
-                self._give_up_all(FINAL[reply.reason])
+                self._give_up_all(FINAL[reply.code])
             return True
-        if self._login.is_pending and reply.reason == ErrorCode.OVERLOADED:
+        if self._login.is_pending and reply.code == ErrorCode.OVERLOADED:
             self._move(self._choice.look_elsewhere)  # somebody guesses passwords of this user
             return True
         return False
@@ -385,7 +384,7 @@ class Router:
         if self._login.begin():
             self._move(lambda now: self._choice.follow(endpoint, now))
         else:
-            self._give_up_all(Why.UNAUTHENTICATED)
+            self._give_up_all(ErrorCode.UNAUTHENTICATED)
 
     def _on_answer(self, endpoint: str, flow_control: FlowControl) -> None:
         self._choice.on_answer(self._now)
@@ -405,9 +404,9 @@ class Router:
         self._reads.ask_all_again()
         self._watches.ask_all_again()
 
-    def _give_up_all(self, why: Why) -> None:
-        self._writing.give_up_all(why)
-        self._settled += self._reads.give_up_all(why) + self._watches.give_up_all(why)
+    def _give_up_all(self, code: ErrorCode) -> None:
+        self._writing.give_up_all(code)
+        self._settled += self._reads.give_up_all(code) + self._watches.give_up_all(code)
 
 
 def _refused(inspector: Validator, operation: Operation) -> Failed | None:
@@ -415,8 +414,8 @@ def _refused(inspector: Validator, operation: Operation) -> Failed | None:
     try:
         is_too_large = inspector.first_too_large((operation,)) is not None
     except CodecError:
-        return Failed(Why.NO_OPERATION)
-    return Failed(Why.TOO_LARGE) if is_too_large else None
+        return Failed(ErrorCode.BAD_REQUEST)
+    return Failed(ErrorCode.TOO_LARGE) if is_too_large else None
 
 
 HANDLERS: dict[type, Callable[[Router, str, Any], None]] = {

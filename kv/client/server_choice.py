@@ -9,7 +9,7 @@ from enum import Enum
 from random import Random
 from typing import NamedTuple
 
-from ...messages.access import secret_of
+from ...messages.access import password_secret
 from ...messages.client import Login
 from .outcomes import NEVER
 
@@ -191,7 +191,7 @@ class LoginSteps:
     def on_logged_in(self, salt: str) -> bool:
         """Whether the login is done; if not, the salt has come, and the secret can be sent."""
         if not self.secret:
-            self.secret = secret_of(self._password, salt)
+            self.secret = password_secret(self._password, salt)
             return False
         self.is_pending = False
         return True

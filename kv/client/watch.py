@@ -9,9 +9,8 @@ import math
 from collections import deque
 from functools import partial
 
-from ..commands.command import Request, Text, value_of
-from ..commands.scan import range_of
-from ..commands.watch import NOW, Event, WatchResponse, changes
+from ..commands.watch import NOW
+from .op import Event, Request, Text, WatchResponse, changes, range_of, value_of
 
 
 class Watching:
@@ -127,8 +126,8 @@ class Watching:
         """The revision of a question is forgotten; False if that ends the watch."""
         if question is self._waiting:
             self._waiting = None
-            return oldest <= self.after
-        self._for_mark, self._is_forgotten = None, oldest > self.after
+            return oldest <= self.after + 1
+        self._for_mark, self._is_forgotten = None, oldest > self.after + 1
         return True
 
     def _question_for_mark(self, now: float) -> Request[WatchResponse] | None:

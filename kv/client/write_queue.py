@@ -11,11 +11,12 @@ from dataclasses import dataclass
 from itertools import islice
 from typing import NamedTuple
 
-from ...messages.client import BatchResult, ErrorCode, Operation, Result, WriteRequest
+from ...messages.client import BatchResult, Operation, Result, WriteRequest
 from ...messages.client_codec import OPERATIONS_MAX
-from ..commands import encode
-from ..commands.command import HEAVY, LONG, LONG_MAX, Noop, weight
-from .outcomes import NEVER, Failed, Ok, Outcome, Settled, Token, Unknown, Why, rejected
+from ...messages.errors import ErrorCode
+from ..commands import LARGE_RESULTS_MAX, Cost, cost_of, encode
+from ..commands.command import Noop, approximate_size
+from .outcomes import NEVER, Failed, Ok, Outcome, Settled, Token, Unknown, rejected
 
 FRAME_BYTES_MAX = 256 * 1024
 """A frame is closed here; a larger operation has one of its own."""
@@ -96,7 +97,7 @@ class WriteQueue:
 
     def submit(self, token: Token, operation: Operation, deadline: float) -> bool:
         """Take a write; False at a bound."""
-        size = weight(operation)
+        size = approximate_size(operation)
         bounds = self._bounds
         if len(self._calls) >= bounds.calls_max or self._bytes + size > bounds.bytes_max:
             return False
@@ -200,34 +201,34 @@ class WriteQueue:
         place = number - self._first
         return self._calls[place] if 0 <= place < self._used else None
 
-    def give_up(self, calls: Sequence[QueuedWrite], why: Why) -> list[Settled]:
+    def give_up(self, calls: Sequence[QueuedWrite], code: ErrorCode) -> list[Settled]:
         """Settle these by what is known of each; from now on their places do nothing."""
         settled: list[Settled] = []
         for call in calls:
             if call.token is not None:
-                settled.append((call.token, Unknown(why) if call.doubts else Failed(why)))
+                settled.append((call.token, Unknown(code) if call.doubts else Failed(code)))
                 call.token, call.operation = None, NOTHING
         self.live -= len(settled)
         if settled:
             self._drop_unused()
         return settled
 
-    def give_up_all(self, why: Why) -> list[Settled]:
+    def give_up_all(self, code: ErrorCode) -> list[Settled]:
         """Settle every call."""
-        return self.give_up(list(self._calls), why)
+        return self.give_up(list(self._calls), code)
 
-    def expire(self, now: float, why: Why) -> list[Settled]:
+    def expire(self, now: float, code: ErrorCode) -> list[Settled]:
         """Settle the calls whose deadline has passed."""
         if now < self.due:
             return []
-        settled = self.give_up([call for call in self._calls if call.deadline <= now], why)
+        settled = self.give_up([call for call in self._calls if call.deadline <= now], code)
         live = (call.deadline for call in self._calls if call.token is not None)
         self.due = min(live, default=NEVER)
         return settled
 
-    def restart(self, session: int, why: Why) -> list[Settled]:
+    def restart(self, session: int, code: ErrorCode) -> list[Settled]:
         """Another session: what may have been executed in the old one is unknown for ever."""
-        settled = self.give_up([call for call in self._calls if call.doubts], why)
+        settled = self.give_up([call for call in self._calls if call.doubts], code)
         self.session = session
         self._first, self._used, self._forgotten, self._has_kept = 1, 0, 0, False
         self._transmissions.clear()
@@ -241,16 +242,18 @@ class WriteQueue:
         size = long = 0
         room = self._bounds.window_bytes - self.sent_bytes
         for call in islice(self._calls, self.on_way, min(calls_max, self.on_way + OPERATIONS_MAX)):
-            number = call.operation[0]
+            cost = cost_of(call.operation)
             size += call.size
-            long += number & LONG
-            is_full = calls and (size > FRAME_BYTES_MAX or number & HEAVY or long > LONG * LONG_MAX)
+            long += cost is Cost.LARGE_RESULT
+            is_full = calls and (
+                size > FRAME_BYTES_MAX or cost is Cost.HEAVY or long > LARGE_RESULTS_MAX
+            )
             if is_full or (size > room and (calls or self.on_way)):
                 size -= call.size
                 break
             call.doubts += 1
             calls.append(call)
-            if number & HEAVY:
+            if cost is Cost.HEAVY:
                 break
         self.sent_bytes += size
         return calls
@@ -289,6 +292,6 @@ def _outcomes(executed: Sequence[BatchResult], first: int, last: int) -> list[Ou
 def _outcome(result: Result) -> Outcome:
     """An operation that has nothing else to tell gives its revision."""
     revision, reason, value = result
-    if reason != ErrorCode.NONE:
+    if reason != ErrorCode.OK:
         return rejected(reason, value)
     return Ok(revision if value is None else value, revision)

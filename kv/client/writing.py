@@ -5,15 +5,15 @@ from random import Random
 
 from ...messages.client import (
     ClientRequest,
-    ErrorCode,
     ErrorResponse,
     OpenSession,
     SessionOpened,
     WriteRequest,
     WriteResponse,
 )
+from ...messages.errors import ErrorCode
 from .flow_control import FlowControl
-from .outcomes import NEVER, Settled, Why
+from .outcomes import NEVER, Settled
 from .write_queue import Bounds, WriteQueue
 
 SESSION_FRESH_S = 1_800.0
@@ -40,10 +40,10 @@ CERTAIN = {
 """Refusals of what is in no log, was overwritten there, or changed nothing. UNSEATED is none: the
 next leader may yet commit what that one has proposed (C1)."""
 
-GIVEN_UP = {
-    ErrorCode.TOO_LARGE: Why.TOO_LARGE,
-    ErrorCode.UNSUPPORTED: Why.UNSUPPORTED,
-    ErrorCode.PERMISSION_DENIED: Why.PERMISSION_DENIED,
+GIVEN_UP: dict[int, ErrorCode] = {
+    ErrorCode.TOO_LARGE: ErrorCode.TOO_LARGE,
+    ErrorCode.UNSUPPORTED: ErrorCode.UNSUPPORTED,
+    ErrorCode.PERMISSION_DENIED: ErrorCode.PERMISSION_DENIED,
 }
 """Refusals of one operation, which would be refused again."""
 
@@ -110,9 +110,9 @@ class Writing:
         self._resent_from = 0
         self.queue.send_all_again()
 
-    def give_up_all(self, why: Why) -> None:
+    def give_up_all(self, code: ErrorCode) -> None:
         """Settle every call."""
-        self._settled += self.queue.give_up_all(why)
+        self._settled += self.queue.give_up_all(code)
 
     def on_opened(self, reply: SessionOpened, now: float) -> bool:
         """Whether it is the session that we lack."""
@@ -129,7 +129,7 @@ class Writing:
         self._resent_from = 0
         self._acknowledge_s = ACKNOWLEDGE_S
         self._acknowledge_at = now + ACKNOWLEDGE_S
-        self._settled += self.queue.on_wrote(reply.through, reply.executed)
+        self._settled += self.queue.on_wrote(reply.through, reply.batches)
         return True
 
     def concerns(self, reply: ErrorResponse) -> bool:
@@ -144,47 +144,49 @@ class Writing:
         """
         if not reply.session:
             self.opening = None
-            if reply.reason == ErrorCode.SESSION_EXPIRED:
+            if reply.code == ErrorCode.SESSION_EXPIRED:
                 self.open_before_ms = None  # too much time has passed since it was told
                 return False
             return True
         if reply.session != self.queue.session:
             return False  # of a session that is over
-        if reply.reason == ErrorCode.OUT_OF_ORDER:
+        if reply.code == ErrorCode.OUT_OF_ORDER:
             if in_use:
                 self._on_out_of_order(endpoint, reply.number)
             return False
         is_news = self._on_transmission_refused(endpoint, reply)
-        if in_use and reply.reason in GIVEN_UP:
+        if in_use and reply.code in GIVEN_UP:
             self.queue.resend()  # that operation was settled, its number does nothing from now on
             return False
-        if in_use and reply.reason == ErrorCode.SESSION_EXPIRED:
+        if in_use and reply.code == ErrorCode.SESSION_EXPIRED:
             self._restart(0)
             return False
         return in_use and is_news
 
     def back_off(self, reply: ErrorResponse, now: float) -> None:
         """The server in use does not take more now."""
-        is_full = reply.reason == ErrorCode.DISK_FULL
+        is_full = reply.code == ErrorCode.DISK_FULL
         if is_full and not reply.session:  # without one, nothing was sent that could be in doubt
-            self.give_up_all(Why.DISK_FULL)
-        size = self.queue.sent_bytes if reply.reason == ErrorCode.OVERLOADED else 0
-        self.flow_control.back_off(now, Why.DISK_FULL if is_full else Why.OVERLOADED, size)
+            self.give_up_all(ErrorCode.DISK_FULL)
+        size = self.queue.sent_bytes if reply.code == ErrorCode.OVERLOADED else 0
+        self.flow_control.back_off(
+            now, ErrorCode.DISK_FULL if is_full else ErrorCode.OVERLOADED, size
+        )
         if reply.session:
             # The session may be full of results of earlier calls whose answers were lost.
-            has_results = reply.reason == ErrorCode.UNACKNOWLEDGED
+            has_results = reply.code == ErrorCode.UNACKNOWLEDGED
             self.queue.resend(0 if has_results else reply.number)
 
     def _on_transmission_refused(self, endpoint: str, reply: ErrorResponse) -> bool:
         """Of a certain refusal: nothing of it was executed, and some of it never will be."""
-        is_certain = reply.reason in CERTAIN
+        is_certain = reply.code in CERTAIN
         refusal = self.queue.on_refused(endpoint, reply.number, is_certain=is_certain)
-        if reply.reason == ErrorCode.DISK_FULL:
+        if reply.code == ErrorCode.DISK_FULL:
             certain = [call for call in refusal.cleared if not call.doubts]
-            self._settled += self.queue.give_up(certain, Why.DISK_FULL)
-        elif reply.reason in GIVEN_UP:
+            self._settled += self.queue.give_up(certain, ErrorCode.DISK_FULL)
+        elif reply.code in GIVEN_UP:
             call = self.queue.call_of(reply.number)
-            self._settled += self.queue.give_up([call] if call else [], GIVEN_UP[reply.reason])
+            self._settled += self.queue.give_up([call] if call else [], GIVEN_UP[reply.code])
         return refusal.is_news
 
     def _on_out_of_order(self, endpoint: str, number: int) -> None:
@@ -197,4 +199,4 @@ class Writing:
     def _restart(self, session: int) -> None:
         self.opening = None
         self._drawn = 0
-        self._settled += self.queue.restart(session, Why.SESSION_EXPIRED)
+        self._settled += self.queue.restart(session, ErrorCode.SESSION_EXPIRED)

@@ -1,157 +1,164 @@
-"""What clients can ask for: one file an operation, and here the numbers that they have in bytes.
+"""The commands that clients can run, and the table that gives each its opcode and properties.
 
-docs/adding-an-operation.md tells how to add one.
+On the wire and in the log, a command is an *operation*: the plain tuple `(opcode, *fields)`.
+docs/adding-an-operation.md explains how to add one.
 """
 
-from typing import Any
+from collections.abc import Iterator
+from enum import Enum, auto
+from typing import Any, NamedTuple
 
 from ...messages.client import Operation
-from ...messages.meta import DEFAULT_SPACE
 from ...messages.payload import UnsupportedFeatureLevel
-from .command import HEAVY, LONG, READ, Command, Noop, make, of_one_key
+from .alarms import ListAlarms, SetAlarm
+from .command import Command, Noop
 from .compact import Compact, RaiseRevision
 from .delete import Delete, DeleteRange
 from .get import Get, Lookup
 from .increment import Increment
-from .leases import Grant, ListLeases, PutLeased, Renew, Revoke, TimeToLive
-from .members import Lead, RemoveMember, SetLearner, SetMember
-from .put import Append, Put
+from .leases import Grant, ListLeases, Renew, Revoke, TimeToLive
+from .members import MoveLeader, RemoveMember, SetLearner, SetMember
+from .put import Append, Put, PutWithOptions
 from .scan import Count, Scan
-from .spaces import CreateSpace, DropSpace, InSpace, ListSpaces
-from .transaction import Transaction, are_light
+from .spaces import CreateSpace, DropSpace, ListSpaces
+from .transaction import UNCHANGED, Compare, Transaction
 from .watch import Changes
 
-LEVEL = 2
-"""The feature level that this program knows; a new operation or outcome raises it."""
+FEATURE_LEVEL = 1
+"""The highest feature level this version supports. New commands or semantics raise it."""
 
-LIGHT = 16
-"""The number of a light transaction; LONG is added if it may return values."""
 
-IN_SPACE = 31
-"""The number of InSpace; HEAVY, LONG and READ are added if the operation inside has them."""
+class Kind(Enum):
+    """How a command is executed."""
 
-CHANGES = READ + HEAVY + 2
-"""The read that may wait for its answer."""
+    WRITE = auto()  # replicated through the log
+    READ = auto()  # answered from one replica's state
+    WATCH = auto()  # a read that may wait for a change, and cannot be part of a transaction
 
-OPERATIONS: dict[int, type[Command]] = {
-    0: Noop,
-    1: Put,
-    2: Append,
-    3: Delete,
-    4: Increment,
-    5: Compact,
-    6: CreateSpace,
-    7: DropSpace,
-    8: Grant,
-    9: Renew,
-    10: PutLeased,
-    11: SetMember,
-    12: RemoveMember,
-    13: Lead,
-    14: RaiseRevision,
-    15: SetLearner,
-    LIGHT: Transaction,
-    IN_SPACE: InSpace,
-    HEAVY + 0: DeleteRange,
-    HEAVY + 1: Transaction,
-    HEAVY + 2: Revoke,
-    HEAVY + IN_SPACE: InSpace,
-    LONG + LIGHT: Transaction,
-    LONG + IN_SPACE: InSpace,
-    READ + 0: Get,
-    READ + 1: Lookup,
-    READ + 2: ListSpaces,
-    READ + 3: TimeToLive,
-    READ + IN_SPACE: InSpace,
-    READ + HEAVY + 0: Scan,
-    READ + HEAVY + 1: Count,
-    CHANGES: Changes,
-    READ + HEAVY + 3: ListLeases,
-    READ + HEAVY + IN_SPACE: InSpace,
+
+class Cost(Enum):
+    """How many operations may share a request. This bounds the work that one request causes."""
+
+    LIGHT = auto()  # thousands
+    LARGE_RESULT = auto()  # LARGE_RESULTS_MAX, because the session has to keep their results
+    HEAVY = auto()  # only one, because it may visit thousands of keys
+
+
+LARGE_RESULTS_MAX = 16
+
+LIGHT_TXN_SIZE_MAX = 8
+"""A transaction is heavy if it has more compares and commands than this, or touches a range."""
+
+
+class Spec(NamedTuple):
+    """The properties of one command."""
+
+    command: type[Command]
+    kind: Kind
+    cost: Cost = Cost.LIGHT
+    single_key: bool = False  # its first field is the only key it touches
+    adds_data: bool = False  # it counts against the storage quota
+    on_full_disk: bool = False  # it frees space, or an operator needs it to do so
+    feature_level: int = 1
+
+
+COMMANDS: dict[int, Spec] = {
+    0: Spec(Noop, Kind.WRITE, on_full_disk=True),
+    1: Spec(Put, Kind.WRITE, single_key=True, adds_data=True),
+    2: Spec(Append, Kind.WRITE, single_key=True, adds_data=True),
+    3: Spec(Delete, Kind.WRITE, single_key=True, on_full_disk=True),
+    4: Spec(Increment, Kind.WRITE, single_key=True, adds_data=True),
+    5: Spec(Compact, Kind.WRITE, on_full_disk=True),
+    6: Spec(CreateSpace, Kind.WRITE),
+    7: Spec(DropSpace, Kind.WRITE, on_full_disk=True),
+    8: Spec(Grant, Kind.WRITE, adds_data=True),
+    9: Spec(Renew, Kind.WRITE),
+    10: Spec(PutWithOptions, Kind.WRITE, single_key=True, adds_data=True),
+    11: Spec(SetMember, Kind.WRITE, on_full_disk=True),
+    12: Spec(RemoveMember, Kind.WRITE, on_full_disk=True),
+    13: Spec(MoveLeader, Kind.WRITE, on_full_disk=True),
+    14: Spec(RaiseRevision, Kind.WRITE),
+    15: Spec(SetLearner, Kind.WRITE, on_full_disk=True),
+    16: Spec(Transaction, Kind.WRITE),  # its other properties follow from what it contains
+    17: Spec(DeleteRange, Kind.WRITE, Cost.HEAVY, on_full_disk=True),
+    18: Spec(Revoke, Kind.WRITE, Cost.HEAVY, on_full_disk=True),
+    19: Spec(SetAlarm, Kind.WRITE, on_full_disk=True),
+    20: Spec(Get, Kind.READ, single_key=True, on_full_disk=True),
+    21: Spec(Lookup, Kind.READ, single_key=True, on_full_disk=True),
+    22: Spec(Scan, Kind.READ, Cost.HEAVY, on_full_disk=True),
+    23: Spec(Count, Kind.READ, Cost.HEAVY, on_full_disk=True),
+    24: Spec(Changes, Kind.WATCH, Cost.HEAVY),
+    25: Spec(ListSpaces, Kind.READ, on_full_disk=True),
+    26: Spec(TimeToLive, Kind.READ, on_full_disk=True),
+    27: Spec(ListLeases, Kind.READ, Cost.HEAVY, on_full_disk=True),
+    28: Spec(ListAlarms, Kind.READ, on_full_disk=True),
 }
-"""By their numbers on wire and in the log: append, never renumber."""
+"""All commands by opcode. Opcodes are part of the wire and log formats: never reuse one."""
 
-WRITES = {number: command for number, command in OPERATIONS.items() if not number & READ}
-"""Replicated operations."""
+OPCODES = {spec.command: opcode for opcode, spec in COMMANDS.items()}
 
-READS = {number: command for number, command in OPERATIONS.items() if number & READ}
-"""Those that change nothing, and are answered without the log."""
+TRANSACTION = OPCODES[Transaction]
 
-SINCE: dict[int, int] = {}
-"""The feature levels of those that came after the first."""
-
-ON_FULL_DISK = {
-    Noop,
-    Delete,
-    DeleteRange,
-    Compact,
-    DropSpace,
-    Revoke,
-    SetMember,
-    SetLearner,
-    RemoveMember,
-    Lead,
-}
-"""The operations that a full disk accepts: they make room, or an operator needs them for that."""
-
-_NUMBERS = {command: number for number, command in OPERATIONS.items()}
-_OF_ONE_KEY = of_one_key(OPERATIONS)
-_LIGHT_WRITES = _OF_ONE_KEY & WRITES.keys()
+_new: Any = tuple.__new__  # three times as fast as calling a NamedTuple class
 
 
-def command_of(known: dict[int, type[Command]], number: int) -> type[Command]:
-    """The operation of that number; TooNew if only a later version knows it."""
-    if number not in known:
-        raise UnsupportedFeatureLevel(
-            f"the log holds operation {number}, which this program does not know"
-        )
-    return known[number]
+def encode(command: Command) -> Operation:
+    """Convert a command to its operation."""
+    if type(command) is not Transaction:
+        return OPCODES[type(command)], *command
+    compares, then, otherwise = command
+    branches = tuple(map(encode, then)), tuple(map(encode, otherwise))
+    return TRANSACTION, tuple(map(tuple, compares)), *branches
 
 
-def level_of(operation: Operation) -> int:
-    """The feature level that a node needs to execute this with all its parts."""
-    number, *fields = operation
-    parts = getattr(make(OPERATIONS[number], fields), "parts", ())
-    return max([SINCE.get(number, 1), *map(level_of, parts)])
+def decode(operation: Operation) -> Command:
+    """Convert a validated operation back to its command.
+
+    Raises:
+        UnsupportedFeatureLevel: Only a newer version knows the opcode.
+    """
+    opcode = operation[0]
+    if opcode == TRANSACTION:
+        _, compares, then, otherwise = operation
+        branches = tuple(map(decode, then)), tuple(map(decode, otherwise))
+        return Transaction(tuple([_new(Compare, compare) for compare in compares]), *branches)
+    if opcode not in COMMANDS:
+        raise UnsupportedFeatureLevel(f"unknown opcode {opcode}; upgrade this node")
+    command: Command = _new(COMMANDS[opcode].command, operation[1:])
+    return command
 
 
-def written_key(
-    operation: Operation, space: bytes = DEFAULT_SPACE.name
-) -> tuple[bytes, bytes] | None:
-    """The space and the key, if this is a write of one key; else only its execution can tell."""
-    command: Any = make(OPERATIONS[operation[0]], operation[1:])
-    if type(command) is InSpace:
-        return written_key(command.operation, command.name)
-    return (space, command.key) if operation[0] in _LIGHT_WRITES else None
+def is_write(operation: Operation) -> bool:
+    """Return whether the operation goes through the log."""
+    return COMMANDS[operation[0]].kind is Kind.WRITE
 
 
-def fits_reserve(operation: Operation) -> bool:
-    """Whether a full disk takes this with all its parts."""
-    number, *fields = operation
-    command = OPERATIONS[number]
-    parts = getattr(make(command, fields), "parts", None)
-    if parts is not None:
-        return all(map(fits_reserve, parts))
-    return bool(number & READ) or command in ON_FULL_DISK
+def specs_in(operation: Operation) -> Iterator[Spec]:
+    """Yield the spec of an operation or, for a transaction, of every command it may run."""
+    if operation[0] != TRANSACTION:
+        yield COMMANDS[operation[0]]
+        return
+    _, _, then, otherwise = operation
+    for nested in (*then, *otherwise):
+        yield from specs_in(nested)
 
 
-def encode(command: Any) -> tuple[Any, ...]:  # noqa: ANN401 - an instance of one of the above
-    """The command as it travels: its number and its fields."""
-    if type(command) is InSpace:
-        operation = encode(command.operation)
-        return operation[0] & (HEAVY | LONG | READ) | IN_SPACE, command.name, operation
-    if type(command) is Transaction:
-        compares, then, otherwise = command
-        return _transaction(
-            tuple(map(tuple, compares)), tuple(map(encode, then)), tuple(map(encode, otherwise))
-        )
-    return _NUMBERS[type(command)], *command
-
-
-def _transaction(*fields: tuple[Any, ...]) -> Operation:
-    """Build a transaction: a light one if possible, and a long one only if it reads."""
-    compares, then, otherwise = fields
-    numbers = {number for number, *_ in then + otherwise}
-    if not (numbers <= _OF_ONE_KEY and are_light(compares, len(then) + len(otherwise))):
-        return HEAVY + 1, *fields
-    return LIGHT if numbers <= _LIGHT_WRITES else LONG + LIGHT, *fields
+def cost_of(operation: Operation) -> Cost:
+    """Return the cost class of a validated operation. An unknown read counts as light."""
+    if operation[0] != TRANSACTION:
+        spec = COMMANDS.get(operation[0])
+        return spec.cost if spec else Cost.LIGHT
+    _, compares, then, otherwise = operation
+    specs = [COMMANDS[nested[0]] for nested in (*then, *otherwise)]
+    if len(compares) + len(specs) > LIGHT_TXN_SIZE_MAX:
+        return Cost.HEAVY
+    for target, _, start, end, _, _ in compares:
+        if target == UNCHANGED or end != start + b"\0":
+            return Cost.HEAVY
+    cost = Cost.LIGHT
+    for spec in specs:
+        if not spec.single_key:
+            return Cost.HEAVY
+        if spec.kind is Kind.READ:
+            cost = Cost.LARGE_RESULT
+    return cost

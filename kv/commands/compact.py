@@ -1,43 +1,35 @@
-"""Forget the past, and perhaps go on from a later revision."""
+"""Commands that discard history."""
 
 from typing import NamedTuple
 
-from .command import Keys, Request
+from .command import Txn
 
 REVISION_MAX = 2**62
-"""A store is not raised above this, so that it never runs out of revisions."""
+"""The highest target of RaiseRevision, which leaves room for revisions that follow."""
 
 
 class Compact(NamedTuple):
-    """What keys were before that revision cannot be read any more, and its room is given back."""
+    """Discard the history before a revision.
 
-    before: int
-
-    def apply(self, keys: Keys) -> bool:
-        """Forget it; True, also if it was forgotten already."""
-        keys.compact(self.before)
-        return True
-
-
-class RaiseRevision(NamedTuple):
-    """The store is at that revision, and can read no earlier one.
-
-    A restored cluster begins with it. A client that remembers a revision of the old cluster is then
-    told that it is compacted, and reads everything again; it would miss changes otherwise.
+    As in etcd, reads at `revision` still succeed and a watch can still start with its events.
+    Rejected with COMPACTED if the history is already compacted that far.
     """
 
     revision: int
 
-    def apply(self, keys: Keys) -> bool:
-        """Whether the store was at an earlier one."""
-        return keys.raise_revision(self.revision)
+    def apply(self, txn: Txn) -> bool:
+        txn.admin().compact(self.revision)
+        return True
 
 
-def compact(revision: int, timeout: float | None = None) -> Request[bool]:
-    """Forget what keys were before that revision, which stays readable itself."""
-    return Request(Compact(revision), timeout)
+class RaiseRevision(NamedTuple):
+    """Skip ahead to a revision and compact everything before it. Returns whether it was ahead.
 
+    A restore starts with this command. A client that remembers a revision of the old cluster then
+    gets COMPACTED and reloads its data, instead of silently missing changes.
+    """
 
-def raise_revision(revision: int, timeout: float | None = None) -> Request[bool]:
-    """Skip all revisions up to that one; returns False if the store is at it, or beyond it."""
-    return Request(RaiseRevision(revision), timeout)
+    revision: int
+
+    def apply(self, txn: Txn) -> bool:
+        return txn.admin().raise_revision(self.revision)

@@ -1,38 +1,34 @@
-"""Count: add to the number that a value is."""
+"""The atomic counter command."""
 
 from typing import NamedTuple
 
-from ...messages.client import ErrorCode
 from ...messages.codec import INTEGER_MAX
-from .command import Amount, Key, Keys, Rejected, Request, Text, key_of
+from ...messages.errors import ErrorCode
+from .command import Key, Rejected, Signed, SpaceName, Txn
 
 DIGITS_MAX = 19
-"""Of a number of 64 bits."""
+"""The most decimal digits in a signed 64-bit integer."""
 
 
 class Increment(NamedTuple):
-    """The value is a number in decimal digits, so everybody can read it; a missing key is 0.
+    """Add to a decimal integer value and return the sum.
 
-    The key stays attached to its lease.
+    A missing key counts as 0. The key stays attached to its lease.
     """
 
     key: Key
-    amount: Amount
+    amount: Signed
+    space: SpaceName = None
 
-    def apply(self, keys: Keys) -> int:
-        """Add to it; the sum."""
+    def apply(self, txn: Txn) -> int:
+        keys = txn.keys(self.space)
         record = keys.record(self.key)
         value, lease = (b"0", 0) if record is None else (record.value, record.lease)
         digits = value.removeprefix(b"-")
         if len(digits) > DIGITS_MAX or not digits.isdigit():
-            raise Rejected(ErrorCode.NOT_A_NUMBER, 0)
+            raise Rejected(ErrorCode.NOT_A_NUMBER)
         total = int(value) + self.amount
         if abs(total) > INTEGER_MAX:
-            raise Rejected(ErrorCode.NOT_A_NUMBER, 0)
+            raise Rejected(ErrorCode.NOT_A_NUMBER)
         keys.put(self.key, b"%d" % total, lease)
         return total
-
-
-def increment(key: Text, amount: int = 1, timeout: float | None = None) -> Request[int]:
-    """Add to a number in decimal digits, a missing key being 0; returns the sum."""
-    return Request(Increment(key_of(key), Amount(amount)), timeout)

@@ -1,42 +1,57 @@
-"""How long the past can be read: the leader decides, and writes it into the log for all."""
+"""Automatic compaction. The leader decides how much history to keep and logs that revision."""
 
 from collections import deque
 from typing import NamedTuple
 
-MARKS_MAX = 64
-"""Moments remembered: the past is forgotten in so many steps, each a small part of it."""
+CHECKPOINTS = 64
+"""The history is discarded in about this many increments per retention period."""
 
 
-class Mark(NamedTuple):
-    """How far the store was at a moment."""
+class Checkpoint(NamedTuple):
+    """The store's revision, and the total bytes applied, at one point in time."""
 
     at_ms: int
     revision: int
-    size: int  # of all that was applied until then
+    applied_bytes: int
 
 
-class Retention:
-    """Each node keeps it from its start on, so a new leader forgets later, and never too early."""
+class AutoCompaction:
+    """Tracks the revision up to which the history has outlived its retention.
+
+    Every replica tracks this from its own start, so a new leader may compact late but never early.
+
+    Args:
+        history_ms: History older than this may be compacted.
+        history_bytes: So may history after which more than this has been written.
+
+    Attributes:
+        revision: The revision to compact to.
+    """
 
     def __init__(self, history_ms: int, history_bytes: int) -> None:
-        """The past is kept for so long, or less if more bytes were written since."""
-        self.oldest = 0  # nobody needs what was before this revision
-        self._ms, self._bytes = history_ms, history_bytes
-        self._marks: deque[Mark] = deque()
-        self._size = 0
+        self.revision = 0
+        self._history_ms = history_ms
+        self._history_bytes = history_bytes
+        self._checkpoints: deque[Checkpoint] = deque()
+        self._applied_bytes = 0
 
-    def note(self, now_ms: int, revision: int, size: int) -> None:
-        """An entry of that size led to that revision."""
-        self._size += size
-        marks = self._marks
-        while marks and (
-            now_ms - marks[0].at_ms > self._ms or self._size - marks[0].size > self._bytes
+    def on_applied(self, size: int) -> None:
+        """Account for `size` bytes of new history."""
+        self._applied_bytes += size
+
+    def update(self, now_ms: int, revision: int) -> None:
+        """Record the store's current revision and advance `self.revision`."""
+        checkpoints = self._checkpoints
+        while checkpoints and (
+            now_ms - checkpoints[0].at_ms > self._history_ms
+            or self._applied_bytes - checkpoints[0].applied_bytes > self._history_bytes
         ):
-            # A watch may begin with the events of that revision, and they need the state before it.
-            self.oldest = max(0, marks.popleft().revision - 1)
+            # A watch may start with that revision's events, which need the state before it.
+            self.revision = max(0, checkpoints.popleft().revision - 1)
         if (
-            not marks
-            or now_ms - marks[-1].at_ms >= self._ms // MARKS_MAX
-            or self._size - marks[-1].size >= self._bytes // MARKS_MAX
+            not checkpoints
+            or now_ms - checkpoints[-1].at_ms >= self._history_ms // CHECKPOINTS
+            or self._applied_bytes - checkpoints[-1].applied_bytes
+            >= self._history_bytes // CHECKPOINTS
         ):
-            marks.append(Mark(now_ms, revision, self._size))
+            checkpoints.append(Checkpoint(now_ms, revision, self._applied_bytes))

@@ -1,95 +1,100 @@
-"""S6: a node that holds another state than a majority stops serving.
+"""Stops a replica whose state differs from the majority's.
 
-Every few seconds each node asks all voters for the hash of their state at the last index that it
-has applied, and compares the answers with its own hash. What could make states differ: a bug, an
-operation that does not do the same everywhere, a disk that returned something else.
-
-An answer that is missing decides nothing; the node asks again. After a majority has agreed with it,
-it asks nothing until its state changes, so an idle cluster is silent.
+Every few seconds, each replica asks all voters for their state hash at its own applied index and
+compares the replies with its hash. A mismatch indicates a bug, a nondeterministic command, or a
+corrupt disk. A missing reply proves nothing. Once a majority has agreed, a replica sends no further
+requests until it applies another entry, so an idle cluster stays silent.
 """
 
 from ...messages.hello import node_of
 from ...messages.peer import Membership, StateHashReply, StateHashRequest
 from ..state.machine import StateMachine
 
-CHECK_MS = 5_000
-"""Between two questions of a node. Only one is open at a time: an answer to an older one is
-dropped."""
+CHECK_INTERVAL_MS = 5_000
 
 
-class StateMismatch(Exception):  # noqa: N818 - named as it is said
-    """This node's state is not that of the majority: it must neither serve clients nor vote."""
+class StateMismatch(Exception):  # noqa: N818 - names the condition, like CorruptRecord
+    """This replica's state differs from the majority's. It must stop serving and voting."""
 
 
 class HashCheck:
-    """One node's question to the others, and their questions to it."""
+    """Runs one replica's comparisons and answers those of the other replicas.
 
-    def __init__(self, node: int, check_ms: int = CHECK_MS) -> None:
-        self.disagreement = ""  # for people: nodes differ, and no majority says which is right
-        self._node = node
-        self._check_ms = check_ms
-        self._asked_ms = -check_ms
-        self._asked_index = 0
-        self._answers: dict[int, int] = {}  # by node
-        self._differing: set[int] = set()  # the nodes among them with another hash than this one
-        self._agreed_index = 0  # up to here a majority has this node's state
-        self._waiting: dict[int, int] = {}  # by node, the latest index that it asked about
+    Attributes:
+        disagreement: A warning for operators while replicas differ and no majority agrees.
+    """
 
-    def on_question(self, message: StateHashRequest) -> None:
-        """Another node asks; it may be ahead, so the answer waits until that entry is applied."""
-        self._waiting[message.source] = message.log_index
+    def __init__(self, region: int, server_id: int, interval_ms: int = CHECK_INTERVAL_MS) -> None:
+        self.disagreement = ""
+        self._region = region
+        self._server_id = server_id
+        self._interval_ms = interval_ms
+        self._started_ms = -interval_ms
+        self._index = 0  # of the current check; replies about any other index are dropped
+        self._hashes: dict[int, int] = {}  # the replies, by server
+        self._differing: set[int] = set()
+        self._agreed_index = 0
+        self._requests: dict[int, int] = {}  # the index that each server is waiting for
 
-    def on_answer(self, message: StateHashReply, machine: StateMachine) -> None:
-        """Another node has answered; StateDiffers if this node is wrong."""
-        own = machine.hash_at(self._asked_index)
-        if message.log_index != self._asked_index or own is None:
+    def on_request(self, message: StateHashRequest) -> None:
+        """Queue a request. Its sender may be ahead, so we reply once we apply that index."""
+        self._requests[message.source] = message.log_index
+
+    def on_reply(self, message: StateHashReply, machine: StateMachine) -> None:
+        """Compare another replica's hash with ours.
+
+        Raises:
+            StateMismatch: A majority of the voters agrees on a different hash.
+        """
+        own_hash = machine.hash_at(self._index)
+        if message.log_index != self._index or own_hash is None:
             return
-        self._answers[message.source] = message.state_hash
-        same = {node for node, found in self._answers.items() if found == message.state_hash}
-        if message.state_hash == own:
-            if _is_majority({*same, self._node}, machine.membership):
-                self._agreed_index, self.disagreement = self._asked_index, ""
+        self._hashes[message.source] = message.state_hash
+        agreeing = {server for server, value in self._hashes.items() if value == message.state_hash}
+        if message.state_hash == own_hash:
+            if _is_majority({*agreeing, self._server_id}, machine.membership):
+                self._agreed_index, self.disagreement = self._index, ""
             return
         self._differing.add(message.source)
-        if _is_majority(same, machine.membership):
+        if _is_majority(agreeing, machine.membership):
             raise StateMismatch(
-                f"its state at index {self._asked_index} is not that of the majority, nodes"
-                f" {_listed(same)}: `kvorum member rebuild` resyncs it from its peers"
+                f"this node's state at index {self._index} differs from the majority's (nodes"
+                f" {_format_nodes(agreeing)}); run `kvorum member rebuild` to resync it"
             )
 
     def turn(self, now_ms: int, machine: StateMachine) -> list[StateHashRequest | StateHashReply]:
-        """The answers that are due, and a question if it is time."""
+        """Return the replies that are ready, and the requests of a new check if one is due."""
         messages: list[StateHashRequest | StateHashReply] = []
-        for node, index in list(self._waiting.items()) if self._waiting else ():
+        for server, index in list(self._requests.items()) if self._requests else ():
             if index <= machine.applied_index:
-                del self._waiting[node]
-                found = machine.hash_at(index)
-                if found is not None:
-                    messages.append(StateHashReply(0, self._node, node, index, found))
-        is_new = machine.applied_index > self._agreed_index
-        if is_new and now_ms - self._asked_ms >= self._check_ms:
-            self._asked_ms = now_ms
-            messages += self._ask(machine)
+                del self._requests[server]
+                if (value := machine.hash_at(index)) is not None:
+                    reply = StateHashReply(self._region, self._server_id, server, index, value)
+                    messages.append(reply)
+        is_unchecked = machine.applied_index > self._agreed_index
+        if is_unchecked and now_ms - self._started_ms >= self._interval_ms:
+            self._started_ms = now_ms
+            messages += self._start_check(machine)
         return messages
 
-    def _ask(self, machine: StateMachine) -> list[StateHashRequest]:
+    def _start_check(self, machine: StateMachine) -> list[StateHashRequest]:
         self.disagreement = ""
-        if self._differing and self._agreed_index < self._asked_index:
+        if self._differing and self._agreed_index < self._index:
             self.disagreement = (
-                f"at index {self._asked_index} the states of nodes"
-                f" {_listed({self._node, *self._differing})} differ, and no majority has the same"
+                f"nodes {_format_nodes({self._server_id, *self._differing})} have different states"
+                f" at index {self._index}, and no majority agrees"
             )
-        self._asked_index, self._answers, self._differing = machine.applied_index, {}, set()
+        self._index, self._hashes, self._differing = machine.applied_index, {}, set()
         voters, outgoing, *_ = machine.membership
-        others = sorted({*voters, *outgoing} - {self._node})
-        return [StateHashRequest(0, self._node, node, self._asked_index) for node in others]
+        others = sorted({*voters, *outgoing} - {self._server_id})
+        return [StateHashRequest(self._region, self._server_id, to, self._index) for to in others]
 
 
-def _listed(servers: set[int]) -> str:
+def _format_nodes(servers: set[int]) -> str:
     return " and ".join(map(str, sorted(map(node_of, servers))))
 
 
-def _is_majority(nodes: set[int], membership: Membership) -> bool:
-    """Of the voters; while the membership is joint, of both groups."""
+def _is_majority(servers: set[int], membership: Membership) -> bool:
+    """A joint configuration requires a majority of both voter sets."""
     voters, outgoing, *_ = membership
-    return all(2 * len(nodes & set(group)) > len(group) for group in (voters, outgoing) if group)
+    return all(2 * len(servers & set(group)) > len(group) for group in (voters, outgoing) if group)

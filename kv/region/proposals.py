@@ -1,234 +1,343 @@
-"""Changes on their way through the log: which request lies in which entry, and how much may wait.
+"""Batches write requests into log entries and tracks them until they commit.
 
-gathered   requests for the next batch
-unplaced   proposed to Raft, which has not said at which index
-placed     at an index; answered when that index is committed with our term
+A request is first *queued*, then *proposed* to Raft, then *appended* at a log index, and it is
+answered when that index commits with the same term.
 
-One batch is on its way at a time. What clients send meanwhile gathers and is the next one, so that
-the work of threads, sockets and disks for an entry is shared: from 64 clients on that gives half as
-many writes again (docs/decisions, batches). A lone client's request leaves at once.
-
-If more waits than one batch may hold, each client gets the same share of it, whatever it sends.
+One batch is in flight at a time, and requests that arrive meanwhile form the next one. From 64
+clients on, that raises throughput by half (decision 0007), while a single client's request is still
+proposed immediately. If more is queued than a batch can hold, each client gets an equal share.
 """
 
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from heapq import heappop, heappush
 from typing import Generic, NamedTuple, TypeVar
 
 from ...messages.payload import PAYLOAD_BYTES_MAX, REQUESTS_MAX, LogRequest
-from .batch_delay import BatchDelay
+from .host import WriteBudget
+
+T = TypeVar("T")
 
 BATCH_MS_MAX = 50
-"""A batch holds up the next one for no longer: the majority may be distant, or a disk slow."""
+"""A batch blocks the next one for at most this long, in case the network or a disk is slow."""
 
 BATCH_COST_MAX = 1024 * 1024
-"""The most that writes in flight may cost, plus one request; the rest waits for its turn.
+"""The limit for the cost of all writes in flight; one more request may exceed it.
 
-An actor handles what waits in one turn and hears nobody meanwhile: 64 MiB at once kept leaders from
-sending heartbeats for longer than an election timeout, again and again.
+An actor handles a whole batch in one turn. Batches of 64 MiB kept leaders from sending heartbeats
+for longer than an election timeout.
 """
 
 OPERATION_COST = 512
-"""An operation takes as long as so many bytes of a value: some 1,600 small ones fill a batch."""
+"""The fixed cost of an operation, in bytes of value. About 1,600 small writes fill a batch."""
 
 RANKS_MAX = 100_000
-"""Clients remembered by a fair queue, before it forgets those that have nothing to wait for."""
+"""A fair queue forgets its idle clients once it tracks this many."""
+
+MISSING_SHARE_MAX = 1 / 20
+"""A delayed batch is proposed as soon as at most this share of the expected clients is missing."""
+
+FEW_MISSING_SHARE = 1 / 8
+"""If at most this share is missing, it is proposed after one millisecond without a request."""
+
+CLIENTS_PER_MS = 16
+"""Otherwise it tolerates one more millisecond of silence per this many expected clients."""
+
+DELAY_MS_MAX = 10
+
+LARGE_BATCH_BYTES = 65_536
+"""A batch of this size is never delayed, because its per-entry overhead is already negligible."""
+
+SLOW_CLIENTS_MAX = 4_096
+"""At this limit, the record of slow clients is cleared."""
+
+SKIPPED_MAX = 64
+"""A slow client is waited for again after at most this many batches."""
 
 
-class Waiting(NamedTuple):
-    """A request whose answer is due: to which client, and what a refusal of it must name."""
+class Pending(NamedTuple):
+    """A request that is waiting for its response."""
 
     client: bytes
-    session: int
-    number: int
-    size: int
-    cost: int  # its part of a batch, in bytes
+    session: int  # 0 for OpenSession
+    number: int  # the first sequence number, or OpenSession's request ID
+    size: int  # in memory
+    cost: int  # its share of a batch, in bytes
 
 
-class Placed(NamedTuple):
-    """Requests that share an entry, and the term it was proposed in."""
-
-    term: int
-    requests: tuple[Waiting, ...]
+Batch = list[tuple[Pending, LogRequest]]
 
 
-Gathered = list[tuple[Waiting, LogRequest]]
-Item = TypeVar("Item")
+class Proposals:
+    """All write requests of a region that have been admitted but not answered.
+
+    Args:
+        budget: The node-wide limit on their memory.
+        client_requests_max: The limit on their number per connection.
+    """
+
+    def __init__(self, budget: WriteBudget, client_requests_max: int) -> None:
+        self.is_delayed = False  # the next batch is waiting briefly for more requests
+        self._budget = budget
+        self._client_requests_max = client_requests_max
+        self._new: Batch = []
+        self._overflow: FairQueue[tuple[Pending, LogRequest]] = FairQueue()  # from earlier turns
+        self._proposed: dict[int, tuple[Pending, ...]] = {}  # by proposal number
+        self._appended: dict[int, tuple[int, tuple[Pending, ...]]] = {}  # by index, with the term
+        self._number = 0
+        self._bytes = 0
+        self._cost = 0
+        self._count_by_client: dict[bytes, int] = {}
+        self._delay = BatchDelay()
+        self._answered: set[bytes] = set()  # the clients of batches committed since the last one
+        self._proposed_at_ms = 0
+
+    @property
+    def queued(self) -> int:
+        """The number of requests that have not been proposed yet."""
+        return len(self._new) + len(self._overflow)
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether nothing is queued or in flight."""
+        return not (self._new or self._overflow or self._proposed or self._appended)
+
+    def has_capacity(self, client: bytes, size: int) -> bool:
+        """Return whether another request of `size` bytes may be added for this client."""
+        is_below_limit = self._count_by_client.get(client, 0) < self._client_requests_max
+        return is_below_limit and self._budget.has_capacity(size)
+
+    def add(self, pending: Pending, request: LogRequest) -> None:
+        """Queue a request for the next batch."""
+        self._budget.add(pending.size)
+        self._bytes += pending.size
+        self._cost += pending.cost
+        self._count_by_client[pending.client] = self._count_by_client.get(pending.client, 0) + 1
+        self._new.append((pending, request))
+
+    def on_request(self, client: bytes) -> None:
+        """Stop delaying the next batch for a client that has sent a request of any kind."""
+        self._delay.on_request(client)
+
+    def is_batch_due(self, now_ms: int) -> bool:
+        """Return whether the previous batch has committed and the next one needs no delay."""
+        self.is_delayed = False
+        if self._proposed or self._appended:
+            return now_ms - self._proposed_at_ms >= BATCH_MS_MAX
+        if self._answered:
+            self._delay.start(self._answered, self._count_by_client, now_ms)
+            self._answered = set()
+        if self.queued:
+            self.is_delayed = self._delay.should_wait(self._bytes, now_ms)
+        return not self.is_delayed
+
+    def take_batches(self, now_ms: int) -> Iterator[Batch]:
+        """Dequeue the requests to propose now, split into as few entries as the limits allow."""
+        requests = self._dequeue()
+        if requests:
+            self._proposed_at_ms = now_ms
+            self._answered.clear()  # these clients had their chance to join
+        batch: Batch = []
+        size = 0
+        for pending, request in requests:
+            if batch and (size + pending.size > PAYLOAD_BYTES_MAX or len(batch) == REQUESTS_MAX):
+                yield batch
+                batch, size = [], 0
+            batch.append((pending, request))
+            size += pending.size
+        if batch:
+            yield batch
+
+    def on_proposed(self, batch: Batch) -> int:
+        """Record that a batch is being proposed, and return its proposal number."""
+        self._number += 1
+        self._proposed[self._number] = tuple([pending for pending, _ in batch])
+        return self._number
+
+    def on_appended(self, number: int, term: int, index: int) -> None:
+        """Record where Raft appended a proposal."""
+        if number in self._proposed:
+            self._appended[index] = term, self._proposed.pop(number)
+
+    def on_refused(self, number: int) -> tuple[Pending, ...]:
+        """Remove and return the requests of a proposal that Raft refused."""
+        return self._release(self._proposed.pop(number, ()))
+
+    def on_committed(self, index: int, term: int) -> tuple[tuple[Pending, ...], bool]:
+        """Remove and return the requests appended at `index`, and whether that entry committed.
+
+        It did not if the committed entry has another term.
+        """
+        if index not in self._appended:
+            return (), True
+        our_term, requests = self._appended.pop(index)
+        if our_term == term:
+            self._answered.update([pending.client for pending in requests])
+        return self._release(requests), our_term == term
+
+    def drop_queued(self) -> tuple[Pending, ...]:
+        """Remove and return the requests that were never proposed."""
+        queued = self._overflow.take(self._overflow.cost) + self._new
+        self._new = []
+        self._delay = BatchDelay()
+        return self._release(tuple(pending for pending, _ in queued))
+
+    def drop_in_flight(self) -> tuple[Pending, ...]:
+        """Remove and return the requests that were proposed, whose outcome is now unknown."""
+        groups = [*self._proposed.values(), *(group for _, group in self._appended.values())]
+        self._proposed.clear()
+        self._appended.clear()
+        return self._release(tuple(pending for group in groups for pending in group))
+
+    def _dequeue(self) -> Batch:
+        new, self._new = self._new, []
+        if self._cost <= BATCH_COST_MAX and not self._overflow:
+            return new
+        for pending, request in new:
+            self._overflow.add(pending.client, pending.cost, (pending, request))
+        cost_in_flight = self._cost - self._overflow.cost
+        return self._overflow.take(BATCH_COST_MAX - cost_in_flight)
+
+    def _release(self, requests: tuple[Pending, ...]) -> tuple[Pending, ...]:
+        released_bytes = 0
+        for client, _, _, size, cost in requests:
+            released_bytes += size
+            self._cost -= cost
+            if remaining := self._count_by_client[client] - 1:
+                self._count_by_client[client] = remaining
+            else:
+                del self._count_by_client[client]
+        self._bytes -= released_bytes
+        self._budget.add(-released_bytes)
+        return requests
 
 
-class FairQueue(Generic[Item]):
-    """Queues the items that found no room at once, and gives each client an equal share.
+class FairQueue(Generic[T]):
+    """A weighted fair queue that gives each client an equal share of the total cost.
 
-    An item's rank is what its client will have been served by then, and the lowest rank leaves
-    first (weighted fair queueing). So small items pass large ones of other clients. A client that
-    was away begins where the others are, and is not owed anything.
+    An item's rank is the total cost that its client will have been served once the item leaves, and
+    the lowest rank leaves first. Small items therefore overtake other clients' large ones. A client
+    that was idle starts at the current rank and earns no credit.
     """
 
     def __init__(self) -> None:
-        self.cost = 0  # of all items
-        self._heap: list[tuple[int, int, int, bytes, Item]] = []  # rank, number, cost, client
-        self._ranks: dict[bytes, int] = {}  # of each client's last item
-        self._begin = 0  # the rank from which a client begins
-        self._number = 0  # keeps equal ranks in order
+        self.cost = 0  # of all queued items
+        self._heap: list[tuple[int, int, int, T]] = []  # rank, arrival number, cost, item
+        self._last_rank: dict[bytes, int] = {}  # by client
+        self._current_rank = 0
+        self._arrivals = 0
 
     def __len__(self) -> int:
         return len(self._heap)
 
-    def add(self, client: bytes, cost: int, item: Item) -> None:
+    def add(self, client: bytes, cost: int, item: T) -> None:
         """Queue an item behind the other items of its client."""
-        self._number += 1
+        self._arrivals += 1
         self.cost += cost
-        rank = self._ranks[client] = max(self._begin, self._ranks.get(client, 0)) + cost
-        heappush(self._heap, (rank, self._number, cost, client, item))
+        rank = max(self._current_rank, self._last_rank.get(client, 0)) + cost
+        self._last_rank[client] = rank
+        heappush(self._heap, (rank, self._arrivals, cost, item))
 
-    def take(self, cost_max: int) -> list[Item]:
-        """Take the next items; the last may exceed the bound, so that a large one is served too."""
-        taken: list[Item] = []
+    def take(self, cost_max: int) -> list[T]:
+        """Dequeue items up to `cost_max`. The last may exceed it, so large items do not starve."""
+        items: list[T] = []
         while self._heap and cost_max > 0:
-            rank, _, cost, _, item = heappop(self._heap)
-            self._begin = max(self._begin, rank - cost)
+            rank, _, cost, item = heappop(self._heap)
+            self._current_rank = max(self._current_rank, rank - cost)
             self.cost -= cost
             cost_max -= cost
-            taken.append(item)
+            items.append(item)
         if not self._heap:
-            self._ranks.clear()
-        elif len(self._ranks) > RANKS_MAX:
-            self._ranks = {at: rank for at, rank in self._ranks.items() if rank > self._begin}
-        return taken
+            self._last_rank.clear()
+        elif len(self._last_rank) > RANKS_MAX:
+            ranks = self._last_rank.items()
+            self._last_rank = {client: rank for client, rank in ranks if rank > self._current_rank}
+        return items
 
 
-class Proposals:
-    """Every request that was let in and not answered, exactly once in one of the three places."""
+class BatchDelay:
+    """Delays a batch briefly for clients that were just answered and will likely write again.
 
-    def __init__(self, bytes_max: int, client_requests_max: int) -> None:
-        self._bytes_max = bytes_max
-        self._client_requests_max = client_requests_max
-        self._gathered: Gathered = []
-        self._queue: FairQueue[tuple[Waiting, LogRequest]] = FairQueue()  # gathered earlier
-        self._unplaced: dict[int, tuple[Waiting, ...]] = {}
-        self._placed: dict[int, Placed] = {}
-        self.bytes_waiting = 0
-        self._cost_waiting = 0
-        self._requests_of: dict[bytes, int] = {}
-        self.is_delayed = False  # the next batch waits a moment for more requests
-        self._delay = BatchDelay()
-        self._answered: set[bytes] = set()  # clients of the batches that are settled by now
-        self._left_ms = 0  # when the last batch left
+    Without it, closed-loop clients split into two groups that take turns, so each write waits for
+    two batches. With it, two clients get 50% more puts per second, and 16 clients 25% more
+    (decision 0017). A client is expected only if it was in two of the last three batches.
+    """
 
-    @property
-    def gathered(self) -> int:
-        """Requests that wait for the next batch."""
-        return len(self._gathered) + len(self._queue)
+    def __init__(self) -> None:
+        self._recent: tuple[set[bytes], set[bytes]] = (set(), set())  # clients of the last batches
+        self._slow: dict[bytes, SkipBackoff] = {}
+        self._missing: set[bytes] = set()
+        self._expected = 0
+        self._is_waiting = False
+        self._has_new_request = False
+        self._started_ms = self._last_request_ms = 0
 
-    @property
-    def is_idle(self) -> bool:
-        """Whether nothing waits or is on its way."""
-        return not (self.gathered or self._unplaced or self._placed)
-
-    def may_leave(self, now_ms: int) -> bool:
-        """Whether the next batch may leave: the last one is settled, and nothing delays it."""
-        self.is_delayed = False
-        if self._unplaced or self._placed:
-            return now_ms - self._left_ms >= BATCH_MS_MAX
-        if self._answered:
-            self._delay.begin(self._answered, self._requests_of, now_ms)
-            self._answered = set()
-        if self.gathered:
-            self.is_delayed = self._delay.is_due(self.bytes_waiting, now_ms)
-        return not self.is_delayed
+    def start(self, answered: set[bytes], queued: Collection[bytes], now_ms: int) -> None:
+        """Start waiting for the `answered` clients, except those with a request in `queued`."""
+        previous, before_previous = self._recent
+        self._recent = answered, previous
+        self._is_waiting = False
+        if len(answered) + len(queued) == 1:
+            return
+        regulars = answered.intersection(previous | before_previous).difference(queued)
+        self._missing = {
+            client
+            for client in regulars
+            if client not in self._slow or self._slow[client].should_try()
+        }
+        self._expected = len(self._missing) + len(queued)
+        self._is_waiting = bool(self._missing) and self._expected > 1
+        self._has_new_request = False
+        self._started_ms = self._last_request_ms = now_ms
 
     def on_request(self, client: bytes) -> None:
-        """A client asks for something, be it no write: no batch waits for it any more."""
-        self._delay.on_request(client)
+        """Stop waiting for this client."""
+        if client in self._missing:
+            self._missing.remove(client)
+            self._slow.pop(client, None)
+            self._has_new_request = True
 
-    def has_room(self, client: bytes, size: int) -> bool:
-        """Whether one more request may wait; beyond either bound the clerk is told to back off.
+    def should_wait(self, size: int, now_ms: int) -> bool:
+        """Return whether a batch of `size` bytes should wait. Call it every millisecond."""
+        if not self._is_waiting:
+            return False
+        missing, silence_ms = len(self._missing), now_ms - self._last_request_ms
+        silence_ms_max = self._expected // CLIENTS_PER_MS
+        if self._has_new_request and silence_ms <= silence_ms_max + 1:  # else it came too late
+            self._last_request_ms, silence_ms = now_ms, 0
+        self._has_new_request = False
+        if missing <= FEW_MISSING_SHARE * self._expected:
+            silence_ms_max = 0
+        if missing <= MISSING_SHARE_MAX * self._expected or size >= LARGE_BATCH_BYTES:
+            self._is_waiting = False
+        elif silence_ms > silence_ms_max or now_ms - self._started_ms >= DELAY_MS_MAX:
+            self._is_waiting = False
+            self._mark_missing_as_slow()
+        if not self._is_waiting:
+            self._missing = set()
+        return self._is_waiting
 
-        Where nothing waits any request may: one larger than the bound would else be refused always.
-        """
-        fits = not self.bytes_waiting or self.bytes_waiting + size <= self._bytes_max
-        return fits and self._requests_of.get(client, 0) < self._client_requests_max
+    def _mark_missing_as_slow(self) -> None:
+        if len(self._slow) + len(self._missing) > SLOW_CLIENTS_MAX:
+            self._slow.clear()
+        for client in self._missing:
+            self._slow.setdefault(client, SkipBackoff()).on_failure()
 
-    def gather(self, waiting: Waiting, request: LogRequest) -> None:
-        """Let it in; it leaves with the next batch."""
-        self.bytes_waiting += waiting.size
-        self._cost_waiting += waiting.cost
-        self._requests_of[waiting.client] = self._requests_of.get(waiting.client, 0) + 1
-        self._gathered.append((waiting, request))
 
-    def next_batch(self, now_ms: int) -> Iterator[Gathered]:
-        """The requests of the next batch, in as few entries as their bounds allow."""
-        batch = self._take_batch()
-        if batch:
-            self._left_ms = now_ms
-            self._answered.clear()  # these clients had the chance to be in it
-        entry: Gathered = []
-        size = 0
-        for waiting, request in batch:
-            is_full = size + waiting.size > PAYLOAD_BYTES_MAX or len(entry) == REQUESTS_MAX
-            if entry and is_full:
-                yield entry
-                entry, size = [], 0
-            entry.append((waiting, request))
-            size += waiting.size
-        if entry:
-            yield entry
+class SkipBackoff:
+    """Exponential backoff counted in attempts: skips 1, 2, 4, ... up to SKIPPED_MAX of them."""
 
-    def propose(self, number: int, entry: Gathered) -> None:
-        """This entry was proposed under that number."""
-        self._unplaced[number] = tuple([waiting for waiting, _ in entry])
+    def __init__(self) -> None:
+        self._remaining_skips = 0
+        self._next_skips = 1
 
-    def place(self, number: int, term: int, index: int) -> None:
-        """It lies at that index, unless another term overwrites it."""
-        if number in self._unplaced:
-            self._placed[index] = Placed(term, self._unplaced.pop(number))
+    def should_try(self) -> bool:
+        """Consume one attempt and return whether to make it."""
+        if self._remaining_skips:
+            self._remaining_skips -= 1
+            return False
+        return True
 
-    def refused(self, number: int) -> tuple[Waiting, ...]:
-        """Raft did not take that proposal: the requests to be refused."""
-        return self._settled(self._unplaced.pop(number, ()))
-
-    def committed(self, index: int, term: int) -> tuple[tuple[Waiting, ...], bool]:
-        """The requests in that entry, and whether it is the one that was proposed here."""
-        placed = self._placed.pop(index, None)
-        if placed is None:
-            return (), True
-        is_ours = placed.term == term
-        if is_ours:
-            self._answered.update([waiting.client for waiting in placed.requests])
-        return self._settled(placed.requests), is_ours
-
-    def drop_gathered(self) -> tuple[Waiting, ...]:
-        """Leadership is lost: the requests that were never proposed."""
-        gathered = self._queue.take(self._queue.cost) + self._gathered
-        self._gathered = []
-        self._delay = BatchDelay()
-        return self._settled(tuple(waiting for waiting, _ in gathered))
-
-    def abandon(self) -> tuple[Waiting, ...]:
-        """Leadership is lost: the proposed requests, of which nobody knows what becomes of them."""
-        unplaced = [waiting for requests in self._unplaced.values() for waiting in requests]
-        placed = [waiting for found in self._placed.values() for waiting in found.requests]
-        self._unplaced.clear()
-        self._placed.clear()
-        return self._settled((*unplaced, *placed))
-
-    def _take_batch(self) -> Gathered:
-        """What was gathered, or a fair part of it if not all may be on its way together."""
-        gathered, self._gathered = self._gathered, []
-        if self._cost_waiting <= BATCH_COST_MAX and not self._queue:
-            return gathered
-        for waiting, request in gathered:
-            self._queue.add(waiting.client, waiting.cost, (waiting, request))
-        on_their_way = self._cost_waiting - self._queue.cost
-        return self._queue.take(BATCH_COST_MAX - on_their_way)
-
-    def _settled(self, requests: tuple[Waiting, ...]) -> tuple[Waiting, ...]:
-        for waiting in requests:
-            self.bytes_waiting -= waiting.size
-            self._cost_waiting -= waiting.cost
-            left = self._requests_of[waiting.client] - 1
-            if left:
-                self._requests_of[waiting.client] = left
-            else:
-                del self._requests_of[waiting.client]
-        return requests
+    def on_failure(self) -> None:
+        """Skip the next attempts, twice as many as after the previous failure."""
+        self._remaining_skips = self._next_skips
+        self._next_skips = min(2 * self._next_skips, SKIPPED_MAX)

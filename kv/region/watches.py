@@ -1,219 +1,207 @@
-"""Reads that wait until a key in their range changes (long polling).
+"""The server side of watches, which are long polls: reads that wait until their range changes.
 
-A watching client repeats such a read from the revision of the last answer. So the node queues no
-events for a slow client, and a client that moves to another node misses none.
+After each response, the client polls again from the revision it has reached. A node therefore never
+buffers events for a slow client, and a client that switches to another node misses none.
 """
 
 from bisect import bisect_left
-from collections import Counter, deque
+from collections import Counter, OrderedDict
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from itertools import chain, islice
 from typing import TypeVar
 
-from ...messages.client import Operation, ReadRequest, WatchedRange
+from ...messages.client import ReadRequest, WatchedRange
 from ...messages.codec import CodecError
-from ...messages.meta import DEFAULT_SPACE
-from ..commands import CHANGES, IN_SPACE
-from ..commands.command import HEAVY, READ
-from ..commands.transaction import STEPS_MAX
+from ..commands import OPCODES, decode
+from ..commands.watch import Changes
 from ..state.machine import StateMachine
 
 T = TypeVar("T")
 
-HELD_MAX = 65_536
-"""The most reads that may wait on a node; it refuses further ones as OVERLOADED."""
+WATCHES_MAX = 65_536
+"""The most polls that may wait in one region. Further ones are refused as OVERLOADED."""
 
-HELD_OF_CLIENT_MAX = 8_192
-"""The most waiting reads of one client."""
+WATCHES_PER_CLIENT_MAX = 8_192
 
-HELD_MS_MAX = 60_000
-"""After this time the node answers a read without events: its client may be gone."""
+POLL_MS_MAX = 60_000
+"""A poll is answered after this long even without events, because its client may be gone."""
 
-ANSWERED_MAX = 1_000
-"""The most reads that the node examines in one turn; all other requests wait meanwhile."""
+WATCHES_PER_TURN = 1_000
+"""The most polls that one turn executes, so that other requests are not starved."""
 
-
-LISTED_MAX, RANGES_MAX = 10_000, 100
-"""listed() examines at most LISTED_MAX watches, and returns at most RANGES_MAX ranges."""
+SAMPLED_MAX, RANGES_MAX = 10_000, 100
+"""`top_ranges` examines at most SAMPLED_MAX watches and returns at most RANGES_MAX ranges."""
 
 
 @dataclass(slots=True, eq=False)
-class HeldRead:
-    """One read that waits."""
+class WaitingWatch:
+    """One poll of a watch."""
 
     client: bytes
-    request: ReadRequest
-    operation: Operation  # its `after` advances past revisions that did not change the range
-    until_ms: int
-    space: bytes
-    first: bytes
-    last: bytes
-    after: int  # as its client has asked
+    request_id: int
+    command: Changes  # its `after` advances past revisions that did not touch the range
+    deadline_ms: int
+    requested_after: int  # the revision that the client would resume from
+
+    @property
+    def space(self) -> bytes:
+        """The name of the watched space."""
+        return self.command.space or b""
 
 
-InOrder = dict[HeldRead, None]
-"""The order of a set would depend on memory addresses, and a simulated world would not repeat."""
-
-
-class Ranges:
-    """The reads that wait for the keys of one space."""
-
-    def __init__(self) -> None:
-        self._of_keys: dict[bytes, InOrder] = {}
-        self._of_ranges: dict[tuple[bytes, bytes], InOrder] = {}
-
-    def add(self, held: HeldRead) -> None:
-        """Index the read by its key or range."""
-        if held.last == held.first + b"\0":
-            self._of_keys.setdefault(held.first, {})[held] = None
-        else:
-            self._of_ranges.setdefault((held.first, held.last), {})[held] = None
-
-    def remove(self, held: HeldRead) -> None:
-        """Remove the read from the index."""
-        if held.last == held.first + b"\0":
-            _remove(self._of_keys, held.first, held)
-        else:
-            _remove(self._of_ranges, (held.first, held.last), held)
-
-    def concerned(self, keys: Iterable[bytes]) -> Iterator[HeldRead]:
-        """Yield the reads that watch any of these changed keys."""
-        changed = set(keys)
-        for key in sorted(changed & self._of_keys.keys()):
-            yield from self._of_keys[key]
-        in_order = sorted(changed) if self._of_ranges else []
-        for (first, last), waiting in self._of_ranges.items():
-            place = bisect_left(in_order, first)
-            if place < len(in_order) and (not last or in_order[place] < last):
-                yield from waiting
-
-    def all(self) -> Iterator[HeldRead]:
-        """Yield all waiting reads of this space."""
-        for waiting in (*self._of_keys.values(), *self._of_ranges.values()):
-            yield from waiting
+OrderedSet = dict[WaitingWatch, None]
+"""A `set` would iterate in an order that depends on memory addresses, and break seed replay."""
 
 
 class Watches:
-    """All reads that wait on this node."""
+    """The waiting polls of one region. Each is either *due* for execution or *suspended*."""
 
     def __init__(self) -> None:
-        self._revision = 0  # due() has examined the changes through this revision
-        self._due: deque[HeldRead] = deque()  # reads that may have an answer now
-        self._waiting: dict[HeldRead, None] = {}  # the oldest first
-        self._of_space: dict[bytes, Ranges] = {}
-        self._of_client = Counter[bytes]()
-
-    def listed(self) -> tuple[WatchedRange, ...]:
-        """What is watched, most clients first; of very many watches only some are looked at."""
-        some = islice(chain(self._waiting, self._due), LISTED_MAX)
-        found = Counter([(held.space, held.first, held.last) for held in some])
-        return tuple(
-            [WatchedRange(*where, count) for where, count in found.most_common(RANGES_MAX)]
-        )
-
-    @property
-    def are_due(self) -> bool:
-        """Whether the next turn has answers to give."""
-        return bool(self._due)
+        self._revision = 0  # `wake` has examined the changes up to here
+        self._by_request: dict[tuple[bytes, int], WaitingWatch] = {}
+        self._due: OrderedDict[WaitingWatch, None] = OrderedDict()
+        self._suspended: OrderedDict[WaitingWatch, None] = OrderedDict()  # oldest first
+        self._indexes: dict[bytes, RangeIndex] = {}  # of the suspended polls, by space
+        self._count_by_client = Counter[bytes]()
 
     def __len__(self) -> int:
-        return len(self._waiting) + len(self._due)
+        return len(self._by_request)
 
-    def has_room(self, client: bytes) -> bool:
-        """Whether one more read of this client may wait."""
-        return len(self) < HELD_MAX and self._of_client[client] < HELD_OF_CLIENT_MAX
+    @property
+    def has_due(self) -> bool:
+        """Whether any poll needs to be executed."""
+        return bool(self._due)
 
-    def answered(self, held: HeldRead) -> None:
-        """Stop counting an answered read against its client's limit."""
-        self._of_client[held.client] -= 1
-        if not self._of_client[held.client]:
-            del self._of_client[held.client]
+    def has_capacity(self, client: bytes) -> bool:
+        """Return whether this client may add another poll."""
+        return len(self) < WATCHES_MAX and self._count_by_client[client] < WATCHES_PER_CLIENT_MAX
 
-    def take(self, client: bytes, request: ReadRequest, now_ms: int) -> None:
-        """Queue a new read; raise CodecError unless the request is a single Changes."""
-        if len(request.operations) != 1:
-            raise CodecError("not one read that waits")
-        (operation,) = request.operations
-        where = _where(operation)
-        until_ms = now_ms + HELD_MS_MAX
-        self._due.append(HeldRead(client, request, operation, until_ms, *where))
-        self._of_client[client] += 1
+    def add(self, client: bytes, request: ReadRequest, now_ms: int) -> None:
+        """Add a poll, replacing any earlier one with the same request ID.
 
-    def hold(self, held: HeldRead) -> None:
-        """Let a read that found no events wait for a change."""
-        self._waiting[held] = None
-        self._of_space.setdefault(held.space, Ranges()).add(held)
+        Raises:
+            CodecError: The request is not a single Changes command.
+        """
+        if [operation[0] for operation in request.operations] != [OPCODES[Changes]]:
+            raise CodecError("a waiting read must be a single Changes command")
+        command = decode(request.operations[0])
+        assert isinstance(command, Changes)
+        self.cancel(client, request.request_id)
+        deadline_ms = now_ms + POLL_MS_MAX
+        watch = WaitingWatch(client, request.request_id, command, deadline_ms, command.after)
+        self._by_request[client, request.request_id] = watch
+        self._due[watch] = None
+        self._count_by_client[client] += 1
 
-    def due(self, machine: StateMachine, now_ms: int) -> Iterator[HeldRead]:
-        """Yield the reads to examine in this turn: new ones, woken ones and expired ones."""
+    def cancel(self, client: bytes, request_id: int) -> None:
+        """Remove a poll without responding, if it is still waiting."""
+        if watch := self._by_request.get((client, request_id)):
+            self.remove(watch)
+
+    def remove(self, watch: WaitingWatch) -> None:
+        """Forget a poll, whichever state it is in."""
+        del self._by_request[watch.client, watch.request_id]
+        self._due.pop(watch, None)
+        if watch in self._suspended:
+            del self._suspended[watch]
+            self._indexes[watch.space].remove(watch)
+        self._count_by_client[watch.client] -= 1
+        if not self._count_by_client[watch.client]:
+            del self._count_by_client[watch.client]
+
+    def pop_due(self) -> WaitingWatch | None:
+        """Return the next poll to execute. The caller must then `suspend` or `remove` it."""
+        return self._due.popitem(last=False)[0] if self._due else None
+
+    def suspend(self, watch: WaitingWatch) -> None:
+        """Let a poll that found no events wait for a change."""
+        self._suspended[watch] = None
+        self._indexes.setdefault(watch.space, RangeIndex()).add(watch)
+
+    def wake(self, machine: StateMachine, now_ms: int) -> None:
+        """Make the polls due whose range has changed or whose deadline has passed."""
         if machine.revision != self._revision:
-            for space, ranges in self._of_space.items():
-                self._wake(list(_concerned(ranges, space, machine, self._revision)))
-            for dropped in self._of_space.keys() - machine.spaces.keys():
-                del self._of_space[dropped]  # all of its reads were woken
+            for space, index in self._indexes.items():
+                self._resume(list(self._affected(index, space, machine)))
+            for dropped in self._indexes.keys() - machine.catalog.spaces.keys():
+                del self._indexes[dropped]  # all of its polls have been resumed
             self._revision = machine.revision
-        while self._waiting:
-            oldest = next(iter(self._waiting))
-            if oldest.until_ms > now_ms and oldest.after >= machine.compacted:
+        while self._suspended:
+            watch = next(iter(self._suspended))
+            if watch.deadline_ms > now_ms and watch.requested_after >= machine.compacted:
                 break
-            oldest.until_ms = min(oldest.until_ms, now_ms)  # answer now, also after a compaction
-            self._wake([oldest])
-        machine.steps = 0
-        for _ in range(min(len(self._due), ANSWERED_MAX)):
-            if machine.steps > STEPS_MAX:
-                return
-            yield self._due.popleft()
+            # After a compaction, respond now so that the client has a revision it can resume from.
+            watch.deadline_ms = min(watch.deadline_ms, now_ms)
+            self._resume([watch])
 
-    def leave(self) -> Iterator[HeldRead]:
-        """Remove and yield up to ANSWERED_MAX reads, so that a leaderless node can refuse them."""
-        self._wake(list(islice(self._waiting, ANSWERED_MAX)))
-        for _ in range(min(len(self._due), ANSWERED_MAX)):
-            yield self._due.popleft()
+    def oldest(self, count: int) -> list[WaitingWatch]:
+        """Return up to `count` polls, starting with those that are due."""
+        return list(islice(chain(self._due, self._suspended), count))
 
-    def _wake(self, some: list[HeldRead]) -> None:
-        """Make these reads due. They skip the examined revisions, which may be compacted by now."""
-        for held in some:
-            held.operation = _after(held.operation, self._revision)
-            del self._waiting[held]
-            self._of_space[held.space].remove(held)
-        self._due += some
+    def top_ranges(self) -> tuple[WatchedRange, ...]:
+        """Return the most watched ranges, based on a sample if there are very many watches."""
+        sample = islice(self._by_request.values(), SAMPLED_MAX)
+        counts = Counter([(each.space, each.command.start, each.command.end) for each in sample])
+        return tuple([WatchedRange(*key, count) for key, count in counts.most_common(RANGES_MAX)])
 
+    def _affected(
+        self, index: "RangeIndex", name: bytes, machine: StateMachine
+    ) -> Iterator[WaitingWatch]:
+        """Return the polls whose keys changed since the last `wake`, or all if that is unknown."""
+        space = machine.catalog.spaces.get(name)
+        if space is None or space.create_revision > self._revision:
+            return index.all()
+        keys = machine.keyspaces[space.database].keys_after(self._revision)
+        return index.all() if keys is None else index.matching(keys)
 
-def _remove(waiting: dict[T, InOrder], where: T, held: HeldRead) -> None:
-    del waiting[where][held]
-    if not waiting[where]:
-        del waiting[where]
-
-
-def _concerned(
-    ranges: Ranges, space: bytes, machine: StateMachine, since: int
-) -> Iterator[HeldRead]:
-    """The reads whose keys changed after that revision; all reads if the changes are unknown."""
-    found = machine.spaces.get(space)
-    if found is None or found.create_revision > since:
-        return ranges.all()
-    keys = machine.stores[found.place].keys_after(since)
-    return ranges.all() if keys is None else ranges.concerned(keys)
+    def _resume(self, watches: list[WaitingWatch]) -> None:
+        for watch in watches:
+            # Skip the revisions already examined: they have no events, and may be compacted by now.
+            if watch.command.after < self._revision:
+                watch.command = watch.command._replace(after=self._revision)
+            del self._suspended[watch]
+            self._indexes[watch.space].remove(watch)
+            self._due[watch] = None
 
 
-def _after(operation: Operation, revision: int) -> Operation:
-    """The same question, but only about what was changed after that revision."""
-    number, *fields = operation
-    if number != CHANGES:
-        space, inner = fields
-        return number, space, _after(inner, revision)
-    first, last, after, options = fields
-    return number, first, last, max(after, revision), options
+class RangeIndex:
+    """Finds the polls of one space that cover a set of changed keys."""
+
+    def __init__(self) -> None:
+        self._by_key: dict[bytes, OrderedSet] = {}
+        self._by_range: dict[tuple[bytes, bytes], OrderedSet] = {}
+
+    def add(self, watch: WaitingWatch) -> None:
+        start, end = watch.command[:2]
+        if end == start + b"\0":
+            self._by_key.setdefault(start, {})[watch] = None
+        else:
+            self._by_range.setdefault((start, end), {})[watch] = None
+
+    def remove(self, watch: WaitingWatch) -> None:
+        start, end = watch.command[:2]
+        if end == start + b"\0":
+            _discard(self._by_key, start, watch)
+        else:
+            _discard(self._by_range, (start, end), watch)
+
+    def matching(self, keys: Iterable[bytes]) -> Iterator[WaitingWatch]:
+        """Yield each poll that covers at least one of the keys."""
+        changed = set(keys)
+        for key in sorted(changed & self._by_key.keys()):
+            yield from self._by_key[key]
+        ordered = sorted(changed) if self._by_range else []
+        for (start, end), watches in self._by_range.items():
+            index = bisect_left(ordered, start)
+            if index < len(ordered) and (not end or ordered[index] < end):
+                yield from watches
+
+    def all(self) -> Iterator[WaitingWatch]:
+        return chain(*self._by_key.values(), *self._by_range.values())
 
 
-def _where(operation: Operation) -> tuple[bytes, bytes, bytes, int]:
-    """The space and the range that a read asks about, and after which revision."""
-    number, *fields = operation
-    space = DEFAULT_SPACE.name
-    if number == READ + HEAVY + IN_SPACE:
-        space, (number, *fields) = fields
-    if number != CHANGES:
-        raise CodecError("a read that cannot wait")
-    first, last, after, _ = fields
-    return space, first, last, after
+def _discard(groups: dict[T, OrderedSet], key: T, watch: WaitingWatch) -> None:
+    del groups[key][watch]
+    if not groups[key]:
+        del groups[key]

@@ -1,1 +1,1 @@
-"""The KVServer's brain: what is let in, what waits for what, and what is answered."""
+"""The core of the KVServer actor: the state that a node has once, however many regions it hosts."""

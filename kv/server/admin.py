@@ -1,186 +1,301 @@
-"""What a node tells clerks about itself: its name, its limits, how far its log is, what it has."""
+"""Answers requests about the node itself: handshakes, status, members and metrics."""
 
+from collections import deque
+from collections.abc import Mapping
 from typing import NamedTuple
 
 from ...messages.client import (
     VERSION,
     ClientList,
-    Counted,
+    ClientReply,
+    ClientsRequest,
+    CounterList,
+    Counters,
+    CountersRequest,
+    Hello,
     ListedMember,
     MemberList,
+    MembersRequest,
+    RaftView,
+    RaftViewRequest,
+    Samples,
+    SamplesRequest,
     Status,
+    StatusRequest,
     Welcome,
 )
+from ...messages.errors import ErrorCode
 from ...messages.hello import node_of
-from ...messages.local import LogStatus, RoleChanged
-from ...messages.meta import ENDPOINT, MemberAddress
-from ...messages.peer import Membership
-from ..region.watches import Watches
-from ..state.machine import StateMachine
-from .disk_room import DiskRoom
+from ...messages.local import DesiredMembers, LogStatus, LogStatusRequest
+from ...messages.meta import ENDPOINT, MemberAddress, Members
+from ...messages.peer import SYSTEM_REGION
+from ..region.host import Host
+from ..region.region import Region
+from .metrics import HostProbe, SampleHistory, ServerMetrics
 
-JOINING = "it has no data yet, and takes it over from the others before it takes part"
+JOINING = "the node is catching up with the cluster and does not vote yet"
+REMOVED = "the node was removed from the cluster; stop it and delete its data"
 
-REMOVED = "it was removed from the cluster: stop it, and take its data away"
-
-
-FOUNDER = MemberAddress("", "", "")
-"""Stands for a founder that has never moved: only the configuration has its address."""
-
+INITIAL_MEMBER = MemberAddress("", "", "")
+"""Stands for a member that was never added or moved, whose address is only in config.yaml."""
 
 SESSIONS_LISTED = 100
 
+QUEUED_MAX = 64
+"""The most listing requests, and the most Raft view requests, that may wait."""
 
-class Limits(NamedTuple):
-    """What this node takes; all of it from the config, each refused when passed."""
+LISTINGS_PER_TURN, RAFT_VIEW_INTERVAL_MS = 4, 10
+"""These requests need no login and take up to 2 ms each, so their rate is limited."""
 
-    key_bytes_max: int
-    value_bytes_max: int
-    pending_bytes_max: int  # requests whose answers are due: OVERLOADED
-    client_frames_max: int  # of one connection, with answers due: OVERLOADED
-    reads_max: int  # read frames waiting: OVERLOADED
-    history_ms: int  # how long the past can be read,
-    history_bytes: int  # unless so much was written since
+ListingRequest = MembersRequest | SamplesRequest | ClientsRequest
+AdminRequest = Hello | StatusRequest | CountersRequest | RaftViewRequest | ListingRequest
 
 
-class Backlog(NamedTuple):
-    """What is owed to clients; each has its bound, and all are 0 when everything is answered."""
-
-    request_bytes: int
-    reads: int
-    parked: int
-    status: int
-
-
-class About(NamedTuple):
-    """This node, as clerks know it."""
+class NodeInfo(NamedTuple):
+    """A node's identity."""
 
     cluster: str
     node: int
     name: str
     pid: int
-    endpoints: dict[int, str]  # node id -> client endpoint
+    endpoints: Mapping[int, str]  # the configured client address of each node
     cluster_id: str = ""
-    server: int = 0  # its id in Raft, which is another one after it has lost its disk
-    operator_digest: bytes = b""  # of the operator's secret, which is derived from cluster.key
+    server_id: int = 0  # its Raft ID in the system region; a new incarnation has a new one
+    operator_digest: bytes = b""  # of the operator's secret, which derives from cluster.key
 
 
-def welcome(
-    about: About, limits: Limits, leader: str, open_before_ms: int, request_id: int
-) -> Welcome:
-    """The answer to a Hello; `leader` is the leader's client endpoint, or nothing."""
-    return Welcome(
-        request_id=request_id,
-        version=VERSION,
-        cluster=about.cluster,
-        node=about.node,
-        leader=leader,
-        key_bytes_max=limits.key_bytes_max,
-        value_bytes_max=limits.value_bytes_max,
-        open_before_ms=open_before_ms,
-    )
+class Admin:
+    """Serves administrative requests, and passes membership changes on to Raft.
 
-
-def status(
-    about: About, role: RoleChanged, machine: StateMachine, marks: LogStatus, request_id: int
-) -> Status:
-    """The answer to an AskStatus, once Raft has told how far the log is."""
-    return Status(
-        request_id=request_id,
-        cluster=about.cluster,
-        node=about.node,
-        name=about.name,
-        role=role.role,
-        leader=node_of(role.leader_id),
-        term=role.term,
-        commit_index=marks.commit_index,
-        applied_index=machine.applied_index,
-        last_index=marks.last_index,
-        truncated_index=marks.truncated_index,
-        writes=machine.operations_executed,
-        pid=about.pid,
-        cluster_id=about.cluster_id,
-        reason=_reason(about, machine),
-        members=_members(machine.membership),
-    )
-
-
-def valid_endpoint(endpoint: str) -> str:
-    """An endpoint from the replicated state; empty if it is missing or malformed.
-
-    Any client may have written it, and a socket that is told to connect to nonsense ends the node.
+    Args:
+        info: The node's identity.
+        host: The node's shared services.
+        endpoints: The mapping behind `host.endpoints`, which this object keeps up to date.
+        regions: The node's regions.
+        metrics: The KVServer's timing counters.
+        probe: Measures the process.
     """
-    return endpoint if ENDPOINT.fullmatch(endpoint) else ""
 
+    def __init__(
+        self,
+        info: NodeInfo,
+        host: Host,
+        endpoints: dict[int, str],
+        regions: Mapping[int, Region],
+        metrics: ServerMetrics,
+        probe: HostProbe,
+    ) -> None:
+        self._info = info
+        self._host = host
+        self._endpoints = endpoints
+        self._regions = regions
+        self._system = regions[SYSTEM_REGION]
+        self._metrics = metrics
+        self._probe = probe
+        self._samples = SampleHistory()
+        self._announced_members: Members = {}
+        self._status_requests: dict[int, list[tuple[bytes, StatusRequest | CountersRequest]]] = {}
+        self._listings: deque[tuple[bytes, ListingRequest]] = deque()
+        self._raft_views: deque[tuple[bytes, RaftViewRequest]] = deque()
+        self._raft_view_client = b""  # whose request Raft is working on
+        self._raft_view_at_ms = -RAFT_VIEW_INTERVAL_MS
 
-def member_list(about: About, machine: StateMachine, request_id: int) -> MemberList:
-    """The answer to an AskMembers: what an operator wants, and what Raft has made of it."""
-    voters, outgoing, *_ = machine.membership
-    voting = {node_of(server) for server in (*voters, *outgoing)}
-    present = {node_of(server) for server in machine.membership.servers()}
-    listed = []
-    for node in sorted(present | machine.members.keys()):
-        wanted = machine.members.get(node, FOUNDER)
-        if node in voting:
-            kind = "voter"
-        elif wanted is None:
-            kind = "learner" if node in present else "removed"
+    @property
+    def has_work(self) -> bool:
+        """Whether requests were left for the next turn."""
+        return bool(self._listings)
+
+    @property
+    def waiting_for_raft(self) -> int:
+        """The number of status and counter requests that wait for Raft's log status."""
+        return sum(map(len, self._status_requests.values()))
+
+    def on_request(self, client: bytes, request: AdminRequest) -> None:
+        """Answer or queue a request. Any region that it names must be hosted here."""
+        if isinstance(request, Hello):
+            self._welcome(client, request)
+        elif isinstance(request, StatusRequest | CountersRequest):
+            region = request.region if isinstance(request, StatusRequest) else SYSTEM_REGION
+            if region not in self._status_requests:
+                self._host.outbox.to_raft.append(LogStatusRequest(region))
+            self._status_requests.setdefault(region, []).append((client, request))
+        elif isinstance(request, RaftViewRequest) and len(self._raft_views) < QUEUED_MAX:
+            self._raft_views.append((client, request))
+        elif isinstance(request, ListingRequest) and len(self._listings) < QUEUED_MAX:
+            self._listings.append((client, request))
         else:
-            kind = "joining" if wanted.votes else "learner"
-        name, client, peer, _ = wanted or FOUNDER
-        client = valid_endpoint(client) or about.endpoints.get(node, "")
-        listed.append(ListedMember(node, kind, name, client, peer))
-    return MemberList(request_id, tuple(listed))
+            self._system.refuse(client, 0, request.request_id, ErrorCode.OVERLOADED)
+
+    def on_raft(self, message: LogStatus | RaftView) -> None:
+        """Complete the requests that were waiting for this message."""
+        if isinstance(message, RaftView):
+            self._reply(self._raft_view_client, message)
+            self._raft_view_client = b""
+            return
+        counters: CounterList = ()
+        for client, request in self._status_requests.pop(message.region, ()):
+            if isinstance(request, StatusRequest):
+                self._reply(client, self._status(request.request_id, message))
+            else:
+                counters = counters or (*self._counters(), *message.counters)
+                self._reply(client, Counters(request.request_id, counters))
+
+    def turn(self, now_ms: int) -> None:
+        """Take a sample if one is due, announce membership changes, and serve queued requests."""
+        if now_ms >= self._samples.due_ms:
+            self._take_sample(now_ms)
+        if self._system.machine.catalog.members != self._announced_members:
+            self._announce_members()
+        for _ in range(min(LISTINGS_PER_TURN, len(self._listings))):
+            self._serve_listing(*self._listings.popleft(), now_ms)
+        if not self._raft_views or self._raft_view_client:
+            return
+        if now_ms - self._raft_view_at_ms >= RAFT_VIEW_INTERVAL_MS:
+            self._raft_view_client, request = self._raft_views.popleft()
+            self._raft_view_at_ms = now_ms
+            self._host.outbox.to_raft.append(request)
+
+    def _reply(self, client: bytes, reply: ClientReply) -> None:
+        self._host.outbox.replies.append((client, reply))
+
+    def _welcome(self, client: bytes, request: Hello) -> None:
+        region = self._regions[request.region]
+        if request.version != VERSION:
+            region.refuse(client, 0, request.request_id, ErrorCode.BAD_VERSION)
+            return
+        welcome = Welcome(
+            request_id=request.request_id,
+            version=VERSION,
+            cluster=self._info.cluster,
+            node=self._info.node,
+            leader=region.leader_endpoint,
+            key_bytes_max=self._host.limits.key_bytes_max,
+            value_bytes_max=self._host.limits.value_bytes_max,
+            open_before_ms=region.machine.sessions.open_before_ms,
+        )
+        self._reply(client, welcome)
+
+    def _status(self, request_id: int, log: LogStatus) -> Status:
+        region, info = self._regions[log.region], self._info
+        membership = region.machine.membership
+        voters = [("voter", node_of(server)) for server in sorted(membership.voters)]
+        learner_ids = sorted({*membership.learners, *membership.learners_next})
+        return Status(
+            request_id=request_id,
+            cluster=info.cluster,
+            node=info.node,
+            name=info.name,
+            role=region.role.role,
+            leader=node_of(region.role.leader_id),
+            term=region.role.term,
+            commit_index=log.commit_index,
+            applied_index=region.machine.applied_index,
+            last_index=log.last_index,
+            truncated_index=log.truncated_index,
+            writes=region.machine.operations_executed,
+            pid=info.pid,
+            cluster_id=info.cluster_id,
+            reason=self._why_not_participating(),
+            members=(*voters, *(("learner", node_of(server)) for server in learner_ids)),
+        )
+
+    def _why_not_participating(self) -> str:
+        """A removed node keeps running: the others need it until the removal has committed."""
+        machine, server_id = self._system.machine, self._info.server_id
+        desired = machine.catalog.members.get(self._info.node, INITIAL_MEMBER)
+        voters, outgoing, learners, *_ = machine.membership
+        if desired is None:
+            return "" if voters == (server_id,) else REMOVED  # the last voter has the only copy
+        is_voter = server_id in voters and server_id in (outgoing or voters)
+        is_permanent_learner = server_id in learners and not desired.votes
+        return "" if is_voter or is_permanent_learner else JOINING
+
+    def _counters(self) -> CounterList:
+        machine, regions = self._system.machine, self._regions.values()
+        refusals = self._host.outbox.refusals.items()
+        return (
+            ("operations", sum(region.machine.operations_executed for region in regions)),
+            ("reads", sum(region.reads.operations_served for region in regions)),
+            ("revision", machine.revision),
+            ("compacted", machine.compacted),
+            ("sessions", sum(len(region.machine.sessions) for region in regions)),
+            ("leases", len(machine.leases)),
+            ("watches", sum(len(region.reads.watches) for region in regions)),
+            ("spaces", len(machine.catalog.spaces)),
+            ("waiting_write_bytes", self._host.write_budget.used_bytes),
+            ("waiting_reads", sum(region.reads.waiting for region in regions)),
+            ("waiting_for_leader", sum(region.parked for region in regions)),
+            ("disk_full", int(not self._host.disk.has_space)),
+            *((f"refused_{ErrorCode(code).name.lower()}", count) for code, count in refusals),
+            *self._probe.counters(),
+            *self._metrics.counters(),
+        )
+
+    def _take_sample(self, now_ms: int) -> None:
+        system, regions, latency = self._system, self._regions.values(), self._metrics.latency
+        self._samples.add(
+            now_ms,
+            system.role.term,
+            node_of(system.role.leader_id),
+            system.machine.applied_index,
+            sum(region.machine.operations_executed for region in regions),
+            sum(region.reads.operations_served for region in regions),
+            latency.count,
+            latency.total_ns,
+            *self._probe.memory_and_disk_bytes(),
+        )
+
+    def _announce_members(self) -> None:
+        members = self._announced_members = self._system.machine.catalog.members
+        active = {node: member for node, member in members.items() if member}
+        peers = tuple((node, _valid_endpoint(member.peer)) for node, member in active.items())
+        removed = tuple(members.keys() - active.keys())
+        learners = tuple(node for node, member in active.items() if not member.votes)
+        self._host.outbox.to_raft.append(DesiredMembers(SYSTEM_REGION, peers, removed, learners))
+        for node, member in active.items():
+            if _valid_endpoint(member.client):
+                self._endpoints[node] = member.client
+
+    def _serve_listing(self, client: bytes, request: ListingRequest, now_ms: int) -> None:
+        if isinstance(request, MembersRequest):
+            self._reply(client, MemberList(request.request_id, self._list_members()))
+        elif isinstance(request, SamplesRequest):
+            self._reply(client, Samples(request.request_id, self._samples.rows(now_ms)))
+        elif self._system.machine.auth.guard(self._host.user_of(client)) is None:
+            self._reply(client, self._list_clients(request.request_id))
+        else:  # watched ranges reveal key names
+            self._system.refuse(client, 0, request.request_id, ErrorCode.PERMISSION_DENIED)
+
+    def _list_members(self) -> tuple[ListedMember, ...]:
+        """Combine the desired membership with Raft's actual one."""
+        membership, members = self._system.machine.membership, self._system.machine.catalog.members
+        voting = {node_of(server) for server in (*membership.voters, *membership.outgoing)}
+        in_raft = {node_of(server) for server in membership.servers()}
+        listed = []
+        for node in sorted(in_raft | members.keys()):
+            desired = members.get(node, INITIAL_MEMBER)
+            if node in voting:
+                kind = "voter"
+            elif desired is None:
+                kind = "learner" if node in in_raft else "removed"
+            else:
+                kind = "joining" if desired.votes else "learner"
+            name, client, peer, _ = desired or INITIAL_MEMBER
+            client = _valid_endpoint(client) or self._endpoints.get(node, "")
+            listed.append(ListedMember(node, kind, name, client, peer))
+        return tuple(listed)
+
+    def _list_clients(self, request_id: int) -> ClientList:
+        sessions = self._system.machine.sessions
+        now_ms = sessions.clock_ms + self._system.unlogged_ms
+        # Anyone who knows a session's ID can write in it, so only its low bits are listed.
+        rows = tuple(
+            (session.id % 2**16, now_ms - session.used_at_ms, session.last_sequence)
+            for session in sessions.most_recent(SESSIONS_LISTED)
+        )
+        return ClientList(request_id, rows, self._system.reads.watches.top_ranges())
 
 
-def client_list(
-    machine: StateMachine, watches: Watches, ahead_ms: int, request_id: int
-) -> ClientList:
-    """The answer to an AskClients.
-
-    A client that knows a session's number can write in it, so only the number's end is listed.
-    """
-    now_ms = machine.sessions.clock_ms + ahead_ms
-    sessions = [
-        (session.number % 2**16, now_ms - session.used_at, session.last_sequence)
-        for session in machine.sessions.latest(SESSIONS_LISTED)
-    ]
-    return ClientList(request_id, tuple(sessions), watches.listed())
-
-
-def gauges(machine: StateMachine, backlog: Backlog, watches: int, room: DiskRoom) -> Counted:
-    """What a node has now, in Counters: these may also fall."""
-    return (
-        ("operations", machine.operations_executed),
-        ("revision", machine.revision),
-        ("compacted", machine.compacted),
-        ("sessions", len(machine.sessions)),
-        ("leases", len(machine.leases)),
-        ("watches", watches),
-        ("spaces", len(machine.spaces)),
-        ("waiting_write_bytes", backlog.request_bytes),
-        ("waiting_reads", backlog.reads),
-        ("waiting_for_leader", backlog.parked),
-        ("disk_full", int(not room.has_space)),
-    )
-
-
-def _members(membership: Membership) -> Counted:
-    """The nodes, and what they are."""
-    learners = {*membership.learners, *membership.learners_next}
-    kinds = (("voter", membership.voters), ("learner", learners))
-    return tuple((kind, node_of(server)) for kind, servers in kinds for server in sorted(servers))
-
-
-def _reason(about: About, machine: StateMachine) -> str:
-    """Why the node does not take part.
-
-    It does not stop by itself: until the others are a majority without it, they still need it.
-    """
-    wanted = machine.members.get(about.node, FOUNDER)
-    voters, outgoing, learners, *_ = machine.membership
-    if wanted is None:
-        return "" if voters == (about.server,) else REMOVED  # the last voter has the only data
-    is_settled = about.server in voters and about.server in (outgoing or voters)
-    is_learner = about.server in learners and not wanted.votes
-    return "" if is_settled or is_learner else JOINING
+def _valid_endpoint(endpoint: str) -> str:
+    """Return "" for a malformed address. A client may have stored one, and ZeroMQ would raise."""
+    return endpoint if ENDPOINT.fullmatch(endpoint) else ""

@@ -1,78 +1,214 @@
-"""Which user speaks over which connection, where a cluster serves only known users."""
+"""Authenticates connections, and validates requests before they reach a region."""
 
 from collections import Counter
+from collections.abc import Mapping
+from typing import Any
 
-from ...messages.access import OPERATOR, PASSWORD_BYTES, SALT_DIGITS, digest_of, is_known
-from ...messages.client import ErrorCode, ErrorResponse, Login, LoginResponse
-from ..state.machine import StateMachine
+from ...messages.access import OPERATOR, PASSWORD_BYTES, SALT_DIGITS, WRITE, digest_of, matches_any
+from ...messages.client import (
+    ErrorResponse,
+    Login,
+    LoginResponse,
+    OpenSession,
+    Operation,
+    ReadRequest,
+    WriteRequest,
+)
+from ...messages.errors import ErrorCode
+from ...messages.payload import SessionOpen, SessionWrite
+from ...messages.peer import SYSTEM_REGION
+from ..auth import Authorizer
+from ..commands import COMMANDS, decode, specs_in
+from ..commands.validate import SizeLimits, UnknownOperation, Validator
+from ..region.host import Limits
+from ..region.proposals import OPERATION_COST, Pending
+from ..region.region import Region
 
 LOGINS_MAX = 65_536
-"""Connections that are known; beyond it the oldest one has to log in again."""
+"""The most authenticated connections. Beyond it, the oldest one has to log in again."""
 
-FAILURES_MAX = 10
-"""Wrong secrets of one name in a second; until it is over, logins by password are OVERLOADED.
-Keys and the operator are not slowed down: else any stranger could lock them out."""
+FAILED_LOGINS_MAX = 10
+"""After this many failed logins for one user within a second, password logins are OVERLOADED for
+the rest of it. Key logins are not throttled, or an attacker could lock those users out."""
 
-SECOND_MS = 1_000
+SESSION_OPENS_MAX = 20
+"""The sessions that a connection may open per second. At this rate it cannot fill the session
+table, and so evict other clients, within the hour after which idle sessions expire."""
+
+OPERATION_OVERHEAD_BYTES = 128
+"""The memory that an operation needs in addition to its encoded bytes."""
 
 
-class Logins:
-    """The connections that have logged in, and their users."""
+class RateLimiter:
+    """Counts events per key within the current second."""
 
-    def __init__(self, operator_digest: bytes) -> None:
-        """A client with the secret of that digest is the operator, and may do everything."""
-        self._operator = (operator_digest,)
-        self._users: dict[bytes, tuple[bytes, bytes]] = {}  # connection -> user and secret
-        self._failures: Counter[bytes] = Counter()  # in this second, by the digest of the name
+    def __init__(self, limit: int) -> None:
+        self._limit = limit
+        self._counts: Counter[bytes] = Counter()
         self._second = 0
 
-    def user_of(self, client: bytes, machine: StateMachine) -> bytes | None:
-        """The user of this connection, None if it is unknown, or its secret was taken away."""
-        found = self._users.get(client)
-        if found is None:
+    def is_exhausted(self, key: bytes, now_ms: int) -> bool:
+        """Return whether `key` has reached the limit in this second."""
+        if now_ms // 1_000 != self._second:
+            self._counts.clear()
+            self._second = now_ms // 1_000
+        return self._counts[key] >= self._limit
+
+    def add(self, key: bytes) -> None:
+        """Count an event in the second that `is_exhausted` last saw."""
+        self._counts[key] += 1
+
+
+class Admission:
+    """Decides which requests are passed on to their region, and refuses the others.
+
+    Args:
+        regions: The node's regions. Users are looked up in the system region.
+        limits: The size limits for keys and values.
+        operator_digest: The digest of the operator's secret.
+    """
+
+    def __init__(
+        self, regions: Mapping[int, Region], limits: Limits, operator_digest: bytes
+    ) -> None:
+        sizes = SizeLimits(limits.key_bytes_max, limits.value_bytes_max)
+        self._regions = regions
+        self._write_validator = Validator(sizes)
+        self._read_validator = Validator(sizes, reads=True)
+        self._highest_level = max(spec.feature_level for spec in COMMANDS.values())
+        self._operator = (operator_digest,)
+        self._logins: dict[bytes, tuple[bytes, bytes]] = {}  # (user, secret) by connection
+        self._failed_logins = RateLimiter(FAILED_LOGINS_MAX)
+        self._session_opens = RateLimiter(SESSION_OPENS_MAX)
+
+    @property
+    def _auth(self) -> Authorizer:
+        return self._regions[SYSTEM_REGION].machine.auth
+
+    def admit_write(self, region: Region, client: bytes, request: WriteRequest, size: int) -> None:
+        """Submit a write request of `size` bytes to its region, or refuse it.
+
+        Raises:
+            CodecError: An operation is malformed.
+        """
+        session, first_sequence, acknowledged_below, operations, _ = request
+        user = self.user_of(client)
+        if (problem := self._check_write(region, user, operations)) is not None:
+            index, code = problem
+            region.refuse(client, session, first_sequence + index, code)
+            return
+        size += len(user or b"")  # the log entry includes the user's name
+        cost = size + OPERATION_COST * len(operations)
+        size += OPERATION_OVERHEAD_BYTES * len(operations)
+        write = SessionWrite(session, first_sequence, acknowledged_below, operations, user)
+        region.submit(Pending(client, session, first_sequence, size, cost), write)
+
+    def admit_read(self, region: Region, client: bytes, request: ReadRequest) -> None:
+        """Submit a read request to its region, or refuse it.
+
+        Raises:
+            CodecError: An operation is malformed.
+        """
+        if self._auth.is_enabled and self.user_of(client) is None:
+            region.refuse(client, 0, request.request_id, ErrorCode.UNAUTHENTICATED)
+        elif self._read_validator.first_too_large(request.operations) is not None:
+            region.refuse(client, 0, request.request_id, ErrorCode.TOO_LARGE)
+        else:
+            region.reads.submit(client, request)
+
+    def admit_open(
+        self, region: Region, client: bytes, request: OpenSession, size: int, now_ms: int
+    ) -> None:
+        """Submit an OpenSession of `size` bytes to its region, or refuse it."""
+        if self._auth.is_enabled and self.user_of(client) is None:
+            region.refuse(client, 0, request.request_id, ErrorCode.UNAUTHENTICATED)
+        elif self._session_opens.is_exhausted(client, now_ms):
+            region.refuse(client, 0, request.request_id, ErrorCode.OVERLOADED)
+        else:
+            self._session_opens.add(client)
+            pending = Pending(client, 0, request.request_id, size, size + OPERATION_COST)
+            region.submit(pending, SessionOpen(request.session, request.before_ms))
+
+    def user_of(self, client: bytes) -> bytes | None:
+        """Return a connection's user, or None if it has not logged in or its secret was revoked."""
+        login = self._logins.get(client)
+        if login is None:
             return None
-        name, secret = found
-        if is_known(secret, self._digests(name, machine)):
+        name, secret = login
+        if matches_any(secret, self._digests(name)):
             return name
-        del self._users[client]
+        del self._logins[client]
         return None
 
-    def forget_all(self) -> None:
-        """Every connection has to log in again."""
-        self._users.clear()
-
-    def answer(
-        self, client: bytes, request: Login, machine: StateMachine, now_ms: int
-    ) -> LoginResponse | ErrorResponse:
-        """Let the connection speak for that user, if the secret is right."""
-        name, number = request.user.encode(), request.request_id
+    def log_in(self, client: bytes, request: Login, now_ms: int) -> LoginResponse | ErrorResponse:
+        """Authenticate a connection, or return the user's salt if the request has no secret."""
+        name, request_id = request.user.encode(), request.request_id
         if not request.secret:
-            return LoginResponse(number, "", self._salt(name, machine))
-        if now_ms // SECOND_MS != self._second:
-            self._failures.clear()
-            self._second = now_ms // SECOND_MS
+            return LoginResponse(request_id, "", self._salt(name))
         try:
             secret = bytes.fromhex(request.secret)
         except ValueError:
             secret = b""
-        is_password = len(secret) == PASSWORD_BYTES and not is_known(secret, self._operator)
-        if is_password and self._failures[digest_of(name)] >= FAILURES_MAX:
-            return ErrorResponse(0, number, ErrorCode.OVERLOADED, "")
-        if not is_known(secret, self._digests(name, machine)):
-            self._failures[digest_of(name)] += 1
-            return ErrorResponse(0, number, ErrorCode.INVALID_CREDENTIALS, "")
-        if len(self._users) >= LOGINS_MAX:
-            del self._users[next(iter(self._users))]
-        self._users[client] = name, secret
-        return LoginResponse(number, request.user, "")
+        is_throttled = self._failed_logins.is_exhausted(digest_of(name), now_ms)
+        is_password = len(secret) == PASSWORD_BYTES and not matches_any(secret, self._operator)
+        if is_password and is_throttled:
+            return ErrorResponse(0, request_id, ErrorCode.OVERLOADED, "")
+        if not matches_any(secret, self._digests(name)):
+            self._failed_logins.add(digest_of(name))
+            return ErrorResponse(0, request_id, ErrorCode.INVALID_CREDENTIALS, "")
+        if len(self._logins) >= LOGINS_MAX:
+            del self._logins[next(iter(self._logins))]
+        self._logins[client] = name, secret
+        return LoginResponse(request_id, request.user, "")
 
-    def _salt(self, name: bytes, machine: StateMachine) -> str:
-        """A user's salt; an unknown name gets a stable fake one, to hide which users exist."""
-        user = machine.user(name)
+    def log_out_all(self) -> None:
+        """Require every connection to log in again."""
+        self._logins.clear()
+
+    def _check_write(
+        self, region: Region, user: bytes | None, operations: tuple[Operation, ...]
+    ) -> tuple[int, ErrorCode] | None:
+        """Return the index of the first operation that must not enter the log, and the reason."""
+        if user is None and self._auth.is_enabled:
+            return 0, ErrorCode.UNAUTHENTICATED
+        try:
+            too_large = self._write_validator.first_too_large(operations)
+        except UnknownOperation as unknown:
+            return unknown.index, ErrorCode.UNSUPPORTED
+        if too_large is not None:
+            return too_large, ErrorCode.TOO_LARGE
+        level = region.machine.feature_level
+        for index, operation in enumerate(operations) if level < self._highest_level else ():
+            if any(spec.feature_level > level for spec in specs_in(operation)):
+                return index, ErrorCode.UNSUPPORTED
+        if user and (denied := self._first_denied(user, operations)) is not None:
+            return denied, ErrorCode.PERMISSION_DENIED
+        return None
+
+    def _first_denied(self, user: bytes, operations: tuple[Operation, ...]) -> int | None:
+        """Find a single-key write that is certain to be denied, to keep it out of the log.
+
+        Only a leader that has applied an entry of its own term knows the latest roles. Everything
+        is checked again when it is applied.
+        """
+        system, guard = self._regions[SYSTEM_REGION], self._auth.guard(user)
+        is_current = system.machine.applied.last_included_term == system.role.term
+        if guard is None or not (system.is_leader and is_current):
+            return None
+        for index, operation in enumerate(operations):
+            if COMMANDS[operation[0]].single_key:
+                command: Any = decode(operation)
+                if not guard.allows_key(WRITE, command.space or b"", command.key):
+                    return index
+        return None
+
+    def _salt(self, name: bytes) -> str:
+        """Unknown users get a stable fake salt, so that the response does not reveal who exists."""
+        user = self._auth.user(name)
         return user.salt if user else digest_of(self._operator[0] + name).hex()[:SALT_DIGITS]
 
-    def _digests(self, name: bytes, machine: StateMachine) -> tuple[bytes, ...]:
+    def _digests(self, name: bytes) -> tuple[bytes, ...]:
         if name == OPERATOR:
             return self._operator
-        user = machine.user(name)
-        return (*user.digests, *self._operator) if user else ()  # the operator speaks for anybody
+        user = self._auth.user(name)
+        return (*user.digests, *self._operator) if user else ()  # the operator may act as any user

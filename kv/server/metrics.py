@@ -1,58 +1,67 @@
-"""What a KVServer counts of its turns, so that somebody can tell where the time of a put goes.
+"""The KVServer's timing counters, which show where the time of a put goes.
 
-All of it grows from 0 since the node started: what happened between two looks is the difference.
-Times are nanoseconds of the shell's clock, and the shell says what happens: it looks at its clock a
-few times a turn, and never for a single frame. A time of frames is summed over frames: a batch of
-ten counts ten times, as it does in the mean of what clients see.
+All counters grow from zero at startup, so rates are differences between two readings. The actor
+supplies the timestamps, in nanoseconds, and reads its clock a few times per turn rather than per
+frame. Per-frame times are summed over frames: a batch of ten counts ten times, as it does in the
+mean latency that clients see.
 """
 
-from collections import Counter, deque
+from collections import deque
 from collections.abc import Callable
+from typing import NamedTuple
 
-from ...messages.client import Counted, Durations, ErrorCode, TraceRow
-
-REASONS = {value: name.lower() for name, value in vars(ErrorCode).items() if isinstance(value, int)}
-"""The names of reasons to refuse a request."""
-
-
-ALERTING = ErrorCode.NOT_LEADER, ErrorCode.OVERLOADED, ErrorCode.DISK_FULL
-"""These are told from the start, as 0: Prometheus notices only counts that grow."""
-
+from ...messages.client import CounterList, Durations, TraceRow
 
 SAMPLE_MS = 1_000
 SAMPLES_MAX = 600
 """A node keeps ten minutes of samples, so that an operator can look back after an incident."""
 
 
-class ServerCounters:
-    """Of batches one is timed at a time; one that leaves while that is on its way is not."""
+class HostProbe(NamedTuple):
+    """Callbacks that measure the node's process. The defaults report nothing."""
+
+    counters: Callable[[], CounterList] = tuple
+    memory_and_disk_bytes: Callable[[], tuple[int, int]] = lambda: (0, 0)
+
+
+class _TimedBatch(NamedTuple):
+    at: int  # when it was proposed or, later, applied
+    frames: int
+    oldest_at: int  # when its first frame was received
+
+
+class ServerMetrics:
+    """Times the stages of write batches, following one batch at a time.
+
+    Attributes:
+        latency: The time from receiving a batch's first request to sending its responses.
+    """
 
     def __init__(self) -> None:
-        self.measure: Callable[[], Counted] = tuple  # what the node's process uses of its machine
-        self.heard = 0  # frames from clients in this turn
-        self.waiting = 0  # frames that the last turn left waiting for their batch
-        self.left_at = 0  # the batch that is timed; 0: none
-        self.reads = 0  # operations that were answered
-        self.refused = Counter(dict.fromkeys(ALERTING, 0))  # requests, by reason
-        self._waiting_since = 0
-        self._ready = 0  # frames that leave, if a batch does; 0: only time passes in the log
-        self._oldest_at = 0  # when the first of them was heard
-        self._began = 0  # this turn; 0: nothing has happened in it
-        self._heard_at = 0
-        self._left_with = 0  # so many frames
-        self._left_oldest_at = 0
-        self._applied_at = 0  # the batch that was applied in this turn
-        self._applied_with = self._applied_oldest_at = 0
+        self.latency = Durations()
+        self._turn_started_at = 0  # 0 until something happens in this turn
+        self._received = 0  # frames in this turn
+        self._first_frame_at = 0
+        self._queued = 0  # frames left waiting for their batch by the last turn
+        self._queued_since = 0
+        self._ready = 0  # frames that a batch proposed in this turn would contain
+        self._oldest_at = 0
+        self._in_flight: _TimedBatch | None = None
+        self._applied: _TimedBatch | None = None
         self._turns = self._busy_ns = 0
         self._frames = self._decode_ns = self._gather_ns = 0
         self._batched = self._batch_ns = self._apply_ns = self._reply_ns = 0
         self._waits, self._batches = Durations(), Durations()
-        self._applies, self._replies, self._answers = Durations(), Durations(), Durations()
+        self._applies, self._replies = Durations(), Durations()
 
-    def counted(self) -> Counted:
-        """All of them by name."""
+    @property
+    def is_timing_batch(self) -> bool:
+        """Whether a proposed batch is being timed."""
+        return self._in_flight is not None
+
+    def counters(self) -> CounterList:
+        """Return all counters by name."""
         return (
-            *self.measure(),
             ("kvserver_turns", self._turns),
             ("kvserver_busy_ns", self._busy_ns),
             ("frames", self._frames),
@@ -62,98 +71,93 @@ class ServerCounters:
             ("frames_batch_ns", self._batch_ns),
             ("frames_apply_ns", self._apply_ns),
             ("frames_reply_ns", self._reply_ns),
-            ("reads", self.reads),
-            *((f"refused_{REASONS[reason]}", count) for reason, count in self.refused.items()),
             *self._waits.counted("batch_waits"),
             *self._batches.counted("batches"),
             *self._applies.counted("batch_applies"),
             *self._replies.counted("batch_replies"),
-            *self._answers.counted("batch_answers"),
+            *self.latency.counted("batch_answers"),
         )
 
-    @property
-    def answers(self) -> tuple[int, int]:
-        """How many batches of writes were answered, and how long that took in all."""
-        (_, number), (_, total_ns), *_ = self._answers.counted("")
-        return number, total_ns
+    def on_local_message(self, now: int) -> None:
+        """Record that a message from another actor arrived."""
+        self._turn_started_at = self._turn_started_at or now
 
-    def on_message(self, now: int) -> None:
-        """A message from another actor."""
-        if not self._began:
-            self._began = now
+    def on_frame(self, clock: Callable[[], int]) -> None:
+        """Count a client frame. The clock is read only for the first frame of a turn."""
+        if not self._received:
+            self._first_frame_at = clock()
+            self._turn_started_at = self._turn_started_at or self._first_frame_at
+        self._received += 1
 
-    def on_first_frame(self, now: int) -> None:
-        """The first frame from a client in this turn."""
-        self._heard_at = now
-        if not self._began:
-            self._began = now
+    def on_frames_decoded(self, now: int) -> None:
+        """Record that all frames of this turn have been handled."""
+        if not (self._received or self._queued):
+            return
+        if not self._queued:
+            self._oldest_at = self._first_frame_at
+        self._gather_ns += self._queued * (now - self._queued_since)
+        self._frames += self._received
+        self._decode_ns += self._received * (now - self._first_frame_at)
+        self._ready = self._queued + self._received
+        self._queued_since = now
+        self._received = 0
 
-    def on_flush(self, now: int) -> None:
-        """All that waited was handed in; each frame has waited until all of them were read.
+    def on_requests_queued(self, count: int) -> None:
+        """Record how many requests this turn leaves waiting for a later batch."""
+        self._queued = count
 
-        Where nothing was heard and nothing waits, it may be left out.
-        """
-        if not self.waiting:
-            self._oldest_at = self._heard_at
-        self._gather_ns += self.waiting * (now - self._waiting_since)
-        self._frames += self.heard
-        self._decode_ns += self.heard * (now - self._heard_at)
-        self._ready = self.waiting + self.heard
-        self._waiting_since = now
-        self.heard = 0
-
-    def on_left(self, now: int) -> None:
-        """A batch was proposed."""
-        if not self.left_at:
-            self.left_at = now
-            self._left_with = self._ready
-            self._left_oldest_at = self._oldest_at
+    def on_proposed(self, now: int) -> None:
+        """Start timing the batch that was just proposed, unless another is being timed."""
+        if self._in_flight is None:
+            self._in_flight = _TimedBatch(now, self._ready, self._oldest_at)
         self._oldest_at = now  # for the requests that did not fit into the batch
 
-    def on_applied(self, began: int, now: int) -> None:
-        """The batch that is timed was heard of at `began`, and is applied."""
-        if self._left_with:
-            self._waits.add(self.left_at - self._left_oldest_at)
-            self._batches.add(began - self.left_at)
-            self._applies.add(now - began)
-        self._batched += self._left_with
-        self._batch_ns += self._left_with * (began - self.left_at)
-        self._apply_ns += self._left_with * (now - began)
-        self._applied_at, self._applied_with = now, self._left_with
-        self._applied_oldest_at = self._left_oldest_at
-        self.left_at = 0
+    def on_applied(self, committed_at: int, now: int) -> None:
+        """Record that the timed batch was reported committed at `committed_at` and is applied."""
+        assert self._in_flight is not None
+        proposed_at, frames, oldest_at = self._in_flight
+        self._in_flight = None
+        if not frames:  # the entry only advanced the clock
+            return
+        self._waits.add(proposed_at - oldest_at)
+        self._batches.add(committed_at - proposed_at)
+        self._applies.add(now - committed_at)
+        self._batched += frames
+        self._batch_ns += frames * (committed_at - proposed_at)
+        self._apply_ns += frames * (now - committed_at)
+        self._applied = _TimedBatch(now, frames, oldest_at)
 
-    def abandon(self) -> None:
-        """When the batch on its way comes back, or whether, says nothing."""
-        self.left_at = 0
+    def discard_batch(self) -> None:
+        """Stop timing a batch that may never commit."""
+        self._in_flight = None
 
-    def on_end(self, now: int) -> None:
-        """The turn is over, and its answers have left."""
-        if self._applied_with:
-            self._reply_ns += self._applied_with * (now - self._applied_at)
-            self._replies.add(now - self._applied_at)
-            self._answers.add(now - self._applied_oldest_at)
-            self._applied_with = 0
+    def on_turn_end(self, now: int) -> None:
+        """Record that the turn's responses have been sent."""
+        if self._applied is not None:
+            applied_at, frames, oldest_at = self._applied
+            self._reply_ns += frames * (now - applied_at)
+            self._replies.add(now - applied_at)
+            self.latency.add(now - oldest_at)
+            self._applied = None
         self._ready = 0
-        if self._began:
+        if self._turn_started_at:
             self._turns += 1
-            self._busy_ns += now - self._began
-            self._began = 0
+            self._busy_ns += now - self._turn_started_at
+            self._turn_started_at = 0
 
 
-class LastMinutes:
-    """A row of figures each second (docs/wire.md); the caller supplies all but the time."""
+class SampleHistory:
+    """One row of metrics per second for the last ten minutes. docs/wire.md lists the columns."""
 
     def __init__(self) -> None:
-        self.measure: Callable[[], tuple[int, int]] = lambda: (0, 0)  # bytes in memory, on disk
         self.due_ms = 0
         self._rows: deque[TraceRow] = deque(maxlen=SAMPLES_MAX)
 
     def add(self, now_ms: int, *values: int) -> None:
-        """Add a row; the next one is due at the next whole second, as on the other nodes."""
+        """Add a row. The next one is due at the next whole second."""
         self.due_ms = now_ms - now_ms % SAMPLE_MS + SAMPLE_MS
         self._rows.append((now_ms, *values))
 
     def rows(self, now_ms: int) -> tuple[TraceRow, ...]:
-        """All rows, oldest first; each begins with its age."""
-        return tuple([(now_ms - at, *values) for at, *values in self._rows])
+        """Return all rows, oldest first, each starting with its age in milliseconds."""
+        return tuple([(now_ms - at_ms, *values) for at_ms, *values in self._rows])

@@ -1,1 +1,1 @@
-"""What the log has led to, the same on every server: keys, sessions, and the time that passed."""
+"""The replicated state machine of one region: keys, sessions, leases and the replicated clock."""

@@ -1,11 +1,12 @@
-"""Leases: the keys that are attached to one are deleted when it ends.
+"""The table of leases and the keys attached to them.
 
-They are a part of the replicated state and end by its clock, which only the entries of leaders move
-(S4). So no paused process, no clock that jumps and no lost majority ends a lease early, and every
-server ends it in the same place of the log.
+Leases expire on the replicated clock, which advances only through log entries. A paused process, a
+clock jump or a lost quorum therefore never expires a lease early, and every replica expires it at
+the same log index.
 """
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
+from functools import partial
 from heapq import heappop, heappush, heapreplace
 from typing import Any, NamedTuple
 
@@ -13,61 +14,59 @@ LEASES_MAX = 200_000
 """The most leases in a cluster. Each flush writes them all: 100,000 take about 30 ms."""
 
 KEYS_MAX = 10_000
-"""The most keys of one lease: a node deletes them all at once, while other requests wait."""
+"""The most keys attached to one lease. They are deleted at once, while other requests wait."""
 
-ENDED_KEYS_MAX = 1_000
-"""One log entry expires leases until it has deleted about this many keys. The other expired leases
-end with the next entry, which the leader writes at once."""
+EXPIRED_KEYS_MAX = 1_000
+"""One log entry expires leases until it has deleted about this many keys. If more have expired,
+the leader immediately proposes another entry."""
 
 KEY_BYTES_MAX = 16_777_216
-"""The most bytes of the keys of all leases together; each flush writes them all."""
+"""The size limit for the attached keys of all leases together. Each flush writes them all."""
 
 KEY_OVERHEAD_BYTES = 16
 
-CLEANING_MS = 1_000
-"""A lease lists every key that was ever attached to it. When the list is full, the state machine
-removes the detached keys. That is slow, so it cleans at most one lease in this interval."""
+PRUNE_INTERVAL_MS = 1_000
+"""A lease lists every key that was ever attached to it. When a list is full, the state machine
+prunes the detached keys. That is slow, so it prunes at most one lease per interval."""
 
-CHOSEN_MAX = 2**62
-"""If a client chooses a lease number below this, next_number() continues above that number."""
+ALLOCATED_ID_MAX = 2**62
+"""Allocated IDs continue above any ID that a client chose below this value."""
 
-Place = tuple[int, bytes]
-"""The place (number) of a space, and a key in that space."""
+Attachment = tuple[int, bytes]
+"""A space ID and a key in that space."""
 
-Table = tuple[Any, ...]
+Undo = Callable[[], object]
+"""Reverts a change. Changes must be reverted in reverse order."""
 
 
-class LeaseRow(NamedTuple):
+class Lease(NamedTuple):
     """The state of one lease."""
 
     ttl_ms: int
     renewed_ms: int
-    keys: list[Place]  # may include duplicates, and keys that were detached since
+    keys: list[Attachment]  # may include duplicates, and keys that have since been detached
 
 
-def bytes_of_keys(keys: Iterable[Place]) -> int:
-    """The bytes that these keys count toward KEY_BYTES_MAX."""
-    return sum(KEY_OVERHEAD_BYTES + len(key) for _, key in keys)
+class LeaseTable:
+    """All leases by ID. Times are on the replicated clock.
 
+    The columns hold plain values, so that a flush can serialize them without a Python loop.
 
-class Leases:
-    """All leases by their numbers; times are of the replicated clock.
-
-    The tables hold plain values, so a flush can pack them without a Python loop over the leases.
+    Args:
+        dump: The result of `dump()` to restore, or None to start empty.
     """
 
-    def __init__(self, table: Table | None = None) -> None:
-        """Restore the leases from a result of dump(); without one, start empty."""
-        marks, *tables = table or ((0, 0, 0, 0), {}, {}, {})
-        self._all_renewed_ms, self._last, self._full, self._cleaned_ms = marks
+    def __init__(self, dump: tuple[Any, ...] | None = None) -> None:
+        header, *columns = dump or ((0, 0, 0, 0), {}, {}, {})
+        self._all_renewed_ms, self._last_id, self._full_lease, self._pruned_ms = header
         self._ttls: dict[int, int]
         self._renewed: dict[int, int]
-        self._ttls, self._renewed, keys = tables
-        self._keys: dict[int, list[Place]] = {number: list(some) for number, some in keys.items()}
-        self.key_bytes = sum(map(bytes_of_keys, self._keys.values()))
-        self._due = {number: self.end_of(number) for number in self._ttls}
-        self._ends: list[tuple[int, int]] = sorted(  # a heap
-            (end, number) for number, end in self._due.items()
+        self._ttls, self._renewed, keys = columns
+        self._keys: dict[int, list[Attachment]] = {lease: list(keys[lease]) for lease in keys}
+        self.key_bytes = sum(map(_size, self._keys.values()))
+        self._scheduled = {lease: self.deadline(lease) for lease in self._ttls}
+        self._heap: list[tuple[int, int]] = sorted(
+            (deadline, lease) for lease, deadline in self._scheduled.items()
         )
 
     def __len__(self) -> int:
@@ -76,92 +75,122 @@ class Leases:
     def __iter__(self) -> Iterator[int]:
         return iter(self._ttls)
 
-    @property
-    def next_ms(self) -> int | None:
-        """The earliest time at which a lease may end; None if no end is scheduled."""
-        return self._ends[0][0] if self._ends else None
+    def __contains__(self, lease: int) -> bool:
+        return lease in self._ttls
 
-    def renew(self, number: int, now_ms: int) -> None:
-        """Give a lease its full time again; ended() moves it in the heap when it gets there."""
-        self._renewed[number] = now_ms
+    @property
+    def next_expiry_ms(self) -> int | None:
+        """The earliest time at which a lease may expire, or None if none is scheduled."""
+        return self._heap[0][0] if self._heap else None
+
+    def get(self, lease: int) -> Lease | None:
+        """Return a lease's state, or None if it does not exist."""
+        if lease not in self._ttls:
+            return None
+        return Lease(self._ttls[lease], self._renewed[lease], self._keys[lease])
+
+    def deadline(self, lease: int) -> int:
+        """Return the time at which a lease expires unless it is renewed."""
+        return max(self._renewed[lease], self._all_renewed_ms) + self._ttls[lease]
+
+    def unused_id(self) -> int:
+        """Return the ID for the next lease whose client does not choose one."""
+        lease: int = self._last_id + 1
+        while lease in self._ttls:  # only possible above ALLOCATED_ID_MAX
+            lease += 1
+        return lease
+
+    def grant(self, lease: int, ttl_ms: int, now_ms: int) -> Undo:
+        """Add a lease under an ID that is not in use."""
+        last_id = self._last_id
+        if lease < ALLOCATED_ID_MAX or lease == self.unused_id():
+            self._last_id = max(last_id, lease)
+        self._store(lease, Lease(ttl_ms, now_ms, []))
+
+        def undo() -> None:
+            self._store(lease, None)
+            self._last_id = last_id
+
+        return undo
+
+    def renew(self, lease: int, now_ms: int) -> Undo:
+        """Restart a lease's TTL. `next_expired` reschedules it when its old deadline comes."""
+        undo = partial(self._store, lease, self.get(lease))
+        self._renewed[lease] = now_ms
+        return undo
+
+    def remove(self, lease: int) -> Undo:
+        """Remove a lease. The caller deletes its keys."""
+        undo = partial(self._store, lease, self.get(lease))
+        self._store(lease, None)
+        return undo
+
+    def attach(self, lease: int, attachment: Attachment) -> Undo | None:
+        """Attach a key. At a limit, return None and schedule the lease's list for pruning."""
+        keys, size = self._keys[lease], _size([attachment])
+        if len(keys) >= KEYS_MAX or self.key_bytes > KEY_BYTES_MAX:
+            self._full_lease = self._full_lease or lease
+            return None
+        keys.append(attachment)
+        self.key_bytes += size
+
+        def undo() -> None:
+            keys.pop()
+            self.key_bytes -= size
+
+        return undo
 
     def renew_all(self, now_ms: int) -> None:
-        """A new leader gives every lease its full time: clients could not reach one meanwhile."""
+        """Restart every TTL. A new leader does this, as clients could not renew without one."""
         self._all_renewed_ms = now_ms
 
-    def next_number(self) -> int:
-        """Allocate a lease number that was never allocated, and that no lease has."""
-        number: int = self._last + 1
-        while number in self._ttls:  # only beyond CHOSEN_MAX
-            number += 1
-        self._last = number
-        return number
-
-    def get(self, number: int) -> LeaseRow | None:
-        """The state of a lease; None if it has ended."""
-        if number not in self._ttls:
-            return None
-        return LeaseRow(self._ttls[number], self._renewed[number], self._keys[number])
-
-    def put(self, number: int, lease: LeaseRow | None) -> None:
-        """Store the state of a lease; None removes the lease."""
-        before, after = self._keys.get(number, []), lease.keys if lease else []
-        if before is not after:
-            self.key_bytes += bytes_of_keys(after) - bytes_of_keys(before)
-        if lease is None:
-            del self._ttls[number], self._renewed[number], self._keys[number], self._due[number]
+    def prune_if_due(self, now_ms: int, attached: Callable[[int], list[Attachment]]) -> None:
+        """Replace the key list of a lease that hit a limit by `attached(lease)`."""
+        lease = self._full_lease
+        if not lease or now_ms - self._pruned_ms < PRUNE_INTERVAL_MS:
             return
-        self._ttls[number], self._renewed[number], self._keys[number] = lease
-        end = self.end_of(number)
-        if end < self._due.get(number, end + 1):
-            self._due[number] = end
-            heappush(self._ends, (end, number))
-        if len(self._ends) > 2 * len(self._due) + 1_000:  # mostly of leases that were revoked
-            self._ends = sorted((end, number) for number, end in self._due.items())
-        if number < CHOSEN_MAX:
-            self._last = max(self._last, number)
+        self._full_lease, self._pruned_ms = 0, now_ms
+        if state := self.get(lease):
+            self._store(lease, state._replace(keys=attached(lease)))
 
-    def add_key(self, number: int, place: Place) -> bool:
-        """Attach a key; at a limit, return False and ask for a cleaning of the lease's list."""
-        keys = self._keys[number]
-        if len(keys) >= KEYS_MAX or self.key_bytes > KEY_BYTES_MAX:
-            self._full = self._full or number
-            return False
-        keys.append(place)
-        self.key_bytes += bytes_of_keys([place])
-        return True
+    def next_expired(self, now_ms: int) -> int | None:
+        """Return the ID of the expired lease with the earliest deadline, or None.
 
-    def to_clean(self, now_ms: int) -> int | None:
-        """The lease whose list is to be cleaned now, if any."""
-        full = self._full
-        if not full or now_ms - self._cleaned_ms < CLEANING_MS:
-            return None
-        self._full, self._cleaned_ms = 0, now_ms
-        return full if full in self._ttls else None
-
-    def end_of(self, number: int) -> int:
-        """When it ends, if nobody renews it."""
-        return max(self._renewed[number], self._all_renewed_ms) + self._ttls[number]
-
-    def ended(self, now_ms: int) -> int | None:
-        """The number of the lease that expired first and is not removed yet; None if none has.
-
-        A renewed lease moves to its new end in the heap when its old end comes. So a server that
-        has rebuilt the heap after a restart expires the leases in the same order.
+        A renewed lease is rescheduled when its old deadline comes. A replica that rebuilt the heap
+        after a restart therefore expires leases in the same order as one that did not.
         """
-        ends = self._ends
-        while ends and ends[0][0] <= now_ms:
-            due, number = ends[0]
-            if self._due.get(number) != due:
-                heappop(ends)  # it has ended, and was perhaps granted anew
+        heap = self._heap
+        while heap and heap[0][0] <= now_ms:
+            scheduled, lease = heap[0]
+            if self._scheduled.get(lease) != scheduled:
+                heappop(heap)  # it was revoked, and perhaps granted again
                 continue
-            end = self._due[number] = self.end_of(number)
-            if end == due:
-                return number
-            heapreplace(ends, (end, number))
+            deadline = self._scheduled[lease] = self.deadline(lease)
+            if deadline == scheduled:
+                return lease
+            heapreplace(heap, (deadline, lease))
         return None
 
-    def dump(self) -> Table:
-        """Plain values, the same on every server at the same index."""
-        marks = (self._all_renewed_ms, self._last, self._full, self._cleaned_ms)
-        return marks, self._ttls, self._renewed, self._keys
+    def dump(self) -> tuple[Any, ...]:
+        """Return the table as plain values, identical on every replica at the same index."""
+        header = (self._all_renewed_ms, self._last_id, self._full_lease, self._pruned_ms)
+        return header, self._ttls, self._renewed, self._keys
+
+    def _store(self, lease: int, state: Lease | None) -> None:
+        old_keys, new_keys = self._keys.get(lease, []), state.keys if state else []
+        if old_keys is not new_keys:
+            self.key_bytes += _size(new_keys) - _size(old_keys)
+        if state is None:
+            del self._ttls[lease], self._renewed[lease], self._keys[lease], self._scheduled[lease]
+            return
+        self._ttls[lease], self._renewed[lease], self._keys[lease] = state
+        deadline = self.deadline(lease)
+        if deadline < self._scheduled.get(lease, deadline + 1):
+            self._scheduled[lease] = deadline
+            heappush(self._heap, (deadline, lease))
+        if len(self._heap) > 2 * len(self._scheduled) + 1_000:  # mostly revoked leases
+            self._heap = sorted((due, lease) for lease, due in self._scheduled.items())
+
+
+def _size(keys: Iterable[Attachment]) -> int:
+    return sum(KEY_OVERHEAD_BYTES + len(key) for _, key in keys)

@@ -1,9 +1,9 @@
-"""Exactly once: what a session has had executed, and when it is forgotten (thesis §6.3).
+"""Client sessions, which make retried writes take effect exactly once (thesis §6.3).
 
-A session's operations are numbered without a gap and executed in that order, so one number says
-what was executed: a repeated one is answered with what the first one led to, one that runs ahead is
-not executed at all. The table is part of the replicated state, and so is its clock: leaders write
-into the log how much time has passed, and apply reads no clock (S1).
+A session numbers its writes without gaps, and they execute in that order. One sequence number
+therefore tells what has been executed: a duplicate gets the stored result, and a write that arrives
+early is refused. The session table is replicated, and so is its clock: the leader records elapsed
+time in each entry, so that applying an entry never reads a local clock.
 """
 
 from dataclasses import dataclass, field
@@ -11,187 +11,175 @@ from itertools import islice
 from typing import Any
 
 from ...messages.client import BatchResult, Result
-from ..commands.command import weight
+from ..commands.command import approximate_size
 
 SESSIONS_MAX = 100_000
-"""At the bound, the sessions that were unused for the longest time are forgotten."""
+"""At this limit, the least recently used sessions are evicted."""
 
-FORGOTTEN_AT_ONCE = 1_000
-"""So many of them: each time, clerks that want to open a session must ask again until when."""
+EVICTION_BATCH = 1_000
+"""Sessions are evicted in batches, because each eviction invalidates pending OpenSessions."""
 
 SESSION_IDLE_MS = 3_600_000
-"""A session unused for so long is forgotten. Not configurable: every server must agree on it."""
+"""An unused session expires after this time. It is not a setting: all replicas must agree on it."""
 
-CLOCK_STEPS = 8
-"""While a session exists, the leader writes time into the log so many times in SESSION_IDLE_MS."""
+CLOCK_UPDATES = 8
+"""While sessions exist, the leader logs the time at least this often per SESSION_IDLE_MS."""
 
-EXECUTED_MAX = 1_024
-"""Requests of one session that were executed and whose results its clerk has not acknowledged. At
-this bound, and at the next, a request is refused as a whole and changes nothing."""
+UNACKNOWLEDGED_MAX = 1_024
+"""The most executed requests per session whose results the client has not acknowledged."""
 
-RESULT_BYTES = 16
-"""What a result counts at least; most are a number or a truth value, or nothing."""
+RESULT_OVERHEAD_BYTES = 16
 
 RESULT_BYTES_MAX = 1_048_576
-"""The most bytes of unacknowledged results that a session may hold before another request is
-executed; that one may add as much as LONG_MAX transactions return."""
+"""A session with more bytes of unacknowledged results than this cannot execute further requests."""
 
-RESULT_BYTES_MAX_OF_ALL = 16_777_216
-"""The bound for all sessions together; beyond it, the sessions that keep the most are forgotten.
-Each flush writes them all, and packing them holds up every thread: 10 ms for a megabyte."""
-
-Table = tuple[Any, ...]
-"""The replicated clock, when sessions were last forgotten early, and a row for each session."""
+TOTAL_RESULT_BYTES_MAX = 16_777_216
+"""Beyond this total, the sessions with the largest results are evicted. Each flush serializes all
+results and blocks every thread while it does, for 10 ms per megabyte."""
 
 
 @dataclass(slots=True)
 class Session:
-    """One clerk's place, and what came of its operations as long as it may ask again."""
+    """One client's last executed sequence number and its unacknowledged results."""
 
-    number: int
-    used_at: int
+    id: int
+    used_at_ms: int
     last_sequence: int = 0
-    executed: list[BatchResult] = field(default_factory=list)
+    results: list[BatchResult] = field(default_factory=list)
     result_bytes: int = 0
 
 
 class Sessions:
-    """All sessions of a group, and the replicated time in milliseconds they expire by.
+    """The sessions of a region, in least-recently-used order, and the replicated clock.
 
-    They stand in the order of their last use.
+    Args:
+        idle_ms: How long an unused session lives. Simulations shorten it.
     """
 
     def __init__(self, idle_ms: int = SESSION_IDLE_MS) -> None:
-        """A simulated world has less time than real clusters: its sessions expire sooner."""
         self.clock_ms = 0
         self.result_bytes = 0
         self._idle_ms = idle_ms
         self._sessions: dict[int, Session] = {}
-        self._forgot_at_ms = -idle_ms  # when sessions were last forgotten before they expired
+        self._evicted_at_ms = -idle_ms
 
     def __len__(self) -> int:
         return len(self._sessions)
 
-    def latest(self, count: int) -> list[Session]:
-        """The sessions that were used last, the latest first."""
-        return list(islice(reversed(self._sessions.values()), count))
-
     @property
-    def waits_ms(self) -> int | None:
-        """How much time may pass at most before the log has to say so; None: nothing expires."""
-        return self._idle_ms // CLOCK_STEPS if self._sessions else None
+    def clock_interval_ms(self) -> int | None:
+        """How often the log must advance the clock, or None if there is no session to expire."""
+        return self._idle_ms // CLOCK_UPDATES if self._sessions else None
 
     @property
     def open_before_ms(self) -> int:
-        """A clerk that is told this now may open a session until then: before it could expire."""
+        """The deadline for an OpenSession sent now, well before that session could expire."""
         return self.clock_ms + self._idle_ms // 2
 
-    def open(self, number: int, before_ms: int) -> bool:
-        """Whether that session is open now; False if the clerk must ask anew until when it may.
+    def most_recent(self, count: int) -> list[Session]:
+        """Return up to `count` sessions, most recently used first."""
+        return list(islice(reversed(self._sessions.values()), count))
 
-        To open it again does no harm as long as it exists. Once it is forgotten, a late request
-        must not open it again: late writes behind it would be executed a second time (C2).
+    def open(self, session_id: int, before_ms: int) -> bool:
+        """Open a session, or return False if the request is too old and needs a new deadline.
+
+        Opening an existing session is harmless. But a delayed request must not reopen a session
+        that has expired or was evicted, because delayed writes behind it would execute twice.
         """
-        if number in self._sessions:
+        if session_id in self._sessions:
             return True
-        asked_at_ms = before_ms - self._idle_ms // 2
-        if self.clock_ms > before_ms or asked_at_ms <= self._forgot_at_ms:
+        requested_at_ms = before_ms - self._idle_ms // 2
+        if self.clock_ms > before_ms or requested_at_ms <= self._evicted_at_ms:
             return False
         if len(self._sessions) >= SESSIONS_MAX:
-            self._forget_first(min(FORGOTTEN_AT_ONCE, SESSIONS_MAX))
-        self._sessions[number] = Session(number, self.clock_ms)
+            for _ in range(min(EVICTION_BATCH, SESSIONS_MAX)):
+                self._remove_oldest()
+            self._evicted_at_ms = self.clock_ms
+        self._sessions[session_id] = Session(session_id, self.clock_ms)
         return True
 
-    def use(self, number: int) -> Session | None:
-        """The session, alive for another while; None if it expired or never was."""
-        found = self._sessions.pop(number, None)
-        if found is not None:
-            found.used_at = self.clock_ms
-            self._sessions[number] = found
-        return found
+    def use(self, session_id: int) -> Session | None:
+        """Return a session and reset its idle time, or return None if it does not exist."""
+        session = self._sessions.pop(session_id, None)
+        if session is not None:
+            session.used_at_ms = self.clock_ms
+            self._sessions[session_id] = session
+        return session
 
-    def has_room(self, session: Session, operations: int) -> bool:
-        """Whether the results of one more request with so many operations may be kept."""
-        size = RESULT_BYTES * (1 + operations)
-        return (
-            len(session.executed) < EXECUTED_MAX and session.result_bytes + size <= RESULT_BYTES_MAX
-        )
+    def has_capacity(self, session: Session, operations: int) -> bool:
+        """Return whether the session can store the results of a request with this many writes."""
+        size = session.result_bytes + RESULT_OVERHEAD_BYTES * (1 + operations)
+        return len(session.results) < UNACKNOWLEDGED_MAX and size <= RESULT_BYTES_MAX
 
-    def keep(self, session: Session, executed: BatchResult) -> None:
-        """Remember what a request led to, until the clerk has heard of it."""
-        size = size_of(executed)
-        session.executed.append(executed)
-        session.last_sequence = executed.last_sequence
+    def record(self, session: Session, batch: BatchResult) -> None:
+        """Store the results of a request until the client acknowledges them."""
+        size = _size(batch)
+        session.results.append(batch)
+        session.last_sequence = batch.last_sequence
         session.result_bytes += size
         self.result_bytes += size
-        if self.result_bytes > RESULT_BYTES_MAX_OF_ALL:
-            self._forget_largest(session)
+        if self.result_bytes > TOTAL_RESULT_BYTES_MAX:
+            self._evict_largest(keep=session)
 
     def acknowledge(self, session: Session, below: int) -> None:
-        """The clerk has the results of all operations below this number."""
+        """Discard the results of all writes with a sequence number less than `below`."""
         count = 0
-        for executed in session.executed:
-            if executed.last_sequence >= below:
+        for batch in session.results:
+            if batch.last_sequence >= below:
                 break
             count += 1
-            session.result_bytes -= size_of(executed)
-            self.result_bytes -= size_of(executed)
+            size = _size(batch)
+            session.result_bytes -= size
+            self.result_bytes -= size
         if count:
-            del session.executed[:count]
+            del session.results[:count]
 
     def advance(self, elapsed_ms: int) -> None:
-        """Let time pass, and forget the sessions that have expired."""
+        """Advance the replicated clock and remove the sessions that have expired."""
         self.clock_ms += elapsed_ms
-        idle = self.clock_ms - self._idle_ms
-        while self._sessions and next(iter(self._sessions.values())).used_at < idle:
-            self._drop_first()
+        cutoff_ms = self.clock_ms - self._idle_ms
+        while self._sessions and next(iter(self._sessions.values())).used_at_ms < cutoff_ms:
+            self._remove_oldest()
 
-    def _forget_largest(self, used: Session) -> None:
-        """Make an eighth of the room free, as sorting takes a while; the session in use stays."""
-        for session in sorted(self._sessions.values(), key=lambda found: -found.result_bytes):
-            if self.result_bytes <= RESULT_BYTES_MAX_OF_ALL * 7 // 8:
-                return
-            if session is not used:
-                self.result_bytes -= self._sessions.pop(session.number).result_bytes
-                self._forgot_at_ms = self.clock_ms
-
-    def _forget_first(self, count: int) -> None:
-        """Make room before their time."""
-        for _ in range(count):
-            self._drop_first()
-        self._forgot_at_ms = self.clock_ms
-
-    def _drop_first(self) -> None:
-        """Forget the session that was unused for the longest time."""
-        number = next(iter(self._sessions))
-        self.result_bytes -= self._sessions.pop(number).result_bytes
-
-    def dump(self) -> Table:
-        """Plain values for a snapshot, the same on every server at the same index."""
+    def dump(self) -> tuple[Any, ...]:
+        """Return the table as plain values, identical on every replica at the same index."""
         rows = tuple(
-            (found.number, found.used_at, found.last_sequence, tuple(found.executed))
-            for found in self._sessions.values()
+            (session.id, session.used_at_ms, session.last_sequence, tuple(session.results))
+            for session in self._sessions.values()
         )
-        return self.clock_ms, self._forgot_at_ms, rows
+        return self.clock_ms, self._evicted_at_ms, rows
 
     @classmethod
-    def load(cls, table: Table, idle_ms: int = SESSION_IDLE_MS) -> "Sessions":
-        """What dump gave."""
-        sessions = cls(idle_ms)
-        sessions.clock_ms, sessions._forgot_at_ms, rows = table
-        for number, used_at, last_sequence, raw in rows:
-            executed = [
+    def load(cls, dump: tuple[Any, ...], idle_ms: int = SESSION_IDLE_MS) -> "Sessions":
+        """Restore the table from the result of `dump()`."""
+        table = cls(idle_ms)
+        table.clock_ms, table._evicted_at_ms, rows = dump
+        for session_id, used_at_ms, last_sequence, raw_batches in rows:
+            batches = [
                 BatchResult(last, revision, tuple(Result(*result) for result in results))
-                for last, revision, results in raw
+                for last, revision, results in raw_batches
             ]
-            size = sum(map(size_of, executed))
-            found = Session(number, used_at, last_sequence, executed, size)
-            sessions._sessions[number] = found
-            sessions.result_bytes += size
-        return sessions
+            session = Session(session_id, used_at_ms, last_sequence, batches)
+            session.result_bytes = sum(map(_size, batches))
+            table._sessions[session_id] = session
+            table.result_bytes += session.result_bytes
+        return table
+
+    def _evict_largest(self, keep: Session) -> None:
+        """Free an eighth of the total limit at once, because sorting the sessions is slow."""
+        for session in sorted(self._sessions.values(), key=lambda each: -each.result_bytes):
+            if self.result_bytes <= TOTAL_RESULT_BYTES_MAX * 7 // 8:
+                return
+            if session is not keep:
+                self.result_bytes -= self._sessions.pop(session.id).result_bytes
+                self._evicted_at_ms = self.clock_ms
+
+    def _remove_oldest(self) -> None:
+        self.result_bytes -= self._sessions.pop(next(iter(self._sessions))).result_bytes
 
 
-def size_of(executed: BatchResult) -> int:
-    """What it counts in the bounds."""
-    results = executed.results
-    return RESULT_BYTES * (1 + len(results)) + sum([weight(result.value) for result in results])
+def _size(batch: BatchResult) -> int:
+    size = RESULT_OVERHEAD_BYTES
+    for result in batch.results:
+        size += RESULT_OVERHEAD_BYTES + approximate_size(result.value)
+    return size

@@ -1,4 +1,7 @@
-"""What the state machine needs of the storage."""
+"""The storage interface of the state machine, implemented by storage/mvcc/.
+
+Ranges are `[start, end)`, and an end of None is unbounded.
+"""
 
 from collections.abc import Iterator, Sequence
 from typing import Any, Protocol
@@ -6,70 +9,69 @@ from typing import Any, Protocol
 from ...messages.history import Record, Transition
 
 
-class Store(Protocol):
-    """Where the keys of a space are kept (storage/mvcc/keyspace.py)."""
+class Keyspace(Protocol):
+    """The keys of one space, with their history."""
 
     revision: int
-    """The last revision that is flushed."""
+    """The last revision that has been flushed to disk."""
 
     @property
     def changes(self) -> Sequence[Any]:
-        """All changes in their order, since the store was last asked to make them durable."""
+        """The changes since the last flush began, oldest first; each starts with its revision."""
 
     def get(self, key: bytes) -> bytes | None:
-        """The value, None where there is none."""
+        """Return the key's value, or None if the key does not exist."""
 
     def size(self, key: bytes) -> int:
-        """The length of the value."""
+        """Return the length of the key's value, or 0 if the key does not exist."""
 
     def record(self, key: bytes) -> Record | None:
-        """The value and when it changed; None where there is none."""
+        """Return the key's value and metadata, or None if the key does not exist."""
 
     def scan(
-        self, first: bytes, last: bytes | None, revision: int, *, reverse: bool = False
+        self, start: bytes, end: bytes | None, revision: int, /, *, reverse: bool = False
     ) -> Iterator[tuple[bytes, Record]]:
-        """Keys from first up to last, without it (None: no end), as of that revision."""
+        """Iterate over a range as of `revision`."""
 
-    def scan_past(
-        self, first: bytes, last: bytes | None, revision: int, *, reverse: bool
+    def scan_history(
+        self, start: bytes, end: bytes | None, revision: int, /, *, reverse: bool
     ) -> Iterator[tuple[bytes, Record | None]]:
-        """Like scan(), but also yield keys without a value; which ones depends on the flushes."""
+        """Like `scan`, but also yield (key, None) for each visited key that did not exist then.
 
-    def transitions(self, first: bytes, last: bytes | None, after: int) -> Iterator[Transition]:
-        """What was changed in a range after that revision, in order."""
+        Which missing keys are visited depends on when this replica flushed.
+        """
+
+    def transitions(self, start: bytes, end: bytes | None, after: int, /) -> Iterator[Transition]:
+        """Iterate over the changes to a range after a revision, oldest first."""
 
     def keys_after(self, revision: int) -> Iterator[bytes] | None:
-        """The keys that were changed after it, None where that is long ago."""
+        """Return the keys changed after `revision`, or None if some changes are only on disk."""
 
     def changed_after(self, revision: int) -> Iterator[bytes]:
-        """The key of each change after that revision, in any order."""
-
-    def is_changed(self, first: bytes, last: bytes | None, since: int) -> bool:
-        """Whether any key of the range was set or deleted after that revision."""
+        """Yield the key of every change after `revision`, in no particular order."""
 
     def put(self, revision: int, key: bytes, value: bytes | None, lease: int = 0) -> None:
-        """Set the value, attached to a lease or to none; None: delete the key."""
+        """Set the key's value and lease. A value of None deletes the key."""
 
     def append(self, revision: int, key: bytes, value: bytes) -> None:
-        """Add to the end of the value."""
+        """Append to the key's value."""
 
-    def undo(self, changes: int) -> None:
-        """Take back so many of the last changes."""
+    def undo(self) -> None:
+        """Roll back the last `put` or `append`."""
 
 
-class Stores(Protocol):
-    """The stores of all spaces, by place (storage/mvcc/keyspaces.py)."""
+class Keyspaces(Protocol):
+    """The keyspaces of a region, indexed by `Space.database`."""
 
     @property
     def memtable_bytes(self) -> int:
-        """The bytes of the changes that no flush has taken."""
+        """The estimated memory use of the changes that no flush has taken yet."""
 
     @property
     def stored_bytes(self) -> int:
         """The bytes of keys and values that those changes add to the history."""
 
-    def __getitem__(self, place: int) -> Store:
-        """The store at that place."""
+    def __getitem__(self, database: int, /) -> Keyspace: ...
 
-    def empty(self, place: int) -> None:
-        """Delete all keys of the store at that place."""
+    def clear(self, database: int, /) -> None:
+        """Delete all keys and history in a database, so that a new space can use it."""

@@ -11,13 +11,15 @@ from dataclasses import dataclass
 from typing import Any
 
 from ...kv.client.outcomes import Failed, Ok, Outcome, Unknown
-from ...kv.commands import CHANGES, IN_SPACE, encode
-from ...kv.commands.command import READ, Key, Value
+from ...kv.commands import decode, encode, is_write
+from ...kv.commands.command import Key, Value
 from ...kv.commands.delete import Delete
 from ...kv.commands.get import Get
 from ...kv.commands.increment import Increment
 from ...kv.commands.put import Append, Put
-from ...messages.client import ErrorCode, Operation, Result, WriteRequest, WriteResponse
+from ...kv.commands.watch import Changes
+from ...messages.client import Operation, Result, WriteRequest, WriteResponse
+from ...messages.errors import ErrorCode
 from . import linearizable
 from .linearizable import NEVER, Verdict
 from .model import Model, State
@@ -43,7 +45,7 @@ class ClientCall:
     @property
     def is_read(self) -> bool:
         """Whether it changes nothing."""
-        return bool(self.operation[0] & READ)
+        return not is_write(self.operation)
 
     def __str__(self) -> str:
         return f"{self.clerk} #{self.number} [{self.called}, {self.returned}] {self.command}"[:160]
@@ -84,9 +86,9 @@ class ClientCalls:
 
     def on_wrote(self, reply: WriteResponse) -> None:
         """A server says what operations led to: the same as when they were executed."""
-        for last_sequence, revision, results in reply.executed:
+        for last_sequence, revision, results in reply.batches:
             call = self._numbered.get((reply.session, last_sequence))
-            told = results[-1] if results else Result(revision, ErrorCode.NONE, None)
+            told = results[-1] if results else Result(revision, ErrorCode.OK, None)
             if call is not None and call.executed is not None:
                 assert told == call.executed, f"result: {told}, not that of {call}"
 
@@ -97,13 +99,13 @@ class ClientCalls:
         self._facts[f"calls: {type(outcome).__name__.lower()}"] += 1
         if isinstance(outcome, Failed) and self._repeats and not call.is_read:
             # What a network repeats may be refused once and taken up once. TCP repeats nothing.
-            outcome = Unknown(outcome.why)
+            outcome = Unknown(outcome.code)
         call.outcome = outcome
         if isinstance(outcome, Ok):
             call.returned = self._next()
             self._on_ok(call, outcome)
         elif isinstance(outcome, Failed):
-            changed = call.executed is not None and call.executed.reason == ErrorCode.NONE
+            changed = call.executed is not None and call.executed.code == ErrorCode.OK
             assert not changed, f"outcome: failed, but it was executed: {call}"
 
     def abandon(self, clerk: str) -> None:
@@ -126,13 +128,13 @@ class ClientCalls:
         before = self.model.state  # of home; other spaces are checked against the model only
         expected = self.model.do(operation)
         assert told == expected, f"result: {told}, where {expected} is right: {call}"
-        if told.reason == ErrorCode.NONE:
+        if told.code == ErrorCode.OK:
             self._effects += _effects(call, before, self.model.state)
 
     def pass_time(self, elapsed_ms: int) -> None:
         """Leases may end, and nobody has called for that: it is done from now on, or never seen."""
         before = self.model.state
-        self.model.pass_time(elapsed_ms)
+        self.model.advance_clock(elapsed_ms)
         for key in before.keys() - self.model.state.keys():
             command = Delete(Key(key))
             call = ClientCall("leases", 0, command, encode(command), self._next())
@@ -141,23 +143,24 @@ class ClientCalls:
     def check_read(self, operation: Operation, revision: int, value: Any) -> None:  # noqa: ANN401
         """Assert that this is what the store held at that revision."""
         past = self.model.at(revision)
-        asked = operation[2] if operation[0] & IN_SPACE == IN_SPACE else operation
-        past.forgets = asked[0] != CHANGES  # one that waited knows that nothing came meanwhile
+        command: Any = decode(operation)
+        is_watch = type(command) is Changes
+        past.enforces_retention = not is_watch  # a waiting poll skips revisions without events
         if type(value) is tuple:
             reason, *rest = value
             if reason == ErrorCode.SPACE_NOT_FOUND:
-                assert operation[1] not in past.spaces, f"no space: {operation} at {revision}"
+                assert command.space not in past.spaces, f"no space: {operation} at {revision}"
                 return
             if reason == ErrorCode.COMPACTED:
-                wanted = next(field for field in asked[1:] if type(field) is int)
-                oldest = max(self.model.compacted, revision)
+                wanted = command.after + 1 if is_watch else command.revision
+                oldest = max(self.model.compacted, revision) + is_watch
                 assert wanted < rest[0] <= oldest, f"compacted: {operation}"
                 return
             if reason == ErrorCode.FUTURE_REVISION:
                 assert rest[0] == revision, f"future: {operation} at {revision}"
                 return
             value = tuple(rest)
-        expected = past.execute(operation)
+        expected = past.read(operation)
         assert value == expected, f"read: {value} at {revision}, where {expected} is right"
 
     def check(self) -> None:
@@ -174,8 +177,8 @@ class ClientCalls:
             if not isinstance(call.outcome, Failed):
                 yield linearizable.ObservedOperation(call.called, call.returned, command, result)
         for call in self._calls:
-            is_get = type(call.command) is Get and not call.command.revision and not call.is_stale
-            if is_get and isinstance(call.outcome, Ok):
+            is_get = type(call.command) is Get and not (call.command.revision or call.command.space)
+            if is_get and not call.is_stale and isinstance(call.outcome, Ok):
                 yield linearizable.ObservedOperation(
                     call.called, call.returned, call.command, call.outcome.value
                 )
@@ -197,7 +200,7 @@ def _effects(
     call: ClientCall, before: State, after: State
 ) -> Iterator[tuple[ClientCall, Any, Any]]:
     """The same as operations on one key each, which the search for an order understands."""
-    if type(call.command) in (Put, Append, Delete, Increment):
+    if type(call.command) in (Put, Append, Delete, Increment) and not call.command.space:
         yield call, call.command, call.executed.value if call.executed else None
         return
     for key in before.keys() | after.keys():

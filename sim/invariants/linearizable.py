@@ -16,7 +16,7 @@ from enum import Enum
 from typing import Any, NamedTuple
 
 from ...kv.client.draft import OneKey
-from ...kv.commands import READS
+from ...kv.commands import COMMANDS, Kind
 from ...kv.commands.command import Rejected
 from ...kv.commands.increment import Increment
 
@@ -33,7 +33,7 @@ LOOKED_AHEAD = 8
 PROBE = b"\0probe"
 """A value that nobody writes, to see whether an operation keeps the one before."""
 
-READ_TYPES = frozenset(READS.values())
+READ_TYPES = frozenset(spec.command for spec in COMMANDS.values() if spec.kind is not Kind.WRITE)
 
 
 class ObservedOperation(NamedTuple):

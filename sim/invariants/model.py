@@ -1,365 +1,427 @@
-"""The store as one dict for each revision: slow, and so simple that it is right."""
+"""A reference model of the store: one dict per revision. It is slow, but obviously correct.
 
-from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+It implements the interfaces of kv/commands/command.py, so the production commands run against it.
+"""
+
+from collections.abc import Iterable, Iterator, Mapping
+from copy import copy
 from itertools import pairwise
-from typing import Any
+from typing import Any, Self
 
-from ...kv.commands import LEVEL, OPERATIONS
-from ...kv.commands.command import PAST_STEPS, STEP_BYTES, Rejected, make, steps_of
+from ...kv.commands import decode
+from ...kv.commands.command import (
+    HISTORY_STEPS,
+    STEP_BYTES,
+    LeaseStatus,
+    Rejected,
+    charge,
+    record_steps,
+)
 from ...kv.commands.compact import REVISION_MAX
-from ...kv.commands.transaction import count_steps
-from ...kv.state.leases import CLEANING_MS, ENDED_KEYS_MAX, KEYS_MAX, LEASES_MAX
-from ...kv.state.past import CHANGES_A_STEP, CHANGES_MAX, COUNTED_LEVEL
-from ...messages.client import ErrorCode, Operation, Result
+from ...kv.state.leases import EXPIRED_KEYS_MAX, KEYS_MAX, LEASES_MAX, PRUNE_INTERVAL_MS
+from ...kv.state.txn import CHANGES_MAX, CHANGES_PER_STEP
+from ...messages.client import VALUE_BYTES_LIMIT, Operation, Result
+from ...messages.errors import ErrorCode
 from ...messages.history import Record, Transition
-from ...messages.meta import DEFAULT_SPACE, SPACES_MAX, MemberAddress, Members, Space
+from ...messages.meta import (
+    DEFAULT_SPACE,
+    NOSPACE,
+    SPACES_MAX,
+    Alarm,
+    MemberAddress,
+    Members,
+    Space,
+)
 
 State = dict[bytes, Record]
 
-States = dict[int, State]
-"""By the revisions that created the spaces."""
+Attachments = tuple[tuple[int, bytes], ...]
+"""The space ID and the name of each key that was ever attached to a lease."""
 
-Changed = tuple[tuple[int, bytes, int], ...]
-"""The space, the key and the revision of each change."""
+
+class Contents:
+    """Everything that a write can change. A write works on a copy, dropped on rejection."""
+
+    def __init__(self) -> None:
+        self.spaces: Mapping[bytes, Space] = {DEFAULT_SPACE.name: DEFAULT_SPACE}
+        self.last_space_id = DEFAULT_SPACE.id
+        self.states: dict[int, State] = {DEFAULT_SPACE.id: {}}  # by space ID
+        self.changes: tuple[tuple[int, bytes, int], ...] = ()  # space ID, key, revision
+        self.leases: dict[int, tuple[int, int, Attachments]] = {}  # TTL, last renewal, keys
+        self.last_lease = 0
+        self.members: Members = {}
+        self.alarms: tuple[Alarm, ...] = ()
+        self.leader_transfer: int | None = None
+
+    def copy(self) -> Self:
+        """Return a copy that can be changed independently."""
+        other = copy(self)
+        other.states = {space: dict(state) for space, state in self.states.items()}
+        other.leases = dict(self.leases)
+        return other
 
 
 class Model:
-    """What operations see (kv/commands/command.py), and what they must have led to."""
+    """Executes operations and computes the results that the real store must produce."""
 
     def __init__(self) -> None:
+        self.contents = Contents()
+        self.history = [self.contents] * 2  # by revision
         self.revision = 1
-        self.compacted = 0
-        self.steps = 0
-        self.level = LEVEL
-        self.counts_changes = False
-        self._listed: set[tuple[int, int, int]] = set()  # changes that the operation has counted
-        self.spaces: Mapping[bytes, Space] = {DEFAULT_SPACE.name: DEFAULT_SPACE}
-        self.states: States = {DEFAULT_SPACE.create_revision: {}}
-        self._space = DEFAULT_SPACE
-        self._dropped = 0  # spaces, by the operation that is executed now
-        self._raised = 0  # the revision to go on from after it
-        self.forgets = True  # revisions that a space does not keep
-        self._past: list[tuple[Mapping[bytes, Space], States]] = [(self.spaces, self.states)] * 2
-        self._changed: Changed = ()
-        self.members: Members = {}
-        self.wanted_leader: int | None = None
+        self.compacted = self.history_start = 0
+        self.enforces_retention = True
+        self.value_bytes_max = VALUE_BYTES_LIMIT
         self.clock_ms = 0
-        # For how long each was granted, when it was renewed, and all keys that ever were its own.
-        self.leases: dict[int, tuple[int, int, list[tuple[int, bytes]]]] = {}
-        self._full = 0
-        self._cleaned_ms = 0
-        self._last_lease = 0
+        self.steps = 0
+        self.write: _Write | None = None  # set while a write is executing
         self._all_renewed_ms = 0
+        self._full_lease = 0
+        self._pruned_ms = 0
 
     @property
     def state(self) -> State:
-        """The keys of the space that all is about now."""
-        return self.states[self._space.create_revision]
+        """The keys of the default space."""
+        return self.contents.states[DEFAULT_SPACE.id]
 
-    @property
-    def value_bytes_max(self) -> int:
-        """How long a value may be there."""
-        return self._space.value_bytes_max
+    def read(self, operation: Operation) -> Any:  # noqa: ANN401 - any command's result
+        """Execute a read and return its result."""
+        return decode(operation).apply(self)
 
     def do(self, operation: Operation) -> Result:
-        """Execute a write, all or nothing."""
-        before = (
-            self.spaces,
-            self.states,
-            self.compacted,
-            self.leases,
-            self.members,
-            self._changed,
-        )
-        self.steps = self._dropped = self._raised = 0
-        self.states = {
-            create_revision: dict(state) for create_revision, state in self.states.items()
-        }
-        self.leases, self._listed = dict(self.leases), set()
-        self.counts_changes = self.level >= COUNTED_LEVEL
+        """Execute a write atomically."""
+        before, self.contents = self.contents, self.contents.copy()
+        self.steps = 0
+        self.write = write = _Write()
         try:
-            value = self.execute(operation)
+            value = decode(operation).apply(self)
         except Rejected as rejected:
-            self.spaces, self.states, self.compacted = before[:3]
-            self.leases, self.members, self._changed = before[3:]
-            return Result(self.revision, rejected.reason, rejected.limit)
+            self.contents = before
+            return Result(self.revision, rejected.code, rejected.limit)
         finally:
-            self.counts_changes = False
-        self._end(before[-1], is_changed=self.spaces is not before[0])
-        if self._raised:
-            skipped = max(0, self._raised - self.revision)
-            self._past += [self._past[-1]] * skipped
-            self.revision += skipped
-            self.compacted = self.revision
-        return Result(self.revision, ErrorCode.NONE, value)
+            self.write = None
+        self._commit(before)
+        self.compacted = max(self.compacted, write.compact_to)
+        self.history_start = max(self.history_start, write.compact_to - 1)
+        if write.raise_to:
+            self.history += [self.contents] * (write.raise_to - self.revision)
+            self.revision = max(self.revision, write.raise_to)
+            self.discard_history(self.revision)
+        return Result(self.revision, ErrorCode.OK, value)
 
-    def pass_time(self, elapsed_ms: int) -> None:
-        """End the leases whose time is up, as many as one entry of the log does."""
+    def discard_history(self, revision: int) -> None:
+        """Compact as the leader does automatically, without keeping that revision's events."""
+        self.compacted = max(self.compacted, revision)
+        self.history_start = max(self.history_start, revision)
+
+    def advance_clock(self, elapsed_ms: int) -> None:
+        """Advance the clock and expire as many leases as one log entry does."""
         self.clock_ms += elapsed_ms
-        if self._full and self.clock_ms - self._cleaned_ms >= CLEANING_MS:
-            full, self._full, self._cleaned_ms = self._full, 0, self.clock_ms
-            if full in self.leases:
-                self.leases[full] = *self.leases[full][:2], self._attached(full)
-        ends = sorted((self._end_of(lease), lease) for lease in self.leases)
-        ended = 0
-        for end, lease in ends:
-            if end <= self.clock_ms and ended < ENDED_KEYS_MAX:
-                changed = self._changed
-                self.states = {
-                    create_revision: dict(state) for create_revision, state in self.states.items()
-                }
-                ended += 1 + self._steps_of_lease(lease)
+        if self._full_lease and self.clock_ms - self._pruned_ms >= PRUNE_INTERVAL_MS:
+            lease, self._full_lease, self._pruned_ms = self._full_lease, 0, self.clock_ms
+            if lease in self.contents.leases:
+                self.contents = self.contents.copy()
+                self.contents.leases[lease] = (
+                    *self.contents.leases[lease][:2],
+                    self._attached(lease),
+                )
+        work = 0
+        for deadline, lease in sorted((self._deadline(each), each) for each in self.lease_ids()):
+            if deadline <= self.clock_ms and work < EXPIRED_KEYS_MAX:
+                before, self.contents = self.contents, self.contents.copy()
+                work += 1 + self._lease_steps(lease)
                 self.revoke(lease)
-                self._end(changed, is_changed=False)
+                self._commit(before)
 
     def renew_all(self) -> None:
-        """There is a new leader."""
+        """Restart all TTLs, as a new leader does."""
         self._all_renewed_ms = self.clock_ms
 
-    def _end(self, changed: Changed, *, is_changed: bool) -> None:
-        """A revision ends, if anything was changed."""
-        if self._changed is not changed or is_changed:
-            self.revision += 1
-            live = [space.create_revision for space in self.spaces.values()]
-            self.states = {
-                create_revision: self.states[create_revision] for create_revision in live
-            }
-            self._past.append((self.spaces, self.states))
-
     def at(self, revision: int) -> "Model":
-        """The store as it was at a revision."""
+        """Return the store as it was at a revision, for reading."""
         past = Model()
-        past.revision, past._past = revision, self._past
-        past.spaces, past.states = self._past[revision]
+        past.revision, past.history, past.contents = revision, self.history, self.history[revision]
         return past
 
-    def execute(self, operation: Operation) -> Any:  # noqa: ANN401 - as it is defined
-        """Do a part of another operation, or a read."""
-        return make(OPERATIONS[operation[0]], operation[1:]).apply(self)
+    def _commit(self, before: Contents) -> None:
+        contents = self.contents
+        if contents.changes is not before.changes or contents.spaces is not before.spaces:
+            self.revision += 1
+            self.history.append(contents)
 
-    def create_space(self, name: bytes, history: int, value_bytes_max: int) -> bool:
-        """Let there be a space of that name; False if there is one."""
-        if name in self.spaces:
-            return False
-        if len(self.spaces) + self._dropped >= SPACES_MAX:
-            raise Rejected(ErrorCode.TOO_MANY_SPACES, SPACES_MAX - 1)
-        value_bytes_max = min(value_bytes_max, DEFAULT_SPACE.value_bytes_max)
-        space = Space(name, -1, self.revision + 1, history, value_bytes_max)
-        self.spaces = {**self.spaces, name: space}
-        self.states[space.create_revision] = {}
-        return True
+    # View and Txn
 
-    def drop_space(self, name: bytes) -> bool:
-        """Forget a space and all of its keys; False if there is none."""
-        if name not in self.spaces:
-            return False
-        self._dropped += 1
-        self.spaces = {other: space for other, space in self.spaces.items() if other != name}
-        return True
+    @property
+    def spaces(self) -> Mapping[bytes, Space]:
+        return self.contents.spaces
 
-    @contextmanager
-    def space(self, name: bytes) -> Iterator[None]:
-        """Until it is left, everything here is about the keys of that space."""
-        if name not in self.spaces:
-            raise Rejected(ErrorCode.SPACE_NOT_FOUND, 0)
-        outer, self._space = self._space, self.spaces[name]
-        try:
-            yield
-        finally:
-            self._space = outer
+    @property
+    def alarms(self) -> tuple[Alarm, ...]:
+        return self.contents.alarms
 
-    def get(self, key: bytes) -> bytes | None:
-        """The value, None where there is none."""
-        record = self.record(key)
-        return record.value if record else None
+    def keys(self, space: bytes | None = None) -> "ModelKeys":
+        if (space or b"") not in self.spaces:
+            raise Rejected(ErrorCode.SPACE_NOT_FOUND)
+        return ModelKeys(self, self.spaces[space or b""])
 
-    def has(self, key: bytes) -> bool:
-        """Whether there is a value."""
-        return self.record(key) is not None
+    def leases(self) -> Self:
+        return self
 
-    def size(self, key: bytes) -> int:
-        """How long it is."""
-        return len(self.state[key].value) if key in self.state else 0
+    def admin(self) -> Self:
+        return self
 
-    def record(self, key: bytes) -> Record | None:
-        """The value and when it changed."""
-        self.steps += self.size(key) // STEP_BYTES
-        return self.state.get(key)
+    def check_quota(self) -> None:
+        """Reject the current write if a NOSPACE alarm is active."""
+        if any(alarm.kind == NOSPACE for alarm in self.alarms):
+            raise Rejected(ErrorCode.QUOTA_EXCEEDED)
 
-    def scan(
-        self, first: bytes, last: bytes, revision: int = 0, *, reverse: bool = False
-    ) -> Iterator[tuple[bytes, Record]]:
-        """Keys from first up to last, without it."""
-        if revision:
-            self._check_revision(revision)
-            self.steps += PAST_STEPS
-        return self._scan(first, last, revision, reverse=reverse)
+    # Leases
 
-    def _scan(
-        self, first: bytes, last: bytes, revision: int, *, reverse: bool
-    ) -> Iterator[tuple[bytes, Record]]:
-        state = self._past[revision][1][self._space.create_revision] if revision else self.state
-        is_counted = revision and self.counts_changes and last != first + b"\0"
-        changed = self._changed_after(revision) if is_counted else []
-        if len(changed) > CHANGES_MAX:
-            raise Rejected(ErrorCode.TOO_MANY_KEYS, CHANGES_MAX)
-        keys = [key for key in {*state, *changed} if key >= first and (not last or key < last)]
-        for key in sorted(keys, reverse=reverse):
-            if key in changed:
-                count_steps(self, PAST_STEPS)
-            if key in state:
-                self.steps += steps_of(state[key])
-                yield key, state[key]
-
-    def names(self, first: bytes, last: bytes) -> Iterator[bytes]:
-        """The keys of a range."""
-        for key, _ in self.scan(first, last):
-            yield key
-
-    def transitions(self, first: bytes, last: bytes, after: int) -> Iterator[Transition]:
-        """What was changed in a range after that revision, in the order of revisions and keys."""
-        self._check_revision(after)
-        self.steps += PAST_STEPS
-        space = self._space.create_revision
-        states = [found.get(space, {}) for _, found in self._past[after : self.revision + 1]]
-        if self.states is not self._past[self.revision][1]:
-            states.append(self.state)  # a transaction looks at its own changes
-        for revision, (before, now) in enumerate(pairwise(states), after + 1):
-            for key in sorted(before.keys() | now.keys()):
-                is_inside = key >= first and (not last or key < last)
-                if is_inside and before.get(key) != now.get(key):
-                    self.steps += steps_of(now[key]) if key in now else 1
-                    yield Transition(revision, key, now.get(key), before.get(key))
-
-    def is_changed(self, first: bytes, last: bytes, since: int) -> bool:
-        """Whether any key of the range was set or deleted after that revision."""
-        self._check_revision(since)
-        changed = self._changed_after(since)
-        if self.counts_changes and len(changed) > CHANGES_MAX:
-            return True
-        return any(key >= first and (not last or key < last) for key in changed)
-
-    def _changed_after(self, since: int) -> list[bytes]:
-        """The key of each later change in this space; an operation counts the same list once."""
-        here = self._space.create_revision
-        changed = [key for space, key, at in self._changed if space == here and at > since]
-        if self.counts_changes and (here, since, len(changed)) not in self._listed:
-            self._listed.add((here, since, len(changed)))
-            count_steps(self, PAST_STEPS + min(len(changed), CHANGES_MAX + 1) // CHANGES_A_STEP)
-        return changed
-
-    def set_member(self, node: int, member: MemberAddress | None) -> None:
-        """Let a node belong to the cluster, or not any more."""
-        self.members = {**self.members, node: member}
+    def lease_ids(self) -> Iterable[int]:
+        return self.contents.leases
 
     def grant(self, lease: int, ttl_ms: int) -> int:
-        """Let a lease begin, of a new number if it is 0; returns it, 0 if there is one of it."""
-        if lease in self.leases:
+        self.check_quota()
+        contents = self.contents
+        if lease in contents.leases:
             return 0
-        if len(self.leases) >= LEASES_MAX:
+        if len(contents.leases) >= LEASES_MAX:
             raise Rejected(ErrorCode.TOO_MANY_LEASES, LEASES_MAX)
-        lease = lease or self._last_lease + 1
-        self._last_lease = max(self._last_lease, lease)
-        self.leases[lease] = ttl_ms, self.clock_ms, []
+        lease = lease or contents.last_lease + 1
+        contents.last_lease = max(contents.last_lease, lease)
+        contents.leases[lease] = ttl_ms, self.clock_ms, ()
         return lease
 
     def renew(self, lease: int) -> bool:
-        """Give it its full time again; False if it has ended."""
-        if lease in self.leases:
-            ttl_ms, _, keys = self.leases[lease]
-            self.leases[lease] = ttl_ms, self.clock_ms, keys
-        return lease in self.leases
+        leases = self.contents.leases
+        if lease in leases:
+            ttl_ms, _, keys = leases[lease]
+            leases[lease] = ttl_ms, self.clock_ms, keys
+        return lease in leases
 
     def revoke(self, lease: int) -> bool:
-        """Let it end, and its keys with it; False if it has ended."""
-        if lease not in self.leases:
+        if lease not in self.contents.leases:
             return False
-        self.steps += self._steps_of_lease(lease)
-        for create_revision, key in self._attached(lease):
-            del self.states[create_revision][key]
-            self._changed += ((create_revision, key, self.revision + 1),)
-        del self.leases[lease]
+        self.steps += self._lease_steps(lease)
+        for space_id, key in self._attached(lease):
+            del self.contents.states[space_id][key]
+            self.contents.changes += ((space_id, key, self.revision + 1),)
+        del self.contents.leases[lease]
         return True
 
-    def time_to_live(self, lease: int) -> tuple[int, int, tuple[Any, ...]] | None:
-        """For how long it was granted, how much is left, and its keys, each after its space."""
-        if lease not in self.leases:
+    def time_to_live(self, lease: int) -> LeaseStatus | None:
+        if lease not in self.contents.leases:
             return None
-        self.steps += self._steps_of_lease(lease)
-        names = {space.create_revision: name for name, space in self.spaces.items()}
-        keys = [(names[create_revision], key) for create_revision, key in self._attached(lease)]
-        left_ms = max(0, self._end_of(lease) - self.clock_ms)
-        return self.leases[lease][0], left_ms, tuple(sorted(keys))
+        self.steps += self._lease_steps(lease)
+        names = {space.id: name for name, space in self.spaces.items()}
+        keys = sorted((names[space_id], key) for space_id, key in self._attached(lease))
+        remaining_ms = max(0, self._deadline(lease) - self.clock_ms)
+        return self.contents.leases[lease][0], remaining_ms, tuple(keys)
 
-    def _attached(self, lease: int) -> list[tuple[int, bytes]]:
-        return [
-            (space.create_revision, key)
-            for space in self.spaces.values()
-            for key, record in self.states[space.create_revision].items()
+    def attach(self, lease: int, space: Space, key: bytes) -> None:
+        """Add a key to a lease's list, or reject the write if the list is full."""
+        ttl_ms, renewed_ms, keys = self.contents.leases[lease]
+        if len(keys) >= KEYS_MAX:
+            self._full_lease = self._full_lease or lease
+            raise Rejected(ErrorCode.TOO_MANY_KEYS, KEYS_MAX)
+        self.contents.leases[lease] = ttl_ms, renewed_ms, (*keys, (space.id, key))
+
+    def _attached(self, lease: int) -> Attachments:
+        return tuple(
+            (space_id, key)
+            for space_id, state in self.contents.states.items()
+            for key, record in state.items()
             if record.lease == lease
-        ]
+        )
 
-    def _steps_of_lease(self, lease: int) -> int:
-        keys = self.leases[lease][2]
-        records = [
-            self.states.get(create_revision, {}).get(key) for create_revision, key in set(keys)
-        ]
+    def _lease_steps(self, lease: int) -> int:
+        keys = self.contents.leases[lease][2]
+        records = [self.contents.states.get(space_id, {}).get(key) for space_id, key in set(keys)]
         return len(keys) + sum(len(record.value) // STEP_BYTES for record in records if record)
 
-    def _end_of(self, lease: int) -> int:
-        ttl_ms, renewed_ms, _ = self.leases[lease]
+    def _deadline(self, lease: int) -> int:
+        ttl_ms, renewed_ms, _ = self.contents.leases[lease]
         return max(renewed_ms, self._all_renewed_ms) + ttl_ms
 
-    def put(self, key: bytes, value: bytes, lease: int = 0) -> None:
-        """Set the value."""
-        if len(value) > self.value_bytes_max:
-            raise Rejected(ErrorCode.TOO_LARGE, self.value_bytes_max)
-        revision, old = self.revision + 1, self.state.get(key)
-        if lease and lease not in self.leases:
-            raise Rejected(ErrorCode.LEASE_NOT_FOUND, 0)
-        is_new = old is None or old.lease != lease
-        if lease and is_new:
-            keys = self.leases[lease][2]
-            if len(keys) >= KEYS_MAX:
-                self._full = self._full or lease
-                raise Rejected(ErrorCode.TOO_MANY_KEYS, KEYS_MAX)
-            keys.append((self._space.create_revision, key))
-        if old is None:
-            self.state[key] = Record(revision, revision, 1, value, lease)
-        else:
-            version = old.version + (old.mod_revision != revision)
-            self.state[key] = Record(old.create_revision, revision, version, value, lease)
-        self._changed += ((self._space.create_revision, key, revision),)
+    # Admin
 
-    def append(self, key: bytes, value: bytes) -> None:
-        """Add to the end of the value."""
-        old = self.state.get(key)
-        lease = old.lease if old else 0
-        self.put(key, (old.value if old else b"") + value, lease)
+    def create_space(self, name: bytes, history: int, value_bytes_max: int) -> bool:
+        assert self.write is not None
+        contents = self.contents
+        if name in contents.spaces:
+            return False
+        if len(contents.spaces) + self.write.dropped_spaces >= SPACES_MAX:
+            raise Rejected(ErrorCode.TOO_MANY_SPACES, SPACES_MAX - 1)
+        contents.last_space_id += 1
+        value_bytes_max = min(value_bytes_max, DEFAULT_SPACE.value_bytes_max)
+        space = Space(name, contents.last_space_id, -1, self.revision + 1, history, value_bytes_max)
+        contents.spaces = {**contents.spaces, name: space}
+        contents.states[space.id] = {}
+        return True
 
-    def delete(self, key: bytes) -> None:
-        """Let there be no value."""
-        del self.state[key]
-        self._changed += ((self._space.create_revision, key, self.revision + 1),)
+    def drop_space(self, name: bytes) -> bool:
+        assert self.write is not None
+        contents = self.contents
+        if name not in contents.spaces:
+            return False
+        self.write.dropped_spaces += 1
+        del contents.states[contents.spaces[name].id]
+        contents.spaces = {other: space for other, space in self.spaces.items() if other != name}
+        return True
 
     def compact(self, revision: int) -> None:
-        """Forget what was before that revision."""
+        assert self.write is not None
+        if revision <= self.compacted:
+            raise Rejected(ErrorCode.COMPACTED, self.compacted)
         if revision > self.revision:
             raise Rejected(ErrorCode.FUTURE_REVISION, self.revision)
-        self.compacted = max(self.compacted, revision)
+        self.write.compact_to = max(self.write.compact_to, revision)
 
     def raise_revision(self, revision: int) -> bool:
-        """Go on from that revision when this operation ends; False if the store is beyond it."""
+        assert self.write is not None
         if revision > REVISION_MAX:
             raise Rejected(ErrorCode.FUTURE_REVISION, REVISION_MAX)
-        self._raised = max(self._raised, revision if revision > self.revision else 0)
+        if revision > self.revision:
+            self.write.raise_to = max(self.write.raise_to, revision)
         return revision > self.revision
 
-    def _check_revision(self, revision: int) -> None:
-        space = self._space
-        oldest = max(self.compacted, space.create_revision, self.revision - space.history)
-        if revision < oldest and self.forgets:
-            raise Rejected(ErrorCode.COMPACTED, oldest)
-        if revision > self.revision:
-            raise Rejected(ErrorCode.FUTURE_REVISION, self.revision)
+    def set_member(self, node: int, member: MemberAddress | None) -> None:
+        self.contents.members = {**self.contents.members, node: member}
+
+    def transfer_leadership(self, node: int) -> None:
+        self.contents.leader_transfer = node
+
+    def set_alarm(self, alarm: Alarm, *, active: bool) -> bool:
+        before = set(self.alarms)
+        after = before | {alarm} if active else before - {alarm}
+        self.contents.alarms = tuple(sorted(after))
+        return after != before
+
+
+class _Write:
+    """The bookkeeping of the write that is executing."""
+
+    def __init__(self) -> None:
+        self.dropped_spaces = 0
+        self.compact_to = self.raise_to = 0
+        self.charged_lists: set[tuple[int, int, int]] = set()  # each list of changes costs once
+
+
+class ModelKeys:
+    """Implements `Keys` for one space of the model."""
+
+    def __init__(self, model: Model, space: Space) -> None:
+        self._model = model
+        self._space = space
+        self._state = model.contents.states[space.id]
+
+    @property
+    def value_bytes_max(self) -> int:
+        return min(self._space.value_bytes_max, self._model.value_bytes_max)
+
+    def get(self, key: bytes) -> bytes | None:
+        record = self.record(key)
+        return record.value if record else None
+
+    def exists(self, key: bytes) -> bool:
+        return self.record(key) is not None
+
+    def size(self, key: bytes) -> int:
+        return len(self._state[key].value) if key in self._state else 0
+
+    def record(self, key: bytes) -> Record | None:
+        self._model.steps += self.size(key) // STEP_BYTES
+        return self._state.get(key)
+
+    def scan(
+        self, start: bytes, end: bytes, revision: int = 0, *, reverse: bool = False
+    ) -> Iterator[tuple[bytes, Record]]:
+        if revision:
+            oldest = max(self._oldest_retained(), self._model.compacted)
+            self._check_revision(revision, oldest, oldest)
+            self._model.steps += HISTORY_STEPS
+        return self._scan(start, end, revision, reverse=reverse)
+
+    def names(self, start: bytes, end: bytes) -> Iterator[bytes]:
+        return (key for key, _ in self.scan(start, end))
+
+    def transitions(self, start: bytes, end: bytes, after: int) -> Iterator[Transition]:
+        model = self._model
+        self._check_revision(after, self._oldest_retained(), self._oldest_retained() + 1)
+        model.steps += HISTORY_STEPS
+        history = model.history[after : model.revision + 1]
+        states = [contents.states.get(self._space.id, {}) for contents in history]
+        for revision, (old, new) in enumerate(pairwise(states), after + 1):
+            for key in sorted(old.keys() | new.keys()):
+                if _in_range(key, start, end) and old.get(key) != new.get(key):
+                    model.steps += record_steps(new[key]) if key in new else 1
+                    yield Transition(revision, key, new.get(key), old.get(key))
+
+    def is_changed(self, start: bytes, end: bytes, since: int) -> bool:
+        self._check_revision(since, self._oldest_retained(), self._oldest_retained() + 1)
+        changed = self._changed_after(since)
+        return len(changed) > CHANGES_MAX or any(_in_range(key, start, end) for key in changed)
+
+    def put(self, key: bytes, value: bytes, lease: int = 0) -> None:
+        model, old = self._model, self._state.get(key)
+        model.check_quota()
+        if len(value) > self._space.value_bytes_max:
+            raise Rejected(ErrorCode.TOO_LARGE, self._space.value_bytes_max)
+        if lease and lease not in model.contents.leases:
+            raise Rejected(ErrorCode.LEASE_NOT_FOUND)
+        if lease and (old is None or old.lease != lease):
+            model.attach(lease, self._space, key)
+        revision = model.revision + 1
+        if old is None:
+            self._state[key] = Record(revision, revision, 1, value, lease)
+        else:
+            version = old.version + (old.mod_revision != revision)
+            self._state[key] = Record(old.create_revision, revision, version, value, lease)
+        model.contents.changes += ((self._space.id, key, revision),)
+
+    def append(self, key: bytes, value: bytes) -> None:
+        old = self._state.get(key)
+        self.put(key, (old.value if old else b"") + value, old.lease if old else 0)
+
+    def delete(self, key: bytes) -> None:
+        del self._state[key]
+        self._model.contents.changes += ((self._space.id, key, self._model.revision + 1),)
+
+    def _scan(
+        self, start: bytes, end: bytes, revision: int, *, reverse: bool
+    ) -> Iterator[tuple[bytes, Record]]:
+        model = self._model
+        state = model.history[revision].states[self._space.id] if revision else self._state
+        lists_changes = revision and model.write and end != start + b"\0"
+        changed = self._changed_after(revision) if lists_changes else []
+        if len(changed) > CHANGES_MAX:
+            raise Rejected(ErrorCode.TOO_MANY_KEYS, CHANGES_MAX)
+        keys = [key for key in {*state, *changed} if _in_range(key, start, end)]
+        for key in sorted(keys, reverse=reverse):
+            if key in changed:
+                charge(model, HISTORY_STEPS)
+            if key in state:
+                model.steps += record_steps(state[key])
+                yield key, state[key]
+
+    def _changed_after(self, since: int) -> list[bytes]:
+        model, here = self._model, self._space.id
+        assert model.write is not None
+        changed = [key for space, key, at in model.contents.changes if space == here and at > since]
+        if (here, since, len(changed)) not in model.write.charged_lists:
+            model.write.charged_lists.add((here, since, len(changed)))
+            charge(model, HISTORY_STEPS + min(len(changed), CHANGES_MAX + 1) // CHANGES_PER_STEP)
+        return changed
+
+    def _oldest_retained(self) -> int:
+        model, space = self._model, self._space
+        return max(model.history_start, space.create_revision, model.revision - space.history)
+
+    def _check_revision(self, revision: int, oldest: int, first_available: int) -> None:
+        if revision < oldest and self._model.enforces_retention:
+            raise Rejected(ErrorCode.COMPACTED, first_available)
+        if revision > self._model.revision:
+            raise Rejected(ErrorCode.FUTURE_REVISION, self._model.revision)
+
+
+def _in_range(key: bytes, start: bytes, end: bytes) -> bool:
+    return key >= start and (not end or key < end)

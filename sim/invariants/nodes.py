@@ -8,12 +8,15 @@ a driver could break is looked at again.
 from collections import Counter
 from collections.abc import Sequence
 
-from ...kv.state.machine import Answer, StateMachine
+from ...kv.state.machine import EntryBudget, Response, StateMachine
 from ...kv.state.sessions import Session
-from ...kv.state.stores import Stores
-from ...messages.client import ErrorCode, Operation, Result
+from ...kv.state.stores import Keyspaces
+from ...messages.client import Operation, Result
 from ...messages.codec import decode_membership
+from ...messages.errors import ErrorCode
+from ...messages.payload import decode_payload
 from ...messages.peer import (
+    COMMAND,
     MEMBERSHIP,
     NOOP,
     AppendEntriesReply,
@@ -104,8 +107,8 @@ class NodeLaws:
         if index == 0 or node == self.wrong:
             return
         records = {
-            (space.create_revision, key): machine.stores[space.place].record(key)
-            for space in machine.spaces.values()
+            (space.id, key): machine.keyspaces[space.database].record(key)
+            for space in machine.catalog.spaces.values()
             for key in self._keys
         }
         found = digest(machine.meta(), records.values())
@@ -113,7 +116,7 @@ class NodeLaws:
         if known is None:
             self._digests[index] = found
             for (space, key), record in records.items():
-                same = record == self.calls.model.states[space].get(key)
+                same = record == self.calls.model.contents.states[space].get(key)
                 assert same, f"state: S{node} made something else of {key!r} at {index}"
         else:
             assert known == found, f"state: S{node} is in another state at {index}"
@@ -144,15 +147,15 @@ class Witnessed(StateMachine):
         self,
         laws: NodeLaws,
         node: int,
-        known_level: int,
+        supported_level: int,
         session_idle_ms: int,
-        scrub_ms: int,
-        stores: Stores,
+        scrub_interval_ms: int,
+        stores: Keyspaces,
         applied: Snapshot,
         meta: bytes,
     ) -> None:
-        self.known_level = known_level
-        super().__init__(stores, applied, meta, session_idle_ms, scrub_ms)
+        self.supported_level = supported_level
+        super().__init__(stores, applied, meta, session_idle_ms, scrub_interval_ms)
         self._session_idle_ms = session_idle_ms
         self._laws = laws
         self._node = node
@@ -160,42 +163,40 @@ class Witnessed(StateMachine):
         laws.check_snapshot(applied)
         laws.check_state(node, self.applied_index, self)
 
-    def apply(self, index: int, entry: Entry) -> list[Answer]:
+    def apply(self, index: int, entry: Entry) -> list[Response]:
         """Execute the next entry, as all others do."""
         self._is_news = self._laws.on_apply(self._node, index, entry)
         if self._is_news and entry.kind == NOOP:
             self._laws.calls.model.renew_all()
+        if self._is_news and entry.kind == COMMAND:
+            payload = decode_payload(entry.payload, self.supported_level)
+            self._laws.calls.pass_time(payload.elapsed_ms)
+            self._laws.calls.model.discard_history(payload.compact)
+            self._laws.calls.model.value_bytes_max = payload.value_bytes_max
         answers = super().apply(index, entry)
         self._laws.revisions[index] = self.revision
-        if self._is_news:
-            self._laws.calls.model.compacted = self.compacted
         self._laws.check_state(self._node, index, self)
         self._check_sessions()
         return answers
 
-    def pass_time(self, elapsed_ms: int) -> None:
-        """The model's clock goes with that of the first server that comes there."""
-        if self._is_news:
-            self._laws.calls.pass_time(elapsed_ms)
-        super().pass_time(elapsed_ms)
-
     def _execute(
-        self, session: Session, operations: tuple[Operation, ...], user: bytes | None
+        self,
+        session: Session,
+        operations: tuple[Operation, ...],
+        user: bytes | None,
+        budget: EntryBudget,
     ) -> None:
         first, before = session.last_sequence + 1, self.revision
-        if self._is_news:  # the leader has compacted; operations that do are in the model as well
-            self._laws.calls.model.compacted = self.compacted
-            self._laws.calls.model.level = self.level
-        super()._execute(session, operations, user)
+        super()._execute(session, operations, user, budget)
         if not self._is_news:
             return
         operations = operations[: session.last_sequence + 1 - first]
-        results = session.executed[-1].results or [
-            Result(before + place + 1, ErrorCode.NONE, None) for place in range(len(operations))
+        results = session.results[-1].results or [
+            Result(before + place + 1, ErrorCode.OK, None) for place in range(len(operations))
         ]
         for place, operation in enumerate(operations):
             told = results[place]
-            self._laws.calls.on_executed(session.number, first + place, operation, told)
+            self._laws.calls.on_executed(session.id, first + place, operation, told)
 
     def _check_sessions(self) -> None:
         """A session that is idle is forgotten as soon as the clock says so."""

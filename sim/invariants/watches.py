@@ -8,7 +8,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from itertools import pairwise
 
-from ...kv.commands.watch import Event
+from ...kv.client.op import Event
 
 
 @dataclass

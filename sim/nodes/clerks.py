@@ -10,33 +10,29 @@ from math import ceil
 from random import Random
 from typing import Any, get_type_hints
 
-from ...kv.client.op import previous
+from ...kv.client.op import Request, in_space, previous
 from ...kv.client.outcomes import NEVER, REJECTED, Ok, Outcome, Settled
 from ...kv.client.read_calls import ReadCall
 from ...kv.client.router import Router
-from ...kv.commands import OPERATIONS, READS, WRITES
+from ...kv.commands import COMMANDS, Kind
 from ...kv.commands import encode as encode_operation
+from ...kv.commands.alarms import ListAlarms, SetAlarm
 from ...kv.commands.command import (
-    Amount,
     Bound,
     Command,
     Key,
     Name,
     Noop,
-    Parts,
-    Request,
+    Signed,
+    SpaceName,
     Value,
-    make,
-    of_one_key,
 )
-from ...kv.commands.compact import Compact
 from ...kv.commands.delete import Delete
 from ...kv.commands.increment import Increment
-from ...kv.commands.leases import ListLeases, TimeToLive
-from ...kv.commands.members import Lead, RemoveMember, SetLearner, SetMember
+from ...kv.commands.leases import LeaseIds, ListLeases, TimeToLive
+from ...kv.commands.members import MoveLeader, RemoveMember, SetLearner, SetMember
 from ...kv.commands.put import Append, Put
-from ...kv.commands.spaces import InSpace
-from ...kv.commands.transaction import MODIFIED, UNCHANGED, VALUE, VERSION, Compare, Transaction
+from ...kv.commands.transaction import MOD_REVISION, UNCHANGED, VALUE, VERSION, Compare, Transaction
 from ...kv.commands.watch import Changes
 from ...kv.state.sessions import SESSION_IDLE_MS
 from ...messages.client import (
@@ -59,22 +55,28 @@ from .node import SharedParts, endpoints
 
 UNITS_PER_S = 100_000
 
-OF_OPERATORS = (SetMember, SetLearner, RemoveMember, Lead)
+OF_OPERATORS = (SetMember, SetLearner, RemoveMember, MoveLeader, SetAlarm)
 WRITE_TYPES = [
-    command for command in WRITES.values() if command not in (Noop, InSpace, *OF_OPERATORS)
+    spec.command
+    for spec in COMMANDS.values()
+    if spec.kind is Kind.WRITE and spec.command not in (Noop, *OF_OPERATORS)
 ]
-OF_NO_REVISION = (TimeToLive, ListLeases)
-READ_TYPES = [command for command in READS.values() if command not in (InSpace, *OF_NO_REVISION)]
-"""Clerks use every operation that there is, those about leases only in transactions: no revision
-tells which leases there were."""
+OF_NO_REVISION = (TimeToLive, ListLeases, ListAlarms)
+READ_TYPES = [
+    spec.command
+    for spec in COMMANDS.values()
+    if spec.kind is not Kind.WRITE and spec.command not in OF_NO_REVISION
+]
+"""Clerks use every command. Leases and alarms are read only in transactions, because a revision
+does not determine their state."""
 
 IN_TRANSACTIONS = [
-    command
-    for command in OPERATIONS.values()
-    if command not in (Noop, Transaction, Compact, InSpace, Changes, *OF_OPERATORS)
+    spec.command
+    for spec in COMMANDS.values()
+    if spec.command not in (Noop, Transaction, Changes, *OF_OPERATORS)
 ]
 
-OF_ONE_KEY = [OPERATIONS[number] for number in sorted(of_one_key(OPERATIONS))]
+OF_ONE_KEY = [spec.command for spec in COMMANDS.values() if spec.single_key]
 """A transaction of these alone is light, and shares its request with others."""
 
 SPACES = (b"one", b"two")
@@ -172,7 +174,7 @@ class SimulatedClerk:
 
     def _drawn(self, command_type: type[Command], key: bytes) -> Command:
         """With that key, and with values that are written once in a world."""
-        return make(command_type, [self._field(kind, key) for kind in _fields(command_type)])
+        return command_type(*[self._field(kind, key) for kind in _fields(command_type)])
 
     def _field(self, kind: Any, key: bytes) -> Any:  # noqa: ANN401 - of any kind
         random = self._timeline.random
@@ -184,18 +186,20 @@ class SimulatedClerk:
             return b"%s:%d%s " % (self.name.encode(), self._written, padding)
         if kind is Bound:
             return random.choice((b"", key, key + b"\0"))
-        if kind is Amount:
+        if kind is Signed:
             return random.randint(-9, 9)
         if kind is Name:
             return random.choice(SPACES)
         if kind is int:
             recent = self._calls.model.revision - random.randint(0, 5)
             return random.choice((0, 0, random.randint(0, 9), max(0, recent)))
-        assert kind is Parts
-        return ()
+        if kind == SpaceName:
+            return None
+        assert kind == LeaseIds
+        return (random.randint(1, 9),)
 
-    def _in_space(self, command: Any) -> InSpace:  # noqa: ANN401 - any operation
-        return InSpace(Name(self._timeline.random.choice(SPACES)), command)
+    def _in_space(self, command: Command) -> Command:
+        return in_space(self._timeline.random.choice(SPACES), Request(command)).command
 
     def _transaction(self, key: bytes) -> Transaction:
         """Some compares and operations of any kind, or a write that returns the item before it."""
@@ -209,19 +213,21 @@ class SimulatedClerk:
         compares = (
             Compare(UNCHANGED, 0, random.choice((b"", key)), b"", recent),
             Compare(VERSION, random.randrange(4), key, key + b"\0", random.randint(0, 3)),
-            Compare(MODIFIED, random.randrange(4), b"", b"", recent),
+            Compare(MOD_REVISION, random.randrange(4), b"", b"", recent),
             Compare(VALUE, random.randrange(4), key, key + b"\0", b"C"),
             Compare(VERSION, 0, key, key + b"\0", 1, random.choice(SPACES)),
         )
         kinds = random.choice((IN_TRANSACTIONS, OF_ONE_KEY))
         parts = [tuple(self._part(kinds) for _ in range(random.randint(0, 3))) for _ in range(2)]
         chosen = tuple(random.sample(compares, random.randint(0, 2)))
-        return Transaction(Parts(chosen), *map(Parts, parts))
+        return Transaction(chosen, *parts)
 
     def _part(self, kinds: list[type[Command]]) -> Command:
         """An operation of a transaction."""
         random = self._timeline.random
-        command = self._drawn(random.choice(kinds), random.choice(self._keys))
+        key = random.choice(self._keys)
+        is_nested = kinds is IN_TRANSACTIONS and random.random() < 0.1
+        command = self._transaction(key) if is_nested else self._drawn(random.choice(kinds), key)
         return self._in_space(command) if random.random() < IN_SPACES else command
 
     def on_frame(self, name: str, node: int, frame: bytes) -> None:
@@ -272,7 +278,7 @@ class SimulatedClerk:
             if isinstance(request, WriteRequest):
                 self._calls.on_writes(request)
             elif isinstance(request, ReadRequest):
-                is_stale = request.level in (STALE, WAIT)
+                is_stale = request.consistency in (STALE, WAIT)
                 floor = 0 if is_stale else self._calls.told_revision
                 self._asked[request.request_id] = floor, request.operations
             elif isinstance(request, OpenSession):
@@ -295,7 +301,7 @@ class SimulatedClerk:
             floor, operations = self._asked[reply.request_id]
             old = f"read: answered from revision {reply.revision}, though {floor} was acknowledged"
             assert reply.revision >= floor, old
-            for operation, value in zip(operations[reply.first :], reply.values, strict=False):
+            for operation, value in zip(operations[reply.offset :], reply.values, strict=False):
                 calls.check_read(operation, reply.revision, value)
 
     def _check_session_rate(self) -> None:
@@ -395,4 +401,4 @@ def is_done(call: ClientCall) -> bool:
     """Whether what was asked was done, or the state did not allow it."""
     outcome = call.outcome
     assert outcome is not None
-    return isinstance(outcome, Ok) or outcome.why in REJECTED.values()
+    return isinstance(outcome, Ok) or outcome.code in REJECTED

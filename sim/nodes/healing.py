@@ -6,7 +6,7 @@ from ...kv.commands import encode as encode_operation
 from ...kv.commands.command import Key
 from ...kv.commands.get import Get
 from ...kv.commands.put import Put
-from ...kv.state.machine import FIRST_LEVEL
+from ...kv.state.machine import INITIAL_FEATURE_LEVEL
 from ...messages.client import LINEARIZABLE, ReadRequest, ReadResponse
 from ...messages.client_codec import decode_reply, encode
 from ...messages.meta import DEFAULT_SPACE
@@ -143,7 +143,7 @@ class NodeHealing:
 
     def _have_room(self) -> bool:
         """A node whose flush found the disk full refuses writes until the next one succeeds."""
-        return all(node.server.room.has_space for node in self._nodes.servers.values())
+        return all(node.server.disk.has_space for node in self._nodes.servers.values())
 
     def _check_done(self, asked: list[ClientCall]) -> None:
         for call in asked:
@@ -154,7 +154,7 @@ class NodeHealing:
         last = self._nodes.laws.last_index
         nodes = self._nodes.servers.values()
         return all(
-            node.server.machine.applied_index == node.raft.log.last_index == last
+            node.server.system.machine.applied_index == node.raft.log.last_index == last
             and node.raft.leader_id
             for node in nodes
         )
@@ -162,7 +162,9 @@ class NodeHealing:
     def _have_new_level(self) -> bool:
         """Whether the level is what all programs know by now."""
         nodes = self._nodes.servers.values()
-        return all(node.server.machine.level > FIRST_LEVEL for node in nodes)
+        return all(
+            node.server.system.machine.feature_level > INITIAL_FEATURE_LEVEL for node in nodes
+        )
 
     def _no_request_waits(self) -> bool:
         """Whether no request waits at any node."""
@@ -174,7 +176,7 @@ class NodeHealing:
         return not any(
             session in alive and any(together.results for together in executed)
             for node in self._nodes.servers.values()
-            for session, _, _, executed in node.server.machine.sessions.dump()[-1]
+            for session, _, _, executed in node.server.system.machine.sessions.dump()[-1]
         )
 
     def _change_a_value(self) -> None:
@@ -189,7 +191,7 @@ class NodeHealing:
         stored = [
             key
             for key in self._keys
-            if RECORD + key in disk.durable.rows.get(DEFAULT_SPACE.place, {})
+            if RECORD + key in disk.durable.rows.get(DEFAULT_SPACE.database, {})
         ]
         if 2 * len(servers) <= len(nodes.disks) or not stored:
             return  # no majority is left to find it out
@@ -198,7 +200,7 @@ class NodeHealing:
 
         def is_over() -> bool:
             is_time = self._timeline.now // TICK % WRITE_TICKS == 0
-            applied = {node.server.machine.applied_index for node in servers.values()}
+            applied = {node.server.system.machine.applied_index for node in servers.values()}
             if is_time and len(applied) == 1 and not nodes.calls.pending:
                 self._clerks.pick().ask(Put, ANOTHER_KEY)
             found = servers.get(victim.number)
@@ -212,7 +214,10 @@ class NodeHealing:
     def _is_right(self, node: SimulatedNode) -> bool:
         """Whether its state is as it must be: a snapshot or a later write may have mended it."""
         state = self._nodes.calls.model.state
-        return all(node.server.machine.record(key) == state.get(key) for key in self._keys)
+        return all(
+            node.server.system.machine.keyspaces[0].record(key) == state.get(key)
+            for key in self._keys
+        )
 
     def _read_everywhere(self) -> None:
         """No node has lost an acknowledged write."""

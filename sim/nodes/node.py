@@ -9,10 +9,13 @@ from functools import partial
 from random import Random
 from typing import Any, NamedTuple, cast
 
-from ...kv.region.hash_check import HashCheck, StateMismatch
-from ...kv.server.admin import About, Limits
-from ...kv.server.flush import FlushAt, FlushControl, load_machine
-from ...kv.server.server import OPERATION_OVERHEAD_BYTES, PARKED_MAX, Server
+from ...kv.region.hash_check import StateMismatch
+from ...kv.region.host import Limits
+from ...kv.region.region import PARKED_MAX, RegionSetup
+from ...kv.server.admin import NodeInfo
+from ...kv.server.admission import OPERATION_OVERHEAD_BYTES
+from ...kv.server.flush import FlushLimits
+from ...kv.server.server import Server
 from ...messages import local_codec
 from ...messages.client import ClientReply, ReadResponse, WriteRequest
 from ...messages.client_codec import decode_request, encode
@@ -88,7 +91,7 @@ class SimulatedNode(Process):
         self._request_bytes_max = shared.plan.pending_bytes_max
         self._batch_timer_is_set = False
         self.raft_store = self._start_raft()
-        self.flush_control = self._start_server()
+        self.server = self._start_server()
         self._log_writer = LogWriterThread(self, disk, self._on_log_done)
         self._state_writer = StateWriterThread(self, disk, self._store, self._on_state_done)
         self._log_actor = SimulatedActor(self, self._log_writer.tick, _nothing)
@@ -104,7 +107,7 @@ class SimulatedNode(Process):
         raft, log = self.raft, self.raft.log
         role = f"paused {raft.role.value}" if self.is_paused else raft.role.value
         marks = f"log {log.truncated_index}..{log.stable_index}..{log.last_index}"
-        applied = f"commit {raft.commit_index}, applied {self.server.machine.applied_index}"
+        applied = f"commit {raft.commit_index}, applied {self.server.system.machine.applied_index}"
         return (
             f"S{self.number} {role} in term {raft.current_term}, leader S{raft.leader_id}, "
             f"{marks}, {applied}, durable {self._store.applied_index}, {self.server.backlog}"
@@ -114,11 +117,6 @@ class SimulatedNode(Process):
     def raft(self) -> Raft:
         """The system region's Raft core."""
         return self.raft_store.system.raft
-
-    @property
-    def server(self) -> Server:
-        """Its KVServer's brain."""
-        return self.flush_control.server
 
     @property
     def server_id(self) -> int:
@@ -191,10 +189,10 @@ class SimulatedNode(Process):
             lambda: 0,
         )
 
-    def _start_server(self) -> FlushControl:
+    def _start_server(self) -> Server:
         plan, nodes = self._shared.plan, range(1, self.timeline.swarm.voters + 1)
         name = f"node{self.number}"
-        about = About(CLUSTER, self.number, name, 1, endpoints(nodes), server=self.raft_id)
+        about = NodeInfo(CLUSTER, self.number, name, 1, endpoints(nodes), server_id=self.raft_id)
         limits = Limits(
             KEY_BYTES_MAX,
             VALUE_BYTES_MAX,
@@ -204,14 +202,15 @@ class SimulatedNode(Process):
             plan.history_ms,
             HISTORY_BYTES,
         )
-        idle_ms, scrub_ms = plan.session_idle_ms, plan.scrub_ms
+        idle_ms, scrub_interval_ms = plan.session_idle_ms, plan.scrub_interval_ms
         level = self._shared.laws.levels[self.number]
-        make = partial(Witnessed, self._shared.laws, self.number, level, idle_ms, scrub_ms)
-        load = partial(load_machine, make, self._store, self.disk.log.base)
-        server = Server(about, limits, load(), self._committed_before)
-        server.hash_check = HashCheck(self.raft_id, plan.check_ms)
-        flush_at = FlushAt(FLUSH_BYTES, plan.flush_keys, plan.flush_ticks * TICK / UNITS_PER_S)
-        return FlushControl(server, self._store, load, flush_at, self._now_s)
+        make = partial(Witnessed, self._shared.laws, self.number, level, idle_ms, scrub_interval_ms)
+        base, committed = self.disk.log.base, self._committed_before
+        system = RegionSetup(
+            SYSTEM_REGION, self.raft_id, self._store, base, committed, make, plan.check_ms
+        )
+        flush_at = FlushLimits(FLUSH_BYTES, plan.flush_keys, plan.flush_ticks * TICK / UNITS_PER_S)
+        return Server(about, limits, flush_at, [system], self._now_s)
 
     @property
     def _now_s(self) -> float:
@@ -332,7 +331,7 @@ class SimulatedNode(Process):
                 self._shared.laws.on_leader(self.number, message.term)
             self.timeline.note(self.number, "server <-", message)
             try:
-                self.flush_control.on_raft(message)
+                self.server.on_raft(message)
             except StateMismatch as found:
                 self._shared.laws.on_state_differs(self.number, str(found))
                 self.disk.is_given_up = True
@@ -341,15 +340,15 @@ class SimulatedNode(Process):
 
     def _on_state_writer(self, messages: list[Any]) -> None:
         for message in messages:
-            self.flush_control.on_state_writer(message)
+            self.server.on_state_writer(message)
 
     def _tick_server(self) -> None:
-        self.flush_control.freeze_if_due(self._now_s)
+        self.server.tick(self._now_s)
 
     def _flush_server(self) -> None:
         self._check_bounds()
         now_ms = (self._clock_began + self.timeline.now) // UNITS_PER_MS
-        to_raft, to_state_writer, replies = self.flush_control.turn(now_ms)
+        to_raft, to_state_writer, replies = self.server.turn(now_ms)
         if to_raft:
             self._tell(self._raft_actor, self._on_local, list(to_raft))
         if to_state_writer:
@@ -360,7 +359,7 @@ class SimulatedNode(Process):
             self._check_reply(reply)
             self.timeline.note(self.number, f"-> {client.decode()}", reply)
             self._shared.client_network.to_clerk(self.number, client, encode(reply))
-        if self.server.is_delayed and not self._batch_timer_is_set:
+        if self.server.needs_turn and not self._batch_timer_is_set:
             self._batch_timer_is_set = True
             self.after(UNITS_PER_MS, self._on_batch_timer)
 

@@ -2,7 +2,7 @@
 
 from collections import Counter
 
-from ...kv.state.machine import FIRST_LEVEL
+from ...kv.state.machine import INITIAL_FEATURE_LEVEL
 from ...messages.hello import PeerHello, node_of
 from ...messages.peer import PeerMessage
 from ..bootstrap import ASK_TICKS, WaitingNodes, new_member_state
@@ -40,7 +40,7 @@ class Nodes:
         )
         self.waiting.servers = self.servers
         self._clocks = {node: self.draw_clock() for node in voters}
-        self.laws.levels = dict.fromkeys(voters, FIRST_LEVEL)
+        self.laws.levels = dict.fromkeys(voters, INITIAL_FEATURE_LEVEL)
         for node in voters:
             self._start(node)
 
@@ -80,7 +80,7 @@ class Nodes:
             self.set_clock(node, self.draw_clock())
             node.fuse = 0
             node.resume()
-            if self.laws.levels[node.number] == FIRST_LEVEL:
+            if self.laws.levels[node.number] == INITIAL_FEATURE_LEVEL:
                 node.crash()
         self._is_calm = True
         self.waiting.heal()
@@ -105,7 +105,7 @@ class Nodes:
 
     def _upgrade(self, number: int) -> None:
         """A node may start with a newer program, and never with an older one again."""
-        if self.laws.levels[number] == FIRST_LEVEL:
+        if self.laws.levels[number] == INITIAL_FEATURE_LEVEL:
             is_newer = self._is_calm or self.timeline.random.random() < 0.3
             self.laws.levels[number] += is_newer
             self.facts["nodes upgraded"] += is_newer

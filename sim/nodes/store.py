@@ -82,11 +82,11 @@ class StateDisk:
 
     def change_value(self, key: bytes) -> None:
         """Return another value from now on, in a way that its checksum does not show."""
-        home = self.durable.rows[DEFAULT_SPACE.place]
+        home = self.durable.rows[DEFAULT_SPACE.database]
         raw = home[RECORD + key]
         record = decode_record(key, raw)
         changed = encode_record(key, record._replace(value=record.value + b"?"))
-        rows = {**self.durable.rows, DEFAULT_SPACE.place: {**home, RECORD + key: changed}}
+        rows = {**self.durable.rows, DEFAULT_SPACE.database: {**home, RECORD + key: changed}}
         self.durable = self.durable._replace(rows=rows)
 
     def install(self, later: Durable) -> None:
@@ -127,6 +127,11 @@ class SimulatedStore:
     def memtable_keys(self) -> int:
         """How many keys a flush would write."""
         return self.keyspaces.memtable_keys
+
+    @property
+    def data_bytes(self) -> int:
+        """The size of the unflushed keys; the simulated disk is not measured."""
+        return self.keyspaces.unflushed_bytes
 
     @property
     def is_flushing(self) -> bool:

@@ -39,7 +39,7 @@ class NodePlan(NamedTuple):
     torn: float  # chance that an envelope arrives damaged
     hop_units: int  # from one actor of a node to another
     session_idle_ms: int  # after which they expire
-    scrub_ms: int  # between two times that the state's hash reads stored keys
+    scrub_interval_ms: int  # between two times that the state's hash reads stored keys
     check_ms: int  # between two questions of a node for the hashes of others
     flush_keys: int
     flush_ticks: int
@@ -87,7 +87,7 @@ def _draw_plan(random: Random) -> NodePlan:
         torn=choice((0.0, 0.0, 0.01, 0.1)),
         hop_units=choice((1, 5, 50, 500)),
         session_idle_ms=choice((SESSION_IDLE_MS, SESSION_IDLE_MS, SHORT_IDLE_MS)),
-        scrub_ms=choice((10, 100, 1_000)),
+        scrub_interval_ms=choice((10, 100, 1_000)),
         check_ms=choice((10, 100, 1_000)),
         flush_keys=choice((1, 3, 1000)),
         flush_ticks=choice((2, 10, 50)),

@@ -108,12 +108,10 @@ class Keyspace:
         self.gaps.remove(key)
         self.memtable.put(revision, key, (value, self.size(key) + len(value)))
 
-    def undo(self, changes: int) -> None:
-        """Take back so many of the last changes."""
-        kept = len(self.changes) - changes
-        for _, key, _ in self.changes[kept:]:
-            self.gaps.remove(key)
-        self.memtable.undo(kept)
+    def undo(self) -> None:
+        """Roll back the last `put` or `append`."""
+        self.gaps.remove(self.changes[-1][1])
+        self.memtable.undo(len(self.changes) - 1)
 
     def thaw(self) -> None:
         """Unfreeze the frozen memtable, and merge the later changes into it."""
@@ -162,10 +160,10 @@ class Keyspace:
         """
         if revision >= LATEST:
             return self._present(first, BEHIND_KEYS if last is None else last, reverse=reverse)
-        found = self.scan_past(first, last, revision, reverse=reverse)
+        found = self.scan_history(first, last, revision, reverse=reverse)
         return ((key, record) for key, record in found if record is not None)
 
-    def scan_past(
+    def scan_history(
         self, first: bytes, last: bytes | None, revision: int, *, reverse: bool
     ) -> Iterator[Found]:
         """Yield the keys with their records at that revision; None if a key had no value then."""
@@ -301,9 +299,6 @@ class Keyspace:
         asked = flush, first, last
         if self._watched is None or self._watched.asked != asked:
             some, is_whole = _some(histories_of(self.rows, *asked), NARROW_KEYS)
-            if not is_whole and order_after(self.rows, flush, flush - 1) is None:
-                # An earlier version wrote this flush, without its order.
-                some, is_whole = list(histories_of(self.rows, *asked)), True
             histories = {history.key: history for history in some}
             self._watched = WatchedFlush(asked, histories, _sorted(some, 0) if is_whole else None)
         return self._watched

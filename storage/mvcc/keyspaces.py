@@ -70,7 +70,13 @@ class Keyspaces:
             size += known.memtable.bytes - CHANGE_OVERHEAD_BYTES * len(known.memtable.changes)
         return size
 
-    def empty(self, place: int) -> None:
+    @property
+    def unflushed_bytes(self) -> int:
+        """The estimated size of all memtables, including frozen ones."""
+        frozen = (keyspace.frozen for keyspace in self._known.values())
+        return self.memtable_bytes + sum(memtable.bytes for memtable in frozen if memtable)
+
+    def clear(self, place: int) -> None:
         """Drop all keys of the space at this place; the next flush removes them from the disk."""
         self._emptied.add(place)
         self._known[place] = Keyspace(NoRows(), 0)

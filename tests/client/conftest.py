@@ -30,4 +30,4 @@ def results_kept(router: Router) -> tuple[BatchResult, ...]:
             WriteRequest(session, first_sequence=1, acknowledged_below=1, operations=())
         )
     assert isinstance(answer, WriteResponse) and answer.through > 0
-    return answer.executed
+    return answer.batches

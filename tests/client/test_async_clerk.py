@@ -9,8 +9,7 @@ import pytest
 from kvorum import AsyncClerk, BatchFailed, ClerkClosed, TooLarge, Unavailable, op
 from kvorum.actors.clerk.aio import LoopBatching
 from kvorum.actors.clerk.connections import Connections
-from kvorum.kv.commands.get import Item
-from kvorum.kv.commands.transaction import TxnResult
+from kvorum.kv.client.op import Item, TxnResult
 from tests.client.conftest import results_kept
 from tests.cluster.harness.cluster import until
 

@@ -27,7 +27,7 @@ from kvorum import (
 )
 from kvorum.actors.clerk import threaded as turns
 from kvorum.actors.clerk.threaded import ClerkLoop
-from kvorum.kv.commands.get import Item
+from kvorum.kv.client.op import Item
 from tests.client.conftest import results_kept
 from tests.cluster.harness.cluster import until
 

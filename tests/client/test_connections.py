@@ -9,12 +9,12 @@ import pytest
 
 from kvorum.actors.clerk.connections import Connections
 from kvorum.client.arguments import Target
-from kvorum.kv.client.outcomes import Why
 from kvorum.kv.client.read_calls import ReadCall
 from kvorum.kv.commands import encode
 from kvorum.kv.commands.command import Key
 from kvorum.kv.commands.get import Get
 from kvorum.messages.client import LINEARIZABLE
+from kvorum.messages.errors import ErrorCode
 from tests import ROOT
 from tests.cluster.harness.cluster import DEADLINE_S
 
@@ -97,4 +97,4 @@ def test_a_lack_of_file_descriptors_is_reported_at_once():
         timeout=DEADLINE_S,
         check=False,
     )
-    assert found.stdout.splitlines() == 3 * [Why.NO_DESCRIPTOR.value], found.stderr
+    assert found.stdout.splitlines() == 3 * [ErrorCode.NO_DESCRIPTOR.message], found.stderr

@@ -18,7 +18,6 @@ from kvorum.actors.net.keys import peer_port_keys
 from kvorum.messages.client import (
     LINEARIZABLE,
     ClientRequest,
-    ErrorCode,
     ErrorResponse,
     Hello,
     ReadRequest,
@@ -28,6 +27,7 @@ from kvorum.messages.client import (
 )
 from kvorum.messages.client_codec import encode
 from kvorum.messages.envelope import pack_messages
+from kvorum.messages.errors import ErrorCode
 from kvorum.messages.peer import Heartbeat, RequestVote
 from tests import ROOT
 from tests.cluster.harness.clients import ACKNOWLEDGED, Client, Crowd, assert_agreed, put
@@ -154,7 +154,7 @@ def test_broken_requests_are_refused(cluster):
             while not (isinstance(found := clerk.hear(), Welcome) and found.request_id == 4711):
                 assert found is not None
                 answers.append(found)
-            reasons = {found.reason for found in answers if isinstance(found, ErrorResponse)}
+            reasons = {found.code for found in answers if isinstance(found, ErrorResponse)}
             assert ErrorCode.BAD_REQUEST in reasons
     for at in cluster.ids:
         until(partial(cluster.has_logged, at, "refused from clients"))
@@ -167,7 +167,7 @@ def test_another_version_is_refused(cluster):
     with RawClerk(cluster.nodes[1].endpoint) as clerk:
         reply = clerk.hello(version=2)
         assert isinstance(reply, ErrorResponse)
-        assert reply.reason == ErrorCode.BAD_VERSION
+        assert reply.code == ErrorCode.BAD_VERSION
 
 
 def envelopes(chance: Random, cluster: str, target: int) -> list[bytes]:
@@ -314,7 +314,7 @@ def test_a_client_that_receives_nothing_costs_bounded_memory(make_cluster):
                 peak = max(peak, resident_bytes(node.pid))
             refusal = asker.ask(ReadRequest(1, LINEARIZABLE, ((GET, b"long", 0),) * 100))
             assert isinstance(refusal, ErrorResponse)
-            assert refusal.reason == ErrorCode.TOO_LARGE
+            assert refusal.code == ErrorCode.TOO_LARGE
         print(f"RSS {early >> 20} MiB, at most {peak >> 20} MiB for 1500 MiB of answers")
         assert peak - early < 256 << 20
         with clerk.pipeline() as pipeline:

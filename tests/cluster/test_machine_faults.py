@@ -14,8 +14,8 @@ import pytest
 import yaml
 
 from kvorum import Clerk, DiskFull, OutcomeUnknown
-from kvorum.kv.client.outcomes import Why
 from kvorum.messages.client import LINEARIZABLE
+from kvorum.messages.errors import ErrorCode
 from tests.cluster.harness.clients import (
     ACKNOWLEDGED,
     Crowd,
@@ -280,7 +280,7 @@ def is_refused_for_space(clerk: Clerk) -> bool:
     except DiskFull:
         return True
     except OutcomeUnknown as unknown:
-        if Why.DISK_FULL.value not in str(unknown):
+        if ErrorCode.DISK_FULL.message not in str(unknown):
             raise
         return True
     return False

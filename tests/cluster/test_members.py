@@ -14,7 +14,7 @@ import yaml
 
 from kvorum import Clerk, Compacted
 from kvorum.cli.kvorum import main as launcher
-from kvorum.kv.commands.compact import raise_revision
+from kvorum.kv.client.op import raise_revision
 from tests.cli.kvorum.sandbox import free_base_port
 from tests.cluster.harness.cluster import until
 from tests.cluster.stress import turnover

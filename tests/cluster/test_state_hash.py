@@ -61,7 +61,7 @@ def change_value(cluster, at, key, value):
     environment = open_environment(cluster.data(at) / "state", identity, must_exist=True)
     state = StateStore(environment)
     with state.disk.transaction() as txn:
-        keys = state.slots[read_header(txn).slot][DEFAULT_SPACE.place]
+        keys = state.slots[read_header(txn).slot][DEFAULT_SPACE.database]
         raw = txn.get(RECORD + key, db=keys)
         assert raw is not None
         record = decode_record(key, raw)

@@ -7,16 +7,21 @@ must neither see nor change what is not hers.
 from collections.abc import Iterator, Sequence
 from typing import Any, TypeVar, get_type_hints
 
-from kvorum.kv.commands import IN_SPACE, OPERATIONS
-from kvorum.kv.commands.command import HEAVY, LONG, READ, Amount, Bound, Key, Name, Value
+from kvorum.kv.commands import COMMANDS, OPCODES, TRANSACTION, is_write
+from kvorum.kv.commands.command import Bound, Key, Name, Signed, SpaceName, Value
 from kvorum.kv.commands.leases import Renew
-from kvorum.kv.commands.spaces import InSpace
-from kvorum.kv.commands.transaction import Transaction
-from kvorum.kv.server.flush import load_machine
-from kvorum.kv.server.server import Server
+from kvorum.kv.region.region import load_machine
 from kvorum.kv.state.machine import StateMachine
 from kvorum.messages import access
-from kvorum.messages.access import LIMITED, ROLE, USER, USERS, Permission, User, digest_of
+from kvorum.messages.access import (
+    AUTH_ENABLED,
+    ROLE_PREFIX,
+    USER_PREFIX,
+    USERS,
+    Permission,
+    User,
+    digest_of,
+)
 from kvorum.messages.client import (
     STALE,
     WAIT,
@@ -28,8 +33,7 @@ from kvorum.messages.client import (
 )
 from kvorum.messages.client_codec import decode_reply, encode
 from kvorum.messages.history import LATEST
-from kvorum.sim.nodes.store import SimulatedStore, StateDisk
-from tests.kv.conftest import ABOUT, LEADER, LIMITS, Node
+from tests.kv.conftest import ABOUT, Node
 
 T = TypeVar("T")
 
@@ -42,28 +46,32 @@ KEYS = (b"a", b"a\0", b"b", b"c", SECRET)
 SPACES = (b"", b"x", b"y")
 CHOICES: dict[Any, Sequence[Any]] = {
     int: NUMBERS,
-    Amount: (1, -1, 2**63 - 1),
+    Signed: (1, -1, 2**63 - 1),
     Key: KEYS,
     Bound: (b"", *KEYS),
     Value: (b"", b"1", b"\xff", b"host:1"),
     Name: SPACES,
+    SpaceName: (None, None, *SPACES),
 }
+UNKNOWN = 99  # an opcode of a later version
 FIELDS: dict[int, list[Sequence[Any]]] = {
-    number: [CHOICES.get(kind, ()) for kind in get_type_hints(command).values()]
-    for number, command in OPERATIONS.items()
-} | {READ + 30: []}  # a read of a later version
+    number: [CHOICES.get(kind, ()) for kind in get_type_hints(spec.command).values()]
+    for number, spec in COMMANDS.items()
+} | {UNKNOWN: []}
 DEPTH_MAX, REQUESTS_MAX = 4, 30
 
 PUT, CREATE_SPACE = 1, 6
 RECORDS = {
-    USER + EVE: access.encode_user(User("", (digest_of(EVE),), (EVE,))),
-    ROLE + EVE: access.encode_role((Permission(access.READ | access.WRITE, None, b"", b"c"),)),
-    LIMITED: b"",
+    USER_PREFIX + EVE: access.encode_user(User("", (digest_of(EVE),), (EVE,))),
+    ROLE_PREFIX + EVE: access.encode_role(
+        (Permission(access.READ | access.WRITE, None, b"", b"c"),)
+    ),
+    AUTH_ENABLED: b"",
 }
 SET_UP = (
-    (PUT, SECRET, SECRET),
+    (PUT, SECRET, SECRET, None),
     *((CREATE_SPACE, name, 3, 999) for name in (USERS, b"x")),
-    *((IN_SPACE, USERS, (PUT, *record)) for record in RECORDS.items()),
+    *((PUT, *record, USERS) for record in RECORDS.items()),
 )
 
 
@@ -71,27 +79,18 @@ class LimitedNode(Node):
     """A leader that serves the operator and Eve, in one session."""
 
     def __init__(self) -> None:
-        super().__init__()
-        self._durable = SimulatedStore(StateDisk())
-        self.machine = load_machine(StateMachine, self._durable, self.machine.applied)
-        about = ABOUT._replace(operator_digest=digest_of(OPERATOR))
-        self.server = Server(about, LIMITS, self.machine, 0)
-        self.server.on_local(LEADER)
+        super().__init__(info=ABOUT._replace(operator_digest=digest_of(OPERATOR)))
         self.run(OPERATOR, WriteRequest(self.session(OPERATOR), 1, 1, SET_UP))
         self.says(OPERATOR, Login(1, "", OPERATOR.hex()))
         self.says(EVE, Login(1, EVE.decode(), EVE.hex()))
 
     def restart(self) -> None:
         """Flush, and go on from what is on the disk."""
-        machine, durable = self.machine, self._durable
-        if machine.applied_index > durable.applied_index:
-            oldest = machine.oldest_by_place()
-            durable.freeze(machine.meta(), machine.applied, machine.revision, oldest)
-            durable.flush()
-            durable.release()
-            self.machine = self.server.machine = load_machine(
-                StateMachine, durable, machine.applied
-            )
+        self.region.flush()
+        if self.durable.is_flushing:
+            self.durable.flush()
+            self.durable.release()
+            self.region.machine = load_machine(StateMachine, self.durable, self.machine.applied)
 
     def answers(self, client: bytes, frame: bytes) -> list[Any]:
         """What clients hear after this frame."""
@@ -115,10 +114,10 @@ class LimitedNode(Node):
     def _not_hers(self) -> object:
         machine = self.machine
         keys = [
-            list(machine.stores[at.place].scan(b"c", None, LATEST))
-            for at in machine.spaces.values()
+            list(machine.keyspaces[at.database].scan(b"c", None, LATEST))
+            for at in machine.catalog.spaces.values()
         ]
-        return keys, machine.spaces, machine.members, machine.compacted
+        return keys, machine.catalog.spaces, machine.catalog.members, machine.compacted
 
 
 def execute(data: bytes) -> None:
@@ -128,7 +127,7 @@ def execute(data: bytes) -> None:
     for _, flags in zip(range(REQUESTS_MAX), choices, strict=False):
         client, operation = EVE if flags & 1 else OPERATOR, _operation(choices, 0)
         level = WAIT if flags & 6 == 6 else STALE
-        if operation[0] & READ:
+        if operation[0] == UNKNOWN or not is_write(operation):
             frame = encode(ReadRequest(1, level, (operation,)))
         else:
             frame = encode(WriteRequest(1, sequence, sequence, (operation,)))
@@ -146,15 +145,11 @@ def _choose(choices: Iterator[int], among: Sequence[T]) -> T:
 
 def _operation(choices: Iterator[int], depth: int) -> Operation:
     number = _choose(choices, list(FIELDS)) if depth < DEPTH_MAX else 0
-    command = OPERATIONS.get(number)
-    if command is InSpace:
-        inner = _operation(choices, depth + 1)
-        return inner[0] & (HEAVY | LONG | READ) | IN_SPACE, _choose(choices, SPACES), inner
-    if command is Transaction:
+    if number == TRANSACTION:
         compares = tuple(_compare(choices) for _ in range(_choose(choices, (0, 0, 1, 2))))
         parts = tuple(_operation(choices, depth + 1) for _ in range(_choose(choices, range(6))))
-        return _choose(choices, (HEAVY + 1, number)), compares, parts, parts[:1]
-    if command is Renew:
+        return number, compares, parts, parts[:1]
+    if number == OPCODES[Renew]:
         return number, (_choose(choices, NUMBERS),)
     return number, *(_choose(choices, among) for among in FIELDS[number])
 

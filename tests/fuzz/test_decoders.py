@@ -56,8 +56,8 @@ from kvorum.messages.envelope import pack_messages, unpack_envelope, unpack_hell
 from kvorum.messages.hello import MemberStage, PeerHello, decode_hello, encode_hello
 from kvorum.messages.history import CorruptRecord, Record, decode_record, encode_record
 from kvorum.messages.payload import (
-    Execution,
     Payload,
+    SessionWrite,
     UnsupportedFeatureLevel,
     decode_payload,
     encode_payload,
@@ -188,9 +188,9 @@ DECODERS = {
     ),
     "a hello": Decoder(decode_hello, REFUSED, encode_hello(HELLO)),
     "a payload": Decoder(
-        partial(decode_payload, level_max=1),
+        partial(decode_payload, supported_level=1),
         (CodecError, UnsupportedFeatureLevel),
-        encode_payload(Payload(1, 5, 0, (Execution(1, 2, 3, ((1, b"a", b"b"),)),))),
+        encode_payload(Payload(1, 5, 0, (SessionWrite(1, 2, 3, ((1, b"a", b"b"),)),))),
     ),
     "a user": Decoder(decode_user, REFUSED, encode_user(User("00", (b"1",), (b"role",)))),
     "a role": Decoder(decode_role, REFUSED, encode_role((Permission(1, None, b"a", b"b"),))),

@@ -8,9 +8,11 @@ from kvorum.kv.commands import encode as encode_operation
 from kvorum.kv.commands.command import Key, Value
 from kvorum.kv.commands.get import Get
 from kvorum.kv.commands.put import Put
-from kvorum.kv.server.admin import About, Limits
+from kvorum.kv.region.host import Limits
+from kvorum.kv.region.region import RegionSetup
+from kvorum.kv.server.admin import NodeInfo
+from kvorum.kv.server.flush import FlushLimits
 from kvorum.kv.server.server import Server
-from kvorum.kv.state.machine import StateMachine
 from kvorum.messages.client import (
     ClientRequest,
     OpenSession,
@@ -29,6 +31,7 @@ from kvorum.messages.local import (
 )
 from kvorum.messages.peer import COMMAND, SYSTEM_REGION, Entry, Membership, Snapshot
 from kvorum.sim.invariants.model import Model
+from kvorum.sim.nodes.store import SimulatedStore, StateDisk
 from kvorum.storage.mvcc.keyspace import Keyspace
 from kvorum.storage.mvcc.keyspaces import Keyspaces, NoRows
 
@@ -36,12 +39,13 @@ LEADER, FOLLOWER = (
     RoleChanged(SYSTEM_REGION, "leader", 1, 3),
     RoleChanged(SYSTEM_REGION, "follower", 2, 3),
 )
-ABOUT = About("kvorum", 1, "node1", 4711, {1: "one:1", 2: "two:2"}, server=1)
+ABOUT = NodeInfo("kvorum", 1, "node1", 4711, {1: "one:1", 2: "two:2"}, server_id=1)
+FLUSH_LIMITS = FlushLimits(bytes_max=2**26, keys_max=100_000, age_s_max=5)
 LIMITS = Limits(
     key_bytes_max=100,
     value_bytes_max=1_000,
     pending_bytes_max=5_000,
-    client_frames_max=3,
+    client_requests_max=3,
     reads_max=3,
     history_ms=600_000,
     history_bytes=1_000_000,
@@ -66,23 +70,39 @@ def values_of(store: Keyspace) -> dict[bytes, bytes]:
     return {key: record.value for key, record in store.scan(b"", None)}
 
 
+def make_server(state, limits=LIMITS, committed=0, info=ABOUT, flush_limits=FLUSH_LIMITS) -> Server:
+    """Create a server that hosts the system region of a three-node cluster."""
+    base = Snapshot(0, 0, Membership((1, 2, 3)))
+    system = RegionSetup(SYSTEM_REGION, info.server_id, state, base, committed)
+    return Server(info, limits, flush_limits, [system], now_s=0)
+
+
 class Node:
     """A server's brain, and Raft played by hand: proposals lie in `log` until commit()."""
 
-    def __init__(self, role=LEADER, limits=LIMITS, committed=0) -> None:
-        self.machine = StateMachine(stores_of(), Snapshot(0, 0, Membership((1, 2, 3))), b"")
-        self.store = self.machine.store
-        self.server = Server(ABOUT, limits, self.machine, committed)
-        self.server.on_local(role)
+    def __init__(self, role=LEADER, limits=LIMITS, committed=0, info=ABOUT) -> None:
+        self.durable = SimulatedStore(StateDisk())
+        self.server = make_server(self.durable, limits, committed, info)
+        self.region = self.server.system
+        self.server.on_raft(role)
         self.log: list[Propose] = []
         self.asked: list[ReadIndexRequest] = []
         self.now_ms = 0
         self.term = 3
         self._sessions = 0
 
+    @property
+    def machine(self):
+        return self.region.machine
+
+    @property
+    def store(self):
+        """The keys of the default space."""
+        return self.durable.keyspaces[0]
+
     def turn(self):
         """One turn of the loop: the replies, in order."""
-        replies, to_raft = self.server.turn(self.now_ms)
+        to_raft, _, replies = self.server.turn(self.now_ms)
         for message in to_raft:
             if isinstance(message, Propose):
                 self.log.append(message)
@@ -100,14 +120,14 @@ class Node:
         """Raft takes every proposal into its log."""
         first = self.machine.applied_index + 1
         for index, message in enumerate(self.log, first):
-            self.server.on_local(Proposed(SYSTEM_REGION, message.number, self.term, index))
+            self.server.on_raft(Proposed(SYSTEM_REGION, message.number, self.term, index))
 
     def commit(self, term=None):
         """Raft commits what lies in the log; the replies."""
         first = self.machine.applied_index + 1
         entries = [Entry(term or self.term, COMMAND, message.payload) for message in self.log]
         self.log.clear()
-        self.server.on_local(Committed(SYSTEM_REGION, first, tuple(entries)))
+        self.server.on_raft(Committed(SYSTEM_REGION, first, tuple(entries)))
         return self.turn()
 
     def run(self, client, *requests: ClientRequest):
@@ -126,7 +146,7 @@ class Node:
     def answer_reads(self, index):
         """Raft finds this index for every question."""
         for question in self.asked:
-            self.server.on_local(ReadIndexResponse(SYSTEM_REGION, question.context, index))
+            self.server.on_raft(ReadIndexResponse(SYSTEM_REGION, question.context, index))
         self.asked.clear()
         return self.turn()
 
@@ -167,4 +187,4 @@ def get(request_id, *keys: bytes, level=0):
 
 def refusals(replies):
     """Reason and hint of each."""
-    return [(reply.reason, reply.leader) for _, reply in replies]
+    return [(reply.code, reply.leader) for _, reply in replies]

@@ -3,10 +3,10 @@
 from collections.abc import Mapping
 from typing import TypeVar
 
-from kvorum.kv.commands import encode
-from kvorum.kv.commands.command import READ, Rejected, Request
-from kvorum.kv.commands.put import put
-from kvorum.messages.client import ErrorCode
+from kvorum.kv.client.op import Request, put
+from kvorum.kv.commands import encode, is_write
+from kvorum.kv.commands.command import Rejected
+from kvorum.messages.errors import ErrorCode
 from kvorum.sim.invariants.model import Model
 
 T = TypeVar("T")
@@ -15,12 +15,12 @@ T = TypeVar("T")
 def do(keys: Model, request: Request[T]) -> T:
     """What the caller gets; Rejected, if the store does not allow it."""
     operation = encode(request.command)
-    if operation[0] & READ:
-        found: T = request.returns(keys.execute(operation))
+    if not is_write(operation):
+        found: T = request.returns(keys.read(operation))
         return found
     revision, reason, value = keys.do(operation)
-    if reason != ErrorCode.NONE:
-        raise Rejected(reason, value)
+    if reason != ErrorCode.OK:
+        raise Rejected(ErrorCode(reason), value)
     done: T = request.returns(revision if value is None else value)
     return done
 

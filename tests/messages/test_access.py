@@ -12,20 +12,20 @@ from kvorum.messages.access import (
     digest_of,
     encode_role,
     encode_user,
-    is_known,
+    matches_any,
     operator_secret,
-    secret_of,
+    password_secret,
 )
 from kvorum.messages.codec import CodecError
 
-USER = User("salt", (b"digest",), (b"reader", b"writer"))
-ROLE = (Permission(READ, None), Permission(READ, b"space", b"a", b"b"))
+USER_PREFIX = User("salt", (b"digest",), (b"reader", b"writer"))
+ROLE_PREFIX = (Permission(READ, None), Permission(READ, b"space", b"a", b"b"))
 
 
 def test_records_survive_their_bytes():
     """Type and fields are the same."""
-    assert decode_user(encode_user(USER)) == USER
-    assert decode_role(encode_role(ROLE)) == ROLE
+    assert decode_user(encode_user(USER_PREFIX)) == USER_PREFIX
+    assert decode_role(encode_role(ROLE_PREFIX)) == ROLE_PREFIX
 
 
 @pytest.mark.parametrize(
@@ -48,8 +48,8 @@ def test_a_damaged_role_is_none(role):
 
 def test_a_secret_is_known_by_its_digest():
     """That of a password, or of the cluster's key."""
-    secret = secret_of("password", "salt")
+    secret = password_secret("password", "salt")
 
-    assert is_known(secret, (digest_of(b"other"), digest_of(secret)))
-    assert not is_known(secret, (digest_of(secret_of("password", "other salt")),))
+    assert matches_any(secret, (digest_of(b"other"), digest_of(secret)))
+    assert not matches_any(secret, (digest_of(password_secret("password", "other salt")),))
     assert operator_secret(b"key") != operator_secret(b"another key")

@@ -14,7 +14,6 @@ from kvorum.messages.client import (
     ClientsRequest,
     Counters,
     CountersRequest,
-    ErrorCode,
     ErrorResponse,
     Hello,
     ListedMember,
@@ -48,6 +47,7 @@ from kvorum.messages.client_codec import (
     encode,
 )
 from kvorum.messages.codec import INTEGER_MAX, CodecError
+from kvorum.messages.errors import ErrorCode
 
 REQUESTS: list[ClientRequest] = [
     Hello(1, 1),
@@ -73,11 +73,11 @@ REPLIES: list[ClientReply] = [
         (
             BatchResult(2, 60, ()),
             BatchResult(
-                5, 61, (Result(61, ErrorCode.NONE, None), Result(61, ErrorCode.TOO_LARGE, 9))
+                5, 61, (Result(61, ErrorCode.OK, None), Result(61, ErrorCode.TOO_LARGE, 9))
             ),
         ),
     ),
-    ReadResponse(5, 77, 0, (b"v", None, (ErrorCode.NONE, 5, b"v"), (ErrorCode.COMPACTED, 9))),
+    ReadResponse(5, 77, 0, (b"v", None, (ErrorCode.OK, 5, b"v"), (ErrorCode.COMPACTED, 9))),
     Status(6, "kvorum", 1, "node1", "leader", 1, 3, 4, 4, 4, 0, 9, 4711),
     ErrorResponse(3, 4, 1, ""),
     Counters(7, (("frames", 5), ("batches", 0))),

@@ -3,7 +3,8 @@
 import pytest
 
 from kvorum.messages import local
-from kvorum.messages.client import ErrorCode, RaftView, RaftViewRequest
+from kvorum.messages.client import RaftView, RaftViewRequest
+from kvorum.messages.errors import ErrorCode
 from kvorum.messages.local_codec import TYPES, decode, encode
 from kvorum.messages.peer import (
     COMMAND,

@@ -4,7 +4,7 @@ from random import Random
 
 import pytest
 
-from kvorum.messages.client import ErrorCode
+from kvorum.messages.errors import ErrorCode
 from kvorum.messages.local import (
     Applied,
     ChunkRead,

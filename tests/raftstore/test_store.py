@@ -4,8 +4,9 @@ from random import Random
 
 import pytest
 
-from kvorum.messages.client import ErrorCode, RaftView, RaftViewRequest
+from kvorum.messages.client import RaftView, RaftViewRequest
 from kvorum.messages.codec import MEMBERS_MAX
+from kvorum.messages.errors import ErrorCode
 from kvorum.messages.local import (
     Applied,
     Committed,

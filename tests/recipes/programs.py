@@ -12,7 +12,7 @@ from contextlib import suppress
 from typing import TypeVar
 
 from kvorum import Clerk, Election, LeaseExpired, Lock, Queue, op
-from kvorum.kv.commands.command import Request
+from kvorum.kv.client.op import Request
 
 T = TypeVar("T")
 

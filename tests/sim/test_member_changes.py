@@ -9,8 +9,8 @@ from collections.abc import Callable
 import pytest
 
 from kvorum.kv.commands.command import Command
-from kvorum.kv.commands.members import Lead, RemoveMember, SetMember
-from kvorum.kv.state.machine import FIRST_LEVEL
+from kvorum.kv.commands.members import MoveLeader, RemoveMember, SetMember
+from kvorum.kv.state.machine import INITIAL_FEATURE_LEVEL
 from kvorum.messages.hello import server_of
 from kvorum.sim.members import Operator, place_of
 from kvorum.sim.nodes import simulation as world
@@ -58,7 +58,7 @@ class Changes:
 
     def lead(self, node: int) -> None:
         """Let it lead."""
-        self.until(lambda: self.leader == node, Lead(node))
+        self.until(lambda: self.leader == node, MoveLeader(node))
 
     def remove(self, *nodes: int) -> None:
         """Remove them at the same time; they keep their data, and run."""
@@ -70,7 +70,7 @@ class Changes:
         if node in self.nodes.servers:
             self.nodes.servers[node].crash()
         self.nodes.waiting.lose_disk(node)
-        self.nodes.laws.levels[node] = FIRST_LEVEL + 1
+        self.nodes.laws.levels[node] = INITIAL_FEATURE_LEVEL + 1
         self.until(lambda: node in self.members, SetMember(*place_of(node)))
 
     def end(self) -> None:

@@ -7,14 +7,15 @@ from collections import Counter
 
 import pytest
 
-from kvorum.kv.client.outcomes import Failed, Ok, Why
+from kvorum.kv.client.outcomes import Failed, Ok
 from kvorum.kv.client.watch import Watching
 from kvorum.kv.commands.command import Key, Value
 from kvorum.kv.commands.put import Append, Put
 from kvorum.kv.region.reads import ReadQueue
 from kvorum.kv.state.hash import HashChain
 from kvorum.kv.state.machine import StateMachine
-from kvorum.messages.client import ErrorCode, Result, WriteRequest, WriteResponse
+from kvorum.messages.client import Result, WriteRequest, WriteResponse
+from kvorum.messages.errors import ErrorCode
 from kvorum.messages.hello import MemberStage
 from kvorum.raftstore.bootstrap import Bootstrap
 from kvorum.raftstore.peer import Peer
@@ -34,12 +35,12 @@ PUT = Put(Key(b"key"), Value(b"one"))
 def test_a_world_sees_a_session_that_forgets(monkeypatch):
     """Whatever is sent again would be executed again."""
 
-    def write_again(machine, request):
+    def write_again(machine, request, budget):
         session = machine.sessions.use(request.session)
         if session is None or not request.operations:  # it only acknowledges
-            return write(machine, request)
+            return write(machine, request, budget)
         session.last_sequence = min(session.last_sequence, request.first_sequence - 1)
-        return write(machine, request)
+        return write(machine, request, budget)
 
     write = StateMachine._write
     monkeypatch.setattr(StateMachine, "_write", write_again)
@@ -51,12 +52,12 @@ def test_a_world_sees_a_session_that_forgets(monkeypatch):
 def test_a_world_sees_a_result_of_another_time(monkeypatch):
     """A write that is sent again must return what its one execution led to."""
 
-    def write_as_of_now(machine, request):
-        answer = write(machine, request)
-        if isinstance(answer, WriteResponse) and answer.executed:
-            *earlier, last = answer.executed
+    def write_as_of_now(machine, request, budget):
+        answer = write(machine, request, budget)
+        if isinstance(answer, WriteResponse) and answer.batches:
+            *earlier, last = answer.batches
             last = last._replace(revision=machine.revision)
-            return answer._replace(executed=(*earlier, last))
+            return answer._replace(batches=(*earlier, last))
         return answer
 
     write = StateMachine._write
@@ -86,8 +87,8 @@ def test_a_world_sees_reads_that_do_not_wait(monkeypatch):
     Clerks that only read stay with followers; where there are few of them this is hardly ever seen.
     """
     monkeypatch.setattr(world, "draw_nodes", many_readers)
-    answer = ReadQueue.answer
-    monkeypatch.setattr(ReadQueue, "answer", lambda reads, _, find: answer(reads, 2**63, find))
+    answer = ReadQueue.serve
+    monkeypatch.setattr(ReadQueue, "serve", lambda reads, _, find: answer(reads, 2**63, find))
 
     failure = first_failure()
     assert any(law in failure for law in ("was acknowledged", "linearizab", "R3: answers as of"))
@@ -198,7 +199,7 @@ class OneClerk:
 
     def execute(self, sequence, call):
         """The log has it under that number, and it makes the next revision."""
-        told = Result(self.calls.model.revision + 1, ErrorCode.NONE, None)
+        told = Result(self.calls.model.revision + 1, ErrorCode.OK, None)
         self.calls.on_executed(7, sequence, call.operation, told)
 
 
@@ -211,7 +212,7 @@ def clerk():
 def test_a_failed_write_must_never_be_executed(clerk):
     """C1: not then and not later."""
     call = clerk.send(PUT)
-    clerk.calls.settle(call, Failed(Why.UNAVAILABLE))
+    clerk.calls.settle(call, Failed(ErrorCode.UNAVAILABLE))
 
     with pytest.raises(AssertionError, match="it failed"):
         clerk.execute(1, call)

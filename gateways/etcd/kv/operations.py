@@ -4,9 +4,9 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import Any, NamedTuple
 
 from ....kv.client import op
-from ....kv.commands.command import Key, Request, Value
-from ....kv.commands.leases import KEEP_LEASE, KEEP_VALUE, PutLeased
-from ....kv.commands.scan import Page
+from ....kv.client.op import Page, Request
+from ....kv.commands.command import Key, Value
+from ....kv.commands.put import KEEP_LEASE, KEEP_VALUE, PutWithOptions
 from ....messages.client import KEY_BYTES_LIMIT
 from ..protobuf.etcdserverpb_pb2 import (
     DeleteRangeRequest,
@@ -211,10 +211,10 @@ def _put(request: PutRequest) -> list[Request[Any]]:
     if not (lease or request.ignore_value or request.ignore_lease):
         return [op.put(key, value), *more]
     options = KEEP_VALUE * request.ignore_value | KEEP_LEASE * request.ignore_lease
-    put: Request[Any] = Request(PutLeased(Key(key), Value(value), lease, 0, options))
+    put: Request[Any] = Request(PutWithOptions(Key(key), Value(value), lease, 0, options))
     if request.ignore_lease and not request.ignore_value:
         # A missing key has no lease that could be kept: this refuses it, and changes nothing else.
-        there = PutLeased(Key(key), Value(b""), 0, 0, KEEP_VALUE | KEEP_LEASE)
+        there = PutWithOptions(Key(key), Value(b""), 0, 0, KEEP_VALUE | KEEP_LEASE)
         return [Request(there), put, *more]
     return [put, *more]
 

@@ -5,7 +5,7 @@ from contextlib import contextmanager
 from operator import attrgetter
 from typing import NamedTuple
 
-from ....kv.commands.get import Item
+from ....kv.client.op import Item
 from ....messages.client import KEY_BYTES_LIMIT
 from ....messages.codec import INTEGER_MAX
 from ..calls import CallFailed, StatusCode

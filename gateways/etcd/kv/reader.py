@@ -4,11 +4,10 @@ from collections.abc import Callable, Sequence
 
 from ....client.async_clerk import AsyncClerk
 from ....kv.client import op
-from ....kv.commands.command import WithRevision
-from ....kv.commands.get import Item
-from ....kv.commands.scan import PAGE_KEYS, count_page
+from ....kv.client.op import Item, WithRevision, count_page
+from ....kv.commands.scan import PAGE_KEYS
 from ..protobuf.etcdserverpb_pb2 import RangeRequest, RangeResponse
-from . import compaction, ranges
+from . import ranges
 from .ranges import Span
 
 COUNTS_MAX = 1_000
@@ -35,8 +34,6 @@ class RangeReader:
             response = ranges.answer(request, [item] if item else [])
         else:
             now, response = await self.read_spans(request, [ranges.span_of(request)], level)
-        if 0 < request.revision < now:
-            await self._clerk.call(compaction.probe(*ranges.span_of(request), level))
         return WithRevision(now, response)
 
     async def read_spans(

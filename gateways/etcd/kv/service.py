@@ -23,7 +23,7 @@ from ..protobuf.etcdserverpb_pb2 import (
 from ..services.errors import COMPACTED, REQUEST_TOO_LARGE, TIMED_OUT, failed
 from ..services.quota import Quota
 from ..services.view import ClusterView
-from . import compaction, ranges
+from . import ranges
 from .operations import LONG_VALUE_BYTES, DeferredRead
 from .reader import RangeReader
 from .txn import Plan
@@ -111,7 +111,7 @@ class KeyValueService:
         """Forget what was before a revision; an error, if it is forgotten already."""
         if request.revision <= 0:
             raise failed(COMPACTED)
-        found = await self._clerk.call(op.with_revision(compaction.compact(request.revision)))
+        found = await self._clerk.call(op.with_revision(op.compact(request.revision)))
         return CompactionResponse(header=self._view.header(found.revision))
 
     async def _read_later(self, read: DeferredRead, revision: int, *, has_changed: bool) -> None:

@@ -9,14 +9,14 @@ from collections.abc import Iterator
 from typing import Any, NamedTuple
 
 from ....kv.client import op
+from ....kv.client.op import Request, TxnResult, WithRevision
 from ....kv.commands import transaction as kvorum
-from ....kv.commands.command import PARTS_MAX, Request, WithRevision
-from ....kv.commands.transaction import TxnResult
+from ....kv.commands.validate import LIST_LENGTH_MAX
 from ....messages.codec import INTEGER_MAX
 from ..calls import CallFailed, StatusCode
 from ..protobuf.etcdserverpb_pb2 import Compare, RequestOp, ResponseHeader, TxnRequest, TxnResponse
 from ..services.errors import TOO_MANY_OPS, failed
-from . import compaction, ranges
+from . import ranges
 from .operations import Answers, DeferredRead, check, requests_of, written_by
 
 Path = tuple[int, ...]
@@ -27,8 +27,8 @@ Chosen = dict[Path, bool]
 
 _TARGETS = {
     Compare.VERSION: (kvorum.VERSION, "version"),
-    Compare.CREATE: (kvorum.CREATED, "create_revision"),
-    Compare.MOD: (kvorum.MODIFIED, "mod_revision"),
+    Compare.CREATE: (kvorum.CREATE_REVISION, "create_revision"),
+    Compare.MOD: (kvorum.MOD_REVISION, "mod_revision"),
     Compare.VALUE: (kvorum.VALUE, "value"),
     Compare.LEASE: (kvorum.LEASE, "lease"),
 }
@@ -89,9 +89,8 @@ class Plan:
             return [self._decide(*undecided, chosen, reads=reads)]
         operations = list(_operations(self._txn, (), chosen))
         found = [request for each in operations for request in requests_of(each, reads=reads)]
-        found += compaction.probes(operations)
         self._parts += 1 + len(found)
-        if self._parts > PARTS_MAX:
+        if self._parts > LIST_LENGTH_MAX:
             raise failed(TOO_MANY_OPS)  # each transaction beside another one doubles the leaves
         return found
 

@@ -14,8 +14,8 @@ from typing import TypeVar
 from ....client.arguments import Target
 from ....client.async_clerk import AsyncClerk
 from ....client.errors import PermissionDenied
+from ....kv.client.op import Request
 from ....kv.client.server_choice import Credentials
-from ....kv.commands.command import Request
 from ..calls import Context
 from .errors import AUTH_FAILED, failed
 from .tokens import Tokens

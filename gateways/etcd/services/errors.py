@@ -14,7 +14,7 @@ from ....client.errors import (
     TooLarge,
     WrongVersion,
 )
-from ....kv.client.outcomes import Why
+from ....messages.errors import ErrorCode
 from ..calls import CallFailed, StatusCode
 
 
@@ -88,9 +88,9 @@ USER_NOT_FOUND = _fault(StatusCode.FAILED_PRECONDITION, "user name not found")
 ROLE_NOT_FOUND = _fault(StatusCode.FAILED_PRECONDITION, "role name not found")
 
 _BY_REASON = {
-    Why.KEY_NOT_FOUND.value: KEY_NOT_FOUND,
-    Why.UNAUTHENTICATED.value: USER_EMPTY,
-    Why.INVALID_CREDENTIALS.value: INVALID_TOKEN,
+    ErrorCode.KEY_NOT_FOUND.message: KEY_NOT_FOUND,
+    ErrorCode.UNAUTHENTICATED.message: USER_EMPTY,
+    ErrorCode.INVALID_CREDENTIALS.message: INVALID_TOKEN,
 }
 
 _BY_ERROR: dict[type[KvorumError], Fault] = {

@@ -5,7 +5,8 @@ from collections.abc import AsyncGenerator, AsyncIterator
 
 from ....client.async_clerk import AsyncClerk
 from ....kv.client import op
-from ....kv.commands.leases import PAGE_LEASES, TTL_S_MAX
+from ....kv.client.op import TTL_S_MAX
+from ....kv.commands.leases import PAGE_LEASES
 from ..calls import CallFailed, Context, StatusCode
 from ..protobuf.etcdserverpb_pb2 import (
     LeaseGrantRequest,

@@ -13,7 +13,7 @@ from ....client.async_clerk import AsyncClerk
 from ....client.errors import Compacted, KvorumError
 from ....client.status import ask_counters
 from ..calls import Context
-from ..kv import compaction, ranges
+from ..kv import ranges
 from ..kv.reader import RangeReader
 from ..protobuf.etcdserverpb_pb2 import (
     NONE,
@@ -114,9 +114,9 @@ class MaintenanceService:
         revision, digest = await self._digest(max(0, request.revision))
         oldest = 0
         try:
-            await self._clerk.changes(*compaction.ANY_RANGE, after=0)
+            await self._clerk.changes(b"\0", b"\0\0", after=0)
         except Compacted as error:
-            oldest = compaction.revision_in(error)
+            oldest = error.limit
         return HashKVResponse(
             header=self._view.header(self._clerk.revision),
             hash=digest,

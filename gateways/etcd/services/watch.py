@@ -7,10 +7,9 @@ from typing import Any
 
 from ....client.errors import Compacted, KvorumError, PermissionDenied, TooLarge
 from ....kv.client import op
-from ....kv.commands.command import Request, WithRevision
-from ....kv.commands.get import Item
+from ....kv.client.op import Item, Request, WithRevision
 from ..calls import CallFailed, Context
-from ..kv import compaction, ranges
+from ..kv import ranges
 from ..protobuf.etcdserverpb_pb2 import WatchCreateRequest, WatchRequest, WatchResponse
 from ..protobuf.mvccpb_pb2 import Event, KeyValue
 from .callers import CallerClerk
@@ -370,7 +369,7 @@ class OneWatch:
             canceled=True,
         )
         if isinstance(error, Compacted):
-            response.compact_revision = compaction.revision_in(error)
+            response.compact_revision = error.limit
         else:
             response.cancel_reason = str(error)
         await self._stream.responses.put(response)

@@ -6,7 +6,14 @@ import pytest
 
 from kvorum.cli.clerk.output import DONE, NOT_APPLIED, USAGE
 from kvorum.cli.clerk.txn import compare_of
-from kvorum.kv.commands.transaction import CREATED, LEASE, MODIFIED, VALUE, VERSION, Compare
+from kvorum.kv.commands.transaction import (
+    CREATE_REVISION,
+    LEASE,
+    MOD_REVISION,
+    VALUE,
+    VERSION,
+    Compare,
+)
 
 EQUAL, OTHER, LESS, MORE = range(4)
 
@@ -20,8 +27,8 @@ EQUAL, OTHER, LESS, MORE = range(4)
         (r'value("say \"a\"") = ""', (VALUE, EQUAL, b'say "a"', b"")),
         ('value("\udcff") = "\udcfe"', (VALUE, EQUAL, b"\xff", b"\xfe")),
         ('version("a") > "0"', (VERSION, MORE, b"a", 0)),
-        ('create("a") = 0', (CREATED, EQUAL, b"a", 0)),
-        ('mod ( "a" ) < 12', (MODIFIED, LESS, b"a", 12)),
+        ('create("a") = 0', (CREATE_REVISION, EQUAL, b"a", 0)),
+        ('mod ( "a" ) < 12', (MOD_REVISION, LESS, b"a", 12)),
         ('lease("a") = 0', (LEASE, EQUAL, b"a", 0)),
     ],
 )

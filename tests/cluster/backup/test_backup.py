@@ -13,7 +13,7 @@ import pytest
 from kvorum import Clerk, Compacted, op
 from kvorum.cli.kvorum import main as launcher
 from kvorum.cluster.testing import LAUNCHER
-from kvorum.kv.commands.spaces import in_space
+from kvorum.kv.client.op import in_space
 from tests import ROOT
 from tests.cluster.harness.cluster import Cluster, until
 

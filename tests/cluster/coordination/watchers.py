@@ -7,12 +7,11 @@ from itertools import count, cycle, islice
 from typing import Any, Self
 
 from kvorum import Clerk, Compacted, Event, KvorumError, op
+from kvorum.kv.client.op import Request, WatchResponse, range_of
 from kvorum.kv.client.watch import Watching
 from kvorum.kv.commands import encode
-from kvorum.kv.commands.command import Request
-from kvorum.kv.commands.scan import range_of
-from kvorum.kv.commands.watch import WatchResponse
-from kvorum.messages.client import WAIT, ErrorCode, ReadRequest, ReadResponse
+from kvorum.messages.client import WAIT, ReadRequest, ReadResponse
+from kvorum.messages.errors import ErrorCode
 from kvorum.sim.invariants.watches import WatchReport
 from tests.cluster.harness.raw_clerk import RawClerk
 
@@ -149,7 +148,7 @@ def asking_nodes(endpoints: Sequence[str], first: int) -> Iterator[Ask]:
         if isinstance(answer, ReadResponse):
             assert answer.request_id == number
             reason, *told = answer.values[0]
-            if reason == ErrorCode.NONE:
+            if reason == ErrorCode.OK:
                 news: WatchResponse = request.returns(tuple(told))
                 return news
             assert reason == ErrorCode.COMPACTED

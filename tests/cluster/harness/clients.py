@@ -13,7 +13,8 @@ from typing import NamedTuple
 
 from kvorum import Clerk, KvorumError, NotApplied, OutcomeUnknown
 from kvorum.actors.net.keys import client_port_keys
-from kvorum.kv.commands.command import Key, Request, Value
+from kvorum.kv.client.op import Request
+from kvorum.kv.commands.command import Key, Value
 from kvorum.kv.commands.get import Get
 from kvorum.kv.commands.put import Append, Put
 from kvorum.sim.invariants.linearizable import NEVER, ObservedOperation, Verdict, check

@@ -9,15 +9,16 @@ from pathlib import Path
 from kvorum.actors.node import run
 from kvorum.cluster.parent import exit_with_parent
 from kvorum.config import load
-from kvorum.kv.commands import LEVEL, SINCE, encode
-from kvorum.kv.commands.increment import increment
+from kvorum.kv.commands import COMMANDS, FEATURE_LEVEL, OPCODES
+from kvorum.kv.commands.increment import Increment
 from kvorum.kv.state.machine import StateMachine
 
-NEWER = LEVEL + 1
+NEWER = FEATURE_LEVEL + 1
 
 if __name__ == "__main__":
     name, config, data, parent = sys.argv[1:]
     exit_with_parent(int(parent))
-    StateMachine.known_level = NEWER
-    SINCE[encode(increment("key").command)[0]] = NEWER
+    StateMachine.supported_level = NEWER
+    opcode = OPCODES[Increment]
+    COMMANDS[opcode] = COMMANDS[opcode]._replace(feature_level=NEWER)
     sys.exit(run(load(Path(config)), name, Path(data)))

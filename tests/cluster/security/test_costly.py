@@ -4,12 +4,11 @@ import msgpack
 import pytest
 
 from kvorum import Cluster, op
+from kvorum.kv.client.op import count_page
 from kvorum.kv.commands import encode
-from kvorum.kv.commands.scan import count_page
-from kvorum.kv.server.server import OPENINGS_MAX
+from kvorum.kv.server.admission import SESSION_OPENS_MAX
 from kvorum.messages.client import (
     STALE,
-    ErrorCode,
     ErrorResponse,
     OpenSession,
     ReadRequest,
@@ -17,6 +16,7 @@ from kvorum.messages.client import (
     WriteResponse,
 )
 from kvorum.messages.client_codec import OPERATIONS_MAX
+from kvorum.messages.errors import ErrorCode
 from tests.cluster.harness.raw_clerk import APPEND, RawClerk
 
 TIMEOUT_S = 60.0
@@ -57,7 +57,7 @@ def test_a_costly_request_is_executed_in_parts(greedy, costly):
     answer = greedy.write(1, *[encode(costly.command)] * 400)
 
     assert isinstance(answer, ErrorResponse)
-    assert answer.reason == ErrorCode.OUT_OF_ORDER
+    assert answer.code == ErrorCode.OUT_OF_ORDER
     assert 1 < answer.number <= 400
 
 
@@ -109,7 +109,7 @@ def test_nobody_writes_in_a_session_by_counting(cluster, greedy):
 
 def test_a_connection_opens_few_sessions(greedy):
     """It would end those of others."""
-    before_ms, count = greedy.hello().open_before_ms, 20 * OPENINGS_MAX
+    before_ms, count = greedy.hello().open_before_ms, 20 * SESSION_OPENS_MAX
     for number in range(count):
         greedy.send(OpenSession(number, 1_000 + number, before_ms))
 

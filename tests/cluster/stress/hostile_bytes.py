@@ -6,11 +6,11 @@ Each function draws the pieces of one connection. The same Random gives the same
 import json
 from collections.abc import Callable, Iterator
 from random import Random
-from typing import Any, get_args, get_type_hints
+from typing import Any, get_args, get_origin, get_type_hints
 
-from kvorum.kv.commands import OPERATIONS
-from kvorum.kv.commands.command import READ, Amount, Bound, Key, Name, Parts, Value
-from kvorum.kv.commands.members import Lead, RemoveMember
+from kvorum.kv.commands import COMMANDS, Kind
+from kvorum.kv.commands.command import Bound, Key, Name, Signed, SpaceName, Value
+from kvorum.kv.commands.members import MoveLeader, RemoveMember
 from kvorum.messages.client import (
     ClientReply,
     ClientRequest,
@@ -39,11 +39,11 @@ ABSURD: tuple[Any, ...] = (
     {},
 )
 
-NESTED_MAX = 3
+NESTING_MAX = 3
 FRAMES = 200
 """About how many frames one connection sends."""
 
-HARMFUL: set[type[Any]] = {Lead, RemoveMember}
+HARMFUL: set[type[Any]] = {MoveLeader, RemoveMember}
 """An operator's commands, which an open cluster obeys."""
 
 ZMTP_SIGNATURE = b"\xff" + bytes(7) + b"\x01\x7f"
@@ -105,7 +105,9 @@ def clerks(random: Random) -> Iterator[bytes]:
         if number % 20 == 0:  # a write needs a session that is open, and the right number
             session = random.randrange(1, INTEGER_MAX)
             yield zmtp_frame(random, encode(OpenSession(1, session, INTEGER_MAX)), 0)
-            writes = tuple(operation(random, 0, 0) for _ in range(random.choice((1, 1, 20))))
+            writes = tuple(
+                operation(random, Kind.WRITE, 0) for _ in range(random.choice((1, 1, 20)))
+            )
             yield zmtp_frame(random, encode(WriteRequest(session, 1, 1, writes)), 0)
         frame = bytearray(request(random))
         if random.random() < 0.3 and frame:
@@ -140,20 +142,21 @@ def request(random: Random) -> bytes:
 def _field(random: Random, hint: object) -> Any:  # noqa: ANN401 - whatever can be packed
     if random.random() < 0.02:
         return random.choice(ABSURD)
-    if hint is int or hint is Amount:
+    if hint is int or hint is Signed:
         return random.choice(NUMBERS[:10]) if random.random() < 0.9 else random.choice(NUMBERS)
     if hint is str:
         return random.choice(("", "root", "00" * 32, "x" * 1000))
     if hint == tuple[Operation, ...]:
-        kind = random.choice((0, READ))
+        kind = random.choice((Kind.WRITE, Kind.READ))
         return tuple(operation(random, kind, 0) for _ in range(random.choice((0, 1, 1, 1, 2, 50))))
     return tuple(random.choice(ABSURD) for _ in range(random.randrange(3)))
 
 
-def operation(random: Random, kind: int, depth: int) -> Operation:
+def operation(random: Random, kind: Kind, depth: int) -> Operation:
     """An operation of that kind, with nested operations where it may have some."""
-    number, command = random.choice([*OPERATIONS.items()])
-    if command in HARMFUL or (number & READ != kind and random.random() < 0.95):
+    number, (command, actual_kind, *_) = random.choice([*COMMANDS.items()])
+    is_other_kind = (actual_kind is Kind.WRITE) != (kind is Kind.WRITE)
+    if command in HARMFUL or (is_other_kind and random.random() < 0.95):
         return operation(random, kind, depth)
     return number, *(_operand(random, hint, depth) for hint in get_type_hints(command).values())
 
@@ -163,18 +166,20 @@ def _operand(random: Random, hint: object, depth: int) -> Any:  # noqa: ANN401 -
         return (
             random.choice(BYTES) if random.random() < 0.5 else b"hostile/%d" % random.randrange(99)
         )
-    if hint is Name:
+    if hint == SpaceName and random.random() < 0.7:
+        return None
+    if hint in (Name, SpaceName):
         return random.choice((b"", b"hostile", b"another", b"x" * 65))
-    if hint is not Parts:
+    if get_origin(hint) is not tuple:
         return _field(random, hint)
-    if depth == NESTED_MAX or random.random() < 0.2:
+    if depth == NESTING_MAX or random.random() < 0.2:
         return tuple(random.choice(NUMBERS) for _ in range(random.randrange(4)))
     if random.random() < 0.3:
-        return operation(random, random.choice((0, READ)), depth + 1)
+        return operation(random, random.choice((Kind.WRITE, Kind.READ)), depth + 1)
     if random.random() < 0.3:
         return tuple(_compare(random) for _ in range(random.randrange(4)))
     some = range(random.choice((0, 1, 3, 9)))
-    return tuple(operation(random, random.choice((0, READ)), depth + 1) for _ in some)
+    return tuple(operation(random, random.choice((Kind.WRITE, Kind.READ)), depth + 1) for _ in some)
 
 
 def _compare(random: Random) -> tuple[Any, ...]:

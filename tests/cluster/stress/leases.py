@@ -15,7 +15,7 @@ from typing import Any
 from kvorum.client.clerk import Clerk
 from kvorum.cluster.testing import Cluster
 from kvorum.kv.client import op
-from kvorum.kv.commands.command import Request
+from kvorum.kv.client.op import Request
 
 LONG_TTL_S, SHORT_TTL_S = 3_600, 10
 PHASE_S = 5.0

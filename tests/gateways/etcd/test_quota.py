@@ -7,7 +7,7 @@ import pytest
 
 from kvorum.gateways.etcd.calls import CallFailed
 from kvorum.gateways.etcd.services.quota import Quota
-from kvorum.kv.commands.get import Item
+from kvorum.kv.client.op import Item
 
 
 class Keys:

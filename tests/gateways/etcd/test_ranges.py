@@ -6,7 +6,7 @@ from kvorum.gateways.etcd.calls import CallFailed
 from kvorum.gateways.etcd.kv import ranges
 from kvorum.gateways.etcd.kv.ranges import AnswerMemory, answer, bounds
 from kvorum.gateways.etcd.protobuf.etcdserverpb_pb2 import RangeRequest
-from kvorum.kv.commands.get import Item
+from kvorum.kv.client.op import Item
 
 ITEMS = [
     Item(b"a", b"3", version=1, create_revision=5, mod_revision=5),

@@ -15,7 +15,8 @@ from kvorum.gateways.etcd.protobuf.etcdserverpb_pb2 import (
     ResponseHeader,
     TxnRequest,
 )
-from kvorum.kv.commands.command import Rejected, WithRevision
+from kvorum.kv.client.op import WithRevision
+from kvorum.kv.commands.command import Rejected
 from kvorum.sim.invariants.model import Model
 from tests.kv.requests import do, fill, values_of
 

@@ -16,10 +16,9 @@ from kvorum.gateways.etcd.protobuf.etcdserverpb_pb2 import (
     WatchRequest,
 )
 from kvorum.gateways.etcd.services.watch import ALL_WATCHES, WatchService
+from kvorum.kv.client.op import changes, compact
 from kvorum.kv.commands import encode
 from kvorum.kv.commands.command import Rejected
-from kvorum.kv.commands.compact import compact
-from kvorum.kv.commands.watch import changes
 from kvorum.sim.invariants.model import Model
 from tests.kv.requests import do, fill
 

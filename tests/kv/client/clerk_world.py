@@ -12,19 +12,23 @@ from typing import Any, NamedTuple, cast
 from kvorum.kv.client.outcomes import Failed, Ok, Outcome, Settled
 from kvorum.kv.client.read_calls import ReadCall
 from kvorum.kv.client.router import Router
-from kvorum.kv.commands import LEVEL, LIGHT
+from kvorum.kv.commands import FEATURE_LEVEL
 from kvorum.kv.commands import encode as encode_operation
-from kvorum.kv.commands.command import HEAVY, LONG, Bound, Key, Value
+from kvorum.kv.commands.command import Bound, Key, Value
 from kvorum.kv.commands.get import Get
 from kvorum.kv.commands.put import Append
 from kvorum.kv.commands.scan import Scan
-from kvorum.kv.server.admin import About, Limits
+from kvorum.kv.commands.transaction import Transaction
+from kvorum.kv.region.host import Limits
+from kvorum.kv.region.region import RegionSetup
+from kvorum.kv.server.admin import NodeInfo
 from kvorum.kv.server.server import Server
 from kvorum.kv.state.machine import StateMachine
 from kvorum.kv.state.sessions import SESSION_IDLE_MS
-from kvorum.kv.state.stores import Stores
-from kvorum.messages.client import LINEARIZABLE, ClientReply, ErrorCode
+from kvorum.kv.state.stores import Keyspaces
+from kvorum.messages.client import LINEARIZABLE, ClientReply
 from kvorum.messages.client_codec import decode_reply, encode
+from kvorum.messages.errors import ErrorCode
 from kvorum.messages.local import (
     Committed,
     DiskSpace,
@@ -37,8 +41,9 @@ from kvorum.messages.local import (
 )
 from kvorum.messages.payload import Payload, encode_payload
 from kvorum.messages.peer import COMMAND, NOOP, SYSTEM_REGION, Entry, Membership, Snapshot
-from kvorum.sim.nodes.store import DictRows
+from kvorum.sim.nodes.store import DictRows, SimulatedStore, StateDisk
 from kvorum.storage.mvcc.keyspace import Keyspace
+from tests.kv.conftest import FLUSH_LIMITS
 
 KEYS = (b"x", b"y")
 NODES = (1, 2, 3)
@@ -47,7 +52,7 @@ LIMITS = Limits(
     key_bytes_max=16,
     value_bytes_max=200,
     pending_bytes_max=600,
-    client_frames_max=4,
+    client_requests_max=4,
     reads_max=4,
     history_ms=1_000,
     history_bytes=10_000,
@@ -81,6 +86,16 @@ class Proposal(NamedTuple):
     payload: bytes
 
 
+def _system_region(node: int, store: AppendedTexts) -> RegionSetup:
+    keyspaces = cast("Keyspaces", OneSpace({0: store}))
+
+    def create_machine(_: Keyspaces, applied: Snapshot, meta: bytes) -> StateMachine:
+        return StateMachine(keyspaces, applied, meta)
+
+    base = Snapshot(0, 0, Membership(NODES))
+    return RegionSetup(SYSTEM_REGION, node, SimulatedStore(StateDisk()), base, 0, create_machine)
+
+
 class Group:
     """The servers, and what a Raft would agree on among them: a list, to which the leader adds."""
 
@@ -89,12 +104,11 @@ class Group:
         self.stores = {node: AppendedTexts() for node in NODES}
         self.servers = {
             node: Server(
-                About("world", node, f"node{node}", node, endpoints, server=node),
+                NodeInfo("world", node, f"node{node}", node, endpoints, server_id=node),
                 LIMITS,
-                StateMachine(
-                    cast("Stores", OneSpace({0: store})), Snapshot(0, 0, Membership(NODES)), b""
-                ),
-                committed=0,
+                FLUSH_LIMITS,
+                [_system_region(node, store)],
+                now_s=0,
             )
             for node, store in self.stores.items()
         }
@@ -117,7 +131,7 @@ class Group:
         for node, server in self.servers.items():
             role = "leader" if node == leader else "follower"
             known = leader if node == leader or self._random.random() < 0.7 else 0
-            server.on_local(RoleChanged(SYSTEM_REGION, role, known, self.term))
+            server.on_raft(RoleChanged(SYSTEM_REGION, role, known, self.term))
 
     def commit(self, count: int) -> None:
         """The first proposals are on a majority now."""
@@ -128,13 +142,13 @@ class Group:
     def let_sessions_expire(self) -> None:
         """An idle hour passes in the log."""
         if self.leader and not self._proposals:
-            payload = encode_payload(Payload(LEVEL, 2 * SESSION_IDLE_MS, 0, ()))
+            payload = encode_payload(Payload(FEATURE_LEVEL, 2 * SESSION_IDLE_MS, 0, ()))
             self.log.append(Entry(self.term, COMMAND, payload))
 
     def turn(self, node: int, now_ms: int) -> list[tuple[bytes, ClientReply]]:
         """One turn of a server and of its Raft."""
         server = self.servers[node]
-        replies, to_raft = server.turn(now_ms)
+        to_raft, _, replies = server.turn(now_ms)
         for message in to_raft:
             if isinstance(message, Propose):
                 self._on_propose(node, message)
@@ -142,7 +156,7 @@ class Group:
                 index = len(self.log) if self.leader else None
                 if self._random.random() < 0.1:
                     index = None
-                server.on_local(ReadIndexResponse(SYSTEM_REGION, message.context, index))
+                server.on_raft(ReadIndexResponse(SYSTEM_REGION, message.context, index))
         return replies
 
     def apply(self, node: int, count: int) -> None:
@@ -151,18 +165,18 @@ class Group:
         entries = tuple(self.log[first - 1 : first - 1 + count])
         if entries:
             self._applied[node] += len(entries)
-            self.servers[node].on_local(Committed(SYSTEM_REGION, first, entries))
+            self.servers[node].on_raft(Committed(SYSTEM_REGION, first, entries))
 
     def _on_propose(self, node: int, message: Propose) -> None:
         server = self.servers[node]
         if node != self.leader:
-            server.on_local(ProposalRefused(SYSTEM_REGION, message.number, ErrorCode.NOT_LEADER))
+            server.on_raft(ProposalRefused(SYSTEM_REGION, message.number, ErrorCode.NOT_LEADER))
         elif self._random.random() < 0.05:
-            server.on_local(ProposalRefused(SYSTEM_REGION, message.number, ErrorCode.OVERLOADED))
+            server.on_raft(ProposalRefused(SYSTEM_REGION, message.number, ErrorCode.OVERLOADED))
         else:
             self._proposals.append(Proposal(node, message.number, message.payload))
             index = len(self.log) + len(self._proposals)
-            server.on_local(Proposed(SYSTEM_REGION, message.number, self.term, index))
+            server.on_raft(Proposed(SYSTEM_REGION, message.number, self.term, index))
 
 
 class Token(NamedTuple):
@@ -198,10 +212,12 @@ class World:
         value = b"<%d.%d%s>" % (clerk, number, long)
         token = Token(clerk, number, self.random.choice(KEYS), value, b"")
         self.tokens.append(token)
-        operation = encode_operation(Append(Key(token.key), Value(value)))
+        append = Append(Key(token.key), Value(value))
+        operation = encode_operation(append)
         if self.random.random() < 0.3:
-            number = self.random.choice((LIGHT, LONG + LIGHT, HEAVY + 1))
-            operation = (number, (), (operation,), ())
+            # The unused branch makes the transaction light, large-result or heavy.
+            unused = self.random.choice(((), (Get(append.key),), (append,) * 9))
+            operation = encode_operation(Transaction((), (append,), unused))
         self.clerks[clerk].write(token, operation, self.now + timeout_s)
 
     def read(self, clerk: int, timeout_s: float) -> None:
@@ -240,7 +256,7 @@ class World:
             self.group.change_leader(self.random.choice((0, *NODES)))
         elif roll < 0.04:
             server = self.group.servers[self.random.choice(NODES)]
-            server.on_local(DiskSpace(self.random.random() < 0.5))
+            server.on_raft(DiskSpace(self.random.random() < 0.5))
         elif roll < 0.05:
             clerk = self.random.choice(self.clerks)
             clerk.on_unreachable(endpoint_of(self.random.choice(NODES)), self.now)
@@ -253,7 +269,7 @@ class World:
         """From now on everything works, at its pace."""
         self.loss, self.late_s = 0.0, 0.01
         for server in self.group.servers.values():
-            server.on_local(DiskSpace(has_space=True))
+            server.on_raft(DiskSpace(has_space=True))
         self.group.change_leader(self.random.choice(NODES))
 
     def settle(self, settled: list[Settled]) -> None:
@@ -269,7 +285,9 @@ class World:
         """The value after the whole log."""
         for node in NODES:
             self.group.apply(node, len(self.group.log))
-        values = {server.machine.store.get(key) for server in self.group.servers.values()}
+        values = {
+            server.system.machine.keyspaces[0].get(key) for server in self.group.servers.values()
+        }
         assert len(values) == 1, "the servers differ"
         return values.pop() or b""
 

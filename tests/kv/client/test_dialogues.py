@@ -3,8 +3,8 @@
 import pytest
 
 from kvorum.kv.client.dialogues import Dialogue, Pages, count
+from kvorum.kv.client.op import put
 from kvorum.kv.commands import scan
-from kvorum.kv.commands.put import put
 from kvorum.sim.invariants import model
 from kvorum.sim.invariants.model import Model
 from tests.kv.requests import do, fill

@@ -6,14 +6,12 @@ import pytest
 
 from kvorum.kv.client.dialogues import Dialogue
 from kvorum.kv.client.draft import Draft
-from kvorum.kv.commands.command import Amount, Key, Rejected, Request, Value
-from kvorum.kv.commands.compact import compact
-from kvorum.kv.commands.delete import Delete, delete
-from kvorum.kv.commands.get import get
+from kvorum.kv.client.op import Request, compact, create_space, delete, get, in_space, put
+from kvorum.kv.commands.command import Key, Rejected, Signed, Value
+from kvorum.kv.commands.delete import Delete
 from kvorum.kv.commands.increment import Increment
-from kvorum.kv.commands.put import Append, Put, put
-from kvorum.kv.commands.spaces import create_space, in_space
-from kvorum.messages.client import ErrorCode
+from kvorum.kv.commands.put import Append, Put
+from kvorum.messages.errors import ErrorCode
 from kvorum.sim.invariants.model import Model
 from tests.kv.requests import do, fill, values_of
 
@@ -60,7 +58,7 @@ def test_a_transaction_sees_its_own_writes(keys, draft):
         Put(Key(b"a"), Value(b"2")),
         Append(Key(b"a"), Value(b"3")),
         Delete(Key(b"b")),
-        Increment(Key(b"n"), Amount(2)),
+        Increment(Key(b"n"), Signed(2)),
         Append(Key(b"new"), Value(b"4")),
         Put(Key(b"y"), Value(b"outside of the range")),
     ):
@@ -79,12 +77,12 @@ def test_a_transaction_sees_its_own_writes(keys, draft):
 def test_a_write_that_is_impossible_is_found_by_reading(keys, draft):
     """The program hears of it before it relies on it."""
     fill(keys, {"a": "text"})
-    draft.write(Increment(Key(b"a"), Amount(1)))
+    draft.write(Increment(Key(b"a"), Signed(1)))
 
     with pytest.raises(Rejected) as rejected:
         ask(keys, draft.get("a", None))
 
-    assert rejected.value.reason == ErrorCode.NOT_A_NUMBER
+    assert rejected.value.code == ErrorCode.NOT_A_NUMBER
 
 
 def test_without_writes_nothing_is_sent_at_the_end(keys, draft):
@@ -147,7 +145,7 @@ def test_a_transaction_that_takes_too_long_hears_that_its_state_is_forgotten(key
     for dialogue in (draft.get("b", None), draft.commit()):
         with pytest.raises(Rejected) as rejected:
             ask(keys, dialogue)
-        assert rejected.value.reason == ErrorCode.COMPACTED
+        assert rejected.value.code == ErrorCode.COMPACTED
 
 
 def test_a_transaction_reaches_into_spaces(keys, draft):

@@ -3,7 +3,7 @@
 from random import Random
 
 from kvorum.kv.client.flow_control import WINDOW_MAX, FlowControl
-from kvorum.kv.client.outcomes import Why
+from kvorum.messages.errors import ErrorCode
 
 
 def test_the_window_stays_within_its_bounds_and_comes_to_the_upper_one():
@@ -21,6 +21,6 @@ def test_the_window_stays_within_its_bounds_and_comes_to_the_upper_one():
 def test_a_large_write_waits_longer_after_a_refusal():
     """Hundreds of clerks sent their refused megabytes five times a second."""
     small, large = FlowControl(Random(1)), FlowControl(Random(1))
-    small.back_off(0.0, Why.OVERLOADED, 1_000)
-    large.back_off(0.0, Why.OVERLOADED, 2**20)
+    small.back_off(0.0, ErrorCode.OVERLOADED, 1_000)
+    large.back_off(0.0, ErrorCode.OVERLOADED, 2**20)
     assert 0 < 8 * small.not_before < large.not_before

@@ -2,12 +2,11 @@
 
 from random import Random
 
-from kvorum.kv.client.outcomes import Failed, Ok, Why
+from kvorum.kv.client.outcomes import Failed, Ok
 from kvorum.kv.client.router import Router
 from kvorum.kv.client.server_choice import Credentials
-from kvorum.messages.access import secret_of
+from kvorum.messages.access import password_secret
 from kvorum.messages.client import (
-    ErrorCode,
     ErrorResponse,
     Hello,
     Login,
@@ -15,6 +14,7 @@ from kvorum.messages.client import (
     ReadRequest,
     ReadResponse,
 )
+from kvorum.messages.errors import ErrorCode
 from tests.kv.client.test_router import Talk
 
 
@@ -37,7 +37,7 @@ def test_a_password_goes_nowhere():
     ((_, hello), (at, login)) = made.asks()
 
     assert isinstance(hello, Hello) and isinstance(login, Login)
-    assert (at, login.secret) == (endpoint, secret_of("password", "salt").hex())
+    assert (at, login.secret) == (endpoint, password_secret("password", "salt").hex())
     made.hears(endpoint, LoginResponse(login.request_id, "ann", ""))
     ((_, question),) = made.asks()
     assert isinstance(question, ReadRequest)
@@ -51,7 +51,7 @@ def test_without_a_user_the_calls_end():
     made, _, _ = talk(None)
     made.asks()
 
-    assert made.settled == [("k", Failed(Why.UNAUTHENTICATED))]
+    assert made.settled == [("k", Failed(ErrorCode.UNAUTHENTICATED))]
 
 
 def test_a_wrong_password_ends_the_calls():
@@ -62,6 +62,6 @@ def test_a_wrong_password_ends_the_calls():
     made.hears(endpoint, ErrorResponse(0, login.request_id, ErrorCode.INVALID_CREDENTIALS, ""))
     made.asks()
 
-    assert made.settled == [("k", Failed(Why.INVALID_CREDENTIALS))]
+    assert made.settled == [("k", Failed(ErrorCode.INVALID_CREDENTIALS))]
 
     made.question()  # without a login: by now the cluster may serve everybody

@@ -5,10 +5,10 @@ from typing import Any
 import pytest
 
 from kvorum import op
-from kvorum.kv.commands import OPERATIONS, encode
-from kvorum.kv.commands.command import Request, SizeLimits, Validator
-from kvorum.kv.commands.get import Item
+from kvorum.kv.client.op import Item, Request
+from kvorum.kv.commands import encode
 from kvorum.kv.commands.transaction import Compare
+from kvorum.kv.commands.validate import SizeLimits, Validator
 from tests.kv.requests import do, fill, values_of
 
 COMPARES = [
@@ -60,14 +60,14 @@ def test_every_operation_can_be_a_part_of_a_transaction():
         *(op.delete_range("a"), op.create("a", "1"), op.compare_and_set("a", None, "1")),
         *(op.get("a"), op.lookup("a"), op.page(), op.sort(), op.compact(1), op.txn()),
     ]
-    inspector = Validator(OPERATIONS, SizeLimits())
+    inspector = Validator(SizeLimits())
 
     assert inspector.first_too_large((encode(op.txn(then=parts).command),)) is None
 
 
 def test_no_part_of_a_condition_is_dropped_silently():
     """Python would keep only the second half of a chain, or of `and`."""
-    with pytest.raises(TypeError, match="list each compare"):
+    with pytest.raises(TypeError, match="pass each compare"):
         _ = 0 < op.version("a") < 5
     with pytest.raises(ValueError, match="a key or a range"):
         op.exists("a", prefix="b")

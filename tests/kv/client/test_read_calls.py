@@ -4,23 +4,15 @@ from random import Random
 
 import pytest
 
-from kvorum.kv.client.outcomes import NEVER, Failed, Ok, Why
+from kvorum.kv.client.op import changes, count_page
+from kvorum.kv.client.outcomes import NEVER, Failed, Ok
 from kvorum.kv.client.read_calls import ReadCall, ReadCalls
 from kvorum.kv.commands import encode
 from kvorum.kv.commands.command import Key
 from kvorum.kv.commands.get import Get
-from kvorum.kv.commands.scan import count_page
-from kvorum.kv.commands.watch import changes
-from kvorum.messages.client import (
-    LINEARIZABLE,
-    STALE,
-    WAIT,
-    ErrorCode,
-    Operation,
-    ReadRequest,
-    ReadResponse,
-)
+from kvorum.messages.client import LINEARIZABLE, STALE, WAIT, Operation, ReadRequest, ReadResponse
 from kvorum.messages.client_codec import OPERATIONS_MAX
+from kvorum.messages.errors import ErrorCode
 
 WINDOW = 8_192
 
@@ -69,7 +61,7 @@ def test_watches_of_the_same_range_share_a_question():
     reads.submit(WAIT, ReadCall("d", news, NEVER))
     assert reads.requests(3, WINDOW) == []
 
-    answer = ReadResponse(1, 8, 0, ((ErrorCode.NONE, 8, ()),))
+    answer = ReadResponse(1, 8, 0, ((ErrorCode.OK, 8, ()),))
     told = Ok((8, ()), 8)
     assert reads.on_values(answer) == [("a", told), ("b", told), ("d", told)]
     assert (reads.live, reads.on_way) == (1, 1)
@@ -122,11 +114,11 @@ def test_a_deadline_is_kept_wherever_the_read_is():
     reads = reads_of(b"a", b"b", b"c")
     reads.requests(1, 2)
 
-    assert reads.expire(0.5, Why.UNAVAILABLE) == []
-    assert reads.expire(1.0, Why.UNAVAILABLE) == [(b"a", Failed(Why.UNAVAILABLE))]
+    assert reads.expire(0.5, ErrorCode.UNAVAILABLE) == []
+    assert reads.expire(1.0, ErrorCode.UNAVAILABLE) == [(b"a", Failed(ErrorCode.UNAVAILABLE))]
     assert reads.due == 2.0
     assert reads.on_values(ReadResponse(1, 1, 0, (b"1", b"2"))) == [(b"b", Ok(b"2", 1))]
-    assert reads.expire(3.0, Why.UNAVAILABLE) == [(b"c", Failed(Why.UNAVAILABLE))]
+    assert reads.expire(3.0, ErrorCode.UNAVAILABLE) == [(b"c", Failed(ErrorCode.UNAVAILABLE))]
     assert reads.requests(2, WINDOW) == []
     assert reads.due == NEVER
 
@@ -135,7 +127,7 @@ def test_nobody_waits_for_a_question_of_expired_reads():
     """It is forgotten, and is not asked again."""
     reads = reads_of(b"a")
     reads.requests(1, WINDOW)
-    reads.expire(1.0, Why.UNAVAILABLE)
+    reads.expire(1.0, ErrorCode.UNAVAILABLE)
 
     assert reads.on_way == 0
     reads.ask_all_again()
@@ -159,7 +151,7 @@ def test_at_the_bound_no_more_are_taken():
     reads = ReadCalls(1)
     assert reads.submit(STALE, ReadCall(1, get(b"k"), 1.0))
     assert not reads.submit(STALE, ReadCall(2, get(b"k"), 1.0))
-    assert reads.give_up_all(Why.CLOSED) == [(1, Failed(Why.CLOSED))]
+    assert reads.give_up_all(ErrorCode.CLOSED) == [(1, Failed(ErrorCode.CLOSED))]
     assert reads.submit(STALE, ReadCall(2, get(b"k"), 1.0))
 
 
@@ -183,14 +175,14 @@ def test_its_counts_are_those_of_what_it_holds(seed):
             case 4:
                 reads.ask_again(random.choice([0, *asked]))
             case 5:
-                reads.expire(now, Why.UNAVAILABLE)
+                reads.expire(now, ErrorCode.UNAVAILABLE)
         on_way = [call for question in reads._asked.values() for call in question.calls]
         waiting = [call for calls in reads._waiting.values() for call in calls]
         assert reads.on_way == len(on_way) <= 7
         assert reads.live == sum(call.token is not None for call in on_way + waiting)
         assert all(question.calls for question in reads._asked.values())
 
-    reads.give_up_all(Why.CLOSED)
+    reads.give_up_all(ErrorCode.CLOSED)
     assert (reads.live, reads.on_way) == (0, 0)
 
 
@@ -212,11 +204,11 @@ def test_an_answer_that_is_an_array_opens_with_a_reason():
     reads.requests(1, WINDOW)
 
     found = reads.on_values(
-        ReadResponse(1, 9, 0, ((ErrorCode.NONE, 5, b"x"), (ErrorCode.COMPACTED, 7), b"v"))
+        ReadResponse(1, 9, 0, ((ErrorCode.OK, 5, b"x"), (ErrorCode.COMPACTED, 7), b"v"))
     )
 
     assert found == [
         (b"a", Ok((5, b"x"), 9)),
-        (b"b", Failed(Why.COMPACTED, 7)),
+        (b"b", Failed(ErrorCode.COMPACTED, 7)),
         (b"c", Ok(b"v", 9)),
     ]

@@ -4,7 +4,8 @@ from random import Random
 
 import pytest
 
-from kvorum.kv.client.outcomes import NEVER, Failed, Ok, Settled, Unknown, Why
+from kvorum.kv.client.op import changes
+from kvorum.kv.client.outcomes import NEVER, Failed, Ok, Settled, Unknown
 from kvorum.kv.client.read_calls import ReadCall
 from kvorum.kv.client.router import MEMBERS_S, WATCH_LOST_S, Router
 from kvorum.kv.client.writing import ACKNOWLEDGE_S, SESSION_BITS
@@ -12,7 +13,6 @@ from kvorum.kv.commands import encode
 from kvorum.kv.commands.command import Key, Value
 from kvorum.kv.commands.get import Get
 from kvorum.kv.commands.put import Put
-from kvorum.kv.commands.watch import changes
 from kvorum.kv.state import sessions
 from kvorum.messages.client import (
     LINEARIZABLE,
@@ -21,7 +21,6 @@ from kvorum.messages.client import (
     BatchResult,
     ClientReply,
     ClientRequest,
-    ErrorCode,
     ErrorResponse,
     Hello,
     ListedMember,
@@ -36,6 +35,7 @@ from kvorum.messages.client import (
     WriteRequest,
     WriteResponse,
 )
+from kvorum.messages.errors import ErrorCode
 from tests.kv.client.clerk_world import World, check
 
 
@@ -158,7 +158,7 @@ class Talk:
         endpoint = self.open()
         self.put("second")
         self.asks()
-        self.wrote(endpoint, 2, BatchResult(2, 2, (Result(2, ErrorCode.NONE, True),)))
+        self.wrote(endpoint, 2, BatchResult(2, 2, (Result(2, ErrorCode.OK, True),)))
         return endpoint
 
     def wrote(self, endpoint: str, through: int, *executed: BatchResult, revision: int = 1) -> None:
@@ -352,7 +352,7 @@ def test_without_a_descriptor_only_the_server_in_use_cannot_be_done_without():
 
     talk.router.on_no_descriptor(asked, talk.now)
     talk.asks()
-    assert [outcome for _, outcome in talk.settled] == [Failed(Why.NO_DESCRIPTOR)]
+    assert [outcome for _, outcome in talk.settled] == [Failed(ErrorCode.NO_DESCRIPTOR)]
 
 
 def test_others_tell_of_the_next_leader():
@@ -397,7 +397,7 @@ def test_an_overloaded_server_is_given_time():
     assert waits[1] < 0.006 < waits[4] < 0.05 < waits[7] <= 0.2
     talk.now += 10
     talk.asks()
-    assert talk.settled[-1] == ("k", Failed(Why.OVERLOADED))
+    assert talk.settled[-1] == ("k", Failed(ErrorCode.OVERLOADED))
 
 
 def test_results_that_fill_a_session_are_asked_for_again():
@@ -449,10 +449,10 @@ def test_a_full_disk_fails_writes_and_not_reads():
     talk.get("k")
 
     assert talk.asks_whom() == [(leader, ReadRequest)]
-    assert talk.settled == [("first", Ok(1, 1)), ("k", Failed(Why.DISK_FULL))]
+    assert talk.settled == [("first", Ok(1, 1)), ("k", Failed(ErrorCode.DISK_FULL))]
     talk.put("k2")
     assert talk.asks_whom(0.01) == [(leader, WriteRequest)]
-    results = (Result(8, ErrorCode.NONE, None), Result(9, ErrorCode.NONE, None))
+    results = (Result(8, ErrorCode.OK, None), Result(9, ErrorCode.OK, None))
     talk.wrote(leader, 3, BatchResult(3, 9, results))
     talk.asks()
     assert talk.settled[2:] == [("k2", Ok(9, 9))]
@@ -465,14 +465,14 @@ def test_a_full_disk_at_the_first_write():
     talk.hears(asked, ErrorResponse(0, opening.request_id, ErrorCode.DISK_FULL, ""))
     talk.asks()
 
-    assert talk.settled == [("k", Failed(Why.DISK_FULL))]
+    assert talk.settled == [("k", Failed(ErrorCode.DISK_FULL))]
 
 
 @pytest.mark.parametrize(
     ("reason", "why"),
-    [(ErrorCode.TOO_LARGE, Why.TOO_LARGE), (ErrorCode.UNSUPPORTED, Why.UNSUPPORTED)],
+    [(ErrorCode.TOO_LARGE, ErrorCode.TOO_LARGE), (ErrorCode.UNSUPPORTED, ErrorCode.UNSUPPORTED)],
 )
-def test_an_operation_that_is_refused_for_good_does_not_hold_up_the_others(reason, why):
+def test_an_operation_that_is_refused_for_good_does_not_hold_up_the_others(reason, code):
     """It fails, and Nothing takes its number."""
     talk = Talk()
     leader = talk.open()
@@ -484,7 +484,7 @@ def test_an_operation_that_is_refused_for_good_does_not_hold_up_the_others(reaso
     ((_, again),) = talk.asks()
     assert isinstance(again, WriteRequest)
     assert [number for number, *_ in again.operations] == [1, 0, 1]
-    assert talk.settled[-1] == ("b", Failed(why))
+    assert talk.settled[-1] == ("b", Failed(code))
 
 
 def test_writes_out_of_order_are_sent_again_once():
@@ -514,7 +514,7 @@ def test_another_version_ends_every_call():
     talk.hears(asked, ErrorResponse(0, hello.request_id, ErrorCode.BAD_VERSION, ""))
     talk.asks()
 
-    assert {outcome for _, outcome in talk.settled} == {Failed(Why.BAD_VERSION)}
+    assert {outcome for _, outcome in talk.settled} == {Failed(ErrorCode.BAD_VERSION)}
     assert len(talk.settled) == 2
 
 
@@ -584,7 +584,7 @@ def test_limits_hold_before_anything_is_sent():
     talk.put("k", value=b"12")
     talk.asks()
 
-    assert talk.settled == [(name, Failed(Why.TOO_LARGE)) for name in ("long", "long", "k")]
+    assert talk.settled == [(name, Failed(ErrorCode.TOO_LARGE)) for name in ("long", "long", "k")]
 
 
 def test_what_no_server_takes_ends_at_once_and_alone():
@@ -597,7 +597,7 @@ def test_what_no_server_takes_ends_at_once_and_alone():
 
     assert talk.asks_whom() == [(leader, WriteRequest)]
     names = ("no amount", "no revision")
-    assert talk.settled[1:] == [(name, Failed(Why.NO_OPERATION)) for name in names]
+    assert talk.settled[1:] == [(name, Failed(ErrorCode.BAD_REQUEST)) for name in names]
 
 
 def test_an_idle_clerk_acknowledges_within_a_second():

@@ -1,7 +1,7 @@
 """Progress marks beside the read that waits."""
 
+from kvorum.kv.client.op import Event, WatchResponse
 from kvorum.kv.client.watch import Watching
-from kvorum.kv.commands.watch import Event, WatchResponse
 
 
 def test_a_mark_follows_all_pages_and_leaves_no_waiting_read_behind():

@@ -2,8 +2,8 @@
 
 import pytest
 
-from kvorum.kv.client.op import previous
-from kvorum.kv.client.outcomes import NEVER, Failed, Ok, Unknown, Why
+from kvorum.kv.client.op import create, delete_range, previous, put
+from kvorum.kv.client.outcomes import NEVER, Failed, Ok, Unknown
 from kvorum.kv.client.write_queue import (
     FRAME_BYTES_MAX,
     NOTHING,
@@ -12,13 +12,12 @@ from kvorum.kv.client.write_queue import (
     RefusedWrites,
     WriteQueue,
 )
-from kvorum.kv.commands import encode
-from kvorum.kv.commands.command import LONG_MAX, Key, Value, weight
-from kvorum.kv.commands.delete import delete_range
-from kvorum.kv.commands.put import Append, put
-from kvorum.kv.commands.transaction import create
-from kvorum.messages.client import BatchResult, ErrorCode, Operation, Result, WriteRequest
+from kvorum.kv.commands import LARGE_RESULTS_MAX, encode
+from kvorum.kv.commands.command import Key, Value, approximate_size
+from kvorum.kv.commands.put import Append
+from kvorum.messages.client import BatchResult, Operation, Result, WriteRequest
 from kvorum.messages.client_codec import OPERATIONS_MAX
+from kvorum.messages.errors import ErrorCode
 
 WINDOW = 8_192
 LIGHT = encode(create("k", "v").command)
@@ -38,7 +37,7 @@ def queue_of(count: int, value: bytes = b"v", **bounds: int) -> WriteQueue:
     """Calls named 1, 2, ... that wait, each until the time of its name; the session is open."""
     limits = Bounds(calls_max=10_000, bytes_max=10**9, window_bytes=4_194_304)
     queue = WriteQueue(limits._replace(**bounds))
-    queue.restart(7, Why.SESSION_EXPIRED)
+    queue.restart(7, ErrorCode.SESSION_EXPIRED)
     for number in range(1, count + 1):
         assert queue.submit(number, append(value), float(number))
     return queue
@@ -88,14 +87,14 @@ def test_each_call_gets_the_result_of_its_own_operation():
     sizes(queue)
     told = (
         BatchResult(2, 12, ()),
-        BatchResult(4, 13, (Result(12, ErrorCode.TOO_LARGE, 99), Result(13, ErrorCode.NONE, None))),
-        BatchResult(6, 14, (Result(14, ErrorCode.NONE, True), Result(14, ErrorCode.NONE, False))),
+        BatchResult(4, 13, (Result(12, ErrorCode.TOO_LARGE, 99), Result(13, ErrorCode.OK, None))),
+        BatchResult(6, 14, (Result(14, ErrorCode.OK, True), Result(14, ErrorCode.OK, False))),
     )
 
     assert queue.on_wrote(1, told[:1]) == [(1, Ok(11, 11))]
     assert queue.on_wrote(6, told) == [
         (2, Ok(12, 12)),
-        (3, Failed(Why.TOO_LARGE, 99)),
+        (3, Failed(ErrorCode.TOO_LARGE, 99)),
         (4, Ok(13, 13)),
         (5, Ok(True, 14)),
         (6, Ok(False, 14)),
@@ -109,7 +108,7 @@ def test_without_its_result_no_call_ends():
 
     assert queue.on_wrote(3, executed(2)) == []
     assert queue.on_wrote(3, ()) == []
-    assert queue.on_wrote(3, (BatchResult(3, 3, (Result(3, ErrorCode.NONE, None),)),)) == []
+    assert queue.on_wrote(3, (BatchResult(3, 3, (Result(3, ErrorCode.OK, None),)),)) == []
     assert queue.live == 3
 
 
@@ -152,12 +151,12 @@ def test_a_refused_acknowledgement_is_no_refusal_of_the_next_write():
     refusal = queue.on_refused("a", acknowledgement.first_sequence, is_certain=True)
 
     assert refusal.cleared == []
-    assert queue.give_up_all(Why.DISK_FULL) == [(2, Unknown(Why.DISK_FULL))]
+    assert queue.give_up_all(ErrorCode.DISK_FULL) == [(2, Unknown(ErrorCode.DISK_FULL))]
 
 
 def with_results(through):
     """What a server says of operations that have something to tell."""
-    return (BatchResult(through, through, (Result(through, ErrorCode.NONE, True),)),)
+    return (BatchResult(through, through, (Result(through, ErrorCode.OK, True),)),)
 
 
 def test_an_answer_to_what_was_never_sent_is_no_answer():
@@ -174,12 +173,12 @@ def test_what_was_never_sent_is_not_done():
     queue = queue_of(2)
 
     assert queue.due == 1.0
-    assert queue.expire(0.9, Why.UNAVAILABLE) == []
-    assert queue.expire(1.0, Why.UNAVAILABLE) == [(1, Failed(Why.UNAVAILABLE))]
+    assert queue.expire(0.9, ErrorCode.UNAVAILABLE) == []
+    assert queue.expire(1.0, ErrorCode.UNAVAILABLE) == [(1, Failed(ErrorCode.UNAVAILABLE))]
     assert queue.due == 2.0
     assert sizes(queue) == [(1, 1)]
     assert queue.on_wrote(1, executed(1)) == [(2, Ok(1, 1))]
-    assert queue.expire(2.0, Why.UNAVAILABLE) == []
+    assert queue.expire(2.0, ErrorCode.UNAVAILABLE) == []
     assert queue.due == NEVER
 
 
@@ -188,7 +187,7 @@ def test_what_was_sent_is_unknown_and_does_nothing_later():
     queue = queue_of(2)
     sizes(queue)
 
-    assert queue.expire(1.0, Why.UNAVAILABLE) == [(1, Unknown(Why.UNAVAILABLE))]
+    assert queue.expire(1.0, ErrorCode.UNAVAILABLE) == [(1, Unknown(ErrorCode.UNAVAILABLE))]
     queue.resend()
     (frame,) = queue.frames("b", WINDOW)
     assert frame.first_sequence == 1
@@ -202,9 +201,9 @@ def test_a_refusal_of_the_only_transmission_clears_it():
     sizes(queue)
 
     assert [call.token for call in queue.on_refused("a", 1, is_certain=True).cleared] == [1, 2]
-    assert queue.give_up_all(Why.DISK_FULL) == [
-        (1, Failed(Why.DISK_FULL)),
-        (2, Failed(Why.DISK_FULL)),
+    assert queue.give_up_all(ErrorCode.DISK_FULL) == [
+        (1, Failed(ErrorCode.DISK_FULL)),
+        (2, Failed(ErrorCode.DISK_FULL)),
     ]
 
 
@@ -217,7 +216,7 @@ def test_a_refusal_of_one_of_two_transmissions_clears_nothing(endpoint):
     sizes(queue, endpoint)
     queue.on_refused("a", 1, is_certain=True)
 
-    assert queue.give_up_all(Why.OVERLOADED) == [(1, Unknown(Why.OVERLOADED))]
+    assert queue.give_up_all(ErrorCode.OVERLOADED) == [(1, Unknown(ErrorCode.OVERLOADED))]
 
 
 def test_a_refusal_of_a_transmission_that_is_answered_in_part_clears_nothing():
@@ -230,7 +229,7 @@ def test_a_refusal_of_a_transmission_that_is_answered_in_part_clears_nothing():
     queue.on_wrote(1, executed(1))
 
     assert queue.on_refused("a", 1, is_certain=True).cleared == []
-    assert queue.give_up_all(Why.OVERLOADED) == [(2, Unknown(Why.OVERLOADED))]
+    assert queue.give_up_all(ErrorCode.OVERLOADED) == [(2, Unknown(ErrorCode.OVERLOADED))]
 
 
 def test_a_refusal_is_news_only_of_what_was_sent_last():
@@ -266,7 +265,7 @@ def test_another_session_begins_anew():
     queue = queue_of(3)
     sizes(queue, window=1)
 
-    assert queue.restart(8, Why.SESSION_EXPIRED) == [(1, Unknown(Why.SESSION_EXPIRED))]
+    assert queue.restart(8, ErrorCode.SESSION_EXPIRED) == [(1, Unknown(ErrorCode.SESSION_EXPIRED))]
     (frame,) = queue.frames("a", WINDOW)
     assert (frame.session, frame.first_sequence, frame.acknowledged_below) == (8, 1, 1)
     assert len(frame.operations) == 2
@@ -281,8 +280,10 @@ def test_at_the_bounds_no_more_is_taken():
     sizes(queue)
     queue.on_wrote(1, executed(1))
     assert queue.submit(3, append(bytes(9)), 3.0)
-    queue.give_up_all(Why.CLOSED)
-    assert queue._bytes == weight(append(bytes(9)))  # number 2 was sent and keeps its place
+    queue.give_up_all(ErrorCode.CLOSED)
+    assert queue._bytes == approximate_size(
+        append(bytes(9))
+    )  # number 2 was sent and keeps its place
 
 
 def test_from_a_number_on_is_sent_again():
@@ -309,10 +310,10 @@ def test_transactions_that_return_values_share_a_request_with_few():
     """The session keeps their results; those that return none are as light as a put."""
     queue = queue_of(0)
     reading = encode(previous(put("k", "v")).command)
-    for number, operation in enumerate([reading] * (LONG_MAX + 1) + [LIGHT] * 100):
+    for number, operation in enumerate([reading] * (LARGE_RESULTS_MAX + 1) + [LIGHT] * 100):
         queue.submit(number, operation, 1.0)
 
-    assert sizes(queue) == [(1, LONG_MAX), (LONG_MAX + 1, 101)]
+    assert sizes(queue) == [(1, LARGE_RESULTS_MAX), (LARGE_RESULTS_MAX + 1, 101)]
 
 
 def test_all_bytes_of_a_transaction_count():

@@ -5,9 +5,10 @@ from runpy import run_path
 
 import pytest
 
-from kvorum.kv.commands import LEVEL, OPERATIONS, SINCE, WRITES, encode
+from kvorum.kv.client.op import Request, in_space, key_of, value_of
+from kvorum.kv.commands import FEATURE_LEVEL, OPERATIONS, SINCE, WRITES, encode
 from kvorum.kv.commands.command import (
-    LONG_MAX,
+    LARGE_RESULTS_MAX,
     READ,
     Bound,
     Command,
@@ -15,21 +16,15 @@ from kvorum.kv.commands.command import (
     Name,
     Noop,
     Parts,
-    Request,
-    SizeLimits,
-    UnknownOperation,
-    Validator,
     Value,
-    key_of,
-    value_of,
 )
 from kvorum.kv.commands.delete import DeleteRange
 from kvorum.kv.commands.get import Get
-from kvorum.kv.commands.members import Lead, RemoveMember, SetLearner, SetMember
+from kvorum.kv.commands.members import MoveLeader, RemoveMember, SetLearner, SetMember
 from kvorum.kv.commands.put import Put
 from kvorum.kv.commands.scan import Count
-from kvorum.kv.commands.spaces import in_space
 from kvorum.kv.commands.transaction import Transaction
+from kvorum.kv.commands.validate import SizeLimits, UnknownOperation, Validator
 from kvorum.messages.client import Operation
 from kvorum.messages.codec import INTEGER_MAX, CodecError
 
@@ -54,7 +49,7 @@ GOLDEN = [
     (SetMember(4, VALUE, VALUE, VALUE), (11, 4, b"v", b"v", b"v")),
     (RemoveMember(4), (12, 4)),
     (SetLearner(4, VALUE, VALUE, VALUE), (15, 4, b"v", b"v", b"v")),
-    (Lead(4), (13, 4)),
+    (MoveLeader(4), (13, 4)),
     (inside(Put(KEY, VALUE)), (31, b"s", (1, b"k", b"v"))),
     (inside(DeleteRange(FIRST, LAST)), (63, b"s", (32, b"a", b"b"))),
     (
@@ -81,7 +76,7 @@ def test_every_operation_has_an_example():
 def test_no_operation_is_newer_than_the_program():
     """An operation that is not in SINCE is as old as the first level."""
     assert SINCE.keys() <= WRITES.keys()
-    assert all(1 < level <= LEVEL for level in SINCE.values())
+    assert all(1 < level <= FEATURE_LEVEL for level in SINCE.values())
 
 
 @pytest.fixture
@@ -139,9 +134,9 @@ def test_a_request_has_few_operations_that_return_values(inspector):
     """O3: its session has to keep their results."""
     reading = (144, (), ((64, b"k", 0),), ())
 
-    assert inspector.first_too_large((reading,) * LONG_MAX + ((0,),) * 100) is None
+    assert inspector.first_too_large((reading,) * LARGE_RESULTS_MAX + ((0,),) * 100) is None
     with pytest.raises(CodecError):
-        inspector.first_too_large((reading,) * (LONG_MAX + 1))
+        inspector.first_too_large((reading,) * (LARGE_RESULTS_MAX + 1))
 
 
 NO_READS = [
@@ -186,7 +181,7 @@ def test_an_unknown_part_is_the_fault_of_the_whole_operation(inspector, operatio
     """The place is that of the operation that has the number that must be refused."""
     with pytest.raises(UnknownOperation) as unknown:
         inspector.first_too_large(operations)
-    assert unknown.value.place == len(operations) - 1
+    assert unknown.value.database == len(operations) - 1
 
 
 @pytest.mark.parametrize("given", ["grün", "grün".encode(), bytearray("grün".encode())])

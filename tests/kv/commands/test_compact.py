@@ -4,13 +4,11 @@ from typing import Any
 
 import pytest
 
-from kvorum.kv.commands.command import Rejected, Request
-from kvorum.kv.commands.compact import REVISION_MAX, Compact, RaiseRevision, compact, raise_revision
-from kvorum.kv.commands.get import get
-from kvorum.kv.commands.put import put
-from kvorum.kv.commands.transaction import transaction
-from kvorum.kv.commands.watch import changes
-from kvorum.messages.client import ErrorCode
+from kvorum.kv.client.op import Request, changes, compact, get, put, raise_revision
+from kvorum.kv.client.op import txn as transaction
+from kvorum.kv.commands.command import Rejected
+from kvorum.kv.commands.compact import REVISION_MAX, Compact, RaiseRevision
+from kvorum.messages.errors import ErrorCode
 from tests.kv.requests import do, fill
 
 GOLDEN = [(Compact(7), (5, 7)), (RaiseRevision(7), (14, 7))]
@@ -44,7 +42,7 @@ def test_the_future_cannot_be_forgotten(keys):
     with pytest.raises(Rejected) as rejected:
         do(keys, compact(2))
 
-    assert (rejected.value.reason, rejected.value.limit) == (ErrorCode.FUTURE_REVISION, 1)
+    assert (rejected.value.code, rejected.value.limit) == (ErrorCode.FUTURE_REVISION, 1)
     assert keys.compacted == 0
 
 
@@ -66,7 +64,7 @@ def test_a_client_that_remembers_an_earlier_revision_is_told_so(keys):
     for request in requests:
         with pytest.raises(Rejected) as rejected:
             do(keys, request)
-        assert (rejected.value.reason, rejected.value.limit) == (ErrorCode.COMPACTED, 1_000)
+        assert (rejected.value.code, rejected.value.limit) == (ErrorCode.COMPACTED, 1_000)
 
 
 def test_a_store_never_goes_back(keys):
@@ -91,4 +89,4 @@ def test_revisions_never_run_out(keys):
     with pytest.raises(Rejected) as rejected:
         do(keys, raise_revision(REVISION_MAX + 1))
 
-    assert (rejected.value.reason, keys.revision) == (ErrorCode.FUTURE_REVISION, 1)
+    assert (rejected.value.code, keys.revision) == (ErrorCode.FUTURE_REVISION, 1)

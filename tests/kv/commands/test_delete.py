@@ -2,11 +2,12 @@
 
 import pytest
 
+from kvorum.kv.client.op import delete, delete_range
 from kvorum.kv.commands import command as definition
 from kvorum.kv.commands import delete as delete_file
 from kvorum.kv.commands.command import Bound, Key, Rejected
-from kvorum.kv.commands.delete import Delete, DeleteRange, delete, delete_range
-from kvorum.messages.client import ErrorCode
+from kvorum.kv.commands.delete import Delete, DeleteRange
+from kvorum.messages.errors import ErrorCode
 from tests.kv.requests import do, fill, values_of
 
 GOLDEN = [(Delete(Key(b"k")), (3, b"k")), (DeleteRange(Bound(b"a"), Bound(b"b")), (32, b"a", b"b"))]
@@ -59,7 +60,7 @@ def test_a_range_with_too_many_keys_stays_whole(keys, monkeypatch):
     with pytest.raises(Rejected) as rejected:
         do(keys, delete_range(""))
 
-    assert (rejected.value.reason, rejected.value.limit) == (ErrorCode.TOO_MANY_KEYS, 2)
+    assert (rejected.value.code, rejected.value.limit) == (ErrorCode.TOO_MANY_KEYS, 2)
     assert values_of(keys) == {b"a": b"1", b"b": b"2", b"c": b"3"}
     assert do(keys, delete_range(last="c")) == 2
 

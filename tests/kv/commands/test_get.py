@@ -2,11 +2,10 @@
 
 import pytest
 
+from kvorum.kv.client.op import Item, compact, delete, get, lookup
 from kvorum.kv.commands.command import Key, Rejected
-from kvorum.kv.commands.compact import compact
-from kvorum.kv.commands.delete import delete
-from kvorum.kv.commands.get import Get, Item, Lookup, get, lookup
-from kvorum.messages.client import ErrorCode
+from kvorum.kv.commands.get import Get, Lookup
+from kvorum.messages.errors import ErrorCode
 from tests.kv.requests import do, fill
 
 GOLDEN = [(Get(Key(b"k"), 5), (64, b"k", 5)), (Lookup(Key(b"k"), 5), (65, b"k", 5))]
@@ -64,4 +63,4 @@ def test_what_is_forgotten_or_to_come_cannot_be_read(keys, read):
     for revision, reason, limit in ((2, ErrorCode.COMPACTED, 3), (5, ErrorCode.FUTURE_REVISION, 4)):
         with pytest.raises(Rejected) as rejected:
             do(keys, read("a", revision=revision))
-        assert (rejected.value.reason, rejected.value.limit) == (reason, limit)
+        assert (rejected.value.code, rejected.value.limit) == (reason, limit)

@@ -2,13 +2,14 @@
 
 import pytest
 
-from kvorum.kv.commands.command import Amount, Key, Rejected
-from kvorum.kv.commands.increment import Increment, increment
-from kvorum.messages.client import ErrorCode
+from kvorum.kv.client.op import increment
+from kvorum.kv.commands.command import Key, Rejected, Signed
+from kvorum.kv.commands.increment import Increment
 from kvorum.messages.codec import INTEGER_MAX
+from kvorum.messages.errors import ErrorCode
 from tests.kv.requests import do, fill, values_of
 
-GOLDEN = [(Increment(Key(b"k"), Amount(-5)), (4, b"k", -5))]
+GOLDEN = [(Increment(Key(b"k"), Signed(-5)), (4, b"k", -5))]
 """Each operation as it travels; test_definition.py checks it."""
 
 
@@ -28,7 +29,7 @@ def test_what_is_no_number_is_not_incremented(keys, value):
     with pytest.raises(Rejected) as rejected:
         do(keys, increment("k"))
 
-    assert rejected.value.reason == ErrorCode.NOT_A_NUMBER
+    assert rejected.value.code == ErrorCode.NOT_A_NUMBER
     assert values_of(keys) == {b"k": value.encode()}
 
 
@@ -41,5 +42,5 @@ def test_a_sum_has_64_bits(keys, sign):
     with pytest.raises(Rejected) as rejected:
         do(keys, increment("k", sign))
 
-    assert rejected.value.reason == ErrorCode.NOT_A_NUMBER
+    assert rejected.value.code == ErrorCode.NOT_A_NUMBER
     assert values_of(keys) == {b"k": b"%d" % (sign * INTEGER_MAX)}

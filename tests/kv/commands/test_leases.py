@@ -4,36 +4,35 @@ from functools import partial
 
 import pytest
 
-from kvorum.kv.commands import OPERATIONS
-from kvorum.kv.commands.command import Key, Parts, Rejected, Request, SizeLimits, Validator, Value
-from kvorum.kv.commands.get import get, lookup
-from kvorum.kv.commands.increment import increment
-from kvorum.kv.commands.leases import (
-    KEEP_LEASE,
-    KEEP_VALUE,
-    Grant,
-    ListLeases,
-    PutLeased,
-    Renew,
-    Revoke,
-    TimeToLive,
+from kvorum.kv.client.op import (
+    Request,
+    append,
+    create_space,
+    get,
     grant,
+    in_space,
+    increment,
     keep_alive,
     leases,
+    lookup,
+    put,
     revoke,
     time_to_live,
 )
-from kvorum.kv.commands.put import append, put
-from kvorum.kv.commands.spaces import create_space, in_space
-from kvorum.kv.commands.transaction import transaction
-from kvorum.messages.client import ErrorCode
+from kvorum.kv.client.op import txn as transaction
+from kvorum.kv.commands import OPERATIONS
+from kvorum.kv.commands.command import Key, Parts, Rejected, Value
+from kvorum.kv.commands.leases import Grant, ListLeases, Renew, Revoke, TimeToLive
+from kvorum.kv.commands.put import KEEP_LEASE, KEEP_VALUE, PutWithOptions
+from kvorum.kv.commands.validate import SizeLimits, Validator
 from kvorum.messages.codec import CodecError
+from kvorum.messages.errors import ErrorCode
 from tests.kv import requests
 
 GOLDEN = [
     (Grant(7, 8), (8, 7, 8)),
     (Renew(Parts((7, 8))), (9, (7, 8))),
-    (PutLeased(Key(b"k"), Value(b"v"), 7, 8, 3), (10, b"k", b"v", 7, 8, 3)),
+    (PutWithOptions(Key(b"k"), Value(b"v"), 7, 8, 3), (10, b"k", b"v", 7, 8, 3)),
     (Revoke(7), (34, 7)),
     (TimeToLive(7), (67, 7)),
     (ListLeases(7), (99, 7)),
@@ -49,7 +48,7 @@ def do(keys):
 
 def leased(key: bytes, lease: int, ttl_ms: int = 0, options: int = 0) -> Request[int]:
     """Put a key that is attached to a lease."""
-    return Request(PutLeased(Key(key), Value(b"new"), lease, ttl_ms, options))
+    return Request(PutWithOptions(Key(key), Value(b"new"), lease, ttl_ms, options))
 
 
 def test_all_keys_of_a_lease_end_in_one_revision(keys, do):
@@ -89,7 +88,7 @@ def test_a_lease_that_is_kept_alive_does_not_end(keys, do):
     assert do(time_to_live(lease)) is None
     with pytest.raises(Rejected) as rejected:
         do(leased(b"a", lease))
-    assert rejected.value.reason == ErrorCode.LEASE_NOT_FOUND
+    assert rejected.value.code == ErrorCode.LEASE_NOT_FOUND
 
 
 def test_a_new_leader_gives_leases_their_full_time(keys, do):
@@ -137,7 +136,7 @@ def test_what_a_put_keeps(do):
     assert found() == (b"6", 1)
     with pytest.raises(Rejected) as rejected:
         do(leased(b"none", 1, options=KEEP_VALUE))
-    assert rejected.value.reason == ErrorCode.KEY_NOT_FOUND
+    assert rejected.value.code == ErrorCode.KEY_NOT_FOUND
 
 
 def test_a_put_may_bring_its_own_lease(keys, do):

@@ -2,9 +2,11 @@
 
 import pytest
 
+from kvorum.kv.client.op import append, put
 from kvorum.kv.commands.command import Key, Rejected, Value
-from kvorum.kv.commands.put import Append, Put, append, put
-from kvorum.messages.client import VALUE_BYTES_LIMIT, ErrorCode
+from kvorum.kv.commands.put import Append, Put
+from kvorum.messages.client import VALUE_BYTES_LIMIT
+from kvorum.messages.errors import ErrorCode
 from tests.kv.requests import do, values_of
 
 GOLDEN = [
@@ -37,7 +39,7 @@ def test_an_append_past_the_limit_is_rejected(keys):
     with pytest.raises(Rejected) as rejected:
         do(keys, append("k", "xx"))
 
-    assert (rejected.value.reason, rejected.value.limit) == (ErrorCode.TOO_LARGE, VALUE_BYTES_LIMIT)
+    assert (rejected.value.code, rejected.value.limit) == (ErrorCode.TOO_LARGE, VALUE_BYTES_LIMIT)
     assert values_of(keys) == {b"k": full}
     do(keys, append("k", "x"))
     assert len(values_of(keys)[b"k"]) == VALUE_BYTES_LIMIT

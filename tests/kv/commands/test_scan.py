@@ -5,14 +5,22 @@ from typing import Any
 
 import pytest
 
+from kvorum.kv.client.op import (
+    Item,
+    Page,
+    Request,
+    compact,
+    count_page,
+    delete,
+    page,
+    range_of,
+    sort,
+)
 from kvorum.kv.commands import command as definition
 from kvorum.kv.commands import scan
-from kvorum.kv.commands.command import Bound, Rejected, Request
-from kvorum.kv.commands.compact import compact
-from kvorum.kv.commands.delete import delete
-from kvorum.kv.commands.get import Item
-from kvorum.kv.commands.scan import Count, Page, Scan, count_page, page, range_of, sort
-from kvorum.messages.client import ErrorCode
+from kvorum.kv.commands.command import Bound, Rejected
+from kvorum.kv.commands.scan import Count, Scan
+from kvorum.messages.errors import ErrorCode
 from tests.kv.requests import do, fill
 
 GOLDEN = [
@@ -147,7 +155,7 @@ def test_a_range_is_too_long_to_sort(keys, monkeypatch):
             patch.setattr(scan, name, value)
             with pytest.raises(Rejected) as rejected:
                 do(keys, sort())
-        assert (rejected.value.reason, rejected.value.limit) == (ErrorCode.TOO_MANY_KEYS, limit)
+        assert (rejected.value.code, rejected.value.limit) == (ErrorCode.TOO_MANY_KEYS, limit)
     with pytest.raises(ValueError, match="sorted by key, create_revision, mod_revision"):
         sort(by="size")  # type: ignore[arg-type]
 
@@ -168,7 +176,7 @@ def test_a_range_is_read_as_it_was(keys):
         for revision, reason in ((3, ErrorCode.COMPACTED), (9, ErrorCode.FUTURE_REVISION)):
             with pytest.raises(Rejected) as rejected:
                 do(keys, read(revision=revision))
-            assert rejected.value.reason == reason
+            assert rejected.value.code == reason
 
 
 def test_keys_are_counted_so_many_at_a_time(keys, monkeypatch):

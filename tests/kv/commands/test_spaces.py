@@ -5,24 +5,27 @@ from typing import Any
 
 import pytest
 
-from kvorum.kv.commands import OPERATIONS
-from kvorum.kv.commands.command import HEAVY, READ, Name, Rejected, Request, SizeLimits, Validator
-from kvorum.kv.commands.delete import delete
-from kvorum.kv.commands.get import get, lookup
-from kvorum.kv.commands.put import append, put
-from kvorum.kv.commands.scan import page
-from kvorum.kv.commands.spaces import (
-    CreateSpace,
-    DropSpace,
-    ListSpaces,
+from kvorum.kv.client.op import (
+    Request,
+    append,
     create_space,
+    delete,
     drop_space,
+    get,
     in_space,
+    lookup,
+    page,
+    put,
     spaces,
 )
-from kvorum.kv.commands.transaction import Compare, transaction
-from kvorum.messages.client import ErrorCode
+from kvorum.kv.client.op import txn as transaction
+from kvorum.kv.commands import OPERATIONS
+from kvorum.kv.commands.command import HEAVY, READ, Name, Rejected
+from kvorum.kv.commands.spaces import CreateSpace, DropSpace, ListSpaces
+from kvorum.kv.commands.transaction import Compare
+from kvorum.kv.commands.validate import SizeLimits, Validator
 from kvorum.messages.codec import CodecError
+from kvorum.messages.errors import ErrorCode
 from kvorum.messages.meta import SPACES_MAX
 from tests.kv import requests
 
@@ -80,7 +83,7 @@ def test_a_dropped_space_leaves_nothing(do):
     assert not do(drop_space("jobs"))
     with pytest.raises(Rejected) as rejected:
         do(in_space(b"jobs", get("k")))
-    assert rejected.value.reason == ErrorCode.SPACE_NOT_FOUND
+    assert rejected.value.code == ErrorCode.SPACE_NOT_FOUND
     assert do(create_space("jobs"))
     assert do(in_space(b"jobs", get("k", None))) is None
 
@@ -96,7 +99,7 @@ def test_the_past_of_an_earlier_space_cannot_be_read(do):
     with pytest.raises(Rejected) as rejected:
         do(in_space(b"jobs", page(revision=begun)))
 
-    assert (rejected.value.reason, rejected.value.limit) == (ErrorCode.COMPACTED, create_revision)
+    assert (rejected.value.code, rejected.value.limit) == (ErrorCode.COMPACTED, create_revision)
 
 
 def test_a_space_keeps_as_much_history_as_it_was_created_with(do):
@@ -110,7 +113,7 @@ def test_a_space_keeps_as_much_history_as_it_was_created_with(do):
 
     with pytest.raises(Rejected) as rejected:
         do(in_space(b"jobs", get("k", revision=revision - 1)))
-    assert (rejected.value.reason, rejected.value.limit) == (ErrorCode.COMPACTED, revision)
+    assert (rejected.value.code, rejected.value.limit) == (ErrorCode.COMPACTED, revision)
 
 
 def test_a_space_has_a_limit_for_its_values(do):
@@ -121,7 +124,7 @@ def test_a_space_has_a_limit_for_its_values(do):
     for too_long in (put("k", "123"), append("k", "3")):
         with pytest.raises(Rejected) as rejected:
             do(in_space(b"flags", too_long))
-        assert (rejected.value.reason, rejected.value.limit) == (ErrorCode.TOO_LARGE, 2)
+        assert (rejected.value.code, rejected.value.limit) == (ErrorCode.TOO_LARGE, 2)
 
 
 def test_a_transaction_reaches_into_all_spaces(do):
@@ -170,7 +173,7 @@ def test_there_are_not_more_spaces_than_databases(do):
     with pytest.raises(Rejected) as rejected:
         do(create_space("another"))
 
-    assert (rejected.value.reason, rejected.value.limit) == (
+    assert (rejected.value.code, rejected.value.limit) == (
         ErrorCode.TOO_MANY_SPACES,
         SPACES_MAX - 1,
     )

@@ -6,53 +6,55 @@ from typing import Any
 
 import pytest
 
+from kvorum.kv.client.op import (
+    Request,
+    TxnResult,
+    append,
+    compact,
+    compare_and_set,
+    count_page,
+    create,
+    delete,
+    delete_range,
+    get,
+    increment,
+    lookup,
+    page,
+    put,
+)
+from kvorum.kv.client.op import txn as transaction
 from kvorum.kv.commands import LIGHT, OPERATIONS, encode
 from kvorum.kv.commands import transaction as transaction_file
 from kvorum.kv.commands.command import (
     HEAVY,
     LONG,
     NAME_BYTES_MAX,
-    NESTED_MAX,
-    PARTS_MAX,
     Bound,
     Key,
     Parts,
     Rejected,
-    Request,
-    SizeLimits,
-    Validator,
     Value,
     weight,
 )
-from kvorum.kv.commands.compact import compact
-from kvorum.kv.commands.delete import Delete, delete, delete_range
-from kvorum.kv.commands.get import Get, get, lookup
-from kvorum.kv.commands.increment import increment
-from kvorum.kv.commands.put import Put, append, put
-from kvorum.kv.commands.scan import Count, count_page, page
+from kvorum.kv.commands.delete import Delete
+from kvorum.kv.commands.get import Get
+from kvorum.kv.commands.put import Put
+from kvorum.kv.commands.scan import Count
 from kvorum.kv.commands.transaction import (
-    CREATED,
-    LIGHT_PARTS_MAX,
-    MODIFIED,
+    CREATE_REVISION,
+    LIGHT_TXN_SIZE_MAX,
+    MOD_REVISION,
     UNCHANGED,
     VALUE,
     VERSION,
     Compare,
     Transaction,
-    TxnResult,
-    compare_and_set,
-    create,
-    transaction,
 )
-from kvorum.messages.client import (
-    KEY_BYTES_LIMIT,
-    VALUE_BYTES_LIMIT,
-    ErrorCode,
-    Operation,
-    WriteRequest,
-)
+from kvorum.kv.commands.validate import LIST_LENGTH_MAX, NESTING_MAX, SizeLimits, Validator
+from kvorum.messages.client import KEY_BYTES_LIMIT, VALUE_BYTES_LIMIT, Operation, WriteRequest
 from kvorum.messages.client_codec import encode as encode_message
 from kvorum.messages.codec import INTEGER_MAX, CodecError
+from kvorum.messages.errors import ErrorCode
 from tests.kv.requests import do, fill, values_of
 
 GOLDEN = [
@@ -89,7 +91,12 @@ def holds(keys, what, relation, operand, first=b"k", last=None):
 
 @pytest.mark.parametrize(
     ("what", "less", "equal", "more"),
-    [(VALUE, b"a", b"m", b"ma"), (VERSION, 1, 2, 3), (CREATED, 2, 3, 4), (MODIFIED, 3, 4, 5)],
+    [
+        (VALUE, b"a", b"m", b"ma"),
+        (VERSION, 1, 2, 3),
+        (CREATE_REVISION, 2, 3, 4),
+        (MOD_REVISION, 3, 4, 5),
+    ],
 )
 def test_a_key_is_compared_by_its_value_or_its_revisions(keys, what, less, equal, more):
     """Each of the four relations."""
@@ -114,7 +121,7 @@ def test_what_is_missing_has_version_0_and_no_value(keys, last):
     """As in etcd: no compare with its value holds, not even that it is different."""
     fill(keys, {"j": "1", "l": "1"})
 
-    for what in (VERSION, CREATED, MODIFIED):
+    for what in (VERSION, CREATE_REVISION, MOD_REVISION):
         assert holds(keys, what, EQUAL, 0, last=last)
         assert not holds(keys, what, GREATER, 0, last=last)
     for relation in range(4):
@@ -155,7 +162,7 @@ def test_a_range_counts_as_changed_when_nobody_can_know(keys, monkeypatch):
     for revision, reason in ((2, ErrorCode.COMPACTED), (5, ErrorCode.FUTURE_REVISION)):
         with pytest.raises(Rejected) as rejected:
             holds(keys, UNCHANGED, EQUAL, revision, b"x", b"y")
-        assert rejected.value.reason == reason
+        assert rejected.value.code == reason
 
 
 ALL = Compare(VERSION, EQUAL, b"", b"", 1)
@@ -184,7 +191,7 @@ def test_the_work_of_a_transaction_has_a_bound(keys, monkeypatch, name):
     with pytest.raises(Rejected) as rejected:
         do(keys, transaction(when, then))
 
-    assert (rejected.value.reason, rejected.value.limit) == (ErrorCode.TOO_MANY_KEYS, 5)
+    assert (rejected.value.code, rejected.value.limit) == (ErrorCode.TOO_MANY_KEYS, 5)
     assert values_of(keys) == before
 
 
@@ -247,7 +254,7 @@ def test_a_part_that_is_rejected_undoes_everything(keys, is_nested):
     with pytest.raises(Rejected) as rejected:
         do(keys, transaction(then=[*parts, increment("b")]))
 
-    assert rejected.value.reason == ErrorCode.NOT_A_NUMBER
+    assert rejected.value.code == ErrorCode.NOT_A_NUMBER
     assert values_of(keys) == {b"a": b"1", b"b": b"x"}
     assert (keys.revision, keys.compacted) == (3, 0)
 
@@ -261,7 +268,7 @@ def test_the_results_of_a_transaction_have_a_bound(keys, monkeypatch):
     with pytest.raises(Rejected) as rejected:
         do(keys, transaction(then=[put("l", "1"), get("k"), get("k")]))
 
-    assert (rejected.value.reason, rejected.value.limit) == (ErrorCode.TOO_LARGE, 100)
+    assert (rejected.value.code, rejected.value.limit) == (ErrorCode.TOO_LARGE, 100)
     assert b"l" not in values_of(keys)
 
 
@@ -304,7 +311,7 @@ GARBAGE: dict[str, Operation] = {
     "an unknown part that is not done": (33, (), (), ((126, b"k"),)),
     "a part with a field too many": (33, (), ((*PUT, b""),), ()),
     "a part with an empty key": (33, (), ((3, b""),), ()),
-    "too many transactions within each other": nested(NESTED_MAX),
+    "too many transactions within each other": nested(NESTING_MAX),
     "a compare that is no array": (33, (5,), (), ()),
     "a short compare": (33, (COMPARE[:4],), (), ()),
     "a long compare": (33, ((*COMPARE, 0),), (), ()),
@@ -341,8 +348,8 @@ KINDS = {
     "a range": (HEAVY + 1, (), (PUT, (32, b"a", b"b")), ()),
     "a compare of a range": (HEAVY + 1, (COMPARE,), (PUT,), ()),
     "a search for changes": (HEAVY + 1, ((UNCHANGED, *ONE_KEY[1:]),), (PUT,), ()),
-    "many operations": (HEAVY + 1, (), (PUT,) * LIGHT_PARTS_MAX, (PUT,)),
-    "many compares": (HEAVY + 1, (ONE_KEY,) * (LIGHT_PARTS_MAX + 1), (), ()),
+    "many operations": (HEAVY + 1, (), (PUT,) * LIGHT_TXN_SIZE_MAX, (PUT,)),
+    "many compares": (HEAVY + 1, (ONE_KEY,) * (LIGHT_TXN_SIZE_MAX + 1), (), ()),
     "a transaction": (HEAVY + 1, (), ((LIGHT, (), (PUT,), ()),), ()),
 }
 """What makes a transaction light, long or heavy."""
@@ -369,8 +376,8 @@ WITHIN: dict[str, Callable[[int], Operation]] = {
     "a key": lambda more: (33, (), ((3, bytes(3 + more)),), ()),
     "a value": lambda more: (33, (), (), ((1, b"k", bytes(5 + more)),)),
     "a value further in": lambda more: (33, (), ((33, (), ((2, b"k", bytes(5 + more)),), ()),), ()),
-    "its operations": lambda more: (33, (), (PUT,) * (PARTS_MAX + more), ()),
-    "its compares": lambda more: (33, (COMPARE,) * (PARTS_MAX + more), (), ()),
+    "its operations": lambda more: (33, (), (PUT,) * (LIST_LENGTH_MAX + more), ()),
+    "its compares": lambda more: (33, (COMPARE,) * (LIST_LENGTH_MAX + more), (), ()),
 }
 
 
@@ -392,7 +399,10 @@ def test_a_transaction_fits_into_a_request():
     places = [inspector.first_too_large((whole,)) for whole in wholes]
 
     assert places == [None, 0]
-    for operations in ((PUT,) * PARTS_MAX, tuple(encode(found.command) for found in some[:2])):
+    for operations in (
+        (PUT,) * LIST_LENGTH_MAX,
+        tuple(encode(found.command) for found in some[:2]),
+    ):
         whole = (33, (COMPARE,), operations, ())
         length = len(encode_message(WriteRequest(INTEGER_MAX, INTEGER_MAX, INTEGER_MAX, (whole,))))
         assert length <= weight(whole) + 100
@@ -400,7 +410,7 @@ def test_a_transaction_fits_into_a_request():
 
 def test_transactions_may_lie_in_each_other_to_a_bound():
     """So deep and no deeper; the next one is among the garbage above."""
-    assert Validator(OPERATIONS, SizeLimits()).first_too_large((nested(NESTED_MAX - 1),)) is None
+    assert Validator(OPERATIONS, SizeLimits()).first_too_large((nested(NESTING_MAX - 1),)) is None
 
 
 def test_what_callers_make_is_a_transaction():

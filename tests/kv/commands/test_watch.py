@@ -4,15 +4,13 @@ from functools import partial
 
 import pytest
 
+from kvorum.kv.client.op import Event, WatchResponse, changes, compact, delete, delete_range, put
+from kvorum.kv.client.op import txn as transaction
 from kvorum.kv.client.watch import Watching
 from kvorum.kv.commands import watch
 from kvorum.kv.commands.command import Bound, Rejected
-from kvorum.kv.commands.compact import compact
-from kvorum.kv.commands.delete import delete, delete_range
-from kvorum.kv.commands.put import put
-from kvorum.kv.commands.transaction import transaction
-from kvorum.kv.commands.watch import Changes, Event, WatchResponse, changes
-from kvorum.messages.client import ErrorCode
+from kvorum.kv.commands.watch import Changes
+from kvorum.messages.errors import ErrorCode
 from tests.kv import requests
 
 GOLDEN = [(Changes(Bound(b"a"), Bound(b"b"), 5, 3), (98, b"a", b"b", 5, 3))]
@@ -68,7 +66,7 @@ def test_a_revision_is_told_as_a_whole(do, monkeypatch):
     monkeypatch.setattr(watch, "REVISION_BYTES_MAX", 14)
     with pytest.raises(Rejected) as rejected:
         do(changes(after=1))
-    assert (rejected.value.reason, rejected.value.limit) == (ErrorCode.TOO_LARGE, 14)
+    assert (rejected.value.code, rejected.value.limit) == (ErrorCode.TOO_LARGE, 14)
 
 
 def test_an_answer_names_no_revision_behind_its_events(do, monkeypatch):
@@ -110,7 +108,7 @@ def test_a_slow_client_misses_nothing_or_is_told(do):
 
     with pytest.raises(Rejected) as rejected:
         do(watching.next())
-    assert (rejected.value.reason, rejected.value.limit) == (ErrorCode.COMPACTED, 5)
+    assert (rejected.value.code, rejected.value.limit) == (ErrorCode.COMPACTED, 5)
 
 
 def test_a_watch_begins_now(do):

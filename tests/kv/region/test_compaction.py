@@ -3,7 +3,7 @@
 import pytest
 
 from kvorum.kv.client import op
-from kvorum.kv.commands import LEVEL, encode
+from kvorum.kv.commands import FEATURE_LEVEL, encode
 from kvorum.kv.region.compaction import MARKS_MAX, Retention
 from kvorum.messages.client import WriteRequest
 from kvorum.messages.local import Committed
@@ -75,14 +75,16 @@ def test_what_a_node_applies_at_its_start_is_not_taken_for_old():
     before.says(b"clerk", opening(1, 1))
     node = Node()
     replayed = tuple([Entry(1, COMMAND, message.payload) for message in before.log])
-    node.server.on_local(Committed(SYSTEM_REGION, 1, replayed))
+    node.server.on_raft(Committed(SYSTEM_REGION, 1, replayed))
     node.now_ms = 10 * HOUR_MS
     node.turn()
 
     forgotten = []
     for number in range(1, 4):
         node.says(b"clerk", put(1, number))
-        forgotten += [decode_payload(message.payload, LEVEL).compact for message in node.log]
+        forgotten += [
+            decode_payload(message.payload, FEATURE_LEVEL).compact for message in node.log
+        ]
         node.place()
         node.commit()
 

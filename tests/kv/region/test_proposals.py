@@ -2,19 +2,19 @@
 
 from collections import Counter
 
-from kvorum.kv.commands import LEVEL
+from kvorum.kv.commands import FEATURE_LEVEL
 from kvorum.kv.region.proposals import BATCH_COST_MAX, BATCH_MS_MAX, Proposals, Waiting
-from kvorum.messages.client import ErrorCode
 from kvorum.messages.client_codec import encode
-from kvorum.messages.payload import PAYLOAD_BYTES_MAX, REQUESTS_MAX, Execution, decode_payload
+from kvorum.messages.errors import ErrorCode
+from kvorum.messages.payload import PAYLOAD_BYTES_MAX, REQUESTS_MAX, SessionWrite, decode_payload
 from tests.kv.conftest import FOLLOWER, LEADER, LIMITS, Node, get, put, refusals
 
-WRITING = Execution(1, 1, 1, ())
+WRITING = SessionWrite(1, 1, 1, ())
 
 
 def requests_proposed(node):
     """How many requests each proposal that Raft was handed holds."""
-    return [len(decode_payload(message.payload, LEVEL).requests) for message in node.log]
+    return [len(decode_payload(message.payload, FEATURE_LEVEL).requests) for message in node.log]
 
 
 def test_requests_that_come_while_a_batch_is_on_its_way_are_the_next_batch(node):
@@ -227,7 +227,7 @@ def test_while_batches_overlap_clients_that_were_answered_long_ago_are_forgotten
         assert proposals.may_leave(now_ms)
         (entry,) = proposals.next_batch(now_ms)
         proposals.propose(number, entry)
-        proposals.place(number, 3, number)
+        proposals.database(number, 3, number)
         proposals.committed(number - 1, 3)
 
     assert len(proposals._answered) == 1

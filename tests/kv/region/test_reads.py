@@ -4,8 +4,9 @@ from kvorum.kv.commands.command import STEP_BYTES
 from kvorum.kv.region import reads as reading
 from kvorum.kv.region.proposals import BATCH_MS_MAX
 from kvorum.kv.region.reads import TURN_READS_MAX
-from kvorum.messages.client import LEASE, STALE, ErrorCode, ErrorResponse, ReadResponse
+from kvorum.messages.client import LEASE, STALE, ErrorResponse, ReadResponse
 from kvorum.messages.client_codec import encode
+from kvorum.messages.errors import ErrorCode
 from tests.kv.conftest import FOLLOWER, LIMITS, Node, get, opening, put, refusals
 
 
@@ -59,11 +60,11 @@ def test_a_greedy_reader_leaves_the_others_their_part_of_a_turn():
     follower.server.on_frame(b"modest", encode(get(9, b"k", level=STALE)))
 
     answered: list[list[int]] = []
-    while follower.server.is_delayed or not answered:
+    while follower.server.needs_turn or not answered:
         answered.append([reply.request_id for _, reply in follower.turn()])
 
     assert answered == [[9, 0, 1], [2, 3]]
-    assert follower.server.reading.waiting == 0
+    assert follower.server.system.reads.waiting == 0
 
 
 def test_a_turn_ends_after_long_reads_and_their_client_is_refused_first(monkeypatch):

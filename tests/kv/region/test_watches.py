@@ -4,24 +4,29 @@ from typing import Any
 
 import pytest
 
+from kvorum.kv.client.op import (
+    Request,
+    Text,
+    changes,
+    count_page,
+    create_space,
+    delete,
+    drop_space,
+    in_space,
+    put,
+)
 from kvorum.kv.commands import encode
-from kvorum.kv.commands.command import Request, Text
-from kvorum.kv.commands.delete import delete
-from kvorum.kv.commands.put import put
-from kvorum.kv.commands.scan import count_page
-from kvorum.kv.commands.spaces import create_space, drop_space, in_space
-from kvorum.kv.commands.watch import changes
 from kvorum.kv.region import watches
-from kvorum.kv.server.server import PARKED_MS_MAX
+from kvorum.kv.region.region import PARKED_MS_MAX
 from kvorum.messages.client import (
     WAIT,
     ClientsRequest,
-    ErrorCode,
     ErrorResponse,
     ReadRequest,
     ReadResponse,
     WriteRequest,
 )
+from kvorum.messages.errors import ErrorCode
 from kvorum.messages.local import RoleChanged
 from kvorum.messages.peer import SYSTEM_REGION
 from tests.kv.conftest import FOLLOWER, Node, get, refusals
@@ -95,7 +100,7 @@ def test_what_has_happened_is_told_at_once(node, writer):
     ((client, answer),) = node.says(b"late", asks(7, after=2))
 
     assert (client, answer.request_id, answer.revision) == (b"late", 7, 3)
-    assert answer.values == ((ErrorCode.NONE, 3, ((3, b"a", (2, 3, 2, b"2", 0), None),)),)
+    assert answer.values == ((ErrorCode.OK, 3, ((3, b"a", (2, 3, 2, b"2", 0), None),)),)
 
 
 def test_a_change_that_is_filtered_wakes_nobody(node, writer):
@@ -116,7 +121,7 @@ def test_a_watch_whose_keys_do_not_change_stays_up_to_date(node, writer):
 
     node.machine.compacted = node.machine.revision
 
-    nothing = ((ErrorCode.NONE, node.machine.revision, ()),)
+    nothing = ((ErrorCode.OK, node.machine.revision, ()),)
     assert [(client, reply.values) for client, reply in node.turn()] == [
         (b"quiet", nothing),
         (b"filtered", nothing),
@@ -131,7 +136,7 @@ def test_a_wait_has_an_end(node):
 
     node.now_ms += 1
 
-    assert node.turn() == [(b"clerk", ReadResponse(1, 1, 0, ((ErrorCode.NONE, 1, ()),)))]
+    assert node.turn() == [(b"clerk", ReadResponse(1, 1, 0, ((ErrorCode.OK, 1, ()),)))]
     assert node.turn() == []
 
 
@@ -183,7 +188,7 @@ def test_a_node_that_installs_a_snapshot_goes_on(node, writer):
     assert behind.says(b"early", asks(1, after=1)) == []
     assert behind.says(b"late", asks(2, after=2)) == []
 
-    behind.server.machine = node.machine
+    behind.server.system.machine = node.system.machine
 
     told = {client: reply.values[0][2] for client, reply in behind.turn()}
     revisions = {client: [row[0] for row in rows] for client, rows in told.items()}

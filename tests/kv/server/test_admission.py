@@ -7,10 +7,10 @@ from kvorum.kv.client import op
 from kvorum.kv.commands import encode
 from kvorum.kv.server.admission import FAILURES_MAX, SECOND_MS
 from kvorum.messages.access import (
-    LIMITED,
+    AUTH_ENABLED,
     READ,
-    ROLE,
-    USER,
+    ROLE_PREFIX,
+    USER_PREFIX,
     USERS,
     Permission,
     User,
@@ -21,7 +21,6 @@ from kvorum.messages.access import (
 from kvorum.messages.client import (
     STALE,
     ClientsRequest,
-    ErrorCode,
     ErrorResponse,
     Login,
     LoginResponse,
@@ -30,6 +29,7 @@ from kvorum.messages.client import (
     StatusRequest,
     WriteRequest,
 )
+from kvorum.messages.errors import ErrorCode
 from kvorum.messages.payload import REQUESTS_MAX
 from tests.kv.conftest import ABOUT, LIMITS, Node, get, opening, put
 
@@ -45,16 +45,16 @@ def node(monkeypatch):
     monkeypatch.setattr("tests.kv.conftest.ABOUT", about)
     made = Node(
         limits=LIMITS._replace(
-            key_bytes_max=500, pending_bytes_max=2**24, client_frames_max=REQUESTS_MAX
+            key_bytes_max=500, pending_bytes_max=2**24, client_requests_max=REQUESTS_MAX
         )
     )
     session = made.session()
     ann = User("salt", (digest_of(SECRET), digest_of(KEY)), (b"reader",))
     change(made, session, 1, op.create_space(USERS))
-    change(made, session, 2, op.in_space(USERS, op.put(USER + b"ann", encode_user(ann))))
+    change(made, session, 2, op.in_space(USERS, op.put(USER_PREFIX + b"ann", encode_user(ann))))
     role = encode_role((Permission(READ, None),))
-    change(made, session, 3, op.in_space(USERS, op.put(ROLE + b"reader", role)))
-    change(made, session, 4, op.in_space(USERS, op.put(LIMITED, b"")))
+    change(made, session, 3, op.in_space(USERS, op.put(ROLE_PREFIX + b"reader", role)))
+    change(made, session, 4, op.in_space(USERS, op.put(AUTH_ENABLED, b"")))
     return made
 
 
@@ -70,7 +70,7 @@ def test_strangers_are_told_to_log_in(node):
     for request in (get(5, b"k"), get(5, b"k", level=STALE), opening(5, 9), put(9, 5)):
         ((_, answer),) = node.says(OTHER, request)
         assert isinstance(answer, ErrorResponse)
-        assert (answer.reason, answer.number) == (ErrorCode.UNAUTHENTICATED, 5)
+        assert (answer.code, answer.number) == (ErrorCode.UNAUTHENTICATED, 5)
     for client in (OTHER, ANN):  # names of keys, and Ann may not read all of them
         ((_, answer),) = node.says(client, ClientsRequest(5))
         assert (answer.reason, answer.number) == (ErrorCode.PERMISSION_DENIED, 5)
@@ -82,7 +82,7 @@ def test_the_operator_may_do_everything(node):
     """Who has the cluster's key is never locked out."""
     node.says(OTHER, Login(1, "", OPERATOR_SECRET.hex()))
 
-    change(node, 1, 5, op.in_space(USERS, op.delete(LIMITED)), OTHER)
+    change(node, 1, 5, op.in_space(USERS, op.delete(AUTH_ENABLED)), OTHER)
 
     answer = ReadResponse(1, 6, 0, (None,))
     assert node.says(b"anybody", get(1, b"k", level=STALE)) == [(b"anybody", answer)]
@@ -139,7 +139,7 @@ def test_a_connection_ends_with_the_secret_that_it_has_used(node):
     node.says(OTHER, Login(1, "", OPERATOR_SECRET.hex()))
     other = encode_user(User("salt", (digest_of(b"new"),), (b"reader",)))
 
-    change(node, 1, 5, op.in_space(USERS, op.put(USER + b"ann", other)), OTHER)
+    change(node, 1, 5, op.in_space(USERS, op.put(USER_PREFIX + b"ann", other)), OTHER)
 
     assert node.says(ANN, get(2, b"k"))[0][1].reason == ErrorCode.UNAUTHENTICATED
 
@@ -172,7 +172,7 @@ def test_the_name_of_a_user_counts_in_the_size_of_an_entry(node):
     """The log repeats it with each request, and an entry that is too long would end the leader."""
     name, user = "n" * 490, encode_user(User("", (digest_of(KEY),), ()))
     node.says(OTHER, Login(1, "", OPERATOR_SECRET.hex()))
-    change(node, 1, 5, op.in_space(USERS, op.put(USER + name.encode(), user)), OTHER)
+    change(node, 1, 5, op.in_space(USERS, op.put(USER_PREFIX + name.encode(), user)), OTHER)
     node.says(ANN, Login(1, name, KEY.hex()))
 
     node.says(ANN, *[WriteRequest(2**62, 2**62, 2**62, ())] * REQUESTS_MAX)
@@ -180,11 +180,11 @@ def test_the_name_of_a_user_counts_in_the_size_of_an_entry(node):
     assert len(node.log) > 1
 
 
-@pytest.mark.parametrize("write", [op.put("k", "v"), op.in_space(USERS, op.delete(LIMITED))])
+@pytest.mark.parametrize("write", [op.put("k", "v"), op.in_space(USERS, op.delete(AUTH_ENABLED))])
 def test_a_forbidden_write_does_not_enter_the_log(node, write):
     """Ann may only read."""
     node.says(ANN, Login(1, "ann", SECRET.hex()))
     ((_, answer),) = node.says(ANN, WriteRequest(9, 5, 5, ((0,), encode(write.command))))
 
     assert isinstance(answer, ErrorResponse)
-    assert (answer.reason, answer.number, node.log) == (ErrorCode.PERMISSION_DENIED, 6, [])
+    assert (answer.code, answer.number, node.log) == (ErrorCode.PERMISSION_DENIED, 6, [])

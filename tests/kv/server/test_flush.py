@@ -4,8 +4,9 @@ from functools import partial
 
 import pytest
 
+from kvorum.kv.region.region import load_machine
 from kvorum.kv.server import flush as flush_control
-from kvorum.kv.server.flush import FULL_DISK_S, FlushAt, FlushControl, load_machine
+from kvorum.kv.server.flush import FULL_DISK_S, FlushControl, FlushLimits
 from kvorum.kv.server.server import Server
 from kvorum.kv.state.machine import StateMachine
 from kvorum.messages.client_codec import encode
@@ -29,7 +30,7 @@ from kvorum.sim.nodes.store import Durable, SimulatedStore, StateDisk
 from tests.kv.conftest import ABOUT, LEADER, LIMITS, fill, opening, values_of
 
 MEMBERS = Membership((1, 2, 3))
-FLUSH_AT = FlushAt(bytes_max=1_000, keys_max=3, age_s_max=5.0)
+FLUSH_AT = FlushLimits(bytes_max=1_000, keys_max=3, age_s_max=5.0)
 CHUNK = InstallSnapshot(0, 1, 2, 3, 9, 3, MEMBERS, 0, b"", done=True)
 
 

@@ -1,7 +1,8 @@
 """kv/server/long_answers.py: answers in parts, and how many bytes of them may wait."""
 
 from kvorum.kv.region.reads import ANSWER_BYTES_MAX, UNSENT_BYTES_MAX_OF_ALL, bytes_of
-from kvorum.messages.client import STALE, ErrorCode, ErrorResponse, ReadResponse
+from kvorum.messages.client import STALE, ErrorResponse, ReadResponse
+from kvorum.messages.errors import ErrorCode
 from tests.kv.conftest import fill, get, refusals
 
 

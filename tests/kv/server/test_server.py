@@ -2,27 +2,34 @@
 
 import pytest
 
-from kvorum.kv.client.outcomes import Failed, Why, rejected
-from kvorum.kv.commands import LEVEL, SINCE
+from kvorum.kv.client.op import (
+    Request,
+    compact,
+    create_space,
+    delete,
+    delete_range,
+    grant,
+    in_space,
+    lead,
+    remove_member,
+    set_learner,
+    set_member,
+)
+from kvorum.kv.client.op import get as get_key
+from kvorum.kv.client.op import put as put_key
+from kvorum.kv.client.op import txn as transaction
+from kvorum.kv.client.outcomes import Failed, rejected
+from kvorum.kv.commands import FEATURE_LEVEL, SINCE
 from kvorum.kv.commands import encode as encode_operation
-from kvorum.kv.commands.command import Key, Request, Value
-from kvorum.kv.commands.compact import compact
-from kvorum.kv.commands.delete import delete, delete_range
-from kvorum.kv.commands.get import get as get_key
-from kvorum.kv.commands.leases import grant
-from kvorum.kv.commands.members import lead, remove_member, set_learner, set_member
+from kvorum.kv.commands.command import Key, Value
 from kvorum.kv.commands.put import Append
-from kvorum.kv.commands.put import put as put_key
-from kvorum.kv.commands.spaces import create_space, in_space
-from kvorum.kv.commands.transaction import transaction
+from kvorum.kv.region.host import Limits
 from kvorum.kv.region.proposals import BATCH_MS_MAX
-from kvorum.kv.server.admin import Limits
+from kvorum.kv.region.region import PARKED_MAX, PARKED_MS_MAX
+from kvorum.kv.server.admission import SESSION_OPENS_MAX
 from kvorum.kv.server.server import (
     ANSWERED_MAX,
     BY_OPERATOR,
-    OPENINGS_MAX,
-    PARKED_MAX,
-    PARKED_MS_MAX,
     QUESTIONS_MAX,
     STANDSTILL_MS,
     UNTOLD_BYTES_MAX,
@@ -34,7 +41,6 @@ from kvorum.messages.client import (
     VERSION,
     BatchResult,
     CountersRequest,
-    ErrorCode,
     ErrorResponse,
     Hello,
     MembersRequest,
@@ -51,6 +57,7 @@ from kvorum.messages.client import (
     WriteResponse,
 )
 from kvorum.messages.client_codec import encode
+from kvorum.messages.errors import ErrorCode
 from kvorum.messages.local import (
     Applied,
     Committed,
@@ -133,7 +140,7 @@ def test_while_nobody_leads_a_clerk_hears_of_the_next_leader_at_once():
     node = Node(NOBODY_LEADS)
     assert node.says(b"clerk", put(1, 1)) == []
 
-    node.server.on_local(FOLLOWER)
+    node.server.on_raft(FOLLOWER)
 
     assert node.turn() == [(b"clerk", ErrorResponse(1, 1, ErrorCode.NOT_LEADER, "two:2"))]
     assert node.turn() == []
@@ -184,7 +191,7 @@ def test_a_write_whose_entry_was_overwritten_is_told_to_retry(node):
     session = node.session()
     node.says(b"clerk", put(session, 1))
     node.place()
-    node.log[:] = [node.log[0]._replace(payload=encode_payload(Payload(LEVEL, 0, 0, ())))]
+    node.log[:] = [node.log[0]._replace(payload=encode_payload(Payload(FEATURE_LEVEL, 0, 0, ())))]
 
     replies = node.commit(term=4)
 
@@ -413,14 +420,14 @@ def test_a_read_of_a_later_version_is_refused_alone(node):
 
     ((_, values),) = node.answer_reads(0)
     assert values.values == (None, (ErrorCode.UNSUPPORTED, 0), (ErrorCode.UNSUPPORTED, 0))
-    assert rejected(*values.values[1]) == Failed(Why.UNSUPPORTED)
+    assert rejected(*values.values[1]) == Failed(ErrorCode.UNSUPPORTED)
 
 
 def test_a_leader_refuses_an_operation_above_the_clusters_level(node, monkeypatch):
     """K5: a node that does not know it would stop; what all nodes know is let in."""
     session = node.session()
     append = encode_operation(Append(Key(b"k"), Value(b"v")))
-    monkeypatch.setitem(SINCE, append[0], LEVEL + 1)
+    monkeypatch.setitem(SINCE, append[0], FEATURE_LEVEL + 1)
     old = put(session, 4)
 
     replies = node.says(b"clerk", old._replace(operations=(*old.operations, append)))
@@ -431,7 +438,7 @@ def test_a_leader_refuses_an_operation_above_the_clusters_level(node, monkeypatc
     for whole in (33, (), (append,), ()), (33, (), (), ((33, (), ((0,), append), ()),)):
         replies = node.says(b"clerk", WriteRequest(session, 5, 1, (whole,)))
         assert replies == [(b"clerk", ErrorResponse(session, 5, ErrorCode.UNSUPPORTED, "one:1"))]
-    node.machine.level = LEVEL + 1
+    node.machine.level = FEATURE_LEVEL + 1
     assert node.says(b"clerk", WriteRequest(session, 5, 1, (append,))) == []
 
 
@@ -451,13 +458,13 @@ def test_the_answer_about_a_session_names_its_request(node):
 
 def elapsed(node):
     """The time that each proposal writes into the log."""
-    return [decode_payload(message.payload, LEVEL).elapsed_ms for message in node.log]
+    return [decode_payload(message.payload, FEATURE_LEVEL).elapsed_ms for message in node.log]
 
 
 def test_a_client_cannot_end_the_sessions_of_others_by_opening_many(node):
     """At most as many in an hour as there may be in all; idle ones have expired by then."""
-    assert OPENINGS_MAX * SESSION_IDLE_MS // 1000 < SESSIONS_MAX
-    for number in range(OPENINGS_MAX):
+    assert SESSION_OPENS_MAX * SESSION_IDLE_MS // 1000 < SESSIONS_MAX
+    for number in range(SESSION_OPENS_MAX):
         assert node.run(b"greedy", opening(number, number + 1))[0][1].session == number + 1
 
     assert refusals(node.says(b"greedy", opening(7, 1000)))[0][0] == ErrorCode.OVERLOADED
@@ -474,7 +481,7 @@ def test_time_in_the_log_is_what_passed_while_leading():
     node.turn()
     node.now_ms += BATCH_MS_MAX
     node.turn()
-    node.server.on_local(LEADER)
+    node.server.on_raft(LEADER)
     for passed_ms in (0, BATCH_MS_MAX, STANDSTILL_MS, STANDSTILL_MS + 1, 10**8):
         node.now_ms += passed_ms
         node.says(b"%d" % passed_ms, opening(1, 1))
@@ -502,7 +509,7 @@ def test_time_is_written_into_the_log_while_a_session_waits_for_it(node):
     node.place()
     node.commit()
     assert len(node.log) == 1
-    assert decode_payload(node.log[0].payload, LEVEL).requests == ()
+    assert decode_payload(node.log[0].payload, FEATURE_LEVEL).requests == ()
 
 
 def test_a_lease_that_is_due_ends_with_one_entry(node):

@@ -2,11 +2,11 @@
 
 import pytest
 
-from kvorum.kv.commands import LEVEL, encode
+from kvorum.kv.commands import FEATURE_LEVEL, encode
 from kvorum.kv.commands.command import Command, Key, Value
 from kvorum.kv.commands.put import Append, Put
 from kvorum.kv.state.machine import StateMachine
-from kvorum.messages.payload import Execution, Payload, SessionOpen, encode_payload
+from kvorum.messages.payload import Payload, SessionOpen, SessionWrite, encode_payload
 from kvorum.messages.peer import COMMAND, Entry, Membership, Snapshot
 from tests.kv.conftest import stores_of
 
@@ -23,9 +23,9 @@ def machine():
     return made
 
 
-def apply(machine, *requests: SessionOpen | Execution, elapsed_ms=0, compact=0):
+def apply(machine, *requests: SessionOpen | SessionWrite, elapsed_ms=0, compact=0):
     """Apply one entry that holds these requests: its answers."""
-    payload = encode_payload(Payload(LEVEL, elapsed_ms, compact, requests))
+    payload = encode_payload(Payload(FEATURE_LEVEL, elapsed_ms, compact, requests))
     return machine.apply(machine.applied_index + 1, Entry(1, COMMAND, payload))
 
 
@@ -41,4 +41,4 @@ def append(value, key=b"k"):
 
 def write(first, *commands: Command, session=7, below=1):
     """A request to write, from that number on."""
-    return Execution(session, first, below, tuple(map(encode, commands)))
+    return SessionWrite(session, first, below, tuple(map(encode, commands)))

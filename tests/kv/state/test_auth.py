@@ -9,16 +9,16 @@ from hypothesis import strategies as st
 
 from kvorum.kv.auth import Guard
 from kvorum.kv.client import op
+from kvorum.kv.client.op import Request
 from kvorum.kv.commands import encode
-from kvorum.kv.commands.command import Request
-from kvorum.kv.state.leases import CHOSEN_MAX
+from kvorum.kv.state.leases import ALLOCATED_ID_MAX
 from kvorum.messages.access import (
     ADMIN,
-    LIMITED,
+    AUTH_ENABLED,
     OPERATOR,
     READ,
-    ROLE,
-    USER,
+    ROLE_PREFIX,
+    USER_PREFIX,
     USERS,
     WRITE,
     Permission,
@@ -26,7 +26,8 @@ from kvorum.messages.access import (
     encode_role,
     encode_user,
 )
-from kvorum.messages.client import ErrorCode, ErrorResponse
+from kvorum.messages.client import ErrorResponse
+from kvorum.messages.errors import ErrorCode
 from kvorum.messages.payload import UserExecution
 from tests.kv.conftest import values_of
 from tests.kv.state.conftest import apply, write
@@ -47,11 +48,13 @@ class Cluster:
         self._number = 0
         users = {**NAMES, b"ada": (b"admin",)}
         self.does(OPERATOR, op.create_space(USERS), op.create_space("other"))
-        records = {USER + name: encode_user(User("", (), roles)) for name, roles in users.items()}
-        records |= {ROLE + role: encode_role(allows) for role, allows in ROLES.items()}
+        records = {
+            USER_PREFIX + name: encode_user(User("", (), roles)) for name, roles in users.items()
+        }
+        records |= {ROLE_PREFIX + role: encode_role(allows) for role, allows in ROLES.items()}
         self.writes = [op.in_space(USERS, op.put(key, value)) for key, value in records.items()]
         self.does(OPERATOR, *self.writes, op.put("a/1", "x"), op.put("c/1", "y"))
-        self.does(OPERATOR, op.in_space(USERS, op.put(LIMITED, "")))
+        self.does(OPERATOR, op.in_space(USERS, op.put(AUTH_ENABLED, "")))
 
     def does(self, user: bytes | None, *requests: Request[Any]) -> list[int]:
         """The reasons of the results, NONE for what is done."""
@@ -61,7 +64,7 @@ class Cluster:
             request = UserExecution(user, *request)
         (answer,) = apply(self.machine, request)
         if isinstance(answer, ErrorResponse):
-            return [answer.reason]
+            return [answer.code]
         self._number += len(requests)
         return [result.reason for result in answer.executed[0].results] or [0] * len(requests)
 
@@ -94,7 +97,7 @@ NO = ErrorCode.PERMISSION_DENIED
         pytest.param(op.txn([op.exists("a/1")]), {b"rita", b"both"}, id="a compare"),
         pytest.param(op.txn([op.exists("c/1")]), set(), id="a compare elsewhere"),
         pytest.param(op.in_space("other", op.put("c", "v")), {b"walt", b"both"}, id="a space"),
-        pytest.param(op.in_space(USERS, op.put(USER + b"eve", "")), set(), id="the users"),
+        pytest.param(op.in_space(USERS, op.put(USER_PREFIX + b"eve", "")), set(), id="the users"),
         pytest.param(op.compact(2), set(), id="compact"),
         pytest.param(op.lead(2), set(), id="lead"),
         pytest.param(op.remove_member(2), set(), id="members"),
@@ -111,8 +114,8 @@ def test_users_do_what_their_roles_allow(cluster, request_, allowed):
             assert cluster.does(user, request_) == [NO], user
     assert cluster.machine.revision == before
     for user in sorted(allowed):
-        assert cluster.does(user, request_) == [ErrorCode.NONE], user
-    assert cluster.does(b"ada", request_) == [ErrorCode.NONE]
+        assert cluster.does(user, request_) == [ErrorCode.OK], user
+    assert cluster.does(b"ada", request_) == [ErrorCode.OK]
 
 
 def test_a_transaction_that_is_allowed_in_part_changes_nothing(cluster):
@@ -126,23 +129,23 @@ def test_a_transaction_that_is_allowed_in_part_changes_nothing(cluster):
 def test_who_is_not_known_is_told_to_log_in(cluster):
     """And nothing of the request counts, so that it can be sent again."""
     assert cluster.does(None, op.put("a/1", "v")) == [ErrorCode.UNAUTHENTICATED]
-    assert cluster.does(b"walt", op.put("a/1", "v")) == [ErrorCode.NONE]
+    assert cluster.does(b"walt", op.put("a/1", "v")) == [ErrorCode.OK]
 
 
 def test_a_change_of_roles_holds_for_the_next_operation(cluster):
     """Also within one entry of the log, and also if the change itself is taken back."""
-    promote = op.in_space(USERS, op.put(USER + b"ada", encode_user(User("", (), ()))))
+    promote = op.in_space(USERS, op.put(USER_PREFIX + b"ada", encode_user(User("", (), ()))))
     undone = op.txn(then=[promote, op.increment("a/1")])  # its value is no number
 
-    assert cluster.does(b"ada", undone, op.compact(2)) == [ErrorCode.NOT_A_NUMBER, ErrorCode.NONE]
-    assert cluster.does(b"ada", promote, op.compact(3)) == [ErrorCode.NONE, NO]
+    assert cluster.does(b"ada", undone, op.compact(2)) == [ErrorCode.NOT_A_NUMBER, ErrorCode.OK]
+    assert cluster.does(b"ada", promote, op.compact(3)) == [ErrorCode.OK, NO]
 
 
 def test_a_user_ends_with_the_lease_of_its_record(cluster):
     """No operation changes the users then, and still the machine must forget what it has cached."""
     record = encode_user(User("", (), (b"writer",)))
-    cluster.does(OPERATOR, op.in_space(USERS, op.put(USER + b"guest", record, ttl=1)))
-    assert cluster.does(b"guest", op.put("a/1", "y")) == [ErrorCode.NONE]
+    cluster.does(OPERATOR, op.in_space(USERS, op.put(USER_PREFIX + b"guest", record, ttl=1)))
+    assert cluster.does(b"guest", op.put("a/1", "y")) == [ErrorCode.OK]
     assert cluster.machine.user(b"guest")
 
     apply(cluster.machine, elapsed_ms=1_000)
@@ -167,7 +170,7 @@ def test_a_lease_ends_only_with_all_of_its_keys(cluster):
     assert cluster.does(b"rita", op.revoke(5)) == [NO]
     cluster.does(OPERATOR, op.put("c/l", "", lease=5))
     assert cluster.does(b"both", op.revoke(5)) == [NO]
-    assert cluster.does(b"both", op.keep_alive(5)) == [ErrorCode.NONE]
+    assert cluster.does(b"both", op.keep_alive(5)) == [ErrorCode.OK]
 
 
 def test_no_user_attaches_a_key_to_the_lease_of_others(cluster):
@@ -176,19 +179,19 @@ def test_no_user_attaches_a_key_to_the_lease_of_others(cluster):
     assert cluster.does(b"walt", op.put("a/l", "", lease=5)) == [NO]
 
     cluster.does(OPERATOR, op.delete("c/l"))
-    assert cluster.does(b"walt", op.put("a/l", "", lease=5)) == [ErrorCode.NONE]
+    assert cluster.does(b"walt", op.put("a/l", "", lease=5)) == [ErrorCode.OK]
 
 
 def test_no_user_makes_others_share_a_lease(cluster):
     """Whichever numbers it chooses for its own."""
-    cluster.does(b"rita", op.grant(60, CHOSEN_MAX - 1), op.grant(60, CHOSEN_MAX + 1))
+    cluster.does(b"rita", op.grant(60, ALLOCATED_ID_MAX - 1), op.grant(60, ALLOCATED_ID_MAX + 1))
 
-    cluster.does(b"walt", op.grant(60), op.revoke(CHOSEN_MAX), op.grant(60), op.grant(60))
+    cluster.does(b"walt", op.grant(60), op.revoke(ALLOCATED_ID_MAX), op.grant(60), op.grant(60))
 
-    assert sorted(lease - CHOSEN_MAX for lease in cluster.machine.leases) == [-1, 1, 2, 3]
+    assert sorted(lease - ALLOCATED_ID_MAX for lease in cluster.machine.leases) == [-1, 1, 2, 3]
 
 
-@pytest.mark.parametrize("damaged", [USER + b"ada", ROLE + b"admin"])
+@pytest.mark.parametrize("damaged", [USER_PREFIX + b"ada", ROLE_PREFIX + b"admin"])
 def test_a_damaged_record_allows_nothing(cluster, damaged):
     """Rather too little than too much; the operator can mend it."""
     cluster.does(OPERATOR, op.in_space(USERS, op.put(damaged, b"\xc1")))
@@ -198,9 +201,9 @@ def test_a_damaged_record_allows_nothing(cluster, damaged):
 
 def test_without_a_limit_everybody_is_served(cluster):
     """The users stay, and count again later."""
-    cluster.does(OPERATOR, op.in_space(USERS, op.delete(LIMITED)))
+    cluster.does(OPERATOR, op.in_space(USERS, op.delete(AUTH_ENABLED)))
 
-    assert cluster.does(None, op.put("c/1", "v")) == [ErrorCode.NONE]
+    assert cluster.does(None, op.put("c/1", "v")) == [ErrorCode.OK]
 
 
 KEYS = st.binary(max_size=2)

@@ -4,12 +4,12 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from kvorum.kv.commands import LEVEL
-from kvorum.kv.server.flush import load_machine
+from kvorum.kv.commands import FEATURE_LEVEL
+from kvorum.kv.region.region import load_machine
 from kvorum.kv.state import hash as hash_chain
-from kvorum.kv.state.hash import BUSY_CHANGES, BUSY_INTERVALS, RECENT_MAX, SCRUB_MS
+from kvorum.kv.state.hash import BUSY_CHANGES, BUSY_INTERVALS, RECENT_MAX, SCRUB_INTERVAL_MS
 from kvorum.kv.state.machine import StateMachine
-from kvorum.messages.payload import Execution, Payload, SessionOpen, encode_payload
+from kvorum.messages.payload import Payload, SessionOpen, SessionWrite, encode_payload
 from kvorum.messages.peer import COMMAND, NOOP, Entry
 from kvorum.sim.nodes.store import SimulatedStore, StateDisk
 from tests.kv.conftest import fill, stores_of
@@ -37,7 +37,7 @@ class Replica:
         """The state as it is on disk."""
 
         def make(store, applied, meta):
-            return StateMachine(store, applied, meta, scrub_ms=INTERVAL_MS)
+            return StateMachine(store, applied, meta, scrub_interval_ms=INTERVAL_MS)
 
         self.machine = load_machine(make, self.store, FIRST)
         self.check()
@@ -54,7 +54,7 @@ class Replica:
         machine = self.machine
         if machine.applied_index > self.store.applied_index:
             meta, place = machine.meta(), machine.applied
-            self.store.freeze(meta, place, machine.revision, machine.oldest_by_place())
+            self.store.freeze(meta, place, machine.revision, machine.retention_by_database())
             self.store.flush()
             self.store.release()
 
@@ -109,15 +109,15 @@ def test_whenever_it_is_flushed_lost_or_sent_a_state_has_one_hash(entries, steps
 
 def add_entries(log, first, entries):
     """The first replica applies each entry at once: what may be compacted depends on it."""
-    payload = Payload(LEVEL, 0, 0, (SessionOpen(7, EARLY),))
+    payload = Payload(FEATURE_LEVEL, 0, 0, (SessionOpen(7, EARLY),))
     log.append(Entry(1, COMMAND, encode_payload(payload)))
     first.apply_one()
     sequence = 1
     for operations, elapsed_ms, kept in entries:
         compact = max(0, first.machine.revision - kept)
-        request = Execution(7, sequence, sequence, operations)
+        request = SessionWrite(7, sequence, sequence, operations)
         sequence += len(operations)
-        payload = Payload(LEVEL, elapsed_ms, compact, (request,))
+        payload = Payload(FEATURE_LEVEL, elapsed_ms, compact, (request,))
         log.append(Entry(1, COMMAND, encode_payload(payload)))
         first.apply_one()
 
@@ -153,7 +153,7 @@ def test_a_stored_value_that_has_changed_is_noticed(machine):
     fill(one.store, {b"cold": b"value"})
     fill(other.store, {b"cold": b"valuf"})
     for found in (one, other):
-        apply(found, write(1, put(b"v")), elapsed_ms=SCRUB_MS - 1)
+        apply(found, write(1, put(b"v")), elapsed_ms=SCRUB_INTERVAL_MS - 1)
     assert hash_of(one) == hash_of(other)
 
     for found in (one, other):
@@ -167,11 +167,13 @@ def test_under_load_stored_keys_are_read_less_often(machine):
     fill(one.store, {b"cold": b"value"})
     many = [append(b"x") for _ in range(BUSY_CHANGES + 1)]
     for found in (one, other):
-        apply(found, write(1, *many), elapsed_ms=SCRUB_MS)
+        apply(found, write(1, *many), elapsed_ms=SCRUB_INTERVAL_MS)
     assert hash_of(one) == hash_of(other)
 
     for found in (one, other):
-        apply(found, write(1 + len(many), *many), elapsed_ms=(BUSY_INTERVALS - 1) * SCRUB_MS)
+        apply(
+            found, write(1 + len(many), *many), elapsed_ms=(BUSY_INTERVALS - 1) * SCRUB_INTERVAL_MS
+        )
     assert hash_of(one) != hash_of(other)
 
 

@@ -6,33 +6,39 @@ import msgpack
 import pytest
 
 from kvorum.kv.client.dialogues import Pages
-from kvorum.kv.commands import LEVEL, encode
-from kvorum.kv.commands.command import Bound, Key, Noop, Rejected, Request
-from kvorum.kv.commands.compact import compact
+from kvorum.kv.client.op import (
+    Request,
+    compact,
+    count_page,
+    increment,
+    page,
+    remove_member,
+    set_member,
+)
+from kvorum.kv.client.op import txn as transaction
+from kvorum.kv.commands import FEATURE_LEVEL, encode
+from kvorum.kv.commands.command import Bound, Key, Noop, Rejected
 from kvorum.kv.commands.get import Get
-from kvorum.kv.commands.increment import increment
-from kvorum.kv.commands.members import remove_member, set_member
 from kvorum.kv.commands.put import Put
-from kvorum.kv.commands.scan import Scan, count_page, page
-from kvorum.kv.commands.transaction import transaction
+from kvorum.kv.commands.scan import Scan
 from kvorum.kv.state import work
 from kvorum.kv.state.leases import Leases
 from kvorum.kv.state.machine import StateMachine
 from kvorum.messages.client import (
     VALUE_BYTES_LIMIT,
     BatchResult,
-    ErrorCode,
     ErrorResponse,
     Result,
     WriteResponse,
 )
 from kvorum.messages.codec import MEMBERS_MAX, CodecError, encode_membership
+from kvorum.messages.errors import ErrorCode
 from kvorum.messages.hello import NODE_ID_MAX
 from kvorum.messages.meta import Meta, encode_meta
 from kvorum.messages.payload import (
-    Execution,
     Payload,
     SessionOpen,
+    SessionWrite,
     UnsupportedFeatureLevel,
     encode_payload,
 )
@@ -115,8 +121,8 @@ def test_an_operation_that_is_rejected_changes_nothing_and_says_so(machine):
 
     assert answer.executed[0].results == (
         Result(2, ErrorCode.TOO_LARGE, VALUE_BYTES_LIMIT),
-        Result(2, ErrorCode.NONE, None),
-        Result(3, ErrorCode.NONE, None),
+        Result(2, ErrorCode.OK, None),
+        Result(3, ErrorCode.OK, None),
     )
     assert values_of(machine.store) == {b"k": LONGEST, b"l": b"v"}
     assert answer.through == 4
@@ -130,9 +136,9 @@ def test_the_members_have_a_bound(machine):
     (answer,) = apply(machine, write(1, *[request.command for request in (*added, *others)]))
 
     reasons = [result.reason for result in answer.executed[0].results]
-    assert reasons == [ErrorCode.NONE] * MEMBERS_MAX + [
+    assert reasons == [ErrorCode.OK] * MEMBERS_MAX + [
         ErrorCode.TOO_LARGE,
-        ErrorCode.NONE,
+        ErrorCode.OK,
         ErrorCode.TOO_LARGE,
     ]
     assert len(machine.members) == MEMBERS_MAX
@@ -198,10 +204,11 @@ def test_an_entry_that_no_leader_makes_stops_the_node(machine, payload):
 
 def test_an_entry_of_a_later_level_stops_the_node(machine):
     """K5: it may hold what this program would execute in another way."""
-    payload = encode_payload(Payload(LEVEL + 1, 0, 0, (write(1, put(b"v")),)))
+    payload = encode_payload(Payload(FEATURE_LEVEL + 1, 0, 0, (write(1, put(b"v")),)))
 
     with pytest.raises(
-        UnsupportedFeatureLevel, match=f"needs feature level {LEVEL + 1}, and this program knows"
+        UnsupportedFeatureLevel,
+        match=f"needs feature level {FEATURE_LEVEL + 1}, and this program knows",
     ):
         machine.apply(2, Entry(1, COMMAND, payload))
     assert values_of(machine.store) == {}
@@ -213,12 +220,14 @@ def test_an_unknown_operation_stops_the_node(machine):
         with pytest.raises(
             UnsupportedFeatureLevel, match="operation 30, which this program does not know"
         ):
-            apply(machine, Execution(7, 1, 1, (unknown,)))
+            apply(machine, SessionWrite(7, 1, 1, (unknown,)))
 
 
 def test_a_state_of_a_later_level_is_not_loaded():
     """It may have come as a snapshot from a node that was upgraded."""
-    later = encode_meta(Meta(LEVEL + 1, 1, 0, 0, (b"", b""), (), Leases().dump(), {}, (0, 0, ())))
+    later = encode_meta(
+        Meta(FEATURE_LEVEL + 1, 1, 0, 0, (b"", b""), (), Leases().dump(), {}, (0, 0, ()))
+    )
 
     with pytest.raises(UnsupportedFeatureLevel, match="the state needs feature level"):
         StateMachine(stores_of(), FIRST, later)
@@ -272,7 +281,7 @@ def test_a_transaction_that_is_sent_again_gets_its_results_again(machine):
 
     (again,) = apply(machine, write(2, reads, below=2))
 
-    assert first.executed[0].results == (Result(3, ErrorCode.NONE, (True, (b"then", 3))),)
+    assert first.executed[0].results == (Result(3, ErrorCode.OK, (True, (b"then", 3))),)
     assert again.executed == first.executed
     (acknowledged,) = apply(machine, write(3, below=3))
     assert acknowledged.executed == ()
@@ -282,7 +291,7 @@ def rejection(machine, operation):
     """Why a read is not possible."""
     with pytest.raises(Rejected) as rejected:
         machine.execute(operation)
-    return rejected.value.reason, rejected.value.limit
+    return rejected.value.code, rejected.value.limit
 
 
 @pytest.mark.parametrize("seed", range(20))
@@ -302,7 +311,7 @@ def test_a_machine_that_was_saved_and_loaded_goes_on_the_same(seed):
     assert list(stores[0][0].scan(b"", None)) == list(stores[1][0].scan(b"", None))
     assert steady.meta() == moved.meta()
     assert steady.sessions.result_bytes == moved.sessions.result_bytes
-    assert msgpack.unpackb(moved.meta())[:2] == [LEVEL, moved.revision]
+    assert msgpack.unpackb(moved.meta())[:2] == [FEATURE_LEVEL, moved.revision]
 
 
 def drawn(random):

@@ -10,14 +10,16 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
-from kvorum.kv.commands import LEVEL, OPERATIONS, WRITES, delete, scan, transaction, watch
+from kvorum.kv.commands import FEATURE_LEVEL, OPERATIONS, WRITES, delete, scan, transaction, watch
 from kvorum.kv.commands import command as definition
-from kvorum.kv.commands.command import READ, Amount, Key, Rejected, SizeLimits, Validator, Value
+from kvorum.kv.commands.command import READ, Key, Rejected, Signed, Value
+from kvorum.kv.commands.validate import SizeLimits, Validator
 from kvorum.kv.state import hash as hash_chain
 from kvorum.kv.state import leases, machine, past, work
 from kvorum.kv.state.machine import Answer, StateMachine
-from kvorum.messages.client import ErrorCode, Operation, Result, WriteResponse
-from kvorum.messages.payload import Execution, Payload, SessionOpen, encode_payload
+from kvorum.messages.client import Operation, Result, WriteResponse
+from kvorum.messages.errors import ErrorCode
+from kvorum.messages.payload import Payload, SessionOpen, SessionWrite, encode_payload
 from kvorum.messages.peer import COMMAND, NOOP, Entry, Membership, Snapshot
 from kvorum.sim.invariants import model
 from kvorum.sim.invariants.model import Model
@@ -79,7 +81,7 @@ def a_plain_write() -> st.SearchStrategy[Operation]:
     drawn: dict[Any, st.SearchStrategy[Any]] = {
         Key: a_key,
         Value: a_value,
-        Amount: one_of(-3, 0, 1, 2**62),
+        Signed: one_of(-3, 0, 1, 2**62),
     }
     fields = {number: get_type_hints(command).values() for number, command in WRITES.items()}
     return st.one_of(
@@ -223,11 +225,11 @@ class AgainstModel(RuleBasedStateMachine):
             assert self.machine.apply(at + 1, self.log[at]) == self.answers[at]
 
     def commit(
-        self, request: SessionOpen | Execution, compact: int = 0, elapsed_ms: int = 0
+        self, request: SessionOpen | SessionWrite, compact: int = 0, elapsed_ms: int = 0
     ) -> Answer:
         """Both replicas apply it, and answer the same; each entry of the log may end leases."""
         self.model.pass_time(elapsed_ms)
-        payload = encode_payload(Payload(LEVEL, elapsed_ms, compact, (request,)))
+        payload = encode_payload(Payload(FEATURE_LEVEL, elapsed_ms, compact, (request,)))
         self.apply(Entry(1, COMMAND, payload))
         return self.answers[-1][0]
 
@@ -242,13 +244,13 @@ class AgainstModel(RuleBasedStateMachine):
         assert self.inspector.first_too_large(operations) is None
         first = self.sequence + 1
         self.sequence += len(operations)
-        answer = self.commit(Execution(SESSION, first, first, operations))
+        answer = self.commit(SessionWrite(SESSION, first, first, operations))
         expected = [self.model.do(operation) for operation in operations]
         assert isinstance(answer, WriteResponse)
-        ((last, revision, results),) = answer.executed
+        ((last, revision, results),) = answer.batches
         if not results:
             made = range(revision + 1 - len(operations), revision + 1)
-            results = tuple([Result(each, ErrorCode.NONE, None) for each in made])
+            results = tuple([Result(each, ErrorCode.OK, None) for each in made])
         assert (last, revision, list(results)) == (self.sequence, self.model.revision, expected)
 
     @rule(data=st.data())
@@ -292,7 +294,7 @@ class AgainstModel(RuleBasedStateMachine):
     def freeze(self) -> None:
         machine = self.machine
         if machine.applied_index > self.state.applied_index:
-            place, oldest = machine.applied, machine.oldest_by_place()
+            place, oldest = machine.applied, machine.retention_by_database()
             self.state.freeze(machine.meta(), place, machine.revision, oldest)
 
     @rule()
@@ -335,10 +337,10 @@ class AgainstModel(RuleBasedStateMachine):
     @invariant()
     def states_are_equal(self) -> None:
         for replica in (self.machine, self.steady):
-            assert list(replica.spaces) == list(self.model.spaces)
-            assert replica.members == self.model.members
-            for space in replica.spaces.values():
-                records = list(replica.stores[space.place].scan(b"", None, 2**63 - 1))
+            assert list(replica.catalog.spaces) == list(self.model.catalog.spaces)
+            assert replica.catalog.members == self.model.catalog.members
+            for space in replica.catalog.spaces.values():
+                records = list(replica.keyspaces[space.database].scan(b"", None, 2**63 - 1))
                 assert records == sorted(self.model.states[space.create_revision].items())
             found = (replica.revision, replica.compacted)
             assert found == (self.model.revision, self.model.compacted)
@@ -355,7 +357,7 @@ def told(keys: StateMachine | Model, operation: Operation) -> object:
     try:
         return keys.execute(operation)
     except Rejected as rejected:
-        return "rejected", rejected.reason, rejected.limit
+        return "rejected", rejected.code, rejected.limit
 
 
 AgainstModel.TestCase.settings = settings(max_examples=60, stateful_step_count=40, deadline=None)

@@ -7,11 +7,11 @@ from unittest.mock import Mock
 import pytest
 
 from kvorum.kv.client import op
-from kvorum.kv.commands import LEVEL, encode
-from kvorum.kv.commands.transaction import STEPS_MAX
+from kvorum.kv.commands import FEATURE_LEVEL, encode
+from kvorum.kv.commands.command import STEPS_MAX
 from kvorum.kv.state import past
-from kvorum.kv.state.machine import FIRST_LEVEL, StateMachine
-from kvorum.messages.client import ErrorCode
+from kvorum.kv.state.machine import INITIAL_FEATURE_LEVEL, StateMachine
+from kvorum.messages.errors import ErrorCode
 from kvorum.messages.history import decode_histories
 from kvorum.messages.payload import Payload, SessionOpen, encode_payload
 from kvorum.messages.peer import COMMAND, Entry
@@ -24,7 +24,7 @@ from tests.kv.state.conftest import EARLY, FIRST, apply, write
 from tests.storage.fakes import IDENTITY
 
 
-def do(machine, request, level=LEVEL):
+def do(machine, request, level=FEATURE_LEVEL):
     """Apply a request in an entry and a session of its own; return its result."""
     index = machine.applied_index + 1
     requests = SessionOpen(100 + index, EARLY), write(1, request.command, session=100 + index)
@@ -41,10 +41,10 @@ def puts(count):
 def test_a_scan_counts_the_keys_that_were_created_later_from_level_2_on():
     """At level 1 the outcome must stay that of older nodes."""
     machine = StateMachine(stores_of(), FIRST, b"")
-    do(machine, puts(1_000), FIRST_LEVEL)
+    do(machine, puts(1_000), INITIAL_FEATURE_LEVEL)
     scans = op.txn(then=[op.page(revision=1)] * 21)
 
-    assert do(machine, scans, FIRST_LEVEL)[1] == ErrorCode.NONE
+    assert do(machine, scans, INITIAL_FEATURE_LEVEL)[1] == ErrorCode.OK
     assert do(machine, scans)[1:] == (ErrorCode.TOO_MANY_KEYS, STEPS_MAX)
 
 
@@ -54,7 +54,7 @@ def test_all_ranges_of_one_revision_count_the_changes_once(machine):
     ranges = [op.unchanged(1, prefix=f"quiet{number}") for number in range(1_000)]
     revisions = [op.unchanged(since, prefix="quiet") for since in range(1, 200)]
 
-    assert do(machine, op.txn(ranges))[1:] == (ErrorCode.NONE, (True, ()))
+    assert do(machine, op.txn(ranges))[1:] == (ErrorCode.OK, (True, ()))
     assert do(machine, op.txn(revisions))[1:] == (ErrorCode.TOO_MANY_KEYS, STEPS_MAX)
 
 
@@ -119,7 +119,7 @@ def test_flushes_change_neither_results_nor_steps(keys, tmp_path, monkeypatch, h
                 state.flush()
                 state.release()
             elif random.random() < 0.3:
-                oldest = machine.oldest_by_place()
+                oldest = machine.retention_by_database()
                 state.freeze(machine.meta(), machine.applied, machine.revision, oldest)
 
 

@@ -5,7 +5,8 @@ import pytest
 from kvorum.kv.client import op
 from kvorum.kv.state import sessions, work
 from kvorum.kv.state.sessions import CLOCK_STEPS, RESULT_BYTES, SESSION_IDLE_MS
-from kvorum.messages.client import ErrorCode, ErrorResponse, SessionOpened, WriteResponse
+from kvorum.messages.client import ErrorResponse, SessionOpened, WriteResponse
+from kvorum.messages.errors import ErrorCode
 from kvorum.messages.meta import decode_meta
 from kvorum.messages.payload import SessionOpen
 from tests.kv.conftest import values_of

@@ -11,7 +11,7 @@ from kvorum.client.arguments import level_of
 from kvorum.kv.client.read_calls import ReadCall
 from kvorum.kv.client.router import Router
 from kvorum.kv.commands import encode as encode_operation
-from kvorum.kv.server.admin import Limits
+from kvorum.kv.region.host import Limits
 from kvorum.messages.client_codec import decode_reply, encode
 from tests.kv.conftest import ABOUT, Node
 
@@ -22,7 +22,7 @@ LIMITS = Limits(
     key_bytes_max=500,
     value_bytes_max=1_048_576,
     pending_bytes_max=8_388_608,
-    client_frames_max=10,
+    client_requests_max=10,
     reads_max=10,
     history_ms=600_000,
     history_bytes=268_435_456,

@@ -10,7 +10,8 @@ from typing import Any
 import pytest
 
 from kvorum import Clerk, Cluster, Compacted, FutureRevision, TooLarge, op
-from kvorum.kv.commands.command import PARTS_MAX, Request
+from kvorum.kv.client.op import Request
+from kvorum.kv.commands.validate import LIST_LENGTH_MAX
 
 
 def names(items) -> str:
@@ -64,15 +65,15 @@ def test_v3_compact_current_rev(clerk):
 @pytest.mark.parametrize("where", ["when", "then", "otherwise", "nested"])
 def test_v3_txn_too_many_ops(clerk, where):
     """A transaction has a limit on its compares and on its operations, in each branch and depth."""
-    many = [op.put("foo", "bar")] * (PARTS_MAX + 1)
+    many = [op.put("foo", "bar")] * (LIST_LENGTH_MAX + 1)
     parts: dict[str, dict[str, Any]] = {
-        "when": {"when": [op.exists("foo")] * (PARTS_MAX + 1)},
+        "when": {"when": [op.exists("foo")] * (LIST_LENGTH_MAX + 1)},
         "then": {"then": many},
         "otherwise": {"otherwise": many},
         "nested": {"then": [op.txn(then=many)]},
     }
 
-    with pytest.raises(TooLarge, match=f"at most .* {PARTS_MAX} operations"):
+    with pytest.raises(TooLarge, match=f"at most .* {LIST_LENGTH_MAX} operations"):
         clerk.txn(**parts[where])
     assert clerk.revision == 0  # no server was asked
 

@@ -5,7 +5,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
-from kvorum.kv.server.flush import load_machine
+from kvorum.kv.region.region import load_machine
 from kvorum.kv.state.machine import StateMachine
 from kvorum.storage.boot import load_region
 from kvorum.storage.directory import open_node
@@ -39,35 +39,38 @@ def contents_of(machine: StateMachine) -> dict[str, Any]:
         "compacted": machine.compacted,
         "membership": [list(servers) for servers in machine.membership],
         "members": {
-            str(node): member and list(member[:3]) for node, member in machine.members.items()
+            str(node): member and list(member[:3])
+            for node, member in machine.catalog.members.items()
         },
         "leases": [
             [number, ttl_ms, [[_text(part) for part in key] for key in keys]]
             for number in machine.leases
-            for ttl_ms, _, keys in [machine.time_to_live(number) or (0, 0, ())]
+            for ttl_ms, _, keys in [machine.read_view(b"").time_to_live(number) or (0, 0, ())]
         ],
         "sessions": [number for number, *_ in machine.sessions.dump()[-1]],
-        "spaces": {_text(name): _keys_in(machine, name) for name in machine.spaces},
+        "spaces": {_text(name): _keys_in(machine, name) for name in machine.catalog.spaces},
     }
 
 
 def _keys_in(machine: StateMachine, name: bytes) -> list[Any]:
     """Return a space's keys at every readable revision."""
-    space = machine.spaces[name]
-    with machine.space(name):
-        return [
-            list(space[2:]),
-            *(
-                [
-                    revision,
-                    *(
-                        [_text(key), _text(record.value), *record[:3], record.lease]
-                        for key, record in machine.scan(b"", b"", revision)
-                    ),
-                ]
-                for revision in range(max(machine.oldest(space), 1), machine.revision + 1)
-            ),
-        ]
+    space = machine.catalog.spaces[name]
+    keys = machine.read_view(b"").keys(name)
+    return [
+        list(space[3:]),
+        *(
+            [
+                revision,
+                *(
+                    [_text(key), _text(record.value), *record[:3], record.lease]
+                    for key, record in keys.scan(b"", b"", revision)
+                ),
+            ]
+            for revision in range(
+                max(machine.compacted, machine.oldest_retained(space), 1), machine.revision + 1
+            )
+        ),
+    ]
 
 
 def _text(value: bytes) -> str:

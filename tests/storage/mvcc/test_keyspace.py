@@ -106,7 +106,8 @@ class AgainstDicts(RuleBasedStateMachine):
         self.put(revision, undone)
         if is_read:
             self.reads_now(after(self.revisions[-1], revision, changes + undone))
-        self.state.keyspaces[0].undo(len(undone))
+        for _ in undone:
+            self.state.keyspaces[0].undo()
         self.put(revision, more)
         self.revisions.append(after(self.revisions[-1], revision, changes + more))
         self.changed.append({key for key, _, _ in changes + more})

@@ -1,0 +1,24 @@
+"""Commands for etcd-style alarms. While a NOSPACE alarm is active, no data can be added."""
+
+from typing import NamedTuple
+
+from ...messages.meta import Alarm
+from .command import Signed, Txn, View
+
+
+class SetAlarm(NamedTuple):
+    """Raise or disarm an alarm. Returns False if it was already in that state."""
+
+    kind: int
+    member: Signed
+    active: int  # 1 raises the alarm, 0 disarms it
+
+    def apply(self, txn: Txn) -> bool:
+        return txn.admin().set_alarm(Alarm(self.kind, self.member), active=bool(self.active))
+
+
+class ListAlarms(NamedTuple):
+    """Return the active alarms."""
+
+    def apply(self, view: View) -> tuple[Alarm, ...]:
+        return view.alarms

@@ -1,0 +1,177 @@
+"""Checks operations before a client sends them and before a server executes or logs them."""
+
+from typing import Any, NamedTuple, get_type_hints
+
+from ...messages.client import KEY_BYTES_LIMIT, VALUE_BYTES_LIMIT, Operation
+from ...messages.client_codec import REQUEST_BYTES_MAX
+from ...messages.codec import INTEGER_MAX, CodecError
+from . import COMMANDS, LARGE_RESULTS_MAX, TRANSACTION, Cost, Kind, cost_of
+from .command import (
+    NAME_BYTES_MAX,
+    Bound,
+    Command,
+    Key,
+    Name,
+    Signed,
+    SpaceName,
+    Value,
+    approximate_size,
+)
+from .leases import LeaseIds
+from .transaction import RELATIONS, UNCHANGED, VALUE, Compare
+
+LIST_LENGTH_MAX = 1_024
+"""The most compares of a transaction, commands in each of its branches, or leases in a Renew."""
+
+NESTING_MAX = 16
+"""How deeply transactions may be nested."""
+
+TXN_BYTES_MAX = REQUEST_BYTES_MAX - 1_024
+"""The size limit for a whole transaction, which has to fit into one request."""
+
+
+class SizeLimits(NamedTuple):
+    """The largest keys and values that a cluster accepts."""
+
+    key_bytes_max: int = KEY_BYTES_LIMIT
+    value_bytes_max: int = VALUE_BYTES_LIMIT
+
+
+class UnknownOperation(CodecError):  # noqa: N818 - mirrors ErrorCode.UNSUPPORTED
+    """A write has an opcode that only a newer version knows.
+
+    Attributes:
+        index: The position in the request of the operation that is or contains the unknown one.
+    """
+
+    def __init__(self, opcode: int, index: int) -> None:
+        super().__init__(f"unknown opcode {opcode}")
+        self.index = index
+
+
+class _Rule(NamedTuple):
+    """A field's exact type, and the range of its value or length."""
+
+    exact_type: type
+    minimum: int
+    maximum: int
+    is_optional: bool = False
+
+
+class Validator:
+    """Checks the shape and the size of the operations in a request.
+
+    Args:
+        limits: The cluster's size limits.
+        reads: Whether to validate read requests instead of write requests.
+    """
+
+    def __init__(self, limits: SizeLimits, *, reads: bool = False) -> None:
+        rules: dict[Any, _Rule] = {
+            Key: _Rule(bytes, 1, limits.key_bytes_max),
+            Value: _Rule(bytes, 0, limits.value_bytes_max),
+            Bound: _Rule(bytes, 0, limits.key_bytes_max + 1),
+            Name: _Rule(bytes, 0, NAME_BYTES_MAX),
+            SpaceName: _Rule(bytes, 0, NAME_BYTES_MAX, is_optional=True),
+            int: _Rule(int, 0, INTEGER_MAX),
+            Signed: _Rule(int, -INTEGER_MAX, INTEGER_MAX),
+            LeaseIds: _Rule(tuple, 0, LIST_LENGTH_MAX),
+            tuple[Compare, ...]: _Rule(tuple, 0, LIST_LENGTH_MAX),
+            tuple[Command, ...]: _Rule(tuple, 0, LIST_LENGTH_MAX),
+        }
+        self._reads = reads
+        self._top_level: dict[int, tuple[_Rule, ...]] = {}
+        self._nested: dict[int, tuple[_Rule, ...]] = {}
+        for opcode, spec in COMMANDS.items():
+            fields = tuple(rules[hint] for hint in get_type_hints(spec.command).values())
+            if (spec.kind is not Kind.WRITE) is reads:
+                self._top_level[opcode] = fields
+            if spec.kind is not Kind.WATCH:
+                self._nested[opcode] = fields
+
+    def first_too_large(self, operations: tuple[Operation, ...]) -> int | None:
+        """Return the index of the first operation that exceeds a size limit, or None.
+
+        An unknown read passes, so that it fails alone instead of with its whole request.
+
+        Raises:
+            UnknownOperation: A write has an unknown opcode.
+            CodecError: An operation is malformed, or the operations may not share a request.
+        """
+        for index, operation in enumerate(operations):
+            if not self._fits(operation, self._top_level, index, 1):
+                return index
+        if len(operations) > 1:
+            costs = list(map(cost_of, operations))
+            if Cost.HEAVY in costs:
+                raise CodecError("a heavy operation must be the only one in its request")
+            if costs.count(Cost.LARGE_RESULT) > LARGE_RESULTS_MAX:
+                raise CodecError(f"more than {LARGE_RESULTS_MAX} operations with large results")
+        return None
+
+    def _fits(
+        self, operation: Operation, allowed: dict[int, tuple[_Rule, ...]], index: int, depth: int
+    ) -> bool:
+        fields: list[Any]
+        opcode, *fields = operation
+        rules = allowed.get(opcode)
+        if rules is None:
+            self._check_is_unknown_read(opcode, index)
+            return True
+        if len(rules) != len(fields):
+            raise CodecError("an operation has the wrong number of fields")
+        for field, (exact_type, minimum, maximum, is_optional) in zip(fields, rules, strict=True):
+            actual_type: type = type(field)
+            if actual_type is not exact_type:
+                if field is None and is_optional:
+                    continue
+                raise CodecError("an operation has a field of the wrong type")
+            size = field if exact_type is int else len(field)
+            if size < minimum:
+                raise CodecError("an operation has an empty key or a number below its range")
+            if size > maximum:
+                return False
+            if exact_type is tuple and opcode != TRANSACTION and set(map(type, field)) - {int}:
+                raise CodecError("a lease ID is not an integer")
+        return opcode != TRANSACTION or self._transaction_fits(operation, index, depth)
+
+    def _check_is_unknown_read(self, opcode: int, index: int) -> None:
+        if opcode in COMMANDS:
+            raise CodecError(f"opcode {opcode} is not allowed here")
+        if not self._reads:
+            raise UnknownOperation(opcode, index)
+
+    def _transaction_fits(self, operation: Operation, index: int, depth: int) -> bool:
+        _, compares, then, otherwise = operation
+        if depth > NESTING_MAX:
+            raise CodecError(f"transactions are nested more than {NESTING_MAX} deep")
+        if not all(map(_compare_fits, compares)):
+            return False
+        for nested in (*then, *otherwise):
+            if type(nested) is not tuple or not nested or type(nested[0]) is not int:
+                raise CodecError("an operation is not an array that starts with an opcode")
+            if not self._fits(nested, self._nested, index, depth + 1):
+                return False
+        return depth > 1 or approximate_size(operation) <= TXN_BYTES_MAX
+
+
+def _compare_fits(compare: object) -> bool:
+    if type(compare) is not tuple or len(compare) != len(Compare._fields):
+        raise CodecError("a compare has the wrong number of fields")
+    target, relation, start, end, operand, space = compare
+    if space is not None and not (type(space) is bytes and len(space) <= NAME_BYTES_MAX):
+        raise CodecError("a compare has an invalid space name")
+    if type(target) is not int or not 0 <= target <= UNCHANGED:
+        raise CodecError("a compare has an unknown target")
+    if type(relation) is not int or not 0 <= relation < len(RELATIONS):
+        raise CodecError("a compare has an unknown relation")
+    if type(start) is not bytes or type(end) is not bytes:
+        raise CodecError("a compare has an invalid key range")
+    if target == VALUE:
+        is_valid = type(operand) is bytes and len(operand) <= VALUE_BYTES_LIMIT
+    else:
+        minimum = 0 if target == UNCHANGED else -INTEGER_MAX - 1
+        is_valid = type(operand) is int and minimum <= operand <= INTEGER_MAX
+    if not is_valid:
+        raise CodecError("compare operand has the wrong type or is out of range")
+    return max(len(start), len(end)) <= KEY_BYTES_LIMIT + 1

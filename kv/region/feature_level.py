@@ -1,0 +1,48 @@
+"""Raises the cluster's feature level once all members run a version that supports it.
+
+The feature level determines which commands the log may contain. A node that supports a higher level
+than the cluster's keeps reporting that to the leader, which logs the lowest level of all members.
+The level never falls, so a node cannot be downgraded afterwards.
+"""
+
+from ...messages.peer import NOBODY, SupportedLevel
+from ..state.machine import StateMachine
+
+REPORT_INTERVAL_MS = 1_000
+
+REPORT_TTL_MS = 3 * REPORT_INTERVAL_MS
+"""A report expires after this long, because its sender may have been downgraded since."""
+
+
+class FeatureLevelNegotiation:
+    """Sends this node's reports as a follower, and collects the other nodes' as the leader."""
+
+    def __init__(self, region: int, server_id: int) -> None:
+        self._region = region
+        self._server_id = server_id
+        self._reports: dict[int, tuple[int, int]] = {}  # by server: its level, and when it came
+        self._reported_to = NOBODY
+        self._reported_at_ms = 0
+
+    def on_report(self, message: SupportedLevel, now_ms: int) -> None:
+        """Record the level that another member supports."""
+        self._reports[message.source] = message.level, now_ms
+
+    def turn(self, now_ms: int, machine: StateMachine, leader: int) -> list[SupportedLevel]:
+        """Return a report for the leader if one is due. A new leader gets one immediately."""
+        if machine.supported_level <= machine.feature_level or leader in (NOBODY, self._server_id):
+            return []
+        if leader == self._reported_to and now_ms - self._reported_at_ms < REPORT_INTERVAL_MS:
+            return []
+        self._reported_to, self._reported_at_ms = leader, now_ms
+        return [SupportedLevel(self._region, self._server_id, leader, machine.supported_level)]
+
+    def agreed_level(self, now_ms: int, machine: StateMachine) -> int:
+        """Return the level that all members support; the current one if a report is missing."""
+        if machine.supported_level <= machine.feature_level:
+            return machine.feature_level
+        levels = [machine.supported_level]
+        for member in machine.membership.servers() - {self._server_id}:
+            level, received_ms = self._reports.get(member, (0, 0))
+            levels.append(level if now_ms - received_ms < REPORT_TTL_MS else 0)
+        return max(machine.feature_level, min(levels))

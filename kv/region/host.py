@@ -1,0 +1,151 @@
+"""What the regions of a node share: limits, memory budgets, disk status and outgoing messages."""
+
+from collections import Counter
+from collections.abc import Callable, Mapping
+from typing import NamedTuple
+
+from ...messages.client import ClientReply, ErrorResponse
+from ...messages.errors import ErrorCode
+from ...messages.local import DiskSpace, ToRaft, ToStateWriter
+from ...messages.payload import LogRequest, SessionOpen
+from ..commands import specs_in
+
+UNSENT_BYTES_MAX = 33_554_432
+"""The limit for large responses that are queued for one client. Further reads are OVERLOADED."""
+
+TOTAL_UNSENT_BYTES_MAX = 268_435_456
+"""The limit for large responses that are queued for all clients together."""
+
+_ALERTING_CODES = ErrorCode.NOT_LEADER, ErrorCode.OVERLOADED, ErrorCode.DISK_FULL
+"""Their counters are exported from the start, because Prometheus misses a series' first value."""
+
+
+class Limits(NamedTuple):
+    """A node's limits, from the `limits` and `storage` sections of the configuration."""
+
+    key_bytes_max: int
+    value_bytes_max: int
+    pending_bytes_max: int  # of unanswered writes, in all regions
+    client_requests_max: int  # unanswered write requests per connection and region
+    reads_max: int  # waiting read requests per region
+    history_ms: int  # history is compacted when it is older than this,
+    history_bytes: int  # or when this much has been written since
+    quota_bytes: int = 0  # 0 for no quota
+
+
+class Outgoing(NamedTuple):
+    """The messages that one turn produced."""
+
+    to_raft: list[ToRaft]
+    to_state_writer: list[ToStateWriter]
+    replies: list[tuple[bytes, ClientReply]]  # with the ID of each client's connection
+
+
+class Outbox:
+    """Collects the messages of the current turn."""
+
+    def __init__(self) -> None:
+        self.to_raft: list[ToRaft] = []
+        self.to_state_writer: list[ToStateWriter] = []
+        self.replies: list[tuple[bytes, ClientReply]] = []
+        self.refusals = Counter[int](dict.fromkeys(_ALERTING_CODES, 0))  # by code, since startup
+
+    def refuse(self, client: bytes, response: ErrorResponse) -> None:
+        """Queue an error response and count it."""
+        self.refusals[response.code] += 1
+        self.replies.append((client, response))
+
+    def take(self) -> Outgoing:
+        """Remove and return all queued messages."""
+        outgoing = Outgoing(self.to_raft, self.to_state_writer, self.replies)
+        self.to_raft, self.to_state_writer, self.replies = [], [], []
+        return outgoing
+
+
+class WriteBudget:
+    """Bounds the memory of all write requests that have been admitted but not answered."""
+
+    def __init__(self, bytes_max: int) -> None:
+        self.used_bytes = 0
+        self._bytes_max = bytes_max
+
+    def has_capacity(self, size: int) -> bool:
+        """Return whether a request fits. Any request fits into an unused budget."""
+        return not self.used_bytes or self.used_bytes + size <= self._bytes_max
+
+    def add(self, size: int) -> None:
+        """Charge `size` bytes, or refund them if it is negative."""
+        self.used_bytes += size
+
+
+class ResponseBudget:
+    """Bounds the memory of large responses that have not been sent yet.
+
+    ZeroMQ limits a connection's queue only by message count, so a client that sends reads and never
+    receives could otherwise exhaust the node's memory.
+    """
+
+    def __init__(self) -> None:
+        self._total = 0
+        self._by_client: dict[bytes, int] = {}
+
+    def has_capacity(self, client: bytes, size: int) -> bool:
+        """Return whether another response of `size` bytes may be queued for the client."""
+        fits_client = self._by_client.get(client, 0) + size <= UNSENT_BYTES_MAX
+        return fits_client and self._total + size <= TOTAL_UNSENT_BYTES_MAX
+
+    def reserve(self, client: bytes, size: int) -> None:
+        """Charge a response that is about to be queued."""
+        self._total += size
+        self._by_client[client] = self._by_client.get(client, 0) + size
+
+    def release(self, client: bytes, size: int) -> None:
+        """Refund a response that was sent or dropped."""
+        self._total -= size
+        self._by_client[client] -= size
+        if not self._by_client[client]:
+            del self._by_client[client]
+
+
+class DiskStatus:
+    """Whether the node's disk has free space, and which requests it accepts when it does not.
+
+    A full disk accepts only requests that free space, whose entries go into the reserve. LMDB
+    reuses the freed pages, so other writes are accepted again once enough has been deleted.
+    """
+
+    def __init__(self) -> None:
+        self.has_space = True
+        self.has_space_for_deletions = True  # False once only the reserve for votes is left
+        self._log_has_space = self._state_has_space = True
+
+    def on_log_status(self, status: DiskSpace) -> None:
+        """Record the LogWriter's latest report."""
+        self._log_has_space, self.has_space_for_deletions = status
+        self.has_space = self._log_has_space and self._state_has_space
+
+    def on_state_status(self, *, has_space: bool) -> None:
+        """Record whether the disk can take the unflushed state of all regions."""
+        self._state_has_space = has_space
+        self.has_space = self._log_has_space and has_space
+
+    def accepts(self, request: LogRequest) -> bool:
+        """Return whether a request may enter the log."""
+        if self.has_space:
+            return True
+        if isinstance(request, SessionOpen):  # deleting keys requires a session
+            return self.has_space_for_deletions
+        specs = (spec for operation in request.operations for spec in specs_in(operation))
+        return self.has_space_for_deletions and all(spec.on_full_disk for spec in specs)
+
+
+class Host(NamedTuple):
+    """The services that a server provides to each of its regions."""
+
+    limits: Limits
+    outbox: Outbox
+    write_budget: WriteBudget
+    response_budget: ResponseBudget
+    disk: DiskStatus
+    endpoints: Mapping[int, str]  # the client address of each node, kept up to date by the server
+    user_of: Callable[[bytes], bytes | None]  # the user that a connection has logged in as

@@ -1,0 +1,384 @@
+"""One region on one node: proposes writes, applies committed entries and responds to clients."""
+
+from collections.abc import Callable, Mapping
+from typing import Any, NamedTuple, Protocol
+
+from ...messages.client import ErrorResponse, SessionOpened, WriteResponse
+from ...messages.errors import ErrorCode
+from ...messages.hello import node_of
+from ...messages.local import (
+    Applied,
+    Committed,
+    FlushState,
+    ProposalRefused,
+    Propose,
+    Proposed,
+    ReadIndexResponse,
+    RoleChanged,
+    StateSaved,
+    TransferLeadership,
+)
+from ...messages.payload import LogRequest, Payload, SessionWrite, encode_payload
+from ...messages.peer import Snapshot, StateHashReply, StateHashRequest, SupportedLevel
+from ..commands import specs_in
+from ..state.machine import Response, StateMachine
+from ..state.stores import Keyspaces
+from .compaction import AutoCompaction
+from .feature_level import FeatureLevelNegotiation
+from .hash_check import CHECK_INTERVAL_MS, HashCheck
+from .host import Host
+from .proposals import Batch, Pending, Proposals
+from .reads import Reads
+
+PARKED_MAX = 4_096
+"""While there is no leader, up to this many requests are parked, so that their clients learn of the
+next leader as soon as it is elected. Further requests are refused immediately."""
+
+PARKED_MS_MAX = 1_000
+
+APPLIED_REPORT_BYTES, APPLIED_REPORT_MS = 1_048_576, 10
+"""Raft is told the applied index after this many bytes or milliseconds. It needs the index only for
+limits measured in megabytes, so a message per entry would be wasted."""
+
+PAUSE_MS = 1_000
+"""Turns are at most 50 ms apart, so a gap longer than this means that the process was paused. That
+time is not logged: a paused leader must not expire sessions and leases when it resumes."""
+
+MachineFactory = Callable[[Keyspaces, Snapshot, bytes], StateMachine]
+
+
+class DurableState(Protocol):
+    """A region's stored state: memtables on top of a database (storage/state.py)."""
+
+    @property
+    def keyspaces(self) -> Keyspaces:
+        """The keys that the state machine reads and writes. `adopt` replaces this object."""
+
+    @property
+    def last_included(self) -> Snapshot:
+        """The log position of the state on disk."""
+
+    @property
+    def applied_index(self) -> int:
+        """The log index of the state on disk."""
+
+    @property
+    def memtable_bytes(self) -> int:
+        """The estimated memory that the next flush needs."""
+
+    @property
+    def memtable_keys(self) -> int:
+        """The number of keys that the next flush writes."""
+
+    @property
+    def data_bytes(self) -> int:
+        """The size of all keys and their history, on disk and in memory."""
+
+    @property
+    def is_flushing(self) -> bool:
+        """Whether a frozen memtable is waiting to be flushed or released."""
+
+    def load(self) -> tuple[int, bytes]:
+        """Return the applied index and the state machine's metadata as stored on disk."""
+
+    def freeze(
+        self, meta: bytes, snapshot: Snapshot, revision: int, compacted: Mapping[int, int], /
+    ) -> None:
+        """Set the memtables aside for the StateWriter to flush, and start new ones."""
+
+    def has_space(self, times: int = 1, /) -> bool:
+        """Return whether the disk can take `times` the unflushed data and keep its reserve."""
+
+    def thaw(self) -> None:
+        """Merge the frozen memtables back after their flush failed."""
+
+    def release(self) -> None:
+        """Drop the frozen memtables if their flush has completed."""
+
+    def adopt(self) -> None:
+        """Switch to the snapshot that the StateWriter has installed."""
+
+
+def load_machine(factory: MachineFactory, state: DurableState, base: Snapshot) -> StateMachine:
+    """Load the state machine from disk. If nothing was flushed yet, it starts at the log's base."""
+    applied_index, meta = state.load()
+    return factory(state.keyspaces, state.last_included if applied_index else base, meta)
+
+
+class RegionSetup(NamedTuple):
+    """What a server needs to start hosting a region."""
+
+    id: int
+    server_id: int  # this node's Raft ID in the region
+    state: DurableState
+    log_base: Snapshot
+    commit_index: int  # as found in the log at startup; no read is served from an older state
+    machine_factory: MachineFactory = StateMachine
+    hash_check_ms: int = CHECK_INTERVAL_MS
+
+
+class _Parked(NamedTuple):
+    since_ms: int
+    client: bytes
+    session: int
+    number: int
+
+
+class Region:
+    """The state machine of one region, and the requests in progress against it."""
+
+    def __init__(self, setup: RegionSetup, host: Host) -> None:
+        self.id = setup.id
+        self.state = setup.state
+        self.machine = load_machine(setup.machine_factory, setup.state, setup.log_base)
+        self.role = RoleChanged(setup.id, "follower", 0, 0)
+        self.proposals = Proposals(host.write_budget, host.limits.client_requests_max)
+        self.reads = Reads(self, host, setup.commit_index)
+        self.hash_check = HashCheck(setup.id, setup.server_id, setup.hash_check_ms)
+        self.unflushed_log_bytes = 0  # what a restart would have to replay
+        self._setup = setup
+        self._host = host
+        self._feature_level = FeatureLevelNegotiation(setup.id, setup.server_id)
+        self._compaction = AutoCompaction(host.limits.history_ms, host.limits.history_bytes)
+        self._parked: list[_Parked] = []
+        self._now_ms = 0
+        self._unlogged_ms = 0
+        self._last_logged = (0, 0)  # the last proposal that carried elapsed time, and how much
+        self._unreported_bytes: int | None = None  # None if Raft knows the applied index
+        self._reported_at_ms = 0
+
+    @property
+    def is_leader(self) -> bool:
+        """Whether this node believes that it leads the region."""
+        return self.role.role == "leader"
+
+    @property
+    def leader_endpoint(self) -> str:
+        """The leader's client address, or an empty string if it is unknown."""
+        return self._host.endpoints.get(node_of(self.role.leader_id), "")
+
+    @property
+    def unlogged_ms(self) -> int:
+        """The time that has passed on this leader since its last entry; 0 on a follower."""
+        return self._unlogged_ms if self.is_leader else 0
+
+    @property
+    def parked(self) -> int:
+        """The number of requests that wait for a leader to be elected."""
+        return len(self._parked)
+
+    # Client requests
+
+    def submit(self, pending: Pending, request: LogRequest) -> None:
+        """Queue an admitted request for the next batch, or refuse it."""
+        client, session, number, size, _ = pending
+        if not self.is_leader:
+            self.redirect(client, session, number)
+        elif not self._host.disk.accepts(request):
+            self.refuse(client, session, number, ErrorCode.DISK_FULL)
+        elif not self.proposals.has_capacity(client, size):
+            self.refuse(client, session, number, ErrorCode.OVERLOADED)
+        else:
+            self.proposals.add(pending, request)
+
+    def refuse(self, client: bytes, session: int, number: int, code: int) -> None:
+        """Send an error response that includes the leader's address."""
+        self._host.outbox.refuse(client, ErrorResponse(session, number, code, self.leader_endpoint))
+
+    def redirect(self, client: bytes, session: int, number: int) -> None:
+        """Refer the client to the leader, after waiting briefly for an election if necessary."""
+        if self.leader_endpoint or len(self._parked) >= PARKED_MAX:
+            self.refuse(client, session, number, ErrorCode.NOT_LEADER)
+        else:
+            self._parked.append(_Parked(self._now_ms, client, session, number))
+
+    def turn(self, now_ms: int, *, may_propose: bool) -> None:
+        """Propose the next batch, serve the reads that are ready, and run the timers.
+
+        Args:
+            now_ms: A monotonic clock.
+            may_propose: False while writes have to wait for a flush to free memory.
+        """
+        elapsed_ms, self._now_ms = now_ms - self._now_ms, now_ms
+        if elapsed_ms <= PAUSE_MS and self._host.disk.has_space:  # a full disk refuses renewals
+            self._unlogged_ms += elapsed_ms
+        machine, proposals, to_raft = self.machine, self.proposals, self._host.outbox.to_raft
+        self._compaction.update(now_ms, machine.revision)
+        if proposals.is_batch_due(now_ms) and proposals.queued and may_propose:
+            for batch in proposals.take_batches(now_ms):
+                self._propose(batch)
+        elif self._needs_empty_entry():
+            self._propose([])
+        target = machine.take_leader_transfer()
+        if target is not None and self.is_leader:
+            to_raft.append(TransferLeadership(self.id, target, "requested by an operator"))
+        self.reads.turn(now_ms)
+        while self._parked and self._parked[0].since_ms <= now_ms - PARKED_MS_MAX:
+            self.refuse(*self._parked.pop(0)[1:], ErrorCode.NOT_LEADER)
+        self._report_applied()
+        to_raft += self.hash_check.turn(now_ms, machine)
+        to_raft += self._feature_level.turn(now_ms, machine, self.role.leader_id)
+
+    def _needs_empty_entry(self) -> bool:
+        """Whether the leader must append an entry although no client writes.
+
+        That is the case when something is due to expire, when all members support a higher feature
+        level, or when history takes up space on a full disk. An idle cluster appends nothing.
+        """
+        machine, disk = self.machine, self._host.disk
+        if not (self.is_leader and self.proposals.is_idle):
+            return False
+        if not disk.has_space:
+            return machine.has_history and disk.has_space_for_deletions
+        timeout_ms = machine.next_timeout_ms
+        if timeout_ms is not None and self._unlogged_ms >= timeout_ms:
+            return True
+        return self._feature_level.agreed_level(self._now_ms, machine) > machine.feature_level
+
+    def _propose(self, batch: Batch) -> None:
+        machine, disk, limits = self.machine, self._host.disk, self._host.limits
+        requests = tuple([request for _, request in batch])
+        # History would keep deleted data on disk, so a full disk keeps none.
+        compact = self._compaction.revision if disk.has_space else machine.revision
+        payload = Payload(
+            self._feature_level.agreed_level(self._now_ms, machine),
+            self._unlogged_ms,
+            compact,
+            requests,
+            limits.value_bytes_max,
+            bool(limits.quota_bytes) and self._exceeds_quota(batch),
+        )
+        number = self.proposals.on_proposed(batch)
+        if self._unlogged_ms:
+            self._last_logged, self._unlogged_ms = (number, self._unlogged_ms), 0
+        fits_reserve = not disk.has_space and all(map(disk.accepts, requests))
+        proposal = Propose(self.id, number, encode_payload(payload), fits_reserve)
+        self._host.outbox.to_raft.append(proposal)
+
+    def _exceeds_quota(self, batch: Batch) -> bool:
+        """As in etcd, the size is local to this node, but the alarm it raises is replicated."""
+        added_bytes = sum(pending.size for pending, request in batch if _adds_data(request))
+        total_bytes = self.state.data_bytes + added_bytes
+        return added_bytes > 0 and total_bytes > self._host.limits.quota_bytes
+
+    def _report_applied(self) -> None:
+        if self._unreported_bytes is None:
+            return
+        is_overdue = self._now_ms - self._reported_at_ms >= APPLIED_REPORT_MS
+        if is_overdue or self._unreported_bytes >= APPLIED_REPORT_BYTES:
+            self._host.outbox.to_raft.append(Applied(self.id, self.machine.applied_index))
+            self._unreported_bytes, self._reported_at_ms = None, self._now_ms
+
+    # Messages from Raft
+
+    def on_raft(self, message: Any) -> None:  # noqa: ANN401 - any type in _HANDLERS
+        """Handle a message from this region's Raft peer."""
+        _HANDLERS[type(message)](self, message)
+
+    def on_proposed(self, message: Proposed) -> None:
+        self.proposals.on_appended(message.number, message.term, message.log_index)
+
+    def on_proposal_refused(self, message: ProposalRefused) -> None:
+        number, elapsed_ms = self._last_logged
+        if number == message.number:  # that time never reached the log
+            self._unlogged_ms += elapsed_ms
+        self._refuse_all(self.proposals.on_refused(message.number), message.code)
+
+    def on_committed(self, message: Committed) -> None:
+        """Apply the entries and respond to the clients whose requests they contain."""
+        machine = self.machine
+        payload_bytes, stored_before = 0, machine.keyspaces.stored_bytes
+        for index, entry in enumerate(message.entries, message.first_index):
+            responses = machine.apply(index, entry)
+            requests, is_ours = self.proposals.on_committed(index, entry.term)
+            if is_ours:
+                self._respond(requests, responses)
+            else:  # another leader overwrote the entry that was proposed here
+                self._refuse_all(requests, ErrorCode.NOT_LEADER)
+            payload_bytes += len(entry.payload)
+        stored_bytes = machine.keyspaces.stored_bytes - stored_before
+        self._compaction.on_applied(max(payload_bytes, stored_bytes))
+        self.unflushed_log_bytes += payload_bytes
+        self._unreported_bytes = (self._unreported_bytes or 0) + payload_bytes
+
+    def on_role_changed(self, message: RoleChanged) -> None:
+        """Track the role. A deposed leader cannot know whether its proposals will commit.
+
+        Their clients retry at the new leader, where sessions prevent a second execution.
+        """
+        was_leader, self.role = self.is_leader, message
+        if self.is_leader and not was_leader:
+            self._unlogged_ms = 0
+        if was_leader and not self.is_leader:
+            self._refuse_all(self.proposals.drop_queued(), ErrorCode.NOT_LEADER)
+            self._refuse_all(self.proposals.drop_in_flight(), ErrorCode.LEADERSHIP_LOST)
+        if self.leader_endpoint:
+            for _, client, session, number in self._parked:
+                self.refuse(client, session, number, ErrorCode.NOT_LEADER)
+            self._parked.clear()
+
+    def on_supported_level(self, message: SupportedLevel) -> None:
+        self._feature_level.on_report(message, self._now_ms)
+
+    def _respond(self, requests: tuple[Pending, ...], responses: list[Response]) -> None:
+        replies = self._host.outbox.replies
+        # A WriteResponse has all unacknowledged results, so each session needs only its last one.
+        latest: dict[tuple[bytes, int], WriteResponse] = {}
+        for (client, session, number, _, _), response in zip(requests, responses, strict=False):
+            if type(response) is WriteResponse:
+                latest[client, session] = response
+            elif isinstance(response, SessionOpened):  # the log omits OpenSession's request ID
+                replies.append((client, response._replace(request_id=number)))
+            elif isinstance(response, ErrorResponse):
+                replies.append((client, response if session else response._replace(number=number)))
+        for (client, _), response in latest.items():
+            replies.append((client, response))
+
+    def _refuse_all(self, requests: tuple[Pending, ...], code: int) -> None:
+        for client, session, number, _, _ in requests:
+            self.refuse(client, session, number, code)
+
+    # Flushes and snapshots
+
+    def flush(self) -> None:
+        """Start a flush, unless one is in progress or nothing was applied since the last one."""
+        machine, state = self.machine, self.state
+        if machine.applied_index > state.applied_index and not state.is_flushing:
+            self.unflushed_log_bytes = 0
+            retention = machine.retention_by_database()
+            state.freeze(machine.meta(), machine.applied, machine.revision, retention)
+            self._host.outbox.to_state_writer.append(FlushState(self.id))
+
+    def on_flushed(self) -> None:
+        """Release the flushed memtables and let Raft compact its log.
+
+        If a snapshot was installed in the meantime, nothing is released. Raft must learn of it only
+        through StateInstalled, because its log does not reflect the snapshot yet (Figure 13).
+        """
+        was_flushing = self.state.is_flushing
+        self.state.release()
+        if was_flushing and not self.state.is_flushing:
+            self._host.outbox.to_raft.append(StateSaved(self.id, self.state.applied_index))
+
+    def on_installed(self) -> None:
+        """Replace the state machine with the one in the snapshot that was just installed."""
+        self.state.adopt()
+        self.machine = load_machine(self._setup.machine_factory, self.state, self._setup.log_base)
+        self._unreported_bytes = None  # Raft learns the new applied index from StateInstalled
+
+
+def _adds_data(request: LogRequest) -> bool:
+    operations = request.operations if isinstance(request, SessionWrite) else ()
+    return any(spec.adds_data for operation in operations for spec in specs_in(operation))
+
+
+_HANDLERS: dict[type, Callable[[Region, Any], None]] = {
+    Proposed: Region.on_proposed,
+    ProposalRefused: Region.on_proposal_refused,
+    Committed: Region.on_committed,
+    RoleChanged: Region.on_role_changed,
+    SupportedLevel: Region.on_supported_level,
+    ReadIndexResponse: lambda region, message: region.reads.on_read_index(message),
+    StateHashRequest: lambda region, message: region.hash_check.on_request(message),
+    StateHashReply: lambda region, message: region.hash_check.on_reply(message, region.machine),
+}

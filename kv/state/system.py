@@ -1,0 +1,81 @@
+"""The cluster-wide state kept by the system region: spaces, desired members and alarms.
+
+Leases, which also belong to it, are in leases.py.
+"""
+
+from collections.abc import Collection, Mapping
+from typing import NamedTuple
+
+from ...messages.codec import MEMBERS_MAX, REMOVED_MAX
+from ...messages.errors import ErrorCode
+from ...messages.hello import NODE_ID_MAX
+from ...messages.meta import (
+    DEFAULT_SPACE,
+    NOSPACE,
+    SPACES_MAX,
+    Alarm,
+    MemberAddress,
+    Members,
+    Space,
+)
+from ..commands.command import Rejected
+
+ALARMS_MAX = 1_024
+
+
+class Catalog(NamedTuple):
+    """An immutable snapshot of the spaces, the desired membership and the alarms.
+
+    A transaction derives new catalogs as it goes and publishes the last one when it commits, so a
+    rejected transaction has nothing to undo here.
+    """
+
+    spaces: Mapping[bytes, Space] = {DEFAULT_SPACE.name: DEFAULT_SPACE}
+    last_space_id: int = DEFAULT_SPACE.id
+    members: Members = {}  # noqa: RUF012 - never mutated
+    alarms: tuple[Alarm, ...] = ()
+
+    @property
+    def is_out_of_space(self) -> bool:
+        """Whether a NOSPACE alarm is active."""
+        return any(alarm.kind == NOSPACE for alarm in self.alarms)
+
+    def space_by_id(self, space_id: int) -> Space | None:
+        """Return the space with this ID, or None if it was dropped."""
+        return next((space for space in self.spaces.values() if space.id == space_id), None)
+
+    def with_space(
+        self,
+        name: bytes,
+        revision: int,
+        history: int,
+        value_bytes_max: int,
+        reserved: Collection[int],
+    ) -> "Catalog":
+        """Add a space under a new ID, in a database that is neither in use nor `reserved`."""
+        in_use = {space.database for space in self.spaces.values()}.union(reserved)
+        database = next((index for index in range(SPACES_MAX) if index not in in_use), None)
+        if database is None:
+            raise Rejected(ErrorCode.TOO_MANY_SPACES, SPACES_MAX - 1)
+        value_bytes_max = min(value_bytes_max, DEFAULT_SPACE.value_bytes_max)
+        space = Space(name, self.last_space_id + 1, database, revision, history, value_bytes_max)
+        return self._replace(spaces={**self.spaces, name: space}, last_space_id=space.id)
+
+    def without_space(self, name: bytes) -> "Catalog":
+        """Remove a space."""
+        return self._replace(spaces={key: s for key, s in self.spaces.items() if key != name})
+
+    def with_member(self, node: int, member: MemberAddress | None) -> "Catalog":
+        """Add or update a member; None marks the node as removed."""
+        others = {other: address for other, address in self.members.items() if other != node}
+        active = sum(address is not None for address in others.values())
+        if node > NODE_ID_MAX or len(others) >= REMOVED_MAX or (member and active >= MEMBERS_MAX):
+            raise Rejected(ErrorCode.TOO_LARGE, MEMBERS_MAX)
+        return self._replace(members=others | {node: member})
+
+    def with_alarm(self, alarm: Alarm, *, active: bool) -> "Catalog":
+        """Raise or disarm an alarm."""
+        others = [other for other in self.alarms if other != alarm]
+        if active and len(others) >= ALARMS_MAX:
+            raise Rejected(ErrorCode.TOO_LARGE, ALARMS_MAX)
+        return self._replace(alarms=tuple(sorted([*others, alarm] if active else others)))

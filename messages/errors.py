@@ -1,0 +1,66 @@
+"""The error codes used by every layer, from a Raft peer to the client."""
+
+from enum import IntEnum
+from typing import Self
+
+
+class ErrorCode(IntEnum):
+    """Why a request or an operation failed.
+
+    The numbers are part of the wire and log formats: add new ones, never reuse old ones. A request
+    that fails with one of these codes was not executed, with two exceptions: after LEADERSHIP_LOST
+    it may still be, and after OUT_OF_ORDER a part of it may have been.
+
+    Attributes:
+        message: A description for users.
+    """
+
+    message: str
+
+    def __new__(cls, number: int, message: str = "") -> Self:
+        """Create a member from its number and its message."""
+        code = int.__new__(cls, number)
+        code._value_, code.message = number, message
+        return code
+
+    OK = 0, "success"
+
+    # Returned by a server for a whole request.
+    NOT_LEADER = 1, "this node is not the leader"
+    OVERLOADED = 2, "the cluster is overloaded; retry later"
+    DISK_FULL = 3, "the leader's disk is full; delete keys or free disk space"
+    SESSION_EXPIRED = 4, "the session expired"
+    OUT_OF_ORDER = 5, "an earlier write of this session is missing"
+    TOO_LARGE = 6, "the request exceeds a size limit"
+    BAD_REQUEST = 7, "the request is malformed or has an invalid argument"
+    BAD_VERSION = 8, "the client and the servers use incompatible protocol versions"
+    REGION_NOT_FOUND = 9, "this node does not host the region"
+    STOPPING = 10, "this node is shutting down"
+    LEADERSHIP_LOST = 11, "the leader stepped down before the write was committed"
+    UNSUPPORTED = 12, "some nodes do not support this operation; upgrade all nodes"
+    UNACKNOWLEDGED = 13, "the session has too many unacknowledged results"
+    UNAUTHENTICATED = 23, "authentication is enabled; provide a user and a password or key"
+    INVALID_CREDENTIALS = 24, "authentication failed: invalid user name or password"
+
+    # Returned by the state machine for one operation, together with a number: the exceeded limit,
+    # the oldest available revision (COMPACTED), the current revision (FUTURE_REVISION), or 0.
+    COMPACTED = 14, "the requested revision has been compacted"
+    FUTURE_REVISION = 15, "the requested revision is in the future"
+    NOT_A_NUMBER = 16, "the value is not a 64-bit integer, or the result would overflow"
+    TOO_MANY_KEYS = 17, "the operation touches too many keys"
+    SPACE_NOT_FOUND = 18, "the space does not exist; create it first"
+    TOO_MANY_SPACES = 19, "the cluster has too many spaces"
+    LEASE_NOT_FOUND = 20, "the lease has expired or does not exist"
+    TOO_MANY_LEASES = 21, "the cluster has too many leases"
+    KEY_NOT_FOUND = 22, "the key does not exist"
+    PERMISSION_DENIED = 25, "permission denied: none of the user's roles allows this operation"
+    QUOTA_EXCEEDED = 26, "the NOSPACE alarm is active; delete keys, compact, then disarm the alarm"
+
+    # Detected by the client; these never appear on the wire.
+    UNAVAILABLE = 64, "no leader responded before the timeout"
+    ENCRYPTED = 65, "the servers require encryption; pass the cluster's public_key"
+    NOT_ENCRYPTED = 66, "the servers do not use encryption, but this client requires it"
+    HUNG_UP = 67, "the servers closed the connection; they are starting, or public_key is wrong"
+    QUEUE_FULL = 68, "this client has too many pending requests"
+    NO_DESCRIPTOR = 69, "the process is out of file descriptors; raise `ulimit -n`"
+    CLOSED = 70, "the client is closed"
