@@ -1,1 +1,1 @@
-"""The connection with the outside world: sockets, clocks, threads; the only importer of zmq."""
+"""The threads, sockets and clocks that run the sans-IO cores. Only this package imports zmq."""

@@ -1,7 +1,7 @@
-"""The Founding actor: runs while a node may not take part in its cluster, and says why it waits.
+"""The Bootstrap actor: runs while an empty node finds out whether its cluster exists.
 
-It connects raftstore/bootstrap.py, which decides, with the other nodes. It drops Raft's messages:
-an empty node votes for nobody and acknowledges nothing (K1).
+It connects raftstore/bootstrap.py to the other nodes, and reports why the node is waiting. It drops
+all Raft messages, because an empty node must not vote or acknowledge anything.
 """
 
 import os
@@ -9,7 +9,6 @@ import time
 from collections.abc import Callable, Collection, Iterable, Mapping
 from zlib import crc32
 
-from ..client.status import StatusPoller, latest_members
 from ..config import Config, NodeAddress, is_loopback, member_address
 from ..messages.client import (
     ClientReply,
@@ -30,24 +29,25 @@ from .net.curve import Encryption, FirstContact, port_keys
 from .net.keys import ClusterKey, client_port_keys
 from .net.listener import Listener
 from .net.peers import PeerTransport
+from .net.probe import ClusterProbe
 from .net.sockets import CLIENT_DOMAIN, Context, Socket
 
-ASK_S = 0.1
-"""How often to ask all other nodes; also this actor's tick."""
+BOOTSTRAP_TICK_S = 0.1
+"""This actor's tick, and the interval between bootstrap requests."""
 
 REASON_TICKS = 10
-"""A reason to wait is logged only if it lasts this long: mostly all nodes have met by then."""
+"""A reason for waiting is logged only once it has lasted this long. Most waits are shorter."""
 
 LISTEN_TICKS, LISTEN_TICKS_ON_LOOPBACK = 30, 5
-"""A node that is alone in its configuration listens this long before it begins a cluster: members
-that were added later may call it. Across a network they need longer to connect again."""
+"""How long a node that is alone in its configuration waits before it bootstraps.
 
-STATUS_INTERVAL_S = 1.0
-"""How often to ask the other nodes, at their client ports, to which cluster they belong."""
+Members that were added later may contact it in that time. Across a network they take longer to
+reconnect.
+"""
 
 
 class BootstrapActor(Actor):
-    """Serves both ports until the node may take part; clients are told to ask another node."""
+    """Serves both ports until the bootstrap is decided, and redirects clients meanwhile."""
 
     def __init__(
         self,
@@ -56,16 +56,16 @@ class BootstrapActor(Actor):
         address: NodeAddress,
         key: ClusterKey,
         bootstrap: Bootstrap,
-        peers: PeerTransport,
+        transport: PeerTransport,
         save: Callable[[MemberState], None],
         log: EventLog,
     ) -> None:
-        """`save` makes a decision durable before it returns."""
+        """`save` must make the decision durable before it returns."""
         self._config = config
         self._address = address
         self._key = key
-        self._founding = bootstrap
-        self._peers = peers
+        self._bootstrap = bootstrap
+        self._transport = transport
         self._save = save
         self._log = log
         bind = (address.host, address.client_port)
@@ -74,8 +74,10 @@ class BootstrapActor(Actor):
         self._names = {node.node_id: node.name for node in config.nodes}
         others = {node.name: node.client for node in config.nodes if node is not address}
         encryption = Encryption(config.security.client_encryption, client_port_keys(key).public)
-        self._status_poller = StatusPoller(others, STATUS_INTERVAL_S, encryption)
-        self._others = {at: name for name, at in others.items() if encryption.covers(at)}
+        self._probe = ClusterProbe(context, others, encryption)
+        self._encrypted = {
+            endpoint: name for name, endpoint in others.items() if encryption.covers(endpoint)
+        }
         self._first_contact = FirstContact(context, encryption)
         self._reason = self._logged_reason = ""
         self._reason_ticks = 0
@@ -83,27 +85,28 @@ class BootstrapActor(Actor):
         self._listen_ticks = 0 if others else ticks
 
     def sockets(self) -> dict[Socket, Handler]:
-        """The ports for nodes and for clients."""
+        """Poll the peer port and the client port."""
         return {
-            self._peers.listener.router: self._on_peer,
+            self._transport.listener.router: self._on_peer,
             self._listener.router: self._on_client,
         }
 
     def tick(self) -> None:
-        """Ask the other nodes again, and log why this node waits."""
-        for listener in (self._listener, self._peers.listener):
+        """Repeat the bootstrap requests, and log why the node is waiting."""
+        for listener in (self._listener, self._transport.listener):
             if listener.end_flood():
                 self.has_new_sockets = True
-        self._status_poller.turn()
-        if self._others:  # their ports are encrypted: a wrong key gets no answer at all
-            self._first_contact.look(tuple(self._others), time.monotonic())
-        told = {name: at.status for name, at in self._status_poller.answers().items()}
-        strangers = {name for name, at in told.items() if at.cluster_id != self._key.cluster}
-        members = {name for name, at in told.items() if at.leader}
-        reason = why_waiting(self._founding, self._address.node_id, self._names, strangers, members)
-        if reason and not strangers and self._first_contact.faults:
-            refusing = self._others[min(self._first_contact.faults)]
-            reason = f"{refusing} hangs up on this node: if it runs, its cluster.key is another one"
+        if self._encrypted:  # on an encrypted port, a wrong key gets no response at all
+            self._first_contact.look(tuple(self._encrypted), time.monotonic())
+        statuses = self._probe.statuses()
+        foreign = {
+            name for name, status in statuses.items() if status.cluster_id != self._key.cluster
+        }
+        running = {name for name, status in statuses.items() if status.leader}
+        reason = why_waiting(self._bootstrap, self._address.node_id, self._names, foreign, running)
+        if reason and not foreign and self._first_contact.faults:
+            rejecting = self._encrypted[min(self._first_contact.faults)]
+            reason = f"{rejecting} rejects the handshake: it may have a different cluster.key"
         self._reason_ticks = self._reason_ticks + 1 if reason == self._reason else 0
         self._reason = reason
         if self._reason_ticks >= REASON_TICKS and reason != self._logged_reason:
@@ -111,25 +114,25 @@ class BootstrapActor(Actor):
             if reason:
                 self._log.event("waiting", "warning", reason=reason)
         self._listen_ticks -= 1
-        self._peers.set_endpoints({})
-        self._peers.send_hellos(self._founding.requests())
-        self._log.report_growth("refused_from_peers", self._peers.refused)
+        self._transport.set_endpoints({})
+        self._transport.send_hellos(self._bootstrap.requests())
+        self._log.report_growth("peer_frames_refused", self._transport.refused)
 
     def flush(self) -> None:
-        """Make a decision durable before any other node hears of it."""
-        if self._founding.decision and self._listen_ticks <= 0:
-            self._save(self._founding.decision)
-            self._founding.on_saved(self._founding.decision)
+        """Make a decision durable before any other node learns of it."""
+        if self._bootstrap.decision and self._listen_ticks <= 0:
+            self._save(self._bootstrap.decision)
+            self._bootstrap.on_saved(self._bootstrap.decision)
 
     def close(self) -> None:
         """Close both ports and all connections."""
-        self._peers.close()
+        self._transport.close()
         self._listener.close()
-        self._status_poller.close()
+        self._probe.close()
         self._first_contact.close()
 
     def _on_peer(self, frames: list[bytes]) -> None:
-        self._peers.receive(frames)
+        self._transport.receive(frames)
 
     def _on_client(self, frames: list[bytes]) -> None:
         try:
@@ -151,7 +154,7 @@ class BootstrapActor(Actor):
             cluster=self._config.cluster,
             node=self._address.node_id,
             name=self._address.name,
-            role=self._founding.state.stage,
+            role=self._bootstrap.state.stage,
             leader=0,
             term=0,
             commit_index=0,
@@ -166,74 +169,69 @@ class BootstrapActor(Actor):
 
 
 class MemberSearch:
-    """Asks the configured nodes for those that were added or moved: one of these may lead.
+    """Asks the configured nodes for the addresses of nodes that were added or moved.
 
-    A node that joins must ask the leader, and has no state yet that could tell its address.
+    A joining node must reach the leader, which may be one of those, and has no state yet that
+    contains their addresses.
     """
 
-    def __init__(self, config: Config, key: ClusterKey) -> None:
-        self._endpoints = {node.name: node.client for node in config.nodes}
-        self._encryption = Encryption(
-            config.security.client_encryption, client_port_keys(key).public
-        )
+    def __init__(self, context: Context, config: Config, key: ClusterKey) -> None:
+        endpoints = {node.name: node.client for node in config.nodes}
+        encryption = Encryption(config.security.client_encryption, client_port_keys(key).public)
+        self._probe = ClusterProbe(context, endpoints, encryption)
         self._cluster_id = key.cluster
-        self._poller: StatusPoller | None = None
 
     def poll(self) -> dict[int, str]:
-        """Poll without blocking; return the peer endpoints reported so far, by node id."""
-        if self._poller is None:
-            self._poller = StatusPoller(self._endpoints, STATUS_INTERVAL_S, self._encryption)
-        self._poller.turn()
-        answers = self._poller.answers().values()
-        _, members = latest_members(
-            at for at in answers if at.status.cluster_id == self._cluster_id
-        )
+        """Return the peer addresses reported so far, by node ID, without blocking."""
+        members = self._probe.members(self._cluster_id)
         return {node.node_id: node.peer for node in map(member_address, members) if node}
 
     def close(self) -> None:
-        """Ask no more."""
-        if self._poller:
-            self._poller.close()
-            self._poller = None
+        """Stop polling."""
+        self._probe.close()
 
 
 def why_waiting(
     bootstrap: Bootstrap,
     node: int,
     names: Mapping[int, str],
-    strangers: Collection[str] = (),
-    members: Collection[str] = (),
+    foreign: Collection[str] = (),
+    running: Collection[str] = (),
 ) -> str:
-    """One sentence for people, empty if all is well; first the reasons that they can remove.
+    """Explain why the node is waiting, or return "". Problems that need fixing come first.
 
-    Strangers belong to another cluster; members have a leader.
+    Args:
+        bootstrap: The node's bootstrap state.
+        node: The node's ID.
+        names: The names of the configured nodes, by ID.
+        foreign: The nodes that belong to another cluster.
+        running: The nodes that have a leader.
     """
-    me = names[node]
-    if strangers:
-        return f"{min(strangers)} has another cluster.key: copy one file to every host"
+    name = names[node]
+    if foreign:
+        return f"{min(foreign)} has a different cluster.key: copy the same file to every host"
     if bootstrap.unlisted:
-        return f"the cluster exists: {me} asks its member with the id {min(bootstrap.unlisted)}"
+        return f"the cluster already exists: {name} is waiting for member {min(bootstrap.unlisted)}"
     if bootstrap.mismatched:
         other = names[min(bootstrap.mismatched)]
         return (
-            f"{other} has other nodes in its config.yaml than {me}: give every host the same file"
+            f"{other} and {name} list different nodes in config.yaml: use the same file everywhere"
         )
     if bootstrap.silent and bootstrap.state.stage is MemberStage.WAITING:
-        if any(names[other] in members for other in bootstrap.silent):
-            return f"the cluster runs without {me}: `kvorum member add {me}` lets it join"
-        silent = listed(names[other] for other in sorted(bootstrap.silent))
-        verb = "does" if len(bootstrap.silent) == 1 else "do"
-        return f"a new cluster begins when all its nodes have met: {silent} {verb} not answer yet"
+        if any(names[other] in running for other in bootstrap.silent):
+            return f"{name} is not a member of the running cluster: run `kvorum member add {name}`"
+        silent = join_names(names[other] for other in sorted(bootstrap.silent))
+        return f"bootstrapping a new cluster requires all nodes: waiting for {silent}"
     return ""
 
 
-def listed(names: Iterable[str]) -> str:
-    """The names as a phrase: node1, node2 and node3."""
+def join_names(names: Iterable[str]) -> str:
+    """Format names as "node1, node2 and node3"."""
     *others, last = names
     return f"{', '.join(others)} and {last}" if others else last
 
 
-def digest_of(config: Config) -> int:
-    """Equal for configurations with the same nodes, wherever these are found."""
+def config_digest(config: Config) -> int:
+    """Return a digest of the nodes' IDs and names. Addresses may differ between hosts."""
     nodes = sorted((node.node_id, node.name) for node in config.nodes)
     return crc32("".join(f"{node_id} {name}\n" for node_id, name in nodes).encode())

@@ -1,7 +1,7 @@
-"""The loop that every actor runs: poll, receive all that waits, tick, handle it, flush.
+"""The event loop that every actor runs: poll, receive, tick, handle, flush.
 
-This batches by itself: the busier a node is, the more messages each turn handles. Nothing waits for
-a batch to fill, and nothing sleeps while a message waits.
+Batching is implicit: the busier a node is, the more messages each turn handles. Nothing waits for a
+batch to fill, and nothing sleeps while a message is waiting.
 """
 
 import threading
@@ -16,109 +16,116 @@ from zmq.backend import zmq_poll
 from .net.sockets import PEER_DOMAIN, Socket, option_of, receive_frame, send_frame
 
 Handler = Callable[[list[bytes]], None]
-"""Takes the frames of one message."""
+"""Handles the frames of one message."""
 
 Drain = Callable[[], list[list[bytes]]]
-"""Receives the messages that wait at one socket."""
+"""Receives the messages waiting on one socket."""
 
 DRAIN_BYTES_MAX = 2_097_152
-"""The most that a turn receives from one socket.
+"""The most that one turn receives from one socket.
 
-The rest waits in libzmq, which hands over the messages of its connections in turn.
+The rest stays queued in libzmq, which serves its connections round-robin.
 """
 
 MESSAGE_BYTES = 1_024
-"""Counted for each message beside its last frame, so that the bound holds for small ones too."""
+"""The overhead charged per message, so that the limit also applies to small ones."""
 
 PARTS_MAX = 50_000
-"""The most parts of one message; the actor must then close the socket, which holds the rest."""
+"""The most parts received of one message. The actor must then close the socket."""
 
 LATE_TICKS_MAX = 10_000
-"""The most ticks to make up for after a pause: more than any lease or timeout lasts.
+"""The most ticks to catch up on after a pause. It exceeds every lease and timeout.
 
-All ticks of a night would hold up the node for minutes.
+Catching up on a whole night would stall the node for minutes.
 """
 
 _CLOCK = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
 
-_AT_ONCE, _MORE = int(zmq.NOBLOCK), int(zmq.NOBLOCK | zmq.SNDMORE)
+_NOBLOCK, _MORE = int(zmq.NOBLOCK), int(zmq.NOBLOCK | zmq.SNDMORE)
 _READABLE, _EVENTS = int(zmq.POLLIN), int(zmq.EVENTS)
 
 
 class Actor:
-    """What runs on one thread; it has sockets of its own and shares nothing with other actors."""
+    """The code that runs on one thread. It owns its sockets and communicates only through them."""
 
     has_new_sockets = False
-    """Set by an actor that has replaced a socket: the loop then asks for all of them again."""
+    """Set this after replacing a socket, so that the loop calls `sockets` again."""
 
     def sockets(self) -> dict[Socket, Handler]:
-        """The sockets to poll, in order of priority, each with the handler of its messages."""
+        """Return the sockets to poll, in priority order, each with its message handler."""
         raise NotImplementedError
 
     def tick(self) -> None:
-        """One tick of time has passed."""
+        """Handle the passing of one tick."""
 
     def flush(self) -> None:
-        """All messages of this turn were handled: send what they led to."""
+        """Send the output of this turn, after all of its messages were handled."""
 
     def wait_ms(self, until_tick_ms: int) -> int:
-        """How long to wait for a message; ticks that pass meanwhile are handed in together."""
+        """Return how long to wait for a message. Ticks that pass are delivered together."""
         return until_tick_ms
 
     def can_stop(self) -> bool:
-        """Asked after each turn once the actor is to stop; it goes on until this is true."""
+        """Return whether the actor may stop now. Called every turn once a stop is requested."""
         return True
 
     def close(self) -> None:
-        """Close what the actor opened."""
+        """Release the actor's resources."""
         for socket in self.sockets():
             socket.close()
 
 
 class ActorThread:
-    """Runs one actor, and tells the node when it has ended (O5)."""
+    """Runs one actor on a thread.
+
+    Args:
+        name: The thread's name.
+        factory: Creates the actor.
+        tick_s: The interval between ticks.
+        on_end: Called with `name` when the actor has stopped or failed. See `failure`.
+    """
 
     def __init__(
-        self, name: str, make: Callable[[], Actor], tick_s: float, on_end: Callable[[str], None]
+        self, name: str, factory: Callable[[], Actor], tick_s: float, on_end: Callable[[str], None]
     ) -> None:
         self.name = name
         self.failure: BaseException | None = None
-        self._make = make
+        self._factory = factory
         self._tick_s = tick_s
         self._on_end = on_end
         self._stopping = False
         self._thread = threading.Thread(target=self._run, name=name, daemon=True)
 
     def start(self) -> None:
-        """Begin; the actor and its sockets are made on the thread that uses them."""
+        """Start the thread. The actor and its sockets are created on it."""
         self._thread.start()
 
     def stop(self, timeout_s: float) -> bool:
-        """Ask the actor to stop, and wait; returns whether it stopped in time."""
+        """Ask the actor to stop, and return whether it did within the timeout."""
         self._stopping = True
         self._thread.join(timeout_s)
         return not self._thread.is_alive()
 
     def _run(self) -> None:
         try:
-            actor = self._make()
+            actor = self._factory()
             try:
                 self._loop(actor)
             finally:
                 actor.close()
-        except BaseException as failure:  # noqa: BLE001 - whatever it is, the node must end (O5)
+        except BaseException as failure:  # noqa: BLE001 - any failure must stop the node
             self.failure = failure
         self._on_end(self.name)
 
     def _loop(self, actor: Actor) -> None:
-        handlers, drains, polled = _listen(actor)
+        handlers, drains, polled = _poll_set(actor)
         tick_due = now_s() + self._tick_s
         while not (self._stopping and actor.can_stop()):
             until_tick_ms = max(0, int((tick_due - now_s()) * 1000) + 1)
             ready = zmq_poll(polled, actor.wait_ms(until_tick_ms))
             received = [(handlers[socket], drains[socket]()) for socket, _ in ready]
-            # Ticks come after receiving: a message that was sent while this process was paused must
-            # not count as received before the pause (R2), and leases count ticks.
+            # Read the clock after receiving. Leases count ticks, so a message sent while this
+            # process was paused must not appear to have arrived before the pause.
             now = now_s()
             tick_due = max(tick_due, now - LATE_TICKS_MAX * self._tick_s)
             while tick_due <= now:
@@ -130,50 +137,55 @@ class ActorThread:
             actor.flush()
             if actor.has_new_sockets:
                 actor.has_new_sockets = False
-                handlers, drains, polled = _listen(actor)
+                handlers, drains, polled = _poll_set(actor)
 
 
 def now_s() -> float:
-    """The time that has passed, also while the machine was suspended: leases end then too (R2)."""
+    """Return monotonic time that includes system suspend, because leases expire then too."""
     return time.clock_gettime(_CLOCK)
 
 
-def _listen(actor: Actor) -> tuple[dict[Any, Handler], dict[Any, Drain], list[tuple[Any, int]]]:
-    """The handler of each socket, how to receive from it, and what zmq_poll is given."""
+def _poll_set(actor: Actor) -> tuple[dict[Any, Handler], dict[Any, Drain], list[tuple[Any, int]]]:
+    """Return each socket's handler and drain function, and the argument for `zmq_poll`."""
     handlers = actor.sockets()
-    drains = {socket: _drain_of(socket) for socket in handlers}
+    drains = {socket: _drain_function(socket) for socket in handlers}
     return dict(handlers), drains, [(socket, _READABLE) for socket in handlers]
 
 
-def _drain_of(socket: Socket) -> Drain:
+def _drain_function(socket: Socket) -> Drain:
     is_router = socket.getsockopt(zmq.TYPE) == zmq.ROUTER
     is_for_peers = socket.getsockopt(zmq.ZAP_DOMAIN) == PEER_DOMAIN
-    return partial(drain, socket, has_address=is_router, tells_user=is_for_peers)
+    return partial(drain, socket, has_address=is_router, with_user_id=is_for_peers)
 
 
-def drain(socket: Socket, *, has_address: bool, tells_user: bool = False) -> list[list[bytes]]:
-    """Receive all messages, up to DRAIN_BYTES_MAX.
+def drain(socket: Socket, *, has_address: bool, with_user_id: bool = False) -> list[list[bytes]]:
+    """Receive the waiting messages, up to `DRAIN_BYTES_MAX`.
 
-    With tells_user, the user id that the ZAP handler gave a connection replaces its address.
+    Checking EVENTS is a system call, and an exception costs twice as much. Usually only one message
+    is waiting, so this checks EVENTS after the first, and then reads until it gets an exception.
 
-    Asking for EVENTS is a system call, and an exception costs twice as much. Mostly one message
-    waits, so EVENTS is asked once, after the first; all others are read until there is none.
+    Args:
+        socket: The socket to read from.
+        has_address: Whether each message starts with a routing ID.
+        with_user_id: Replace the routing ID with the user ID that the ZAP handler assigned.
     """
     messages: list[list[bytes]] = []
     size = 0
     try:
         while size < DRAIN_BYTES_MAX:
-            frames = [receive_frame(socket, _AT_ONCE)] if has_address else []
-            while True:  # an address never comes alone
-                frame = receive_frame(socket, _AT_ONCE, copy=False)  # knows if more follow
+            frames = [receive_frame(socket, _NOBLOCK)] if has_address else []
+            while True:  # at least one frame follows the routing ID
+                frame = receive_frame(
+                    socket, _NOBLOCK, copy=False
+                )  # only a Frame has the `more` flag
                 frames.append(frame.bytes)
-                is_more = frame.more
-                if not is_more or len(frames) >= PARTS_MAX:
+                has_more = frame.more
+                if not has_more or len(frames) >= PARTS_MAX:
                     break
-            if tells_user:
+            if with_user_id:
                 frames[0] = str(frame.get("User-Id")).encode()
             messages.append(frames)
-            if is_more or (not size and not option_of(socket, _EVENTS) & _READABLE):
+            if has_more or (not size and not option_of(socket, _EVENTS) & _READABLE):
                 break
             size += MESSAGE_BYTES + sum(map(len, frames))
     except zmq.Again:
@@ -182,7 +194,7 @@ def drain(socket: Socket, *, has_address: bool, tells_user: bool = False) -> lis
 
 
 def send_local(socket: Socket, frames: list[bytes]) -> None:
-    """Send to an actor of this node; lost only if that actor has ended, which ends the node."""
+    """Send to another actor. The message is lost only if that actor, and so the node, ended."""
     try:
         _send_all(socket, frames)
     except zmq.ZMQError as error:
@@ -191,7 +203,7 @@ def send_local(socket: Socket, frames: list[bytes]) -> None:
 
 
 def send(socket: Socket, frames: list[bytes]) -> bool:
-    """Send, or lose it if the queue is full or the peer is gone; returns whether it was sent."""
+    """Send without blocking. Return False if the queue is full or the receiver is gone."""
     try:
         _send_all(socket, frames)
     except zmq.ZMQError as error:
@@ -204,4 +216,4 @@ def send(socket: Socket, frames: list[bytes]) -> bool:
 def _send_all(socket: Socket, frames: list[bytes]) -> None:
     for frame in frames[:-1]:
         send_frame(socket, frame, _MORE)
-    send_frame(socket, frames[-1], _AT_ONCE)
+    send_frame(socket, frames[-1], _NOBLOCK)

@@ -1,4 +1,4 @@
-"""One node: opens its data, starts its actors, and ends as soon as one of them does (O5)."""
+"""Wires up one node: opens its data, starts its actors, and stops when any of them ends."""
 
 import os
 import queue
@@ -44,7 +44,7 @@ from ..storage.reserve import Reserve
 from ..storage.snapshot import SnapshotReader, SnapshotWriter
 from ..storage.state import StateStore
 from ..storage.state_writer import StateWriter
-from .bootstrap import ASK_S, BootstrapActor, MemberSearch, digest_of, listed
+from .bootstrap import BOOTSTRAP_TICK_S, BootstrapActor, MemberSearch, config_digest, join_names
 from .host import affinity as cpu_affinity
 from .host.logging import EventLog
 from .host.resources import measure, raise_descriptor_limit, sizes
@@ -61,33 +61,43 @@ from .raft import RaftActor
 from .state_writer import StateWriterActor
 
 CLEAN, FAILED, REFUSED = 0, 1, 2
-"""Exit codes: stopped when asked to; an actor or the disk failed; could not start."""
+"""Exit codes: stopped on request; an actor or the disk failed; an operator must intervene."""
 
-OLDER_DATA = -1
-"""Not a real exit code: the node starts over without its data."""
+STALE_DATA = -1
+"""Not a real exit code: the node's data is stale, so it restarts with an empty directory."""
 
-DAMAGES = (CorruptRecord, ReadFailed)
-REFUSALS = (PortUnavailable, UnsupportedFeatureLevel, StateMismatch, StorageUnusable, *DAMAGES)
-"""Errors of an actor that only a person can correct."""
+CORRUPTION_ERRORS = (CorruptRecord, ReadFailed)
+FATAL_ERRORS = (
+    PortUnavailable,
+    UnsupportedFeatureLevel,
+    StateMismatch,
+    StorageUnusable,
+    *CORRUPTION_ERRORS,
+)
+"""Errors that a restart cannot fix."""
 
 KVSERVER_TICK_S = 0.05
-"""Its timers need no more precision, and each tick wakes a thread."""
+"""The KVServer's timers need no finer resolution, and every tick wakes a thread."""
 
-FOUNDED = "founded"
-"""The event that ends the actors of the founding; actors otherwise end by a failure or a signal."""
+BOOTSTRAPPED = "bootstrapped"
+"""The event that stops the bootstrap actors. Others are a signal or an actor's name."""
 
-JOINS = "it has no data: it joins as a new member, and takes all data over from the leader"
+JOINING_EMPTY = "the node has no data, so it joins as a new member and syncs from the leader"
 
-SET_ASIDE = "its data was older than what it has acknowledged, and is now {}: it joins as new"
+JOINING_STALE = "the node's data was older than what it had acknowledged, and was moved to {}"
 
 SWITCH_INTERVAL_S = 0.0005
-"""How long a busy thread may delay others: with Python's 5 ms, a 93 us round trip takes 5 ms."""
+"""How long a busy thread may hold the GIL. Python's default turns a 93 us round trip into 5 ms."""
 
 
-def run(config: Config, name: str, data: Path, cut_off: Event | None = None) -> int:
-    """Run one node in the foreground until it is told to stop; returns its exit code.
+def run(config: Config, name: str, data: Path, partitioned: Event | None = None) -> int:
+    """Run one node in the foreground until it gets a signal or fails, and return its exit code.
 
-    While cut_off is set, nothing passes between it and the other nodes.
+    Args:
+        config: The cluster's configuration.
+        name: The name of the node to run.
+        data: The data directory, which contains cluster.key and a subdirectory for each node.
+        partitioned: While this is set, all traffic to and from other nodes is dropped.
     """
     sys.setswitchinterval(SWITCH_INTERVAL_S)
     raise_descriptor_limit()
@@ -97,32 +107,31 @@ def run(config: Config, name: str, data: Path, cut_off: Event | None = None) -> 
         key = read_key(data)
         identity = Identity(key.cluster, address.node_id)
         while True:
-            opened = open_node(data / name, identity, create_member_key)
-            code = Node(config, address, key, opened, log, cut_off or Event()).run()
-            if code != OLDER_DATA:
+            directory = open_node(data / name, identity, create_member_key)
+            code = Node(config, address, key, directory, log, partitioned or Event()).run()
+            if code != STALE_DATA:
                 return code
-            aside = data / f"{name}{OLDER}"
-            set_aside(data / name, aside, identity, opened.member.state, create_member_key)
+            destination = data / f"{name}{OLDER}"
+            set_aside(data / name, destination, identity, directory.member.state, create_member_key)
             log.event(
-                "joins_as_new", "warning", cluster=key.cluster, reason=SET_ASIDE.format(aside)
+                "joining", "warning", cluster=key.cluster, reason=JOINING_STALE.format(destination)
             )
     except OutOfSpace as error:
         log.event("disk_full", "error", reason=error)
-        return FAILED  # the supervisor starts it again: there may be space by then
-    except (StorageUnusable, ConfigError, *DAMAGES) as error:
-        log.event("refused", "error", reason=_why_refused(error, data / name))
+        return FAILED  # the supervisor restarts the node, and there may be space by then
+    except (StorageUnusable, ConfigError, *CORRUPTION_ERRORS) as error:
+        log.event("refused", "error", reason=_describe_error(error, data / name))
         return REFUSED
 
 
-def _why_refused(error: BaseException, directory: Path) -> str:
-    """For people: what is wrong, where, and what helps."""
-    if isinstance(error, DAMAGES):
+def _describe_error(error: BaseException, directory: Path) -> str:
+    if isinstance(error, CORRUPTION_ERRORS):
         return f"{directory / 'state'} is damaged: {error}: {REBUILD_HINT}"
     return str(error)
 
 
 Plan = tuple[str, Callable[[], Actor], float]
-"""The name of an actor, the function that makes it, and the seconds between its ticks."""
+"""An actor's name, its factory, and its tick interval in seconds."""
 
 
 class Node:
@@ -133,42 +142,44 @@ class Node:
         config: Config,
         address: NodeAddress,
         key: ClusterKey,
-        opened: NodeDirectory,
+        directory: NodeDirectory,
         log: EventLog,
-        cut_off: Event,
+        partitioned: Event,
     ) -> None:
-        """Load log and state; StorageUnusable if they cannot be used."""
+        """Load the log and the state, or raise `StorageUnusable`."""
         self._config = config
         self._address = address
         self._key = key
-        self._member_keys = read_member_keys(opened.path, opened.member.state.incarnation, key)
-        self._opened = opened
+        self._member_keys = read_member_keys(
+            directory.path, directory.member.state.incarnation, key
+        )
+        self._directory = directory
         self._log = log
-        self._cut_off = cut_off
+        self._partitioned = partitioned
         self._events: queue.SimpleQueue[str] = queue.SimpleQueue()
         self._is_stopping = False
-        self._state = StateStore(opened.state, config.storage.disk_reserve_bytes // 2)
-        self._log_store = LogStore(opened.log, config.storage.disk_reserve_bytes)
+        self._state = StateStore(directory.state, config.storage.disk_reserve_bytes // 2)
+        self._log_store = LogStore(directory.log, config.storage.disk_reserve_bytes)
         self._saved = PersistentState(*load_region(self._log_store, self._state, SYSTEM_REGION))
 
     def run(self) -> int:
-        """Run the node until a signal or a failure stops it; returns the exit code.
+        """Run until a signal or a failure, and return the exit code.
 
-        An empty node first finds out whether its cluster exists.
+        An empty node first runs the bootstrap protocol.
         """
         for number in (signal.SIGTERM, signal.SIGINT):
             signal.signal(number, self._on_signal)
         self._log_start()
-        ended, code = FOUNDED, CLEAN
-        if self._opened.member.state.stage is MemberStage.WAITING:
-            ended, code = self._run_actors(self._founding_plans)
-        if ended == FOUNDED and code == CLEAN:
-            self._write_first_membership()
+        ended, code = BOOTSTRAPPED, CLEAN
+        if self._directory.member.state.stage is MemberStage.WAITING:
+            ended, code = self._run_actors(self._bootstrap_plans)
+        if ended == BOOTSTRAPPED and code == CLEAN:
+            self._write_initial_membership()
             if self._config.host.cpu_affinity:
                 cpu_affinity.start(self._address.node_id)
             _, code = self._run_actors(self._plans)
         self._state.close()
-        self._opened.close()
+        self._directory.close()
         if code == CLEAN:
             self._log.event("stopped")
         return code
@@ -178,25 +189,26 @@ class Node:
         self._events.put("signal")
 
     def _run_actors(self, plans: Callable[[], list[Plan]]) -> tuple[str, int]:
-        """Run actors until one of them ends or a signal arrives; returns the event and exit code.
+        """Run actors until one ends or a signal arrives. Return that event and the exit code.
 
-        They have their own context: their ports are free again only when it has ended.
+        Each set of actors gets its own context, because ports are released only when it is
+        destroyed.
         """
         self._context: Context = zmq.Context(IO_THREADS)
-        self._events = queue.SimpleQueue()  # without the events of earlier actors
+        self._events = queue.SimpleQueue()  # discards the events of earlier actors
         if self._is_stopping:
             self._events.put("signal")
         threads = [ActorThread(*plan, self._events.put) for plan in plans()]
         for thread in threads:
             thread.start()
         ended = self._events.get()
-        if ended != FOUNDED:
-            self._log.event("stopping", because=ended)
+        if ended != BOOTSTRAPPED:
+            self._log.event("stopping", reason=ended)
         stop_s = self._config.supervisor.stop_timeout_ms / 1000
         stopped = [thread.stop(stop_s) for thread in reversed(threads)]
         code = self._exit_code(threads)
         if not all(stopped):
-            os._exit(code or FAILED)  # a thread that hangs must not keep a dead node alive
+            os._exit(code or FAILED)  # a stuck thread must not keep a dead node alive
         self._context.destroy(linger=0)
         return ended, code
 
@@ -206,46 +218,45 @@ class Node:
             "starting",
             client=self._address.client,
             peer=self._address.peer,
-            data=self._opened.path,
+            data=self._directory.path,
             pid=os.getpid(),
             applied=applied,
             last=base.last_included_index + len(entries),
         )
 
     def _exit_code(self, threads: list[ActorThread]) -> int:
-        """Log the failures; a refusal needs one sentence and no traceback."""
+        """Log the failures, with a traceback only for unexpected ones."""
         failures = {thread.name: thread.failure for thread in threads if thread.failure}
         if isinstance(failures.get("raft"), LogRegressionError):
-            self._log.event("data_is_older", "warning", reason=failures["raft"])
-            return OLDER_DATA
-        refusals = [failure for failure in failures.values() if isinstance(failure, REFUSALS)]
+            self._log.event("stale_data", "warning", reason=failures["raft"])
+            return STALE_DATA
+        fatal = [failure for failure in failures.values() if isinstance(failure, FATAL_ERRORS)]
         for name, failure in failures.items():
-            if failure not in refusals:
+            if failure not in fatal:
                 trace = "".join(traceback.format_exception(failure))
                 self._log.event("actor_failed", "error", actor=name, trace=trace)
-        if refusals:
-            if isinstance(refusals[0], StateMismatch):
-                self._opened.member.quarantine(str(refusals[0]))
-            directory = self._opened.path
-            self._log.event("refused", "error", reason=_why_refused(refusals[0], directory))
+        if fatal:
+            if isinstance(fatal[0], StateMismatch):
+                self._directory.member.quarantine(str(fatal[0]))
+            directory = self._directory.path
+            self._log.event("refused", "error", reason=_describe_error(fatal[0], directory))
             return REFUSED
         return FAILED if failures else CLEAN
 
-    def _write_first_membership(self) -> None:
-        """The empty log of a founder begins with all founders as voters (D12)."""
+    def _write_initial_membership(self) -> None:
+        """Start an initial member's empty log with all initial members as voters."""
         saved = self._saved
-        if self._opened.member.state.stage is not MemberStage.INITIAL:
+        if self._directory.member.state.stage is not MemberStage.INITIAL:
             return
         if saved.base != Snapshot(0, 0, Membership()) or saved.hard_state != HardState(0, 0, 0):
             return
-        founders = tuple(node for node, _ in self._opened.member.state.initial_members)
-        base = Snapshot(0, 0, Membership(founders))
+        members = tuple(node for node, _ in self._directory.member.state.initial_members)
+        base = Snapshot(0, 0, Membership(members))
         self._log_store.reset(SYSTEM_REGION, saved.hard_state, base)
         self._saved = saved._replace(base=base)
 
-    def _founding_plans(self) -> list[Plan]:
-        """The actors of a node that may not vote, or not yet (K1)."""
-        return [("zap", self._zap, 0.1), ("founding", self._founding_actor, ASK_S)]
+    def _bootstrap_plans(self) -> list[Plan]:
+        return [("zap", self._zap, 0.1), ("bootstrap", self._bootstrap_actor, BOOTSTRAP_TICK_S)]
 
     def _plans(self) -> list[Plan]:
         """Return the actors in start order: each one starts after those it connects to."""
@@ -260,15 +271,15 @@ class Node:
 
     @property
     def _server(self) -> int:
-        """This node's id in Raft."""
-        return server_of(self._address.node_id, self._opened.member.state)
+        """This node's server ID in Raft."""
+        return server_of(self._address.node_id, self._directory.member.state)
 
     def _zap(self) -> ZapActor:
-        return ZapActor(self._context, self._key, self._log)
+        return ZapActor(self._context, self._log)
 
-    def _founding_actor(self) -> BootstrapActor:
-        bootstrap = self._founding()
-        peers = self._peers(bootstrap)
+    def _bootstrap_actor(self) -> BootstrapActor:
+        bootstrap = self._bootstrap()
+        peers = self._transport(bootstrap)
         return BootstrapActor(
             self._context,
             self._config,
@@ -276,42 +287,45 @@ class Node:
             self._key,
             bootstrap,
             peers,
-            self._save_life,
+            self._save_decision,
             self._log,
         )
 
-    def _founding(self) -> Bootstrap:
+    def _bootstrap(self) -> Bootstrap:
         node, nodes = self._address.node_id, self._config.nodes
         others = {other.node_id for other in nodes} - {node}
-        member_state = self._opened.member.state
-        return Bootstrap(node, others, digest_of(self._config), member_state, random.SystemRandom())
+        member_state = self._directory.member.state
+        return Bootstrap(
+            node, others, config_digest(self._config), member_state, random.SystemRandom()
+        )
 
-    def _save_life(self, member_state: MemberState) -> None:
-        """Make a decision durable; the node takes part from now on, or asks to."""
-        self._opened.member.advance(member_state)
+    def _save_decision(self, member_state: MemberState) -> None:
+        self._directory.member.advance(member_state)
         if member_state.stage is MemberStage.INITIAL:
             names = {node.node_id: node.name for node in self._config.nodes}
-            founders = listed(
+            members = join_names(
                 names.get(node, str(node)) for node, _ in member_state.initial_members
             )
-            self._log.event("founded", cluster=self._key.cluster, by=founders)
+            self._log.event("bootstrapped", cluster=self._key.cluster, members=members)
         else:
-            self._log.event("joins_as_new", "warning", cluster=self._key.cluster, reason=JOINS)
-        self._events.put(FOUNDED)
+            self._log.event("joining", "warning", cluster=self._key.cluster, reason=JOINING_EMPTY)
+        self._events.put(BOOTSTRAPPED)
 
-    def _peers(self, bootstrap: Bootstrap) -> PeerTransport:
+    def _transport(self, bootstrap: Bootstrap) -> PeerTransport:
         address = self._address
         others = {node.node_id: node.peer for node in self._config.nodes if node is not address}
         bind = (address.host, address.peer_port)
         key, own, node = self._key, self._member_keys, address.node_id
-        return PeerTransport(self._context, key, own, node, bind, others, bootstrap, self._cut_off)
+        return PeerTransport(
+            self._context, key, own, node, bind, others, bootstrap, self._partitioned
+        )
 
     def _log_writer(self) -> LogWriterActor:
         # Commands that were accepted before the disk filled up may use the reserve, because their
         # region's votes queue behind them. The last eighth is kept for the votes themselves.
         reserve_bytes = self._config.storage.disk_reserve_bytes
-        log = LogStore(self._opened.log, reserve_bytes // 8)
-        reserve = Reserve(Path(self._opened.log.path()) / RESERVE, reserve_bytes)
+        log = LogStore(self._directory.log, reserve_bytes // 8)
+        reserve = Reserve(Path(self._directory.log.path()) / RESERVE, reserve_bytes)
         writer = LogWriter(log, reserve, time.monotonic, self._log.event)
         return LogWriterActor(self._context, writer)
 
@@ -327,7 +341,10 @@ class Node:
         raft = start(
             SYSTEM_REGION, self._server, raft_config(config), random.SystemRandom(), self._saved
         )
-        peers, search = self._peers(self._founding()), MemberSearch(config, self._key)
+        peers, search = (
+            self._transport(self._bootstrap()),
+            MemberSearch(self._context, config, self._key),
+        )
         return RaftActor(
             self._context,
             Store([raft], config.raft.tick_ms, time.monotonic_ns),
@@ -360,7 +377,7 @@ class Node:
             config.storage.history_bytes,
             config.storage.quota_bytes,
         )
-        saved, data = self._saved, self._opened.path
+        saved, data = self._saved, self._directory.path
         system = RegionSetup(
             SYSTEM_REGION, self._server, self._state, saved.base, saved.hard_state.commit_index
         )

@@ -1,9 +1,8 @@
-"""Binds all threads of a node to one core while that core has time for them.
+"""Pins all threads of a node to one core, as long as that core has spare capacity.
 
-To wake a thread on the same core takes 1 us, on another virtual core that sleeps 40 to 50 us
-(docs/decisions/0010-cpu-affinity.md). The actors of a node pass each request from one to the next,
-so a lone get takes a third less time on one core. When the node's core is busy it moves to another
-one, and when all are busy it runs on all cores, as if this file did not exist.
+Waking a thread takes 1 us on the same core, but 40 to 50 us on an idle virtual core (decision
+0010). Every request passes from actor to actor, so a single get is a third faster on one core. A
+node moves when its core gets busy, and runs unpinned when all cores are busy.
 """
 
 import os
@@ -20,24 +19,25 @@ UPDATE_INTERVAL_S = 0.25
 """A node leaves a busy core after at most two intervals."""
 
 IDLE_TO_STAY, IDLE_TO_BIND = 0.25, 0.3
-"""Idle share of all cores that a bound node needs to stay bound, and an unbound one to be bound."""
+"""The idle share of all cores that a node needs to stay pinned, and to become pinned."""
 
 CORE_IDLE_MIN = 0.1
-"""A bound node leaves a core that is idle for less than this share of the time."""
+"""A pinned node leaves its core when the core's idle share drops below this."""
 
 WAIT_RATIO_MIN, WAIT_SHARE_MIN = 0.5, 0.02
-"""But only if its threads wait for a core: at least half as long as they run, and for this share of
-the time. Otherwise a busy core does them no harm."""
+"""A node leaves a busy core only if its threads wait for it.
+
+They must wait for at least this fraction of their run time, and this share of wall time.
+"""
 
 FREE_CORE_IDLE = 0.45
-"""An unbound node may be bound to any core that is idle for this share of the time."""
+"""An unpinned node may be pinned to any core with at least this idle share."""
 
 PREFERRED_IDLE = 0.12
-"""A node moves to its preferred core if that would still be idle for this share of the time, with
-half of the node's own use added."""
+"""The idle share that the preferred core must keep, after adding half the node's load."""
 
 OWN_USE_MAX = 0.75
-"""A node that uses more of a core than this needs more than one."""
+"""A node that uses more of a core than this is not pinned."""
 
 TASKS = Path("/proc/self/task")
 _STAT = Path("/proc/stat")
@@ -45,14 +45,14 @@ _IDLE, _IOWAIT = 3, 4
 
 
 class CoreTimes(NamedTuple):
-    """Time that a core has counted, and how much of it was idle, in the same unit."""
+    """A core's total and idle time since boot, in clock ticks."""
 
     total: int
     idle: int
 
 
 class ThreadTimes(NamedTuple):
-    """Seconds that all threads of this process ran, and waited for a core, so far."""
+    """The seconds that this process's threads have spent running and waiting for a core."""
 
     ran_s: float
     waited_s: float
@@ -71,42 +71,42 @@ def start(node_id: int) -> None:
 
 
 class CpuAffinity:
-    """Chooses the core of this process; not available on one core, or elsewhere than on Linux."""
+    """Chooses this process's core. It is available only on Linux with several cores."""
 
     def __init__(self, number: int) -> None:
-        """Nodes with different numbers prefer different cores, as far as there are enough."""
+        """Nodes with different numbers prefer different cores, if there are enough."""
         self.core: int | None = None
         self._number = number
         self._cores = sorted(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else []
         self._core_times = read_core_times(_STAT) if len(self._cores) > 1 else {}
-        self._own_s, self._at = time.process_time(), time.monotonic()
+        self._own_s, self._updated_at = time.process_time(), time.monotonic()
         self._written = blocks_written()
         self.is_available = bool(self._core_times)
         self._thread_times = read_thread_times(TASKS)
 
     def update(self) -> None:
-        """Look at the load since the last call, and move if another core is better."""
-        core_times, at = read_core_times(_STAT), time.monotonic()
+        """Measure the load since the last call, and move if another core is better."""
+        core_times, now = read_core_times(_STAT), time.monotonic()
         thread_times = read_thread_times(TASKS)
-        own_s, passed_s = time.process_time(), at - self._at
+        own_s, elapsed_s = time.process_time(), now - self._updated_at
         idle = idle_shares(self._core_times, core_times)
         shares = {core: idle.get(core, 0.0) for core in self._cores}
         core = choose_core(
             self.core,
             shares,
-            (own_s - self._own_s) / passed_s,
+            (own_s - self._own_s) / elapsed_s,
             self._preferred_core(),
-            is_waiting=waits_for_cores(self._thread_times, thread_times, passed_s),
+            is_waiting=waits_for_cores(self._thread_times, thread_times, elapsed_s),
         )
-        self._core_times, self._own_s, self._at = core_times, own_s, at
+        self._core_times, self._own_s, self._updated_at = core_times, own_s, now
         self._thread_times = thread_times
         if core != self.core and _bind_threads({core} if core is not None else set(self._cores)):
             self.core = core
 
     def _preferred_core(self) -> int:
-        """A core of its own while the node writes, so that nodes use their disks in parallel.
+        """Prefer a separate core while writing, so that nodes sync in parallel.
 
-        The last core for all nodes that only read: a read passes from one node to the next.
+        Nodes that only read share the last core, because a read passes from one node to the next.
         """
         written, before = blocks_written(), self._written
         self._written = written
@@ -116,10 +116,14 @@ class CpuAffinity:
 def choose_core(
     core: int | None, idle: Mapping[int, float], own_use: float, preferred: int, *, is_waiting: bool
 ) -> int | None:
-    """The core to run on from now on; None means all cores.
+    """Return the core to run on, or None for all cores.
 
-    `core` is the present choice, `idle` the idle share of each core, `own_use` the share of one
-    core that this process used, and `is_waiting` whether its threads wait for a core.
+    Args:
+        core: The current choice.
+        idle: The idle share of each core.
+        own_use: The share of one core that this process used.
+        preferred: The core to choose if it has capacity.
+        is_waiting: Whether this process's threads wait for a core.
     """
     idle_share = sum(idle.values()) / len(idle)
     is_busy = idle_share < (IDLE_TO_BIND if core is None else IDLE_TO_STAY)
@@ -130,25 +134,25 @@ def choose_core(
         return preferred
     if core is not None:
         return None if is_waiting and idle[core] < CORE_IDLE_MIN else core
-    free = {at: share for at, share in idle.items() if share >= FREE_CORE_IDLE}
-    return max(free, key=lambda at: free[at], default=None)
+    free = {candidate: share for candidate, share in idle.items() if share >= FREE_CORE_IDLE}
+    return max(free, key=lambda candidate: free[candidate], default=None)
 
 
-def waits_for_cores(before: ThreadTimes | None, now: ThreadTimes | None, passed_s: float) -> bool:
-    """Whether the threads of this process wait for a core; assumed where it is not counted."""
+def waits_for_cores(before: ThreadTimes | None, now: ThreadTimes | None, elapsed_s: float) -> bool:
+    """Return whether the threads waited for a core. Assume so if it is not measured."""
     if before is None or now is None:
         return True
     waited_s, ran_s = now.waited_s - before.waited_s, now.ran_s - before.ran_s
-    return waited_s > WAIT_RATIO_MIN * ran_s and waited_s > WAIT_SHARE_MIN * passed_s
+    return waited_s > WAIT_RATIO_MIN * ran_s and waited_s > WAIT_SHARE_MIN * elapsed_s
 
 
 def blocks_written() -> int:
-    """Blocks that this process has written to disks so far; 0 for a file system in memory."""
+    """Return the blocks that this process has written to disk. tmpfs does not count."""
     return resource.getrusage(resource.RUSAGE_SELF).ru_oublock
 
 
 def idle_shares(before: Mapping[int, CoreTimes], now: Mapping[int, CoreTimes]) -> dict[int, float]:
-    """The idle share of each core between two readings, without cores whose clock stood still."""
+    """Return each core's idle share between two readings, omitting stalled cores."""
     shares = {}
     for core, (total, idle) in now.items():
         if core in before and total > before[core].total:
@@ -157,8 +161,8 @@ def idle_shares(before: Mapping[int, CoreTimes], now: Mapping[int, CoreTimes]) -
 
 
 def read_core_times(stat: Path) -> dict[int, CoreTimes]:
-    """The times of each core since the machine started (proc(5)); empty if they cannot be read."""
-    found = {}
+    """Parse /proc/stat into times per core, or return {} if it cannot be read."""
+    times = {}
     try:
         lines = stat.read_text().splitlines()
     except OSError:
@@ -166,29 +170,29 @@ def read_core_times(stat: Path) -> dict[int, CoreTimes]:
     for line in lines:
         if re.match(r"cpu\d+( \d+){5}", line):
             core, *numbers = (int(number) for number in line[3:].split()[:9])
-            found[core] = CoreTimes(sum(numbers), numbers[_IDLE] + numbers[_IOWAIT])
-    return found
+            times[core] = CoreTimes(sum(numbers), numbers[_IDLE] + numbers[_IOWAIT])
+    return times
 
 
 def read_thread_times(tasks: Path) -> ThreadTimes | None:
-    """The times in schedstat (proc(5)); None where the system does not count them."""
+    """Sum the threads' schedstat files, or return None if they are unavailable."""
     ran_ns = waited_ns = 0
     try:
         for task in tasks.iterdir():
             ran, waited, _ = map(int, (task / "schedstat").read_text().split())
             ran_ns, waited_ns = ran_ns + ran, waited_ns + waited
-    except (OSError, ValueError):  # perhaps a thread has just ended: the next look is soon
+    except (OSError, ValueError):  # a thread may have just exited; the next update retries
         return None
     return ThreadTimes(ran_ns / 1e9, waited_ns / 1e9) if ran_ns else None
 
 
 def _bind_threads(cores: set[int]) -> bool:
-    """Bind all threads, which later threads inherit; False if none is found."""
+    """Pin all threads, which new threads inherit. Return False if they cannot be listed."""
     try:
         threads = list(TASKS.iterdir())
     except OSError:
-        return False  # perhaps no file descriptor is left: a node does not end for that
+        return False  # possibly out of descriptors, which must not stop the node
     for thread in threads:
-        with suppress(OSError):  # it has ended, or these cores were taken away: only speed is lost
+        with suppress(OSError):  # the thread or cores are gone, which costs only speed
             os.sched_setaffinity(int(thread.name), cores)
     return True

@@ -1,4 +1,4 @@
-"""What a node's process uses of its machine: memory, CPU time, files and disk."""
+"""Measures the node process's use of memory, CPU time, file descriptors and disk."""
 
 import ctypes
 import os
@@ -14,7 +14,7 @@ BLOCK_BYTES = 512
 """The unit of st_blocks, on every file system."""
 
 DESCRIPTORS_RESERVED = 256
-"""Clients may not use the last descriptors: the node needs them for its peers and its disk."""
+"""The number of descriptors kept from clients, for peers and the disk."""
 
 
 class _Mallinfo(ctypes.Structure):
@@ -35,24 +35,27 @@ if _mallinfo is not None:
 
 
 def allocated_bytes() -> int:
-    """Memory that C's malloc has handed out, as to libzmq; 0 where the C library does not tell.
+    """Return the bytes allocated by malloc, which includes libzmq, or 0 if unknown.
 
-    The size of the process would not do: it has pages of LMDB's files, and memory that was freed.
+    The resident size would not do, because it includes LMDB's mapped pages and freed memory.
     """
     if _mallinfo is None:
         return 0
-    found = _mallinfo()
-    return int(found.uordblks + found.hblkhd)
+    info = _mallinfo()
+    return int(info.uordblks + info.hblkhd)
 
 
 def raise_descriptor_limit() -> None:
-    """Raise the soft limit on open files, usually 1,024, as far as this process may."""
-    _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
+    """Raise the soft limit on open files, usually 1,024, to the hard limit."""
+    _, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (hard_limit, hard_limit))
 
 
 def has_descriptors_for_clients(reserved: int = DESCRIPTORS_RESERVED) -> bool:
-    """Whether enough descriptors are free: a newly opened file gets the lowest free number."""
+    """Return whether more than `reserved` descriptors are free.
+
+    This relies on a newly opened file getting the lowest free number.
+    """
     try:
         lowest = os.open(os.devnull, os.O_RDONLY)
     except OSError:
@@ -62,9 +65,11 @@ def has_descriptors_for_clients(reserved: int = DESCRIPTORS_RESERVED) -> bool:
 
 
 def measure(data: Path, started_s: int) -> CounterList:
-    """Look at this process, which started at that time and keeps its data in that directory.
+    """Return this process's resource metrics, or none if it is out of file descriptors.
 
-    Returns nothing while no descriptor is free: the node must not fail because of that.
+    Args:
+        data: The node's data directory.
+        started_s: The Unix time at which the process started.
     """
     with suppress(OSError):
         return _measure(data, started_s)
@@ -85,9 +90,9 @@ def _measure(data: Path, started_s: int) -> CounterList:
 
 
 def sizes(data: Path) -> tuple[int, int]:
-    """The bytes of this process in memory, and of its data on the disk; takes 50 us.
+    """Return the process's resident bytes and its data's size on disk, in about 50 us.
 
-    Zeros while no descriptor is left.
+    Both are 0 if the process is out of file descriptors.
     """
     with suppress(OSError):
         return _memory_bytes(), _disk_bytes(data)
@@ -95,16 +100,16 @@ def sizes(data: Path) -> tuple[int, int]:
 
 
 def _memory_bytes() -> int:
-    """Pages in memory: also those of LMDB's files that the system could take back at any time."""
+    """Return the resident size, including LMDB pages that the kernel could reclaim."""
     resident = Path("/proc/self/statm").read_text().split()[1]
     return int(resident) * PAGE_BYTES
 
 
 def _disk_bytes(data: Path) -> int:
-    """The space that the directory's files really take: LMDB's files are sparse."""
+    """Return the allocated size of the directory's files, which are sparse."""
     used = 0
     for folder in (data, data / "log", data / "state"):
         for file in os.scandir(folder):
-            with suppress(FileNotFoundError):  # it was removed meanwhile
+            with suppress(FileNotFoundError):  # deleted since it was listed
                 used += file.stat().st_blocks * BLOCK_BYTES
     return used

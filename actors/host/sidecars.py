@@ -1,7 +1,7 @@
-"""Runs gateways beside a node, in its process.
+"""Runs gateways as sidecar threads in a node's process.
 
-Each has a thread, and most wait for their first visitor: until then they have loaded nothing and
-cost nothing. Whatever happens in a gateway, the node goes on.
+A lazy gateway is not even imported until its first connection, so it costs nothing before. A
+failure in a gateway never stops the node.
 """
 
 import select
@@ -17,16 +17,16 @@ from ..net.sockets import PortUnavailable, listen
 from .logging import EventLog
 
 RETRY_S = 1.0
-"""The delay before a busy port is tried again: an earlier gateway may be about to release it."""
+"""The delay before retrying a port that is in use. A previous process may be releasing it."""
 
 STOP_S = 1.0
 """How long to wait for a gateway to stop; its thread ends with the process in any case."""
 
 
 class Gateway(NamedTuple):
-    """A port, and what serves it: the function `serve(listener, stopping, settings)` of a module.
+    """A port, and the module whose `serve(listener, stopping, settings)` function serves it.
 
-    The function returns when `stopping` becomes readable.
+    `serve` must return when the socket `stopping` becomes readable.
     """
 
     name: str
@@ -34,20 +34,20 @@ class Gateway(NamedTuple):
     port: int
     module: str
     settings: Any
-    waits: bool = True  # for its first visitor
+    waits: bool = True  # import and start the module only at the first connection
 
 
 @contextmanager
 def beside(gateways: Iterable[Gateway], log: EventLog) -> Iterator[None]:
-    """Serve these gateways while the block runs."""
+    """Run these gateways for the duration of the `with` block."""
     stopping, stop = socket.socketpair()
     threads = []
     for gateway in gateways:
         listener = None
         try:
             listener = listen(gateway.host, gateway.port)
-        except PortUnavailable as refused:
-            log.event("gateway_refused", "warning", gateway=gateway.name, reason=refused)
+        except PortUnavailable as error:
+            log.event("gateway_unavailable", "warning", gateway=gateway.name, reason=error)
         arguments = (gateway, listener, stopping, log)
         threads.append(threading.Thread(target=_run, args=arguments, daemon=True))
         threads[-1].start()
@@ -75,6 +75,6 @@ def _run(
             serve: Callable[[socket.socket, socket.socket, Any], None]
             serve = import_module(gateway.module).serve
             serve(listener, stopping, gateway.settings)
-        except Exception:  # noqa: BLE001 - no fault of a gateway may end the node
+        except Exception:  # noqa: BLE001 - a gateway's failure must not stop the node
             trace = traceback.format_exc()
             log.event("gateway_failed", "error", gateway=gateway.name, trace=trace)

@@ -1,6 +1,6 @@
-"""cluster.key: the id of a cluster, and the secret that authenticates its nodes (K2, K7).
+"""cluster.key: the cluster's ID, and the secret that authenticates its nodes.
 
-Every data directory has a copy; docs/decisions/0019-cluster-key.md says why it is there.
+Every host's data directory has a copy (decision 0019).
 """
 
 import hmac
@@ -21,26 +21,24 @@ from ...config import ConfigError
 FILE = "cluster.key"
 
 CLUSTER_BYTES = 6
-"""Of the random id: long enough to be unique, short enough for people to compare."""
+"""The size of the random cluster ID: unique in practice, yet short enough to compare by eye."""
 
 
 class ClusterKey(NamedTuple):
-    """The content of the file: the keys of all ports are derived from its secret."""
+    """The contents of cluster.key. The keys of all ports are derived from its secret."""
 
     cluster: str
     secret: bytes
-    has_member_keys: bool
-    """False if the cluster began before members had keys: its nodes all use the secret itself."""
 
     def __repr__(self) -> str:
         return f"ClusterKey({self.cluster})"  # the secret must not appear in logs and tracebacks
 
 
 class CurveKeys(NamedTuple):
-    """What one side of an encrypted connection knows, each as 32 bytes or as 40 of Z85."""
+    """The keys of one side of an encrypted connection, each as 32 bytes or 40 Z85 characters."""
 
     server: bytes
-    """The public key of the side that was connected to."""
+    """The public key of the listening side."""
     public: bytes
     secret: bytes
 
@@ -49,7 +47,11 @@ class CurveKeys(NamedTuple):
 
 
 def read_key(data: Path) -> ClusterKey:
-    """The key in this directory; ConfigError says what to do if there is none."""
+    """Read cluster.key from a data directory.
+
+    Raises:
+        ConfigError: The file is missing, unreadable or damaged.
+    """
     file = data / FILE
     try:
         return _parse(file.read_text())
@@ -65,19 +67,17 @@ def read_key(data: Path) -> ClusterKey:
 
 
 def client_port_keys(key: ClusterKey) -> CurveKeys:
-    """The keys of the nodes' ports for clients; the public one is no secret."""
+    """Derive the key pair of the client ports. Its public key may be shared freely."""
     return _key_pair(hmac.digest(key.secret, b"ports for clients", "sha256"))
 
 
 def peer_port_keys(key: ClusterKey) -> CurveKeys:
-    """The keys of the ports for nodes. Both are secret: no handshake works without the public."""
-    if not key.has_member_keys:
-        return _key_pair(z85.decode(key.secret))
+    """Derive the key pair of the peer ports. Its public key is secret: it grants access."""
     return _key_pair(hmac.digest(key.secret, b"ports for nodes", "sha256"))
 
 
 def read_cluster_id(data: Path) -> str:
-    """The id of the cluster whose key is there; empty if no key can be read."""
+    """Return the cluster ID from a data directory's key, or "" if it cannot be read."""
     try:
         return read_key(data).cluster
     except ConfigError:
@@ -85,22 +85,22 @@ def read_cluster_id(data: Path) -> str:
 
 
 def make_key(data: Path) -> ClusterKey:
-    """Make a key, durable and readable for its owner only; a key that exists is kept."""
+    """Create cluster.key, readable only by its owner, unless it exists. Return its contents."""
     cluster = secrets.token_hex(CLUSTER_BYTES)
     with suppress(FileExistsError):
-        _write(data, ClusterKey(cluster, _new_secret(), has_member_keys=True), os.link)
+        _write(data, ClusterKey(cluster, _new_secret()), os.link)
     return read_key(data)
 
 
 def renew_key(data: Path) -> None:
-    """Replace the secret; the cluster keeps its id, and its members keep their keys."""
+    """Rotate the secret. The cluster ID and the member keys stay the same."""
     key, before = read_key(data), (data / FILE).stat()
     _write(data, key._replace(secret=_new_secret()), os.replace)
-    os.chown(data / FILE, before.st_uid, -1)  # root may renew the key of a service
+    os.chown(data / FILE, before.st_uid, -1)  # root may be rotating a service's key
 
 
 def sync_directory(data: Path) -> None:
-    """Make the names of the directory's files durable."""
+    """Fsync a directory, which makes the creation and renaming of its files durable."""
     directory = os.open(data, os.O_RDONLY | os.O_DIRECTORY)
     try:
         os.fsync(directory)
@@ -118,27 +118,27 @@ def _key_pair(secret: bytes) -> CurveKeys:
     return CurveKeys(public, public, secret)
 
 
-def _write(data: Path, key: ClusterKey, give_name: Callable[[str, Path], None]) -> None:
-    """The file gets its name when it is whole: os.link never replaces one, os.replace does."""
+def _write(data: Path, key: ClusterKey, publish: Callable[[str, Path], None]) -> None:
+    """Write the file atomically. As `publish`, os.replace overwrites and os.link does not."""
     fields = {"cluster": key.cluster, "secret": key.secret.decode()}
-    descriptor, unfinished = tempfile.mkstemp(dir=data, prefix=f"{FILE}.")  # mode 600
+    descriptor, temporary = tempfile.mkstemp(dir=data, prefix=f"{FILE}.")  # mode 600
     try:
         with os.fdopen(descriptor, "w") as file:
-            file.write(json.dumps(fields | {"member_keys": key.has_member_keys}) + "\n")
+            file.write(json.dumps(fields) + "\n")
             file.flush()
             os.fsync(descriptor)
-        give_name(unfinished, data / FILE)
+        publish(temporary, data / FILE)
     finally:
-        Path(unfinished).unlink(missing_ok=True)
+        Path(temporary).unlink(missing_ok=True)
     sync_directory(data)
 
 
 def _parse(text: str) -> ClusterKey:
-    found = json.loads(text)
-    cluster, secret = bytes.fromhex(found["cluster"]), found["secret"].encode()
+    fields = json.loads(text)
+    cluster, secret = bytes.fromhex(fields["cluster"]), fields["secret"].encode()
     if len(cluster) != CLUSTER_BYTES:
-        raise ValueError("an id of another length")
-    zmq.curve_public(secret)  # raises an error if it is no key
-    if found.keys() - {"cluster", "secret", "member_keys"}:
-        raise ValueError("an unknown field")
-    return ClusterKey(cluster.hex(), secret, bool(found.get("member_keys")))
+        raise ValueError("invalid cluster ID length")
+    zmq.curve_public(secret)  # raises if the key is invalid
+    if fields.keys() - {"cluster", "secret"}:
+        raise ValueError("unknown field")
+    return ClusterKey(cluster.hex(), secret)

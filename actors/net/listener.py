@@ -1,12 +1,12 @@
-"""A port that clients or nodes connect to, and its limit on memory.
+"""A listening port that limits how much memory its connections can consume.
 
-libzmq's thread receives whatever arrives, and keeps the parts of a message until the last one is
-there. Its own limit, RCVHWM, is unusable, since it lets a peer abort this process
-(docs/decisions/0003-sockets.md). So when the process has grown too much, the node closes the ROUTER
-with all that it holds, and opens another one on the same port, which stays open meanwhile.
+libzmq receives whatever arrives, and buffers the parts of a message until the last one. Its own
+limit, RCVHWM, is unusable because it lets a peer abort the process (decision 0003). So when the
+process has grown too much, the node closes the ROUTER socket with everything it holds, and opens a
+new one on the same port, which stays open throughout.
 
-A client that follows the protocol never reaches this limit. If it is disconnected together with
-others, it reconnects and retries.
+A well-behaved client never reaches this limit. If it is disconnected along with the others, it
+reconnects and retries.
 """
 
 import errno
@@ -19,23 +19,26 @@ from .keys import CurveKeys
 from .sockets import PEER_DOMAIN, Context, Socket, listen, tcp_router
 
 GROWTH_BYTES_MAX = 536_870_912
-"""A node disconnects its clients each time that its memory has grown by this much."""
+"""Clients are disconnected each time the node's memory grows by this much."""
 
 PEERS_GROWTH_BYTES_MAX = 2 * GROWTH_BYTES_MAX
-"""A node disconnects its peers only if disconnecting the clients did not help."""
+"""Peers are disconnected only if disconnecting the clients did not help."""
 
 
 DESCRIPTORS_LEFT_MIN = DESCRIPTORS_RESERVED // 2
-"""With fewer free descriptors all clients are disconnected: a silent one holds its own for 2 s."""
+"""All clients are disconnected below this many free descriptors.
+
+A stalled handshake holds its descriptor for 2 s.
+"""
 
 PEERS_DESCRIPTORS_LEFT_MIN = DESCRIPTORS_LEFT_MIN // 4
 
 OPEN_S_MAX = 5.0
-"""How long to try reopening: libzmq frees the descriptors of connections in the background."""
+"""How long to retry reopening, because libzmq frees descriptors in the background."""
 
 
 class Listener:
-    """One port of a node."""
+    """A node's client port or peer port."""
 
     def __init__(
         self,
@@ -46,44 +49,45 @@ class Listener:
         domain: bytes,
         keys: CurveKeys | None,
     ) -> None:
-        """With keys all connections are encrypted; PortUnavailable if the port cannot be opened."""
-        self.floods = 0  # how often all connections were closed
+        """Open the port, encrypted if `keys` are given, or raise `PortUnavailable`."""
+        self.floods = 0  # how many times all connections were closed
         self._context = context
         self._message_bytes_max = message_bytes_max
         self._domain = domain
         self._keys = keys
         is_for_peers = domain == PEER_DOMAIN
         self._growth_bytes_max = PEERS_GROWTH_BYTES_MAX if is_for_peers else GROWTH_BYTES_MAX
-        least = PEERS_DESCRIPTORS_LEFT_MIN if is_for_peers else DESCRIPTORS_LEFT_MIN
-        self._descriptors_left_min = least
-        self._least_bytes = allocated_bytes()
+        minimum = PEERS_DESCRIPTORS_LEFT_MIN if is_for_peers else DESCRIPTORS_LEFT_MIN
+        self._descriptors_left_min = minimum
+        self._baseline_bytes = allocated_bytes()
         self._port = listen(host, port)
         self.router = self._open()
 
     def end_flood(self) -> bool:
-        """Disconnect all if this process has grown too much, or has hardly a descriptor left.
+        """Disconnect everyone if memory has grown too much or descriptors are running out.
 
-        Returns whether it has done so.
+        Returns:
+            True if it did, in which case `router` is a new socket.
         """
         size = allocated_bytes()
-        self._least_bytes = min(self._least_bytes, size)
-        is_small = size - self._least_bytes < self._growth_bytes_max
+        self._baseline_bytes = min(self._baseline_bytes, size)
+        is_small = size - self._baseline_bytes < self._growth_bytes_max
         if is_small and has_descriptors_for_clients(self._descriptors_left_min):
             return False
-        self._least_bytes = size  # falls again as memory is freed
+        self._baseline_bytes = size  # falls again as memory is freed
         self.disconnect_all()
         return True
 
     def disconnect_all(self) -> None:
-        """Close all connections, and drop the messages that wait."""
+        """Close all connections, and drop their queued messages."""
         self.floods += 1
         self.router.close()
-        until = time.monotonic() + OPEN_S_MAX
+        deadline = time.monotonic() + OPEN_S_MAX
         while True:
             try:
                 self.router = self._open()
             except (OSError, zmq.ZMQError) as error:
-                if error.errno != errno.EMFILE or time.monotonic() > until:
+                if error.errno != errno.EMFILE or time.monotonic() > deadline:
                     raise
                 time.sleep(0.01)
             else:

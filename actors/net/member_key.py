@@ -1,7 +1,7 @@
-"""member.key: the key by which a node proves its identity to the other nodes (K7).
+"""member.key: the key with which a node proves its identity to the other nodes.
 
-The birth number of a node's directory is a hash of this key, and Raft's membership tells the birth
-number of each member. So the nodes need no table of keys (decision 0036).
+A directory's incarnation is a hash of this key, and Raft's membership implies the incarnation of
+every member. So nodes need no table of keys (decision 0036).
 """
 
 import hashlib
@@ -18,12 +18,15 @@ from ...storage.errors import REBUILD_HINT, StorageUnusable
 from .keys import ClusterKey, CurveKeys, peer_port_keys
 
 SCRYPT_COST = 2**11
-"""A hash takes 5 ms. A birth number has only 47 bits: with a quick hash, an attacker could find
-another key for it in days."""
+"""Makes a hash take 5 ms.
+
+An incarnation has only 47 bits, so with a fast hash an attacker could find a matching key within
+days.
+"""
 
 
 def create_member_key(directory: Path) -> int:
-    """Give a new directory its key, readable for its owner only; returns its birth number."""
+    """Create a directory's key, readable only by its owner, and return its incarnation."""
     public, secret = zmq.curve_keypair()
     descriptor = os.open(directory / MEMBER_KEY, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600)
     with os.fdopen(descriptor, "wb") as file:
@@ -34,10 +37,12 @@ def create_member_key(directory: Path) -> int:
 
 
 def read_member_keys(directory: Path, incarnation: int, cluster_key: ClusterKey) -> CurveKeys:
-    """The keys with which this node connects to the others."""
+    """Return the keys with which this node connects to the others.
+
+    Raises:
+        StorageUnusable: The key file is missing, damaged, or does not match the incarnation.
+    """
     port = peer_port_keys(cluster_key)
-    if not cluster_key.has_member_keys:
-        return port
     file = directory / MEMBER_KEY
     try:
         secret = file.read_bytes()
@@ -51,6 +56,6 @@ def read_member_keys(directory: Path, incarnation: int, cluster_key: ClusterKey)
 
 @lru_cache(maxsize=256)
 def incarnation_of_key(public: bytes) -> int:
-    """The birth number of the directory that has this public key, of 32 bytes."""
+    """Return the incarnation that belongs to a 32-byte public key."""
     digest = hashlib.scrypt(public, salt=b"incarnation", n=SCRYPT_COST, r=8, p=1, dklen=8)
     return int.from_bytes(digest) % INCARNATION_MAX + 1

@@ -1,6 +1,6 @@
-"""All options of all sockets, since libzmq's defaults do harm.
+"""Creates all ZeroMQ sockets with explicit options, because libzmq's defaults are harmful.
 
-docs/decisions/0003-sockets.md has the harm that each default was measured to do.
+Decision 0003 records the measured effect of each default.
 """
 
 import os
@@ -9,73 +9,75 @@ from collections.abc import Callable
 from typing import cast
 
 import zmq
-from zmq.backend import Socket as Plain
+from zmq.backend import Socket as RawSocket
 
 from .keys import CurveKeys
 
 Context = zmq.Context[zmq.Socket[bytes]]
 Socket = zmq.Socket[bytes]
 
-# The methods that zmq.Socket wraps. The wrappers took a third of a turn: a round trip of two frames
-# between two actors costs 6.6 us of CPU with them, and 1 us without.
-receive_frame, send_frame = Plain.recv, Plain.send
-option_of = cast("Callable[[Socket, int], int]", Plain.get)
+# These bypass zmq.Socket's wrappers, which took a third of each turn: a two-frame round trip
+# between actors costs 6.6 us of CPU with them and 1 us without.
+receive_frame, send_frame = RawSocket.recv, RawSocket.send
+option_of = cast("Callable[[Socket, int], int]", RawSocket.get)
 
 INPROC_KVSERVER = "inproc://raft"
 INPROC_LOGWRITER = "inproc://logwriter"
 INPROC_STATEWRITER = "inproc://statewriter"
 ZAP_ENDPOINT = "inproc://zeromq.zap.01"
 CLIENT_DOMAIN, PEER_DOMAIN = b"clients", b"peers"
-"""The port of a node to which a request to the ZAP handler belongs."""
+"""ZAP domains, which tell the ZAP handler on which port a connection arrived."""
 
 
 IO_THREADS = 2
-"""libzmq's I/O threads in a node. The second one serves only encrypted clients: a handshake
-takes it about a millisecond, and while 900 clients connected at once, other nodes waited up to
-7 s behind them."""
+"""The number of libzmq I/O threads in a node.
+
+The second serves only encrypted clients. A handshake takes about a millisecond, and when 900
+clients connected at once, peer traffic on the same thread waited for up to 7 s.
+"""
 
 FIRST_THREAD, SECOND_THREAD = 1, 2
 """The I/O threads as bit masks for AFFINITY."""
 
 
-class PortUnavailable(Exception):  # noqa: N818 - named as StorageUnusable is
-    """A port cannot be opened; the sentence says which and why."""
+class PortUnavailable(Exception):  # noqa: N818 - it names a condition
+    """A port cannot be opened. The message says which one and why."""
 
 
 _OPTIONS: dict[zmq.SocketOption, int] = {
-    zmq.LINGER: 0,  # unsent messages are dropped at exit: Raft and the clerk repeat them
+    zmq.LINGER: 0,  # drop unsent messages on close, because Raft and clerks retry
     zmq.SNDHWM: 1024,
-    zmq.RCVHWM: 0,  # with a bound, a peer can abort this process inside libzmq
+    zmq.RCVHWM: 0,  # with a limit, a peer can abort this process inside libzmq
 }
 
 _TCP_OPTIONS: dict[zmq.SocketOption, int] = _OPTIONS | {
     zmq.AFFINITY: FIRST_THREAD,
-    zmq.IMMEDIATE: 1,  # no queue for an unreachable peer: its messages would be outdated
+    zmq.IMMEDIATE: 1,  # do not queue for an unreachable peer: the messages would be stale
     zmq.RECONNECT_IVL: 50,
     zmq.RECONNECT_IVL_MAX: 0,
     zmq.CONNECT_TIMEOUT: 500,
-    zmq.TCP_MAXRT: 1000,  # after this time without an acknowledgement the connection is closed
+    zmq.TCP_MAXRT: 1000,  # close the connection after this long without an acknowledgement
     zmq.TCP_KEEPALIVE: 1,
     zmq.TCP_KEEPALIVE_IDLE: 2,
     zmq.TCP_KEEPALIVE_INTVL: 1,
     zmq.TCP_KEEPALIVE_CNT: 3,
-    zmq.HANDSHAKE_IVL: 2000,  # a connection without a handshake is closed
-    zmq.HEARTBEAT_IVL: 0,  # libzmq answers it, not this node; and it can abort the receiver
+    zmq.HANDSHAKE_IVL: 2000,  # close connections that do not complete the handshake
+    zmq.HEARTBEAT_IVL: 0,  # it proves only that libzmq is alive, and can abort the receiver
 }
 
 BACKLOG = 256
-"""Of connections that wait to be accepted."""
+"""The length of the queue of connections waiting to be accepted."""
 
 
 def context_for_many_sockets() -> Context:
-    """As many as libzmq can: its default, 1,023, is enough for 341 clerks of three servers."""
+    """Create a context with the highest socket limit. The default of 1,023 is too low."""
     context: Context = zmq.Context()
     context.set(zmq.MAX_SOCKETS, context.get(zmq.SOCKET_LIMIT))
     return context
 
 
 def local_router(context: Context, endpoint: str) -> Socket:
-    """Receives from other actors of the same node, and answers them."""
+    """Bind an in-process socket that receives from other actors and responds to them."""
     socket = context.socket(zmq.ROUTER)
     _set(socket, _OPTIONS | {zmq.SNDHWM: 0, zmq.ROUTER_MANDATORY: 1})
     socket.bind(endpoint)
@@ -83,7 +85,7 @@ def local_router(context: Context, endpoint: str) -> Socket:
 
 
 def local_dealer(context: Context, endpoint: str, name: bytes) -> Socket:
-    """Connects an actor to another one of its node; the actors bound what they send."""
+    """Connect to another actor. The queue is unbounded; the actors limit what they send."""
     socket = context.socket(zmq.DEALER)
     _set(socket, _OPTIONS | {zmq.SNDHWM: 0})
     socket.setsockopt(zmq.ROUTING_ID, name)
@@ -92,18 +94,18 @@ def local_dealer(context: Context, endpoint: str, name: bytes) -> Socket:
 
 
 def listen(host: str, port: int) -> tcp.socket:
-    """Open a port; PortUnavailable if it cannot be opened."""
-    # asyncio sets TCP_NODELAY only if the protocol is named: without it an answer took 40 ms.
-    opened = tcp.socket(proto=tcp.IPPROTO_TCP)
+    """Open a non-blocking listening TCP socket, or raise `PortUnavailable`."""
+    # asyncio sets TCP_NODELAY only if the protocol is given. Without it, a response took 40 ms.
+    listener = tcp.socket(proto=tcp.IPPROTO_TCP)
     try:
-        opened.setsockopt(tcp.SOL_SOCKET, tcp.SO_REUSEADDR, 1)
-        opened.bind((host, port))
-        opened.listen(BACKLOG)
+        listener.setsockopt(tcp.SOL_SOCKET, tcp.SO_REUSEADDR, 1)
+        listener.bind((host, port))
+        listener.listen(BACKLOG)
     except OSError as error:
-        opened.close()
+        listener.close()
         raise PortUnavailable(f"cannot listen at {host}:{port}: {error.strerror}") from error
-    opened.settimeout(0)  # accepting must not wait for a client that has gone again
-    return opened
+    listener.settimeout(0)  # accept() must not block if the client has already gone
+    return listener
 
 
 def tcp_router(
@@ -113,15 +115,15 @@ def tcp_router(
     domain: bytes,
     keys: CurveKeys | None,
 ) -> Socket:
-    """Receives from all connections to this port that the ZAP handler accepts.
+    """Create a ROUTER on an open port, for connections that the ZAP handler accepts.
 
-    With keys, CURVE encrypts all connections (K7).
+    If `keys` are given, all connections are encrypted with CURVE.
     """
     socket = context.socket(zmq.ROUTER)
     has_many_handshakes = domain == CLIENT_DOMAIN and keys is not None
     options: dict[zmq.SocketOption, int] = {
         zmq.MAXMSGSIZE: message_bytes_max,
-        zmq.ROUTER_MANDATORY: 1,  # sending to a client that has gone is an error
+        zmq.ROUTER_MANDATORY: 1,  # report an error when the client has gone
         zmq.ROUTER_HANDOVER: 0,
         zmq.ZAP_ENFORCE_DOMAIN: 1,
         zmq.AFFINITY: SECOND_THREAD if has_many_handshakes else FIRST_THREAD,
@@ -134,7 +136,7 @@ def tcp_router(
         socket.setsockopt(zmq.CURVE_SECRETKEY, keys.secret)
     host, number = port.getsockname()
     socket.bind(f"tcp://{host}:{number}")
-    _ignore_chosen_names(socket)
+    _ignore_requested_ids(socket)
     return socket
 
 
@@ -147,15 +149,21 @@ def tcp_dealer(
     monitored: int = 0,
     frames_max: int = _OPTIONS[zmq.SNDHWM],
 ) -> Socket:
-    """Connects to host:port, again and again, and resolves it each time; with keys, encrypted.
+    """Create a DEALER that keeps reconnecting to `endpoint`, resolving its host each time.
 
-    With `monitored` events it connects only once, and get_monitor_socket() reports them.
+    Args:
+        context: The ZeroMQ context.
+        endpoint: The address, as host:port.
+        message_bytes_max: The largest message to accept.
+        keys: Encrypt the connection with these keys, if given.
+        monitored: If nonzero, connect only once, and report these events to the monitor socket.
+        frames_max: The length of the send queue.
     """
     socket = context.socket(zmq.DEALER)
     _set(socket, _TCP_OPTIONS | {zmq.MAXMSGSIZE: message_bytes_max, zmq.SNDHWM: frames_max})
     if monitored:
         socket.setsockopt(zmq.RECONNECT_IVL, -1)
-        socket.get_monitor_socket(monitored)  # after connect, the handshake might be over already
+        socket.get_monitor_socket(monitored)  # before connecting, or events could be missed
     if keys:
         socket.setsockopt(zmq.CURVE_SERVERKEY, keys.server)
         socket.setsockopt(zmq.CURVE_PUBLICKEY, keys.public)
@@ -164,14 +172,15 @@ def tcp_dealer(
     return socket
 
 
-def _ignore_chosen_names(router: Socket) -> None:
-    """Let libzmq name every connection itself, whatever routing id the peer asks for.
+def _ignore_requested_ids(router: Socket) -> None:
+    """Make libzmq assign every routing ID itself, ignoring the one a peer requests.
 
-    Its names can be guessed. A stranger that took a closed connection's name would have its login;
-    one that took the next name would abort this process inside libzmq.
+    Assigned IDs are predictable. An attacker who took the ID of a closed connection would inherit
+    its login, and one who took the next ID would abort this process inside libzmq.
 
-    ROUTER_RAW switches the peers' names off for good, and 0 takes back all else that it does. It
-    must come after bind: the port keeps the options that it had then, and so still speaks ZMTP.
+    Enabling ROUTER_RAW disables requested IDs permanently, and disabling it again undoes its other
+    effects. This must come after bind, so that the port keeps its earlier options and still speaks
+    ZMTP.
     """
     router.setsockopt(zmq.ROUTER_RAW, 1)
     router.setsockopt(zmq.ROUTER_RAW, 0)

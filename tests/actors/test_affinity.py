@@ -1,4 +1,4 @@
-"""actors/host/affinity.py: on which core a node's threads run."""
+"""How a node chooses the core for its threads."""
 
 import errno
 import os
@@ -37,18 +37,12 @@ intr 1 2 3
 """
 
 
-@pytest.fixture(autouse=True)
-def _policy_stays(monkeypatch):
-    """An update would change the scheduling policy of all threads of these tests."""
-
-
 def choice(core, idle, own_use=0.1, preferred=0, *, is_waiting=True):
-    """The core for a node that waits for cores, uses little and prefers core 0."""
+    """Choose a core. By default the node waits for cores, uses little CPU and prefers core 0."""
     return choose_core(core, idle, own_use, preferred, is_waiting=is_waiting)
 
 
-def test_a_node_takes_its_preferred_core_if_idle_and_else_the_most_idle_one():
-    """Half of the node's own use is added, unless it runs on all cores already."""
+def test_a_node_takes_its_preferred_core_or_else_the_idlest():
     assert choice(None, {0: PREFERRED_IDLE, 1: 0.9, 2: 1.0}, own_use=0.5) == 0
     assert choice(None, {0: PREFERRED_IDLE - 0.01, 1: 0.9, 2: 1.0}, own_use=0.0) == 2
     assert choice(2, {0: PREFERRED_IDLE + 0.25, 1: 1.0, 2: 0.9}, own_use=0.5) == 0
@@ -56,13 +50,11 @@ def test_a_node_takes_its_preferred_core_if_idle_and_else_the_most_idle_one():
 
 
 def test_a_node_stays_on_a_core_that_is_idle_enough():
-    """A core that is idle for longer is not worth the loss of its caches."""
     assert choice(1, {0: 1.0, 1: CORE_IDLE_MIN}, preferred=1) == 1
 
 
-def test_nodes_that_write_prefer_different_cores_and_others_the_same(monkeypatch):
-    """Writes use the disks in parallel, a read passes from one node to the next."""
-    written = iter([5, 5, 6, 6])  # when it was made, and at each look
+def test_writing_nodes_prefer_separate_cores_and_reading_nodes_the_last(monkeypatch):
+    written = iter([5, 5, 6, 6])  # at construction and at each update
     preferred = []
     monkeypatch.setattr(cpu_affinity, "blocks_written", lambda: next(written))
     monkeypatch.setattr(
@@ -79,7 +71,6 @@ def test_nodes_that_write_prefer_different_cores_and_others_the_same(monkeypatch
 
 @pytest.mark.skipif(not Path("/proc/self/io").exists(), reason="only Linux counts them")
 def test_blocks_written_are_counted(tmp_path):
-    """In blocks of 512 bytes, as proc(5) says; on a file system in memory both are 0."""
     blocks, size = blocks_written(), bytes_written()
 
     with (tmp_path / "file").open("wb") as file:
@@ -91,63 +82,57 @@ def test_blocks_written_are_counted(tmp_path):
 
 
 def bytes_written():
-    """The kernel's count for this process and its children that ended."""
+    """Return the kernel's count for this process and its exited children."""
     lines = Path("/proc/self/io").read_text().splitlines()
     return int(dict(line.split(": ") for line in lines)["write_bytes"])
 
 
 def test_a_node_leaves_a_busy_core():
-    """It runs on all cores first, so that several nodes do not all move to the same one."""
+    """It unpins first, so that several nodes do not all move to the same core."""
     idle = {0: CORE_IDLE_MIN - 0.01, 1: 0.7}
     assert choice(0, idle) is None
     assert choice(None, idle) == 1
 
 
 def test_a_node_stays_on_a_busy_core_that_it_does_not_wait_for():
-    """Leaving would cost its caches and gain nothing."""
     assert choice(0, {0: CORE_IDLE_MIN - 0.01, 1: 0.7}, is_waiting=False) == 0
     assert choice(0, {0: 0.0, 1: IDLE_TO_STAY}, is_waiting=False) == 0
 
 
-def test_waiting_for_cores_is_measured():
-    """Where it cannot be measured, it is assumed."""
+def test_waiting_for_cores_is_measured_or_assumed():
     before = ThreadTimes(ran_s=1.0, waited_s=1.0)
     long = WAIT_SHARE_MIN + 0.01
-    assert waits_for_cores(before, ThreadTimes(1.0 + long, 1.0 + long), passed_s=1.0)
-    assert not waits_for_cores(before, ThreadTimes(1.0 + 3 * long, 1.0 + long), passed_s=1.0)
-    assert not waits_for_cores(before, ThreadTimes(1.0, 1.0 + WAIT_SHARE_MIN - 0.01), passed_s=1.0)
-    assert waits_for_cores(None, before, passed_s=1.0)
-    assert waits_for_cores(before, None, passed_s=1.0)
+    assert waits_for_cores(before, ThreadTimes(1.0 + long, 1.0 + long), elapsed_s=1.0)
+    assert not waits_for_cores(before, ThreadTimes(1.0 + 3 * long, 1.0 + long), elapsed_s=1.0)
+    assert not waits_for_cores(before, ThreadTimes(1.0, 1.0 + WAIT_SHARE_MIN - 0.01), elapsed_s=1.0)
+    assert waits_for_cores(None, before, elapsed_s=1.0)
+    assert waits_for_cores(before, None, elapsed_s=1.0)
 
 
-def test_an_unbound_node_stays_unbound_if_no_core_is_free():
-    """A free core is idle for almost half of the time."""
+def test_an_unpinned_node_stays_unpinned_if_no_core_is_free():
     busy = dict.fromkeys(range(1, 6), FREE_CORE_IDLE - 0.01)
     assert choice(None, {0: 0.0, **busy}) is None
     assert choice(None, {0: 0.0, **busy, 6: 0.64}) == 6
 
 
 @pytest.mark.parametrize(("core", "enough"), [(None, IDLE_TO_BIND), (0, IDLE_TO_STAY)])
-def test_a_node_is_not_bound_on_a_busy_machine(core, enough):
-    """There the kernel spreads threads better."""
+def test_a_node_is_not_pinned_on_a_busy_machine(core, enough):
     assert choice(core, {0: enough - 0.01, 1: enough - 0.01}) is None
     assert choice(core, {0: 0.1, 1: 2 * enough}, preferred=1) is not None
 
 
-def test_a_node_that_needs_more_than_a_core_is_not_bound():
-    """Its threads run in parallel then."""
+def test_a_node_that_needs_more_than_one_core_is_not_pinned():
     assert choice(0, {0: 0.5, 1: 1.0}, own_use=OWN_USE_MAX + 0.01) is None
 
 
 def test_core_times_are_read(tmp_path):
-    """proc(5): waiting for a disk is idle time; the first eight numbers add up to all time."""
+    """Per proc(5), iowait counts as idle, and the first eight fields add up to the total."""
     (tmp_path / "stat").write_text(STAT)
 
     assert read_core_times(tmp_path / "stat") == {0: CoreTimes(861, 730), 7: CoreTimes(960, 900)}
 
 
-def test_without_core_times_a_node_is_never_bound(tmp_path, monkeypatch):
-    """A sandbox may hide them."""
+def test_without_core_times_a_node_is_never_pinned(tmp_path, monkeypatch):
     assert read_core_times(tmp_path / "stat") == {}
     monkeypatch.setattr(cpu_affinity, "_STAT", tmp_path / "stat")
 
@@ -155,8 +140,6 @@ def test_without_core_times_a_node_is_never_bound(tmp_path, monkeypatch):
 
 
 def test_a_node_without_free_descriptors_is_not_moved(monkeypatch):
-    """It does not end either, and the next update tries again."""
-
     def refuse(_):
         raise OSError(errno.EMFILE, "too many open files")
 
@@ -170,8 +153,7 @@ def test_a_node_without_free_descriptors_is_not_moved(monkeypatch):
     assert affinity.core is None
 
 
-def test_idle_shares_are_of_the_time_between_two_readings():
-    """A core that is new, or whose clock stood still, is left out."""
+def test_idle_shares_cover_the_time_between_two_readings():
     before = {0: CoreTimes(100, 50), 1: CoreTimes(100, 50)}
     now = {0: CoreTimes(200, 125), 1: CoreTimes(100, 50), 2: CoreTimes(10, 10)}
 
@@ -179,8 +161,7 @@ def test_idle_shares_are_of_the_time_between_two_readings():
 
 
 @pytest.mark.skipif(len(os.sched_getaffinity(0)) < 2, reason="there is one core")
-def test_all_threads_are_bound_and_released_together(monkeypatch):
-    """Not only the thread that decides."""
+def test_all_threads_are_pinned_and_unpinned_together(monkeypatch):
     cores = os.sched_getaffinity(0)
     seen, done = [], threading.Event()
     wakes = [threading.Event(), threading.Event()]
@@ -208,8 +189,7 @@ def test_all_threads_are_bound_and_released_together(monkeypatch):
     assert seen == [{min(cores)}, cores]
 
 
-def test_it_is_not_available_on_other_systems(monkeypatch):
-    """Only Linux lets a process choose its cores."""
+def test_affinity_is_unavailable_on_other_systems(monkeypatch):
     monkeypatch.delattr(os, "sched_getaffinity")
 
     assert not CpuAffinity(1).is_available
@@ -217,7 +197,6 @@ def test_it_is_not_available_on_other_systems(monkeypatch):
 
 @pytest.mark.skipif(read_thread_times(TASKS) is None, reason="the kernel has no schedstat")
 def test_thread_times_are_read():
-    """In seconds, and no less than those of this thread alone."""
     own = f"/proc/self/task/{threading.get_native_id()}/schedstat"
     ran_ns, waited_ns, _ = map(int, Path(own).read_text().split())
 
@@ -229,8 +208,7 @@ def test_thread_times_are_read():
     assert times.waited_s >= waited_ns / 1e9
 
 
-def test_a_system_may_not_count_thread_times(tmp_path):
-    """Missing or malformed schedstat files yield None."""
+def test_missing_or_malformed_thread_times_yield_none(tmp_path):
     assert read_thread_times(tmp_path / "none") is None
     (tmp_path / "7").mkdir()
     assert read_thread_times(tmp_path) is None

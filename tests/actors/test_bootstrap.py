@@ -1,10 +1,10 @@
-"""actors/bootstrap.py: the sentences that tell people why a node does not take part."""
+"""The messages that explain why a node is waiting to bootstrap."""
 
 from random import Random
 
 import pytest
 
-from kvorum.actors.bootstrap import digest_of, listed, why_waiting
+from kvorum.actors.bootstrap import config_digest, join_names, why_waiting
 from kvorum.config import load
 from kvorum.messages.hello import MemberStage, MemberState
 from kvorum.raftstore.bootstrap import Bootstrap
@@ -13,39 +13,35 @@ NAMES = {1: "node1", 2: "node2", 3: "node3"}
 
 
 def bootstrap(stage=MemberStage.WAITING):
-    """Node 1, before another node has answered."""
+    """Return node 1's state before any other node has responded."""
     return Bootstrap(1, {2, 3}, 0, MemberState(11, stage, ()), Random(1))
 
 
 @pytest.mark.parametrize("stage", MemberStage)
-def test_who_waits_says_why(stage):
-    """A node that knows whether its cluster exists has nothing to wait for."""
+def test_only_a_waiting_node_has_a_reason(stage):
     assert bool(why_waiting(bootstrap(stage), 1, NAMES)) == (stage is MemberStage.WAITING)
 
 
 def test_all_missing_nodes_are_named():
-    """People who start nodes by hand see which are left."""
-    begins = "a new cluster begins when all its nodes have met:"
-    assert why_waiting(bootstrap(), 1, NAMES) == f"{begins} node2 and node3 do not answer yet"
+    prefix = "bootstrapping a new cluster requires all nodes:"
+    assert why_waiting(bootstrap(), 1, NAMES) == f"{prefix} waiting for node2 and node3"
 
 
-def test_a_node_that_nobody_has_added_says_so():
-    """The node was started before `kvorum member add`, so the members do not know it."""
-    added = "the cluster runs without node1: `kvorum member add node1` lets it join"
-    assert why_waiting(bootstrap(), 1, NAMES, members={"node2"}) == added
+def test_a_node_that_was_never_added_says_how_to_add_it():
+    expected = "node1 is not a member of the running cluster: run `kvorum member add node1`"
+    assert why_waiting(bootstrap(), 1, NAMES, running={"node2"}) == expected
 
 
-def test_a_fault_of_the_setup_comes_before_silent_nodes():
+def test_configuration_errors_are_reported_before_silent_nodes():
     """A node with another key is silent too, but waiting for it does not help."""
     waiting = bootstrap()
     waiting.mismatched.add(3)
-    assert "node3 has other nodes in its config.yaml" in why_waiting(waiting, 1, NAMES)
-    assert "node2 has another cluster.key" in why_waiting(waiting, 1, NAMES, {"node3", "node2"})
+    assert "node3 and node1 list different nodes" in why_waiting(waiting, 1, NAMES)
+    assert "node2 has a different cluster.key" in why_waiting(waiting, 1, NAMES, {"node3", "node2"})
 
 
-def test_a_list_of_names_is_a_phrase():
-    """With commas and an `and`."""
-    assert [listed(NAMES[node] for node in range(1, end)) for end in (2, 3, 4)] == [
+def test_names_are_joined_with_commas_and_an_and():
+    assert [join_names(NAMES[node] for node in range(1, end)) for end in (2, 3, 4)] == [
         "node1",
         "node1 and node2",
         "node1, node2 and node3",
@@ -53,11 +49,11 @@ def test_a_list_of_names_is_a_phrase():
 
 
 def test_only_names_and_ids_distinguish_configurations():
-    """Each host may know the others by different addresses."""
+    """Each host may reach the others at different addresses."""
     config = load(None)
     moved = tuple(node._replace(host="10.0.0.1", peer_port=1) for node in config.nodes)
     renamed = (config.nodes[0]._replace(name="other"), *config.nodes[1:])
 
-    assert digest_of(config.with_nodes(moved[::-1])) == digest_of(config)
-    assert digest_of(config.with_nodes(renamed)) != digest_of(config)
-    assert digest_of(config.with_nodes(config.nodes[:2])) != digest_of(config)
+    assert config_digest(config.with_nodes(moved[::-1])) == config_digest(config)
+    assert config_digest(config.with_nodes(renamed)) != config_digest(config)
+    assert config_digest(config.with_nodes(config.nodes[:2])) != config_digest(config)

@@ -1,37 +1,35 @@
-"""actors/net/listener.py: what a node does when its connections take too much memory."""
+"""What a node does when its connections use too much memory."""
 
 import time
-from pathlib import Path
 
 import pytest
 import zmq
 
 from kvorum.actors.host.logging import EventLog
 from kvorum.actors.net import listener
-from kvorum.actors.net.keys import make_key
 from kvorum.actors.net.listener import GROWTH_BYTES_MAX, Listener
 from kvorum.actors.net.sockets import CLIENT_DOMAIN
 from kvorum.actors.net.zap import ZapActor
 
 DEADLINE_S = 30.0
-ASK_AGAIN_MS = 50
+RESEND_MS = 50
 
 
 class Connection:
-    """A port, its authentication, and a client that reconnects when it is disconnected."""
+    """A port with its ZAP handler, and a client that reconnects automatically."""
 
-    def __init__(self, directory: Path) -> None:
+    def __init__(self) -> None:
         self.context = zmq.Context()
-        self.zap = ZapActor(self.context, make_key(directory), EventLog("node1", "info", "human"))
+        self.zap = ZapActor(self.context, EventLog("node1", "info", "human"))
         self.listener = Listener(self.context, "127.0.0.1", 0, 100, CLIENT_DOMAIN, None)
-        self.name = b""  # of the connection that has delivered last
+        self.routing_id = b""  # the routing ID of the last message
         self.connect()
 
-    def connect(self, name=b""):
-        """Open a connection that asks for that name."""
+    def connect(self, routing_id=b""):
+        """Open a connection that requests this routing ID."""
         self._client = self.context.socket(zmq.DEALER)
-        if name:
-            self._client.setsockopt(zmq.ROUTING_ID, name)
+        if routing_id:
+            self._client.setsockopt(zmq.ROUTING_ID, routing_id)
         self._client.setsockopt(zmq.RECONNECT_IVL, 10)
         self._client.connect(self.listener.router.getsockopt_string(zmq.LAST_ENDPOINT))
 
@@ -40,19 +38,19 @@ class Connection:
         self._client.close(linger=0)
 
     def deliver(self, message):
-        """Send a message until the node receives one; returns that one."""
-        (requests, answer), *_ = self.zap.sockets().items()
+        """Send a message until the node receives one, and return what it received."""
+        (requests, handle), *_ = self.zap.sockets().items()
         poller = zmq.Poller()
         for socket in (requests, self.listener.router):
             poller.register(socket, zmq.POLLIN)
         deadline = time.monotonic() + DEADLINE_S
         while time.monotonic() < deadline:
             self._client.send(message)
-            ready = dict(poller.poll(ASK_AGAIN_MS))
+            ready = dict(poller.poll(RESEND_MS))
             if requests in ready:
-                answer(requests.recv_multipart())
+                handle(requests.recv_multipart())
             if self.listener.router in ready:
-                self.name, received = self.listener.router.recv_multipart()
+                self.routing_id, received = self.listener.router.recv_multipart()
                 return received
         raise AssertionError("nothing arrived")
 
@@ -64,28 +62,27 @@ class Connection:
 
 
 @pytest.fixture
-def connection(tmp_path):
-    """A client that is connected to a port."""
-    made = Connection(tmp_path)
-    yield made
-    made.close()
+def connection():
+    """A client connected to a port."""
+    created = Connection()
+    yield created
+    created.close()
 
 
-def test_a_client_cannot_fill_the_memory_with_parts_of_a_message(connection, monkeypatch):
-    """O3: libzmq keeps them until the last one arrives, which no socket shows."""
+def test_memory_growth_disconnects_all_clients(connection, monkeypatch):
+    """The parts of a message are buffered invisibly until the last one arrives."""
     monkeypatch.setattr(listener, "allocated_bytes", lambda: 0)
-    opened = listener.Listener(connection.context, "127.0.0.1", 0, 100, CLIENT_DOMAIN, None)
+    port = listener.Listener(connection.context, "127.0.0.1", 0, 100, CLIENT_DOMAIN, None)
     sizes = [GROWTH_BYTES_MAX - 1, GROWTH_BYTES_MAX, 2 * GROWTH_BYTES_MAX - 1, 5, GROWTH_BYTES_MAX]
     disconnects = []
     for size in sizes:
         monkeypatch.setattr(listener, "allocated_bytes", lambda size=size: size)
-        disconnects.append(opened.end_flood())
-    opened.close()
+        disconnects.append(port.end_flood())
+    port.close()
     assert disconnects == [False, True, False, False, False]
 
 
-def test_clients_can_reconnect_after_the_node_has_disconnected_all(connection):
-    """O3: the messages that waited in libzmq are gone, and the port is still open."""
+def test_clients_can_reconnect_after_being_disconnected(connection):
     first = connection.listener.router
     connection.deliver(b"much")
 
@@ -93,17 +90,17 @@ def test_clients_can_reconnect_after_the_node_has_disconnected_all(connection):
 
     assert first.closed and connection.listener.floods == 1
     while connection.deliver(b"again") != b"again":
-        pass  # a first message that was sent twice
+        pass  # a duplicate of the first message
 
 
-def test_a_client_cannot_choose_the_name_of_its_connection(connection):
-    """K3: libzmq counts names up. An earlier one may be logged in; a later one aborts libzmq."""
+def test_a_client_cannot_choose_its_routing_id(connection):
+    """IDs are sequential. An earlier one may be logged in, and a later one aborts libzmq."""
     connection.deliver(b"first")
-    chosen = (int.from_bytes(connection.name) + 100).to_bytes(len(connection.name))
+    chosen = (int.from_bytes(connection.routing_id) + 100).to_bytes(len(connection.routing_id))
     connection.disconnect()
 
     connection.connect(chosen)
     while connection.deliver(b"second") != b"second":
-        pass  # a first message that was sent twice
+        pass  # a duplicate of the first message
 
-    assert connection.name != chosen
+    assert connection.routing_id != chosen

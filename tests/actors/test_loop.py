@@ -1,4 +1,4 @@
-"""actors/loop.py: the order of steps in a turn, also if the process is paused within it."""
+"""The order of steps in a turn, even if the process is paused in the middle of it."""
 
 from types import SimpleNamespace
 
@@ -8,11 +8,11 @@ import zmq
 from kvorum.actors import loop as actor
 from kvorum.actors.loop import MESSAGE_BYTES, Actor, ActorThread, drain
 
-TICK_S = 1 / 64  # which floats have exactly
+TICK_S = 1 / 64  # exactly representable as a float
 
 
 class Recorder(Actor):
-    """Records the calls of the loop, and can stop when it has received all messages."""
+    """Records the loop's calls, and stops once it has received all messages."""
 
     def __init__(self, mailbox: zmq.Socket[bytes], messages: int) -> None:
         self.calls: list[object] = []
@@ -36,33 +36,29 @@ class Recorder(Actor):
         self.is_closed = True
 
 
-@pytest.mark.parametrize(("passed", "told"), [(5, 5), (1_000_000, actor.LATE_TICKS_MAX + 1)])
-def test_ticks_that_passed_in_a_pause_come_before_the_messages(monkeypatch, passed, told):
-    """R2: a lease or a promise never begins before the message was sent that it answers.
-
-    Of a long pause there are enough ticks for every lease to end.
-    """
+@pytest.mark.parametrize(("elapsed", "delivered"), [(5, 5), (1_000_000, actor.LATE_TICKS_MAX + 1)])
+def test_ticks_that_passed_during_a_pause_precede_the_messages(monkeypatch, elapsed, delivered):
+    """Otherwise a lease could start before the message that granted it was sent."""
     clock = SimpleNamespace(now_s=0.0)
 
     def drain_slowly(socket, **options: bool):
-        clock.now_s += passed * TICK_S
+        clock.now_s += elapsed * TICK_S
         return drain(socket, **options)
 
     monkeypatch.setattr(actor, "drain", drain_slowly)
     monkeypatch.setattr(actor, "now_s", lambda: clock.now_s)
 
-    assert calls_for(b"heartbeat") == [*["tick"] * told, b"heartbeat", "flush"]
+    assert calls_for(b"heartbeat") == [*["tick"] * delivered, b"heartbeat", "flush"]
 
 
 def test_a_turn_handles_all_waiting_messages_and_flushes_once(monkeypatch):
-    """This is how the loop makes batches."""
     monkeypatch.setattr(actor, "now_s", lambda: 0.0)
 
     assert calls_for(b"a", b"b", b"c") == [b"a", b"b", b"c", "flush"]
 
 
-def test_a_turn_receives_no_more_than_its_bound(monkeypatch):
-    """O3: ticks go on, however many messages wait."""
+def test_a_turn_receives_a_bounded_amount(monkeypatch):
+    """Ticks must continue however many messages are waiting."""
     monkeypatch.setattr(actor, "now_s", lambda: 0.0)
     monkeypatch.setattr(actor, "DRAIN_BYTES_MAX", 2 * (MESSAGE_BYTES + len(b"data")))
 
@@ -71,8 +67,8 @@ def test_a_turn_receives_no_more_than_its_bound(monkeypatch):
     assert calls == [b"data", b"data", "flush", b"data", "flush"]
 
 
-def test_a_message_with_too_many_parts_is_not_received_to_its_end(monkeypatch):
-    """K6: megabytes of empty parts take seconds to receive, and nobody else is heard meanwhile."""
+def test_a_message_with_too_many_parts_is_cut_off(monkeypatch):
+    """Receiving megabytes of empty parts would block the actor for seconds."""
     monkeypatch.setattr(actor, "PARTS_MAX", 3)
     with (
         zmq.Context() as context,
@@ -88,7 +84,7 @@ def test_a_message_with_too_many_parts_is_not_received_to_its_end(monkeypatch):
 
 
 def calls_for(*messages: bytes):
-    """The calls of the loop when these messages wait, until all of them are handled."""
+    """Run the loop until it has handled these messages, and return its calls."""
     with (
         zmq.Context() as context,
         context.socket(zmq.PAIR) as sender,

@@ -1,4 +1,4 @@
-"""actors/net/member_key.py: a directory's key, and its birth number."""
+"""A directory's member key and its incarnation."""
 
 import pytest
 
@@ -8,14 +8,13 @@ from kvorum.storage.directory import MEMBER_KEY
 from kvorum.storage.errors import StorageUnusable
 
 
-def test_the_birth_number_of_a_key_never_changes():
+def test_the_incarnation_of_a_key_is_stable():
     """Nodes of all versions must agree on it."""
     assert incarnation_of_key(bytes(range(32))) == 101_200_189_776_048
 
 
 @pytest.mark.parametrize("content", [None, b"", b"\xff" * 40, b"0" * 39, b"0" * 40])
-def test_a_node_without_its_key_says_what_helps(tmp_path, content):
-    """The other nodes would ignore it."""
+def test_a_missing_or_damaged_key_is_refused_with_advice(tmp_path, content):
     cluster_key, incarnation, file = (
         make_key(tmp_path),
         create_member_key(tmp_path),

@@ -1,4 +1,4 @@
-"""actors/node.py: the exit codes of a start that fails."""
+"""The exit codes of a node that fails to start."""
 
 import sys
 
@@ -13,21 +13,21 @@ from kvorum.storage.errors import OutOfSpace, StorageUnusable
 
 @pytest.fixture(autouse=True)
 def switch_interval():
-    """Restore the interval, which a node sets for its process."""
+    """Restore the GIL switch interval, which a node changes."""
     before = sys.getswitchinterval()
     yield
     sys.setswitchinterval(before)
 
 
 @pytest.mark.parametrize(
-    ("error", "code", "word"),
+    ("error", "code", "logged"),
     [
-        (OutOfSpace("no space for what was lost"), FAILED, "disk full reason=no space"),
-        (StorageUnusable("it is another's"), REFUSED, "refused reason=it is another's"),
+        (OutOfSpace("no space to replay the log"), FAILED, "disk full reason=no space"),
+        (StorageUnusable("wrong owner"), REFUSED, "refused reason=wrong owner"),
     ],
 )
-def test_only_a_full_disk_is_a_reason_to_retry(error, code, word, monkeypatch, tmp_path, capsys):
-    """O1: the supervisor restarts a node that failed, and not one that refused."""
+def test_only_a_full_disk_is_worth_a_restart(error, code, logged, monkeypatch, tmp_path, capsys):
+    """The supervisor restarts a node that failed, but not one that refused to start."""
 
     def fail(*_: object):
         raise error
@@ -36,4 +36,4 @@ def test_only_a_full_disk_is_a_reason_to_retry(error, code, word, monkeypatch, t
     make_key(tmp_path)
 
     assert run(load(None), "node1", tmp_path) == code
-    assert word in capsys.readouterr().err
+    assert logged in capsys.readouterr().err

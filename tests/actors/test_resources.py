@@ -1,4 +1,4 @@
-"""actors/host/resources.py: what a process uses."""
+"""Measuring a process's resource usage."""
 
 import os
 import resource
@@ -11,14 +11,13 @@ from kvorum.actors.host.resources import measure
 
 @pytest.fixture
 def data(tmp_path):
-    """A node's directory."""
+    """An empty node directory."""
     for name in ("log", "state"):
         (tmp_path / name).mkdir()
     return tmp_path
 
 
-def test_a_file_counts_what_it_takes_on_the_disk(data):
-    """LMDB's files have holes, and would count as much larger than they are."""
+def test_disk_usage_ignores_holes_in_sparse_files(data):
     before = dict(measure(data, 1_766_000_000))
     with (data / "log" / "data.mdb").open("wb") as file:
         file.write(bytes(100_000))
@@ -31,16 +30,14 @@ def test_a_file_counts_what_it_takes_on_the_disk(data):
     assert after["open_files"] == before["open_files"] + 1
 
 
-def test_memory_is_what_the_process_holds(data):
-    """In bytes, not in pages."""
+def test_memory_is_reported_in_bytes(data):
     before = dict(measure(data, 0))["memory_bytes"]
     held = b"x" * 50_000_000
 
     assert dict(measure(data, 0))["memory_bytes"] - before > 0.9 * len(held)
 
 
-def test_without_a_descriptor_nothing_is_told(data):
-    """Strangers may have taken them all: a node that is asked how it is must not end for that."""
+def test_measuring_without_free_descriptors_returns_nothing(data):
     limits = resource.getrlimit(resource.RLIMIT_NOFILE)
     taken = os.open(os.devnull, os.O_RDONLY)
     os.close(taken)

@@ -1,4 +1,4 @@
-"""actors/host/sidecars.py: a gateway wakes with its first visitor, and its faults are its own."""
+"""A gateway starts at its first connection, and its failures do not affect the node."""
 
 import socket
 import sys
@@ -13,42 +13,40 @@ from tests.cluster.harness.cluster import until
 HOST = "127.0.0.1"
 
 
-def answer_once(listener: socket.socket, _: socket.socket, word: bytes) -> None:
-    """Say a word to the first visitor."""
+def greet_once(listener: socket.socket, _: socket.socket, greeting: bytes) -> None:
+    """Send a greeting to the first client, then fail."""
     listener.setblocking(True)
-    visitor, _ = listener.accept()
-    with visitor:
-        visitor.sendall(word)
-    raise RuntimeError("a fault after that")
+    client, _ = listener.accept()
+    with client:
+        client.sendall(greeting)
+    raise RuntimeError("gateway failure")
 
 
 @pytest.fixture
 def port() -> int:
-    """A port that is free."""
+    """A free port."""
     with socket.socket() as probe:
         probe.bind((HOST, 0))
         number: int = probe.getsockname()[1]
         return number
 
 
-def test_a_gateway_is_loaded_for_its_first_visitor(port, monkeypatch, capsys):
-    """What happens in it is logged, and the block goes on."""
+def test_a_gateway_is_imported_on_first_use_and_its_failure_is_logged(port, monkeypatch, capsys):
     module = ModuleType("a_gateway")
     log = EventLog("node1", "info", "human")
     with beside([Gateway("web", HOST, port, "a_gateway", b"hello")], log):
         monkeypatch.setitem(sys.modules, "a_gateway", module)
-        module.serve = answer_once  # type: ignore[attr-defined]
-        with socket.create_connection((HOST, port)) as visitor:
-            assert visitor.recv(9) == b"hello"
+        module.serve = greet_once  # type: ignore[attr-defined]
+        with socket.create_connection((HOST, port)) as client:
+            assert client.recv(9) == b"hello"
 
     assert "gateway failed gateway=web" in capsys.readouterr().err
 
 
-def test_a_port_that_is_taken_is_told(port, monkeypatch, capsys):
-    """The node runs without that gateway until the port is free."""
+def test_a_port_in_use_is_logged_and_retried(port, monkeypatch, capsys):
     monkeypatch.setattr("kvorum.actors.host.sidecars.RETRY_S", 0.01)
     module = ModuleType("a_gateway")
-    module.serve = answer_once  # type: ignore[attr-defined]
+    module.serve = greet_once  # type: ignore[attr-defined]
     monkeypatch.setitem(sys.modules, "a_gateway", module)
     other = socket.create_server((HOST, port))
     with beside(
@@ -56,13 +54,13 @@ def test_a_port_that_is_taken_is_told(port, monkeypatch, capsys):
     ):
         assert f"cannot listen at {HOST}:{port}" in capsys.readouterr().err
         other.close()
-        assert until(lambda: word_at(port), what="the gateway serves") == b"hello"
+        assert until(lambda: read_greeting(port), what="the gateway serves") == b"hello"
 
 
-def word_at(port: int) -> bytes:
-    """What is said there; nothing if nobody listens."""
+def read_greeting(port: int) -> bytes:
+    """Return the greeting sent on this port, or b"" if nothing is listening."""
     try:
-        with socket.create_connection((HOST, port)) as visitor:
-            return visitor.recv(9)
+        with socket.create_connection((HOST, port)) as client:
+            return client.recv(9)
     except OSError:
         return b""

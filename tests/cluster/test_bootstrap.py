@@ -98,7 +98,7 @@ def test_an_older_copy_of_a_disk_joins_as_new(make_cluster):
     copy.rename(cluster.data(at))
 
     cluster.start(at)
-    until(lambda: cluster.has_logged(at, "data is older"), what="it is noticed")
+    until(lambda: cluster.has_logged(at, "stale data"), what="it is noticed")
     until(partial(takes_part, cluster, at), what=f"node{at} takes part again")
 
     cluster.kill(other)
@@ -111,7 +111,7 @@ def test_a_new_cluster_waits_for_all_its_nodes(make_cluster):
     """Later a majority is enough."""
     cluster = make_cluster(3, start=False)
     cluster.start(2, 1)
-    sentence = "a new cluster begins when all its nodes have met: node3 does not answer yet"
+    sentence = "bootstrapping a new cluster requires all nodes: waiting for node3"
     wait_for_reason(cluster, 1, sentence)
     wait_for_reason(cluster, 2, sentence)
     assert not cluster.has_leader()
@@ -162,8 +162,12 @@ def test_nodes_with_different_keys_found_no_cluster(make_cluster, tmp_path):
     cluster.data_directories[3].mkdir()
     make_key(cluster.data_directories[3])
     cluster.start()
-    wait_for_reason(cluster, 1, "node3 has another cluster.key: copy one file to every host")
-    wait_for_reason(cluster, 3, "node1 has another cluster.key: copy one file to every host")
+    wait_for_reason(
+        cluster, 1, "node3 has a different cluster.key: copy the same file to every host"
+    )
+    wait_for_reason(
+        cluster, 3, "node1 has a different cluster.key: copy the same file to every host"
+    )
 
     cluster.stop(3)
     lose_disk(cluster, 3)
@@ -181,9 +185,9 @@ def test_nodes_with_different_configurations_found_no_cluster(make_cluster):
     fourth = {"name": "node4", "id": 4, "host": HOST, "client_port": 1, "peer_port": 2}
     file.write_text(yaml.safe_dump(config | {"nodes": [*config["nodes"], fourth]}))
     cluster.start()
-    ending = "give every host the same file"
-    wait_for_reason(cluster, 1, f"node3 has other nodes in its config.yaml than node1: {ending}")
-    wait_for_reason(cluster, 3, f"node1 has other nodes in its config.yaml than node3: {ending}")
+    ending = "use the same file everywhere"
+    wait_for_reason(cluster, 1, f"node3 and node1 list different nodes in config.yaml: {ending}")
+    wait_for_reason(cluster, 3, f"node1 and node3 list different nodes in config.yaml: {ending}")
 
     cluster.stop(3)
     file.write_text(yaml.safe_dump(config))
@@ -211,8 +215,8 @@ def test_data_of_another_cluster_is_refused(make_cluster):
 @pytest.mark.parametrize(
     ("encryption", "told"),
     [
-        ("auto", "has another cluster.key: copy one file to every host"),
-        ("always", "hangs up on this node: if it runs, its cluster.key is another one"),
+        ("auto", "has a different cluster.key: copy the same file to every host"),
+        ("always", "rejects the handshake: it may have a different cluster.key"),
     ],
 )
 def test_a_node_of_another_cluster_changes_nothing(make_cluster, tmp_path, encryption, told):

@@ -4,7 +4,7 @@ from collections import deque
 from collections.abc import Iterable
 from typing import Any, NamedTuple
 
-from ....actors.bootstrap import listed
+from ....actors.bootstrap import join_names
 
 EVENTS_MAX = 200
 """The page shows the latest ones."""
@@ -57,7 +57,7 @@ class ClusterEvents:
         led = self._leads.pop(node, None)
         if leads:
             self._leads[node] = term
-            voters = listed(sorted({*votes, node}))
+            voters = join_names(sorted({*votes, node}))
             more = f"with the votes of {voters}" if votes else ""
             self._add(at, node, "leader", f"{node} leads term {term}", more, replay=True)
         elif led is not None:

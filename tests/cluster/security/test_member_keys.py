@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from functools import partial
 
-from kvorum.actors.net.keys import FILE, CurveKeys, make_key
+from kvorum.actors.net.keys import CurveKeys, make_key
 from kvorum.actors.net.member_key import create_member_key, read_member_keys
 from kvorum.cli.kvorum import main as launcher
 from kvorum.messages.envelope import pack_messages
@@ -19,7 +19,6 @@ from kvorum.messages.peer import (
     RequestVote,
     TimeoutNow,
 )
-from kvorum.storage.directory import MEMBER_KEY
 from tests.cluster.harness.clients import ACKNOWLEDGED, assert_agreed, put
 from tests.cluster.harness.cluster import HOST, SLOW_ELECTIONS, Cluster, stays, until
 from tests.cluster.harness.raw_clerk import RawClerk
@@ -69,21 +68,6 @@ def test_a_renewed_key_locks_out_the_old_one(make_cluster):
     with unharmed(cluster) as connections:
         forge(connections, cluster, stolen, 1, 2)
     assert_agreed(cluster, b"old", b"value")
-
-
-def test_a_cluster_from_before_member_keys_goes_on(make_cluster):
-    """Its cluster.key does not mention them, and its directories have none."""
-    cluster = make_cluster(3)
-    assert put(cluster, b"key", b"value") == ACKNOWLEDGED
-    cluster.stop()
-    earlier = {"cluster": cluster.key.cluster, "secret": cluster.key.secret.decode()}
-    (cluster.directory / FILE).write_text(json.dumps(earlier))
-    for at in cluster.ids:
-        (cluster.data(at) / MEMBER_KEY).unlink()
-
-    cluster.start()
-    assert put(cluster, b"key", b"later") == ACKNOWLEDGED
-    assert_agreed(cluster, b"key", b"later")
 
 
 @contextmanager

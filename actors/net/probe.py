@@ -1,0 +1,118 @@
+"""Polls the client ports of other nodes, for a node that is not a member of its cluster yet.
+
+The Raft and Bootstrap actors must never block, so they use this instead of a clerk.
+"""
+
+import time
+from collections.abc import Mapping
+
+import zmq
+
+from ...messages.client import ListedMember, MemberList, MembersRequest, Status, StatusRequest
+from ...messages.client_codec import REPLY_BYTES_MAX, decode_reply, encode
+from ...messages.codec import CodecError
+from ..loop import send
+from .curve import Encryption
+from .sockets import Context, Socket, tcp_dealer
+
+POLL_INTERVAL_S = 1.0
+
+RECONNECT_S = 1.5
+"""A node that has been silent for this long is assumed to be down, and gets a new connection."""
+
+REPLIES_PER_POLL_MAX = 64
+
+
+class NodeProbe:
+    """Keeps asking one node for its status and its member list.
+
+    Attributes:
+        status: The node's latest status, or None if it has not responded recently.
+        members: The latest member list that the node reported.
+    """
+
+    def __init__(self, context: Context, endpoint: str, encryption: Encryption) -> None:
+        self.status: Status | None = None
+        self.members: tuple[ListedMember, ...] = ()
+        self._context = context
+        self._endpoint = endpoint
+        self._encryption = encryption
+        self._socket = self._connect()
+        self._active_at = time.monotonic()
+        self._request_due = 0.0
+
+    def poll(self) -> None:
+        """Read the waiting responses and send a request if one is due, without blocking."""
+        now = time.monotonic()
+        for _ in range(REPLIES_PER_POLL_MAX):
+            try:
+                frames = self._socket.recv_multipart(zmq.NOBLOCK)
+            except zmq.Again:
+                break
+            self._on_reply(frames[0], now)
+        if now - self._active_at >= RECONNECT_S:
+            # libzmq never retries a failed handshake, and would queue requests for a paused node.
+            self._socket.close()
+            self._socket, self._active_at, self.status = self._connect(), now, None
+        if now >= self._request_due and send(self._socket, [encode(MembersRequest(1))]):
+            send(self._socket, [encode(StatusRequest(2))])
+            self._request_due = now + POLL_INTERVAL_S
+
+    def close(self) -> None:
+        """Close the connection."""
+        self._socket.close()
+
+    def _connect(self) -> Socket:
+        keys = self._encryption.keys_for(self._endpoint)
+        return tcp_dealer(self._context, self._endpoint, REPLY_BYTES_MAX, keys)
+
+    def _on_reply(self, frame: bytes, now: float) -> None:
+        try:
+            reply = decode_reply(frame)
+        except CodecError:
+            return  # something other than a node is listening there
+        if isinstance(reply, MemberList):
+            self.members = reply.members
+        elif isinstance(reply, Status):
+            self.status, self._active_at = reply, now
+
+
+class ClusterProbe:
+    """Polls several nodes. It connects on first use, and again after `close`.
+
+    Args:
+        context: The ZeroMQ context.
+        endpoints: The nodes' client addresses, by name.
+        encryption: Which of the connections to encrypt.
+    """
+
+    def __init__(
+        self, context: Context, endpoints: Mapping[str, str], encryption: Encryption
+    ) -> None:
+        self._context = context
+        self._endpoints = endpoints
+        self._encryption = encryption
+        self._probes: dict[str, NodeProbe] = {}
+
+    def statuses(self) -> dict[str, Status]:
+        """Poll without blocking, and return the status of each responsive node by name."""
+        if not self._probes:
+            for name, endpoint in self._endpoints.items():
+                self._probes[name] = NodeProbe(self._context, endpoint, self._encryption)
+        for probe in self._probes.values():
+            probe.poll()
+        return {name: probe.status for name, probe in self._probes.items() if probe.status}
+
+    def members(self, cluster_id: str) -> tuple[ListedMember, ...]:
+        """Poll without blocking, and return the most up-to-date member list of this cluster."""
+        lists = [
+            (status.applied_index, self._probes[name].members)
+            for name, status in self.statuses().items()
+            if status.cluster_id == cluster_id and self._probes[name].members
+        ]
+        return max(lists, default=(0, ()))[1]
+
+    def close(self) -> None:
+        """Close all connections."""
+        while self._probes:
+            self._probes.popitem()[1].close()

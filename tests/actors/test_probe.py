@@ -1,0 +1,65 @@
+"""A node that is not a member yet polls the other nodes for their status and members."""
+
+import pytest
+import zmq
+
+from kvorum.actors.net import probe as probe_module
+from kvorum.actors.net.curve import WITHOUT_KEY
+from kvorum.actors.net.probe import ClusterProbe
+from kvorum.messages.client import ListedMember, MemberList, MembersRequest, Status
+from kvorum.messages.client_codec import decode_request, encode
+from tests.cluster.harness.cluster import until
+
+NODES = {"behind": ("ours", 5), "latest": ("ours", 9), "foreign": ("theirs", 99)}
+"""The cluster ID and applied index of each fake node."""
+
+
+def members_at(index):
+    """Build a member list that identifies the applied index it is from."""
+    return (ListedMember(index, "voter", "added", "host:1", "host:2"),)
+
+
+def respond(sockets):
+    """Answer each waiting request, after a frame that is not a valid response."""
+    for name, socket in sockets.items():
+        cluster_id, index = NODES[name]
+        status = Status(
+            2, "kvorum", 1, name, "leader", 1, 1, index, index, index, 0, 0, 1, cluster_id
+        )
+        while socket.poll(0):
+            client, frame = socket.recv_multipart()
+            wants_members = isinstance(decode_request(frame), MembersRequest)
+            reply = MemberList(1, members_at(index)) if wants_members else status
+            socket.send_multipart([client, b"garbage"])
+            socket.send_multipart([client, encode(reply)])
+
+
+@pytest.fixture
+def probe():
+    """A probe to which all fake nodes have responded."""
+    context = zmq.Context()
+    sockets = {name: context.socket(zmq.ROUTER) for name in NODES}
+    endpoints = {
+        name: f"127.0.0.1:{socket.bind_to_random_port('tcp://127.0.0.1')}"
+        for name, socket in sockets.items()
+    }
+    probe = ClusterProbe(context, endpoints, WITHOUT_KEY)
+
+    def all_responded():
+        respond(sockets)
+        return len(probe.statuses()) == len(NODES)
+
+    until(all_responded)
+    yield probe
+    probe.close()
+    context.destroy(linger=0)
+
+
+def test_the_latest_member_list_of_the_own_cluster_wins(probe):
+    assert probe.members("ours") == members_at(9)
+
+
+def test_a_silent_node_has_no_status(probe, monkeypatch):
+    monkeypatch.setattr(probe_module, "RECONNECT_S", 0.0)
+
+    assert probe.statuses() == {}
