@@ -34,11 +34,11 @@ class Gateway(NamedTuple):
     port: int
     module: str
     settings: Any
-    waits: bool = True  # import and start the module only at the first connection
+    lazy: bool = True  # import and start the module only at the first connection
 
 
 @contextmanager
-def beside(gateways: Iterable[Gateway], log: EventLog) -> Iterator[None]:
+def run_sidecars(gateways: Iterable[Gateway], log: EventLog) -> Iterator[None]:
     """Run these gateways for the duration of the `with` block."""
     stopping, stop = socket.socketpair()
     threads = []
@@ -69,7 +69,7 @@ def _run(
         with suppress(PortUnavailable):
             listener = listen(gateway.host, gateway.port)
     with listener:
-        if gateway.waits and stopping in select.select([listener, stopping], [], [])[0]:
+        if gateway.lazy and stopping in select.select([listener, stopping], [], [])[0]:
             return
         try:
             serve: Callable[[socket.socket, socket.socket, Any], None]

@@ -9,7 +9,7 @@ from functools import partial
 import click
 
 from ...actors.host.logging import EventLog
-from ...actors.host.sidecars import beside
+from ...actors.host.sidecars import run_sidecars
 from ...cluster.control import send_request
 from ...cluster.data_directory import read_record
 from ...cluster.handle import ClusterHandle, Selector
@@ -70,7 +70,7 @@ def run(selector: Selector, name: str, supervisor_pid: int | None) -> None:
         warn_if_config_ignored(cluster)
     from ...actors.node import run as run_node  # noqa: PLC0415 - loads LMDB and the whole server
 
-    with beside(gateways, log):
+    with run_sidecars(gateways, log):
         raise click.exceptions.Exit(run_node(config, name, cluster.data, partitioned))
 
 

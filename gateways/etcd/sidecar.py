@@ -26,7 +26,7 @@ def etcd_gateway(config: Config, name: str, command: Sequence[str]) -> list[Gate
     port = urlsplit(config.etcd_url(node)).port
     if port is None:
         return []
-    return [Gateway("etcd", node.host, port, __name__, command, waits=False)]
+    return [Gateway("etcd", node.host, port, __name__, command, lazy=False)]
 
 
 def serve(listener: socket.socket, stopping: socket.socket, command: Sequence[str]) -> None:

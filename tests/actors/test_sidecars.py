@@ -7,7 +7,7 @@ from types import ModuleType
 import pytest
 
 from kvorum.actors.host.logging import EventLog
-from kvorum.actors.host.sidecars import Gateway, beside
+from kvorum.actors.host.sidecars import Gateway, run_sidecars
 from tests.cluster.harness.cluster import until
 
 HOST = "127.0.0.1"
@@ -34,7 +34,7 @@ def port() -> int:
 def test_a_gateway_is_imported_on_first_use_and_its_failure_is_logged(port, monkeypatch, capsys):
     module = ModuleType("a_gateway")
     log = EventLog("node1", "info", "human")
-    with beside([Gateway("web", HOST, port, "a_gateway", b"hello")], log):
+    with run_sidecars([Gateway("web", HOST, port, "a_gateway", b"hello")], log):
         monkeypatch.setitem(sys.modules, "a_gateway", module)
         module.serve = greet_once  # type: ignore[attr-defined]
         with socket.create_connection((HOST, port)) as client:
@@ -49,7 +49,7 @@ def test_a_port_in_use_is_logged_and_retried(port, monkeypatch, capsys):
     module.serve = greet_once  # type: ignore[attr-defined]
     monkeypatch.setitem(sys.modules, "a_gateway", module)
     other = socket.create_server((HOST, port))
-    with beside(
+    with run_sidecars(
         [Gateway("web", HOST, port, "a_gateway", b"hello")], EventLog("a", "info", "human")
     ):
         assert f"cannot listen at {HOST}:{port}" in capsys.readouterr().err
