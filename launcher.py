@@ -24,10 +24,7 @@ def use_environment(missing: ModuleNotFoundError) -> NoReturn:
     python = ROOT / ".venv" / "bin" / "python"
     if python.exists() and Path(sys.prefix) != ROOT / ".venv":
         os.execv(python, [str(python), *sys.argv])  # noqa: S606 - our own interpreter, no shell
-    sys.exit(
-        f"kvorum needs the package {missing.name}, which this Python does not have:"
-        " run `make env`, or `pip install .`"
-    )
+    sys.exit(f"kvorum needs the package {missing.name}: run `make env` or `pip install .`")
 
 
 def main() -> int:
@@ -37,9 +34,10 @@ def main() -> int:
     interrupt.exit_on_interrupt()  # no traceback for a Ctrl-C during the slow imports
     try:
         from kvorum.cli.kvorum.main import main as run  # noqa: PLC0415
+
+        return run()  # inside the try, because commands import their dependencies on demand
     except ModuleNotFoundError as missing:
         use_environment(missing)
-    return run()
 
 
 if __name__ == "__main__":

@@ -1,5 +1,6 @@
 """The click classes and the error handling that both commands are built on."""
 
+import difflib
 import os
 import sys
 from collections.abc import Mapping, Sequence
@@ -109,7 +110,7 @@ class Group(click.Group):
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
-        """Resolve a command. For an unknown name, suggest the groups that have such a command."""
+        """Resolve a command. For an unknown name, suggest a nested or similar command."""
         name = args[0]
         if not ctx.resilient_parsing and self.get_command(ctx, name) is None:
             groups = {other: self.get_command(ctx, other) for other in self.list_commands(ctx)}
@@ -118,7 +119,8 @@ class Group(click.Group):
                 for other, group in groups.items()
                 if isinstance(group, click.Group) and name in group.commands
             ]
-            if matches:
+            similar = difflib.get_close_matches(name, groups, n=1)
+            if matches := matches or [f"'{ctx.command_path} {other}'" for other in similar]:
                 ctx.fail(f"No such command '{name}'. Did you mean {' or '.join(matches)}?")
         return super().resolve_command(ctx, args)
 

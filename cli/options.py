@@ -52,9 +52,18 @@ class ConnectionOptions(NamedTuple):
 
 def connection_options(command: Callable[..., Any]) -> Callable[..., Any]:
     """Add the connection options to a command, which receives them as `connection`."""
+    return _with_connection(command, hide_endpoints=False)
 
+
+def login_options(command: Callable[..., Any]) -> Callable[..., Any]:
+    """Like `connection_options`, for a command that rejects endpoints and does not list them."""
+    return _with_connection(command, hide_endpoints=True)
+
+
+def _with_connection(command: Callable[..., Any], *, hide_endpoints: bool) -> Callable[..., Any]:
     @click.option(
         "--endpoints",
+        hidden=hide_endpoints,
         metavar="HOST:PORT,...",
         envvar="KVORUM_ENDPOINTS",
         show_envvar=True,

@@ -134,7 +134,8 @@ class MemberChanges:
 
     def replace(self, old: str, new: str) -> ChangeResult:
         """Replace a member with a new node, keeping as many voters healthy as possible."""
-        old_id, node = self._node_id(old), self._node_to_add(new)
+        old_id = self._node_id(old)
+        node = self._node_to_add(new, replacing=old_id)
         if old_id == node.node_id:
             raise ConfigError(f"{new} cannot replace itself: use `kvorum member rebuild {new}`")
         is_voter = self._snapshot.kind(node.node_id) == "voter"
@@ -301,13 +302,13 @@ class MemberChanges:
             return int(name)
         return self._node(name).node_id
 
-    def _node_to_add(self, name: str) -> NodeAddress:
+    def _node_to_add(self, name: str, replacing: int = 0) -> NodeAddress:
         directory, node = self._cluster.data / name, self._find(name)
         if node is None:
             node = self._allocate_node(name)
             if any(directory.glob("*")):
                 raise ConfigError(f"{directory} is not empty: move it away or choose another name")
-        self._check_address(node)
+        self._check_address(node, replacing)
         was_removed = self._snapshot.kind(node.node_id) == "removed"
         if was_removed and is_local(node.host) and directory.exists():
             raise ConfigError(f"{directory} has data from before {name} was removed: delete it")
@@ -339,7 +340,7 @@ class MemberChanges:
         }
         return parse_node("node", entry)
 
-    def _check_address(self, node: NodeAddress) -> None:
+    def _check_address(self, node: NodeAddress, replacing: int = 0) -> None:
         """Reject a port that another member uses, or loopback mixed with remote addresses."""
         members = self._members()
         for other in members:
@@ -350,7 +351,7 @@ class MemberChanges:
                         f"a node on {far.host} could not reach {near.name} at {near.client}: give"
                         " every node a network address first, with `kvorum member move`"
                     )
-        others = [other for other in members if other.node_id != node.node_id]
+        others = [other for other in members if other.node_id not in {node.node_id, replacing}]
         check_ports(self._cluster.config.with_nodes([*others, node]))
 
     def _check_ports_free(self, node: NodeAddress, before: NodeAddress) -> None:

@@ -1,5 +1,5 @@
-# An image with the commands kvorum and clerk: docker build -f deploy/Dockerfile -t kvorum .
+# An image with the kvorum and clerk commands: docker build -f deploy/Dockerfile -t kvorum .
 FROM python:3.11-slim
 COPY . /kvorum
-RUN pip install --no-cache-dir /kvorum && rm -r /kvorum
+RUN pip install --no-cache-dir '/kvorum[etcd]' && rm -r /kvorum
 ENTRYPOINT ["kvorum"]

@@ -1,87 +1,87 @@
-# Alerts for Prometheus. Each cluster is a job whose name begins with kvorum: see prometheus.yaml.
+# Prometheus alerts. Each cluster is a job whose name starts with "kvorum"; see prometheus.yaml.
 groups:
   - name: kvorum
     rules:
-      - alert: KvorumHasNoLeader
+      - alert: KvorumNoLeader
         expr: >
           count by (job) (up{job=~"kvorum.*"})
           unless on (job) sum by (job) (kvorum_raft_is_leader) > 0
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: "Cluster {{ $labels.job }} has no leader, so it takes no writes."
-          action: "`kvorum status` says why nodes do not take part: start those that are missing."
+          summary: "Cluster {{ $labels.job }} has no leader and cannot accept writes."
+          action: "Run `kvorum status`, and start the nodes that are down."
 
-      - alert: KvorumHasNoSpareNode
+      - alert: KvorumQuorumAtRisk
         expr: >
           sum by (job) (kvorum_ready) <= floor(max by (job) (kvorum_raft_voters) / 2) + 1
           and max by (job) (kvorum_raft_voters) > 1
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: "If cluster {{ $labels.job }} loses one more node, it takes no writes."
-          action: "Start the nodes that are missing, or replace them: `kvorum member replace OLD NEW`."
+          summary: "Cluster {{ $labels.job }} will lose its quorum if one more node fails."
+          action: "Start the nodes that are down, or run `kvorum member replace OLD NEW`."
 
-      - alert: KvorumNodeIsDown
+      - alert: KvorumNodeDown
         expr: up{job=~"kvorum.*"} == 0
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "Node {{ $labels.instance }} does not answer Prometheus."
-          action: "Start it. If its log says that it refuses to start, it also says why."
+          summary: "Prometheus cannot scrape node {{ $labels.instance }}."
+          action: "Start the node. If it refuses to start, its log says why."
 
-      - alert: KvorumNodeIsNotReady
+      - alert: KvorumNodeNotReady
         expr: kvorum_ready == 0
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "Node {{ $labels.instance }} runs, but cannot serve clients."
-          action: "Its page /ready says why."
+          summary: "Node {{ $labels.instance }} is running but cannot serve clients."
+          action: "Its /ready endpoint gives the reason."
 
-      - alert: KvorumLeaderChangesOften
+      - alert: KvorumFrequentElections
         expr: max by (job) (changes(kvorum_raft_term[15m])) > 3
         labels: {severity: warning}
         annotations:
           summary: "Cluster {{ $labels.job }} has held {{ $value }} elections in 15 minutes."
-          action: "Look for slow disks and lost connections; see election_timeout_ms_min."
+          action: "Check for slow disks and network failures; see raft.election_timeout_ms_min."
 
-      - alert: KvorumNodeFallsBehind
+      - alert: KvorumNodeLagging
         expr: kvorum_raft_behind_entries > 10000
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "Node {{ $labels.node }} of {{ $labels.job }} lacks {{ $value }} entries."
-          action: "Its disk or its connection is slower than the others', or it is down."
+          summary: "Node {{ $labels.node }} of {{ $labels.job }} is {{ $value }} entries behind."
+          action: "Check whether it is down, or has a slow disk or network."
 
-      - alert: KvorumDiskIsFull
+      - alert: KvorumDiskFull
         expr: kvorum_disk_full == 1
         labels: {severity: critical}
         annotations:
-          summary: "Node {{ $labels.instance }} refuses writes, as its disk is full."
-          action: "Make space; the node goes on by itself."
+          summary: "Node {{ $labels.instance }} is rejecting writes because its disk is full."
+          action: "Free some disk space. The node resumes automatically."
 
-      - alert: KvorumDiskFillsUp
+      - alert: KvorumDiskAlmostFull
         expr: kvorum_disk_free_bytes < 0.1 * kvorum_disk_size_bytes
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "The disk of node {{ $labels.instance }} is 90 % full."
-          action: "Make space, or shorten the history (history_ms, history_bytes)."
+          summary: "The disk of node {{ $labels.instance }} is over 90% full."
+          action: "Free some disk space, or lower storage.history_ms or storage.history_bytes."
 
-      - alert: KvorumDiskIsSlow
+      - alert: KvorumSlowDisk
         expr: >
           histogram_quantile(0.99,
           sum by (job, instance, le) (rate(kvorum_log_sync_seconds_bucket[5m]))) > 0.07
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "One write in 100 takes the disk of {{ $labels.instance }} over 70 ms."
-          action: "Elections need two writes within election_timeout_ms_min: raise it."
+          summary: "The p99 log sync latency of {{ $labels.instance }} is over 70 ms."
+          action: "Raise raft.election_timeout_ms_min: an election needs two disk writes within it."
 
-      - alert: KvorumRefusesWork
+      - alert: KvorumOverloaded
         expr: sum by (job) (rate(kvorum_refused_total{reason="overloaded"}[5m])) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "Cluster {{ $labels.job }} refuses requests: clients ask for more than it can do."
-          action: "Find the slowest stage in the dashboard, or the client that asks so much."
+          summary: "Cluster {{ $labels.job }} is overloaded and is rejecting requests."
+          action: "Use the dashboard to find the slowest stage, or find the busiest client."

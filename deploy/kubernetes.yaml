@@ -1,9 +1,9 @@
-# A cluster of three nodes on Kubernetes; docs/kubernetes.md tells what to do before and after.
+# A three-node cluster. See docs/kubernetes.md for the setup steps.
 apiVersion: v1
 kind: ConfigMap
 metadata: {name: kvorum}
 data:
-  # The hosts are the names that the service below gives the pods; `default` is the namespace.
+  # The hosts are the pods' DNS names under the headless service below; `default` is the namespace.
   config.yaml: |
     nodes:
       - {name: kvorum-0, id: 1, host: kvorum-0.kvorum.default.svc.cluster.local, client_port: 7101, peer_port: 7201}
@@ -15,7 +15,7 @@ apiVersion: v1
 kind: Service
 metadata: {name: kvorum}
 spec:
-  clusterIP: None # it only gives each pod a name
+  clusterIP: None # headless: gives each pod a stable DNS name
   publishNotReadyAddresses: true # nodes must find each other before they are ready
   selector: {app: kvorum}
   ports:
@@ -23,7 +23,7 @@ spec:
     - {name: peer, port: 7201}
     - {name: web, port: 7301}
 ---
-# Where clients in the cluster begin: kvorum-clients:7101 is any node that is ready.
+# The clients' entry point: kvorum-clients:7101 reaches any node that is ready.
 apiVersion: v1
 kind: Service
 metadata: {name: kvorum-clients}
@@ -36,7 +36,7 @@ apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata: {name: kvorum}
 spec:
-  maxUnavailable: 1 # the others are a majority
+  maxUnavailable: 1 # keeps a quorum
   selector: {matchLabels: {app: kvorum}}
 ---
 apiVersion: apps/v1
@@ -45,21 +45,21 @@ metadata: {name: kvorum}
 spec:
   serviceName: kvorum
   replicas: 3
-  podManagementPolicy: Parallel # a new cluster begins when all its nodes have met
+  podManagementPolicy: Parallel # bootstrap needs all nodes at once
   selector: {matchLabels: {app: kvorum}}
   template:
     metadata: {labels: {app: kvorum}}
     spec:
       securityContext: {runAsNonRoot: true, runAsUser: 7101, runAsGroup: 7101, fsGroup: 7101}
-      terminationGracePeriodSeconds: 20 # the node hands over leadership, and writes its state
-      topologySpreadConstraints: # a machine that fails takes one node with it
+      terminationGracePeriodSeconds: 20 # time to transfer leadership and flush the state
+      topologySpreadConstraints: # so that a machine failure takes down only one node
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
           whenUnsatisfiable: ScheduleAnyway
           labelSelector: {matchLabels: {app: kvorum}}
       containers:
         - name: kvorum
-          image: kvorum # made by deploy/Dockerfile
+          image: kvorum # built from deploy/Dockerfile
           args: [node, run, $(NODE), --config, /etc/kvorum/config.yaml, --data, /var/lib/kvorum]
           env:
             - {name: NODE, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
@@ -67,7 +67,7 @@ spec:
             - {name: client, containerPort: 7101}
             - {name: peer, containerPort: 7201}
             - {name: web, containerPort: 7301}
-          startupProbe: # a node with much data loads it first
+          startupProbe: # a node with a lot of data takes a while to load it
             httpGet: {path: /health, port: web}
             periodSeconds: 2
             failureThreshold: 300

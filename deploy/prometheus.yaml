@@ -1,8 +1,8 @@
-# A configuration of Prometheus for one cluster: prometheus --config.file=prometheus.yaml
+# An example Prometheus configuration for one cluster: prometheus --config.file=prometheus.yaml
 rule_files: [alerts.yaml]
 
 scrape_configs:
-  - job_name: kvorum # one job for each cluster: kvorum-test, kvorum-shop, ...
+  - job_name: kvorum # one job per cluster: kvorum-test, kvorum-shop, ...
     scrape_interval: 5s
     static_configs:
-      - targets: ["127.0.0.1:7301", "127.0.0.1:7302", "127.0.0.1:7303"] # web ports of all nodes
+      - targets: ["127.0.0.1:7301", "127.0.0.1:7302", "127.0.0.1:7303"] # every node's web port

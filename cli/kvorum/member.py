@@ -11,7 +11,7 @@ from ...cluster.handle import OperationError, Selector
 from ...cluster.view import NON_MEMBER, ClusterView
 from ...config import ConfigError
 from ..commands import Group
-from ..options import ConnectionOptions, connection_options
+from ..options import ConnectionOptions, connection_options, login_options
 from ..output import format_table, report
 from ..progress import status_bar
 from .actions import CatchUpDisplay
@@ -64,7 +64,7 @@ def list_members(selector: Selector, connection: ConnectionOptions) -> None:
 @click.option("--learner", is_flag=True, help="Keep it a non-voting learner until it is promoted.")
 @force_option
 @cluster_options
-@connection_options
+@login_options
 def add(
     selector: Selector, connection: ConnectionOptions, name: str, *, learner: bool, force: bool
 ) -> None:
@@ -80,7 +80,7 @@ def add(
 @node_argument()
 @force_option
 @cluster_options
-@connection_options
+@login_options
 def remove(selector: Selector, connection: ConnectionOptions, name: str, *, force: bool) -> None:
     """Remove a node from the cluster.
 
@@ -94,7 +94,7 @@ def remove(selector: Selector, connection: ConnectionOptions, name: str, *, forc
 @click.argument("new")
 @force_option
 @cluster_options
-@connection_options
+@login_options
 def replace(
     selector: Selector, connection: ConnectionOptions, name: str, new: str, *, force: bool
 ) -> None:
@@ -109,7 +109,7 @@ def replace(
 @node_argument()
 @force_option
 @cluster_options
-@connection_options
+@login_options
 def promote(selector: Selector, connection: ConnectionOptions, name: str, *, force: bool) -> None:
     """Promote a learner to a voter."""
     _change(selector, connection, lambda changes: changes.promote(name), force=force)
@@ -120,7 +120,7 @@ def promote(selector: Selector, connection: ConnectionOptions, name: str, *, for
 @click.argument("address", metavar="HOST:PORT")
 @force_option
 @cluster_options
-@connection_options
+@login_options
 def move(
     selector: Selector, connection: ConnectionOptions, name: str, address: str, *, force: bool
 ) -> None:
@@ -135,7 +135,7 @@ def move(
 @node_argument()
 @force_option
 @cluster_options
-@connection_options
+@login_options
 def rebuild(selector: Selector, connection: ConnectionOptions, name: str, *, force: bool) -> None:
     """Wipe a node and resync it from its peers.
 
@@ -147,7 +147,7 @@ def rebuild(selector: Selector, connection: ConnectionOptions, name: str, *, for
 @member.command(examples=["kvorum member transfer node3"])
 @node_argument()
 @cluster_options
-@connection_options
+@login_options
 def transfer(selector: Selector, connection: ConnectionOptions, name: str) -> None:
     """Transfer leadership to a node."""
     _change(selector, connection, lambda changes: changes.transfer(name), force=False)

@@ -31,8 +31,8 @@ tests:
       - expr: sort_desc(count by (alertname, job) (ALERTS{alertstate="firing"}))
         eval_time: 14m
         exp_samples:
-          - {labels: '{alertname="KvorumDiskIsSlow", job="kvorum-less"}', value: 1}
-          - {labels: '{alertname="KvorumHasNoLeader", job="kvorum-lost"}', value: 1}
-          - {labels: '{alertname="KvorumHasNoSpareNode", job="kvorum-less"}', value: 1}
-          - {labels: '{alertname="KvorumNodeIsDown", job="kvorum-less"}', value: 1}
-          - {labels: '{alertname="KvorumNodeIsDown", job="kvorum-lost"}', value: 1}
+          - {labels: '{alertname="KvorumSlowDisk", job="kvorum-less"}', value: 1}
+          - {labels: '{alertname="KvorumNoLeader", job="kvorum-lost"}', value: 1}
+          - {labels: '{alertname="KvorumQuorumAtRisk", job="kvorum-less"}', value: 1}
+          - {labels: '{alertname="KvorumNodeDown", job="kvorum-less"}', value: 1}
+          - {labels: '{alertname="KvorumNodeDown", job="kvorum-lost"}', value: 1}

@@ -50,9 +50,11 @@ def test_help_has_an_example_json_and_exit_codes(words, capsys):
     assert "130" in exit_codes
 
 
-def test_command_without_its_group_gets_a_suggestion(capsys):
+def test_unknown_command_gets_a_suggestion(capsys):
     assert main(["kill", "node1"]) == 2
     assert "Did you mean 'kvorum fault kill'?" in capsys.readouterr().err
+    assert main(["members"]) == 2
+    assert "Did you mean 'kvorum member'?" in capsys.readouterr().err
 
 
 @pytest.mark.parametrize("shell", ["bash", "zsh", "fish"])
