@@ -22,7 +22,7 @@ from tests import ROOT
 from tests.cluster.harness.cluster import until
 
 TIMEOUT_S = 30
-COMMAND = [sys.executable, str(ROOT / "launcher.py"), "etcd", "gateway"]
+COMMAND = [sys.executable, str(ROOT / "launcher.py"), "etcd"]
 
 
 def free_port() -> int:
@@ -61,7 +61,7 @@ def standalone(
     endpoint: str, port: int, descriptors: tuple[int, int] | None = None
 ) -> Iterator[subprocess.Popen[str]]:
     """Run a standalone gateway, optionally with a (soft, hard) file descriptor limit."""
-    command = [*COMMAND, "--endpoints", endpoint, "--listen", f"127.0.0.1:{port}"]
+    command = [*COMMAND, "gateway", "--endpoints", endpoint, "--listen", f"127.0.0.1:{port}"]
     if descriptors:
         script = 'ulimit -Sn {} && ulimit -Hn {} && exec "$@"'.format(*descriptors)
         command = ["sh", "-c", script, "sh", *command]
@@ -130,7 +130,7 @@ def test_a_sidecar_stops_cleanly_before_it_has_registered(
         address = {"name": "node1", "id": 1, "host": "127.0.0.1", "peer_port": free_port()}
         config.write_text(json.dumps({"nodes": [address | {"client_port": node.getsockname()[1]}]}))
         inherited = (listener.fileno(), stopping.fileno())
-        options = ["--config", str(config), "--node", "node1", "--inherited", *map(str, inherited)]
+        options = ["sidecar", "--config", str(config), "node1", *map(str, inherited)]
         process = stack.enter_context(
             subprocess.Popen(
                 [*COMMAND, *options], pass_fds=inherited, stderr=subprocess.PIPE, text=True
