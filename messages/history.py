@@ -1,4 +1,4 @@
-"""A key's record and its past changes, as kept on disk and as sent in snapshots."""
+"""A key's record and its change history, as stored on disk and sent in snapshots."""
 
 from collections.abc import Iterable, Sequence
 from struct import Struct
@@ -7,155 +7,165 @@ from zlib import crc32
 
 import msgpack
 
+LATEST = 2**63 - 1
+"""Passed as a revision, selects the current state."""
+
+_HEADER = Struct(">IQQQq")
+_CRC_BYTES = 4
+
 
 class Record(NamedTuple):
-    """A key that has a value. A key that is deleted and set again begins anew."""
+    """The value and metadata of a key. Deleting a key and writing it again starts a new record."""
 
-    create_revision: int  # the revision in which it came to be
-    mod_revision: int  # that of its last change
-    version: int  # in how many revisions it was changed since it was created
+    create_revision: int
+    mod_revision: int
+    version: int  # the number of revisions that wrote the key since it was created
     value: bytes
-    lease: int = 0  # the key is deleted when that lease ends; 0: it has none
+    expiry: int = 0  # a lease ID if positive; a negated deadline if negative; 0 for neither
+
+    @property
+    def lease(self) -> int:
+        """The ID of the lease that the key is attached to, or 0."""
+        return max(0, self.expiry)
+
+    @property
+    def deadline_ms(self) -> int:
+        """The time on the replicated clock after which the key expires, or 0 if it has no TTL."""
+        return max(0, -self.expiry)
 
 
 _MISSING = Record(0, 0, 0, b"")
 
-_HEAD = Struct(">IQQQQ")
-_CRC_BYTES = 4
-
-LATEST = 2**63 - 1
-"""The revision to ask for where the latest state is wanted."""
-
 
 class Transition(NamedTuple):
-    """What one revision made of a key."""
+    """The effect of one revision on one key."""
 
     revision: int
     key: bytes
-    record: Record | None  # None: it was deleted
-    before: Record | None  # None: there was no value
+    record: Record | None  # None if the key was deleted
+    before: Record | None  # None if the key did not exist
 
 
-What = bytes | None | tuple[bytes, int] | tuple[int, bytes]
-"""The content of a change: a value for a put, None for a delete, (added bytes, new length) for an
-append, or (lease, value) for a put with a lease."""
+Mutation = bytes | None | tuple[bytes, int] | tuple[int, bytes]
+"""A put is its value, or (expiry, value) if it has an expiry. A delete is None. An append is
+(appended bytes, new length)."""
 
-Change = tuple[int, What]
-"""A revision, and what it made of a value."""
+Change = tuple[int, Mutation]
+"""A mutation and its revision."""
 
 
 class KeyHistory(NamedTuple):
-    """One key's changes between two flushes of the state, the oldest first."""
+    """One key's changes between two flushes, oldest first."""
 
     key: bytes
-    before: bytes | None  # its record before them, as it lay on disk; None: there was no key
+    before: bytes | None  # the encoded record before these changes; None if there was none
     changes: tuple[Change, ...]  # on disk, the last change has only its revision
 
 
-def bytes_of(what: What) -> bytes:
-    """The bytes that a change holds."""
-    if not isinstance(what, tuple):
-        return what or b""
-    first, second = what
+class ChangedKeys(NamedTuple):
+    """The keys that the revisions in `(after, through]` changed, in order."""
+
+    after: int
+    through: int
+    changes: Sequence[tuple[int, bytes]]  # (revision, key)
+
+
+class CorruptRecord(Exception):  # noqa: N818 - names the condition
+    """Stored data fails its checksum or is out of order."""
+
+
+def mutation_bytes(mutation: Mutation) -> bytes:
+    """Return the bytes that a mutation writes or appends."""
+    if not isinstance(mutation, tuple):
+        return mutation or b""
+    first, second = mutation
     if isinstance(first, bytes):
         return first
     assert isinstance(second, bytes)
     return second
 
 
-def length_of(what: What) -> int:
-    """How long the value is after that change."""
-    if isinstance(what, tuple):
-        _, second = what
+def length_after(mutation: Mutation) -> int:
+    """Return the length of the value after a mutation."""
+    if isinstance(mutation, tuple):
+        _, second = mutation
         return second if isinstance(second, int) else len(second)
-    return len(what or b"")
+    return len(mutation or b"")
 
 
-def encode_histories(histories: Sequence[KeyHistory]) -> bytes:
-    """Encode several keys' histories as one row: a row for each would take twice the time."""
-    packed: bytes = msgpack.packb(histories)
-    return packed
-
-
-def decode_histories(data: bytes, first: bytes, last: bytes | None) -> list[KeyHistory]:
-    """The histories of the keys from first up to last; the row's checksum vouches for the bytes."""
-    return [
-        KeyHistory(*found)
-        for found in msgpack.unpackb(data, use_list=False)
-        if first <= found[0] and (last is None or found[0] < last)
-    ]
-
-
-class ChangedKeys(NamedTuple):
-    """The keys that a flush changed in the revisions above `after`, up to `through`."""
-
-    after: int
-    through: int
-    changes: Sequence[tuple[int, bytes]]  # revisions and keys
-
-
-def encode_changed_keys(keys: ChangedKeys) -> bytes:
-    """The bytes of one row."""
-    packed: bytes = msgpack.packb(keys)
-    return packed
-
-
-def decode_changed_keys(data: bytes) -> ChangedKeys:
-    """What encode_changed_keys was given."""
-    return ChangedKeys(*msgpack.unpackb(data, use_list=False))
-
-
-class CorruptRecord(Exception):  # noqa: N818 - named as it is said
-    """A record does not match its checksum: its disk has changed it."""
-
-
-def changed(
+def replay(
     record: Record | None, changes: Iterable[Change], revision: int = LATEST
 ) -> Record | None:
-    """The record after these changes, as far as they were made up to that revision.
+    """Apply the changes up to `revision` to a record, and return the result.
 
-    All changes that one transaction makes to a key count as one. What was added piece by piece is
-    joined once: a thousand appends to a long value would copy it a thousand times.
+    Several changes in one revision increment the version once. Appended pieces are joined only at
+    the end, so that a thousand appends do not copy the value a thousand times.
     """
-    create_revision, mod_revision, version, value, lease = record or _MISSING
+    create_revision, mod_revision, version, value, expiry = record or _MISSING
     parts: list[bytes] = [value]
-    for at, what in changes:
+    for at, mutation in changes:
         if at > revision:
             break
-        if what is None:
-            version, lease, parts = 0, 0, []
+        if mutation is None:
+            version, expiry, parts = 0, 0, []
             continue
         if not version:
             create_revision, mod_revision = at, 0
         if mod_revision != at:
             version, mod_revision = version + 1, at
-        if isinstance(what, bytes):
-            lease, parts = 0, [what]
+        if isinstance(mutation, bytes):
+            expiry, parts = 0, [mutation]
             continue
-        first, second = what
+        first, second = mutation
         if isinstance(first, bytes):
             parts.append(first)
         else:
             assert isinstance(second, bytes)
-            lease, parts = first, [second]
-    return (
-        Record(create_revision, mod_revision, version, b"".join(parts), lease) if version else None
-    )
+            expiry, parts = first, [second]
+    if not version:
+        return None
+    return Record(create_revision, mod_revision, version, b"".join(parts), expiry)
 
 
 def encode_record(key: bytes, record: Record) -> bytes:
-    """As it lies on disk; the checksum covers the key too, so a misplaced page is found."""
-    create_revision, mod_revision, version, value, lease = record
-    body = _HEAD.pack(0, create_revision, mod_revision, version, lease)[_CRC_BYTES:] + value
+    """Encode a record for storage. Its checksum covers the key, which detects misplaced pages."""
+    create_revision, mod_revision, version, value, expiry = record
+    body = _HEADER.pack(0, create_revision, mod_revision, version, expiry)[_CRC_BYTES:] + value
     return crc32(body, crc32(key)).to_bytes(_CRC_BYTES, "big") + body
 
 
 def decode_record(key: bytes, raw: bytes) -> Record:
-    """The record in these bytes; RecordDamaged if they are not what was written."""
-    if len(raw) < _HEAD.size:
-        raise CorruptRecord(f"the record of key {key!r} is cut short")
-    crc, create_revision, mod_revision, version, lease = _HEAD.unpack_from(raw)
+    """Decode a stored record, or raise CorruptRecord if it fails its checksum."""
+    if len(raw) < _HEADER.size:
+        raise CorruptRecord(f"the record of key {key!r} is truncated")
+    crc, create_revision, mod_revision, version, expiry = _HEADER.unpack_from(raw)
     if crc != crc32(raw[_CRC_BYTES:], crc32(key)):
         raise CorruptRecord(f"the record of key {key!r} does not match its checksum")
-    fields = (create_revision, mod_revision, version, raw[_HEAD.size :], lease)
-    return tuple.__new__(Record, fields)  # half the time of calling it
+    fields = (create_revision, mod_revision, version, raw[_HEADER.size :], expiry)
+    return tuple.__new__(Record, fields)  # twice as fast as calling the class
+
+
+def encode_histories(histories: Sequence[KeyHistory]) -> bytes:
+    """Encode several keys' histories as one row. A row per key would double the flush time."""
+    packed: bytes = msgpack.packb(histories)
+    return packed
+
+
+def decode_histories(data: bytes, start: bytes, end: bytes | None) -> list[KeyHistory]:
+    """Decode the histories of the keys in `[start, end)` from a row with a verified checksum."""
+    return [
+        KeyHistory(*fields)
+        for fields in msgpack.unpackb(data, use_list=False)
+        if start <= fields[0] and (end is None or fields[0] < end)
+    ]
+
+
+def encode_changed_keys(keys: ChangedKeys) -> bytes:
+    """Encode one row of a flush's revision index."""
+    packed: bytes = msgpack.packb(keys)
+    return packed
+
+
+def decode_changed_keys(data: bytes) -> ChangedKeys:
+    """Decode one row of a flush's revision index."""
+    return ChangedKeys(*msgpack.unpackb(data, use_list=False))

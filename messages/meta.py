@@ -15,6 +15,11 @@ ENDPOINT = re.compile(r"[A-Za-z0-9][A-Za-z0-9.-]*:[0-9]{1,5}")
 SPACES_MAX = 64
 """Each space needs two LMDB databases, and every LMDB transaction pays for all open databases."""
 
+EXPIRATIONS_DATABASE = SPACES_MAX
+"""The database after those of the spaces holds the index of keys with a TTL."""
+
+DATABASES = SPACES_MAX + 1
+
 NOSPACE, CORRUPT = 1, 2
 """The kinds of alarms, numbered as in etcd. NOSPACE rejects all writes that add data."""
 
@@ -72,6 +77,7 @@ class Meta(NamedTuple):
     members: Members
     alarms: tuple[Alarm, ...]
     leases: tuple[Any, ...]
+    expirations: tuple[Any, ...]
     sessions: tuple[Any, ...]
 
 

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import lmdb
 
-from ..messages.meta import SPACES_MAX
+from ..messages.meta import DATABASES
 from .errors import REBUILD_HINT, DiskFailed, OutOfSpace, StorageUnusable
 from .identity import Identity
 from .mapping import Mapping
@@ -21,7 +21,7 @@ MAP_BYTES_MIN = 1 << 30
 """A node refuses to start if the system grants less address space than this."""
 
 READERS_MAX = 126
-DATABASES_MAX = 2 * SPACES_MAX + 8
+DATABASES_MAX = 2 * DATABASES + 8
 
 RESERVE_BYTES = 64 * 1024 * 1024
 """Commands are refused below this much free space, so that terms and votes still fit."""

@@ -12,7 +12,7 @@ from zlib import crc32
 import lmdb
 
 from ..messages.codec import CodecError, decode_membership, encode_membership
-from ..messages.meta import SPACES_MAX
+from ..messages.meta import DATABASES
 from ..messages.peer import Membership, Snapshot
 from .errors import REBUILD_HINT, StorageUnusable
 from .lmdb_env import Disk
@@ -58,7 +58,7 @@ def open_slots(disk: Disk) -> tuple[Slot, Slot]:
         first, second = (
             tuple(
                 disk.environment.open_db(b"keys%d.%d" % (slot, place), txn, create=is_new)
-                for place in range(SPACES_MAX)
+                for place in range(DATABASES)
             )
             for slot in range(2)
         )

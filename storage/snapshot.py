@@ -21,7 +21,7 @@ from zlib import crc32
 import lmdb
 import zstandard
 
-from ..messages.meta import SPACES_MAX
+from ..messages.meta import DATABASES
 from ..messages.peer import Snapshot
 from .mvcc.rows import check
 from .saved import (
@@ -332,7 +332,7 @@ def _split(raw: bytes) -> tuple[list[_Row], bytes]:
         space, key_length, value_length = _RECORD.unpack_from(raw, position)
         if value_length > META_BYTES_MAX:
             raise SnapshotCorrupt("a value is too long")
-        if space >= SPACES_MAX:
+        if space >= DATABASES:
             raise SnapshotCorrupt("a key has an invalid space")
         middle = position + _RECORD.size + key_length
         end = middle + value_length

@@ -22,6 +22,7 @@ from .put import Append, Put, PutWithOptions
 from .scan import Count, Scan
 from .spaces import CreateSpace, DropSpace, ListSpaces
 from .transaction import UNCHANGED, Compare, Transaction
+from .ttl import Clock, Expire, Ttl
 from .watch import Changes
 
 FEATURE_LEVEL = 1
@@ -92,6 +93,9 @@ COMMANDS: dict[int, Spec] = {
     26: Spec(TimeToLive, Kind.READ, on_full_disk=True),
     27: Spec(ListLeases, Kind.READ, Cost.HEAVY, on_full_disk=True),
     28: Spec(ListAlarms, Kind.READ, on_full_disk=True),
+    29: Spec(Expire, Kind.WRITE, single_key=True, adds_data=True),
+    30: Spec(Ttl, Kind.READ, single_key=True, on_full_disk=True),
+    31: Spec(Clock, Kind.READ, on_full_disk=True),
 }
 """All commands by opcode. Opcodes are part of the wire and log formats: never reuse one."""
 

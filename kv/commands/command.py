@@ -37,6 +37,11 @@ STEP_BYTES = 16_384
 HISTORY_STEPS = 100
 """The cost of one lookup in the history, which may have to search many flushes."""
 
+REWRITTEN_BYTES_PER_STEP = 256
+"""Changing a key's expiry writes its value again, which a tiny request must not get for free."""
+
+DEADLINE_MS_MAX = 2**62
+
 STEPS_MAX = 20_000
 """The most steps that one transaction or read request may take. Other clients wait meanwhile."""
 
@@ -81,8 +86,8 @@ class Keys(KeyReader, Protocol):
     def is_changed(self, start: bytes, end: bytes, since: int) -> bool:
         """Return whether any key in the range was written or deleted after revision `since`."""
 
-    def put(self, key: bytes, value: bytes, lease: int = 0) -> None:
-        """Set the value and attach the key to `lease`; 0 detaches it from any lease."""
+    def put(self, key: bytes, value: bytes, expiry: int = 0) -> None:
+        """Set the value, and replace the key's lease or TTL with `expiry` (see `Record`)."""
 
     def append(self, key: bytes, value: bytes) -> None:
         """Append to the value, creating the key if it does not exist."""
@@ -138,6 +143,10 @@ class View(Protocol):
     @property
     def revision(self) -> int:
         """The revision of the last committed change."""
+
+    @property
+    def now_ms(self) -> int:
+        """The current time on the replicated clock."""
 
     @property
     def spaces(self) -> Mapping[bytes, Space]:
@@ -216,6 +225,11 @@ def charge(view: View, steps: int) -> None:
     view.steps += steps
     if view.steps > STEPS_MAX:
         raise Rejected(ErrorCode.TOO_MANY_KEYS, STEPS_MAX)
+
+
+def expiry_after(view: View, ttl_ms: int) -> int:
+    """Return the `Record.expiry` for a key that expires `ttl_ms` from now; 0 for a TTL of 0."""
+    return -min(view.now_ms + ttl_ms, DEADLINE_MS_MAX) if ttl_ms else 0
 
 
 def record_steps(record: Record) -> int:

@@ -3,17 +3,14 @@
 from typing import NamedTuple
 
 from ...messages.errors import ErrorCode
-from .command import Key, Rejected, SpaceName, Txn, Value
+from .command import REWRITTEN_BYTES_PER_STEP, Key, Rejected, SpaceName, Txn, Value, expiry_after
 
 KEEP_VALUE, KEEP_LEASE, MUST_EXIST = 1, 2, 4
-"""The option bits of PutWithOptions. KEEP_VALUE implies MUST_EXIST."""
-
-REWRITTEN_BYTES_PER_STEP = 256
-"""Keeping a value writes it again, which a tiny request must not get for free."""
+"""The option bits of PutWithOptions. KEEP_VALUE implies MUST_EXIST; KEEP_LEASE also keeps a TTL."""
 
 
 class Put(NamedTuple):
-    """Set a key's value and detach the key from any lease."""
+    """Set a key's value and clear its lease or TTL."""
 
     key: Key
     value: Value
@@ -24,12 +21,12 @@ class Put(NamedTuple):
 
 
 class PutWithOptions(NamedTuple):
-    """Set a key's value, its lease, or both."""
+    """Set a key's value, its lease or TTL, or both."""
 
     key: Key
     value: Value
     lease: int  # 0 for none
-    ttl_ms: int  # if not 0, grant a lease with this TTL for the key
+    ttl_ms: int  # if not 0, the key expires after this long, and `lease` is ignored
     options: int
     space: SpaceName = None
 
@@ -39,14 +36,13 @@ class PutWithOptions(NamedTuple):
         record = keys.record(key) if options else None
         if record is None and options & (KEEP_VALUE | MUST_EXIST):
             raise Rejected(ErrorCode.KEY_NOT_FOUND)
-        if ttl_ms:
-            lease = txn.leases().grant(lease, ttl_ms)
+        expiry = expiry_after(txn, ttl_ms) or lease
         if record is not None and options & KEEP_VALUE:
             value = Value(record.value)
             txn.steps += len(value) // REWRITTEN_BYTES_PER_STEP
         if record is not None and options & KEEP_LEASE:
-            lease = record.lease
-        keys.put(key, value, lease)
+            expiry = record.expiry
+        keys.put(key, value, expiry)
 
 
 class Append(NamedTuple):

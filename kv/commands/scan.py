@@ -31,7 +31,7 @@ SORT_OPTIONS: dict[SortOrder, int] = {
 """The option bit for each sort order, listed in the order of a row's columns."""
 
 Row = tuple[Any, ...]
-"""(key, create_revision, mod_revision, version, value, lease)"""
+"""(key, create_revision, mod_revision, version, value, expiry)"""
 
 
 class Scan(NamedTuple):
@@ -78,10 +78,10 @@ class Scan(NamedTuple):
             visited += 1
             if is_filtered and not self._matches(record):
                 continue
-            create_revision, mod_revision, version, value, lease = record
+            create_revision, mod_revision, version, value, expiry = record
             size += len(key) + len(value)
             value = b"" if options & KEYS_ONLY else value
-            rows.append((key, create_revision, mod_revision, version, value, lease))
+            rows.append((key, create_revision, mod_revision, version, value, expiry))
         return b""
 
     def _sorted_rows(self, view: View) -> Iterator[Row]:

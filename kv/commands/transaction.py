@@ -1,7 +1,7 @@
 """etcd-style transactions: compare, then run one of two lists of commands atomically."""
 
 from collections.abc import Callable
-from operator import eq, gt, lt, ne
+from operator import attrgetter, eq, gt, lt, ne
 from typing import Any, NamedTuple
 
 from ...messages.errors import ErrorCode
@@ -18,6 +18,12 @@ VALUE, VERSION, CREATE_REVISION, MOD_REVISION, LEASE, UNCHANGED = range(6)
 RELATIONS: tuple[Callable[[Any, Any], bool], ...] = (eq, ne, lt, gt)
 """The comparison operators. `Compare.relation` is an index into this tuple."""
 
+_FIELDS = {
+    VERSION: attrgetter("version"),
+    CREATE_REVISION: attrgetter("create_revision"),
+    MOD_REVISION: attrgetter("mod_revision"),
+    LEASE: attrgetter("lease"),
+}
 _MISSING = Record(0, 0, 0, b"")
 _RETURN_REVISION = (Put, PutWithOptions, Append)
 
@@ -64,9 +70,7 @@ class Compare(NamedTuple):
         relation = RELATIONS[self.relation]
         if self.target == VALUE:
             return record is not None and relation(record.value, self.operand)
-        create_revision, mod_revision, version, _, lease = record or _MISSING
-        actual = (version, create_revision, mod_revision, lease)[self.target - VERSION]
-        return relation(actual, self.operand)
+        return relation(_FIELDS[self.target](record or _MISSING), self.operand)
 
 
 class Transaction(NamedTuple):

@@ -124,6 +124,35 @@ class _Parked(NamedTuple):
     number: int
 
 
+class LeaderClock:
+    """Measures the time that the leader adds to the replicated clock with its next entry.
+
+    When in doubt it drops time, so leases and TTLs may expire late but never early.
+    """
+
+    def __init__(self) -> None:
+        self.unlogged_ms = 0
+        self._now_ms: int | None = None  # earlier time may have been logged by the previous leader
+        self._last_taken = (0, 0)  # the latest proposal's number, and the time that it carries
+
+    def advance(self, now_ms: int, *, is_running: bool) -> None:
+        """Add the time since the last call, unless the clock is stopped or the process paused."""
+        if is_running and self._now_ms is not None and now_ms - self._now_ms <= PAUSE_MS:
+            self.unlogged_ms += now_ms - self._now_ms
+        self._now_ms = now_ms
+
+    def take(self, proposal: int) -> int:
+        """Return the unlogged time for a proposal to carry, and reset it."""
+        self._last_taken, self.unlogged_ms = (proposal, self.unlogged_ms), 0
+        return self._last_taken[1]
+
+    def on_refused(self, proposal: int) -> None:
+        """Take back the time of a refused proposal, unless a later one may have set deadlines."""
+        number, elapsed_ms = self._last_taken
+        if number == proposal:
+            self.unlogged_ms += elapsed_ms
+
+
 class Region:
     """The state machine of one region, and the requests in progress against it."""
 
@@ -142,8 +171,7 @@ class Region:
         self._compaction = AutoCompaction(host.limits.history_ms, host.limits.history_bytes)
         self._parked: list[_Parked] = []
         self._now_ms = 0
-        self._unlogged_ms = 0
-        self._last_logged = (0, 0)  # the last proposal that carried elapsed time, and how much
+        self._clock = LeaderClock()
         self._unreported_bytes: int | None = None  # None if Raft knows the applied index
         self._reported_at_ms = 0
 
@@ -160,7 +188,7 @@ class Region:
     @property
     def unlogged_ms(self) -> int:
         """The time that has passed on this leader since its last entry; 0 on a follower."""
-        return self._unlogged_ms if self.is_leader else 0
+        return self._clock.unlogged_ms if self.is_leader else 0
 
     @property
     def parked(self) -> int:
@@ -199,9 +227,9 @@ class Region:
             now_ms: A monotonic clock.
             may_propose: False while writes have to wait for a flush to free memory.
         """
-        elapsed_ms, self._now_ms = now_ms - self._now_ms, now_ms
-        if elapsed_ms <= PAUSE_MS and self._host.disk.has_space:  # a full disk refuses renewals
-            self._unlogged_ms += elapsed_ms
+        self._now_ms = now_ms
+        # The clock stops on a full disk, because leases cannot be renewed then.
+        self._clock.advance(now_ms, is_running=self._host.disk.has_space)
         machine, proposals, to_raft = self.machine, self.proposals, self._host.outbox.to_raft
         self._compaction.update(now_ms, machine.revision)
         if proposals.is_batch_due(now_ms) and proposals.queued and may_propose:
@@ -231,7 +259,7 @@ class Region:
         if not disk.has_space:
             return machine.has_history and disk.has_space_for_deletions
         timeout_ms = machine.next_timeout_ms
-        if timeout_ms is not None and self._unlogged_ms >= timeout_ms:
+        if timeout_ms is not None and self._clock.unlogged_ms >= timeout_ms:
             return True
         return self._feature_level.agreed_level(self._now_ms, machine) > machine.feature_level
 
@@ -240,17 +268,15 @@ class Region:
         requests = tuple([request for _, request in batch])
         # History would keep deleted data on disk, so a full disk keeps none.
         compact = self._compaction.revision if disk.has_space else machine.revision
+        number = self.proposals.on_proposed(batch)
         payload = Payload(
             self._feature_level.agreed_level(self._now_ms, machine),
-            self._unlogged_ms,
+            self._clock.take(number),
             compact,
             requests,
             limits.value_bytes_max,
             bool(limits.quota_bytes) and self._exceeds_quota(batch),
         )
-        number = self.proposals.on_proposed(batch)
-        if self._unlogged_ms:
-            self._last_logged, self._unlogged_ms = (number, self._unlogged_ms), 0
         fits_reserve = not disk.has_space and all(map(disk.accepts, requests))
         proposal = Propose(self.id, number, encode_payload(payload), fits_reserve)
         self._host.outbox.to_raft.append(proposal)
@@ -279,9 +305,7 @@ class Region:
         self.proposals.on_appended(message.number, message.term, message.log_index)
 
     def on_proposal_refused(self, message: ProposalRefused) -> None:
-        number, elapsed_ms = self._last_logged
-        if number == message.number:  # that time never reached the log
-            self._unlogged_ms += elapsed_ms
+        self._clock.on_refused(message.number)
         self._refuse_all(self.proposals.on_refused(message.number), message.code)
 
     def on_committed(self, message: Committed) -> None:
@@ -308,7 +332,7 @@ class Region:
         """
         was_leader, self.role = self.is_leader, message
         if self.is_leader and not was_leader:
-            self._unlogged_ms = 0
+            self._clock = LeaderClock()
         if was_leader and not self.is_leader:
             self._refuse_all(self.proposals.drop_queued(), ErrorCode.NOT_LEADER)
             self._refuse_all(self.proposals.drop_in_flight(), ErrorCode.LEADERSHIP_LOST)

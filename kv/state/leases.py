@@ -17,7 +17,7 @@ KEYS_MAX = 10_000
 """The most keys attached to one lease. They are deleted at once, while other requests wait."""
 
 EXPIRED_KEYS_MAX = 1_000
-"""One log entry expires leases until it has deleted about this many keys. If more have expired,
+"""One log entry expires about this many leased keys, and as many keys with a TTL. If more are due,
 the leader immediately proposes another entry."""
 
 KEY_BYTES_MAX = 16_777_216

@@ -17,12 +17,21 @@ from ...messages.client import (
 )
 from ...messages.codec import decode_membership
 from ...messages.errors import ErrorCode
-from ...messages.meta import DEFAULT_SPACE, QUOTA_ALARM, Meta, Space, decode_meta, encode_meta
+from ...messages.meta import (
+    DEFAULT_SPACE,
+    EXPIRATIONS_DATABASE,
+    QUOTA_ALARM,
+    Meta,
+    Space,
+    decode_meta,
+    encode_meta,
+)
 from ...messages.payload import SessionOpen, SessionWrite, UnsupportedFeatureLevel, decode_payload
 from ...messages.peer import COMMAND, MEMBERSHIP, NOOP, Entry, Membership, Snapshot
 from ..auth import Authorizer
 from ..commands import FEATURE_LEVEL, decode
-from ..commands.command import Rejected
+from ..commands.command import NAME_BYTES_MAX, Rejected, record_steps
+from .expirations import Expirations
 from .hash import SCRUB_INTERVAL_MS, HashChain
 from .leases import EXPIRED_KEYS_MAX, Attachment, LeaseTable
 from .sessions import SESSION_IDLE_MS, Session, Sessions
@@ -40,6 +49,9 @@ INITIAL_REVISION = 1
 
 SESSION_STEPS_MAX = 20_000
 """One session's share of the work in one entry. The operation that exceeds it still completes."""
+
+_EXPIRATIONS_NAME = b"\xff" * (NAME_BYTES_MAX + 1)
+"""The TTL index's name while scrubbing. It is too long to be that of a space."""
 
 ENTRY_STEPS_MAX = 100_000
 """The most work in one entry. Clients resend the operations that did not fit."""
@@ -84,6 +96,7 @@ class StateMachine:
         self.value_bytes_max = VALUE_BYTES_LIMIT
         self.catalog = Catalog()
         self.leases = LeaseTable()
+        self.expirations = Expirations(keyspaces[EXPIRATIONS_DATABASE])
         self.sessions = Sessions(session_idle_ms)
         self.hashes = HashChain(scrub_interval_ms, self.applied_index)
         self.auth = Authorizer(self._read_users_space)
@@ -103,6 +116,7 @@ class StateMachine:
         spaces = {space.name: space for space in (DEFAULT_SPACE, *meta.spaces)}
         self.catalog = Catalog(spaces, meta.last_space_id, meta.members, meta.alarms)
         self.leases = LeaseTable(meta.leases)
+        self.expirations = Expirations(self.keyspaces[EXPIRATIONS_DATABASE], meta.expirations)
         self.sessions = Sessions.load(meta.sessions, session_idle_ms)
         self.hashes = HashChain(
             scrub_interval_ms, self.applied_index, meta.state_hash, meta.scrub_position
@@ -124,6 +138,7 @@ class StateMachine:
                 members=members,
                 alarms=alarms,
                 leases=self.leases.dump(),
+                expirations=self.expirations.dump(),
                 sessions=self.sessions.dump(),
             )
         )
@@ -141,11 +156,12 @@ class StateMachine:
     @property
     def next_timeout_ms(self) -> int | None:
         """How soon the log must advance the clock for something to expire; None if never."""
-        timeout_ms, expiry_ms = self.sessions.clock_interval_ms, self.leases.next_expiry_ms
-        if expiry_ms is None:
-            return timeout_ms
-        remaining_ms = max(0, expiry_ms - self.sessions.clock_ms)
-        return remaining_ms if timeout_ms is None else min(timeout_ms, remaining_ms)
+        timeout_ms, earliest_ms = self.sessions.clock_interval_ms, self.expirations.earliest_ms
+        for due_ms in (self.leases.next_expiry_ms, earliest_ms and earliest_ms + 1):
+            if due_ms is not None:
+                remaining_ms = max(0, due_ms - self.sessions.clock_ms)
+                timeout_ms = remaining_ms if timeout_ms is None else min(timeout_ms, remaining_ms)
+        return timeout_ms
 
     @property
     def has_history(self) -> bool:
@@ -163,7 +179,8 @@ class StateMachine:
     def retention_by_database(self) -> dict[int, int]:
         """Return `oldest_retained` for each database. A flush discards older history."""
         spaces = self.catalog.spaces.values()
-        return {space.database: self.oldest_retained(space) for space in spaces}
+        retention = {space.database: self.oldest_retained(space) for space in spaces}
+        return retention | {EXPIRATIONS_DATABASE: self.revision}
 
     def hash_at(self, index: int) -> int | None:
         """Return the state hash after a log index, or None if it is not available."""
@@ -206,18 +223,21 @@ class StateMachine:
             self.compact(payload.compact, keep_events=False)
         if payload.is_over_quota and not self.catalog.is_out_of_space:
             self.catalog = self.catalog._replace(alarms=(QUOTA_ALARM, *self.catalog.alarms))
-        budget = EntryBudget()
+        budget, deadlines_before = EntryBudget(), self.expirations.added
         responses = [
             self._open(request)
             if isinstance(request, SessionOpen)
             else self._write(request, budget)
             for request in payload.requests
         ]
+        # Expire as many more keys as this entry gave a TTL, so that expiry keeps up with any load.
+        if added := self.expirations.added - deadlines_before:
+            self._expire_keys(added)
         self._update_hash(revision_before, payload.elapsed_ms)
         return responses
 
     def advance_clock(self, elapsed_ms: int) -> None:
-        """Advance the replicated clock and expire sessions and leases, one revision per lease."""
+        """Advance the replicated clock and expire sessions, leases and keys whose time is up."""
         self.sessions.advance(elapsed_ms)
         now_ms = self.sessions.clock_ms
         self.leases.prune_if_due(now_ms, self._attachments)
@@ -227,6 +247,23 @@ class StateMachine:
             txn.leases().revoke(lease)
             txn.commit()
             work += 1 + txn.steps
+        self._expire_keys(EXPIRED_KEYS_MAX)
+
+    def _expire_keys(self, steps_max: int) -> None:
+        """Delete keys whose deadline has passed, each in its own revision."""
+        now_ms, steps = self.sessions.clock_ms, 0
+        for entry in self.expirations.due(now_ms, steps_max):
+            txn = WriteTxn(self, None, now_ms)
+            space = self.catalog.space_by_id(entry.space_id)
+            record = self.keyspaces[space.database].record(entry.key) if space else None
+            if space and record and record.deadline_ms == entry.deadline_ms:
+                txn.keys(space.name).delete(entry.key)
+            else:  # the space was dropped, and only the index entry is left
+                txn.on_key_written(self.expirations.remove(self.revision + 1, entry))
+            txn.commit()
+            steps += record_steps(record) if record else 1
+            if steps >= steps_max:
+                return
 
     # The effects of a committing WriteTxn.
 
@@ -323,10 +360,13 @@ class StateMachine:
             if log and log[-1][0] > revision_before:
                 changes.append(log[bisect_right(log, revision_before, key=itemgetter(0)) :])
         counters = (self.feature_level, self.revision, self.compacted, sessions.clock_ms)
-        sizes = (len(self.leases), len(self.catalog.alarms), len(sessions), sessions.result_bytes)
-        hashes.add((*counters, *sizes), changes)
+        sizes = (len(self.leases), len(self.expirations), len(self.catalog.alarms), len(sessions))
+        hashes.add((*counters, *sizes, sessions.result_bytes), changes)
         if hashes.is_scrub_due(sessions.clock_ms, elapsed_ms, sum(map(len, changes))):
-            hashes.scrub({name: self.keyspaces[space.database] for name, space in spaces.items()})
+            keyspaces = {name: self.keyspaces[space.database] for name, space in spaces.items()}
+            if self.expirations.counts:
+                keyspaces[_EXPIRATIONS_NAME] = self.keyspaces[EXPIRATIONS_DATABASE]
+            hashes.scrub(keyspaces)
 
     def _attachments(self, lease: int) -> list[Attachment]:
         attached = ReadView(self, None, 0).attached_keys(lease, permission=0)

@@ -50,8 +50,8 @@ class Keyspace(Protocol):
     def changed_after(self, revision: int) -> Iterator[bytes]:
         """Yield the key of every change after `revision`, in no particular order."""
 
-    def put(self, revision: int, key: bytes, value: bytes | None, lease: int = 0) -> None:
-        """Set the key's value and lease. A value of None deletes the key."""
+    def put(self, revision: int, key: bytes, value: bytes | None, expiry: int = 0) -> None:
+        """Set the key's value and expiry. A value of None deletes the key."""
 
     def append(self, revision: int, key: bytes, value: bytes) -> None:
         """Append to the key's value."""

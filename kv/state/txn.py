@@ -28,6 +28,7 @@ from ..commands.command import (
     record_steps,
 )
 from ..commands.compact import REVISION_MAX
+from .expirations import Expiration
 from .leases import KEYS_MAX, LEASES_MAX, Attachment, Undo
 from .stores import Keyspace
 from .system import Catalog
@@ -338,15 +339,17 @@ class SpaceWriter(SpaceReader):
         changed = self._view.changed_keys(self._space, since)
         return changed is None or bool(_indexes_in_range(changed, start, end))
 
-    def put(self, key: bytes, value: bytes, lease: int = 0) -> None:
+    def put(self, key: bytes, value: bytes, expiry: int = 0) -> None:
         txn, keyspace = self._view, self._keyspace
         if self._guard is not None or txn.catalog.alarms:
             self._check_may_add_data(key)
         if len(value) > self._space.value_bytes_max:
             raise Rejected(ErrorCode.TOO_LARGE, self._space.value_bytes_max)
-        if lease:
-            self._attach(key, lease)
-        keyspace.put(txn.revision + 1, key, value, lease)
+        if expiry > 0:
+            self._attach(key, expiry)
+        if expiry < 0 or self._space.id in txn.machine.expirations.counts:
+            self._index_deadline(key, max(0, -expiry))
+        keyspace.put(txn.revision + 1, key, value, expiry)
         txn.on_key_written(keyspace.undo)
 
     def append(self, key: bytes, value: bytes) -> None:
@@ -356,6 +359,8 @@ class SpaceWriter(SpaceReader):
 
     def delete(self, key: bytes) -> None:
         self._check_writable(key)
+        if self._space.id in self._view.machine.expirations.counts:
+            self._index_deadline(key, 0)
         self._keyspace.put(self._view.revision + 1, key, None)
         self._view.on_key_written(self._keyspace.undo)
 
@@ -383,6 +388,21 @@ class SpaceWriter(SpaceReader):
                 yield from keyspace.scan(key, key + b"\0", revision)
             else:
                 yield key, record
+
+    def _index_deadline(self, key: bytes, deadline_ms: int) -> None:
+        """Update the TTL index before a key's deadline changes; 0 means that it will have none."""
+        txn, index = self._view, self._view.machine.expirations
+        record = self._keyspace.record(key)
+        txn.on_value_measured(len(record.value) if record else 0)
+        old_deadline_ms = record.deadline_ms if record else 0
+        if old_deadline_ms == deadline_ms:
+            return
+        if old_deadline_ms:
+            entry = Expiration(old_deadline_ms, self._space.id, key)
+            txn.on_key_written(index.remove(txn.revision + 1, entry))
+        if deadline_ms:
+            entry = Expiration(deadline_ms, self._space.id, key)
+            txn.on_key_written(index.add(txn.revision + 1, entry))
 
     def _attach(self, key: bytes, lease: int) -> None:
         txn, table = self._view, self._view.machine.leases

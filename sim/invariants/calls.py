@@ -201,7 +201,10 @@ def _effects(
 ) -> Iterator[tuple[ClientCall, Any, Any]]:
     """The same as operations on one key each, which the search for an order understands."""
     if type(call.command) in (Put, Append, Delete, Increment) and not call.command.space:
-        yield call, call.command, call.executed.value if call.executed else None
+        command = (
+            call.command._replace(ttl_ms=0) if type(call.command) is Increment else call.command
+        )
+        yield call, command, call.executed.value if call.executed else None
         return
     for key in before.keys() | after.keys():
         if key not in after:

@@ -18,6 +18,7 @@ from ...kv.commands.command import (
     record_steps,
 )
 from ...kv.commands.compact import REVISION_MAX
+from ...kv.state.expirations import Expiration, index_key
 from ...kv.state.leases import EXPIRED_KEYS_MAX, KEYS_MAX, LEASES_MAX, PRUNE_INTERVAL_MS
 from ...kv.state.txn import CHANGES_MAX, CHANGES_PER_STEP
 from ...messages.client import VALUE_BYTES_LIMIT, Operation, Result
@@ -49,6 +50,7 @@ class Contents:
         self.changes: tuple[tuple[int, bytes, int], ...] = ()  # space ID, key, revision
         self.leases: dict[int, tuple[int, int, Attachments]] = {}  # TTL, last renewal, keys
         self.last_lease = 0
+        self.orphans: tuple[Expiration, ...] = ()  # the deadlines left by dropped spaces
         self.members: Members = {}
         self.alarms: tuple[Alarm, ...] = ()
         self.leader_transfer: int | None = None
@@ -131,6 +133,22 @@ class Model:
                 work += 1 + self._lease_steps(lease)
                 self.revoke(lease)
                 self._commit(before)
+        contents = self.contents
+        deadlines = [
+            *contents.orphans,
+            *(each for at in contents.states for each in self._ttls(at)),
+        ]
+        for entry in sorted(deadlines, key=index_key):  # a simulation has less than one slice
+            if entry.deadline_ms < self.clock_ms:
+                before, self.contents = self.contents, self.contents.copy()
+                self.contents.states.get(entry.space_id, {}).pop(entry.key, None)
+                self.contents.orphans = tuple(each for each in before.orphans if each != entry)
+                self.contents.changes += ((entry.space_id, entry.key, self.revision + 1),)
+                self._commit(before)
+
+    def _ttls(self, space_id: int) -> list[Expiration]:
+        records = self.contents.states[space_id].items()
+        return [Expiration(at.deadline_ms, space_id, key) for key, at in records if at.deadline_ms]
 
     def renew_all(self) -> None:
         """Restart all TTLs, as a new leader does."""
@@ -149,6 +167,10 @@ class Model:
             self.history.append(contents)
 
     # View and Txn
+
+    @property
+    def now_ms(self) -> int:
+        return self.clock_ms
 
     @property
     def spaces(self) -> Mapping[bytes, Space]:
@@ -264,6 +286,7 @@ class Model:
         if name not in contents.spaces:
             return False
         self.write.dropped_spaces += 1
+        contents.orphans += tuple(self._ttls(contents.spaces[name].id))
         del contents.states[contents.spaces[name].id]
         contents.spaces = {other: space for other, space in self.spaces.items() if other != name}
         return True
@@ -361,8 +384,8 @@ class ModelKeys:
         changed = self._changed_after(since)
         return len(changed) > CHANGES_MAX or any(_in_range(key, start, end) for key in changed)
 
-    def put(self, key: bytes, value: bytes, lease: int = 0) -> None:
-        model, old = self._model, self._state.get(key)
+    def put(self, key: bytes, value: bytes, expiry: int = 0) -> None:
+        model, old, lease = self._model, self._state.get(key), max(0, expiry)
         model.check_quota()
         if len(value) > self._space.value_bytes_max:
             raise Rejected(ErrorCode.TOO_LARGE, self._space.value_bytes_max)
@@ -372,15 +395,15 @@ class ModelKeys:
             model.attach(lease, self._space, key)
         revision = model.revision + 1
         if old is None:
-            self._state[key] = Record(revision, revision, 1, value, lease)
+            self._state[key] = Record(revision, revision, 1, value, expiry)
         else:
             version = old.version + (old.mod_revision != revision)
-            self._state[key] = Record(old.create_revision, revision, version, value, lease)
+            self._state[key] = Record(old.create_revision, revision, version, value, expiry)
         model.contents.changes += ((self._space.id, key, revision),)
 
     def append(self, key: bytes, value: bytes) -> None:
         old = self._state.get(key)
-        self.put(key, (old.value if old else b"") + value, old.lease if old else 0)
+        self.put(key, (old.value if old else b"") + value, old.expiry if old else 0)
 
     def delete(self, key: bytes) -> None:
         del self._state[key]

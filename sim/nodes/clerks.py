@@ -33,6 +33,7 @@ from ...kv.commands.leases import LeaseIds, ListLeases, TimeToLive
 from ...kv.commands.members import MoveLeader, RemoveMember, SetLearner, SetMember
 from ...kv.commands.put import Append, Put
 from ...kv.commands.transaction import MOD_REVISION, UNCHANGED, VALUE, VERSION, Compare, Transaction
+from ...kv.commands.ttl import Clock, Ttl
 from ...kv.commands.watch import Changes
 from ...kv.state.sessions import SESSION_IDLE_MS
 from ...messages.client import (
@@ -61,14 +62,14 @@ WRITE_TYPES = [
     for spec in COMMANDS.values()
     if spec.kind is Kind.WRITE and spec.command not in (Noop, *OF_OPERATORS)
 ]
-OF_NO_REVISION = (TimeToLive, ListLeases, ListAlarms)
+OF_NO_REVISION = (TimeToLive, ListLeases, ListAlarms, Ttl, Clock)
 READ_TYPES = [
     spec.command
     for spec in COMMANDS.values()
     if spec.kind is not Kind.WRITE and spec.command not in OF_NO_REVISION
 ]
-"""Clerks use every command. Leases and alarms are read only in transactions, because a revision
-does not determine their state."""
+"""Clerks use every command. Leases, alarms and the clock are read only in transactions, because a
+revision does not determine their state."""
 
 IN_TRANSACTIONS = [
     spec.command

@@ -16,12 +16,12 @@ from ...messages.history import (
     LATEST,
     CorruptRecord,
     KeyHistory,
+    Mutation,
     Record,
     Transition,
-    What,
-    changed,
     decode_record,
-    length_of,
+    length_after,
+    replay,
 )
 from .gaps import GAP_KEYS_MIN, Gaps
 from .memtable import Memtable
@@ -91,16 +91,16 @@ class Keyspace:
         return [self.frozen, self.memtable] if self.frozen is not None else [self.memtable]
 
     @property
-    def changes(self) -> list[tuple[int, bytes, What]]:
+    def changes(self) -> list[tuple[int, bytes, Mutation]]:
         """The changes in the active memtable, the oldest first."""
         return self.memtable.changes
 
-    def put(self, revision: int, key: bytes, value: bytes | None, lease: int = 0) -> None:
+    def put(self, revision: int, key: bytes, value: bytes | None, expiry: int = 0) -> None:
         """Set the value, attached to a lease or to none; None: delete the key."""
         assert 0 < len(key) <= KEY_BYTES_MAX
         if self.gaps.edges:
             self.gaps.remove(key)
-        self.memtable.put(revision, key, (lease, value) if lease and value is not None else value)
+        self.memtable.put(revision, key, (expiry, value) if expiry and value is not None else value)
 
     def append(self, revision: int, key: bytes, value: bytes) -> None:
         """Add to the end of the value; where there is none, set it."""
@@ -141,7 +141,7 @@ class Keyspace:
         for layer in (self.memtable, self.frozen):
             if layer is not None and (place := layer.newest.get(key)) is not None:
                 what = layer.changes[place][2]
-                return length_of(what)
+                return length_after(what)
         return len(self.get(key) or b"")
 
     def record(self, key: bytes) -> Record | None:
@@ -289,7 +289,7 @@ class Keyspace:
             changes = history.changes
             behind = bisect_right(changes, revision, key=itemgetter(0))
             is_last = behind == len(changes)
-            record = self._at(key, flush) if is_last else changed(before, changes[place:behind])
+            record = self._at(key, flush) if is_last else replay(before, changes[place:behind])
             histories[key], known[key] = history, (behind, record)
             if record or before:
                 yield Transition(revision, key, record, before)
@@ -391,7 +391,7 @@ class Keyspace:
             if is_past and changes and changes[-1][0] <= revision:
                 continue  # a later source has the result of this flush's last change
             record = found.get(key) if before is None else decode_record(key, before)
-            found[key] = changed(record, changes, revision) if changes else record
+            found[key] = replay(record, changes, revision) if changes else record
         return found, first, last
 
     def _sources(self, revision: int) -> list[Source]:
@@ -418,7 +418,7 @@ def _until(history: KeyHistory, revision: int) -> tuple[int, Record | None]:
     """Return the number of changes before that revision, and the key's record after them."""
     key, raw, changes = history
     place = bisect_left(changes, revision, key=itemgetter(0))
-    return place, changed(None if raw is None else decode_record(key, raw), changes[:place])
+    return place, replay(None if raw is None else decode_record(key, raw), changes[:place])
 
 
 def _changes(

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator
 from itertools import groupby, islice
 from operator import itemgetter
 
-from ...messages.history import Change, Record, Transition, What, bytes_of, changed
+from ...messages.history import Change, Mutation, Record, Transition, mutation_bytes, replay
 
 CHANGE_OVERHEAD_BYTES = 160
 """Each change counts this many bytes beside its key and value; empty values must not be free."""
@@ -40,7 +40,7 @@ class Memtable:
     )
 
     def __init__(self) -> None:
-        self.changes: list[tuple[int, bytes, What]] = []
+        self.changes: list[tuple[int, bytes, Mutation]] = []
         self.newest: dict[bytes, int] = {}  # the place of a key's latest change
         self.bytes = 0
         self._earlier: dict[int, int] = {}  # the place of the same key's change before
@@ -53,7 +53,7 @@ class Memtable:
         self._short: list[bytes] = []
         self._unsorted: list[bytes] = []  # keys that are new since the last _sort()
 
-    def put(self, revision: int, key: bytes, what: What) -> None:
+    def put(self, revision: int, key: bytes, what: Mutation) -> None:
         """Append a change."""
         place = len(self.changes)
         before = self.newest.get(key)
@@ -102,7 +102,7 @@ class Memtable:
         if place != newest:
             if place < 0:
                 place, record = self._resume(key, base) if key in self._undone else (-1, base(key))
-            record = changed(record, self.changes_of(key, place))
+            record = replay(record, self.changes_of(key, place))
             self._known[key] = newest, record
         return record
 
@@ -115,7 +115,7 @@ class Memtable:
         """
         place, record = self._kept.get(key) or (-1, base(key))
         through = self._undone[key]
-        self._kept[key] = through, changed(record, self.changes_of(key, place, through))
+        self._kept[key] = through, replay(record, self.changes_of(key, place, through))
         return self._kept[key]
 
     def keys_after(self, revision: int) -> Iterator[bytes]:
@@ -144,7 +144,7 @@ class Memtable:
                 places.setdefault(self.changes[place][1], []).append(place)
             for key, of_key in sorted(places.items()):
                 before = self._before(of_key[0], key, base)
-                record = changed(before, [(revision, self.changes[place][2]) for place in of_key])
+                record = replay(before, [(revision, self.changes[place][2]) for place in of_key])
                 self._keep_told(of_key[-1], record)
                 if record or before:
                     yield Transition(revision, key, record, before)
@@ -156,7 +156,7 @@ class Memtable:
         of the whole value, so the cache keeps only one such record for each key.
         """
         _, key, what = self.changes[place]
-        if record is not None and record.value is not bytes_of(what):
+        if record is not None and record.value is not mutation_bytes(what):
             self._told.pop(self._copied.get(key, -1), None)
             self._copied[key] = place
         self._told[place] = record
@@ -177,7 +177,7 @@ class Memtable:
         if at == earlier:
             return record
         until = self.changes[earlier][0]
-        return changed(base(key), self.changes_of(key), until)
+        return replay(base(key), self.changes_of(key), until)
 
     def is_changed(self, first: bytes, last: bytes | None, since: int) -> bool:
         """Whether a key of the range was set or deleted after that revision.
@@ -244,14 +244,14 @@ class Memtable:
                 return
 
 
-def _size_of(key: bytes, what: What, *, is_first: bool) -> int:
+def _size_of(key: bytes, what: Mutation, *, is_first: bool) -> int:
     """The size of a change. If a key's first change is an append, the whole value counts.
 
     The flush must write that whole value again.
     """
     if is_first and type(what) is tuple and type(what[1]) is int:
         return CHANGE_OVERHEAD_BYTES + len(key) + what[1]
-    return CHANGE_OVERHEAD_BYTES + len(key) + len(bytes_of(what))
+    return CHANGE_OVERHEAD_BYTES + len(key) + len(mutation_bytes(what))
 
 
 def _between(

@@ -19,14 +19,14 @@ from ...messages.history import (
     ChangedKeys,
     CorruptRecord,
     KeyHistory,
-    bytes_of,
-    changed,
     decode_changed_keys,
     decode_histories,
     decode_record,
     encode_changed_keys,
     encode_histories,
     encode_record,
+    mutation_bytes,
+    replay,
 )
 from .memtable import Memtable
 
@@ -101,9 +101,9 @@ def flushed(
         changes = memtable.changes_of(key)
         before, readable = raw, [change for change in changes if change[0] > compacted]
         if readable and len(readable) < len(changes):
-            record = changed(record, changes[: -len(readable)])
+            record = replay(record, changes[: -len(readable)])
             before = None if record is None else encode_record(key, record)
-        record = changed(record, readable or changes)
+        record = replay(record, readable or changes)
         if record is not None:
             written.append((RECORD + key, encode_record(key, record)))
         elif raw is not None:
@@ -172,7 +172,7 @@ def weight_of(history: KeyHistory) -> int:
     """The bytes of all its values."""
     weight = len(history.before or b"")
     for _, what in history.changes:
-        weight += len(bytes_of(what))
+        weight += len(mutation_bytes(what))
     return weight
 
 

@@ -9,7 +9,7 @@ import pytest
 import zstandard
 
 from kvorum.messages.codec import ENTRY_BYTES_MAX
-from kvorum.messages.meta import SPACES_MAX
+from kvorum.messages.meta import DATABASES
 from kvorum.storage import snapshot as snapshot_module
 from kvorum.storage.lmdb_env import open_environment
 from kvorum.storage.mvcc.rows import KEY_BYTES_MAX
@@ -250,7 +250,7 @@ def test_a_forged_stream_with_valid_checksums_is_refused(records, reason, target
 
 
 def test_a_key_with_an_invalid_space_is_refused(target):
-    block = zstandard.compress(_RECORD.pack(SPACES_MAX, 1, 1) + b"kv")
+    block = zstandard.compress(_RECORD.pack(DATABASES, 1, 1) + b"kv")
     data = _encode_chunk(0, done=False, frame=block)
 
     with pytest.raises(SnapshotCorrupt, match="space"):

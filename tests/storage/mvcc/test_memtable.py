@@ -7,7 +7,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kvorum.messages.history import Record, changed
+from kvorum.messages.history import Record
+from kvorum.messages.history import replay as changed
 from kvorum.storage.mvcc.memtable import SAMPLE_STEP, Memtable
 
 
@@ -69,7 +70,7 @@ def test_a_compare_goes_through_the_shorter_list(monkeypatch):
 def test_an_undo_does_not_replay_all_changes_of_a_key_again(monkeypatch, reads_own_write):
     """K6: one request holds thousands of rejected transactions, and each counts two steps."""
     replay = Mock(wraps=changed)
-    monkeypatch.setattr("kvorum.storage.mvcc.memtable.changed", replay)
+    monkeypatch.setattr("kvorum.storage.mvcc.memtable.replay", replay)
     memtable = Memtable()
     for revision in range(1, 1_001):
         memtable.put(revision, b"busy", b"kept")

@@ -1,0 +1,46 @@
+"""Commands for per-key TTLs. A TTL is a deadline on the replicated clock, stored with the key."""
+
+from typing import NamedTuple
+
+from .command import REWRITTEN_BYTES_PER_STEP, Key, SpaceName, Txn, View, expiry_after
+
+
+class Expire(NamedTuple):
+    """Set or clear the TTL of a key without changing its value. This counts as a write to the key.
+
+    Setting a TTL detaches the key from any lease. Returns False, and changes nothing, if the key
+    does not exist or if there is no TTL to clear.
+    """
+
+    key: Key
+    ttl_ms: int  # 0 clears the TTL
+    space: SpaceName = None
+
+    def apply(self, txn: Txn) -> bool:
+        keys = txn.keys(self.space)
+        record = keys.record(self.key)
+        if record is None or not (self.ttl_ms or record.deadline_ms):
+            return False
+        txn.steps += len(record.value) // REWRITTEN_BYTES_PER_STEP
+        keys.put(self.key, record.value, expiry_after(txn, self.ttl_ms))
+        return True
+
+
+class Ttl(NamedTuple):
+    """Return the milliseconds until a key expires, or None if it has no TTL or does not exist."""
+
+    key: Key
+    space: SpaceName = None
+
+    def apply(self, view: View) -> int | None:
+        record = view.keys(self.space).record(self.key)
+        if record is None or not record.deadline_ms:
+            return None
+        return max(0, record.deadline_ms - view.now_ms)
+
+
+class Clock(NamedTuple):
+    """Return the replicated clock in milliseconds, to which the deadlines of keys refer."""
+
+    def apply(self, view: View) -> int:
+        return view.now_ms
