@@ -1,0 +1,208 @@
+"""Checks the import structure, the purity of the sans-IO cores, and the declared dependencies."""
+
+import ast
+import re
+import sys
+import tomllib
+from collections.abc import Iterator
+from functools import cache
+from importlib.util import resolve_name
+from pathlib import Path
+from typing import NamedTuple
+
+import pytest
+
+from tests import ROOT
+
+CORES = {"messages", "raft", "raftstore", "kv"}
+NODE = CORES | {"storage", "config", "actors"}
+PUBLIC = {"client", "config"}
+
+MAY_IMPORT = {
+    "messages": set(),
+    "raft": {"messages"},
+    "raftstore": {"messages", "raft"},
+    "kv": {"messages"},
+    "storage": {"messages"},
+    "config": {"messages", "raft"},
+    "actors": NODE,
+    "client": NODE - {"raft", "raftstore", "storage"},
+    "recipes": PUBLIC,
+    "backup": PUBLIC,
+    "gateways": PUBLIC | {"recipes"},
+    "cluster": NODE | PUBLIC,
+    "cli": NODE | PUBLIC | {"recipes", "backup", "gateways", "cluster"},
+    "sim": CORES | {"storage"},
+}
+"""The other packages of Kvorum that each package may import."""
+
+SHIPPED = [package for package in MAY_IMPORT if package != "sim"]
+
+LIBRARY_USERS = {
+    "zmq": {"actors"},
+    "lmdb": {"storage"},
+    "click": {"cli"},
+    "argparse": {"sim"},
+    "rich": {"cli"},
+}
+"""Libraries that are confined to certain packages."""
+
+RAFT_LAYERS = [
+    *("core", "ready", "election", "replication", "snapshot", "roles", "transfer", "reads"),
+    *("membership", "invariants", "state.record", "state.progress", "state.log", "state.quorum"),
+]
+"""The modules of raft/. Each imports only those after it."""
+
+IMPURE = {
+    *("asyncio", "multiprocessing", "queue", "signal", "subprocess", "threading"),
+    *("datetime", "time", "random", "secrets", "uuid", "logging"),
+    *("io", "os", "pathlib", "shutil", "tempfile", "select", "selectors", "socket"),
+}
+
+DISTRIBUTIONS = {
+    "google": "protobuf",
+    "prometheus_client": "prometheus-client",
+    "yaml": "PyYAML",
+    "zmq": "pyzmq",
+}
+
+ETCD_EXTRA = {"cryptography", "ngh2", "protobuf"}
+
+
+class Import(NamedTuple):
+    """One imported name."""
+
+    location: str
+    name: str  # absolute and dotted
+    is_relative: bool
+
+    @property
+    def library(self) -> str:
+        return self.name.partition(".")[0]
+
+    @property
+    def package(self) -> str | None:
+        """The package of Kvorum that the name is in, if any."""
+        return self.name.split(".")[1] if self.name.startswith("kvorum.") else None
+
+
+@pytest.mark.parametrize("package", MAY_IMPORT)
+def test_imports_point_down(package):
+    allowed = MAY_IMPORT[package] | {package, None, "__version__"}
+    assert [each for each in imports(package) if each.package not in allowed] == []
+
+
+def test_imports_inside_the_package_are_relative():
+    absolute = [each for each in imports(*MAY_IMPORT, "bench") if not each.is_relative]
+    assert [each for each in absolute if each.library == "kvorum"] == []
+
+
+@pytest.mark.parametrize("library", LIBRARY_USERS)
+def test_libraries_are_confined(library):
+    others = MAY_IMPORT.keys() - LIBRARY_USERS[library]
+    assert [each for each in imports(*others) if each.library == library] == []
+
+
+def test_raft_modules_import_only_lower_ones():
+    modules = {_module(file).removeprefix("kvorum.raft."): file for file in files("raft")}
+    modules = {name: file for name, file in modules.items() if file.stem != "__init__"}
+    assert modules.keys() == set(RAFT_LAYERS)
+    for name, file in modules.items():
+        lower = tuple(f"kvorum.raft.{each}." for each in RAFT_LAYERS[RAFT_LAYERS.index(name) + 1 :])
+        used = [each for each in _imports_of(file) if each.package == "raft"]
+        assert [each for each in used if not f"{each.name}.".startswith(lower)] == []
+
+
+def test_cores_use_no_clock_socket_disk_or_global_randomness():
+    impure = [each for each in imports(*CORES) if each.library in IMPURE]
+    assert [each for each in impure if each.name != "random.Random"] == []
+    assert list(_calls({"Random", "open", "input"}, *CORES)) == []
+
+
+def test_only_the_cli_prints():
+    assert list(_calls({"print", "input"}, *set(SHIPPED) - {"cli"})) == []
+
+
+def test_tests_do_not_sleep():
+    sleeps = [each.location for each in imports("tests") if each.name == "time.sleep"]
+    for file in set(files("tests")) - set(files("tests/cluster/stress")):  # these pace a load
+        attributes = (node for node in _nodes(file) if isinstance(node, ast.Attribute))
+        sleeps += [f"{file}:{at.lineno}" for at in attributes if ast.unparse(at) == "time.sleep"]
+    assert sleeps == []
+
+
+def test_declared_dependencies_are_those_imported():
+    project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
+    etcd_imports = set(imports("gateways/etcd"))
+
+    def names(requirements: list[str]) -> set[str]:
+        return {re.split(r"[^\w.-]", requirement)[0] for requirement in requirements}
+
+    def distributions(found: set[Import]) -> set[str]:
+        libraries = {each.library for each in found} - sys.stdlib_module_names
+        return {DISTRIBUTIONS.get(name, name) for name in libraries - {"kvorum", "pytest"}}
+
+    required = names(project["dependencies"])
+    assert distributions(set(imports(*SHIPPED)) - etcd_imports) == required
+    assert distributions(etcd_imports) - required == ETCD_EXTRA
+    assert names(project["optional-dependencies"]["etcd"]) == ETCD_EXTRA
+
+
+def test_links_and_referenced_files_exist():
+    pages = [*ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md")]
+    broken = [
+        f"{page}: {link}"
+        for page in pages
+        for link in re.findall(r"\]\(([^)#:]+)[^):]*\)", page.read_text())
+        if not (page.parent / link).exists()
+    ]
+    folders = "|".join([*MAY_IMPORT, "bench", "docs", "tests"])
+    broken += [
+        f"{file}: {path}"
+        for file in [*pages, *files(*MAY_IMPORT, "bench")]
+        for path in re.findall(rf"(?<![\w/.[])(?:{folders})/[\w/-]+\.(?:py|md)\b", file.read_text())
+        if not (ROOT / path).exists()
+    ]
+    assert broken == []
+
+
+def files(*packages: str) -> list[Path]:
+    """Return the hand-written Python files of these packages or modules."""
+    found = [
+        file
+        for package in sorted(packages)
+        for file in (*ROOT.glob(f"{package}.py"), *sorted((ROOT / package).rglob("*.py")))
+    ]
+    return [file for file in found if not file.stem.endswith("_pb2")]
+
+
+def imports(*packages: str) -> list[Import]:
+    """Return all imports of these packages, including those inside functions."""
+    return [each for file in files(*packages) for each in _imports_of(file)]
+
+
+def _imports_of(file: Path) -> Iterator[Import]:
+    parent = _module(file).rpartition(".")[0]
+    for node in _nodes(file):
+        if isinstance(node, ast.Import | ast.ImportFrom):
+            location, prefix, level = f"{file.relative_to(ROOT)}:{node.lineno}", "", 0
+            if isinstance(node, ast.ImportFrom):
+                level = node.level
+                prefix = resolve_name("." * level + (node.module or ""), parent) + "."
+            yield from (Import(location, prefix + alias.name, level > 0) for alias in node.names)
+
+
+def _calls(functions: set[str], *packages: str) -> Iterator[str]:
+    for file in files(*packages):
+        for node in _nodes(file):
+            if isinstance(node, ast.Call) and getattr(node.func, "id", "") in functions:
+                yield f"{file.relative_to(ROOT)}:{node.lineno}"
+
+
+def _module(file: Path) -> str:
+    return ".".join(("kvorum", *file.relative_to(ROOT).with_suffix("").parts))
+
+
+@cache
+def _nodes(file: Path) -> list[ast.AST]:
+    return list(ast.walk(ast.parse(file.read_text())))
