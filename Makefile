@@ -1,34 +1,35 @@
-# Each verb needs nothing installed but Python 3.11 or newer (with venv) and make.
+# Requires only make and Python 3.11 or newer with its venv module.
 FITS := import sys, venv, ensurepip; sys.exit(sys.version_info < (3, 11))
-# A distribution's Python comes first: it is built with profile-guided optimisation, others may not
-# be, and then a lone put takes a fifth longer (docs/decisions/0012).
+# Prefer the distribution's Python. It is built with profile-guided optimization, without which a
+# put takes 20% longer (docs/decisions/0012).
 PYTHON ?= $(shell for python in /usr/bin/python3 python3.11 python3; do \
 	$$python -c '$(FITS)' 2>/dev/null && break; done; echo $$python)
-SEEDS ?= 300
 WORKERS ?= auto
-# MUTANTS= leaves the planted bugs out.
-MUTANTS ?= 1
+SEEDS ?= 300
+FROM ?= 0
 
 BIN := .venv/bin
 NODES := .venv/.nodes
 TOOLS := .venv/.tools
 INSTALL := $(BIN)/python -m pip install --quiet --disable-pip-version-check --editable
+PYTEST := $(BIN)/python -m pytest --numprocesses=$(WORKERS) --dist=worksteal
 NEEDED := Kvorum needs Python 3.11 or newer with its venv module: \
-	install python3.11 and python3.11-venv, or name another one with make PYTHON=...
+	install python3.11 and python3.11-venv, or choose another one with make PYTHON=...
 
-.PHONY: help env up test lint check clean
+.PHONY: help env up test sim lint check clean
 
 help:
-	@echo 'make env    .venv with everything in it'
-	@echo 'make up     .venv with what a cluster needs, then one of three nodes, shown live'
-	@echo 'make test   env, then every test (SEEDS=300 worlds; MUTANTS= plants no bugs)'
-	@echo 'make lint   env, then format, lint and types'
-	@echo 'make check  lint, then test: what CI runs'
-	@echo 'make clean  remove .venv and caches'
+	@echo 'make up     Install into .venv and run a three-node cluster'
+	@echo 'make env    Install into .venv with the development tools'
+	@echo 'make test   Run the fast tests, including some against real clusters'
+	@echo 'make sim    Run the node simulation: make sim SEEDS=1000 FROM=0'
+	@echo 'make lint   Check formatting, lint and types'
+	@echo 'make check  Run lint and all tests, with coverage and mutants (what CI runs)'
+	@echo 'make clean  Remove .venv and the caches'
 
 env: $(TOOLS)
 
-# What runs a cluster comes first, so that `make up` need not wait for what tests and measures one.
+# The runtime dependencies are a separate step, so that `make up` does not wait for the dev tools.
 $(NODES): pyproject.toml
 	@$(PYTHON) -c '$(FITS)' 2>/dev/null \
 		|| { echo '$(NEEDED)' >&2; exit 1; }
@@ -38,25 +39,27 @@ $(NODES): pyproject.toml
 	@touch $@
 
 $(TOOLS): $(NODES)
-	@echo 'make: installing the tools of its tests into .venv'
+	@echo 'make: installing the development tools into .venv'
 	@$(INSTALL) '.[etcd,dev,bench]'
 	@touch $@
 
 up: $(NODES)
 	@$(BIN)/python launcher.py up
 
-# Everything runs inside one pytest, so that its summary is the last word.
 test: env
-	@$(BIN)/python -m pytest --numprocesses=$(WORKERS) --dist=worksteal --seeds=$(SEEDS) \
-		$(if $(MUTANTS),--mutants) --cov --cov-report=term
+	@$(PYTEST)
+
+sim: $(NODES)
+	@$(BIN)/python -m kvorum.sim --nodes --seeds=$(SEEDS) --from=$(FROM)
 
 lint: env
 	@$(BIN)/ruff format --check .
 	@$(BIN)/ruff check .
 	@$(BIN)/mypy
 
+# Simulations and mutants run inside pytest, so that its summary is the last line of output.
 check: lint
-	@$(MAKE) --no-print-directory test
+	@$(PYTEST) --slow --seeds=$(SEEDS) --cov --cov-report=term
 
 clean:
 	rm -rf .venv .coverage .hypothesis .mypy_cache .pytest_cache .ruff_cache build

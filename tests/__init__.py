@@ -1,6 +1,6 @@
-"""The tests of Kvorum; they import the checkout that they stand in."""
+"""Kvorum's tests. They always import the checkout that they are in."""
 
 from pathlib import Path
 
 ROOT = Path(__file__).parent.parent
-"""The repository."""
+"""The root of the repository."""

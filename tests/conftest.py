@@ -1,4 +1,4 @@
-"""What every test shares: the command line's options and a repeatable Hypothesis."""
+"""Command-line options, test tiers and the Hypothesis profile."""
 
 import os
 import sys
@@ -6,52 +6,63 @@ from importlib.util import find_spec
 
 import pytest
 
-NEEDED = ("hypothesis", "lmdb", "msgpack", "rich", "yaml", "zmq", "zstandard")
+REQUIRED = ("hypothesis", "lmdb", "msgpack", "rich", "yaml", "zmq", "zstandard")
 
-if missing := [package for package in NEEDED if find_spec(package) is None]:
-    # Raised before pytest has a screen: the sentence is all that its user sees.
-    raise SystemExit(f"the tests need {', '.join(missing)}, not installed: run `make env`")
+if missing := [package for package in REQUIRED if find_spec(package) is None]:
+    raise SystemExit(f"the tests need {', '.join(missing)}; run `make env` to install them")
 
-from tests import ROOT  # noqa: E402 - they may be missing
+from hypothesis import settings  # noqa: E402 - checked above
 
-os.environ["PYTHONPATH"] = str(ROOT / "build/editable")  # for every process that a test starts
+from tests import ROOT  # noqa: E402
 
-# Tests start hundreds of nodes. Where Python may not keep what it has compiled, each one compiles
-# all sources: 0.2 s of its 0.6 s of CPU time until there is a leader.
+os.environ["PYTHONPATH"] = str(ROOT / "build/editable")  # for the processes that tests start
+
+# The tests start hundreds of nodes. Without cached bytecode, each one spends 0.2 s compiling.
 os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
 sys.dont_write_bytecode = False
 
-from hypothesis import settings  # noqa: E402 - it may be missing
+settings.register_profile("reproducible", derandomize=True, deadline=None, database=None)
+settings.load_profile("reproducible")
 
-settings.register_profile("repeatable", derandomize=True, deadline=None, database=None)
-settings.load_profile("repeatable")
-
-UNTRACED = tuple(
-    f"tests/{path}"
-    for path in (
-        "bench/",
-        "cluster/",
-        "etcd/",
-        "fuzz/",
-        "kv/client/test_router.py",
-        "kv/state/test_machine_against_model.py",
-        "storage/crashes/",
-        "sim/",
-    )
+SLOW = (
+    "tests/bench/",
+    "tests/cluster/machines/",
+    "tests/cluster/mit/",
+    "tests/cluster/security/",
+    "tests/cluster/tinykv/",
+    "tests/etcd/",
+    "tests/sim/test_seeds.py",
+    "tests/storage/crashes/",
 )
-"""Long tests that do not count for coverage: tracing makes their own code three times as slow."""
+"""The suites that run only with --slow. Individual tests can be marked `slow` as well."""
 
-
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Switch coverage off for the long tests."""
-    for item in items:
-        if item.nodeid.startswith(UNTRACED):
-            item.add_marker("no_cover")
+UNTRACED = (
+    "tests/bench/",
+    "tests/cluster/",
+    "tests/etcd/",
+    "tests/fuzz/",
+    "tests/kv/client/test_router.py",
+    "tests/kv/state/test_machine_against_model.py",
+    "tests/sim/",
+    "tests/storage/crashes/",
+)
+"""Long tests that do not count toward coverage, because tracing triples their run time."""
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    """Let the caller choose how much is proven, and renew the transcripts."""
     group = parser.getgroup("kvorum")
-    group.addoption("--seeds", type=int, default=300, help="simulated worlds to run")
-    group.addoption("--mutants", action="store_true", help="also plant bugs and catch them (slow)")
-    group.addoption("--rewrite", action="store_true", help="write the scenarios' answers anew")
+    group.addoption("--slow", action="store_true", help="also run the slow suites and the mutants")
+    group.addoption("--seeds", type=int, default=300, help="number of simulation seeds to run")
+    group.addoption("--rewrite", action="store_true", help="update the scenarios' expected output")
+
+
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    """Deselect the slow tests unless --slow is given or paths were named on the command line."""
+    for item in items:
+        if item.nodeid.startswith(UNTRACED):
+            item.add_marker("no_cover")
+        if item.nodeid.startswith(SLOW):
+            item.add_marker("slow")
+    if not config.getoption("--slow") and config.args_source is not config.ArgsSource.ARGS:
+        config.hook.pytest_deselected(items=[it for it in items if it.get_closest_marker("slow")])
+        items[:] = [item for item in items if not item.get_closest_marker("slow")]

@@ -46,10 +46,7 @@ def test_a_world_wipes_no_disk_that_an_uncommitted_membership_needs() -> None:
     run("kvorum.sim", "--nodes", "--seed=953942")
 
 
-def test_every_planted_bug_is_caught(request: pytest.FixtureRequest) -> None:
-    """A proof that cannot fail proves nothing."""
-    if not request.config.getoption("--mutants"):
-        pytest.skip("planted bugs take a minute: ask with --mutants")
+def test_every_planted_bug_is_caught() -> None:
     run("tests.mutants")
 
 
