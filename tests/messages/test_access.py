@@ -1,4 +1,4 @@
-"""messages/access.py: users and roles as they are kept, and the secrets behind them."""
+"""The storage format of users and roles, and login secrets."""
 
 import msgpack
 import pytest
@@ -18,21 +18,19 @@ from kvorum.messages.access import (
 )
 from kvorum.messages.codec import CodecError
 
-USER_PREFIX = User("salt", (b"digest",), (b"reader", b"writer"))
-ROLE_PREFIX = (Permission(READ, None), Permission(READ, b"space", b"a", b"b"))
+USER = User("salt", (b"digest",), (b"reader", b"writer"))
+ROLE = (Permission(READ, None), Permission(READ, b"space", b"a", b"b"))
 
 
-def test_records_survive_their_bytes():
-    """Type and fields are the same."""
-    assert decode_user(encode_user(USER_PREFIX)) == USER_PREFIX
-    assert decode_role(encode_role(ROLE_PREFIX)) == ROLE_PREFIX
+def test_users_and_roles_round_trip():
+    assert decode_user(encode_user(USER)) == USER
+    assert decode_role(encode_role(ROLE)) == ROLE
 
 
 @pytest.mark.parametrize(
     "record", [b"", b"\xc1", 5, [1], ["s", 1, []], ["s", [1], []], [0, [], []]]
 )
-def test_a_damaged_user_is_none(record):
-    """A CodecError, whatever it is."""
+def test_a_malformed_user_raises_codec_error(record):
     with pytest.raises(CodecError):
         decode_user(record if isinstance(record, bytes) else msgpack.packb(record))
 
@@ -40,14 +38,12 @@ def test_a_damaged_user_is_none(record):
 @pytest.mark.parametrize(
     "role", [5, [1], [[1, None, b""]], [[b"", None, b"", b""]], [[1, 5, b"", b""]]]
 )
-def test_a_damaged_role_is_none(role):
-    """A CodecError, whatever it is."""
+def test_a_malformed_role_raises_codec_error(role):
     with pytest.raises(CodecError):
         decode_role(msgpack.packb(role))
 
 
-def test_a_secret_is_known_by_its_digest():
-    """That of a password, or of the cluster's key."""
+def test_a_secret_matches_only_its_own_digest():
     secret = password_secret("password", "salt")
 
     assert matches_any(secret, (digest_of(b"other"), digest_of(secret)))

@@ -1,4 +1,4 @@
-"""messages/client_codec.py: what a clerk and a server say, and what neither takes for it."""
+"""Encoding and validation of the client protocol."""
 
 from random import Random
 
@@ -8,6 +8,7 @@ import pytest
 from kvorum.messages.client import (
     VALUE_BYTES_LIMIT,
     BatchResult,
+    CancelRead,
     ClientList,
     ClientReply,
     ClientRequest,
@@ -62,6 +63,7 @@ REQUESTS: list[ClientRequest] = [
     Login(8, "ann", "00ff"),
     SamplesRequest(9),
     ClientsRequest(9),
+    CancelRead(5, region=7),
 ]
 REPLIES: list[ClientReply] = [
     Welcome(1, 1, "kvorum", 2, "127.0.0.1:7101", 500, 1_000, 1_800_000),
@@ -88,10 +90,11 @@ REPLIES: list[ClientReply] = [
     ClientList(9, ((17, 1_000, 5),), (WatchedRange(b"", b"a", b"b", 2),)),
 ]
 GOLDEN = [
-    (REQUESTS[1], "940202 cf7fffffffffffffff ce001b7740"),
-    (REQUESTS[2], "9503030402 92 9301c4016bc40176 9302c4016cc400"),
-    (REQUESTS[3], "9503030606 90"),
-    (REQUESTS[4], "94040500 92 9201c4016b 9201c4016c"),
+    (REQUESTS[1], "950202 cf7fffffffffffffff ce001b7740 00"),
+    (REQUESTS[2], "9603030402 92 9301c4016bc40176 9302c4016cc400 00"),
+    (REQUESTS[3], "9603030606 90 00"),
+    (REQUESTS[4], "95040500 92 9201c4016b 9201c4016c 00"),
+    (REQUESTS[-1], "930c0507"),
     (
         REPLIES[0],
         "99410101 a66b766f72756d 02 ae3132372e302e302e313a37313031 cd01f4 cd03e8 ce001b7740",
@@ -104,124 +107,133 @@ GOLDEN = [
 ]
 
 
-@pytest.mark.parametrize("message", REQUESTS, ids=lambda found: type(found).__name__)
-def test_a_request_survives_its_bytes(message):
-    """Type and fields are the same behind the wire."""
+def type_name(value: object) -> str:
+    return type(value).__name__
+
+
+@pytest.mark.parametrize("message", REQUESTS, ids=type_name)
+def test_requests_round_trip(message):
     assert repr(decode_request(encode(message))) == repr(message)
 
 
-@pytest.mark.parametrize("message", REPLIES, ids=lambda found: type(found).__name__)
-def test_a_reply_survives_its_bytes(message):
-    """Type and fields are the same behind the wire."""
+@pytest.mark.parametrize("message", REPLIES, ids=type_name)
+def test_responses_round_trip(message):
     assert repr(decode_reply(encode(message))) == repr(message)
 
 
-@pytest.mark.parametrize(("message", "frame"), GOLDEN, ids=lambda found: type(found).__name__)
-def test_a_message_has_the_bytes_it_always_had(message, frame):
-    """Clerks in other languages rely on tags and layout."""
+@pytest.mark.parametrize(("message", "frame"), GOLDEN, ids=type_name)
+def test_the_wire_format_is_stable(message, frame):
     assert encode(message) == bytes.fromhex(frame)
 
 
-def test_every_message_has_a_tag_of_its_own():
-    """A tag is never used for two."""
-    assert len(set(TAGS.values())) == len(TAGS) == len({type(at) for at in [*REQUESTS, *REPLIES]})
+def test_every_message_has_a_unique_tag_and_an_example():
+    examples = {type(message) for message in [*REQUESTS, *REPLIES]}
+    assert len(set(TAGS.values())) == len(TAGS) == len(examples)
 
 
-@pytest.mark.parametrize("message", [*REQUESTS, *REPLIES], ids=lambda found: type(found).__name__)
-def test_a_message_for_the_other_side_is_refused(message):
-    """A server takes no replies, a clerk no requests."""
-    decode = decode_reply if message in REQUESTS else decode_request
+@pytest.mark.parametrize("message", [*REQUESTS, *REPLIES], ids=type_name)
+def test_a_message_in_the_wrong_direction_is_rejected(message):
+    decode = decode_reply if type(message) in map(type, REQUESTS) else decode_request
 
-    with pytest.raises(CodecError, match="belongs"):
+    with pytest.raises(CodecError, match="expected a re"):
         decode(encode(message))
 
 
-OPERATION = [1, b"k", b"v"]
-NOT_REQUESTS = {
-    "nothing": b"",
+def write_request(operations: object, first_sequence: int = 1) -> object:
+    return [3, 1, first_sequence, 1, operations, 0]
+
+
+def pack(case: object) -> bytes:
+    frame: bytes = case if isinstance(case, bytes) else msgpack.packb(case)
+    return frame
+
+
+PUT = [1, b"k", b"v", None]
+MALFORMED_REQUESTS = {
+    "empty frame": b"",
     "not msgpack": b"\xc1",
-    "no array": msgpack.packb(5),
-    "an empty array": msgpack.packb([]),
-    "an unknown tag": msgpack.packb([99, 1]),
-    "a truth value for a tag": msgpack.packb([True, 1, 1]),
-    "a field too few": msgpack.packb([1, 1]),
-    "a field too many": msgpack.packb([1, 1, 1, 1]),
-    "a map": msgpack.packb([5, {}]),
-    "a map in an operation": msgpack.packb([3, 1, 1, 1, [[1, b"k", {}]]]),
-    "an extension": msgpack.packb([5, msgpack.ExtType(1, b"")]),
-    "a truth value for an integer": msgpack.packb([5, True]),
-    "a negative number": msgpack.packb([5, -1]),
-    "a number over 63 bits": msgpack.packb([5, INTEGER_MAX + 1]),
-    "operations that are none": msgpack.packb([3, 1, 1, 1, 5]),
-    "an operation that is none": msgpack.packb([3, 1, 1, 1, [5]]),
-    "an operation without a number": msgpack.packb([3, 1, 1, 1, [[]]]),
-    "a number that is none": msgpack.packb([3, 1, 1, 1, [[b"", b"k", b"v"]]]),
-    "a truth value for a number": msgpack.packb([3, 1, 1, 1, [[True, b"k", b"v"]]]),
-    "a value over every limit": msgpack.packb(
-        [3, 1, 1, 1, [[1, b"k", bytes(VALUE_BYTES_LIMIT + 1)]]]
-    ),
-    "too many operations": msgpack.packb([3, 1, 1, 1, [OPERATION] * (OPERATIONS_MAX + 1)]),
-    "a negative number before operations": msgpack.packb([3, 1, -1, 1, [OPERATION]]),
-    "reads that are none": msgpack.packb([4, 1, 0, 5]),
-    "a read that is a key": msgpack.packb([4, 1, 0, [b"k"]]),
-    "a frame over its bound": encode(REQUESTS[0]) + bytes(REQUEST_BYTES_MAX),
+    "not an array": 5,
+    "empty array": [],
+    "unknown tag": [99, 1],
+    "boolean tag": [True, 1, 1, 0],
+    "missing field": [1, 1, 1],
+    "extra field": [1, 1, 1, 0, 0],
+    "map": [6, {}],
+    "map in an operation": write_request([[1, b"k", {}]]),
+    "extension type": [6, msgpack.ExtType(1, b"")],
+    "boolean integer": [6, True],
+    "negative integer": [6, -1],
+    "integer over 63 bits": [6, INTEGER_MAX + 1],
+    "operations not an array": write_request(5),
+    "operation not an array": write_request([5]),
+    "empty operation": write_request([[]]),
+    "bytes opcode": write_request([[b"", b"k", b"v"]]),
+    "boolean opcode": write_request([[True, b"k", b"v"]]),
+    "oversized value": write_request([[1, b"k", bytes(VALUE_BYTES_LIMIT + 1)]]),
+    "too many operations": write_request([PUT] * (OPERATIONS_MAX + 1)),
+    "negative sequence number": write_request([PUT], first_sequence=-1),
+    "reads not an array": [4, 1, 0, 5, 0],
+    "read not an array": [4, 1, 0, [b"k"], 0],
+    "oversized frame": encode(REQUESTS[0]) + bytes(REQUEST_BYTES_MAX),
     "trailing bytes": encode(REQUESTS[0]) + b"\x00",
 }
 
 
-@pytest.mark.parametrize("name", NOT_REQUESTS)
-def test_what_is_no_request_is_refused(name):
-    """C5: one error for all of it, nothing else escapes."""
+def test_the_malformed_requests_are_variations_of_valid_ones():
+    for valid in (write_request([PUT]), [1, 1, 1, 0], [6, 1], [4, 1, 0, [], 0]):
+        decode_request(pack(valid))
+
+
+@pytest.mark.parametrize("name", MALFORMED_REQUESTS)
+def test_a_malformed_request_raises_codec_error(name):
     with pytest.raises(CodecError):
-        decode_request(NOT_REQUESTS[name])
+        decode_request(pack(MALFORMED_REQUESTS[name]))
 
 
-NOT_REPLIES = {
-    "a text that is none": msgpack.packb([65, 1, 1, 5, 2, "", 1, 1, 1]),
-    "a long text": msgpack.packb([65, 1, 1, "x" * 2_000, 2, "", 1, 1, 1]),
-    "values that are none": msgpack.packb([68, 1, 1, 0, 5]),
-    "a value that is an empty array": msgpack.packb([68, 1, 1, 0, [b"v", []]]),
-    "an array that opens with no reason": msgpack.packb([68, 1, 1, 0, [[b"v", 5]]]),
-    "a reason without its limit": msgpack.packb([68, 1, 1, 0, [[14]]]),
-    "a reason with a limit that is none": msgpack.packb([68, 1, 1, 0, [[14, b"v"]]]),
-    "a rejection with a limit that is none": msgpack.packb([67, 1, 1, 1, [[5, 5, [[5, 6, b"v"]]]]]),
-    "what was executed is none": msgpack.packb([67, 1, 1, 1, 5]),
-    "one that was executed is none": msgpack.packb([67, 1, 1, 1, [5]]),
-    "executed without results": msgpack.packb([67, 1, 1, 1, [[5, 5]]]),
-    "executed with a result for results": msgpack.packb([67, 1, 1, 1, [[5, 5, 5]]]),
-    "executed up to no number": msgpack.packb([67, 1, 1, 1, [[-1, 5, []]]]),
-    "executed at no revision": msgpack.packb([67, 1, 1, 1, [[5, b"x", []]]]),
-    "a result that is none": msgpack.packb([67, 1, 1, 1, [[5, 5, [5]]]]),
-    "a short result": msgpack.packb([67, 1, 1, 1, [[5, 5, [[5, 0]]]]]),
-    "a result of no revision": msgpack.packb([67, 1, 1, 1, [[5, 5, [[-1, 0, None]]]]]),
-    "a result of no reason": msgpack.packb([67, 1, 1, 1, [[5, 5, [[5, "x", None]]]]]),
-    "counters that are none": msgpack.packb([71, 1, 5]),
-    "a counter that is none": msgpack.packb([71, 1, [5]]),
-    "a short counter": msgpack.packb([71, 1, [["frames"]]]),
-    "a counter without a name": msgpack.packb([71, 1, [[5, 5]]]),
-    "a counter of no number": msgpack.packb([71, 1, [["frames", -1]]]),
-    "members that are none": msgpack.packb([72, 1, 5]),
-    "a member with a field too few": msgpack.packb([72, 1, [[4, "voter", "node4", "a:1"]]]),
-    "rows that are none": msgpack.packb([74, 1, 1, [], 5, [], []]),
-    "a row that is none": msgpack.packb([74, 1, 1, [], [5], [], []]),
-    "a row of no numbers": msgpack.packb([74, 1, 1, [], [], [], [["x"]]]),
-    "watches that are none": msgpack.packb([76, 1, [], 5]),
-    "a watch with a field too few": msgpack.packb([76, 1, [], [[b"", b"a", b"b"]]]),
-    "a watch of no clients": msgpack.packb([76, 1, [], [[b"", b"a", b"b", -1]]]),
-    "a reply over its bound": bytes(REPLY_BYTES_MAX + 1),
+MALFORMED_RESPONSES = {
+    "integer for a string": [65, 1, 1, 5, 2, "", 1, 1, 1],
+    "oversized string": [65, 1, 1, "x" * 2_000, 2, "", 1, 1, 1],
+    "values not an array": [68, 1, 1, 0, 5],
+    "value is an empty array": [68, 1, 1, 0, [b"v", []]],
+    "value without an error code": [68, 1, 1, 0, [[b"v", 5]]],
+    "error code without a limit": [68, 1, 1, 0, [[14]]],
+    "read error with a bytes limit": [68, 1, 1, 0, [[14, b"v"]]],
+    "write error with a bytes limit": [67, 1, 1, 1, [[5, 5, [[5, 6, b"v"]]]]],
+    "batches not an array": [67, 1, 1, 1, 5],
+    "batch not an array": [67, 1, 1, 1, [5]],
+    "batch without results": [67, 1, 1, 1, [[5, 5]]],
+    "results not an array": [67, 1, 1, 1, [[5, 5, 5]]],
+    "negative sequence number": [67, 1, 1, 1, [[-1, 5, []]]],
+    "bytes batch revision": [67, 1, 1, 1, [[5, b"x", []]]],
+    "result not an array": [67, 1, 1, 1, [[5, 5, [5]]]],
+    "short result": [67, 1, 1, 1, [[5, 5, [[5, 0]]]]],
+    "negative result revision": [67, 1, 1, 1, [[5, 5, [[-1, 0, None]]]]],
+    "string error code": [67, 1, 1, 1, [[5, 5, [[5, "x", None]]]]],
+    "counters not an array": [71, 1, 5],
+    "counter not an array": [71, 1, [5]],
+    "counter without a value": [71, 1, [["frames"]]],
+    "integer counter name": [71, 1, [[5, 5]]],
+    "negative counter": [71, 1, [["frames", -1]]],
+    "members not an array": [72, 1, 5],
+    "member with a missing field": [72, 1, [[4, "voter", "node4", "a:1"]]],
+    "rows not an array": [74, 1, 1, [], 5, [], []],
+    "row not an array": [74, 1, 1, [], [5], [], []],
+    "string in a row": [74, 1, 1, [], [], [], [["x"]]],
+    "watches not an array": [76, 1, [], 5],
+    "watch with a missing field": [76, 1, [], [[b"", b"a", b"b"]]],
+    "negative watcher count": [76, 1, [], [[b"", b"a", b"b", -1]]],
+    "oversized frame": bytes(REPLY_BYTES_MAX + 1),
 }
 
 
-@pytest.mark.parametrize("name", NOT_REPLIES)
-def test_what_is_no_reply_is_refused(name):
-    """C5: a hostile server cannot crash a clerk either."""
+@pytest.mark.parametrize("name", MALFORMED_RESPONSES)
+def test_a_malformed_response_raises_codec_error(name):
     with pytest.raises(CodecError):
-        decode_reply(NOT_REPLIES[name])
+        decode_reply(pack(MALFORMED_RESPONSES[name]))
 
 
 @pytest.mark.parametrize("seed", range(4))
-def test_mutated_frames_are_refused_or_are_messages(seed):
-    """Flipped, cut and grown frames: CodecError, or something that survives its own bytes."""
+def test_a_corrupted_frame_is_rejected_or_round_trips(seed):
     random = Random(seed)
     for _ in range(3_000):
         frame = bytearray(encode(random.choice([*REQUESTS, *REPLIES])))

@@ -1,4 +1,4 @@
-"""messages/payload.py: what lies in the log, and what a program does not take out of it."""
+"""The format of command entries in the log."""
 
 import msgpack
 import pytest
@@ -32,46 +32,42 @@ GOLDEN = [
 
 
 @pytest.mark.parametrize(("payload", "data"), GOLDEN)
-def test_an_entry_has_the_bytes_it_always_had(payload, data):
-    """A node that is upgraded reads the log that it wrote before."""
+def test_the_log_format_is_stable(payload, data):
     assert encode_payload(payload) == bytes.fromhex(data)
     assert repr(decode_payload(bytes.fromhex(data), FEATURE_LEVEL)) == repr(payload)
 
 
-def test_an_entry_of_a_later_level_is_too_new():
-    """Whatever follows its level: a later program may have changed all of it."""
+def test_a_higher_feature_level_is_detected_before_the_rest_is_parsed():
     with pytest.raises(
         UnsupportedFeatureLevel, match=r"requires feature level 4, .* supports only 3; install"
     ):
         decode_payload(msgpack.packb([FEATURE_LEVEL + 1, {"any": "thing"}]), FEATURE_LEVEL)
 
 
-NOT_PAYLOADS = {
-    "nothing": b"",
+MALFORMED = {
+    "empty": b"",
     "not msgpack": b"\xc1",
-    "no array": msgpack.packb(5),
-    "an empty array": msgpack.packb([]),
-    "a level that is none": msgpack.packb([b"", 0, 0, []]),
-    "no requests": msgpack.packb([FEATURE_LEVEL, 0, 0]),
-    "requests that are none": msgpack.packb([FEATURE_LEVEL, 0, 0, 5, 9, False]),
-    "a request that is none": msgpack.packb([FEATURE_LEVEL, 0, 0, [5], 9, False]),
-    "an unknown request": msgpack.packb([FEATURE_LEVEL, 0, 0, [[99, 7, 9]], 9, False]),
-    "a short opening": msgpack.packb([FEATURE_LEVEL, 0, 0, [[1, 7]], 9, False]),
-    "a long writing": msgpack.packb(
+    "not an array": msgpack.packb(5),
+    "empty array": msgpack.packb([]),
+    "bytes feature level": msgpack.packb([b"", 0, 0, []]),
+    "missing fields": msgpack.packb([FEATURE_LEVEL, 0, 0]),
+    "requests not an array": msgpack.packb([FEATURE_LEVEL, 0, 0, 5, 9, False]),
+    "request not an array": msgpack.packb([FEATURE_LEVEL, 0, 0, [5], 9, False]),
+    "unknown request tag": msgpack.packb([FEATURE_LEVEL, 0, 0, [[99, 7, 9]], 9, False]),
+    "short SessionOpen": msgpack.packb([FEATURE_LEVEL, 0, 0, [[1, 7]], 9, False]),
+    "long SessionWrite": msgpack.packb(
         [FEATURE_LEVEL, 0, 0, [[2, 7, 1, 1, [PUT], None, 5]], 9, False]
     ),
     "trailing bytes": encode_payload(Payload(FEATURE_LEVEL, 0, 0, ())) + b"\x00",
 }
 
 
-@pytest.mark.parametrize("name", NOT_PAYLOADS)
-def test_what_no_leader_makes_is_refused(name):
-    """One error for all of it."""
+@pytest.mark.parametrize("name", MALFORMED)
+def test_a_malformed_payload_raises_codec_error(name):
     with pytest.raises(CodecError):
-        decode_payload(NOT_PAYLOADS[name], FEATURE_LEVEL)
+        decode_payload(MALFORMED[name], FEATURE_LEVEL)
 
 
-def test_a_request_without_a_number_is_refused():
-    """As everything else that no leader makes."""
+def test_a_request_without_a_tag_raises_codec_error():
     with pytest.raises(CodecError):
         decode_payload(msgpack.packb([FEATURE_LEVEL, 0, 0, [[]], 9, False]), FEATURE_LEVEL)
