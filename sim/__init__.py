@@ -1,1 +1,1 @@
-"""Verification: simulated worlds with faults, and the laws that must hold in them."""
+"""Deterministic simulation testing: seeded fault injection, and the invariants it checks."""

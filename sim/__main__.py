@@ -1,10 +1,10 @@
-"""The command line of the simulation: run many seeds, or replay one.
+"""Runs the simulation for many seeds, or replays one.
 
 python -m kvorum.sim --seeds 1000 [--from N] [--jobs J]
 python -m kvorum.sim --minutes 60 [--from N] [--jobs J]
 python -m kvorum.sim --seed N [--trace]
 
-A seed is a world of Raft cores, or with --nodes a world of whole nodes and their clerks. A failure
+By default it simulates bare Raft cores; `--nodes` simulates whole nodes and their clerks. A failure
 prints the command that replays it.
 """
 
@@ -21,35 +21,35 @@ from functools import partial
 from itertools import count
 from typing import NamedTuple
 
-from .core.simulation import World
-from .nodes.simulation import NodeWorld
+from .core.simulation import Simulation
+from .nodes.simulation import NodeSimulation
 from .transcript import Transcript
 
-Kind = type[World] | type[NodeWorld]
+Kind = type[Simulation] | type[NodeSimulation]
 
 BATCH = 64
 """How many seeds each process gets at a time when a run is limited by time."""
 
 
 class Outcome(NamedTuple):
-    """The result of one seed; failure is empty if all laws held."""
+    """The result of one seed. `failure` is empty if every invariant held."""
 
     facts: Counter[str]
     failure: str
 
 
-def run_seed(seed: int, transcript: Transcript, kind: Kind = World) -> Outcome:
-    """Run one world to its end, or until a law is broken."""
-    world = kind(seed, transcript)
+def run_seed(seed: int, transcript: Transcript, kind: Kind = Simulation) -> Outcome:
+    """Run one simulation until it finishes or violates an invariant."""
+    simulation = kind(seed, transcript)
     try:
-        world.run()
-    except Exception as error:  # noqa: BLE001 - any exception in a world is a finding
-        return Outcome(world.timeline.facts, _failure(world, error, transcript))
-    return Outcome(world.timeline.facts, "")
+        simulation.run()
+    except Exception as error:  # noqa: BLE001 - any exception is a failure to report
+        return Outcome(simulation.timeline.facts, _failure(simulation, error, transcript))
+    return Outcome(simulation.timeline.facts, "")
 
 
-def run_seeds(seeds: Iterable[int], jobs: int, kind: Kind = World) -> Iterator[Outcome]:
-    """Run worlds in so many processes; the outcomes come in the order of the seeds."""
+def run_seeds(seeds: Iterable[int], jobs: int, kind: Kind = Simulation) -> Iterator[Outcome]:
+    """Run simulations in `jobs` processes, yielding the outcomes in seed order."""
     run_one = partial(_run_one_of_many, kind)
     if jobs == 1:
         yield from map(run_one, seeds)
@@ -58,8 +58,10 @@ def run_seeds(seeds: Iterable[int], jobs: int, kind: Kind = World) -> Iterator[O
         yield from pool.imap(run_one, seeds, chunksize=8)
 
 
-def run_minutes(minutes: float, first: int, jobs: int, kind: Kind = World) -> Iterator[Outcome]:
-    """Run worlds until the time is up."""
+def run_minutes(
+    minutes: float, first: int, jobs: int, kind: Kind = Simulation
+) -> Iterator[Outcome]:
+    """Run consecutive seeds from `first` until the time is up."""
     deadline = time.monotonic() + minutes * 60
     for start in count(first, BATCH * jobs):
         if time.monotonic() >= deadline:
@@ -68,15 +70,15 @@ def run_minutes(minutes: float, first: int, jobs: int, kind: Kind = World) -> It
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
-    """Run what the command line asks for; return 0 if every law held."""
-    asked = _parse(arguments)
-    kind = NodeWorld if asked.nodes else World
-    if asked.seed is not None:
-        return _replay(asked.seed, kind, trace=asked.trace)
-    if asked.minutes is not None:
-        return _report(run_minutes(asked.minutes, asked.first, asked.jobs, kind))
-    seeds = range(asked.first, asked.first + asked.seeds)
-    return _report(run_seeds(seeds, max(1, min(asked.jobs, asked.seeds)), kind))
+    """Run the command line, and return 0 if every invariant held."""
+    options = _parse(arguments)
+    kind = NodeSimulation if options.nodes else Simulation
+    if options.seed is not None:
+        return _replay(options.seed, kind, trace=options.trace)
+    if options.minutes is not None:
+        return _report(run_minutes(options.minutes, options.first, options.jobs, kind))
+    seeds = range(options.first, options.first + options.seeds)
+    return _report(run_seeds(seeds, max(1, min(options.jobs, options.seeds)), kind))
 
 
 def _replay(seed: int, kind: Kind, *, trace: bool) -> int:
@@ -88,7 +90,7 @@ def _replay(seed: int, kind: Kind, *, trace: bool) -> int:
 
 
 def _run_one_of_many(kind: Kind, seed: int) -> Outcome:
-    """Run one seed without the garbage collector: a world's objects all die together."""
+    """Run one seed with the garbage collector off, since its objects all die together."""
     gc.disable()
     outcome = run_seed(seed, Transcript(), kind)
     if seed % 16 == 0:
@@ -97,7 +99,7 @@ def _run_one_of_many(kind: Kind, seed: int) -> Outcome:
 
 
 def _report(outcomes: Iterable[Outcome]) -> int:
-    """Print the sums of all counts, or the first failure."""
+    """Print the total event counts, or the first failure."""
     started = time.monotonic()
     facts: Counter[str] = Counter()
     seeds = 0
@@ -111,23 +113,25 @@ def _report(outcomes: Iterable[Outcome]) -> int:
     for name in sorted(facts):
         print(f"{facts[name]:>14,} {name}")
     rate = facts["messages"] / seconds
-    print(f"{seeds} seeds held every law: {seconds:.1f} s, {rate:,.0f} messages a second")
+    print(f"{seeds} seeds passed: {seconds:.1f} s, {rate:,.0f} messages a second")
     return 0
 
 
-def _failure(world: World | NodeWorld, error: Exception, transcript: Transcript) -> str:
-    """The end of the transcript, the servers' states, the broken law, and how to replay it."""
-    law = str(error) if isinstance(error, AssertionError) and str(error) else repr(error)
-    flag = "--nodes " if isinstance(world, NodeWorld) else ""
-    place = traceback.extract_tb(error.__traceback__)[-1]
+def _failure(
+    simulation: Simulation | NodeSimulation, error: Exception, transcript: Transcript
+) -> str:
+    """Format a failure: recent events, server states, the violation and a replay command."""
+    violation = str(error) if isinstance(error, AssertionError) and str(error) else repr(error)
+    flag = "--nodes " if isinstance(simulation, NodeSimulation) else ""
+    frame = traceback.extract_tb(error.__traceback__)[-1]
     lines = [
         *transcript.lines()[-60:],
-        *world.cluster.lines(),
-        f"faults: {world.swarm.strikes}",
-        f"requests: {world.swarm.requests}",
-        f"seed {world.seed} breaks a law: {law}",
-        f"at {os.path.relpath(place.filename)}:{place.lineno}",
-        f"replay: python -m kvorum.sim {flag}--seed {world.seed}",
+        *simulation.cluster.lines(),
+        f"faults: {simulation.swarm.faults}",
+        f"requests: {simulation.swarm.requests}",
+        f"seed {simulation.seed} failed: {violation}",
+        f"at {os.path.relpath(frame.filename)}:{frame.lineno}",
+        f"replay: python -m kvorum.sim {flag}--seed {simulation.seed}",
     ]
     return "\n".join(lines)
 
@@ -135,15 +139,15 @@ def _failure(world: World | NodeWorld, error: Exception, transcript: Transcript)
 def _parse(arguments: Sequence[str] | None) -> argparse.Namespace:
     parser = argparse.ArgumentParser(
         prog="python -m kvorum.sim",
-        description="Servers in simulated worlds, one a seed.",
+        description="Run seeded simulations of a cluster under faults.",
     )
-    parser.add_argument("--seeds", type=int, default=100, help="how many worlds to run")
-    parser.add_argument("--minutes", type=float, help="run worlds for so long instead")
+    parser.add_argument("--seeds", type=int, default=100, help="number of seeds to run")
+    parser.add_argument("--minutes", type=float, help="run for this long instead")
     parser.add_argument("--from", type=int, default=0, dest="first", help="the first seed")
-    parser.add_argument("--jobs", type=int, default=os.cpu_count() or 1, help="processes")
-    parser.add_argument("--seed", type=int, help="replay this one world")
-    parser.add_argument("--nodes", action="store_true", help="whole nodes instead of Raft cores")
-    parser.add_argument("--trace", action="store_true", help="print every event of it")
+    parser.add_argument("--jobs", type=int, default=os.cpu_count() or 1, help="parallel processes")
+    parser.add_argument("--seed", type=int, help="replay a single seed")
+    parser.add_argument("--nodes", action="store_true", help="simulate whole nodes")
+    parser.add_argument("--trace", action="store_true", help="with --seed, print every event")
     return parser.parse_args(arguments)
 
 

@@ -1,4 +1,4 @@
-"""The simulated network: messages may be late, lost, repeated or reordered, and links cut."""
+"""A simulated network that delays, drops, duplicates and reorders messages."""
 
 from collections.abc import Callable, Iterable
 from typing import Any
@@ -9,11 +9,11 @@ from ..messages.peer import InstallSnapshot, PeerMessage
 from .timeline import Timeline
 
 Link = tuple[int, int]
-"""(source, target); the other direction is another link."""
+"""A one-way link, as `(source, target)`."""
 
 
 def _link(message: PeerMessage) -> Link:
-    """A node's cable does not change when the node gets another id."""
+    """Return the link by node number, so that it is stable when a node's server ID changes."""
     return node_of(message.source), node_of(message.target)
 
 
@@ -29,7 +29,7 @@ class Network:
         self._last_arrival: dict[Link, int] = {}
 
     def send(self, messages: Iterable[PeerMessage]) -> None:
-        """Send each message, or lose it."""
+        """Send messages, subject to this seed's network faults."""
         swarm, facts, random = self._timeline.swarm, self._timeline.facts, self._random
         loss, duplicate = swarm.loss, swarm.duplicate
         for message in messages:
@@ -39,22 +39,22 @@ class Network:
                 self._timeline.note(message.source, "lost:", message)
                 continue
             if type(message) is InstallSnapshot and random() < swarm.corrupt:
-                message = _corrupted(message)  # noqa: PLW2901 - the changed one is sent
+                message = _corrupted(message)  # noqa: PLW2901 - send the corrupted copy
                 facts["corrupted chunks"] += 1
             self._dispatch(message)
             if duplicate and random() < duplicate:
                 self._dispatch(message)
-                facts["repeated messages"] += 1
+                facts["duplicated messages"] += 1
 
     def cut(self, links: Iterable[Link]) -> frozenset[Link]:
-        """Lose all messages on these links until mend() gets the returned value."""
+        """Drop all messages on these links, until the returned value is passed to `mend`."""
         links = frozenset(links)
         self._cuts.append(links)
         self._cut |= links
         return links
 
     def mend(self, links: frozenset[Link]) -> None:
-        """End one cut; other cuts may still include some of its links."""
+        """Undo one `cut`. Its links stay down if another cut also covers them."""
         if links in self._cuts:  # mend_all() may have ended it
             self._cuts.remove(links)
         self._cut = frozenset[Link]().union(*self._cuts)
@@ -86,7 +86,7 @@ class Network:
 
 
 def _corrupted(message: InstallSnapshot) -> InstallSnapshot:
-    """The chunk with its last byte changed."""
+    """Return the chunk with a bit flipped in its last byte."""
     if not message.data:
         return message
     return message._replace(data=message.data[:-1] + bytes([message.data[-1] ^ 1]))

@@ -1,7 +1,7 @@
-"""The configuration drawn for one seed: the world's size and speed, and its faults.
+"""Draws each seed's configuration: cluster size, latencies, limits and faults.
 
-Each fault is on or off for a whole seed, with one strength (swarm testing). A world with all faults
-at once would seldom commit anything, and some bugs show only when nothing else happens.
+This is swarm testing: each kind of fault is on or off, at a fixed rate, for a whole run. With every
+fault enabled the cluster would rarely commit, and some bugs appear only when little else happens.
 """
 
 from random import Random
@@ -11,21 +11,20 @@ from ..raft.state.record import RaftConfig
 from .transcript import TICK
 
 LEASE_CLOCKS = {10: 4, 50: 20}
-"""By lease_drift_percent: how many percent each clock may be too fast or too slow, so that no two
-clocks differ by more than the lease allows."""
+"""For each lease_drift_percent, the largest per-clock error that keeps leases safe."""
 
 SERVERS_MAX = 9
-"""The most servers in one world, including removed ones and those that never became members."""
+"""The most servers in one simulation, including removed ones and those that never joined."""
 
 
 class Swarm(NamedTuple):
-    """One seed's configuration; units are of simulated time, 1000 in a tick."""
+    """One seed's configuration. A unit of simulated time is a thousandth of a tick."""
 
     config: RaftConfig
     voters: int
     learners: int
     fault_ticks: int
-    codec: bool  # messages travel as bytes
+    codec: bool  # pass messages through the codec
     # the network
     delay_units: int
     delay_spread_units: int
@@ -33,7 +32,7 @@ class Swarm(NamedTuple):
     loss: float
     duplicate: float
     in_order: bool  # messages between two servers keep their order
-    corrupt: float  # chance that a chunk of a snapshot arrives changed
+    corrupt: float  # chance that a snapshot chunk is corrupted
     crash_installing: float  # chance of a crash while a snapshot is being written
     # the servers
     turn_units: int  # how long a server collects messages before its turn
@@ -42,16 +41,16 @@ class Swarm(NamedTuple):
     apply_units: int
     stage_units: int  # to store a chunk of a snapshot, or to verify the last one
     save_units: int  # to save the state in the background
-    clock_percent: int  # how many percent a clock may be too fast or too slow
+    clock_percent: int  # maximum clock error
     chunk_bytes: int
     snapshot_padding: int
     payload_bytes: int
-    # faults and requests by kind: the mean number of ticks between two
-    strikes: dict[str, int]
+    # the mean number of ticks between events, by kind
+    faults: dict[str, int]
     requests: dict[str, int]
 
 
-STRIKES = {
+FAULTS = {
     "crash": (15, 40, 120),
     "crash_all": (150, 300),
     "pause": (20, 60, 150),
@@ -65,7 +64,7 @@ STRIKES = {
     "abort_snapshot": (10, 40),
     "unreachable": (5, 30),
 }
-"""The kinds of faults, each with the mean ticks between two that a seed may draw."""
+"""The kinds of fault, each with the mean intervals in ticks that a seed may choose from."""
 
 REQUESTS = {
     "read": (1, 3, 10),
@@ -74,7 +73,7 @@ REQUESTS = {
     "forget_leader": (20, 80),
     "save": (4, 15, 60),
 }
-"""The kinds of requests of clients and operators, beside proposals."""
+"""The kinds of request other than proposals, with their possible mean intervals."""
 
 
 def draw(random: Random) -> Swarm:
@@ -104,30 +103,30 @@ def draw(random: Random) -> Swarm:
         chunk_bytes=random.choice((20, 60, 1000)),
         snapshot_padding=random.choice((0, 100, 300)),
         payload_bytes=random.choice((0, 0, 30, 200)),
-        strikes=_some(random, STRIKES, 0.45),
+        faults=_some(random, FAULTS, 0.45),
         requests=_some(random, REQUESTS, 0.75) | {"propose": random.choice((1, 1, 2, 5))},
     )
     return _for_leases(random, swarm) if config.lease_reads else swarm
 
 
 def _for_leases(random: Random, swarm: Swarm) -> Swarm:
-    """Keep clocks within the bound of leases, and make a wrong lease likely to be noticed.
+    """Keep clocks within the lease's drift bound, and make a lease bug likely to show.
 
-    A lease is wrong for a tick or two at most: when a leader is cut off, and the others elect
-    another one at once, which commits something.
+    A faulty lease is unsafe for only a tick or two, and only if the leader is partitioned and the
+    others immediately elect a new one that commits something.
     """
     return swarm._replace(
         delay_spread_units=random.choice((50, 50, 100, swarm.delay_spread_units)),
         turn_units=random.choice((0, 10, swarm.turn_units)),
         write_spread_units=random.choice((20, 20, swarm.write_spread_units)),
         clock_percent=LEASE_CLOCKS[swarm.config.lease_drift_percent],
-        strikes=swarm.strikes | {"isolate_leader": 20},
+        faults=swarm.faults | {"isolate_leader": 20},
         requests=swarm.requests | {"read": 1},
     )
 
 
 def _config(random: Random) -> RaftConfig:
-    """Draw small limits, so that every bound is reached."""
+    """Draw Raft settings, favoring small limits so that each one is reached."""
     choice = random.choice
     election_ticks_min = choice((6, 10, 15, 15))
     check_quorum = random.random() < 0.75
@@ -160,7 +159,7 @@ def _sometimes(random: Random, chance: float, strengths: tuple[float, ...]) -> f
 
 
 def _some(random: Random, kinds: dict[str, tuple[int, ...]], chance: float) -> dict[str, int]:
-    """Draw some of the kinds, each with its mean ticks between two."""
+    """Choose a random subset of the kinds, each with a mean interval."""
     return {kind: random.choice(ticks) for kind, ticks in kinds.items() if random.random() < chance}
 
 
@@ -169,8 +168,8 @@ def units_until(random: Random, mean_ticks: int) -> int:
     return int(random.expovariate(1 / (mean_ticks * TICK))) + 1
 
 
-def calmed(swarm: Swarm) -> Swarm:
-    """The same world without faults: no losses, short delays, good clocks."""
+def without_faults(swarm: Swarm) -> Swarm:
+    """Return the configuration with no faults, short delays and accurate clocks."""
     return swarm._replace(
         delay_units=20,
         delay_spread_units=100,
@@ -184,6 +183,6 @@ def calmed(swarm: Swarm) -> Swarm:
         apply_units=min(swarm.apply_units, 100),
         save_units=10,
         clock_percent=min(swarm.clock_percent, 2),
-        strikes={},
+        faults={},
         requests={},
     )

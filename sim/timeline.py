@@ -1,4 +1,4 @@
-"""What all parts of one world share: simulated time, random numbers, and counts of events."""
+"""The state shared by all parts of a simulation: time, randomness and event counts."""
 
 from collections import Counter
 from collections.abc import Callable
@@ -10,11 +10,11 @@ from .swarm import Swarm
 from .transcript import Transcript
 
 EVENTS_MAX = 500_000
-"""A world with more events than this has an endless loop."""
+"""A simulation that schedules more events than this is assumed to be looping."""
 
 
 class Timeline:
-    """A queue of events, by time; events of the same time happen in the order of after()."""
+    """An event queue ordered by simulated time, and then by order of scheduling."""
 
     def __init__(self, random: Random, swarm: Swarm, transcript: Transcript) -> None:
         self.now = 0
@@ -26,13 +26,13 @@ class Timeline:
         self._number = 0
 
     def after(self, units: int, action: Callable[[Any], None], argument: object = None) -> None:
-        """Schedule an action."""
+        """Schedule `action(argument)` to run after `units` of simulated time."""
         self._number += 1
-        assert self._number < EVENTS_MAX, "the world does not come to rest"
+        assert self._number < EVENTS_MAX, "too many events; the simulation is looping"
         heappush(self._events, (self.now + units, self._number, action, argument))
 
     def run(self, units: int) -> None:
-        """Let so much time pass."""
+        """Advance time by `units`, running the events that fall due."""
         events = self._events
         end = self.now + units
         while events and events[0][0] <= end:

@@ -1,4 +1,4 @@
-"""The transcript of a world, one line for each event; normally only its end is kept."""
+"""The event log of a simulation. By default only the most recent events are kept."""
 
 from collections import deque
 from hashlib import sha256
@@ -11,7 +11,7 @@ TICK = 1000
 
 
 class Note(NamedTuple):
-    """One event; server 0 is the world itself."""
+    """One event. Server 0 stands for the simulation itself."""
 
     now: int
     server: int
@@ -25,7 +25,7 @@ class Note(NamedTuple):
 
 
 class Transcript:
-    """The last events of a run, or all of them; if live, each is printed at once."""
+    """Keeps the last `keep` events (None: all). With `live`, also prints each one."""
 
     def __init__(self, *, keep: int | None = 60, live: bool = False) -> None:
         self._notes: deque[tuple[int, int, str, object]] = deque(maxlen=keep)
@@ -42,12 +42,12 @@ class Transcript:
         return [str(Note(*note)) for note in self._notes]
 
     def digest(self) -> str:
-        """A hash of the transcript: two runs of one seed have the same."""
+        """Return a hash of the transcript, which is identical across runs of one seed."""
         return sha256("\n".join(self.lines()).encode()).hexdigest()[:16]
 
 
 def describe(detail: object) -> str:
-    """Format a value briefly: messages and writes by their fields, bytes by their number."""
+    """Format a value compactly, showing bytes by their length and entries by their term."""
     if detail is None:
         return ""
     if isinstance(detail, bytes):

@@ -1,1 +1,1 @@
-"""The simulated world of Raft cores: servers, disks, users and faults."""
+"""Simulates a cluster of bare Raft cores, with their disks, clients and faults."""

@@ -1,4 +1,4 @@
-"""Requests of users and operators, at random times and often to the wrong server."""
+"""Generates client and operator requests at random times, often to the wrong server."""
 
 from collections.abc import Callable
 from itertools import count
@@ -13,7 +13,7 @@ from .server import SimulatedServer
 
 
 class Clients:
-    """Send requests until stop()."""
+    """Sends random requests between `start` and `stop`."""
 
     def __init__(self, cluster: SimulatedCluster) -> None:
         self._cluster = cluster
@@ -32,32 +32,31 @@ class Clients:
         }
 
     def start(self) -> None:
-        """Begin to send requests."""
         for kind in self._timeline.swarm.requests:
             self._timeline.after(self._until_next(kind), self._request, kind)
 
     def stop(self) -> None:
-        """Send no more random requests; propose() and read() still work."""
+        """Stop sending random requests. `propose` and `read` can still be called."""
         self._stopped = True
 
     def propose(self, server: SimulatedServer, number: int) -> tuple[bytes, ...]:
-        """Propose new commands, and return those that the server accepted: all or none."""
+        """Propose `number` unique commands. Return them if accepted, and otherwise `()`."""
         padding = b"." * self._random.randint(0, self._timeline.swarm.payload_bytes)
         payloads = tuple(b"%d %s" % (next(self._numbers), padding) for _ in range(number))
         log = server.raft.log
-        waiting = log.bytes_between(server.raft.last_applied, log.last_index)
-        answer = server.ask(core.propose, payloads)
+        unapplied = log.bytes_between(server.raft.last_applied, log.last_index)
+        result = server.call(core.propose, payloads)
         self._facts["proposals"] += 1
-        if not isinstance(answer, ProposedAt):
-            self._facts[f"refused: {answer.value}"] += 1
+        if not isinstance(result, ProposedAt):
+            self._facts[f"refused: {result.value}"] += 1
             return ()
         size = sum(map(len, payloads))
-        fits = not waiting or waiting + size <= server.raft.config.unapplied_bytes_max
+        fits = not unapplied or unapplied + size <= server.raft.config.unapplied_bytes_max
         assert fits, "bounds: too many unapplied bytes"
         return payloads
 
     def read(self, server: SimulatedServer) -> int:
-        """Read at this server; return the number under which the server will have the answer."""
+        """Start a read at `server`, and return its context ID."""
         context = next(self._numbers)
         self._facts["reads"] += 1
         server.read(context, lease=self._random.random() < 0.8)
@@ -77,20 +76,20 @@ class Clients:
         self.propose(self._cluster.pick(leader=True), self._random.randint(1, 4))
 
     def _read(self) -> None:
-        """Read at a random server, or at all that believe they lead: one of them may be wrong."""
+        """Read at a random server, or at every server that thinks it is the leader."""
         leaders = [server for server in self._cluster.running() if server.is_leader]
-        anyone = [self._cluster.pick()]
-        for server in leaders if self._random.random() < 0.7 else anyone:
+        any_server = [self._cluster.pick()]
+        for server in leaders if self._random.random() < 0.7 else any_server:
             self.read(server)
 
     def _transfer(self) -> None:
         server = self._cluster.pick(leader=self._random.random() < 0.7)
         target = self._random.choice(sorted(self._cluster.disks))
-        refusal = server.ask(core.transfer_leader, target)
-        self._facts["transfers asked"] += refusal is None
+        refusal = server.call(core.transfer_leader, target)
+        self._facts["transfers requested"] += refusal is None
 
     def _forget_leader(self) -> None:
-        refusal = self._cluster.pick().ask(core.forget_leader)
+        refusal = self._cluster.pick().call(core.forget_leader)
         assert (refusal is Refusal.LEASE_READS) == self._timeline.swarm.config.lease_reads
 
     def _save(self) -> None:
@@ -100,8 +99,8 @@ class Clients:
         self._retire()
 
     def _retire(self) -> None:
-        """Shut down half of the servers whose removal is committed; the others run forever."""
-        _, membership = self._cluster.laws.history.memberships[-1]
+        """Shut down removed servers with odd IDs. The rest keep running, and may disrupt."""
+        _, membership = self._cluster.invariants.history.memberships[-1]
         for server_id in membership.removed:
             outgoing = server_id in membership.outgoing
             if not outgoing and server_id % 2 and server_id not in self._cluster.retired:
@@ -110,21 +109,21 @@ class Clients:
     def _change(self) -> None:
         server = self._cluster.pick(leader=True)
         changes = self._changes(server.raft.membership)
-        before = self._cluster.laws.log_end(server.raft)
+        before = self._cluster.invariants.log_end(server.raft)
         if not changes:
             return
-        answer = server.ask(core.propose_membership, changes)
-        self._facts["changes asked"] += 1
-        if isinstance(answer, ProposedAt):
-            self._cluster.laws.on_change(server.raft, before)
+        result = server.call(core.propose_membership, changes)
+        self._facts["changes requested"] += 1
+        if isinstance(result, ProposedAt):
+            self._cluster.invariants.on_change(server.raft, before)
         else:
-            self._facts[f"refused: {answer.value}"] += 1
+            self._facts[f"refused: {result.value}"] += 1
 
     def _changes(self, membership: Membership) -> list[Change]:
-        """One change, or several at once."""
+        """Draw up to three changes for one request."""
         number = self._random.choice((1, 1, 2, 3))
-        drawn = [self._one_change(membership) for _ in range(number)]
-        return [change for change in drawn if change is not None]
+        changes = [self._one_change(membership) for _ in range(number)]
+        return [change for change in changes if change is not None]
 
     def _one_change(self, membership: Membership) -> Change | None:
         random = self._random
@@ -132,16 +131,16 @@ class Clients:
             (Action.ADD_LEARNER, Action.PROMOTE, Action.PROMOTE, Action.DEMOTE, Action.REMOVE)
         )
         if random.random() < 0.1:
-            return Change(action, random.choice(sorted(self._cluster.disks)))  # possible or not
+            return Change(action, random.choice(sorted(self._cluster.disks)))  # may be invalid
         if action is Action.ADD_LEARNER:
             outside = set(self._cluster.disks) - membership.servers()
-            known = sorted(outside) if random.random() < 0.3 else []
-            server = random.choice(known) if known else self._cluster.spare()
+            existing = sorted(outside) if random.random() < 0.3 else []
+            server = random.choice(existing) if existing else self._cluster.add_spare()
             return Change(action, server) if server else None
-        few = len(membership.voters) <= 2 and random.random() < 0.8
+        few_voters = len(membership.voters) <= 2 and random.random() < 0.8
         candidates = membership.voters if action is Action.DEMOTE else membership.learners
         if action is Action.REMOVE:
             candidates = membership.voters + membership.learners
-        if not candidates or (few and action is not Action.PROMOTE):
+        if not candidates or (few_voters and action is not Action.PROMOTE):
             return None
         return Change(action, random.choice(candidates))

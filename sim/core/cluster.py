@@ -1,10 +1,10 @@
-"""All servers of one world: running, crashed, not yet members, and shut down for good."""
+"""The servers of one simulation, whether running, crashed, unjoined or retired."""
 
 from ...messages.peer import Membership, Message, Snapshot
 from ...raft import core
-from ..invariants.core import Laws
+from ..invariants.core import Invariants
 from ..network import Network
-from ..swarm import SERVERS_MAX, calmed, units_until
+from ..swarm import SERVERS_MAX, units_until, without_faults
 from ..timeline import Timeline
 from ..transcript import TICK
 from .disk import SimulatedDisk
@@ -12,7 +12,7 @@ from .server import SimulatedServer
 
 
 class SimulatedCluster:
-    """All disks, and the servers that run on some of them."""
+    """Owns every server's disk, and restarts servers after they crash."""
 
     def __init__(self, timeline: Timeline) -> None:
         swarm = timeline.swarm
@@ -21,26 +21,26 @@ class SimulatedCluster:
         voters = tuple(range(1, swarm.voters + 1))
         learners = tuple(range(swarm.voters + 1, swarm.voters + swarm.learners + 1))
         membership = Membership(voters, (), learners)
-        self.laws = Laws(membership, self.disks, timeline.facts)
+        self.invariants = Invariants(membership, self.disks, timeline.facts)
         self.network = Network(timeline, self._receive)
-        self.servers: dict[int, SimulatedServer] = {}  # alive, perhaps paused
+        self.servers: dict[int, SimulatedServer] = {}  # alive, though possibly paused
         self.retired: set[int] = set()
         self._clocks: dict[int, int] = {}
         for server_id in (*voters, *learners):
             self._add(server_id, membership)
 
     def running(self) -> list[SimulatedServer]:
-        """The servers that are neither crashed nor paused."""
+        """Return the servers that are neither crashed nor paused."""
         return [server for server in self.servers.values() if not server.is_paused]
 
     def pick(self, *, leader: bool = False) -> SimulatedServer:
-        """A random running server; with leader, one that believes it leads, if there is any."""
+        """Return a random running server. With `leader`, prefer one that thinks it is leader."""
         running = self.running()
         leaders = [server for server in running if server.is_leader] if leader else []
         return self.timeline.random.choice(leaders or running)
 
-    def spare(self) -> int | None:
-        """Start a new server that is no member yet; None at SERVERS_MAX."""
+    def add_spare(self) -> int | None:
+        """Start an empty server and return its ID, or None if SERVERS_MAX is reached."""
         if len(self.disks) >= SERVERS_MAX:
             return None
         server_id = max(self.disks) + 1
@@ -48,29 +48,29 @@ class SimulatedCluster:
         return server_id
 
     def retire(self, server_id: int) -> None:
-        """Shut a removed server down for good."""
+        """Shut down a removed server permanently."""
         self.retired.add(server_id)
         if server_id in self.servers:
             self.servers[server_id].crash()
 
     def draw_clock(self) -> int:
-        """Draw the length of a server's tick."""
+        """Return a random tick length within the allowed clock drift."""
         percent = self.timeline.swarm.clock_percent
         return TICK * (100 + self.timeline.random.randint(-percent, percent)) // 100
 
     def set_clock(self, server: SimulatedServer, tick_units: int) -> None:
         """Change the rate of a server's clock, from its next tick on."""
         server.tick_units = self._clocks[server.server_id] = tick_units
-        self.timeline.note(server.server_id, "its clock now ticks every", tick_units)
+        self.timeline.note(server.server_id, "tick length is now", tick_units)
 
     def report_unreachable(self) -> None:
         """Report a lost connection to a random server."""
         server = self.pick(leader=True)
-        server.ask(core.unreachable, self.timeline.random.choice(sorted(self.disks)))
+        server.call(core.unreachable, self.timeline.random.choice(sorted(self.disks)))
 
     def heal(self) -> None:
-        """End all faults, and start all servers that were not shut down for good."""
-        self.timeline.swarm = calmed(self.timeline.swarm)
+        """End all faults, and restart every server that is not retired."""
+        self.timeline.swarm = without_faults(self.timeline.swarm)
         self.timeline.note(0, "all faults end")
         self.network.mend_all()
         for server in list(self.servers.values()):
@@ -80,10 +80,10 @@ class SimulatedCluster:
             self._start(server_id)
 
     def lines(self) -> list[str]:
-        """The state of each server, one line each."""
+        """Describe each server's state, one per line."""
         return [
-            str(self.servers[each]) if each in self.servers else f"S{each} is down"
-            for each in self.disks
+            str(self.servers[server_id]) if server_id in self.servers else f"S{server_id} is down"
+            for server_id in self.disks
         ]
 
     def _add(self, server_id: int, membership: Membership) -> None:
@@ -98,7 +98,7 @@ class SimulatedCluster:
         self.servers[server_id] = SimulatedServer(
             self.timeline,
             self.network,
-            self.laws,
+            self.invariants,
             server_id,
             self.disks[server_id],
             self._clocks[server_id],

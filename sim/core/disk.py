@@ -1,7 +1,7 @@
-"""A server's disk, which survives crashes; a transaction is durable as a whole or not at all.
+"""A simulated disk, which survives crashes. Each transaction is atomic.
 
-Log and state are two LMDB environments, so a snapshot is installed in two transactions: first the
-state, then the log.
+As in production, the log and the state are separate databases, so a snapshot install takes two
+transactions: first the state, then the log.
 """
 
 from ...messages.peer import NOBODY, Entry, HardState, Snapshot
@@ -10,7 +10,7 @@ from .machine import SimulatedState
 
 
 class SimulatedDisk:
-    """What a server finds after a crash; the entries follow base."""
+    """One server's durable state. `entries` holds the log after `base`."""
 
     __slots__ = ("base", "entries", "hard_state", "installing", "state")
 
@@ -19,7 +19,7 @@ class SimulatedDisk:
         self.base = base
         self.entries: list[Entry] = []
         self.state = SimulatedState()
-        self.installing: Snapshot | None = None  # its state is durable, the log after it not yet
+        self.installing: Snapshot | None = None  # set between the two transactions of an install
 
     @property
     def last_index(self) -> int:
@@ -27,26 +27,26 @@ class SimulatedDisk:
         return self.base.last_included_index + len(self.entries)
 
     def term_at(self, index: int) -> int | None:
-        """The term of the durable entry at index; None if there is none, or it is compacted."""
-        place = index - self.base.last_included_index
-        if place == 0:
+        """Return the term of the durable entry at `index`, or None if it is not known."""
+        offset = index - self.base.last_included_index
+        if offset == 0:
             return self.base.last_included_term
-        return self.entries[place - 1].term if 0 < place <= len(self.entries) else None
+        return self.entries[offset - 1].term if 0 < offset <= len(self.entries) else None
 
     def holds(self, index: int, term: int) -> bool:
-        """Whether this entry is durable here, in the log or in the state before it."""
+        """Return whether this entry is durable, either in the log or in the snapshot."""
         return index <= self.base.last_included_index or self.term_at(index) == term
 
     def install(self, snapshot: Snapshot, state: SimulatedState) -> None:
-        """The first transaction of an install: the state; a crash may come before the log."""
+        """Run the first transaction of a snapshot install, which replaces the state."""
         self.state = state
         self.installing = snapshot
 
     def store(self, write: Write) -> None:
-        """Make a write durable in one transaction; install() has stored its snapshot's state."""
+        """Persist a write. If it has a snapshot, `install` must have been called first."""
         if write.snapshot is not None:
             assert self.installing == write.snapshot
-            self._start_log_behind(write.snapshot)
+            self._restart_log_after(write.snapshot)
         if write.entries:
             del self.entries[write.first_index - self.base.last_included_index - 1 :]
             self.entries += write.entries
@@ -56,10 +56,10 @@ class SimulatedDisk:
         self.hard_state = write.hard_state
 
     def load(self) -> PersistentState:
-        """What a server finds when it starts; an interrupted install is finished first.
+        """Return the state to start from, after completing any interrupted install.
 
-        This loses no vote: if the server had voted in the snapshot's term, that term would be
-        durable.
+        Raising the term here cannot lose a vote: if the server had voted in the snapshot's term,
+        that term would already be durable.
         """
         if self.installing is not None:
             index, term, _ = self.installing
@@ -67,10 +67,10 @@ class SimulatedDisk:
             if term > current_term:
                 current_term, voted_for = term, NOBODY
             self.hard_state = HardState(current_term, voted_for, index)
-            self._start_log_behind(self.installing)
+            self._restart_log_after(self.installing)
         return PersistentState(
             self.hard_state, self.base, tuple(self.entries), self.state.last_applied
         )
 
-    def _start_log_behind(self, snapshot: Snapshot) -> None:
+    def _restart_log_after(self, snapshot: Snapshot) -> None:
         self.base, self.entries, self.installing = snapshot, [], None

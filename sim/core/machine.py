@@ -1,6 +1,6 @@
-"""The state machine of the simulated servers: an applied index and a digest of all entries.
+"""The simulated state machine: an applied index and a digest of the applied entries.
 
-Two states at one index are equal only if the same entries were applied, in order, each once.
+Two states are equal only if they applied the same entries in the same order, each exactly once.
 """
 
 from collections.abc import Sequence
@@ -13,20 +13,20 @@ DIGEST_MAX = 2**64
 
 
 class SimulatedState(NamedTuple):
-    """The state after all entries up to an index."""
+    """The state after applying all entries up to `last_applied`."""
 
     last_applied: int = 0
     digest: int = 0
 
 
 def digest_after(digest: int, entry: Entry) -> int:
-    """The digest after one more entry; unlike hash() it is the same in every process."""
+    """Fold an entry into a digest. Unlike `hash()`, the result is stable across processes."""
     mixed = crc32(entry.payload, entry.term * 4 + entry.kind)
     return (digest * 1_000_003 + mixed + 1) % DIGEST_MAX
 
 
 def apply(state: SimulatedState, entries: Sequence[Entry]) -> SimulatedState:
-    """The state with these entries applied, in order."""
+    """Return the state after applying these entries."""
     digest = state.digest
     for entry in entries:
         digest = digest_after(digest, entry)
@@ -34,13 +34,13 @@ def apply(state: SimulatedState, entries: Sequence[Entry]) -> SimulatedState:
 
 
 def as_bytes(state: SimulatedState, padding: int) -> bytes:
-    """The state as a snapshot's bytes, with a checksum, padded to fill several chunks."""
+    """Serialize a state as a checksummed snapshot, padded so that it spans several chunks."""
     body = b"%d %d " % state + b"." * padding
     return b"%08x" % crc32(body) + body
 
 
 def from_bytes(data: bytes) -> SimulatedState | None:
-    """The state in a snapshot's bytes; None if the checksum is wrong."""
+    """Deserialize a snapshot, or return None if its checksum is wrong."""
     checksum, body = data[:8], data[8:]
     if checksum != b"%08x" % crc32(body):
         return None

@@ -1,4 +1,4 @@
-"""The nemesis: it causes faults of each kind at random times, and ends them again."""
+"""Injects faults at random times, and ends each after a random duration."""
 
 from collections.abc import Callable
 
@@ -11,7 +11,7 @@ from .server import SimulatedServer
 
 
 class Nemesis:
-    """Causes faults until stop()."""
+    """Injects the faults enabled for this seed between `start` and `stop`."""
 
     def __init__(self, cluster: SimulatedCluster) -> None:
         self._cluster = cluster
@@ -19,7 +19,7 @@ class Nemesis:
         self._random = cluster.timeline.random
         self._stopped = False
         self._isolated_until = 0
-        self._strikes: dict[str, Callable[[], None]] = {
+        self._faults: dict[str, Callable[[], None]] = {
             "crash": self._crash,
             "crash_all": self._crash_all,
             "pause": self._pause,
@@ -35,31 +35,30 @@ class Nemesis:
         }
 
     def start(self) -> None:
-        """Begin to cause faults."""
-        for kind in self._timeline.swarm.strikes:
-            self._timeline.after(self._until_next(kind), self._strike, kind)
+        for kind in self._timeline.swarm.faults:
+            self._timeline.after(self._until_next(kind), self._inject, kind)
 
     def stop(self) -> None:
-        """Cause no more faults; those under way are not ended by this."""
+        """Stop injecting faults. Those already in progress continue."""
         self._stopped = True
 
-    def _strike(self, kind: str) -> None:
+    def _inject(self, kind: str) -> None:
         if self._stopped:
             return
         if self._cluster.running():
-            self._strikes[kind]()
-            self._timeline.facts[f"strikes: {kind}"] += 1
-        self._timeline.after(self._until_next(kind), self._strike, kind)
+            self._faults[kind]()
+            self._timeline.facts[f"faults: {kind}"] += 1
+        self._timeline.after(self._until_next(kind), self._inject, kind)
 
     def _until_next(self, kind: str) -> int:
-        return units_until(self._random, self._timeline.swarm.strikes[kind])
+        return units_until(self._random, self._timeline.swarm.faults[kind])
 
-    def _some_time(self) -> int:
-        """How long a fault lasts: mostly about an election timeout, sometimes much longer."""
+    def _fault_duration(self) -> int:
+        """Draw a fault's duration: usually near an election timeout, sometimes much longer."""
         return units_until(self._random, self._random.choice((2, 10, 20, 50)))
 
     def _crash(self) -> None:
-        """Crash a server at once, or in the middle of its next duties."""
+        """Crash a server, either now or partway through its upcoming work."""
         victim = self._cluster.pick(leader=self._random.random() < 0.4)
         if self._random.random() < 0.4:
             victim.crash()
@@ -73,93 +72,93 @@ class Nemesis:
     def _pause(self) -> None:
         victim = self._cluster.pick(leader=self._random.random() < 0.4)
         victim.pause(in_turn=self._random.random() < 0.5)
-        self._timeline.after(self._some_time(), lambda _: victim.resume())
+        self._timeline.after(self._fault_duration(), lambda _: victim.resume())
 
     def _cut_link(self) -> None:
         one, other = self._pair()
-        self._cut([(one, other), (other, one)], self._some_time())
+        self._cut([(one, other), (other, one)], self._fault_duration())
 
     def _cut_one_way(self) -> None:
-        self._cut([self._pair()], self._some_time())
+        self._cut([self._pair()], self._fault_duration())
 
     def _partition(self) -> None:
         ids = list(self._cluster.disks)
         self._random.shuffle(ids)
         size = self._random.randint(1, len(ids) - 1)
-        self._separate(ids[:size], ids[size:], self._some_time())
+        self._separate(ids[:size], ids[size:], self._fault_duration())
 
     def _isolate_leader(self) -> None:
-        """Cut a leader off for about an election, at a moment when its lease could be wrong."""
+        """Partition a leader for about one election, in a way that stresses its lease."""
         if self._isolated_until > self._timeline.now:
             return
         victim = self._cluster.pick(leader=True)
         others = [other for other in self._cluster.disks if other != victim.server_id]
         units = 2 * TICK * self._random.randint(*self._timeline.swarm.config[:2])
         self._isolated_until = self._timeline.now + units
-        malice = self._random.choice(
-            (None, None, self._hand_over, self._turn_clocks, self._restart_rest)
+        extra_fault = self._random.choice(
+            (None, None, self._hand_over, self._skew_clocks, self._restart_others)
         )
-        if malice:
-            malice(victim)
+        if extra_fault:
+            extra_fault(victim)
         self._separate([victim.server_id], others, units)
 
     def _hand_over(self, victim: SimulatedServer) -> None:
-        """Let the leader start a transfer just before it is cut off."""
-        victim.ask(core.transfer_leader, self._random.choice(sorted(self._cluster.disks)))
-        victim.act()
+        """Start a leadership transfer just before the leader is partitioned."""
+        victim.call(core.transfer_leader, self._random.choice(sorted(self._cluster.disks)))
+        victim.run_turn()
 
-    def _turn_clocks(self, victim: SimulatedServer) -> None:
-        """Make the leader's clock as slow, and all others as fast, as the configuration allows."""
+    def _skew_clocks(self, victim: SimulatedServer) -> None:
+        """Make the leader's clock as slow, and the others as fast, as the settings allow."""
         percent = self._timeline.swarm.clock_percent
         for server in self._cluster.running():
-            wrong = percent if server is victim else -percent
-            self._cluster.set_clock(server, TICK * (100 + wrong) // 100)
+            skew = percent if server is victim else -percent
+            self._cluster.set_clock(server, TICK * (100 + skew) // 100)
 
-    def _restart_rest(self, victim: SimulatedServer) -> None:
-        """Restart all others: they forget the leader, but must still respect its lease."""
+    def _restart_others(self, victim: SimulatedServer) -> None:
+        """Restart the other servers, which forget the leader but must still honor its lease."""
         for server in self._cluster.running():
             if server is not victim:
                 server.crash()
 
     def _depose(self) -> None:
-        """Isolate a leader for a while, and when it returns, crash the leader that replaced it.
+        """Isolate a leader for a while, then crash its replacement as the partition heals.
 
-        This makes logs diverge: the outdated log may be the longer one.
+        This produces divergent logs, in which the outdated log may be the longer one.
         """
         victim = self._cluster.pick(leader=True)
         others = [other for other in self._cluster.disks if other != victim.server_id]
         links = [(victim.server_id, other) for other in others]
         cut = self._cluster.network.cut(links + [(other, one) for one, other in links])
-        self._timeline.note(victim.server_id, "is alone")
-        alone = self._timeline.swarm.config.election_ticks_max * self._random.randint(1, 3)
-        self._timeline.after(alone * TICK, self._bring_back, (cut, victim))
+        self._timeline.note(victim.server_id, "is isolated")
+        ticks = self._timeline.swarm.config.election_ticks_max * self._random.randint(1, 3)
+        self._timeline.after(ticks * TICK, self._rejoin, (cut, victim))
 
-    def _bring_back(self, isolated: tuple[frozenset[Link], SimulatedServer]) -> None:
+    def _rejoin(self, isolated: tuple[frozenset[Link], SimulatedServer]) -> None:
         cut, victim = isolated
-        self._mend(cut)
+        self._heal(cut)
         leaders = [server for server in self._cluster.running() if server.is_leader]
         for server in leaders if not self._stopped else ():
             if server is not victim:
                 server.crash()
 
-    def _separate(self, ours: list[int], theirs: list[int], units: int) -> None:
-        links = [(one, other) for one in ours for other in theirs]
+    def _separate(self, side: list[int], other_side: list[int], units: int) -> None:
+        links = [(one, other) for one in side for other in other_side]
         back = [(other, one) for one, other in links]
         self._cut(self._random.choice((links + back, links + back, links, back)), units)
 
     def _cut(self, links: list[Link], units: int) -> None:
-        self._timeline.note(0, "cut:", links)
+        self._timeline.note(0, "partitioned:", links)
         cut = self._cluster.network.cut(links)
-        self._timeline.after(units, self._mend, cut)
+        self._timeline.after(units, self._heal, cut)
 
-    def _mend(self, cut: frozenset[Link]) -> None:
-        self._timeline.note(0, "mended:", sorted(cut))
+    def _heal(self, cut: frozenset[Link]) -> None:
+        self._timeline.note(0, "healed:", sorted(cut))
         self._cluster.network.mend(cut)
 
     def _stall_disk(self) -> None:
         victim = self._cluster.pick(leader=self._random.random() < 0.4)
-        self._timeline.note(victim.server_id, "its disk stalls")
-        victim.writer.stalled_until = self._timeline.now + self._some_time()
+        self._timeline.note(victim.server_id, "disk stalls")
+        victim.writer.stalled_until = self._timeline.now + self._fault_duration()
 
     def _clock(self) -> None:
         self._cluster.set_clock(self._cluster.pick(), self._cluster.draw_clock())

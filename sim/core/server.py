@@ -1,7 +1,7 @@
-"""A simulated server from one start to the next crash: a Raft core and a driver around it.
+"""A simulated server, from one start until the next crash: a Raft core and its driver.
 
-The driver does the core's duties in their order, and a crash may come between any two of them.
-After a crash only the disk is left, and a new SimulatedServer starts from it.
+The driver processes each `Ready` in order, and may crash between any two steps. Only the disk
+survives, and a new `SimulatedServer` starts from it.
 """
 
 from collections.abc import Callable
@@ -14,36 +14,37 @@ from ...raft import core
 from ...raft.reads import has_lease
 from ...raft.state.record import CommittedEntries, Raft, Ready, Role, Write
 from ...raftstore.store import idle_ticks
-from ..invariants.core import Laws, pending_effects
+from ..invariants.core import Invariants
+from ..invariants.core import pending_effects
 from ..network import Network
 from ..timeline import Timeline
 from ..transcript import describe
-from . import fuse
+from . import partial_ready
 from .disk import SimulatedDisk
 from .machine import SimulatedState
 from .service import Service
-from .snapshots import Arrived, ReceivedSnapshot, SentSnapshots
+from .snapshots import ReceivedSnapshot, SentSnapshots, StagedChunk
 from .writer import SimulatedWriter
 
 P = ParamSpec("P")
-Answer = TypeVar("Answer")
+R = TypeVar("R")
 
 
 class Read(NamedTuple):
-    """A client's read; like a message it waits for the server's next turn."""
+    """A client read. Like a message, it is queued until the server's next turn."""
 
     context: int
     lease: bool
 
 
 class SimulatedServer:
-    """A core, its state machine and its driver; a crash loses all of it."""
+    """The volatile state of one server: its core, state machine and driver."""
 
     def __init__(
         self,
         timeline: Timeline,
         network: Network,
-        laws: Laws,
+        invariants: Invariants,
         server_id: int,
         disk: SimulatedDisk,
         tick_units: int,
@@ -53,37 +54,37 @@ class SimulatedServer:
         self.disk = disk
         self.is_alive = True
         self.is_paused = False
-        self.fuse = 0  # n: it crashes instead of doing its n-th duty from now; 0: never
+        self.fuse = 0  # crash countdown: if n > 0, crash instead of the n-th next step
         self.tick_units = tick_units
         self._timeline = timeline
         self._network = network
-        self._laws = laws
+        self._invariants = invariants
         self._on_crash = on_crash
         self._inbox: list[Message | Read] = []
-        self._taken: list[Message | Read] = []  # out of the inbox in this turn, and not stepped yet
+        self._taken: list[Message | Read] = []  # taken from the inbox but not yet stepped
         self._turn_due = False
         self._pauses_in_turn = False
         self._ticks_due = 0
-        self._backlog: list[tuple[Callable[[Any], None], Any]] = []  # what ended during a pause
+        self._backlog: list[tuple[Callable[[Any], None], Any]] = []  # I/O completed during a pause
         self._incoming = ReceivedSnapshot()
         self._outgoing = SentSnapshots()
         random = Random(timeline.random.getrandbits(32))
         self.raft = core.start(0, server_id, timeline.swarm.config, random, disk.load())
-        self.service = Service(timeline, laws, disk.state)
-        self.writer = SimulatedWriter(timeline, laws, server_id, disk, self._on_durable)
-        laws.on_start(self.raft)
+        self.service = Service(timeline, invariants, disk.state)
+        self.writer = SimulatedWriter(timeline, invariants, server_id, disk, self._on_durable)
+        invariants.on_start(self.raft)
         timeline.after(timeline.random.randrange(tick_units), self._on_tick)
         timeline.note(server_id, "starts", disk.hard_state)
 
     def __str__(self) -> str:
         raft, log = self.raft, self.raft.log
         role = f"paused {raft.role.value}" if self.is_paused else raft.role.value
-        marks = f"log {log.truncated_index}..{log.stable_index}..{log.last_index}"
+        indexes = f"log {log.truncated_index}..{log.stable_index}..{log.last_index}"
         applied = f"commit {raft.commit_index}, applied {raft.last_applied}"
         members = describe(raft.membership)
         return (
             f"S{self.server_id} {role} in term {raft.current_term}, leader S{raft.leader_id}, "
-            f"{marks}, {applied}, members {members}"
+            f"{indexes}, {applied}, members {members}"
         )
 
     @property
@@ -93,50 +94,50 @@ class SimulatedServer:
 
     @property
     def is_leader(self) -> bool:
-        """Whether it runs and believes that it is the leader."""
+        """Whether the server is running and thinks it is the leader."""
         return self.is_running and self.raft.role is Role.LEADER
 
-    # Events from outside
+    # External events
 
     def receive(self, message: Message) -> None:
-        """A message arrives; it waits for the next turn."""
+        """Queue a message for the next turn."""
         self._inbox.append(message)
         self._wake()
 
-    def ask(
-        self, event: Callable[Concatenate[Raft, P], Answer], *arguments: P.args, **named: P.kwargs
-    ) -> Answer:
-        """Call a function of the core: a user's request, or a report of the driver."""
-        answer = event(self.raft, *arguments, **named)
-        self._timeline.note(self.server_id, f"{event.__name__} {arguments} ->", answer)
-        self._laws.observe(self.raft)
+    def call(
+        self, event: Callable[Concatenate[Raft, P], R], *args: P.args, **kwargs: P.kwargs
+    ) -> R:
+        """Call a function of the core, check the invariants, and schedule a turn."""
+        result = event(self.raft, *args, **kwargs)
+        self._timeline.note(self.server_id, f"{event.__name__} {args} ->", result)
+        self._invariants.observe(self.raft)
         self._wake()
-        return answer
+        return result
 
     def read(self, context: int, *, lease: bool) -> None:
-        """A client reads; the answer must include everything that is committed by now."""
+        """Queue a read, which must observe everything committed so far."""
         self.service.expect(context)
         self._inbox.append(Read(context, lease))
         self._wake()
 
-    def act(self) -> None:
-        """Take a turn now, without waiting for more messages."""
+    def run_turn(self) -> None:
+        """Run a turn immediately."""
         self._turn()
 
     def save(self) -> None:
-        """Start to save the state in the background."""
+        """Start saving the state machine in the background."""
         self._timeline.after(self._timeline.swarm.save_units, self._on_saved, self.service.state)
 
     def abort_snapshots(self) -> None:
-        """Lose the snapshots that this server sends, and the one that it receives."""
+        """Discard all outgoing and incoming snapshots."""
         self._outgoing.clear()
         receiving = self.raft.receiving
         if receiving is not None:
             index = receiving.snapshot.last_included_index
-            self.ask(core.snapshot_refused, receiving.source, index)
+            self.call(core.snapshot_refused, receiving.source, index)
 
     def pause(self, *, in_turn: bool = False) -> None:
-        """Stop the process, now or within its next turn; its disk and its peers go on."""
+        """Pause the process, now or in the middle of its next turn. Its disk keeps working."""
         if in_turn:
             self._pauses_in_turn = True
             return
@@ -144,7 +145,7 @@ class SimulatedServer:
         self._timeline.note(self.server_id, "pauses")
 
     def resume(self) -> None:
-        """Continue after a pause; only now the server notices the ticks that have passed."""
+        """Resume after a pause, and deliver the ticks that elapsed during it."""
         self._pauses_in_turn = False
         if not self.is_alive or not self.is_paused:
             return
@@ -153,20 +154,20 @@ class SimulatedServer:
         self._turn_due = False
         if self._taken:
             self._finish_turn()
-        self._hand_in_ticks()
+        self._deliver_ticks()
         backlog, self._backlog = self._backlog, []
         for action, argument in backlog:
             self._when_running(action, argument)
         self._wake()
 
     def heal(self) -> None:
-        """End all faults of this server: no planned crash, no pause, no stalled disk."""
+        """Cancel any scheduled crash, pause or disk stall."""
         self.fuse = 0
         self.writer.heal()
         self.resume()
 
     def crash(self) -> None:
-        """Crash: only the disk is left, with or without the write in flight."""
+        """Crash the server. The write in flight may or may not reach the disk."""
         self.is_alive = False
         self._timeline.note(self.server_id, "crashes")
         self.writer.on_crash()
@@ -192,29 +193,29 @@ class SimulatedServer:
             self._turn()
 
     def _turn(self) -> None:
-        """Take all waiting messages, hand in the ticks that have passed, then step (R2)."""
+        """Collect messages, deliver elapsed ticks, then step, as raft/core.py requires."""
         self._turn_due = False
         self._taken, self._inbox = self._inbox, []
-        self._hand_in_ticks()
+        self._deliver_ticks()
         if self._pauses_in_turn:
             self._pauses_in_turn = False
             self.pause()
         else:
             self._finish_turn()
 
-    def _hand_in_ticks(self) -> None:
+    def _deliver_ticks(self) -> None:
         for _ in range(self._ticks_due if self.is_alive else 0):
             before = pending_effects(self.raft) if idle_ticks(self.raft) else None
             core.tick(self.raft)
             is_idle = before is None or pending_effects(self.raft) == before
-            assert is_idle, "idle: a tick did something although idle_ticks() allowed to sleep"
-            self._laws.observe(self.raft)
-            self._laws.check_bounds(self.raft)
+            assert is_idle, "idle: a tick had an effect although idle_ticks() allowed sleeping"
+            self._invariants.observe(self.raft)
+            self._invariants.check_bounds(self.raft)
         self._ticks_due = 0
 
     def _finish_turn(self) -> None:
-        """Step all messages of this turn, then do the duties that follow."""
-        raft, observe = self.raft, self._laws.observe
+        """Step this turn's messages, then process the resulting `Ready`."""
+        raft, observe = self.raft, self._invariants.observe
         for message in self._taken:
             self._timeline.note(self.server_id, "<-", message)
             if isinstance(message, Read):
@@ -223,11 +224,11 @@ class SimulatedServer:
                 core.step(raft, message)
             observe(raft)
         self._taken.clear()
-        duties = core.ready(raft)
+        ready = core.ready(raft)
         if self.fuse:
-            self._perform_until_crash(duties)
+            self._perform_until_crash(ready)
         else:
-            self._perform(duties)
+            self._perform(ready)
 
     def _on_read(self, read: Read) -> None:
         self._timeline.facts["reads under a lease"] += read.lease and has_lease(self.raft)
@@ -236,8 +237,8 @@ class SimulatedServer:
             self._timeline.note(self.server_id, "refuses:", refusal)
             self.service.forget(read.context)
 
-    def _perform(self, duties: Ready) -> None:
-        soft_state, messages, write, received, wanted, committed, reads = duties
+    def _perform(self, ready: Ready) -> None:
+        soft_state, messages, write, received, to_send, committed, reads = ready
         if soft_state is not None:
             self._timeline.note(self.server_id, "is now", soft_state)
         if messages:
@@ -246,25 +247,25 @@ class SimulatedServer:
             self._start_write(write)
         for chunk in received:
             self._stage(chunk)
-        for chunk in wanted:
+        for chunk in to_send:
             self._send_chunk(chunk)
         if committed is not None:
             self._start_apply(committed)
         for read_state in reads:
             self.service.on_read_state(*read_state)
 
-    def _perform_until_crash(self, duties: Ready) -> None:
-        """Do these duties, or only those before the planned crash."""
-        count = fuse.count_of(duties)
+    def _perform_until_crash(self, ready: Ready) -> None:
+        """Process a `Ready`, stopping at the scheduled crash if it falls within it."""
+        count = partial_ready.count_steps(ready)
         if self.fuse > count:
             self.fuse -= count
-            self._perform(duties)
+            self._perform(ready)
         else:
-            self._perform(fuse.first_of(duties, self.fuse - 1))
+            self._perform(partial_ready.first_steps(ready, self.fuse - 1))
             self.crash()
 
     def _crashes_instead(self) -> bool:
-        """Count one single duty; crash, and return True, if the planned crash comes before it."""
+        """Count one step. If the scheduled crash is due, crash and return True."""
         if self.fuse == 1:
             self.crash()
             return True
@@ -272,7 +273,7 @@ class SimulatedServer:
         return False
 
     def _send(self, messages: tuple[Message, ...]) -> None:
-        self._laws.on_send(messages)
+        self._invariants.on_send(messages)
         self._network.send(messages)
 
     # Disk
@@ -290,7 +291,7 @@ class SimulatedServer:
             self.crash()
 
     def _on_durable(self, write: Write) -> None:
-        """The write is durable; a paused process notices only when it continues."""
+        """Handle a completed write, deferring it if the process is paused."""
         self._when_running(self._finish_write, write)
 
     def _finish_write(self, write: Write) -> None:
@@ -299,16 +300,16 @@ class SimulatedServer:
             self._send(messages[: self.fuse - 1])
             self.crash()
             return
-        self._timeline.note(self.server_id, "has written", write.number)
+        self._timeline.note(self.server_id, "finished write", write.number)
         self._send(messages)
         if write.snapshot is not None:
             self.service.install(self.writer.staged)
         core.persisted(self.raft, write)
-        self._laws.observe(self.raft)
+        self._invariants.observe(self.raft)
         self._wake()
 
     def _on_saved(self, state: SimulatedState) -> None:
-        """The state is durable, unless an installed snapshot is newer."""
+        """Complete a background save, unless a newer snapshot was installed meanwhile."""
         if not self.is_alive or state.last_applied <= self.disk.state.last_applied:
             return
         self.disk.state = state
@@ -316,17 +317,17 @@ class SimulatedServer:
             self._when_running(self._finish_save, state)
 
     def _finish_save(self, state: SimulatedState) -> None:
-        self.ask(core.state_saved, state.last_applied)
+        self.call(core.state_saved, state.last_applied)
 
     def _after(self, units: int, action: Callable[[Any], None], argument: object) -> None:
-        """Finish some work of the server after a delay, if there is one."""
+        """Run `action` after a delay, or immediately if the delay is zero."""
         if units:
             self._timeline.after(units, partial(self._when_running, action), argument)
         else:
             action(argument)
 
     def _when_running(self, action: Callable[[Any], None], argument: object) -> None:
-        """Do this now, or after a pause; never after a crash."""
+        """Run `action` now, or on resume if paused, or never if crashed."""
         if self.is_paused:
             self._backlog.append((action, argument))
         elif self.is_alive:
@@ -341,40 +342,40 @@ class SimulatedServer:
     def _finish_apply(self, _: object) -> None:
         if self.service.apply_next():
             core.applied(self.raft, self.service.state.last_applied)
-            self._laws.observe(self.raft)
+            self._invariants.observe(self.raft)
             self._wake()
 
     # Snapshots
 
-    def _send_chunk(self, wanted: InstallSnapshot) -> None:
+    def _send_chunk(self, request: InstallSnapshot) -> None:
         swarm = self._timeline.swarm
-        if wanted.offset == 0 and self.disk.state.last_applied == wanted.last_included_index:
+        if request.offset == 0 and self.disk.state.last_applied == request.last_included_index:
             self._outgoing.pin(self.disk.state, swarm.snapshot_padding)
-        chunk = self._outgoing.filled(wanted, swarm.chunk_bytes)
+        chunk = self._outgoing.read_chunk(request, swarm.chunk_bytes)
         if chunk is None:
-            self._timeline.facts["snapshots given up"] += 1
-            self.ask(core.snapshot_failed, wanted.target)
+            self._timeline.facts["snapshots abandoned"] += 1
+            self.call(core.snapshot_failed, request.target)
             return
         self._send((chunk,))
         self._timeline.facts["chunks sent"] += 1
-        self.ask(core.snapshot_sent, chunk)
+        self.call(core.snapshot_sent, chunk)
 
     def _stage(self, chunk: InstallSnapshot) -> None:
-        arrived = self._incoming.stage(chunk)
-        self._after(self._timeline.swarm.stage_units, self._finish_staging, arrived)
+        staged = self._incoming.stage(chunk)
+        self._after(self._timeline.swarm.stage_units, self._finish_staging, staged)
 
-    def _finish_staging(self, arrived: Arrived) -> None:
-        chunk, next_offset, state = arrived
+    def _finish_staging(self, staged: StagedChunk) -> None:
+        chunk, next_offset, state = staged
         index = chunk.last_included_index
         if chunk.done and state is None:
             self._timeline.facts["snapshots refused"] += 1
-            self.ask(core.snapshot_refused, chunk.source, index)
+            self.call(core.snapshot_refused, chunk.source, index)
             return
         if state is not None and not self._is_installing():
             self.writer.staged = state
-        self.ask(core.snapshot_staged, chunk.source, index, next_offset)
+        self.call(core.snapshot_staged, chunk.source, index, next_offset)
 
     def _is_installing(self) -> bool:
-        """Whether the core is installing a verified snapshot, which no other may replace."""
+        """Return whether a verified snapshot is being installed, and so cannot be replaced."""
         receiving = self.raft.receiving
         return receiving is not None and receiving.verified

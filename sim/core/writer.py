@@ -1,36 +1,36 @@
-"""A server's simulated LogWriter: one write at a time, delays, and what a crash keeps."""
+"""A simulated log writer, with random latency, stalls and crash outcomes."""
 
 from collections.abc import Callable
 
 from ...raft.state.record import Write
-from ..invariants.core import Laws
+from ..invariants.core import Invariants
 from ..timeline import Timeline
 from .disk import SimulatedDisk
 from .machine import SimulatedState
 
 
 class SimulatedWriter:
-    """Takes a write, and reports when it is durable."""
+    """Runs one write at a time, and calls `on_durable` when it completes."""
 
     def __init__(
         self,
         timeline: Timeline,
-        laws: Laws,
+        invariants: Invariants,
         server_id: int,
         disk: SimulatedDisk,
         on_durable: Callable[[Write], None],
     ) -> None:
         self.stalled_until = 0
-        self.staged = SimulatedState()  # what the next write installs if it carries a snapshot
+        self.staged = SimulatedState()  # the state that the next snapshot write installs
         self._timeline = timeline
-        self._laws = laws
+        self._invariants = invariants
         self._server_id = server_id
         self._disk = disk
-        self._tell = on_durable
+        self._notify = on_durable
         self._writing: Write | None = None
 
     def start(self, write: Write) -> int:
-        """Start a write, and return how long it takes."""
+        """Start a write, and return how long it will take."""
         assert self._writing is None, "a second write while one is in flight"
         self._writing = write
         swarm = self._timeline.swarm
@@ -45,13 +45,13 @@ class SimulatedWriter:
         return self._writing is write
 
     def heal(self) -> None:
-        """End a stall: the write in flight becomes durable at once."""
+        """End any stall, so that the write in flight completes immediately."""
         self.stalled_until = 0
         if self._writing is not None:
             self._timeline.after(1, self._on_durable, self._writing)
 
     def on_crash(self) -> None:
-        """Keep the write in flight, or lose it, or keep only the state of its snapshot."""
+        """Randomly keep the write in flight, lose it, or keep only its snapshot's state."""
         write, self._writing = self._writing, None
         if write is None:
             return
@@ -59,21 +59,21 @@ class SimulatedWriter:
         if chance < 0.4:
             self._store(write)
         elif chance < 0.8 and write.snapshot is not None:
-            self._laws.on_write(self._server_id, write, self.staged)
+            self._invariants.on_write(self._server_id, write, self.staged)
             self._disk.install(write.snapshot, self.staged)
-            self._timeline.facts["installs cut off"] += 1
+            self._timeline.facts["installs interrupted"] += 1
 
     def _on_durable(self, write: Write) -> None:
         if self._writing is write:
             self._writing = None
             self._store(write)
-            self._tell(write)
+            self._notify(write)
 
     def _store(self, write: Write) -> None:
-        self._laws.on_write(self._server_id, write, self.staged)
+        self._invariants.on_write(self._server_id, write, self.staged)
         if write.snapshot is not None:
             self._disk.install(write.snapshot, self.staged)
         self._disk.store(write)
         self._timeline.facts["writes"] += 1
         self._timeline.facts["snapshots installed"] += write.snapshot is not None
-        self._timeline.facts["logs cut"] += write.base is not None
+        self._timeline.facts["log compactions"] += write.base is not None

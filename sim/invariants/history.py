@@ -1,4 +1,4 @@
-"""All entries that any server of a world has committed: one list, which only grows."""
+"""The append-only record of every entry that any server has committed."""
 
 from bisect import bisect_left
 from collections import Counter
@@ -14,7 +14,7 @@ class History:
     def __init__(self, membership: Membership, facts: Counter[str]) -> None:
         self.entries: list[Entry | None] = [None]  # nothing is at index 0
         self.terms = [0]
-        self.committed_in = [0]  # the term of the leader that committed the entry; it never falls
+        self.committed_in = [0]  # the committing leader's term, which never decreases
         self.digests = [0]
         self.memberships = [(0, membership)]
         self.last_index = 0
@@ -22,8 +22,8 @@ class History:
         self._facts = facts
 
     def extend(self, entry: Entry, leader_term: int) -> None:
-        """Add a committed entry: each command only once, each membership only by a legal step."""
-        assert leader_term >= self.committed_in[-1], "commit: by a leader of the past"
+        """Record a commit, checking for duplicate commands and illegal membership changes."""
+        assert leader_term >= self.committed_in[-1], "commit: by a deposed leader"
         self.last_index += 1
         if entry.kind == COMMAND:
             assert entry.payload not in self.payloads, f"exactly once: {entry.payload!r} again"
@@ -39,31 +39,31 @@ class History:
         self.digests.append(digest_after(self.digests[-1], entry))
 
     def last_before(self, term: int) -> int:
-        """The last entry committed before this term; the leader of this term must hold it."""
+        """Return the last index committed before `term`, which that term's leader must have."""
         return bisect_left(self.committed_in, term) - 1
 
     def membership_at(self, index: int) -> tuple[int, Membership]:
-        """The last committed membership up to index, with its own index."""
-        return next(found for found in reversed(self.memberships) if found[0] <= index)
+        """Return the last committed `(index, membership)` at or before `index`."""
+        return next(item for item in reversed(self.memberships) if item[0] <= index)
 
     def check_base(self, base: Snapshot) -> None:
-        """Assert that a log may start after this: the index is committed, term and members fit.
+        """Assert that a compaction point is committed, with the right term and membership.
 
-        The first membership is in no log, so a server that joined later may not know it yet.
+        The initial membership is not in the log, so a server that joined later may not know it.
         """
-        self._check_place(base)
-        at, membership = self.membership_at(base.last_included_index)
-        known = membership == base.membership or (at == 0 and base.membership == Membership())
-        assert known, f"compaction: other members at {base.last_included_index}"
+        self._check_committed(base)
+        index, membership = self.membership_at(base.last_included_index)
+        valid = membership == base.membership or (index == 0 and base.membership == Membership())
+        assert valid, f"compaction: wrong membership at {base.last_included_index}"
 
     def check_snapshot(self, snapshot: Snapshot) -> None:
-        """Assert that this snapshot may replace a log: index, term and members fit."""
-        self._check_place(snapshot)
+        """Assert that a snapshot is committed, with the right term and membership."""
+        self._check_committed(snapshot)
         _, membership = self.membership_at(snapshot.last_included_index)
-        known = membership == snapshot.membership
-        assert known, f"snapshot: other members at {snapshot.last_included_index}"
+        valid = membership == snapshot.membership
+        assert valid, f"snapshot: wrong membership at {snapshot.last_included_index}"
 
-    def _check_place(self, snapshot: Snapshot) -> None:
+    def _check_committed(self, snapshot: Snapshot) -> None:
         index, term, _ = snapshot
         assert index <= self.last_index, f"compaction: {index} is not committed"
         assert self.terms[index] == term, f"compaction: {index} was committed in another term"
@@ -82,18 +82,18 @@ class History:
 
 def check_step(old: Membership, new: Membership) -> None:
     """Assert that the new membership may follow the old one (thesis §4)."""
-    gone = old.servers() - new.servers()
-    assert set(old.removed) <= set(new.removed), "membership: a removed server's id was forgotten"
-    assert gone <= set(new.removed), "membership: a server went, and its id may be used again"
+    dropped = old.servers() - new.servers()
+    assert set(old.removed) <= set(new.removed), "membership: a removed ID was dropped"
+    assert dropped <= set(new.removed), "membership: a server left without being marked removed"
     assert not new.servers() & set(old.removed), "membership: a removed server came back"
-    assert set(new.voters) <= old.servers(), "membership: a newcomer votes without being a learner"
+    assert set(new.voters) <= old.servers(), "membership: a new voter was never a learner"
     if old.outgoing:
         learners = set(old.learners) | set(old.learners_next)
         assert not new.outgoing, "membership: joint after joint"
-        assert new.voters == old.voters, "membership: leaving a joint one changed its voters"
-        assert set(new.learners) == learners, "membership: leaving a joint one changed learners"
+        assert new.voters == old.voters, "membership: ending joint consensus changed voters"
+        assert set(new.learners) == learners, "membership: ending joint consensus changed learners"
     elif new.outgoing:
-        assert new.outgoing == old.voters, "membership: a joint one without the old majority"
+        assert new.outgoing == old.voters, "membership: outgoing differs from the old voters"
     else:
         changed = set(new.voters) ^ set(old.voters)
-        assert len(changed) <= 1, "membership: two voters changed without a joint one"
+        assert len(changed) <= 1, "membership: two voters changed without joint consensus"

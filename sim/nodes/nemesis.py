@@ -23,7 +23,7 @@ class NodeNemesis(Nemesis):
         self._clerks = clerks
         self._operator = operator
         self._copies: dict[int, NodeDisk] = {}
-        self._strikes |= {
+        self._faults |= {
             "stall_disk": self._stall_node_disk,
             "disk_full": self._disk_full,
             "lose_disk": self._lose_disk,
@@ -40,7 +40,7 @@ class NodeNemesis(Nemesis):
         """A disk writes nothing for a while."""
         victim = self._nodes.pick(leader=self._random.random() < 0.4)
         self._timeline.note(victim.number, "its disk stalls")
-        victim.disk.stalled_until = self._timeline.now + self._some_time()
+        victim.disk.stalled_until = self._timeline.now + self._fault_duration()
 
     def _disk_full(self) -> None:
         """A disk has only its reserve left for a while, or nothing; a restart changes nothing."""
@@ -48,7 +48,7 @@ class NodeNemesis(Nemesis):
         disk = self._nodes.disks[number]
         disk.state.has_space, disk.is_full = False, self._random.random() < 0.5
         self._timeline.note(number, "its disk is full")
-        self._timeline.after(self._some_time(), self._empty, disk)
+        self._timeline.after(self._fault_duration(), self._empty, disk)
 
     def _lose_disk(self) -> None:
         self._operator.wipe(self._nodes.pick(leader=self._random.random() < 0.4).number)
@@ -91,12 +91,14 @@ class NodeNemesis(Nemesis):
             nodes = list(self._nodes.disks)
         for node in nodes:
             self._nodes.client_network.cut((clerk, node))
-            self._timeline.after(self._some_time(), self._nodes.client_network.mend, (clerk, node))
+            self._timeline.after(
+                self._fault_duration(), self._nodes.client_network.mend, (clerk, node)
+            )
 
     def _pause_clerk(self) -> None:
         clerk = self._clerks.pick()
         clerk.pause()
-        self._timeline.after(self._some_time(), self._resume_clerk, clerk)
+        self._timeline.after(self._fault_duration(), self._resume_clerk, clerk)
 
     def _resume_clerk(self, clerk: SimulatedClerk) -> None:
         clerk.resume()

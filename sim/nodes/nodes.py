@@ -9,7 +9,7 @@ from ..bootstrap import ASK_TICKS, WaitingNodes, new_member_state
 from ..invariants.calls import ClientCalls
 from ..invariants.nodes import NodeLaws
 from ..network import Network
-from ..swarm import calmed, units_until
+from ..swarm import units_until, without_faults
 from ..timeline import Timeline
 from ..transcript import TICK
 from .client_network import ClientNetwork
@@ -69,7 +69,7 @@ class Nodes:
 
     def heal(self) -> None:
         """End every fault: all nodes run, and their disks work."""
-        self.timeline.swarm = calmed(self.timeline.swarm)
+        self.timeline.swarm = without_faults(self.timeline.swarm)
         self.client_network.plan = calmed_plan(self.client_network.plan)
         self.timeline.note(0, "all faults end")
         self.network.mend_all()

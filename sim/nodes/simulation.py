@@ -3,7 +3,7 @@
 from collections import Counter
 from random import Random
 
-from ..core.simulation import settling
+from ..core.simulation import settling_time
 from ..members import Operator
 from ..timeline import Timeline
 from ..transcript import TICK, Transcript
@@ -18,7 +18,7 @@ FOUNDING_TICKS_MAX = 300
 """The usual time of faults starts when the founding has ended, or after this many ticks."""
 
 
-class NodeWorld:
+class NodeSimulation:
     """The nodes, their clerks, and the nemesis that causes faults."""
 
     def __init__(self, seed: int, transcript: Transcript) -> None:
@@ -26,14 +26,14 @@ class NodeWorld:
         self.seed = seed
         self.swarm, self.plan = draw_nodes(random)
         self.timeline = Timeline(random, self.swarm, transcript)
-        self.timeline.note(0, "the world is", self.swarm)
+        self.timeline.note(0, "configuration", self.swarm)
         self.timeline.note(0, "its nodes and clerks are", self.plan)
         keys = [b"key%d" % number for number in range(self.plan.keys)]
         self.cluster = Nodes(self.timeline, self.plan, keys)
         self.clerks = SimulatedClerks(self.cluster.shared, self.cluster.calls, keys)
         self.operator = Operator(self.cluster, self.clerks)
         self.nemesis = NodeNemesis(self.cluster, self.clerks, self.operator)
-        settling_units = settling(self.swarm)
+        settling_units = settling_time(self.swarm)
         watchers = [SimulatedWatcher(self.cluster, self.clerks.of_watchers, keys) for _ in range(2)]
         self.healing = NodeHealing(self.cluster, self.clerks, watchers, keys, settling_units)
 

@@ -4,7 +4,7 @@ from random import Random
 from typing import NamedTuple
 
 from ...kv.state.sessions import SESSION_IDLE_MS
-from ..swarm import STRIKES, Swarm, draw, units_until
+from ..swarm import FAULTS, Swarm, draw, units_until
 
 __all__ = ["NODE_STRIKES", "NodePlan", "calmed_plan", "draw_nodes", "units_until"]
 
@@ -68,14 +68,14 @@ def draw_nodes(random: Random) -> tuple[Swarm, NodePlan]:
     swarm = swarm._replace(
         voters=random.choice((1, 3, 3, 3, 3, 3, 5)),
         learners=0,
-        strikes=_some(random, STRIKES | NODE_STRIKES),
+        faults=_some(random, FAULTS | NODE_STRIKES),
         requests={},
         chunk_bytes=max(swarm.chunk_bytes, CHUNK_BYTES_MIN),
     )
     if swarm.voters == 1:
         lonely = ("cut_link", "cut_one_way", "partition", "isolate_leader", "depose")
-        strikes = {kind: mean for kind, mean in swarm.strikes.items() if kind not in lonely}
-        swarm = swarm._replace(strikes=strikes)
+        faults = {kind: mean for kind, mean in swarm.faults.items() if kind not in lonely}
+        swarm = swarm._replace(faults=faults)
     return swarm, _draw_plan(random)
 
 

@@ -1,4 +1,4 @@
-"""Each law of the simulated world notices a violation."""
+"""Tests that each invariant of the core simulation detects a violation."""
 
 import re
 from collections import Counter
@@ -26,361 +26,338 @@ from kvorum.raft.state.progress import Progress
 from kvorum.raft.state.record import CommittedEntries, RaftConfig, Role, Write
 from kvorum.sim.core.disk import SimulatedDisk
 from kvorum.sim.core.machine import SimulatedState
-from kvorum.sim.invariants.core import Laws
+from kvorum.sim.invariants.core import Invariants
 from kvorum.sim.invariants.history import check_step
 
 TRIO = Membership((1, 2, 3))
 
 
 def commands(*terms: int):
-    """Commands of these terms, each with another payload."""
-    return tuple(Entry(term, COMMAND, b"%d" % at) for at, term in enumerate(terms, 1))
+    """Return one command per term, each with a distinct payload."""
+    return tuple(Entry(term, COMMAND, b"%d" % index) for index, term in enumerate(terms, 1))
 
 
-class Court:
-    """Three servers at term 1 with the same two durable entries, and the laws that watch them."""
+class Harness:
+    """Three servers in term 1 with two durable entries each, and their invariant checker."""
 
     def __init__(self, members: Membership = TRIO) -> None:
-        self.disks = {each: SimulatedDisk(Snapshot(0, 0, members)) for each in (1, 2, 3)}
-        self.laws = Laws(members, self.disks, Counter())
+        self.disks = {server: SimulatedDisk(Snapshot(0, 0, members)) for server in (1, 2, 3)}
+        self.invariants = Invariants(members, self.disks, Counter())
         self.rafts = {}
         for server, disk in self.disks.items():
             disk.hard_state = HardState(1, 1, 0)
             disk.entries += commands(1, 1)
             self.rafts[server] = core.start(0, server, RaftConfig(), Random(1), disk.load())
-            self.laws.on_start(self.rafts[server])
+            self.invariants.on_start(self.rafts[server])
 
     def elect(self, server, term=1, voters=(1, 2, 3)):
-        """Let a server lead, by durable votes that the laws have seen."""
+        """Make `server` the leader, with durable votes that the checker has seen."""
         for voter in voters:
             self.disks[voter].hard_state = HardState(term, server, 0)
             vote = RequestVoteReply(0, voter, server, term, vote_granted=True)
-            self.laws.on_send([vote] if voter != server else [])
+            self.invariants.on_send([vote] if voter != server else [])
         raft = self.rafts[server]
         raft.current_term, raft.role = term, Role.LEADER
         raft.log.append([Entry(term, COMMAND, b"first of %d" % term)])
-        self.laws.observe(raft)
+        self.invariants.observe(raft)
         return raft
 
     def commit(self, server, index, holders=(1, 2, 3)):
-        """Let a leader commit entries that these servers have on their disks."""
+        """Make a leader commit up to `index`, with its log stored on `holders`."""
         raft = self.rafts[server]
         for holder in holders:
             self.disks[holder].entries[:] = raft.log.between(1, raft.log.last_index)
         raft.commit_index = index
-        self.laws.observe(raft)
+        self.invariants.observe(raft)
 
     def write(self, server, hard_state, first_index=3, entries=(), snapshot=None, base=None):
-        """Let a write become durable."""
+        """Pass a write to the checker."""
         write = Write(1, hard_state, snapshot, base, first_index, tuple(entries), ())
-        self.laws.on_write(server, write, SimulatedState(snapshot[0], 0) if snapshot else None)
+        self.invariants.on_write(
+            server, write, SimulatedState(snapshot[0], 0) if snapshot else None
+        )
 
 
 @pytest.fixture
-def court():
-    """A new court for every test."""
-    return Court()
+def harness():
+    return Harness()
 
 
-def breaks(law):
-    """Expect this law to be broken."""
-    return pytest.raises(AssertionError, match=re.escape(law))
+def violates(message):
+    """Expect an invariant violation with this message."""
+    return pytest.raises(AssertionError, match=re.escape(message))
 
 
-def test_two_leaders_of_one_term_are_seen(court):
-    """Election safety: at most one leader a term (§5.2)."""
-    court.elect(1)
-    court.rafts[2].role = Role.LEADER
+def test_detects_two_leaders_in_one_term(harness):
+    harness.elect(1)
+    harness.rafts[2].role = Role.LEADER
 
-    with breaks("election safety: S1 and S2 lead term 1"):
-        court.laws.observe(court.rafts[2])
-
-
-def test_a_leader_without_a_majority_is_seen(court):
-    """Election safety: the laws count the votes that servers have sent."""
-    with breaks("election safety: elected without a majority"):
-        court.elect(2, term=2, voters=(2,))
+    with violates("election safety: S1 and S2 lead term 1"):
+        harness.invariants.observe(harness.rafts[2])
 
 
-def test_a_leader_that_lacks_a_committed_entry_is_seen(court):
-    """Leader completeness (§5.4)."""
-    court.elect(1)
-    court.commit(1, 3)
-
-    with breaks("leader completeness: S2 leads term 2 without entry 3"):
-        court.elect(2, term=2)
+def test_detects_leader_elected_without_a_majority(harness):
+    with violates("election safety: elected without a majority"):
+        harness.elect(2, term=2, voters=(2,))
 
 
-def test_a_leader_that_drops_entries_is_seen(court):
-    """Leader append-only (Figure 3)."""
-    raft = court.elect(1)
+def test_detects_leader_missing_a_committed_entry(harness):
+    harness.elect(1)
+    harness.commit(1, 3)
+
+    with violates("leader completeness: S2 leads term 2 without entry 3"):
+        harness.elect(2, term=2)
+
+
+def test_detects_leader_deleting_entries(harness):
+    raft = harness.elect(1)
     raft.log.truncate_from(2)
 
-    with breaks("leader append-only"):
-        court.laws.observe(raft)
+    with violates("leader append-only"):
+        harness.invariants.observe(raft)
 
 
-def test_one_index_and_term_with_two_entries_is_seen(court):
-    """Log matching (§5.3)."""
-    court.write(1, HardState(2, 0, 0), entries=[Entry(2, COMMAND, b"one")])
+def test_detects_different_entries_with_the_same_index_and_term(harness):
+    harness.write(1, HardState(2, 0, 0), entries=[Entry(2, COMMAND, b"one")])
 
-    with breaks("log matching: two entries 3 of term 2"):
-        court.write(2, HardState(2, 0, 0), entries=[Entry(2, COMMAND, b"other")])
-
-
-def test_one_entry_after_two_different_ones_is_seen(court):
-    """Log matching: all earlier entries are the same too (§5.3)."""
-    court.write(1, HardState(3, 0, 0), entries=[Entry(3, COMMAND, b"same")])
-    court.disks[2].entries[1] = Entry(2, COMMAND, b"differs")
-
-    with breaks("log matching"):
-        court.write(2, HardState(3, 0, 0), entries=[Entry(3, COMMAND, b"same")])
+    with violates("log matching: logs differ at or before 3/2"):
+        harness.write(2, HardState(2, 0, 0), entries=[Entry(2, COMMAND, b"other")])
 
 
-def test_a_commit_without_a_durable_majority_is_seen(court):
-    """D2: the laws count disks, not what servers say about each other."""
-    court.elect(1)
+def test_detects_same_entry_after_different_prefixes(harness):
+    harness.write(1, HardState(3, 0, 0), entries=[Entry(3, COMMAND, b"same")])
+    harness.disks[2].entries[1] = Entry(2, COMMAND, b"differs")
 
-    with breaks("commit: entry 3 is not durable on a majority"):
-        court.commit(1, 3, holders=(1,))
-
-
-def test_a_commit_by_counting_an_earlier_term_is_seen(court):
-    """§5.4.2, Figure 8: only an entry of the leader's own term is committed by counting."""
-    court.elect(1, term=2)
-
-    with breaks("commit: an entry of an earlier term was counted"):
-        court.commit(1, 2)
+    with violates("log matching"):
+        harness.write(2, HardState(3, 0, 0), entries=[Entry(3, COMMAND, b"same")])
 
 
-def test_a_commit_that_falls_is_seen(court):
-    """D8: the commit index never falls."""
-    court.elect(1)
-    court.commit(1, 3)
+def test_detects_commit_without_a_durable_majority(harness):
+    harness.elect(1)
 
-    with breaks("monotone: the commit index fell"):
-        court.commit(1, 2)
+    with violates("commit: entry 3 is not durable on a majority"):
+        harness.commit(1, 3, holders=(1,))
 
 
-def test_a_followers_own_commit_is_seen(court):
-    """Only a leader commits; followers learn the commit index."""
-    court.rafts[2].commit_index = 1
+def test_detects_commit_by_counting_an_earlier_term(harness):
+    harness.elect(1, term=2)
 
-    with breaks("commit: S2 invented 1"):
-        court.laws.observe(court.rafts[2])
+    with violates("commit: an entry of an earlier term was counted"):
+        harness.commit(1, 2)
 
 
-def test_a_commit_of_another_entry_is_seen(court):
-    """State machine safety: all servers commit the same entry at an index (§5.4.3)."""
-    court.elect(1)
-    court.commit(1, 3)
-    court.rafts[2].log.append([Entry(2, COMMAND, b"other")])
-    court.rafts[2].commit_index = 3
+def test_detects_decreasing_commit_index(harness):
+    harness.elect(1)
+    harness.commit(1, 3)
 
-    with breaks("state machine safety: S2 has another entry at 3"):
-        court.laws.observe(court.rafts[2])
+    with violates("monotonicity: commit index decreased"):
+        harness.commit(1, 2)
+
+
+def test_detects_commit_by_a_follower(harness):
+    harness.rafts[2].commit_index = 1
+
+    with violates("commit: S2 is ahead at 1"):
+        harness.invariants.observe(harness.rafts[2])
+
+
+def test_detects_commit_of_a_different_entry(harness):
+    harness.elect(1)
+    harness.commit(1, 3)
+    harness.rafts[2].log.append([Entry(2, COMMAND, b"other")])
+    harness.rafts[2].commit_index = 3
+
+    with violates("state machine safety: S2 has a different entry at 3"):
+        harness.invariants.observe(harness.rafts[2])
 
 
 @pytest.mark.parametrize(
-    ("state", "first", "entries", "law"),
+    ("state", "first", "entries", "message"),
     [
-        (SimulatedState(0, 0), 2, commands(1, 1)[1:], "2 is not the next"),
-        (SimulatedState(2, 0), 2, commands(1, 1)[1:], "2 is not the next"),
-        (SimulatedState(0, 0), 1, [Entry(1, COMMAND, b"other")], "other entries from 1 on"),
-        (SimulatedState(0, 0), 1, commands(1, 1, 1, 1), "other entries from 1 on"),
+        (SimulatedState(0, 0), 2, commands(1, 1)[1:], "2 is out of order"),
+        (SimulatedState(2, 0), 2, commands(1, 1)[1:], "2 is out of order"),
+        (SimulatedState(0, 0), 1, [Entry(1, COMMAND, b"other")], "wrong entries from 1"),
+        (SimulatedState(0, 0), 1, commands(1, 1, 1, 1), "wrong entries from 1"),
     ],
 )
-def test_a_wrong_apply_is_seen(court, state, first, entries, law):
-    """State machine safety: every committed entry, in order, each once."""
-    court.elect(1)
-    court.commit(1, 3)
+def test_detects_wrong_or_out_of_order_apply(harness, state, first, entries, message):
+    harness.elect(1)
+    harness.commit(1, 3)
 
-    with breaks(f"state machine safety: {law}"):
-        court.laws.on_apply(state, CommittedEntries(first, tuple(entries)))
-
-
-def test_a_different_state_is_seen(court):
-    """All states at one index are equal."""
-    court.elect(1)
-    court.commit(1, 3)
-
-    with breaks("state machine safety: another state at 2"):
-        court.laws.check_state(SimulatedState(2, digest=7))
+    with violates(f"state machine safety: {message}"):
+        harness.invariants.on_apply(state, CommittedEntries(first, tuple(entries)))
 
 
-def test_a_command_that_commits_twice_is_seen(court):
-    """Exactly once: no command is committed a second time."""
-    raft = court.elect(1)
+def test_detects_diverged_state(harness):
+    harness.elect(1)
+    harness.commit(1, 3)
+
+    with violates("state machine safety: wrong state at 2"):
+        harness.invariants.check_state(SimulatedState(2, digest=7))
+
+
+def test_detects_command_committed_twice(harness):
+    raft = harness.elect(1)
     raft.log.append([raft.log.entry_at(1)])
-    court.laws.observe(raft)
+    harness.invariants.observe(raft)
 
-    with breaks("exactly once"):
-        court.commit(1, 4)
+    with violates("exactly once"):
+        harness.commit(1, 4)
 
 
 @pytest.mark.parametrize(
-    ("message", "law"),
+    ("message", "violation"),
     [
-        (HeartbeatReply(0, 2, 1, 2, 1), "D1: a term was sent too early"),
-        (RequestVoteReply(0, 2, 3, 1, vote_granted=True), "D1: a vote that is not durable"),
-        (RequestVote(0, 2, 1, 1, 2, 1, leadership_transfer=False), "D1: a vote that is not"),
-        (AppendEntriesReply(0, 2, 1, 1, True, 9, 9, 0), "D2: acknowledged before it was durable"),
-        (AppendEntriesReply(0, 2, 1, 1, True, 3, 3, 0), "D2: differs"),
-        (Heartbeat(0, 1, 2, 1, 3, 1), "commit: a heartbeat names what its receiver lacks"),
-        (Heartbeat(0, 1, 2, 1, 4, 1), "commit: sent before it happened"),
-        (Heartbeat(0, 2, 1, 1, 0, 1), "election safety: another leads"),
+        (HeartbeatReply(0, 2, 1, 2, 1), "durability: term sent before it was durable"),
+        (RequestVoteReply(0, 2, 3, 1, vote_granted=True), "durability: vote sent before"),
+        (RequestVote(0, 2, 1, 1, 2, 1, leadership_transfer=False), "durability: vote sent before"),
+        (AppendEntriesReply(0, 2, 1, 1, True, 9, 9, 0), "durability: entry acked before"),
+        (AppendEntriesReply(0, 2, 1, 1, True, 3, 3, 0), "ack: mismatch"),
+        (Heartbeat(0, 1, 2, 1, 3, 1), "commit: heartbeat commits an entry that its receiver lacks"),
+        (Heartbeat(0, 1, 2, 1, 4, 1), "commit: index not committed"),
+        (Heartbeat(0, 2, 1, 1, 0, 1), "election safety: not the leader"),
         (ReadIndexReply(0, 1, 2, 1, 1, 9), "read safety: the index is not committed"),
     ],
 )
-def test_a_message_about_something_not_durable_is_seen(court, message, law):
-    """D1, D2: what a message says about its sender is on the sender's disk."""
-    court.elect(1)
-    court.commit(1, 3, holders=(1, 3))
-    court.disks[2].entries.append(Entry(0, COMMAND, b"other"))
+def test_detects_unsafe_message(harness, message, violation):
+    harness.elect(1)
+    harness.commit(1, 3, holders=(1, 3))
+    harness.disks[2].entries.append(Entry(0, COMMAND, b"other"))
 
-    with breaks(law):
-        court.laws.on_send([message])
+    with violates(violation):
+        harness.invariants.on_send([message])
 
 
-def test_a_second_vote_in_a_term_is_seen(court):
-    """Election safety: also if a crash made the server forget its first vote."""
-    court.disks[2].hard_state = HardState(1, 3, 0)
-    court.laws.on_send([RequestVoteReply(0, 2, 3, 1, vote_granted=True)])
-    court.disks[2].hard_state = HardState(1, 1, 0)
+def test_detects_second_vote_in_a_term(harness):
+    harness.disks[2].hard_state = HardState(1, 3, 0)
+    harness.invariants.on_send([RequestVoteReply(0, 2, 3, 1, vote_granted=True)])
+    harness.disks[2].hard_state = HardState(1, 1, 0)
 
-    with breaks("election safety: S2 votes twice in term 1"):
-        court.laws.on_send([RequestVoteReply(0, 2, 1, 1, vote_granted=True)])
+    with violates("election safety: S2 votes twice in term 1"):
+        harness.invariants.on_send([RequestVoteReply(0, 2, 1, 1, vote_granted=True)])
 
 
 @pytest.mark.parametrize(
-    ("hard_state", "law"),
+    ("hard_state", "message"),
     [
-        (HardState(0, 0, 0), "monotone: the durable term fell"),
+        (HardState(0, 0, 0), "monotonicity: durable term decreased"),
         (HardState(1, 2, 0), "election safety: the durable vote changed"),
-        (HardState(1, 1, 4), "monotone: the durable commit index fell, or was invented"),
+        (HardState(1, 1, 4), "monotonicity: durable commit index decreased or is too high"),
     ],
 )
-def test_a_write_that_lowers_a_term_or_commit_is_seen(court, hard_state, law):
-    """D8 across restarts: the disk never forgets a term, a vote or a commit."""
-    court.elect(1)
+def test_detects_write_that_regresses_the_hard_state(harness, hard_state, message):
+    harness.elect(1)
 
-    with breaks(law):
-        court.write(1, hard_state)
-
-
-def test_a_write_over_a_committed_entry_is_seen(court):
-    """D7: an entry that a server knows to be committed is never replaced."""
-    court.elect(1)
-    court.commit(1, 3)
-
-    with breaks("D7: S1 drops entry 3"):
-        court.write(1, HardState(2, 0, 3), entries=[Entry(2, COMMAND, b"other")])
+    with violates(message):
+        harness.write(1, hard_state)
 
 
-def test_a_log_with_a_gap_is_seen(court):
-    """A write continues the log on the disk."""
-    with breaks("log matching: a gap"):
-        court.write(1, HardState(1, 1, 0), first_index=5, entries=commands(1))
+def test_detects_write_over_a_committed_entry(harness):
+    harness.elect(1)
+    harness.commit(1, 3)
+
+    with violates("truncation: S1 drops committed entry 3"):
+        harness.write(1, HardState(2, 0, 3), entries=[Entry(2, COMMAND, b"other")])
+
+
+def test_detects_gap_in_the_log(harness):
+    with violates("log matching: a gap"):
+        harness.write(1, HardState(1, 1, 0), first_index=5, entries=commands(1))
 
 
 @pytest.mark.parametrize(
-    ("base", "law"),
+    ("base", "message"),
     [
-        (Snapshot(2, 1, TRIO), "compaction: past the durable state (D11)"),
+        (Snapshot(2, 1, TRIO), "compaction: past the durable state"),
         (Snapshot(1, 2, TRIO), "compaction: 1 was committed in another term"),
-        (Snapshot(1, 1, Membership((1, 2))), "compaction: other members at 1"),
+        (Snapshot(1, 1, Membership((1, 2))), "compaction: wrong membership at 1"),
     ],
 )
-def test_a_wrong_compaction_is_seen(court, base, law):
-    """D11: the log starts after a durable state, with the term and the members at that index."""
-    court.elect(1)
-    court.commit(1, 3)
-    court.disks[1].state = SimulatedState(1, 0)
+def test_detects_invalid_compaction(harness, base, message):
+    harness.elect(1)
+    harness.commit(1, 3)
+    harness.disks[1].state = SimulatedState(1, 0)
 
-    with breaks(law):
-        court.write(1, HardState(1, 1, 3), base=base)
+    with violates(message):
+        harness.write(1, HardState(1, 1, 3), base=base)
 
 
 @pytest.mark.parametrize(
-    ("snapshot", "law"),
+    ("snapshot", "message"),
     [
         (Snapshot(9, 1, TRIO), "compaction: 9 is not committed"),
-        (Snapshot(2, 1, Membership()), "snapshot: other members at 2"),
-        (Snapshot(0, 0, TRIO), "snapshot: back"),
-        (Snapshot(2, 1, TRIO), "state machine safety: another state at 2"),
+        (Snapshot(2, 1, Membership()), "snapshot: wrong membership at 2"),
+        (Snapshot(0, 0, TRIO), "snapshot: stale"),
+        (Snapshot(2, 1, TRIO), "state machine safety: wrong state at 2"),
     ],
 )
-def test_a_wrong_snapshot_is_seen(court, snapshot, law):
-    """It must be of a committed index, with the members and the state at that index."""
-    court.elect(1)
-    court.commit(1, 3)
+def test_detects_invalid_snapshot(harness, snapshot, message):
+    harness.elect(1)
+    harness.commit(1, 3)
 
-    with breaks(law):
-        court.write(2, HardState(1, 1, 3), snapshot=snapshot)
+    with violates(message):
+        harness.write(2, HardState(1, 1, 3), snapshot=snapshot)
 
 
 @pytest.mark.parametrize("read_index", [2, 9])
-def test_a_read_that_is_not_linearizable_is_seen(court, read_index):
-    """§6.4: it sees all that was committed when it began, and nothing that never was."""
-    court.elect(1)
-    court.commit(1, 3)
+def test_detects_non_linearizable_read(harness, read_index):
+    harness.elect(1)
+    harness.commit(1, 3)
 
-    with breaks("read safety"):
-        court.laws.on_read(read_index, floor=3)
+    with violates("read safety"):
+        harness.invariants.on_read(read_index, floor=3)
 
 
 JOINT = Membership((1, 2, 4), (1, 2, 3), (), (3,))
 
 
 @pytest.mark.parametrize(
-    ("old", "new", "law"),
+    ("old", "new", "message"),
     [
-        (TRIO, Membership((1, 2)), "a server went, and its id may be used again"),
-        (TRIO, Membership((1, 2, 3, 4)), "a newcomer votes without being a learner"),
-        (Membership((1,), removed=(2,)), Membership((1,)), "a removed server's id was forgotten"),
+        (TRIO, Membership((1, 2)), "a server left without being marked removed"),
+        (TRIO, Membership((1, 2, 3, 4)), "a new voter was never a learner"),
+        (Membership((1,), removed=(2,)), Membership((1,)), "a removed ID was dropped"),
         (
             Membership((1,), removed=(2,)),
             Membership((1,), learners=(2,), removed=(2,)),
             "a removed server came back",
         ),
-        (TRIO, Membership((1,), (), (2, 3)), "two voters changed without a joint one"),
-        (TRIO, Membership((1,), (1, 2), (), (2, 3)), "a joint one without the old majority"),
+        (TRIO, Membership((1,), (), (2, 3)), "two voters changed without joint consensus"),
+        (TRIO, Membership((1,), (1, 2), (), (2, 3)), "outgoing differs from the old voters"),
         (JOINT, JOINT._replace(learners=(5,)), "joint after joint"),
-        (JOINT, Membership((1, 2, 3, 4)), "leaving a joint one changed its voters"),
-        (JOINT, Membership((1, 2, 4), removed=(3,)), "leaving a joint one changed learners"),
+        (JOINT, Membership((1, 2, 3, 4)), "ending joint consensus changed voters"),
+        (JOINT, Membership((1, 2, 4), removed=(3,)), "ending joint consensus changed learners"),
     ],
 )
-def test_an_illegal_change_of_members_is_seen(old, new, law):
-    """Thesis §4: one voter at a time or jointly, learners first, ids never used again."""
-    with breaks(f"membership: {law}"):
+def test_detects_illegal_membership_change(old, new, message):
+    with violates(f"membership: {message}"):
         check_step(old, new)
 
 
 @pytest.mark.parametrize(
-    ("commit", "last_index", "law"),
-    [(0, 2, "before the last one"), (2, 2, "too early in a term"), (3, 1005, "too early (M5)")],
+    ("commit", "last_index", "message"),
+    [(0, 2, "another is pending"), (2, 2, "first commit"), (3, 1005, "learner lags")],
 )
-def test_a_change_of_members_at_a_wrong_time_is_seen(commit, last_index, law):
-    """M1, M4, M5: before the term's first commit, the end of the last change, or catching up."""
-    court = Court(Membership((1, 2), learners=(3,)))
-    raft = court.elect(1, term=2, voters=(1, 2))
+def test_detects_premature_membership_change(commit, last_index, message):
+    harness = Harness(Membership((1, 2), learners=(3,)))
+    raft = harness.elect(1, term=2, voters=(1, 2))
     raft.commit_index = commit
-    before = court.laws.log_end(raft)._replace(
-        last_index=last_index, membership_index=2 if law == "before the last one" else 0
+    before = harness.invariants.log_end(raft)._replace(
+        last_index=last_index, membership_index=2 if message == "another is pending" else 0
     )
     payload = encode_membership(Membership((1, 2, 3)))
     raft.log.append([Entry(2, MEMBERSHIP, payload)])
-    court.disks[3].hard_state = HardState(2, 0, 0)
+    harness.disks[3].hard_state = HardState(2, 0, 0)
     if commit == 3:
-        court.commit(1, 3)
-    court.laws._scan(raft, court.laws._seen[1])
+        harness.commit(1, 3)
+    harness.invariants._scan(raft, harness.invariants._views[1])
 
-    with breaks(law):
-        court.laws.on_change(raft, before)
+    with violates(message):
+        harness.invariants.on_change(raft, before)
 
 
 @pytest.mark.parametrize(
-    ("spoil", "law"),
+    ("overflow", "message"),
     [
         (lambda raft: raft.reads_to_forward.extend(range(9)), "bounds: reads"),
         (lambda raft: raft.after_write.update(dict.fromkeys(range(99))), "bounds: messages"),
@@ -389,20 +366,18 @@ def test_a_change_of_members_at_a_wrong_time_is_seen(commit, last_index, law):
         (lambda raft: setattr(raft.progress[2], "inflight_bytes", 2**40), "bounds: inflight b"),
     ],
 )
-def test_a_queue_without_a_bound_is_seen(court, spoil, law):
-    """Every queue has a bound."""
-    raft = court.rafts[1]
+def test_detects_queue_over_its_limit(harness, overflow, message):
+    raft = harness.rafts[1]
     raft.config = raft.config._replace(reads_max=8)
     raft.progress[2] = Progress(1)
-    spoil(raft)
+    overflow(raft)
 
-    with breaks(law):
-        court.laws.check_bounds(raft)
+    with violates(message):
+        harness.invariants.check_bounds(raft)
 
 
-def test_a_restart_that_remembers_wrongly_is_seen(court):
-    """A server starts with the term, the vote and the state of its disk."""
-    court.rafts[1].voted_for = 2
+def test_detects_restart_that_differs_from_disk(harness):
+    harness.rafts[1].voted_for = 2
 
-    with breaks("restart: another vote"):
-        court.laws.on_start(court.rafts[1])
+    with violates("restart: vote differs from disk"):
+        harness.invariants.on_start(harness.rafts[1])

@@ -1,7 +1,7 @@
-"""Members come and go, step by step, in simulated worlds without any other fault.
+"""Scripted membership changes in an otherwise fault-free node simulation.
 
-The tests are named after those of TinyKV's part 3B and of etcd. Their tests with random changes
-amid crashes, losses and partitions are what the seeds of the simulation do.
+The tests are named after their counterparts in TinyKV (part 3B) and etcd. Random changes combined
+with crashes, message loss and partitions are covered by the seeded simulation instead.
 """
 
 from collections.abc import Callable
@@ -13,60 +13,60 @@ from kvorum.kv.commands.members import MoveLeader, RemoveMember, SetMember
 from kvorum.kv.state.machine import INITIAL_FEATURE_LEVEL
 from kvorum.messages.hello import server_of
 from kvorum.sim.members import Operator, place_of
-from kvorum.sim.nodes import simulation as world
-from kvorum.sim.nodes.simulation import NodeWorld
+from kvorum.sim.nodes import simulation
+from kvorum.sim.nodes.simulation import NodeSimulation
 from kvorum.sim.nodes.swarm import calmed_plan, draw_nodes
-from kvorum.sim.swarm import calmed
+from kvorum.sim.swarm import without_faults
 from kvorum.sim.transcript import TICK, Transcript
 
 TICKS_MAX = 3_000
-ASK_TICKS = 100
-"""A request may be lost with the leader that took it, so operators ask again."""
+RETRY_TICKS = 100
+"""The retry interval. A request can be lost along with the leader that accepted it."""
 
 
 class Changes:
-    """An operator of a cluster that takes writes all the time."""
+    """Changes the membership of a cluster that is under constant write load."""
 
     def __init__(self, voters: int) -> None:
-        self.world = NodeWorld(voters, Transcript())
-        self.nodes = self.world.cluster
-        self.world.clerks.start()
+        self.simulation = NodeSimulation(voters, Transcript())
+        self.nodes = self.simulation.cluster
+        self.simulation.clerks.start()
         self.until(lambda: self.leader != 0 and len(self.members) == VOTERS)
 
     @property
     def leader(self) -> int:
-        """The node that leads; 0: none."""
+        """The current leader's node number, or 0 if there is none."""
         leaders = [node for node in self.nodes.running() if node.is_leader]
         latest = max(leaders, key=lambda node: node.raft.current_term, default=None)
         return latest.number if latest else 0
 
     @property
     def members(self) -> set[int]:
-        """The nodes whose present data votes."""
+        """The nodes whose current incarnation is a voter."""
         return {node for node in self.nodes.disks if self.nodes.waiting.is_member(node)}
 
-    def until(self, condition: Callable[[], bool], *asked: Command) -> None:
-        """Let time pass, and ask for this meanwhile."""
+    def until(self, condition: Callable[[], bool], *commands: Command) -> None:
+        """Run until the condition holds, resending the commands periodically."""
         for tick in range(TICKS_MAX):
             if condition():
                 return
-            if tick % ASK_TICKS == 0:
-                for command in asked:
-                    self.world.clerks.pick().call(command)
-            self.world.timeline.run(TICK)
+            if tick % RETRY_TICKS == 0:
+                for command in commands:
+                    self.simulation.clerks.pick().call(command)
+            self.simulation.timeline.run(TICK)
         pytest.fail("\n".join(self.nodes.lines()))
 
     def lead(self, node: int) -> None:
-        """Let it lead."""
+        """Transfer leadership to `node`."""
         self.until(lambda: self.leader == node, MoveLeader(node))
 
     def remove(self, *nodes: int) -> None:
-        """Remove them at the same time; they keep their data, and run."""
+        """Remove nodes concurrently. They keep their data and keep running."""
         removals = [RemoveMember(node) for node in nodes]
         self.until(lambda: not self.members & set(nodes), *removals)
 
     def add(self, node: int) -> None:
-        """Add it with an empty disk, and with the latest program: the others may need that."""
+        """Add a node with an empty disk, on the latest version in case the cluster needs it."""
         if node in self.nodes.servers:
             self.nodes.servers[node].crash()
         self.nodes.waiting.lose_disk(node)
@@ -74,22 +74,22 @@ class Changes:
         self.until(lambda: node in self.members, SetMember(*place_of(node)))
 
     def end(self) -> None:
-        """All nodes belong to the cluster, serve, and agree; every call was done once."""
-        self.world.clerks.stop()
+        """Check that all nodes are members, have converged, and ran each request exactly once."""
+        self.simulation.clerks.stop()
         self.nodes.heal()
-        self.world.healing.run()
+        self.simulation.healing.run()
 
 
 @pytest.fixture(autouse=True)
 def _no_faults(monkeypatch):
-    """And no operator beside the one here."""
+    """Disable faults and the simulation's own random operator."""
 
     def quiet(random):
-        drawn, plan = draw_nodes(random)
+        swarm, plan = draw_nodes(random)
         plan = calmed_plan(plan)._replace(founding_ticks=0, deadlines_s=(5.0,))
-        return calmed(drawn)._replace(voters=VOTERS, strikes={}), plan
+        return without_faults(swarm)._replace(voters=VOTERS, faults={}), plan
 
-    monkeypatch.setattr(world, "draw_nodes", quiet)
+    monkeypatch.setattr(simulation, "draw_nodes", quiet)
     monkeypatch.setattr(Operator, "_turn", lambda *_: None)
 
 
@@ -97,7 +97,7 @@ VOTERS = 5
 
 
 def test_transfer_leader_3b():
-    """Each of five leads in its turn."""
+    """Each of the five nodes becomes leader in turn."""
     changes = Changes(1)
     for node in 1, 2, 3, 4, 5:
         changes.lead(node)
@@ -105,7 +105,7 @@ def test_transfer_leader_3b():
 
 
 def test_basic_conf_change_3b():
-    """Five become one, and five again, under the same names and with empty disks."""
+    """The cluster shrinks to one node, then regrows with the same names and empty disks."""
     changes = Changes(2)
     for node in 1, 2, 3, 4:
         changes.remove(node)
@@ -116,7 +116,7 @@ def test_basic_conf_change_3b():
 
 
 def test_conf_change_remove_leader_3b():
-    """A leader is removed, joins and leads again; also where only one other is left."""
+    """A leader can be removed, rejoin and lead again, even in a two-node cluster."""
     changes = Changes(3)
     for _ in range(VOTERS - 1):
         changes.until(lambda: changes.leader in changes.members)
@@ -134,7 +134,7 @@ def test_conf_change_remove_leader_3b():
 
 
 def test_concurrent_remove_member():
-    """etcd: two operators remove one node each, and neither removal is lost."""
+    """From etcd: two concurrent removals both take effect."""
     changes = Changes(4)
     changes.remove(2, 4)
     assert changes.members == {1, 3, 5}
@@ -144,7 +144,7 @@ def test_concurrent_remove_member():
 
 
 def test_remove_member_and_wal_replay():
-    """etcd: a removed node that starts again with its old data is no member, and disturbs none."""
+    """From etcd: a removed node that restarts with its old data cannot disrupt the cluster."""
     changes = Changes(5)
     changes.remove(2)
     changes.until(lambda: changes.leader != 0)
@@ -153,7 +153,7 @@ def test_remove_member_and_wal_replay():
     changes.until(lambda: 2 in changes.nodes.servers)
 
     for _ in range(200):
-        changes.world.timeline.run(TICK)
+        changes.simulation.timeline.run(TICK)
 
     assert (
         server_of(2, changes.nodes.disks[2].member_state) in changes.nodes.laws.membership.removed

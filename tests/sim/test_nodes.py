@@ -23,7 +23,7 @@ from kvorum.sim import __main__ as simulate
 from kvorum.sim.invariants.calls import ClientCalls
 from kvorum.sim.nodes import simulation as world
 from kvorum.sim.nodes import swarm
-from kvorum.sim.nodes.simulation import NodeWorld
+from kvorum.sim.nodes.simulation import NodeSimulation
 from kvorum.sim.nodes.store import SimulatedStore, StateDisk
 from kvorum.sim.transcript import TICK, Transcript
 from tests import ROOT
@@ -69,7 +69,7 @@ def test_a_world_sees_a_result_of_another_time(monkeypatch):
 
 def test_a_world_heals_if_a_node_forgets_a_term_that_it_alone_had():
     """A node campaigned alone, and then got an older copy of its data: no leader can notice it."""
-    worlds = (NodeWorld(seed, Transcript()) for seed in range(SEEDS_MAX))
+    worlds = (NodeSimulation(seed, Transcript()) for seed in range(SEEDS_MAX))
     calm = next(each for each in worlds if each.swarm.voters == 3)
     calm.cluster.heal()
     calm.timeline.run(300 * TICK)
@@ -164,7 +164,7 @@ def test_a_world_sees_a_watch_that_repeats_events(monkeypatch):
     take = Watching.take
     monkeypatch.setattr(Watching, "take", lambda self, news: take(self, news) or news.events)
 
-    assert "breaks a law: watch" in first_failure()
+    assert "failed: watch" in first_failure()
 
 
 def test_the_world_holds_as_it_is(capsys):
@@ -173,7 +173,7 @@ def test_the_world_holds_as_it_is(capsys):
 
     words = capsys.readouterr().out
     assert code == 0
-    assert "2 seeds held every law" in words
+    assert "2 seeds passed" in words
     for fact in "calls: ok", "watch marks", "nodes removed", "nodes wiped":
         assert fact in words
 
@@ -284,7 +284,7 @@ def many_repeated_writes(random):
 def many_lost_disks(random):
     """Worlds in which little else happens."""
     drawn, plan = swarm.draw_nodes(random)
-    return drawn._replace(voters=3, strikes={"lose_disk": 20, "crash": 20}), plan
+    return drawn._replace(voters=3, faults={"lose_disk": 20, "crash": 20}), plan
 
 
 def many_readers(random):
@@ -298,7 +298,7 @@ def many_readers(random):
 def first_failure(law=""):
     """What the first world that fails says, or the first one that breaks this law."""
     for seed in range(SEEDS_MAX):
-        outcome = simulate.run_seed(seed, Transcript(), NodeWorld)
+        outcome = simulate.run_seed(seed, Transcript(), NodeSimulation)
         if outcome.failure and law in outcome.failure:
             return outcome.failure
     return ""

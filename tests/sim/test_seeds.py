@@ -1,4 +1,4 @@
-"""The heavy proofs, each run as the command that the README gives."""
+"""Runs the seeded simulations and the mutants through their command lines."""
 
 import subprocess
 import sys
@@ -7,15 +7,12 @@ import pytest
 
 from tests import ROOT
 
-SLICES = 6  # enough pieces for several workers to share; each costs one start of Python
+SLICES = 6  # enough to share among pytest workers; each costs one interpreter start
 
 
 @pytest.mark.parametrize("piece", range(SLICES))
-def test_no_seed_breaks_a_law_of_raft(request: pytest.FixtureRequest, piece: int) -> None:
-    """Safety after every event, liveness after healing, in every simulated world.
-
-    A process of its own keeps the simulation free of coverage, which would slow it several times.
-    """
+def test_core_simulation(request: pytest.FixtureRequest, piece: int) -> None:
+    """Run in a subprocess, because coverage would slow the simulation several times."""
     seeds: int = request.config.getoption("--seeds")
     first, last = seeds * piece // SLICES, seeds * (piece + 1) // SLICES
     if first < last:
@@ -23,38 +20,38 @@ def test_no_seed_breaks_a_law_of_raft(request: pytest.FixtureRequest, piece: int
 
 
 @pytest.mark.parametrize("piece", range(SLICES))
-def test_no_seed_breaks_a_law_of_whole_nodes(request: pytest.FixtureRequest, piece: int) -> None:
-    """Linearizable and exactly once for every clerk, under all faults; half as many worlds."""
+def test_node_simulation(request: pytest.FixtureRequest, piece: int) -> None:
+    """Check linearizability and exactly-once execution, for half as many seeds."""
     seeds: int = request.config.getoption("--seeds") // 2
     first, last = seeds * piece // SLICES, seeds * (piece + 1) // SLICES
     if first < last:
         run("kvorum.sim", "--nodes", f"--seeds={last - first}", f"--from={first}")
 
 
-def test_a_disk_may_be_full_until_the_faults_end() -> None:
-    """In this world the last flush fails, and the node takes writes again after its next one."""
+def test_disk_stays_full_until_the_faults_end() -> None:
+    """Regression seed: the last flush fails, and writes resume after the next one."""
     run("kvorum.sim", "--nodes", "--seed=901510")
 
 
-def test_a_wrong_state_is_found_though_snapshots_are_slow() -> None:
-    """In this world the third node can compare hashes only if the writes wait for its snapshot."""
+def test_divergence_is_detected_despite_slow_snapshots() -> None:
+    """Regression seed: the third node can compare hashes only if writes wait for its snapshot."""
     run("kvorum.sim", "--nodes", "--seed=921087")
 
 
-def test_a_world_wipes_no_disk_that_an_uncommitted_membership_needs() -> None:
-    """In this world a late removal left two voters, and then one of them lost its disk."""
+def test_no_disk_needed_by_an_uncommitted_membership_is_wiped() -> None:
+    """Regression seed: a delayed removal left two voters, and one then lost its disk."""
     run("kvorum.sim", "--nodes", "--seed=953942")
 
 
-def test_every_planted_bug_is_caught() -> None:
+def test_every_mutant_is_caught() -> None:
     run("tests.mutants")
 
 
 def run(module: str, *arguments: str) -> None:
-    """Run one of our commands; if it fails, its output is the test's message."""
+    """Run a module, and fail the test with its output if it exits non-zero."""
     command = [sys.executable, "-m", module, *arguments]
-    done = subprocess.run(
+    process = subprocess.run(
         command, cwd=ROOT, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, check=False
     )
-    if done.returncode != 0:
-        pytest.fail(f"{' '.join(command[1:])}\n{done.stdout}", pytrace=False)
+    if process.returncode != 0:
+        pytest.fail(f"{' '.join(command[1:])}\n{process.stdout}", pytrace=False)

@@ -1,0 +1,26 @@
+"""Truncates a `Ready`, to simulate a crash partway through processing it."""
+
+from typing import Any
+
+from ...raft.state.record import CommittedEntries, Ready, Write
+
+
+def count_steps(ready: Ready) -> int:
+    """Return the number of individual steps. A crash can come before any of them."""
+    _, messages, write, received, to_send, committed, reads = ready
+    single = (write is not None) + (committed is not None)
+    return len(messages) + len(received) + len(to_send) + len(reads) + single
+
+
+def first_steps(ready: Ready, count: int) -> Ready:
+    """Return a `Ready` with only the first `count` steps."""
+    remaining = count
+    kept: list[Any] = [ready.soft_state]
+    for item in ready[1:]:
+        if item is None or isinstance(item, Write | CommittedEntries):
+            kept.append(item if remaining else None)
+            remaining -= item is not None and remaining > 0
+        else:
+            kept.append(item[:remaining])
+            remaining = max(0, remaining - len(item))
+    return Ready(*kept)
