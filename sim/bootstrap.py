@@ -12,7 +12,7 @@ from ..messages.envelope import pack_hello, unpack_envelope, unpack_hello
 from ..messages.hello import INCARNATION_MAX, MemberStage, MemberState, PeerHello, server_of
 from ..messages.peer import HardState, Membership, Message, Snapshot
 from ..raftstore.bootstrap import Bootstrap
-from .invariants.nodes import NodeLaws
+from .invariants.nodes import NodeInvariants
 from .network import Network
 from .nodes.node import SimulatedNode
 from .nodes.process import Process
@@ -72,7 +72,7 @@ class WaitingNode(Process):
         self._disk.member_state = member_state
         self.brain.on_saved(member_state)
         self.timeline.note(self.number, "is now", member_state)
-        self.timeline.facts[f"nodes that became {member_state.stage}"] += 1
+        self.timeline.stats[f"nodes that became {member_state.stage}"] += 1
         if member_state.stage is not MemberStage.WAITING:
             self.is_alive = False  # another process continues, and takes part
             self._on_end(self.number)
@@ -81,7 +81,7 @@ class WaitingNode(Process):
         """The write in progress is durable, or it is not."""
         if self.brain.decision and self._is_writing and self.timeline.random.random() < 0.5:
             self._disk.member_state = self.brain.decision
-        self.timeline.facts["crashes of waiting nodes"] += 1
+        self.timeline.stats["crashes of waiting nodes"] += 1
         self._on_end(self.number)
 
 
@@ -95,7 +95,7 @@ class WaitingNodes:
         disks: dict[int, NodeDisk],
         start: Callable[[object], None],
         strike_ticks: int,
-        laws: NodeLaws,
+        invariants: NodeInvariants,
     ) -> None:
         """`start` starts the process of a node again; with 0 strike_ticks there are no faults."""
         self.timeline = timeline
@@ -103,7 +103,7 @@ class WaitingNodes:
         self._network = network
         self._disks = disks
         self._start = start
-        self._laws = laws
+        self._invariants = invariants
         self._lost: set[int] = set()
         self.leaving: set[int] = set()  # an operator removes them
         self.servers: Mapping[int, SimulatedNode] = {}  # the nodes that take part
@@ -137,12 +137,12 @@ class WaitingNodes:
             if node.crashes_now():
                 return
             assert unpack_hello(unpack_envelope(pack_hello("simulated", hello))) == hello
-            self.timeline.facts["hellos"] += 1
+            self.timeline.stats["hellos"] += 1
             self._network.send([cast("Message", hello)])
 
     def is_member(self, number: int) -> bool:
         """Whether the present life of a node is a voter, by a change that is over."""
-        member_state, membership = self._disks[number].member_state, self._laws.membership
+        member_state, membership = self._disks[number].member_state, self._invariants.membership
         voters = membership.voters or [node for node, _ in member_state.initial_members]
         is_settled = member_state.stage is not MemberStage.WAITING and not membership.outgoing
         return is_settled and server_of(number, member_state) in voters
@@ -165,10 +165,10 @@ class WaitingNodes:
 
     def is_absent(self, number: int) -> bool:
         """Whether the cluster must do without this node: it is being removed, or has no data."""
-        laws, member_state = self._laws, self._disks[number].member_state
-        is_unwanted = laws.calls.model.contents.members.get(number, number) is None
+        invariants, member_state = self._invariants, self._disks[number].member_state
+        is_unwanted = invariants.calls.model.contents.members.get(number, number) is None
         in_logs = [each.raft.membership for each in self.servers.values()]
-        memberships = [laws.membership, *in_logs]  # a change counts before it is committed
+        memberships = [invariants.membership, *in_logs]  # a change counts before it is committed
         is_removed = any(server_of(number, member_state) in each.removed for each in memberships)
         is_lost = number in self._lost and not self.is_member(number)
         is_lost = is_lost or self._disks[number].is_forgetful
@@ -179,7 +179,7 @@ class WaitingNodes:
         assert number not in self.alive
         self._lost.add(number)
         self._disks[number] = NodeDisk(new_member_state(self.timeline.random))
-        self.timeline.facts["disks lost"] += 1
+        self.timeline.stats["disks lost"] += 1
         self.timeline.note(number, "has lost its disk")
 
     def set_aside(self, number: int) -> None:

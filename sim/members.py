@@ -36,7 +36,7 @@ class Operator:
         """Remove a node and add it anew, and wipe one, unless that has happened in this world."""
         nodes = self._nodes
         for fact, strike in (("nodes removed", self.remove), ("nodes wiped", self.wipe)):
-            if len(nodes.disks) > 1 and not nodes.facts[fact]:
+            if len(nodes.disks) > 1 and not nodes.stats[fact]:
                 self._clerks.begin_anew()
                 strike(nodes.pick().number)
                 wait("return of a node", lambda: not any(map(nodes.waiting.is_absent, nodes.disks)))
@@ -46,7 +46,7 @@ class Operator:
         if self._nodes.waiting.may_lose(number):
             self._nodes.servers[number].crash()
             self._nodes.waiting.lose_disk(number)
-            self._nodes.facts["nodes wiped"] += 1
+            self._nodes.stats["nodes wiped"] += 1
 
     def stop(self) -> None:
         """Remove no more: all nodes shall belong to the cluster."""
@@ -55,7 +55,7 @@ class Operator:
     def _turn(self, _: object) -> None:
         """Requests may be lost, and may come late: so each turn begins with what there is."""
         nodes, leaving = self._nodes, self._nodes.waiting.leaving
-        members, removed = nodes.calls.model.contents.members, nodes.laws.membership.removed
+        members, removed = nodes.calls.model.contents.members, nodes.invariants.membership.removed
         for number, disk in nodes.disks.items():
             is_wanted = members.get(number, number) is not None
             is_waiting = disk.member_state.stage is MemberStage.WAITING
@@ -77,9 +77,9 @@ class Operator:
         if number in self._nodes.servers:
             self._nodes.servers[number].crash()
         self._nodes.waiting.lose_disk(number)
-        self._nodes.laws.levels[number] = INITIAL_FEATURE_LEVEL + 1
+        self._nodes.invariants.levels[number] = INITIAL_FEATURE_LEVEL + 1
         self._nodes.waiting.leaving.discard(number)
-        self._nodes.facts["nodes removed"] += 1
+        self._nodes.stats["nodes removed"] += 1
 
 
 def place_of(number: int) -> tuple[int, Value, Value, Value]:

@@ -30,21 +30,21 @@ class Network:
 
     def send(self, messages: Iterable[PeerMessage]) -> None:
         """Send messages, subject to this seed's network faults."""
-        swarm, facts, random = self._timeline.swarm, self._timeline.facts, self._random
+        swarm, stats, random = self._timeline.swarm, self._timeline.stats, self._random
         loss, duplicate = swarm.loss, swarm.duplicate
         for message in messages:
-            facts["messages"] += 1
+            stats["messages"] += 1
             if (self._cut and _link(message) in self._cut) or (loss and random() < loss):
-                facts["lost messages"] += 1
+                stats["lost messages"] += 1
                 self._timeline.note(message.source, "lost:", message)
                 continue
             if type(message) is InstallSnapshot and random() < swarm.corrupt:
                 message = _corrupted(message)  # noqa: PLW2901 - send the corrupted copy
-                facts["corrupted chunks"] += 1
+                stats["corrupted chunks"] += 1
             self._dispatch(message)
             if duplicate and random() < duplicate:
                 self._dispatch(message)
-                facts["duplicated messages"] += 1
+                stats["duplicated messages"] += 1
 
     def cut(self, links: Iterable[Link]) -> frozenset[Link]:
         """Drop all messages on these links, until the returned value is passed to `mend`."""

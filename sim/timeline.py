@@ -20,7 +20,7 @@ class Timeline:
         self.now = 0
         self.random = random
         self.swarm = swarm
-        self.facts: Counter[str] = Counter()
+        self.stats: Counter[str] = Counter()
         self._transcript = transcript
         self._events: list[tuple[int, int, Callable[[Any], None], Any]] = []
         self._number = 0

@@ -70,14 +70,14 @@ class SimulatedWatcher:
             f"watch: {outcome}"
         )
         if not watching.on_compacted(question, outcome.limit):
-            self._timeline.facts["watches ended by compaction"] += 1
+            self._timeline.stats["watches ended by compaction"] += 1
             self._check()
             self._begin(outcome.limit)
 
     def _hear(self, events: list[Event]) -> None:
         self._report.answers.append(events)
         for event in events:
-            self._timeline.facts["watch marks" if event.is_progress else "watch events"] += 1
+            self._timeline.stats["watch marks" if event.is_progress else "watch events"] += 1
             if event.is_progress:
                 is_fresh = self._mark_min is not None and event.revision >= self._mark_min
                 assert is_fresh, f"watch mark: {event}, though {self._mark_min} was acknowledged"

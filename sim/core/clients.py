@@ -19,7 +19,7 @@ class Clients:
         self._cluster = cluster
         self._timeline = cluster.timeline
         self._random = cluster.timeline.random
-        self._facts = cluster.timeline.facts
+        self._stats = cluster.timeline.stats
         self._numbers = count(1)
         self._stopped = False
         self._requests: dict[str, Callable[[], None]] = {
@@ -46,9 +46,9 @@ class Clients:
         log = server.raft.log
         unapplied = log.bytes_between(server.raft.last_applied, log.last_index)
         result = server.call(core.propose, payloads)
-        self._facts["proposals"] += 1
+        self._stats["proposals"] += 1
         if not isinstance(result, ProposedAt):
-            self._facts[f"refused: {result.value}"] += 1
+            self._stats[f"refused: {result.value}"] += 1
             return ()
         size = sum(map(len, payloads))
         fits = not unapplied or unapplied + size <= server.raft.config.unapplied_bytes_max
@@ -58,7 +58,7 @@ class Clients:
     def read(self, server: SimulatedServer) -> int:
         """Start a read at `server`, and return its context ID."""
         context = next(self._numbers)
-        self._facts["reads"] += 1
+        self._stats["reads"] += 1
         server.read(context, lease=self._random.random() < 0.8)
         return context
 
@@ -86,7 +86,7 @@ class Clients:
         server = self._cluster.pick(leader=self._random.random() < 0.7)
         target = self._random.choice(sorted(self._cluster.disks))
         refusal = server.call(core.transfer_leader, target)
-        self._facts["transfers requested"] += refusal is None
+        self._stats["transfers requested"] += refusal is None
 
     def _forget_leader(self) -> None:
         refusal = self._cluster.pick().call(core.forget_leader)
@@ -113,11 +113,11 @@ class Clients:
         if not changes:
             return
         result = server.call(core.propose_membership, changes)
-        self._facts["changes requested"] += 1
+        self._stats["changes requested"] += 1
         if isinstance(result, ProposedAt):
             self._cluster.invariants.on_change(server.raft, before)
         else:
-            self._facts[f"refused: {result.value}"] += 1
+            self._stats[f"refused: {result.value}"] += 1
 
     def _changes(self, membership: Membership) -> list[Change]:
         """Draw up to three changes for one request."""

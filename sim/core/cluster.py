@@ -21,7 +21,7 @@ class SimulatedCluster:
         voters = tuple(range(1, swarm.voters + 1))
         learners = tuple(range(swarm.voters + 1, swarm.voters + swarm.learners + 1))
         membership = Membership(voters, (), learners)
-        self.invariants = Invariants(membership, self.disks, timeline.facts)
+        self.invariants = Invariants(membership, self.disks, timeline.stats)
         self.network = Network(timeline, self._receive)
         self.servers: dict[int, SimulatedServer] = {}  # alive, though possibly paused
         self.retired: set[int] = set()
@@ -107,7 +107,7 @@ class SimulatedCluster:
 
     def _on_crash(self, server: SimulatedServer) -> None:
         del self.servers[server.server_id]
-        self.timeline.facts["crashes"] += 1
+        self.timeline.stats["crashes"] += 1
         units = units_until(self.timeline.random, self.timeline.random.choice((1, 5, 15, 40)))
         self.timeline.after(units, self._start, server.server_id)
 

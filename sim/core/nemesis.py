@@ -47,7 +47,7 @@ class Nemesis:
             return
         if self._cluster.running():
             self._faults[kind]()
-            self._timeline.facts[f"faults: {kind}"] += 1
+            self._timeline.stats[f"faults: {kind}"] += 1
         self._timeline.after(self._until_next(kind), self._inject, kind)
 
     def _until_next(self, kind: str) -> int:

@@ -14,8 +14,7 @@ from ...raft import core
 from ...raft.reads import has_lease
 from ...raft.state.record import CommittedEntries, Raft, Ready, Role, Write
 from ...raftstore.store import idle_ticks
-from ..invariants.core import Invariants
-from ..invariants.core import pending_effects
+from ..invariants.core import Invariants, pending_effects
 from ..network import Network
 from ..timeline import Timeline
 from ..transcript import describe
@@ -231,7 +230,7 @@ class SimulatedServer:
             self._perform(ready)
 
     def _on_read(self, read: Read) -> None:
-        self._timeline.facts["reads under a lease"] += read.lease and has_lease(self.raft)
+        self._timeline.stats["reads under a lease"] += read.lease and has_lease(self.raft)
         refusal = core.read(self.raft, read.context, lease=read.lease)
         if refusal is not None:
             self._timeline.note(self.server_id, "refuses:", refusal)
@@ -353,11 +352,11 @@ class SimulatedServer:
             self._outgoing.pin(self.disk.state, swarm.snapshot_padding)
         chunk = self._outgoing.read_chunk(request, swarm.chunk_bytes)
         if chunk is None:
-            self._timeline.facts["snapshots abandoned"] += 1
+            self._timeline.stats["snapshots abandoned"] += 1
             self.call(core.snapshot_failed, request.target)
             return
         self._send((chunk,))
-        self._timeline.facts["chunks sent"] += 1
+        self._timeline.stats["chunks sent"] += 1
         self.call(core.snapshot_sent, chunk)
 
     def _stage(self, chunk: InstallSnapshot) -> None:
@@ -368,7 +367,7 @@ class SimulatedServer:
         chunk, next_offset, state = staged
         index = chunk.last_included_index
         if chunk.done and state is None:
-            self._timeline.facts["snapshots refused"] += 1
+            self._timeline.stats["snapshots refused"] += 1
             self.call(core.snapshot_refused, chunk.source, index)
             return
         if state is not None and not self._is_installing():

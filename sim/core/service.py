@@ -31,7 +31,7 @@ class Service:
         self._invariants.on_apply(self.state, committed)
         self.state = apply(self.state, committed.entries)
         self._invariants.check_state(self.state)
-        self._timeline.facts["applied entries"] += len(committed.entries)
+        self._timeline.stats["applied entries"] += len(committed.entries)
         self._serve_reads()
         return True
 
@@ -56,7 +56,7 @@ class Service:
         """Handle a read index from the core. None means that the read failed."""
         floor = self._floors.pop(context)
         if read_index is None:
-            self._timeline.facts["reads failed"] += 1
+            self._timeline.stats["reads failed"] += 1
             return
         self._invariants.on_read(read_index, floor)
         self._reads.append((read_index, context))
@@ -67,5 +67,5 @@ class Service:
         for read_index, context in self._reads:
             if read_index <= index:
                 self.served[context] = index
-                self._timeline.facts["reads answered"] += 1
+                self._timeline.stats["reads answered"] += 1
         self._reads = [waiting for waiting in self._reads if waiting[0] > index]

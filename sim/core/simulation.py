@@ -41,8 +41,8 @@ class Simulation:
         self.clients.stop()
         self.cluster.heal()
         Healing(self.cluster, self.clients, settling_time(self.swarm)).run()
-        self.timeline.facts["ticks"] += self.timeline.now // TICK
-        return self.timeline.facts
+        self.timeline.stats["ticks"] += self.timeline.now // TICK
+        return self.timeline.stats
 
 
 def settling_time(swarm: Swarm) -> int:

@@ -61,7 +61,7 @@ class SimulatedWriter:
         elif chance < 0.8 and write.snapshot is not None:
             self._invariants.on_write(self._server_id, write, self.staged)
             self._disk.install(write.snapshot, self.staged)
-            self._timeline.facts["installs interrupted"] += 1
+            self._timeline.stats["installs interrupted"] += 1
 
     def _on_durable(self, write: Write) -> None:
         if self._writing is write:
@@ -74,6 +74,6 @@ class SimulatedWriter:
         if write.snapshot is not None:
             self._disk.install(write.snapshot, self.staged)
         self._disk.store(write)
-        self._timeline.facts["writes"] += 1
-        self._timeline.facts["snapshots installed"] += write.snapshot is not None
-        self._timeline.facts["log compactions"] += write.base is not None
+        self._timeline.stats["writes"] += 1
+        self._timeline.stats["snapshots installed"] += write.snapshot is not None
+        self._timeline.stats["log compactions"] += write.base is not None

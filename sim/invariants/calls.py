@@ -54,11 +54,11 @@ class ClientCall:
 class ClientCalls:
     """All calls of a world, and the values that executing them must have led to."""
 
-    def __init__(self, facts: Counter[str], *, repeats: bool) -> None:
+    def __init__(self, stats: Counter[str], *, repeats: bool) -> None:
         self.model = Model()
         self.pending: set[ClientCall] = set()
         self.told_revision = 0  # some clerk was told of a write in that one
-        self._facts = facts
+        self._stats = stats
         self._repeats = repeats
         self._calls: list[ClientCall] = []
         self._by_operation: dict[int, ClientCall] = {}  # by the identity of the object
@@ -96,7 +96,7 @@ class ClientCalls:
         """The clerk is told how it ended, once."""
         assert call.outcome is None, f"outcome: told twice: {call}"
         self.pending.discard(call)
-        self._facts[f"calls: {type(outcome).__name__.lower()}"] += 1
+        self._stats[f"calls: {type(outcome).__name__.lower()}"] += 1
         if isinstance(outcome, Failed) and self._repeats and not call.is_read:
             # What a network repeats may be refused once and taken up once. TCP repeats nothing.
             outcome = Unknown(outcome.code)

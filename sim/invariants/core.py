@@ -60,11 +60,11 @@ class Invariants:
     """The invariant checker for one simulation. A violation raises AssertionError."""
 
     def __init__(
-        self, membership: Membership, disks: dict[int, SimulatedDisk], facts: Counter[str]
+        self, membership: Membership, disks: dict[int, SimulatedDisk], stats: Counter[str]
     ) -> None:
-        self.history = History(membership, facts)
+        self.history = History(membership, stats)
         self._disks = disks
-        self._facts = facts
+        self._stats = stats
         self._views: dict[int, ServerView] = {}
         self._leaders: dict[int, Raft] = {}  # by term
         self._votes: dict[tuple[int, int], int] = {}  # (term, voter): candidate
@@ -157,8 +157,8 @@ class Invariants:
         complete = raft.log.truncated_index >= last
         complete = complete or raft.log.term_at(last) == self.history.terms[last]
         assert complete, f"leader completeness: S{server} leads term {term} without entry {last}"
-        self._facts["leaders"] += 1
-        self._facts["transfers won"] += (term, server) in self._transfers
+        self._stats["leaders"] += 1
+        self._stats["transfers won"] += (term, server) in self._transfers
 
     def _has_voted(self, voter: int, term: int, candidate: int) -> bool:
         own = voter == candidate and self._disks[voter].hard_state[:2] == (term, candidate)
@@ -194,7 +194,7 @@ class Invariants:
             self._check_counted(raft, view)
             for i in range(self.history.last_index + 1, index + 1):
                 self.history.extend(raft.log.entry_at(i), raft.current_term)
-            self._facts["leaders removed"] += raft.role is not Role.LEADER
+            self._stats["leaders removed"] += raft.role is not Role.LEADER
         view.commit_index = index
         self._check_committed(raft)
 
@@ -278,7 +278,7 @@ class Invariants:
             rewritten = i <= write.last_index and entries[i - first].term == term
             legal = rewritten or i > commit_index or term != self.history.terms[i]
             assert legal, f"truncation: S{server} drops committed entry {i}"
-            self._facts["conflicting entries"] += not rewritten
+            self._stats["conflicting entries"] += not rewritten
 
     # Messages
 

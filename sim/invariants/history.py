@@ -11,7 +11,7 @@ from ..core.machine import digest_after
 class History:
     """The committed entries by index, with the state's digest and the membership after each."""
 
-    def __init__(self, membership: Membership, facts: Counter[str]) -> None:
+    def __init__(self, membership: Membership, stats: Counter[str]) -> None:
         self.entries: list[Entry | None] = [None]  # nothing is at index 0
         self.terms = [0]
         self.committed_in = [0]  # the committing leader's term, which never decreases
@@ -19,7 +19,7 @@ class History:
         self.memberships = [(0, membership)]
         self.last_index = 0
         self.payloads: set[bytes] = set()
-        self._facts = facts
+        self._stats = stats
 
     def extend(self, entry: Entry, leader_term: int) -> None:
         """Record a commit, checking for duplicate commands and illegal membership changes."""
@@ -69,15 +69,15 @@ class History:
         assert self.terms[index] == term, f"compaction: {index} was committed in another term"
 
     def _count_step(self, old: Membership, new: Membership) -> None:
-        self._facts["memberships"] += 1
+        self._stats["memberships"] += 1
         if new.outgoing:
-            self._facts["joint memberships"] += 1
+            self._stats["joint memberships"] += 1
         if old.outgoing:
-            self._facts["joint memberships left"] += 1
+            self._stats["joint memberships left"] += 1
         if set(new.voters) & set(old.learners):
-            self._facts["promotions"] += 1
+            self._stats["promotions"] += 1
         if (set(new.learners) | set(new.learners_next)) & set(old.voters):
-            self._facts["demotions"] += 1
+            self._stats["demotions"] += 1
 
 
 def check_step(old: Membership, new: Membership) -> None:

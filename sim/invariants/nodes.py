@@ -36,13 +36,13 @@ from ..nodes.store import digest
 from .calls import ClientCalls
 
 
-class NodeLaws:
+class NodeInvariants:
     """All that was seen of one world's nodes; a law that is broken is an AssertionError."""
 
-    def __init__(self, keys: Sequence[bytes], calls: ClientCalls, facts: Counter[str]) -> None:
+    def __init__(self, keys: Sequence[bytes], calls: ClientCalls, stats: Counter[str]) -> None:
         self.calls = calls
         self._keys = keys
-        self._facts = facts
+        self._stats = stats
         self._entries: list[Entry | None] = [None]  # nothing is at index 0
         self._digests: list[int | None] = [None]
         self.revisions: dict[int, int] = {0: 1}  # of the store, by the index that led to it
@@ -81,16 +81,16 @@ class NodeLaws:
     def on_state_differs(self, node: int, reason: str) -> None:
         """S6: only a node whose state is wrong may be told so."""
         assert node == self.wrong, f"S6: S{node} gives up, though its state is right: {reason}"
-        self._facts["wrong states found"] += 1
+        self._stats["wrong states found"] += 1
 
     def on_older(self, node: int, reason: str, *, is_right: bool) -> None:
         """D13: only a node whose disk was replaced by an older copy may be told so."""
         assert is_right, f"D13: S{node} gives its data up, though nothing is missing: {reason}"
-        self._facts["old copies noticed"] += 1
+        self._stats["old copies noticed"] += 1
 
     def on_apply(self, node: int, index: int, entry: Entry) -> bool:
         """State machine safety: everywhere the same (§5.4.3); says whether it is news."""
-        self._facts["applied entries"] += 1
+        self._stats["applied entries"] += 1
         if index > self.last_index:
             assert index == self.last_index + 1, f"apply: S{node} leaps to {index}"
             self._entries.append(entry)
@@ -145,7 +145,7 @@ class Witnessed(StateMachine):
 
     def __init__(
         self,
-        laws: NodeLaws,
+        invariants: NodeInvariants,
         node: int,
         supported_level: int,
         session_idle_ms: int,
@@ -157,25 +157,25 @@ class Witnessed(StateMachine):
         self.supported_level = supported_level
         super().__init__(stores, applied, meta, session_idle_ms, scrub_interval_ms)
         self._session_idle_ms = session_idle_ms
-        self._laws = laws
+        self._invariants = invariants
         self._node = node
         self._is_news = False
-        laws.check_snapshot(applied)
-        laws.check_state(node, self.applied_index, self)
+        invariants.check_snapshot(applied)
+        invariants.check_state(node, self.applied_index, self)
 
     def apply(self, index: int, entry: Entry) -> list[Response]:
         """Execute the next entry, as all others do."""
-        self._is_news = self._laws.on_apply(self._node, index, entry)
+        self._is_news = self._invariants.on_apply(self._node, index, entry)
         if self._is_news and entry.kind == NOOP:
-            self._laws.calls.model.renew_all()
+            self._invariants.calls.model.renew_all()
         if self._is_news and entry.kind == COMMAND:
             payload = decode_payload(entry.payload, self.supported_level)
-            self._laws.calls.pass_time(payload.elapsed_ms)
-            self._laws.calls.model.discard_history(payload.compact)
-            self._laws.calls.model.value_bytes_max = payload.value_bytes_max
+            self._invariants.calls.pass_time(payload.elapsed_ms)
+            self._invariants.calls.model.discard_history(payload.compact)
+            self._invariants.calls.model.value_bytes_max = payload.value_bytes_max
         answers = super().apply(index, entry)
-        self._laws.revisions[index] = self.revision
-        self._laws.check_state(self._node, index, self)
+        self._invariants.revisions[index] = self.revision
+        self._invariants.check_state(self._node, index, self)
         self._check_sessions()
         return answers
 
@@ -196,7 +196,7 @@ class Witnessed(StateMachine):
         ]
         for place, operation in enumerate(operations):
             told = results[place]
-            self._laws.calls.on_executed(session.id, first + place, operation, told)
+            self._invariants.calls.on_executed(session.id, first + place, operation, told)
 
     def _check_sessions(self) -> None:
         """A session that is idle is forgotten as soon as the clock says so."""

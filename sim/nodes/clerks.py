@@ -311,7 +311,7 @@ class SimulatedClerk:
         Two may follow each other at once: a late one, and the one after an earlier refusal.
         """
         now, round_trip = self._timeline.now, 2 * self._timeline.swarm.delay_units
-        self._timeline.facts["sessions asked for"] += 1
+        self._timeline.stats["sessions asked for"] += 1
         asked = self._opened_at
         is_patient = len(asked) < 2 or now - asked[0] >= round_trip
         assert is_patient, (

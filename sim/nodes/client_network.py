@@ -63,15 +63,15 @@ class ClientNetwork:
         self._cuts.clear()
 
     def _send(self, name: str, node: int, frame: bytes, *, is_up: bool) -> None:
-        swarm, facts, random = self._timeline.swarm, self._timeline.facts, self._random
-        facts["frames"] += 1
+        swarm, stats, random = self._timeline.swarm, self._timeline.stats, self._random
+        stats["frames"] += 1
         cut = bool(self._cuts) and (number_of(name), node) in self._cuts
         if cut or (swarm.loss and random() < swarm.loss):
-            facts["lost frames"] += 1
+            stats["lost frames"] += 1
             return
         self._dispatch(name, node, frame, is_up=is_up)
         if self.plan.duplicate and random() < self.plan.duplicate:
-            facts["repeated frames"] += 1
+            stats["repeated frames"] += 1
             self._dispatch(name, node, frame, is_up=is_up)
 
     def _dispatch(self, name: str, node: int, frame: bytes, *, is_up: bool) -> None:

@@ -151,7 +151,7 @@ class NodeHealing:
 
     def _are_equal(self) -> bool:
         """Whether all indexes are equal; the laws compare the states at each index."""
-        last = self._nodes.laws.last_index
+        last = self._nodes.invariants.last_index
         nodes = self._nodes.servers.values()
         return all(
             node.server.system.machine.applied_index == node.raft.log.last_index == last
@@ -195,7 +195,7 @@ class NodeHealing:
         ]
         if 2 * len(servers) <= len(nodes.disks) or not stored:
             return  # no majority is left to find it out
-        nodes.laws.wrong = victim.number
+        nodes.invariants.wrong = victim.number
         disk.change_value(stored[0])
 
         def is_over() -> bool:

@@ -62,9 +62,9 @@ class NodeNemesis(Nemesis):
             self._copies[number] = deepcopy(disk)
         elif self._nodes.waiting.may_lose(number) and not disk.is_forgetful:
             victim.crash()
-            if self._nodes.laws.is_earlier(copy.log, disk.log):
+            if self._nodes.invariants.is_earlier(copy.log, disk.log):
                 disk.put_back(copy)
-                self._nodes.facts["old copies put back"] += 1
+                self._nodes.stats["old copies put back"] += 1
 
     def _remove_node(self) -> None:
         """An operator removes it, and adds it again later."""

@@ -38,7 +38,7 @@ from ...raftstore.store import Store
 from ...storage.boot import load_region
 from ...storage.log import LogStore
 from ...storage.state import StateStore
-from ..invariants.nodes import NodeLaws, Witnessed
+from ..invariants.nodes import NodeInvariants, Witnessed
 from ..network import Network
 from ..timeline import Timeline
 from ..transcript import TICK
@@ -61,7 +61,7 @@ class SharedParts(NamedTuple):
     timeline: Timeline
     network: Network
     client_network: ClientNetwork
-    laws: NodeLaws
+    invariants: NodeInvariants
     is_up: Callable[[int], bool]
 
     @property
@@ -203,8 +203,10 @@ class SimulatedNode(Process):
             HISTORY_BYTES,
         )
         idle_ms, scrub_interval_ms = plan.session_idle_ms, plan.scrub_interval_ms
-        level = self._shared.laws.levels[self.number]
-        make = partial(Witnessed, self._shared.laws, self.number, level, idle_ms, scrub_interval_ms)
+        level = self._shared.invariants.levels[self.number]
+        make = partial(
+            Witnessed, self._shared.invariants, self.number, level, idle_ms, scrub_interval_ms
+        )
         base, committed = self.disk.log.base, self._committed_before
         system = RegionSetup(
             SYSTEM_REGION, self.raft_id, self._store, base, committed, make, plan.check_ms
@@ -242,7 +244,9 @@ class SimulatedNode(Process):
         try:
             self.raft_store.on_remote([message])
         except LogRegressionError as found:
-            self._shared.laws.on_older(self.number, str(found), is_right=self.disk.is_forgetful)
+            self._shared.invariants.on_older(
+                self.number, str(found), is_right=self.disk.is_forgetful
+            )
             self._give_up_copy()
 
     def _on_log_writer(self, messages: list[Any]) -> None:
@@ -271,7 +275,7 @@ class SimulatedNode(Process):
                 self.give_up_unnoticed_copy()
             if self.crashes_now():
                 return
-            shared.laws.on_send(self.disk.log, [message])
+            shared.invariants.on_send(self.disk.log, [message])
             shared.network.send([message])
             if not shared.is_up(node_of(message.target)) and self.timeline.random.random() < 0.3:
                 self.raft_store.on_unreachable(message.target)
@@ -282,7 +286,7 @@ class SimulatedNode(Process):
         Kvorum promises nothing if the node votes before it hears from a leader that knows what it
         has forgotten. So the operator steps in first.
         """
-        self.timeline.facts["old copies that nobody could notice"] += 1
+        self.timeline.stats["old copies that nobody could notice"] += 1
         self._give_up_copy()
 
     def _give_up_copy(self) -> None:
@@ -316,7 +320,7 @@ class SimulatedNode(Process):
         try:
             unpack_messages(unpack_envelope(damaged))
         except CodecError:
-            self.timeline.facts["damaged frames"] += 1
+            self.timeline.stats["damaged frames"] += 1
         else:
             raise AssertionError("codec: a damaged frame was accepted")
 
@@ -328,12 +332,12 @@ class SimulatedNode(Process):
     def _on_raft(self, messages: list[Any]) -> None:
         for message in messages:
             if isinstance(message, RoleChanged) and message.role == Role.LEADER.value:
-                self._shared.laws.on_leader(self.number, message.term)
+                self._shared.invariants.on_leader(self.number, message.term)
             self.timeline.note(self.number, "server <-", message)
             try:
                 self.server.on_raft(message)
             except StateMismatch as found:
-                self._shared.laws.on_state_differs(self.number, str(found))
+                self._shared.invariants.on_state_differs(self.number, str(found))
                 self.disk.is_given_up = True
                 self.crash()
                 return
@@ -366,13 +370,13 @@ class SimulatedNode(Process):
     def _on_batch_timer(self, _: object) -> None:
         """A batch is delayed for more requests, but not until the next tick."""
         self._batch_timer_is_set = False
-        self.timeline.facts["batch delays"] += 1
+        self.timeline.stats["batch delays"] += 1
         self._server_actor.put(_only_a_turn, None)
 
     def _check_reply(self, reply: ClientReply) -> None:
         """After a restart, no answer is older than what the node knew to be committed (R3)."""
         if isinstance(reply, ReadResponse):
-            known = self._shared.laws.revisions.get(self._committed_before)
+            known = self._shared.invariants.revisions.get(self._committed_before)
             is_whole = known is not None and reply.revision >= known
             assert is_whole, f"R3: answers as of revision {reply.revision}, not {known}: {reply}"
 

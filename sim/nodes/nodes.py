@@ -7,7 +7,7 @@ from ...messages.hello import PeerHello, node_of
 from ...messages.peer import PeerMessage
 from ..bootstrap import ASK_TICKS, WaitingNodes, new_member_state
 from ..invariants.calls import ClientCalls
-from ..invariants.nodes import NodeLaws
+from ..invariants.nodes import NodeInvariants
 from ..network import Network
 from ..swarm import units_until, without_faults
 from ..timeline import Timeline
@@ -23,24 +23,24 @@ class Nodes:
 
     def __init__(self, timeline: Timeline, plan: NodePlan, keys: list[bytes]) -> None:
         self.timeline = timeline
-        self.facts: Counter[str] = timeline.facts
-        self.calls = ClientCalls(timeline.facts, repeats=plan.duplicate > 0)
-        self.laws = NodeLaws(keys, self.calls, timeline.facts)
+        self.stats: Counter[str] = timeline.stats
+        self.calls = ClientCalls(timeline.stats, repeats=plan.duplicate > 0)
+        self.invariants = NodeInvariants(keys, self.calls, timeline.stats)
         self.network = Network(timeline, self._receive)
         self.client_network = ClientNetwork(timeline, plan)
         self.servers: dict[int, SimulatedNode] = {}  # that are alive
         self._is_calm = False
         self.shared = SharedParts(
-            timeline, self.network, self.client_network, self.laws, self._is_up
+            timeline, self.network, self.client_network, self.invariants, self._is_up
         )
         voters = tuple(range(1, timeline.swarm.voters + 1))
         self.disks = {node: NodeDisk(new_member_state(timeline.random)) for node in voters}
         self.waiting = WaitingNodes(
-            timeline, self.network, self.disks, self._start, plan.founding_ticks, self.laws
+            timeline, self.network, self.disks, self._start, plan.founding_ticks, self.invariants
         )
         self.waiting.servers = self.servers
         self._clocks = {node: self.draw_clock() for node in voters}
-        self.laws.levels = dict.fromkeys(voters, INITIAL_FEATURE_LEVEL)
+        self.invariants.levels = dict.fromkeys(voters, INITIAL_FEATURE_LEVEL)
         for node in voters:
             self._start(node)
 
@@ -80,7 +80,7 @@ class Nodes:
             self.set_clock(node, self.draw_clock())
             node.fuse = 0
             node.resume()
-            if self.laws.levels[node.number] == INITIAL_FEATURE_LEVEL:
+            if self.invariants.levels[node.number] == INITIAL_FEATURE_LEVEL:
                 node.crash()
         self._is_calm = True
         self.waiting.heal()
@@ -105,10 +105,10 @@ class Nodes:
 
     def _upgrade(self, number: int) -> None:
         """A node may start with a newer program, and never with an older one again."""
-        if self.laws.levels[number] == INITIAL_FEATURE_LEVEL:
+        if self.invariants.levels[number] == INITIAL_FEATURE_LEVEL:
             is_newer = self._is_calm or self.timeline.random.random() < 0.3
-            self.laws.levels[number] += is_newer
-            self.facts["nodes upgraded"] += is_newer
+            self.invariants.levels[number] += is_newer
+            self.stats["nodes upgraded"] += is_newer
 
     def _ask_to_join(self, node: object) -> None:
         """Again and again, until it is a member."""
@@ -119,7 +119,7 @@ class Nodes:
 
     def _on_crash(self, node: SimulatedNode) -> None:
         del self.servers[node.number], self.client_network.nodes[node.number]
-        self.facts["crashes"] += 1
+        self.stats["crashes"] += 1
         if node.disk.is_older:
             self.waiting.set_aside(node.number)
         units = units_until(self.timeline.random, self.timeline.random.choice((1, 5, 15, 40)))

@@ -51,5 +51,5 @@ class NodeSimulation:
         self.clerks.stop()
         self.cluster.heal()
         self.healing.run(self.operator)
-        self.timeline.facts["ticks"] += self.timeline.now // TICK
-        return self.timeline.facts
+        self.timeline.stats["ticks"] += self.timeline.now // TICK
+        return self.timeline.stats

@@ -41,7 +41,7 @@ FACTS = {
     StateFlushed: "flushes",
     FlushFailed: "flushes that found the disk full",
     ChunkRead: "chunks sent",
-    SnapshotUnavailable: "snapshots given up",
+    SnapshotUnavailable: "snapshots abandoned",
     StagingFailed: "snapshots refused",
     StateInstalled: "snapshots installed",
 }
@@ -80,28 +80,28 @@ class SimulatedLog:
     """Stands in for `LogStore`. A write that contains commands fails while the disk is full."""
 
     def __init__(self, process: Process, disk: NodeDisk) -> None:
-        self._facts = process.timeline.facts
+        self._stats = process.timeline.stats
         self._disk = disk
 
     def write_all(self, writes: Sequence[LogWrite]) -> None:
         """Commit the writes, checking that no log is compacted past its durable state."""
         has_commands = any(entry.kind == COMMAND for write in writes for entry in write.entries)
         if self._disk.is_full and has_commands:
-            self._facts["writes that found the disk full"] += 1
+            self._stats["writes that found the disk full"] += 1
             raise OutOfSpace
         for write in writes:
             if write.base is not None:
                 durable = self._disk.state.durable.snapshot.last_included_index
                 base = write.base.last_included_index
                 assert base <= durable, f"compaction: log base {base}, durable state at {durable}"
-                self._facts["logs cut"] += 1
+                self._stats["log compactions"] += 1
             self._disk.log.write(write)
-        self._facts["writes"] += 1
+        self._stats["writes"] += 1
 
     def reset(self, region: int, hard_state: HardState, snapshot: Snapshot) -> None:
         """Restart the log after an installed snapshot."""
         self._disk.log.reset(region, hard_state, snapshot)
-        self._facts["writes"] += 1
+        self._stats["writes"] += 1
 
     def delete_compacted(self) -> None:
         """Do nothing: compaction deletes entries immediately."""
@@ -339,10 +339,10 @@ class StateWriterThread:
         timeline = self._process.timeline
         for response in responses:
             if fact := FACTS.get(type(response)):
-                timeline.facts[fact] += 1
+                timeline.stats[fact] += 1
             is_install = isinstance(response, StateInstalled)
             if is_install and timeline.random.random() < timeline.swarm.crash_installing:
-                timeline.facts["installs cut off"] += 1
+                timeline.stats["installs interrupted"] += 1
                 self._process.crash()
             self._respond([response])
 

@@ -27,7 +27,7 @@ from kvorum.raft.state.record import (
     Write,
     match_indexes,
 )
-from kvorum.sim import __main__ as simulate
+from kvorum.sim import runner
 from kvorum.sim.core import machine, partial_ready
 from kvorum.sim.core.disk import SimulatedDisk
 from kvorum.sim.core.machine import SimulatedState
@@ -61,7 +61,7 @@ def test_reports_any_exception_as_a_failure(monkeypatch):
 def test_failure_prints_a_replay_command(monkeypatch, capsys):
     monkeypatch.setattr(election, "on_tick", raise_key_error)
 
-    code = simulate.main(["--seeds", "3", "--from", "11", "--jobs", "1"])
+    code = runner.main(["--seeds", "3", "--from", "11", "--jobs", "1"])
 
     output = capsys.readouterr().out
     assert code == 1
@@ -70,7 +70,7 @@ def test_failure_prints_a_replay_command(monkeypatch, capsys):
 
 
 def test_successful_run_prints_event_counts(capsys):
-    code = simulate.main(["--seeds", "2", "--jobs", "1"])
+    code = runner.main(["--seeds", "2", "--jobs", "1"])
 
     output = capsys.readouterr().out
     assert code == 0
@@ -79,14 +79,14 @@ def test_successful_run_prints_event_counts(capsys):
 
 
 def test_time_limit_ends_the_run(capsys):
-    code = simulate.main(["--minutes", "0", "--jobs", "1"])
+    code = runner.main(["--minutes", "0", "--jobs", "1"])
 
     assert code == 0
     assert "0 seeds passed" in capsys.readouterr().out
 
 
 def test_trace_prints_every_event(capsys):
-    code = simulate.main(["--seed", "1", "--trace"])
+    code = runner.main(["--seed", "1", "--trace"])
 
     lines = capsys.readouterr().out.splitlines()
     assert code == 0
@@ -103,9 +103,9 @@ def test_same_seed_gives_the_same_transcript():
 def test_every_kind_of_event_occurs_within_100_seeds():
     # Run in a subprocess, because coverage would slow the simulation several times.
     output = run_simulation("--seeds=100")
-    facts = {name: int(number.replace(",", "")) for number, name in COUNT_LINE.findall(output)}
+    stats = {name: int(number.replace(",", "")) for number, name in COUNT_LINE.findall(output)}
 
-    missing = [name for name in EXPECTED_EVENTS if not facts.get(name)]
+    missing = [name for name in EXPECTED_EVENTS if not stats.get(name)]
     assert missing == []
 
 
@@ -147,7 +147,7 @@ def test_scheduled_crash_keeps_only_the_earlier_steps():
         None,
         messages=(one, two),
         write=Write(1, HardState(1, 1, 0), None, None, 1, (), ()),
-        chunks_received=(InstallSnapshot(0, 1, 2, 1, 7, 1, TRIO, 0, b"", process=True),),
+        chunks_received=(InstallSnapshot(0, 1, 2, 1, 7, 1, TRIO, 0, b"", done=True),),
         chunks_to_send=(),
         committed=CommittedEntries(1, (Entry(1, COMMAND, b"one"),)),
         reads=(ReadState(1, 1),),
@@ -171,7 +171,7 @@ def test_corrupt_snapshot_is_detected():
 
 def test_pinned_snapshots_are_chunked_and_evicted():
     outgoing = SentSnapshots()
-    request = InstallSnapshot(0, 1, 2, 1, 7, 1, TRIO, 0, b"", process=False)
+    request = InstallSnapshot(0, 1, 2, 1, 7, 1, TRIO, 0, b"", done=False)
     outgoing.pin(SimulatedState(7, 70), 0)
     size = len(machine.as_bytes(SimulatedState(7, 70), 0))
 
@@ -231,7 +231,7 @@ def raise_key_error(_):
 def first_failure():
     """Return the report of the first seed that fails."""
     for seed in range(20):
-        outcome = simulate.run_seed(seed, Transcript())
+        outcome = runner.run_seed(seed, Transcript())
         if outcome.failure:
             return outcome.failure
     return ""

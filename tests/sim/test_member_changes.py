@@ -70,7 +70,7 @@ class Changes:
         if node in self.nodes.servers:
             self.nodes.servers[node].crash()
         self.nodes.waiting.lose_disk(node)
-        self.nodes.laws.levels[node] = INITIAL_FEATURE_LEVEL + 1
+        self.nodes.invariants.levels[node] = INITIAL_FEATURE_LEVEL + 1
         self.until(lambda: node in self.members, SetMember(*place_of(node)))
 
     def end(self) -> None:
@@ -156,7 +156,8 @@ def test_remove_member_and_wal_replay():
         changes.simulation.timeline.run(TICK)
 
     assert (
-        server_of(2, changes.nodes.disks[2].member_state) in changes.nodes.laws.membership.removed
+        server_of(2, changes.nodes.disks[2].member_state)
+        in changes.nodes.invariants.membership.removed
     )
     assert changes.nodes.servers[changes.leader].raft.current_term == term
     changes.add(2)

@@ -19,7 +19,7 @@ from kvorum.messages.errors import ErrorCode
 from kvorum.messages.hello import MemberStage
 from kvorum.raftstore.bootstrap import Bootstrap
 from kvorum.raftstore.peer import Peer
-from kvorum.sim import __main__ as simulate
+from kvorum.sim import runner
 from kvorum.sim.invariants.calls import ClientCalls
 from kvorum.sim.nodes import simulation as world
 from kvorum.sim.nodes import swarm
@@ -169,7 +169,7 @@ def test_a_world_sees_a_watch_that_repeats_events(monkeypatch):
 
 def test_the_world_holds_as_it_is(capsys):
     """The command, and its words when all is well."""
-    code = simulate.main(["--nodes", "--seeds", "2", "--jobs", "1"])
+    code = runner.main(["--nodes", "--seeds", "2", "--jobs", "1"])
 
     words = capsys.readouterr().out
     assert code == 0
@@ -298,7 +298,7 @@ def many_readers(random):
 def first_failure(law=""):
     """What the first world that fails says, or the first one that breaks this law."""
     for seed in range(SEEDS_MAX):
-        outcome = simulate.run_seed(seed, Transcript(), NodeSimulation)
+        outcome = runner.run_seed(seed, Transcript(), NodeSimulation)
         if outcome.failure and law in outcome.failure:
             return outcome.failure
     return ""

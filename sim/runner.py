@@ -1,0 +1,150 @@
+"""Runs the simulation for many seeds, or replays one.
+
+python -m kvorum.sim --seeds 1000 [--from N] [--jobs J]
+python -m kvorum.sim --minutes 60 [--from N] [--jobs J]
+python -m kvorum.sim --seed N [--trace]
+
+By default it simulates bare Raft cores; `--nodes` simulates whole nodes and their clerks. A failure
+prints the command that replays it.
+"""
+
+import argparse
+import gc
+import multiprocessing
+import os
+import time
+import traceback
+from collections import Counter
+from collections.abc import Iterable, Iterator, Sequence
+from functools import partial
+from itertools import count
+from typing import NamedTuple
+
+from .core.simulation import Simulation
+from .nodes.simulation import NodeSimulation
+from .transcript import Transcript
+
+Kind = type[Simulation] | type[NodeSimulation]
+
+BATCH = 64
+"""How many seeds each process gets at a time when a run is limited by time."""
+
+
+class Outcome(NamedTuple):
+    """The result of one seed. `failure` is empty if every invariant held."""
+
+    stats: Counter[str]
+    failure: str
+
+
+def run_seed(seed: int, transcript: Transcript, kind: Kind = Simulation) -> Outcome:
+    """Run one simulation until it finishes or violates an invariant."""
+    simulation = kind(seed, transcript)
+    try:
+        simulation.run()
+    except Exception as error:  # noqa: BLE001 - any exception is a failure to report
+        return Outcome(simulation.timeline.stats, _failure(simulation, error, transcript))
+    return Outcome(simulation.timeline.stats, "")
+
+
+def run_seeds(seeds: Iterable[int], jobs: int, kind: Kind = Simulation) -> Iterator[Outcome]:
+    """Run simulations in `jobs` processes, yielding the outcomes in seed order."""
+    run_one = partial(_run_one_of_many, kind)
+    if jobs == 1:
+        yield from map(run_one, seeds)
+        return
+    with multiprocessing.get_context("spawn").Pool(jobs) as pool:
+        yield from pool.imap(run_one, seeds, chunksize=8)
+
+
+def run_minutes(
+    minutes: float, first: int, jobs: int, kind: Kind = Simulation
+) -> Iterator[Outcome]:
+    """Run consecutive seeds from `first` until the time is up."""
+    deadline = time.monotonic() + minutes * 60
+    for start in count(first, BATCH * jobs):
+        if time.monotonic() >= deadline:
+            return
+        yield from run_seeds(range(start, start + BATCH * jobs), jobs, kind)
+
+
+def main(arguments: Sequence[str] | None = None) -> int:
+    """Run the command line, and return 0 if every invariant held."""
+    options = _parse(arguments)
+    kind = NodeSimulation if options.nodes else Simulation
+    if options.seed is not None:
+        return _replay(options.seed, kind, trace=options.trace)
+    if options.minutes is not None:
+        return _report(run_minutes(options.minutes, options.first, options.jobs, kind))
+    seeds = range(options.first, options.first + options.seeds)
+    return _report(run_seeds(seeds, max(1, min(options.jobs, options.seeds)), kind))
+
+
+def _replay(seed: int, kind: Kind, *, trace: bool) -> int:
+    """Run one seed, and print a digest of its transcript to compare two runs."""
+    transcript = Transcript(keep=None, live=trace)
+    code = _report(run_seed(each, transcript, kind) for each in [seed])
+    print(f"transcript {transcript.digest()}")
+    return code
+
+
+def _run_one_of_many(kind: Kind, seed: int) -> Outcome:
+    """Run one seed with the garbage collector off, since its objects all die together."""
+    gc.disable()
+    outcome = run_seed(seed, Transcript(), kind)
+    if seed % 16 == 0:
+        gc.collect()
+    return outcome
+
+
+def _report(outcomes: Iterable[Outcome]) -> int:
+    """Print the total event counts, or the first failure."""
+    started = time.monotonic()
+    stats: Counter[str] = Counter()
+    seeds = 0
+    for outcome in outcomes:
+        if outcome.failure:
+            print(outcome.failure)
+            return 1
+        seeds += 1
+        stats.update(outcome.stats)
+    seconds = time.monotonic() - started
+    for name in sorted(stats):
+        print(f"{stats[name]:>14,} {name}")
+    rate = stats["messages"] / seconds
+    print(f"{seeds} seeds passed: {seconds:.1f} s, {rate:,.0f} messages a second")
+    return 0
+
+
+def _failure(
+    simulation: Simulation | NodeSimulation, error: Exception, transcript: Transcript
+) -> str:
+    """Format a failure: recent events, server states, the violation and a replay command."""
+    violation = str(error) if isinstance(error, AssertionError) and str(error) else repr(error)
+    flag = "--nodes " if isinstance(simulation, NodeSimulation) else ""
+    frame = traceback.extract_tb(error.__traceback__)[-1]
+    lines = [
+        *transcript.lines()[-60:],
+        *simulation.cluster.lines(),
+        f"faults: {simulation.swarm.faults}",
+        f"requests: {simulation.swarm.requests}",
+        f"seed {simulation.seed} failed: {violation}",
+        f"at {os.path.relpath(frame.filename)}:{frame.lineno}",
+        f"replay: python -m kvorum.sim {flag}--seed {simulation.seed}",
+    ]
+    return "\n".join(lines)
+
+
+def _parse(arguments: Sequence[str] | None) -> argparse.Namespace:
+    parser = argparse.ArgumentParser(
+        prog="python -m kvorum.sim",
+        description="Run seeded simulations of a cluster under faults.",
+    )
+    parser.add_argument("--seeds", type=int, default=100, help="number of seeds to run")
+    parser.add_argument("--minutes", type=float, help="run for this long instead")
+    parser.add_argument("--from", type=int, default=0, dest="first", help="the first seed")
+    parser.add_argument("--jobs", type=int, default=os.cpu_count() or 1, help="parallel processes")
+    parser.add_argument("--seed", type=int, help="replay a single seed")
+    parser.add_argument("--nodes", action="store_true", help="simulate whole nodes")
+    parser.add_argument("--trace", action="store_true", help="with --seed, print every event")
+    return parser.parse_args(arguments)
