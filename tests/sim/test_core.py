@@ -179,7 +179,7 @@ def test_pinned_snapshots_are_chunked_and_evicted():
     last = outgoing.read_chunk(request._replace(offset=size - 1), size)
 
     assert first is not None and last is not None
-    assert (len(first.data), first.process, len(last.data), last.process) == (
+    assert (len(first.data), first.done, len(last.data), last.done) == (
         size - 1,
         False,
         1,
