@@ -1,8 +1,7 @@
-"""Which connections between clients and nodes are encrypted, with which key, and why they fail.
+"""Decides which client connections are encrypted and with which key, and diagnoses failures.
 
-All nodes have the same CURVE key pair at their ports for clients; docs/decisions/0035-encryption.md
-says why. With the public key, a client can tell a node from an impostor. The client identifies
-itself by its login.
+All nodes share one CURVE key pair on their client ports (decision 0035). Its public key lets a
+client tell a node from an impostor. Clients authenticate separately, by logging in.
 """
 
 from collections.abc import Iterable, Sequence
@@ -18,52 +17,61 @@ from .keys import ClusterKey, CurveKeys, client_port_keys, read_key
 from .sockets import Context, tcp_dealer
 
 AUTO, ALWAYS, NEVER = "auto", "always", "never"
-"""The choices for client_encryption. AUTO: all connections but those within one machine."""
+"""The values of `client_encryption`. AUTO encrypts everything except loopback connections."""
 
 NONE = "none"
-"""Written where a public key is expected: the cluster encrypts nothing."""
+"""Given in place of a public key, to say that the cluster does not use encryption."""
 
 MISMATCH, HUNG_UP = zmq.EVENT_HANDSHAKE_FAILED_PROTOCOL, zmq.EVENT_HANDSHAKE_FAILED_NO_DETAIL
-"""MISMATCH: only one side encrypts. HUNG_UP: the server closed the connection. A mismatch may also
-appear as HUNG_UP, if the server notices it first."""
+"""Handshake failures: only one side uses encryption, or the server closed the connection.
+
+A mismatch also appears as HUNG_UP if the server notices it first.
+"""
 
 RECEIVED_BYTES_MAX = 4_096
 
 ATTEMPT_S = 0.5
-"""How long one handshake may take; then another server is tried."""
+"""How long one handshake may take before the next server is tried."""
 
 
-class NoPublicKey(ConfigError):  # noqa: N818 - named as StorageUnusable is
-    """A connection must be encrypted, and the cluster's public key is not known."""
+class NoPublicKey(ConfigError):  # noqa: N818 - it names a condition
+    """A connection must be encrypted, but the cluster's public key is not known."""
 
 
 class Encryption(NamedTuple):
-    """Which connections a client or a node encrypts, and with which public key."""
+    """Which connections to encrypt, and the cluster's public key."""
 
     mode: str = AUTO
-    public_key: bytes = b""  # empty: unknown
+    public_key: bytes = b""  # empty if unknown
 
     def covers(self, endpoint: str) -> bool:
-        """Whether connections to host:port are encrypted."""
+        """Return whether connections to `endpoint` (host:port) are encrypted."""
         is_local = is_loopback(endpoint.rpartition(":")[0])
         return self.mode == ALWAYS or (self.mode == AUTO and not is_local)
 
     def check(self, endpoint: str) -> None:
-        """Raise NoPublicKey if this client cannot connect there."""
+        """Raise `NoPublicKey` if connecting to `endpoint` needs a public key that is not known."""
         if self.covers(endpoint) and not self.public_key:
             raise NoPublicKey(
-                f"{endpoint} is spoken to with the cluster's public key, and none is given:"
-                " `kvorum key show` prints it where the data is"
+                f"connecting to {endpoint} requires the cluster's public key:"
+                " `kvorum key show` prints it on any node's host"
             )
 
-    def told_to_users(self, endpoints: Iterable[str]) -> str | None:
-        """What a client needs for these endpoints: the public key or NONE; None: nothing."""
+    def key_for_clients(self, endpoints: Iterable[str]) -> str | None:
+        """Return the public key that a client needs for these endpoints.
+
+        That is `NONE` if encryption is disabled, and None if the client needs no setting.
+        """
         if self.mode == NEVER:
             return NONE
         return self.public_key.hex() if any(map(self.covers, endpoints)) else None
 
     def keys_for(self, endpoint: str) -> CurveKeys | None:
-        """The keys for a new connection; None if it is not encrypted."""
+        """Return fresh keys for a connection, or None if it is not encrypted.
+
+        Raises:
+            NoPublicKey: The connection must be encrypted, but the public key is not known.
+        """
         self.check(endpoint)
         if not self.covers(endpoint):
             return None
@@ -71,18 +79,18 @@ class Encryption(NamedTuple):
 
 
 WITHOUT_KEY = Encryption()
-"""A client without a public key can connect only within its machine."""
+"""The settings of a client without a public key. It can connect only over loopback."""
 
 
 def port_keys(config: Config, node: NodeAddress, key: ClusterKey) -> CurveKeys | None:
-    """The keys of a node's port for clients; None if the port is not encrypted."""
+    """Return the keys of a node's client port, or None if the port is not encrypted."""
     keys = client_port_keys(key)
     encryption = Encryption(config.security.client_encryption, keys.public)
     return keys if encryption.covers(node.client) else None
 
 
 def encryption_of(config: Config) -> Encryption:
-    """The configured encryption; the key comes from the data directory, or the configuration."""
+    """Return the configured encryption, with the key from cluster.key or else the config."""
     try:
         public_key = client_port_keys(read_key(config.data_directory)).public
     except ConfigError:
@@ -91,14 +99,14 @@ def encryption_of(config: Config) -> Encryption:
 
 
 def encryption_by(public_key: str) -> Encryption:
-    """The encryption of a client that has only the public key, or NONE; for all addresses."""
+    """Return settings that encrypt every connection with this key, or none if it is `NONE`."""
     if public_key == NONE:
         return Encryption(NEVER)
     return Encryption(ALWAYS, bytes.fromhex(parse_public_key(public_key)))
 
 
 class Handshake:
-    """One attempt to connect, made only to learn how it fails: libzmq tells that to a monitor."""
+    """A single connection attempt, monitored to learn how its handshake fails."""
 
     def __init__(self, context: Context, endpoint: str, encryption: Encryption) -> None:
         self._is_encrypted = encryption.covers(endpoint)
@@ -109,7 +117,7 @@ class Handshake:
         self._monitor = self._socket.get_monitor_socket()
 
     def fault(self) -> ErrorCode | None:
-        """Why the handshake failed; None if it has not failed so far."""
+        """Return why the handshake failed, or None if it has not failed so far."""
         if not self._monitor.poll(0):
             return None
         event = parse_monitor_message(self._monitor.recv_multipart())["event"]
@@ -118,17 +126,19 @@ class Handshake:
         return ErrorCode.NOT_ENCRYPTED if self._is_encrypted else ErrorCode.ENCRYPTED
 
     def close(self) -> None:
-        """End the attempt."""
+        """Abort the attempt."""
         self._socket.disable_monitor()
         self._monitor.close()
         self._socket.close()
 
 
 class FirstContact:
-    """Finds out whether keys are the reason that servers cannot be reached."""
+    """Finds out whether servers are unreachable because of their encryption settings."""
 
     def __init__(self, context: Context, encryption: Encryption) -> None:
-        self.faults: dict[str, ErrorCode] = {}  # by server, as its latest handshake has ended
+        self.faults: dict[
+            str, ErrorCode
+        ] = {}  # the result of each server's latest failed handshake
         self._context = context
         self._encryption = encryption
         self._handshake: Handshake | None = None
@@ -137,7 +147,7 @@ class FirstContact:
         self._attempts = 0
 
     def look(self, endpoints: Sequence[str], now: float) -> None:
-        """Try the next of these servers, unless one is being tried."""
+        """Start a handshake with the next server, unless one is still in progress."""
         if self._handshake:
             fault = self._handshake.fault()
             if not fault and now < self._ends_at:
@@ -153,13 +163,13 @@ class FirstContact:
         self._handshake = Handshake(self._context, self._endpoint, self._encryption)
 
     def explain(self, settled: list[Settled]) -> list[Settled]:
-        """Return these calls, with the reason added to each one that reached no server."""
+        """Replace the error of each call that reached no server with the handshake failure."""
         silent = Failed(ErrorCode.UNAVAILABLE)
         explained = Failed(next(iter(self.faults.values()), ErrorCode.UNAVAILABLE))
         return [(token, explained if how == silent else how) for token, how in settled]
 
     def close(self) -> None:
-        """Try no more."""
+        """Abort the current handshake."""
         if self._handshake:
             self._handshake.close()
             self._handshake = None

@@ -282,7 +282,7 @@ def _write_key(path: Path, name: str, register: Callable[[], bytes], target: Tar
 
     The file is created first, so that the cluster never accepts a secret that nobody has.
     """
-    public_key = target.encryption.told_to_users(target.endpoints)
+    public_key = target.encryption.key_for_clients(target.endpoints)
     with _new_private_file(path) as write:
         write(json.dumps({"user": name, "secret": register().hex(), "public_key": public_key}))
 

@@ -1,4 +1,4 @@
-"""actors/net/curve.py: who encrypts, and what is said where it fails."""
+"""Which connections are encrypted, and what a client reports when a handshake fails."""
 
 import json
 
@@ -30,19 +30,18 @@ nodes:
 
 @pytest.fixture
 def key(tmp_path):
-    """The key of a cluster, in its data directory."""
+    """A cluster key in a data directory."""
     (tmp_path / "data").mkdir()
     return make_key(tmp_path / "data")
 
 
 @pytest.fixture
 def public_key(key):
-    """As `kvorum key show` prints it."""
+    """The key as `kvorum key show` prints it."""
     return client_port_keys(key).public.hex()
 
 
-def test_only_connections_within_a_machine_are_in_plain_text():
-    """Unless the configuration says something else."""
+def test_by_default_only_loopback_connections_are_unencrypted():
     assert not Encryption("auto").covers(HERE)
     assert not Encryption("auto").covers("localhost:7101")
     for other in (THERE, "node1:7101", "127.0.0.1.example.org:7101"):
@@ -52,7 +51,7 @@ def test_only_connections_within_a_machine_are_in_plain_text():
 
 
 def test_a_client_without_the_key_does_not_fall_back_to_plain_text():
-    """Whoever answers could be anybody, and the login comes first."""
+    """Anyone could be answering, and the first message is the login."""
     assert WITHOUT_KEY.keys_for(HERE) is None
     with pytest.raises(NoPublicKey, match=r"192\.0\.2\.1:7101 .* `kvorum key show`"):
         WITHOUT_KEY.keys_for(THERE)
@@ -60,8 +59,7 @@ def test_a_client_without_the_key_does_not_fall_back_to_plain_text():
         Clerk(THERE)
 
 
-def test_whoever_has_the_clusters_key_needs_nothing_else(tmp_path, key, public_key):
-    """The port's own keys follow from it, and do not tell it."""
+def test_the_client_port_keys_are_derived_from_the_cluster_key(tmp_path, key, public_key):
     config = Config(data_directory=tmp_path / "data")
     encryption = encryption_of(config)
     assert encryption.public_key.hex() == public_key
@@ -76,8 +74,7 @@ def test_whoever_has_the_clusters_key_needs_nothing_else(tmp_path, key, public_k
     assert keys.secret.hex() not in repr(keys)
 
 
-def test_others_are_told_the_public_key(tmp_path, public_key):
-    """By the configuration, by the file of a user's key, or by an argument."""
+def test_the_public_key_comes_from_the_config_a_key_file_or_an_argument(tmp_path, public_key):
     config, login = tmp_path / "config.yaml", tmp_path / "shop.key"
     config.write_text(f"data_directory: nowhere\n{CONFIG}")
     with pytest.raises(NoPublicKey):
@@ -93,8 +90,7 @@ def test_others_are_told_the_public_key(tmp_path, public_key):
     assert target_of(config).encryption == Encryption("auto", told)
 
 
-def test_plain_text_must_be_wanted_in_words(tmp_path):
-    """As the nodes must have it in their configuration."""
+def test_plain_text_must_be_requested_explicitly(tmp_path):
     assert not target_of(THERE, None, NONE).encryption.covers(THERE)
     config = tmp_path / "config.yaml"
     config.write_text(f"security:\n  client_encryption: never\n{CONFIG}")
@@ -106,7 +102,7 @@ def test_plain_text_must_be_wanted_in_words(tmp_path):
 
 @pytest.fixture
 def serve():
-    """Open ports as nodes do; each returns its address and its socket."""
+    """A factory that opens a port like a node does, and returns its address and socket."""
     context = zmq.Context(IO_THREADS)
     ports, routers = [], []
 
@@ -131,8 +127,10 @@ def serve():
         ("encrypted", "other", "public_key is not theirs"),
     ],
 )
-def test_a_clerk_says_why_no_server_takes_it(key, public_key, serve, server, client, sentence):
-    """A man in the middle has another key: nothing is told to him."""
+def test_a_clerk_explains_why_no_server_accepts_it(
+    key, public_key, serve, server, client, sentence
+):
+    """A man in the middle has a different key, and must receive nothing."""
     at, router = serve(client_port_keys(key) if server == "encrypted" else None)
     public = {"own": public_key, "other": 64 * "7", None: None}[client]
     with Clerk(at, timeout=0.5, login=("ann", "secret"), public_key=public) as clerk:
@@ -146,8 +144,8 @@ def test_a_clerk_says_why_no_server_takes_it(key, public_key, serve, server, cli
     assert not router.poll(0)
 
 
-def test_other_nodes_do_not_wait_for_the_handshakes_of_clients(key, serve):
-    """A thousand clients that connect at once keep one of libzmq's threads busy for seconds."""
+def test_peers_do_not_share_an_io_thread_with_client_handshakes(key, serve):
+    """A thousand clients connecting at once keep a libzmq thread busy for seconds."""
     _, for_clients = serve(client_port_keys(key))
     _, for_nodes = serve(client_port_keys(key), PEER_DOMAIN)
     assert for_clients.getsockopt(zmq.AFFINITY) & for_nodes.getsockopt(zmq.AFFINITY) == 0
