@@ -56,9 +56,9 @@ class TracedServer(Server):
 def network():
     """Three servers, with server 1 as the leader."""
     config = PAPER._replace(log_trailing_entries=0, log_behind_bytes_max=0)
-    found = Network(*(TracedServer(server_id, config=config) for server_id in (1, 2, 3)))
-    found.elect(found.servers[1])
-    return found
+    cluster = Network(*(TracedServer(server_id, config=config) for server_id in (1, 2, 3)))
+    cluster.elect(cluster.servers[1])
+    return cluster
 
 
 def recorded(network, direction):

@@ -207,7 +207,7 @@ def test_supervisor_log_and_pid_files_are_allowed(directory):
 
 def test_a_foreign_lmdb_environment_is_refused(directory):
     (directory / "log").mkdir()
-    with lmdb.open(str(directory / "log")) as stranger, stranger.begin(write=True) as txn:
+    with lmdb.open(str(directory / "log")) as foreign, foreign.begin(write=True) as txn:
         txn.put(b"key", b"value")
 
     with pytest.raises(StorageUnusable, match="does not contain Kvorum data"):
