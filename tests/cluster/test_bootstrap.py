@@ -119,7 +119,7 @@ def test_a_new_cluster_waits_for_all_its_nodes(make_cluster):
     cluster.start(3)
     assert put(cluster, b"key", b"value") == ACKNOWLEDGED
     until(
-        lambda: cluster.has_logged(3, f"founded cluster={cluster.key.cluster} by=node1, node2 and")
+        lambda: cluster.has_logged(3, f"bootstrapped cluster={cluster.key.cluster} members=node1, ")
     )
     cluster.stop()
     cluster.start(3, 2)
@@ -128,8 +128,10 @@ def test_a_new_cluster_waits_for_all_its_nodes(make_cluster):
 
 MOMENTS = {
     "all wait": lambda members: len(members) == 3,
-    "one has begun": lambda members: any("initial" in member for member in members),
-    "two have begun": lambda members: sum("initial" in member for member in members) >= 2,
+    "one has begun": lambda members: any('"stage": "initial"' in member for member in members),
+    "two have begun": lambda members: (
+        sum('"stage": "initial"' in member for member in members) >= 2
+    ),
 }
 
 

@@ -155,7 +155,7 @@ def test_a_node_with_the_ports_of_another_cluster_does_no_harm(make_cluster):
     theirs.config_file(1).write_text(yaml.safe_dump(config))
     theirs.start(1)
 
-    until(lambda: theirs.has_logged(1, "node2 and node3 do not answer yet"))
+    until(lambda: theirs.has_logged(1, "waiting for node2 and node3"))
     assert not theirs.has_leader([1])
     assert put(ours, b"key", b"later") == ACKNOWLEDGED
     assert_agreed(ours, b"key", b"later")
