@@ -75,11 +75,15 @@ REPLIES: list[ClientReply] = [
         (
             BatchResult(2, 60, ()),
             BatchResult(
-                5, 61, (Result(61, ErrorCode.OK, None), Result(61, ErrorCode.TOO_LARGE, 9))
+                5,
+                61,
+                (Result(61, ErrorCode.OK.value, None), Result(61, ErrorCode.TOO_LARGE.value, 9)),
             ),
         ),
     ),
-    ReadResponse(5, 77, 0, (b"v", None, (ErrorCode.OK, 5, b"v"), (ErrorCode.COMPACTED, 9))),
+    ReadResponse(
+        5, 77, 0, (b"v", None, (ErrorCode.OK.value, 5, b"v"), (ErrorCode.COMPACTED.value, 9))
+    ),
     Status(6, "kvorum", 1, "node1", "leader", 1, 3, 4, 4, 4, 0, 9, 4711),
     ErrorResponse(3, 4, 1, ""),
     Counters(7, (("frames", 5), ("batches", 0))),

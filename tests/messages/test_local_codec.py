@@ -28,7 +28,7 @@ ENTRIES = (Entry(1, NOOP, b""), Entry(2, COMMAND, b"x"))
 MESSAGES = [
     local.Propose(SYSTEM_REGION, 1, b"batch"),
     local.Proposed(SYSTEM_REGION, 1, 2, 3),
-    local.ProposalRefused(SYSTEM_REGION, 1, ErrorCode.OVERLOADED),
+    local.ProposalRefused(SYSTEM_REGION, 1, ErrorCode.OVERLOADED.value),
     local.Committed(SYSTEM_REGION, 5, ENTRIES),
     local.Applied(SYSTEM_REGION, 6),
     local.StateSaved(SYSTEM_REGION, 6),
