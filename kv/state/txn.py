@@ -39,8 +39,8 @@ if TYPE_CHECKING:
 SKIPPED_KEYS_MAX = 10_000
 """A historical read ends its page after skipping this many keys that did not exist then."""
 
-FLUSHED_EVENT_STEPS = 10
-"""The extra cost of a watch event that has to be read from disk."""
+SKIPPED_KEY_STEPS, FLUSHED_EVENT_STEPS = 1, 10
+"""The cost of skipping such a key, and the extra cost of a watch event that is read from disk."""
 
 CHANGES_MAX = 100_000
 """A transaction can read a range's history across at most this many later changes to the space."""
@@ -279,7 +279,7 @@ class SpaceReader:
                 raise ScanInterrupted(key, skipped)
             else:
                 skipped += 1
-                self._view.steps += 1
+                self._view.steps += SKIPPED_KEY_STEPS
 
     def _charged(self, records: Iterator[tuple[bytes, Record]]) -> Iterator[tuple[bytes, Record]]:
         view = self._view

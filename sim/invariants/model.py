@@ -75,6 +75,7 @@ class Model:
         self.value_bytes_max = VALUE_BYTES_LIMIT
         self.clock_ms = 0
         self.steps = 0
+        self.deadlines_added = 0  # in the current entry, including rejected writes
         self.write: _Write | None = None  # set while a write is executing
         self._all_renewed_ms = 0
         self._full_lease = 0
@@ -133,18 +134,28 @@ class Model:
                 work += 1 + self._lease_steps(lease)
                 self.revoke(lease)
                 self._commit(before)
-        contents = self.contents
-        deadlines = [
-            *contents.orphans,
-            *(each for at in contents.states for each in self._ttls(at)),
-        ]
-        for entry in sorted(deadlines, key=index_key):  # a simulation has less than one slice
-            if entry.deadline_ms < self.clock_ms:
+        self._expire_keys(EXPIRED_KEYS_MAX)
+
+    def end_entry(self) -> None:
+        """Expire as many more keys as the entry's operations have given a TTL."""
+        added, self.deadlines_added = self.deadlines_added, 0
+        self._expire_keys(added)
+
+    def deadlines(self) -> list[Expiration]:
+        """Return what the TTL index must contain, in its order."""
+        entries = [entry for space_id in self.contents.states for entry in self._ttls(space_id)]
+        return sorted([*self.contents.orphans, *entries], key=index_key)
+
+    def _expire_keys(self, steps_max: int) -> None:
+        steps = 0
+        for entry in self.deadlines():
+            if entry.deadline_ms < self.clock_ms and steps < steps_max:
                 before, self.contents = self.contents, self.contents.copy()
-                self.contents.states.get(entry.space_id, {}).pop(entry.key, None)
+                record = self.contents.states.get(entry.space_id, {}).pop(entry.key, None)
                 self.contents.orphans = tuple(each for each in before.orphans if each != entry)
                 self.contents.changes += ((entry.space_id, entry.key, self.revision + 1),)
                 self._commit(before)
+                steps += record_steps(record) if record else 1
 
     def _ttls(self, space_id: int) -> list[Expiration]:
         records = self.contents.states[space_id].items()
@@ -393,6 +404,7 @@ class ModelKeys:
             raise Rejected(ErrorCode.LEASE_NOT_FOUND)
         if lease and (old is None or old.lease != lease):
             model.attach(lease, self._space, key)
+        model.deadlines_added += expiry < 0 and (old is None or old.expiry != expiry)
         revision = model.revision + 1
         if old is None:
             self._state[key] = Record(revision, revision, 1, value, expiry)

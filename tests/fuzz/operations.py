@@ -33,7 +33,7 @@ from kvorum.messages.client import (
 )
 from kvorum.messages.client_codec import decode_reply, encode
 from kvorum.messages.history import LATEST
-from tests.kv.conftest import ABOUT, Node
+from tests.kv.conftest import NODE_INFO, Node
 
 T = TypeVar("T")
 
@@ -79,10 +79,10 @@ class LimitedNode(Node):
     """A leader that serves the operator and Eve, in one session."""
 
     def __init__(self) -> None:
-        super().__init__(info=ABOUT._replace(operator_digest=digest_of(OPERATOR)))
+        super().__init__(info=NODE_INFO._replace(operator_digest=digest_of(OPERATOR)))
         self.run(OPERATOR, WriteRequest(self.session(OPERATOR), 1, 1, SET_UP))
-        self.says(OPERATOR, Login(1, "", OPERATOR.hex()))
-        self.says(EVE, Login(1, EVE.decode(), EVE.hex()))
+        self.send(OPERATOR, Login(1, "", OPERATOR.hex()))
+        self.send(EVE, Login(1, EVE.decode(), EVE.hex()))
 
     def restart(self) -> None:
         """Flush, and go on from what is on the disk."""

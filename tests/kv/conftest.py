@@ -1,4 +1,4 @@
-"""A KVServer's brain with keys in memory and a Raft that a test plays by hand."""
+"""An in-memory KVServer core whose Raft peer the tests play by hand."""
 
 from collections.abc import Mapping
 
@@ -39,7 +39,7 @@ LEADER, FOLLOWER = (
     RoleChanged(SYSTEM_REGION, "leader", 1, 3),
     RoleChanged(SYSTEM_REGION, "follower", 2, 3),
 )
-ABOUT = NodeInfo("kvorum", 1, "node1", 4711, {1: "one:1", 2: "two:2"}, server_id=1)
+NODE_INFO = NodeInfo("kvorum", 1, "node1", 4711, {1: "one:1", 2: "two:2"}, server_id=1)
 FLUSH_LIMITS = FlushLimits(bytes_max=2**26, keys_max=100_000, age_s_max=5)
 LIMITS = Limits(
     key_bytes_max=100,
@@ -52,41 +52,43 @@ LIMITS = Limits(
 )
 
 
-def stores_of(values: Mapping[bytes, bytes] | None = None) -> Keyspaces:
-    """The keys of a state that was never flushed, with these values as of its first revision."""
+def make_keyspaces(values: Mapping[bytes, bytes] | None = None) -> Keyspaces:
+    """Return unflushed keyspaces that hold these values at revision 1."""
     stores = Keyspaces(lambda _: NoRows(), 0)
     fill(stores[0], values or {})
     return stores
 
 
 def fill(store: Keyspace, values: Mapping[bytes, bytes]) -> None:
-    """Let there be these values, as if they had always been there."""
+    """Write values at revision 1, as if they had always existed."""
     for key, value in values.items():
         store.put(1, key, value)
 
 
 def values_of(store: Keyspace) -> dict[bytes, bytes]:
-    """All keys and values now."""
+    """Return all current keys and values."""
     return {key: record.value for key, record in store.scan(b"", None)}
 
 
-def make_server(state, limits=LIMITS, committed=0, info=ABOUT, flush_limits=FLUSH_LIMITS) -> Server:
+def make_server(
+    state, limits=LIMITS, committed=0, info=NODE_INFO, flush_limits=FLUSH_LIMITS, probe=None
+) -> Server:
     """Create a server that hosts the system region of a three-node cluster."""
     base = Snapshot(0, 0, Membership((1, 2, 3)))
     system = RegionSetup(SYSTEM_REGION, info.server_id, state, base, committed)
-    return Server(info, limits, flush_limits, [system], now_s=0)
+    return Server(info, limits, flush_limits, [system], now_s=0, probe=probe)
 
 
 class Node:
-    """A server's brain, and Raft played by hand: proposals lie in `log` until commit()."""
+    """A server with a fake Raft. Proposals wait in `log` until `commit` is called."""
 
-    def __init__(self, role=LEADER, limits=LIMITS, committed=0, info=ABOUT) -> None:
+    def __init__(self, role=LEADER, limits=LIMITS, committed=0, info=NODE_INFO, probe=None) -> None:
         self.durable = SimulatedStore(StateDisk())
-        self.server = make_server(self.durable, limits, committed, info)
+        self.server = make_server(self.durable, limits, committed, info, probe=probe)
         self.region = self.server.system
         self.server.on_raft(role)
         self.log: list[Propose] = []
-        self.asked: list[ReadIndexRequest] = []
+        self.read_index_requests: list[ReadIndexRequest] = []
         self.now_ms = 0
         self.term = 3
         self._sessions = 0
@@ -101,29 +103,29 @@ class Node:
         return self.durable.keyspaces[0]
 
     def turn(self):
-        """One turn of the loop: the replies, in order."""
+        """Finish a turn and return its responses."""
         to_raft, _, replies = self.server.turn(self.now_ms)
         for message in to_raft:
             if isinstance(message, Propose):
                 self.log.append(message)
             elif isinstance(message, ReadIndexRequest):
-                self.asked.append(message)
+                self.read_index_requests.append(message)
         return replies
 
-    def says(self, client, *requests: ClientRequest):
-        """A clerk sends these, and the turn ends."""
+    def send(self, client, *requests: ClientRequest):
+        """Deliver a client's requests, finish the turn, and return its responses."""
         for request in requests:
             self.server.on_frame(client, encode(request))
         return self.turn()
 
-    def place(self):
-        """Raft takes every proposal into its log."""
+    def append(self):
+        """Tell the server that Raft has appended all proposals."""
         first = self.machine.applied_index + 1
         for index, message in enumerate(self.log, first):
             self.server.on_raft(Proposed(SYSTEM_REGION, message.number, self.term, index))
 
     def commit(self, term=None):
-        """Raft commits what lies in the log; the replies."""
+        """Commit all proposals and return the responses."""
         first = self.machine.applied_index + 1
         entries = [Entry(term or self.term, COMMAND, message.payload) for message in self.log]
         self.log.clear()
@@ -131,60 +133,57 @@ class Node:
         return self.turn()
 
     def run(self, client, *requests: ClientRequest):
-        """Send, place, commit: the replies."""
-        replies = self.says(client, *requests)
-        self.place()
+        """Send, append and commit the requests, and return all responses."""
+        replies = self.send(client, *requests)
+        self.append()
         return replies + self.commit()
 
     def session(self, client=b"clerk"):
-        """The number of a new session of that client."""
+        """Open a session and return its ID."""
         self._sessions += 1
-        ((_, opened),) = self.run(client, opening(1, self._sessions))
+        ((_, opened),) = self.run(client, open_session(1, self._sessions))
         assert isinstance(opened, SessionOpened)
         return opened.session
 
-    def answer_reads(self, index):
-        """Raft finds this index for every question."""
-        for question in self.asked:
-            self.server.on_raft(ReadIndexResponse(SYSTEM_REGION, question.context, index))
-        self.asked.clear()
+    def confirm_reads(self, index):
+        """Answer all read index requests with `index`, and return the responses."""
+        for request in self.read_index_requests:
+            self.server.on_raft(ReadIndexResponse(SYSTEM_REGION, request.context, index))
+        self.read_index_requests.clear()
         return self.turn()
 
 
 @pytest.fixture
 def keys():
-    """The simplest store there is, without any key, at revision 1."""
+    """Return an empty reference model at revision 1."""
     return Model()
 
 
 @pytest.fixture
 def node():
-    """A leader's node."""
+    """Return a leader."""
     return Node()
 
 
 @pytest.fixture
 def follower():
-    """A follower's node; node 2 leads."""
+    """Return a follower of node 2."""
     return Node(FOLLOWER)
 
 
-def opening(request_id, session):
-    """The request for a session, in good time."""
+def open_session(request_id, session):
     return OpenSession(request_id, session, before_ms=1_000)
 
 
 def put(session, number, key=b"k", value=b"v", below=1):
-    """One put as a request of its own."""
     operation = encode_operation(Put(Key(key), Value(value)))
     return WriteRequest(session, number, below, (operation,))
 
 
 def get(request_id, *keys: bytes, level=0):
-    """One question."""
     return ReadRequest(request_id, level, tuple(encode_operation(Get(Key(key))) for key in keys))
 
 
 def refusals(replies):
-    """Reason and hint of each."""
+    """Return the error code and leader hint of each response."""
     return [(reply.code, reply.leader) for _, reply in replies]

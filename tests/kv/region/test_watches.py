@@ -1,4 +1,4 @@
-"""kv/region/watches.py: who waits is told once there is something to tell."""
+"""The long polls behind watches."""
 
 from typing import Any
 
@@ -16,10 +16,11 @@ from kvorum.kv.client.op import (
     put,
 )
 from kvorum.kv.commands import encode
-from kvorum.kv.region import watches
+from kvorum.kv.region import reads, watches
 from kvorum.kv.region.region import PARKED_MS_MAX
 from kvorum.messages.client import (
     WAIT,
+    CancelRead,
     ClientsRequest,
     ErrorResponse,
     ReadRequest,
@@ -35,7 +36,7 @@ COUNT = encode(count_page().command)
 
 
 class Writer:
-    """Has one request after the other executed."""
+    """Executes one write after another."""
 
     def __init__(self, node) -> None:
         self.node = node
@@ -43,7 +44,7 @@ class Writer:
         self.number = 0
 
     def do(self, request: Request[Any]):
-        """The answers that this leads to, without the writer's own."""
+        """Execute a write and return the responses to the other clients."""
         self.number += 1
         writes = WriteRequest(self.session, self.number, self.number, (encode(request.command),))
         return [reply for reply in self.node.run(b"writer", writes) if reply[0] != b"writer"]
@@ -51,75 +52,69 @@ class Writer:
 
 @pytest.fixture
 def writer(node):
-    """A client that writes."""
     return Writer(node)
 
 
-def asks(
-    number: int, first: Text = b"", last: Text = b"", after: int = 1, *, puts: bool = True
+def poll(
+    number: int, start: Text = b"", end: Text = b"", after: int = 1, *, puts: bool = True
 ) -> ReadRequest:
-    """A read that waits for a change in a range."""
-    return ReadRequest(number, WAIT, (encode(changes(first, last, after, puts=puts).command),))
+    """Build a poll for changes to a range."""
+    return ReadRequest(number, WAIT, (encode(changes(start, end, after=after, puts=puts).command),))
 
 
 def keys_of(replies):
-    """Who is told of which keys."""
+    """Return (client, key) for each event in the responses."""
     return sorted((client, row[1]) for client, reply in replies for row in reply.values[0][2])
 
 
-def test_a_read_waits_until_its_keys_are_changed(node, writer):
-    """Others are not told."""
-    assert node.says(b"one", asks(1, b"a", b"a\0")) == []
-    assert node.says(b"some", asks(1, b"a", b"c")) == []
-    assert node.says(b"all", asks(1)) == []
+def test_a_poll_waits_until_its_range_changes(node, writer):
+    assert node.send(b"one", poll(1, b"a", b"a\0")) == []
+    assert node.send(b"some", poll(1, b"a", b"c")) == []
+    assert node.send(b"all", poll(1)) == []
 
     assert keys_of(writer.do(put("b", "1"))) == [(b"all", b"b"), (b"some", b"b")]
     assert keys_of(writer.do(put("a", "1"))) == [(b"one", b"a")]
-    assert writer.do(delete("a")) == [], "nobody asks any more"
+    assert writer.do(delete("a")) == [], "nobody poll any more"
 
 
-def test_what_is_watched_can_be_listed(node, writer):
-    """Most clients first; of a session only the end of its number is told."""
-    node.says(b"one", asks(1, b"a", b"a\0"))
+def test_watched_ranges_and_sessions_can_be_listed(node, writer):
+    node.send(b"one", poll(1, b"a", b"a\0"))
     for client in (b"some", b"others"):
-        node.says(client, asks(1, b"a", b"c"))
+        node.send(client, poll(1, b"a", b"c"))
     writer.do(put("x", "1"))
     writer.do(put("x", "2"))
 
-    ((_, told),) = node.says(b"page", ClientsRequest(7))
+    ((_, result),) = node.send(b"page", ClientsRequest(7))
 
-    assert told.watches == ((b"", b"a", b"c", 2), (b"", b"a", b"a\0", 1))
-    assert told.sessions == ((writer.session, 0, 2),)
+    assert result.watches == ((b"", b"a", b"c", 2), (b"", b"a", b"a\0", 1))
+    assert result.sessions == ((writer.session, 0, 2),)
 
 
-def test_what_has_happened_is_told_at_once(node, writer):
-    """So nothing is lost between two questions."""
+def test_past_events_are_returned_immediately(node, writer):
     writer.do(put("a", "1"))
     writer.do(put("a", "2"))
 
-    ((client, answer),) = node.says(b"late", asks(7, after=2))
+    ((client, response),) = node.send(b"late", poll(7, after=2))
 
-    assert (client, answer.request_id, answer.revision) == (b"late", 7, 3)
-    assert answer.values == ((ErrorCode.OK, 3, ((3, b"a", (2, 3, 2, b"2", 0), None),)),)
+    assert (client, response.request_id, response.revision) == (b"late", 7, 3)
+    assert response.values == ((ErrorCode.OK, 3, ((3, b"a", (2, 3, 2, b"2", 0), None),)),)
 
 
-def test_a_change_that_is_filtered_wakes_nobody(node, writer):
-    """A watch for deletions only goes on waiting."""
-    node.says(b"clerk", asks(1, puts=False))
+def test_a_filtered_event_does_not_end_the_poll(node, writer):
+    node.send(b"clerk", poll(1, puts=False))
 
     assert writer.do(put("a", "1")) == []
     assert keys_of(writer.do(delete("a"))) == [(b"clerk", b"a")]
 
 
-def test_a_watch_whose_keys_do_not_change_stays_up_to_date(node, writer):
-    """W3: before what its client knows is forgotten, the client is told how far it is."""
-    node.says(b"quiet", asks(1, b"a", b"b"))
-    node.says(b"filtered", asks(2, puts=False))
+def test_an_idle_poll_is_advanced_when_its_revision_is_compacted(node, writer):
+    node.send(b"quiet", poll(1, b"a", b"b"))
+    node.send(b"filtered", poll(2, puts=False))
     for _ in range(3):
         writer.do(put("b", "1"))
     assert node.turn() == []
 
-    node.machine.compacted = node.machine.revision
+    node.machine.compact(node.machine.revision, keep_events=False)
 
     nothing = ((ErrorCode.OK, node.machine.revision, ()),)
     assert [(client, reply.values) for client, reply in node.turn()] == [
@@ -128,10 +123,9 @@ def test_a_watch_whose_keys_do_not_change_stays_up_to_date(node, writer):
     ]
 
 
-def test_a_wait_has_an_end(node):
-    """The client may be gone; one that is there asks again from the revision it is told."""
-    node.says(b"clerk", asks(1))
-    node.now_ms += watches.HELD_MS_MAX - 1
+def test_a_poll_times_out_with_an_empty_response(node):
+    node.send(b"clerk", poll(1))
+    node.now_ms += watches.POLL_MS_MAX - 1
     assert node.turn() == []
 
     node.now_ms += 1
@@ -140,26 +134,24 @@ def test_a_wait_has_an_end(node):
     assert node.turn() == []
 
 
-def test_a_revision_to_come_is_waited_for(node, writer):
-    """W3: this node may lag; nothing earlier is told."""
-    node.says(b"clerk", asks(1, after=3))
+def test_a_poll_for_a_future_revision_waits_and_is_then_redirected(node, writer):
+    node.send(b"clerk", poll(1, after=3))
 
     assert writer.do(put("a", "1")) == []
     assert writer.do(put("a", "2")) == []
     assert keys_of(writer.do(put("a", "3"))) == [(b"clerk", b"a")]
 
-    node.says(b"clerk", asks(2, after=9))
-    node.now_ms += watches.HELD_MS_MAX
+    node.send(b"clerk", poll(2, after=9))
+    node.now_ms += watches.POLL_MS_MAX
     assert node.turn() == [(b"clerk", ErrorResponse(0, 2, ErrorCode.NOT_LEADER, "one:1"))]
 
 
-def test_a_node_without_a_leader_sends_its_watchers_elsewhere(node):
-    """It may be cut off, and hear of nothing; the others go on."""
-    node.says(b"clerk", asks(1))
-    node.server.on_local(RoleChanged(SYSTEM_REGION, "follower", 0, 4))
+def test_a_node_without_a_leader_redirects_its_watchers(node):
+    node.send(b"clerk", poll(1))
+    node.server.on_raft(RoleChanged(SYSTEM_REGION, "follower", 0, 4))
     assert node.turn() == []
     node.now_ms += PARKED_MS_MAX - 1
-    assert node.says(b"late", asks(2)) == []
+    assert node.send(b"late", poll(2)) == []
 
     node.now_ms += 1
 
@@ -167,103 +159,108 @@ def test_a_node_without_a_leader_sends_its_watchers_elsewhere(node):
         (client, ErrorResponse(0, number, ErrorCode.NOT_LEADER, ""))
         for client, number in ((b"clerk", 1), (b"late", 2))
     ]
-    assert node.says(b"clerk", asks(3)) == [], "they do not go round in circles for no leader"
+    assert node.send(b"clerk", poll(3)) == [], "a new poll waits again instead of bouncing"
 
 
-def test_a_forgotten_revision_is_an_error(node, writer):
-    """W3: it names the oldest one left."""
+def test_a_compacted_revision_is_an_error(node, writer):
     writer.do(put("a", "1"))
-    node.machine.compacted = 2
+    node.machine.compact(2, keep_events=False)
 
-    answers = node.says(b"clerk", asks(1, after=1))
+    responses = node.send(b"clerk", poll(1, after=1))
 
-    assert answers == [(b"clerk", ReadResponse(1, 2, 0, ((ErrorCode.COMPACTED, 2),)))]
+    assert responses == [(b"clerk", ReadResponse(1, 2, 0, ((ErrorCode.COMPACTED, 3),)))]
 
 
-def test_a_node_that_installs_a_snapshot_goes_on(node, writer):
-    """W5: each watch hears what it has missed, and nothing again."""
+def test_polls_continue_after_a_snapshot_is_installed(node, writer):
     writer.do(put("a", "1"))
     writer.do(put("a", "2"))
     behind = Node(FOLLOWER)
-    assert behind.says(b"early", asks(1, after=1)) == []
-    assert behind.says(b"late", asks(2, after=2)) == []
+    assert behind.send(b"early", poll(1, after=1)) == []
+    assert behind.send(b"late", poll(2, after=2)) == []
 
-    behind.server.system.machine = node.system.machine
+    behind.server.system.machine = node.machine
 
-    told = {client: reply.values[0][2] for client, reply in behind.turn()}
-    revisions = {client: [row[0] for row in rows] for client, rows in told.items()}
+    result = {client: reply.values[0][2] for client, reply in behind.turn()}
+    revisions = {client: [row[0] for row in rows] for client, rows in result.items()}
     assert revisions == {b"early": [2, 3], b"late": [3]}
 
 
-def test_a_watched_space_may_be_dropped(node, writer):
-    """Its watchers hear of it at once, also where another one of that name comes."""
+def test_dropping_a_space_ends_its_polls(node, writer):
     writer.do(create_space("jobs"))
 
-    def ask(number, after):
+    def send_poll(number, after):
         command = in_space(b"jobs", changes(after=after)).command
-        return node.says(b"clerk", ReadRequest(number, WAIT, (encode(command),)))
+        return node.send(b"clerk", ReadRequest(number, WAIT, (encode(command),)))
 
-    assert ask(1, after=2) == []
+    assert send_poll(1, after=2) == []
     assert keys_of(writer.do(in_space(b"jobs", put("k", "")))) == [(b"clerk", b"k")]
-    assert ask(2, after=3) == []
-    ((_, told),) = writer.do(drop_space("jobs"))
-    assert told.values == ((ErrorCode.SPACE_NOT_FOUND, 0),)
-    assert [reply.values for _, reply in ask(3, after=3)] == [((ErrorCode.SPACE_NOT_FOUND, 0),)]
+    assert send_poll(2, after=3) == []
+    ((_, result),) = writer.do(drop_space("jobs"))
+    assert result.values == ((ErrorCode.SPACE_NOT_FOUND, 0),)
+    assert [reply.values for _, reply in send_poll(3, after=3)] == [
+        ((ErrorCode.SPACE_NOT_FOUND, 0),)
+    ]
 
 
-def test_many_answers_take_several_turns(node, writer, monkeypatch):
-    """K6: everybody else would wait for them; and what all ask is looked up once."""
-    monkeypatch.setattr(watches, "ANSWERED_MAX", 2)
+def test_polls_are_served_over_several_turns_and_share_executions(node, writer, monkeypatch):
+    monkeypatch.setattr(reads, "WATCHES_PER_TURN", 2)
     for number in range(5):
-        node.says(b"%d" % number, asks(1))
+        node.send(b"%d" % number, poll(1))
 
-    told = [writer.do(put("a", "1"))]
-    while node.server.is_delayed:
-        told.append(node.turn())
+    result = [writer.do(put("a", "1"))]
+    while node.server.needs_turn:
+        result.append(node.turn())
 
-    assert list(map(len, told)) == [2, 2, 1]
-    assert len({id(reply.values[0]) for replies in told[:1] for _, reply in replies}) == 1
-
-
-def test_only_so_many_may_wait(node, monkeypatch):
-    """Further ones are told to back off."""
-    monkeypatch.setattr(watches, "HELD_MAX", 1)
-    assert node.says(b"one", asks(1)) == []
-
-    assert refusals(node.says(b"two", asks(1))) == [(ErrorCode.OVERLOADED, "one:1")]
+    assert list(map(len, result)) == [2, 2, 1]
+    assert len({id(reply.values[0]) for replies in result[:1] for _, reply in replies}) == 1
 
 
-def test_not_every_read_can_wait(node):
-    """There is always something to tell of a value."""
-    assert refusals(node.says(b"clerk", get(7, b"k", level=WAIT))) == [
+def test_waiting_polls_are_limited(node, monkeypatch):
+    monkeypatch.setattr(watches, "WATCHES_MAX", 1)
+    assert node.send(b"one", poll(1)) == []
+
+    assert refusals(node.send(b"two", poll(1))) == [(ErrorCode.OVERLOADED, "one:1")]
+
+
+def test_only_changes_can_wait(node):
+    assert refusals(node.send(b"clerk", get(7, b"k", level=WAIT))) == [
         (ErrorCode.BAD_REQUEST, "one:1")
     ]
 
 
 @pytest.mark.parametrize("operations", [(), ((223,),), ((-1,),), (COUNT, COUNT), (COUNT,)])
-def test_what_cannot_wait_is_refused(node, operations):
-    """C5: a frame of four bytes must not end a node."""
-    ((_, refused),) = node.says(b"clerk", ReadRequest(7, WAIT, operations))
+def test_a_malformed_waiting_read_is_refused(node, operations):
+    ((_, refused),) = node.send(b"clerk", ReadRequest(7, WAIT, operations))
 
-    assert refused.reason == ErrorCode.BAD_REQUEST
+    assert refused.code == ErrorCode.BAD_REQUEST
 
 
-def test_one_client_does_not_take_all_places(node, writer, monkeypatch):
-    """K6: and a place is free again with the answer."""
-    monkeypatch.setattr(watches, "HELD_OF_CLIENT_MAX", 1)
-    node.says(b"one", asks(1))
-    assert refusals(node.says(b"one", asks(2))) == [(ErrorCode.OVERLOADED, "one:1")]
-    assert node.says(b"two", asks(1)) == []
+def test_waiting_polls_are_limited_per_client(node, writer, monkeypatch):
+    monkeypatch.setattr(watches, "WATCHES_PER_CLIENT_MAX", 1)
+    node.send(b"one", poll(1))
+    assert refusals(node.send(b"one", poll(2))) == [(ErrorCode.OVERLOADED, "one:1")]
+    assert node.send(b"two", poll(1)) == []
 
     writer.do(put("a", "1"))
 
-    assert node.says(b"one", asks(3, after=2)) == []
+    assert node.send(b"one", poll(3, after=2)) == []
 
 
-def test_equal_watches_are_answered_in_the_order_in_which_they_came(node, writer):
-    """An order by memory addresses made a failed seed pass when it was replayed."""
-    node.says(b"clerk", *map(asks, range(1, 50)))
+def test_identical_polls_are_answered_in_arrival_order(node, writer):
+    """An order that depends on memory addresses would break seed replay."""
+    node.send(b"clerk", *map(poll, range(1, 50)))
 
     replies = writer.do(put("a", ""))
 
     assert [reply.request_id for _, reply in replies] == list(range(1, 50))
+
+
+def test_a_cancelled_poll_is_not_answered_and_frees_its_slot(node, writer, monkeypatch):
+    monkeypatch.setattr(watches, "WATCHES_PER_CLIENT_MAX", 2)
+    node.send(b"clerk", poll(1), poll(2))
+
+    assert node.send(b"other", CancelRead(2)) == []
+    assert node.send(b"clerk", CancelRead(1), poll(3), CancelRead(3), CancelRead(9), poll(4)) == []
+
+    assert [reply.request_id for _, reply in writer.do(put("a", "1"))] == [2, 4]
+    assert len(node.region.reads.watches) == 0

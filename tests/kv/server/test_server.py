@@ -1,4 +1,4 @@
-"""kv/server/server.py: what is let in, what waits for what, and what is answered."""
+"""The request path through Server, Admin and Region."""
 
 import pytest
 
@@ -18,24 +18,21 @@ from kvorum.kv.client.op import (
 from kvorum.kv.client.op import get as get_key
 from kvorum.kv.client.op import put as put_key
 from kvorum.kv.client.op import txn as transaction
-from kvorum.kv.client.outcomes import Failed, rejected
-from kvorum.kv.commands import FEATURE_LEVEL, SINCE
+from kvorum.kv.commands import COMMANDS, FEATURE_LEVEL
 from kvorum.kv.commands import encode as encode_operation
 from kvorum.kv.commands.command import Key, Value
 from kvorum.kv.commands.put import Append
-from kvorum.kv.region.host import Limits
 from kvorum.kv.region.proposals import BATCH_MS_MAX
-from kvorum.kv.region.region import PARKED_MAX, PARKED_MS_MAX
-from kvorum.kv.server.admission import SESSION_OPENS_MAX
-from kvorum.kv.server.server import (
-    ANSWERED_MAX,
-    BY_OPERATOR,
-    QUESTIONS_MAX,
-    STANDSTILL_MS,
-    UNTOLD_BYTES_MAX,
-    UNTOLD_MS_MAX,
+from kvorum.kv.region.region import (
+    APPLIED_REPORT_BYTES,
+    APPLIED_REPORT_MS,
+    PARKED_MAX,
+    PARKED_MS_MAX,
+    PAUSE_MS,
 )
-from kvorum.kv.state.sessions import CLOCK_STEPS, SESSION_IDLE_MS, SESSIONS_MAX
+from kvorum.kv.server.admin import LISTINGS_PER_TURN, QUEUED_MAX
+from kvorum.kv.server.admission import SESSION_OPENS_MAX
+from kvorum.kv.state.sessions import CLOCK_UPDATES, SESSION_IDLE_MS, SESSIONS_MAX
 from kvorum.messages.client import (
     STALE,
     VERSION,
@@ -73,72 +70,66 @@ from kvorum.messages.local import (
 from kvorum.messages.payload import Payload, decode_payload, encode_payload
 from kvorum.messages.peer import COMMAND, NOOP, SYSTEM_REGION, Entry
 from tests.kv.conftest import (
-    ABOUT,
     FOLLOWER,
     LEADER,
-    LIMITS,
+    NODE_INFO,
     Node,
     get,
-    opening,
+    open_session,
     put,
     refusals,
     values_of,
 )
 
-NOBODY_LEADS = RoleChanged(SYSTEM_REGION, "follower", 0, 3)
+NO_LEADER = RoleChanged(SYSTEM_REGION, "follower", 0, 3)
 
 
 def test_a_write_is_answered_when_it_is_committed(node):
-    """Mission row 7: not when it is proposed."""
     session = node.session()
 
-    assert node.says(b"clerk", put(session, 1)) == []
-    node.place()
+    assert node.send(b"clerk", put(session, 1)) == []
+    node.append()
     assert node.commit() == [(b"clerk", WriteResponse(session, 1, 2, (BatchResult(1, 2, ()),)))]
     assert values_of(node.store) == {b"k": b"v"}
 
 
-def applied_told(node):
-    """What Raft hears of at the end of this turn."""
-    _, to_raft = node.server.turn(node.now_ms)
+def reported_indexes(node):
+    """Finish a turn and return the applied indexes reported to Raft."""
+    to_raft = node.server.turn(node.now_ms).to_raft
     return [message.applied_index for message in to_raft if isinstance(message, Applied)]
 
 
-def test_raft_hears_now_and_then_of_what_is_applied(node):
-    """A message with every write would be a part of every turn."""
+def test_the_applied_index_is_reported_periodically(node):
     entry = Entry(3, NOOP, b"")
-    node.server.on_local(Committed(SYSTEM_REGION, 1, (entry,)))
-    assert applied_told(node) == []
-    node.now_ms += UNTOLD_MS_MAX
-    assert applied_told(node) == [1]
+    node.server.on_raft(Committed(SYSTEM_REGION, 1, (entry,)))
+    assert reported_indexes(node) == []
+    node.now_ms += APPLIED_REPORT_MS
+    assert reported_indexes(node) == [1]
 
-    node.server.on_local(Committed(SYSTEM_REGION, 2, (entry,)))
+    node.server.on_raft(Committed(SYSTEM_REGION, 2, (entry,)))
     node.server.on_frame(b"clerk", encode(get(1, b"k")))
-    assert applied_told(node) == []
-    node.now_ms += UNTOLD_MS_MAX
-    assert applied_told(node) == [2]
-    assert applied_told(node) == []
+    assert reported_indexes(node) == []
+    node.now_ms += APPLIED_REPORT_MS
+    assert reported_indexes(node) == [2]
+    assert reported_indexes(node) == []
 
 
-def test_raft_hears_at_once_when_much_is_applied(node):
-    """It hands out no more than a bound before that."""
-    node.server.on_local(Committed(SYSTEM_REGION, 1, (Entry(3, NOOP, bytes(UNTOLD_BYTES_MAX)),)))
+def test_the_applied_index_is_reported_immediately_after_many_bytes(node):
+    node.server.on_raft(Committed(SYSTEM_REGION, 1, (Entry(3, NOOP, bytes(APPLIED_REPORT_BYTES)),)))
 
-    assert applied_told(node) == [1]
+    assert reported_indexes(node) == [1]
 
 
-def test_a_follower_names_the_leader(follower):
-    """Mission row 1: the clerk goes there."""
-    assert refusals(follower.says(b"clerk", put(1, 1), opening(5, 1))) == [
+def test_a_follower_redirects_to_the_leader(follower):
+    assert refusals(follower.send(b"clerk", put(1, 1), open_session(5, 1))) == [
         (ErrorCode.NOT_LEADER, "two:2"),
         (ErrorCode.NOT_LEADER, "two:2"),
     ]
 
 
-def test_while_nobody_leads_a_clerk_hears_of_the_next_leader_at_once():
-    """It finds a new leader within one round trip of its election."""
-    node = Node(NOBODY_LEADS)
-    assert node.says(b"clerk", put(1, 1)) == []
+def test_a_parked_request_is_redirected_as_soon_as_a_leader_is_elected():
+    node = Node(NO_LEADER)
+    assert node.send(b"clerk", put(1, 1)) == []
 
     node.server.on_raft(FOLLOWER)
 
@@ -146,10 +137,9 @@ def test_while_nobody_leads_a_clerk_hears_of_the_next_leader_at_once():
     assert node.turn() == []
 
 
-def test_while_nobody_leads_for_long_a_clerk_is_told_so():
-    """Then it may look elsewhere: this node may be the one that is cut off."""
-    node = Node(NOBODY_LEADS)
-    node.says(b"clerk", put(1, 1))
+def test_a_parked_request_is_refused_after_a_timeout():
+    node = Node(NO_LEADER)
+    node.send(b"clerk", put(1, 1))
     node.now_ms = PARKED_MS_MAX - 1
     assert node.turn() == []
 
@@ -158,39 +148,36 @@ def test_while_nobody_leads_for_long_a_clerk_is_told_so():
     assert refusals(node.turn()) == [(ErrorCode.NOT_LEADER, "")]
 
 
-def test_no_more_clerks_wait_for_a_leader_than_their_bound():
-    """Beyond it they are told at once."""
-    node = Node(NOBODY_LEADS)
+def test_parked_requests_are_limited():
+    node = Node(NO_LEADER)
 
-    replies = node.says(b"clerk", *(put(1, number + 1) for number in range(PARKED_MAX + 1)))
+    replies = node.send(b"clerk", *(put(1, number + 1) for number in range(PARKED_MAX + 1)))
 
     assert refusals(replies) == [(ErrorCode.NOT_LEADER, "")]
 
 
-def test_a_node_that_loses_leadership_tells_its_clerks_to_retry(node):
-    """Mission row 7: nobody knows what becomes of what was proposed; sessions make retries safe."""
+def test_a_deposed_leader_distinguishes_queued_from_proposed_writes(node):
     session = node.session()
-    node.says(b"clerk", put(session, 1))
-    node.place()
+    node.send(b"clerk", put(session, 1))
+    node.append()
     node.now_ms += BATCH_MS_MAX
-    node.says(b"clerk", put(session, 2))
-    node.says(b"clerk", put(session, 3))
+    node.send(b"clerk", put(session, 2))
+    node.send(b"clerk", put(session, 3))
 
-    node.server.on_local(FOLLOWER)
+    node.server.on_raft(FOLLOWER)
 
     never_proposed, *proposed = refusals(node.turn())
     assert never_proposed == (ErrorCode.NOT_LEADER, "two:2")
     assert proposed == [(ErrorCode.LEADERSHIP_LOST, "two:2")] * 2
     del node.log[1:]
-    assert node.commit() == []  # applied, and answered no more
+    assert node.commit() == []  # applied without a second response
     assert values_of(node.store) == {b"k": b"v"}
 
 
-def test_a_write_whose_entry_was_overwritten_is_told_to_retry(node):
-    """Mission row 7: at its index lies another leader's entry."""
+def test_a_write_whose_entry_was_overwritten_is_redirected(node):
     session = node.session()
-    node.says(b"clerk", put(session, 1))
-    node.place()
+    node.send(b"clerk", put(session, 1))
+    node.append()
     node.log[:] = [node.log[0]._replace(payload=encode_payload(Payload(FEATURE_LEVEL, 0, 0, ())))]
 
     replies = node.commit(term=4)
@@ -199,22 +186,21 @@ def test_a_write_whose_entry_was_overwritten_is_told_to_retry(node):
     assert values_of(node.store) == {}
 
 
-def test_a_proposal_that_raft_refuses_was_not_executed(node):
-    """C1: each refusal has its meaning for a clerk."""
+def test_a_refused_proposal_passes_its_code_on_to_the_clients(node):
     session = node.session()
-    names = [
+    codes = [
         ErrorCode.OVERLOADED,
         ErrorCode.DISK_FULL,
         ErrorCode.TOO_LARGE,
         ErrorCode.OVERLOADED,
         ErrorCode.NOT_LEADER,
     ]
-    for number, _ in enumerate(names, 1):
+    for number, _ in enumerate(codes, 1):
         node.now_ms += BATCH_MS_MAX
-        node.says(bytes([number]), put(session, number))
+        node.send(bytes([number]), put(session, number))
 
-    for message, name in zip(node.log, names, strict=True):
-        node.server.on_local(ProposalRefused(SYSTEM_REGION, message.number, name))
+    for message, code in zip(node.log, codes, strict=True):
+        node.server.on_raft(ProposalRefused(SYSTEM_REGION, message.number, code))
 
     assert [reason for reason, _ in refusals(node.turn())] == [
         ErrorCode.OVERLOADED,
@@ -225,13 +211,12 @@ def test_a_proposal_that_raft_refuses_was_not_executed(node):
     ]
 
 
-def test_what_passes_a_limit_is_refused_before_the_log(node):
-    """The refusal names the operation; nothing of its request was executed."""
+def test_an_oversized_operation_is_refused_before_the_log(node):
     session = node.session()
     large = put(session, 3)
     two = large._replace(operations=(*large.operations, *put(0, 0, value=bytes(1_001)).operations))
 
-    replies = node.says(b"clerk", put(session, 2, key=bytes(101)), two)
+    replies = node.send(b"clerk", put(session, 2, key=bytes(101)), two)
 
     assert [reply for _, reply in replies] == [
         ErrorResponse(session, 2, ErrorCode.TOO_LARGE, "one:1"),
@@ -240,20 +225,19 @@ def test_what_passes_a_limit_is_refused_before_the_log(node):
     assert node.log == []
 
 
-def test_a_full_disk_refuses_changes_and_answers_reads(node):
-    """O1: and when there is space again, writes work again."""
+def test_a_full_disk_refuses_writes_and_serves_reads(node):
     session = node.session()
-    node.server.on_local(DiskSpace(has_space=False))
+    node.server.on_raft(DiskSpace(has_space=False))
 
-    assert refusals(node.says(b"clerk", put(session, 1))) == [(ErrorCode.DISK_FULL, "one:1")]
-    node.says(b"clerk", get(9, b"k"))
-    assert node.answer_reads(1) == [(b"clerk", ReadResponse(9, 1, 0, (None,)))]
-    node.server.on_local(DiskSpace(has_space=True))
-    assert node.says(b"clerk", put(session, 1)) == []
+    assert refusals(node.send(b"clerk", put(session, 1))) == [(ErrorCode.DISK_FULL, "one:1")]
+    node.send(b"clerk", get(9, b"k"))
+    assert node.confirm_reads(1) == [(b"clerk", ReadResponse(9, 1, 0, (None,)))]
+    node.server.on_raft(DiskSpace(has_space=True))
+    assert node.send(b"clerk", put(session, 1)) == []
 
 
 @pytest.mark.parametrize(
-    ("request_", "is_taken"),
+    ("request_", "is_accepted"),
     [
         (delete("k"), True),
         (delete_range("k"), True),
@@ -265,40 +249,37 @@ def test_a_full_disk_refuses_changes_and_answers_reads(node):
         (create_space("logs"), False),
     ],
 )
-def test_a_full_disk_takes_what_makes_room(node, request_, is_taken):
-    """O1: also in a new session; but nothing at all when even the reserve is used up."""
-    node.server.on_local(DiskSpace(has_space=False))
+def test_a_full_disk_accepts_only_writes_that_free_space(node, request_, is_accepted):
+    node.server.on_raft(DiskSpace(has_space=False))
     session = node.session()
     write = WriteRequest(session, 1, 1, (encode_operation(request_.command),))
 
-    assert is_taken != bool(refusals(node.says(b"clerk", write)))
-    assert [proposal.fits_reserve for proposal in node.log] == [True] * is_taken
+    assert is_accepted != bool(refusals(node.send(b"clerk", write)))
+    assert [proposal.fits_reserve for proposal in node.log] == [True] * is_accepted
 
-    node.server.on_local(DiskSpace(has_space=False, has_space_for_deletions=False))
-    assert refusals(node.says(b"other", write)) == [(ErrorCode.DISK_FULL, "one:1")]
+    node.server.on_raft(DiskSpace(has_space=False, has_space_for_deletions=False))
+    assert refusals(node.send(b"other", write)) == [(ErrorCode.DISK_FULL, "one:1")]
 
 
 def test_a_full_disk_keeps_no_history(node):
-    """O1: what was deleted would take its room for as long as the past can be read."""
     session = node.session()
     node.run(b"clerk", put(session, 1), put(session, 2))
-    node.server.room.state_has_room = False
+    node.server.disk.on_state_status(has_space=False)
     assert node.turn() == []
-    node.place()
+    node.append()
     node.commit()
     assert node.machine.compacted == node.machine.revision == 3
 
     node.run(b"clerk", WriteRequest(session, 3, 3, (encode_operation(delete("k").command),)))
-    node.place()
+    node.append()
     node.commit()
 
     assert node.machine.compacted == node.machine.revision == 4
     assert node.log == []
 
 
-def test_a_hello_is_welcomed_with_what_a_clerk_must_know(follower):
-    """This node, the leader, and the limits; another version is refused."""
-    replies = follower.says(b"clerk", Hello(1, VERSION), Hello(2, VERSION + 1))
+def test_hello_returns_the_leader_and_the_limits(follower):
+    replies = follower.send(b"clerk", Hello(1, VERSION), Hello(2, VERSION + 1))
 
     assert replies[0][1] == Welcome(
         1, VERSION, "kvorum", 1, "two:2", 100, 1_000, SESSION_IDLE_MS // 2
@@ -306,90 +287,86 @@ def test_a_hello_is_welcomed_with_what_a_clerk_must_know(follower):
     assert replies[1][1] == ErrorResponse(0, 2, ErrorCode.BAD_VERSION, "two:2")
 
 
-def test_a_status_tells_how_the_node_is(node):
-    """Raft is asked once for all clients that ask."""
-    node.says(b"a", StatusRequest(1))
-    node.says(b"b", StatusRequest(2))
-    node.server.on_local(LogStatus(SYSTEM_REGION, 9, 10, 4))
+def test_status_requests_share_one_log_status(node):
+    node.send(b"a", StatusRequest(1))
+    node.send(b"b", StatusRequest(2))
+    node.server.on_raft(LogStatus(SYSTEM_REGION, 9, 10, 4))
 
     replies = node.turn()
 
     assert [client for client, _ in replies] == [b"a", b"b"]
-    told = Status(1, "kvorum", 1, "node1", "leader", 1, 3, 9, 0, 10, 4, 0, ABOUT.pid)
-    assert replies[0][1] == told._replace(members=(("voter", 1), ("voter", 2), ("voter", 3)))
+    response = Status(1, "kvorum", 1, "node1", "leader", 1, 3, 9, 0, 10, 4, 0, NODE_INFO.pid)
+    assert replies[0][1] == response._replace(members=(("voter", 1), ("voter", 2), ("voter", 3)))
 
 
-def test_long_answers_take_several_turns(node):
-    """K6: 2,000 questions of ten bytes held up all other clients for 2 s."""
-    for number in range(QUESTIONS_MAX + 1):
+def test_listings_are_limited_and_served_over_several_turns(node):
+    for number in range(QUEUED_MAX + 1):
         node.server.on_frame(b"page", encode(SamplesRequest(number)))
     first, second = node.turn(), node.turn()
 
-    refused, *answers = [answer for _, answer in first]
-    assert (refused.number, refused.reason) == (QUESTIONS_MAX, ErrorCode.OVERLOADED)
-    assert [answer.request_id for answer in answers] == [*range(ANSWERED_MAX)]
-    assert [answer.request_id for _, answer in second] == [*range(ANSWERED_MAX, 2 * ANSWERED_MAX)]
-    assert node.server.is_delayed
+    refused, *responses = [response for _, response in first]
+    assert (refused.number, refused.code) == (QUEUED_MAX, ErrorCode.OVERLOADED)
+    assert [response.request_id for response in responses] == [*range(LISTINGS_PER_TURN)]
+    assert [response.request_id for _, response in second] == [
+        *range(LISTINGS_PER_TURN, 2 * LISTINGS_PER_TURN)
+    ]
+    assert node.server.needs_turn
 
 
-def test_web_pages_leave_raft_its_time(node):
-    """O4: an answer takes 2 ms; 20 kB of questions in one turn held up all heartbeats."""
-    questions = [RaftViewRequest(number, 0, 1) for number in range(QUESTIONS_MAX + 1)]
-    for question in questions:
-        node.server.on_frame(b"page", encode(question))
-    ((_, refusal),), first = node.server.turn(1_000)
-    _, nothing = node.server.turn(2_000)
-    node.server.on_local(RaftView(0, 1, (), (), (), ()))
-    (answer,), second = node.server.turn(3_000)
+def test_raft_views_are_limited_and_requested_one_at_a_time(node):
+    requests = [RaftViewRequest(number, 0, 1) for number in range(QUEUED_MAX + 1)]
+    for request in requests:
+        node.server.on_frame(b"page", encode(request))
+    first, _, ((_, refusal),) = node.server.turn(1_000)
+    nothing, _, _ = node.server.turn(2_000)
+    node.server.on_raft(RaftView(0, 1, (), (), (), ()))
+    second, _, (response,) = node.server.turn(3_000)
 
-    assert (refusal.number, refusal.reason) == (QUESTIONS_MAX, ErrorCode.OVERLOADED)
-    asked = [
+    assert (refusal.number, refusal.code) == (QUEUED_MAX, ErrorCode.OVERLOADED)
+    sent = [
         [each for each in some if type(each) is RaftViewRequest]
         for some in (first, nothing, second)
     ]
-    assert asked == [questions[:1], [], questions[1:2]]
-    assert answer == (b"page", RaftView(0, 1, (), (), (), ()))
+    assert sent == [requests[:1], [], requests[1:2]]
+    assert response == (b"page", RaftView(0, 1, (), (), (), ()))
 
 
-def test_what_was_counted_is_told_with_what_raft_counted(node):
-    """One question to Raft serves all clients that ask for one or the other."""
-    node.says(b"c", get(1, b"k", b"l", b"m", level=STALE))
+def test_counters_include_those_of_raft(node):
+    node.send(b"c", get(1, b"k", b"l", b"m", level=STALE))
     node.server.on_frame(b"d", b"no request")
     node.server.on_frame(b"a", encode(CountersRequest(1)))
-    node.says(b"b", StatusRequest(2))
-    node.server.on_local(LogStatus(SYSTEM_REGION, 9, 10, 4, (("writes", 5),)))
+    node.send(b"b", StatusRequest(2))
+    node.server.on_raft(LogStatus(SYSTEM_REGION, 9, 10, 4, (("writes", 5),)))
 
-    (_, told), (_, status) = node.turn()
+    (_, response), (_, status) = node.turn()
 
-    counted = dict(told.counted)
-    assert (told.request_id, counted["reads"], counted["writes"]) == (1, 3, 5)
+    counted = dict(response.counters)
+    assert (response.request_id, counted["reads"], counted["writes"]) == (1, 3, 5)
     assert (counted["sessions"], counted["revision"], counted["refused_bad_request"]) == (0, 1, 1)
     assert status.commit_index == 9
 
 
-NO_OPERATIONS = {
-    "a field too many": (1, b"k", b"v", b"w"),
-    "a read": (64, b"k", 0),
-    "a heavy one beside others": (33, (), (), ()),
-    "a key that is text": (1, "k", b"v"),
-    "an empty key": (1, b"", b"v"),
+MALFORMED = {
+    "a field too many": (1, b"k", b"v", None, b"w"),
+    "a read": (20, b"k", 0, None),
+    "a heavy one beside others": (17, b"", b"", None),
+    "a key that is text": (1, "k", b"v", None),
+    "an empty key": (1, b"", b"v", None),
 }
 
 
-@pytest.mark.parametrize("name", NO_OPERATIONS)
-def test_what_is_no_operation_is_not_let_into_the_log(node, name):
-    """C5, K5: there it would stop every node."""
+@pytest.mark.parametrize("name", MALFORMED)
+def test_a_malformed_operation_does_not_enter_the_log(node, name):
     session = node.session()
     good = put(session, 1).operations
 
-    replies = node.says(b"clerk", WriteRequest(session, 1, 1, (*good, NO_OPERATIONS[name])))
+    replies = node.send(b"clerk", WriteRequest(session, 1, 1, (*good, MALFORMED[name])))
 
     assert refusals(replies) == [(ErrorCode.BAD_REQUEST, "one:1")]
     assert (node.server.bad_frames, node.log) == (1, [])
 
 
-def test_nonsense_is_counted_and_refused_alone(node):
-    """C5: never a crash, nothing is kept of it, and requests beside it are executed."""
+def test_a_malformed_frame_does_not_affect_other_requests(node):
     session = node.session()
     node.server.on_frame(b"clerk", encode(put(session, 1)))
     node.server.on_frame(b"stranger", b"\xc1")
@@ -397,58 +374,55 @@ def test_nonsense_is_counted_and_refused_alone(node):
 
     assert [client for client, _ in node.turn()] == [b"stranger"]
     assert node.server.bad_frames == 1
-    node.place()
+    node.append()
     assert [reply.through for _, reply in node.commit()] == [2]
 
 
-def test_an_operation_of_a_later_version_is_refused_alone(node):
-    """Else its clerk would take this node for silent, and all its writes would wait."""
+def test_an_unknown_write_is_refused_by_its_sequence_number(node):
     session = node.session()
     (good,) = put(session, 1).operations
 
-    replies = node.says(b"clerk", WriteRequest(session, 1, 1, (good, (30, b"k"))))
+    replies = node.send(b"clerk", WriteRequest(session, 1, 1, (good, (99, b"k"))))
 
     assert replies == [(b"clerk", ErrorResponse(session, 2, ErrorCode.UNSUPPORTED, "one:1"))]
     assert node.log == []
 
 
-def test_a_read_of_a_later_version_is_refused_alone(node):
-    """The clerk is told that this node is older, and the reads beside it are answered."""
-    asked = get(7, b"k")
-    unknown = (80, b"k"), (95, b"", (80, b"k"))
-    node.says(b"clerk", asked._replace(operations=(*asked.operations, *unknown)))
+def test_an_unknown_read_does_not_affect_the_other_reads(node):
+    sent = get(7, b"k")
+    unknown = (80, b"k"), (95, b"")
+    node.send(b"clerk", sent._replace(operations=(*sent.operations, *unknown)))
 
-    ((_, values),) = node.answer_reads(0)
+    ((_, values),) = node.confirm_reads(0)
     assert values.values == (None, (ErrorCode.UNSUPPORTED, 0), (ErrorCode.UNSUPPORTED, 0))
-    assert rejected(*values.values[1]) == Failed(ErrorCode.UNSUPPORTED)
 
 
-def test_a_leader_refuses_an_operation_above_the_clusters_level(node, monkeypatch):
-    """K5: a node that does not know it would stop; what all nodes know is let in."""
-    session = node.session()
+def test_a_write_above_the_feature_level_is_refused(monkeypatch):
     append = encode_operation(Append(Key(b"k"), Value(b"v")))
-    monkeypatch.setitem(SINCE, append[0], FEATURE_LEVEL + 1)
+    newer = COMMANDS[append[0]]._replace(feature_level=FEATURE_LEVEL + 1)
+    monkeypatch.setitem(COMMANDS, append[0], newer)
+    node = Node()
+    session = node.session()
     old = put(session, 4)
 
-    replies = node.says(b"clerk", old._replace(operations=(*old.operations, append)))
+    replies = node.send(b"clerk", old._replace(operations=(*old.operations, append)))
 
     assert replies == [(b"clerk", ErrorResponse(session, 5, ErrorCode.UNSUPPORTED, "one:1"))]
     assert node.log == []
-    assert node.says(b"clerk", old) == []
-    for whole in (33, (), (append,), ()), (33, (), (), ((33, (), ((0,), append), ()),)):
-        replies = node.says(b"clerk", WriteRequest(session, 5, 1, (whole,)))
+    assert node.send(b"clerk", old) == []
+    for whole in (16, (), (append,), ()), (16, (), (), ((16, (), ((0,), append), ()),)):
+        replies = node.send(b"clerk", WriteRequest(session, 5, 1, (whole,)))
         assert replies == [(b"clerk", ErrorResponse(session, 5, ErrorCode.UNSUPPORTED, "one:1"))]
-    node.machine.level = FEATURE_LEVEL + 1
-    assert node.says(b"clerk", WriteRequest(session, 5, 1, (append,))) == []
+    node.machine.feature_level = FEATURE_LEVEL + 1
+    assert node.send(b"clerk", WriteRequest(session, 5, 1, (append,))) == []
 
 
-def test_the_answer_about_a_session_names_its_request(node):
-    """The log does not know the number that the clerk gave it."""
+def test_responses_to_open_session_carry_its_request_id(node):
     late = OpenSession(6, 2, before_ms=0)
-    node.run(b"clerk", opening(1, 1))
+    node.run(b"clerk", open_session(1, 1))
     node.now_ms += 5
 
-    replies = node.run(b"clerk", opening(5, 1), late)
+    replies = node.run(b"clerk", open_session(5, 1), late)
 
     assert replies == [
         (b"clerk", SessionOpened(5, 1)),
@@ -457,227 +431,209 @@ def test_the_answer_about_a_session_names_its_request(node):
 
 
 def elapsed(node):
-    """The time that each proposal writes into the log."""
+    """Return the elapsed time in each proposal."""
     return [decode_payload(message.payload, FEATURE_LEVEL).elapsed_ms for message in node.log]
 
 
-def test_a_client_cannot_end_the_sessions_of_others_by_opening_many(node):
-    """At most as many in an hour as there may be in all; idle ones have expired by then."""
+def test_a_client_cannot_evict_other_sessions_by_opening_many(node):
     assert SESSION_OPENS_MAX * SESSION_IDLE_MS // 1000 < SESSIONS_MAX
     for number in range(SESSION_OPENS_MAX):
-        assert node.run(b"greedy", opening(number, number + 1))[0][1].session == number + 1
+        assert node.run(b"greedy", open_session(number, number + 1))[0][1].session == number + 1
 
-    assert refusals(node.says(b"greedy", opening(7, 1000)))[0][0] == ErrorCode.OVERLOADED
-    assert node.run(b"other", opening(7, 1001))[0][1].session == 1001
+    assert refusals(node.send(b"greedy", open_session(7, 1000)))[0][0] == ErrorCode.OVERLOADED
+    assert node.run(b"other", open_session(7, 1001))[0][1].session == 1001
     node.now_ms += 1000
     node.turn()
-    assert node.run(b"greedy", opening(8, 1000))[0][1].session == 1000
+    assert node.run(b"greedy", open_session(8, 1000))[0][1].session == 1000
 
 
-def test_time_in_the_log_is_what_passed_while_leading():
-    """S4: a new leader begins at none, and time in which it stood still ends no session."""
+def test_only_time_spent_leading_and_running_is_logged():
     node = Node(FOLLOWER)
     node.now_ms = 10**9
     node.turn()
     node.now_ms += BATCH_MS_MAX
     node.turn()
     node.server.on_raft(LEADER)
-    for passed_ms in (0, BATCH_MS_MAX, STANDSTILL_MS, STANDSTILL_MS + 1, 10**8):
+    for passed_ms in (7, BATCH_MS_MAX, PAUSE_MS, PAUSE_MS + 1, 10**8):
         node.now_ms += passed_ms
-        node.says(b"%d" % passed_ms, opening(1, 1))
+        node.send(b"%d" % passed_ms, open_session(1, 1))
 
-    assert elapsed(node) == [0, BATCH_MS_MAX, STANDSTILL_MS, 0, 0]
+    assert elapsed(node) == [0, BATCH_MS_MAX, PAUSE_MS, 0, 0]
 
 
-def pass_time(node, passed_ms, step_ms=STANDSTILL_MS):
-    """So much time passes, and nobody asks for anything."""
+def advance(node, passed_ms, step_ms=PAUSE_MS):
+    """Advance the clock without any requests."""
     for _ in range(passed_ms // step_ms):
         node.now_ms += step_ms
         assert node.turn() == []
 
 
-def test_time_is_written_into_the_log_while_a_session_waits_for_it(node):
-    """K4: also when nobody writes; one entry at a time, now and then."""
+def test_the_leader_logs_time_while_a_session_exists(node):
     node.session()
-    due_ms = SESSION_IDLE_MS // CLOCK_STEPS
+    due_ms = SESSION_IDLE_MS // CLOCK_UPDATES
 
-    pass_time(node, due_ms - STANDSTILL_MS)
+    advance(node, due_ms - PAUSE_MS)
     assert node.log == []
-    pass_time(node, 2 * due_ms)
+    advance(node, 2 * due_ms)
     assert elapsed(node) == [due_ms]
 
-    node.place()
+    node.append()
     node.commit()
     assert len(node.log) == 1
     assert decode_payload(node.log[0].payload, FEATURE_LEVEL).requests == ()
 
 
-def test_a_lease_that_is_due_ends_with_one_entry(node):
-    """S4: while that is on its way there is no use for another one."""
+def test_an_expired_lease_causes_one_entry(node):
     session = node.session()
     granting = encode_operation(grant(10).command)
     node.run(b"clerk", WriteRequest(session, 1, 1, (granting,)))
-    pass_time(node, 10_000)
+    advance(node, 10_000)
     assert elapsed(node) == [10_000]
 
-    node.place()
+    node.append()
     entries = len(node.log)
-    pass_time(node, 10_000)
+    advance(node, 10_000)
     assert len(node.log) == entries
     node.commit()
 
     assert len(node.machine.leases) == 0
 
 
-def test_the_time_of_a_full_disk_ends_no_lease(node):
-    """S4: nobody could renew one meanwhile; and what Raft refuses brings no time into the log."""
+def test_leases_do_not_expire_while_the_disk_is_full(node):
     session = node.session()
     node.run(b"clerk", WriteRequest(session, 1, 1, (encode_operation(grant(10).command),)))
-    node.server.on_local(DiskSpace(has_space=False))
-    pass_time(node, 60_000)
-    node.server.on_local(DiskSpace(has_space=True))
-    pass_time(node, 9_000)
+    node.server.on_raft(DiskSpace(has_space=False))
+    advance(node, 60_000)
+    node.server.on_raft(DiskSpace(has_space=True))
+    advance(node, 9_000)
     assert node.log == []
 
-    pass_time(node, 1_000)
+    advance(node, 1_000)
     (proposal,) = node.log
     node.log.clear()
-    node.server.on_local(ProposalRefused(SYSTEM_REGION, proposal.number, ErrorCode.OVERLOADED))
+    node.server.on_raft(ProposalRefused(SYSTEM_REGION, proposal.number, ErrorCode.OVERLOADED))
     node.turn()
 
     assert elapsed(node) == [10_000]
 
 
-def test_an_idle_cluster_comes_to_rest(node):
-    """K4: its sessions expire in their time, and then there is nothing to write any more."""
+def test_an_idle_cluster_stops_writing_once_its_sessions_expire(node):
     node.session()
     while len(node.machine.sessions):
         assert node.now_ms < 2 * SESSION_IDLE_MS
-        pass_time(node, STANDSTILL_MS)
-        node.place()
+        advance(node, PAUSE_MS)
+        node.append()
         node.commit()
     assert node.now_ms > SESSION_IDLE_MS
 
-    pass_time(node, SESSION_IDLE_MS)
+    advance(node, SESSION_IDLE_MS)
 
     assert node.log == []
 
 
-def test_time_does_not_pass_while_the_leader_stands_still(node):
-    """S4: a pause of days must not end sessions, whose clerks could not reach anybody."""
+def test_the_clock_does_not_advance_while_the_leader_is_paused(node):
     node.session()
 
-    pass_time(node, 100 * SESSION_IDLE_MS, step_ms=SESSION_IDLE_MS)
+    advance(node, 100 * SESSION_IDLE_MS, step_ms=SESSION_IDLE_MS)
 
     assert node.log == []
 
 
-def test_only_a_leader_that_has_space_writes_the_time(node):
-    """O1: nobody else may write, and a full disk must not be filled with it."""
+def test_only_a_leader_with_disk_space_logs_time(node):
     node.session()
     for change, back in (
         (FOLLOWER, LEADER),
         (DiskSpace(has_space=False), DiskSpace(has_space=True)),
     ):
-        node.server.on_local(change)
-        pass_time(node, SESSION_IDLE_MS)
+        node.server.on_raft(change)
+        advance(node, SESSION_IDLE_MS)
         assert node.log == []
-        node.server.on_local(back)
+        node.server.on_raft(back)
 
 
-def test_a_proposal_placed_after_leadership_was_lost_is_of_no_interest(node):
-    """Its clerks were told to retry already."""
+def test_late_proposal_results_are_ignored_after_losing_leadership(node):
     session = node.session()
-    node.says(b"clerk", put(session, 1))
-    node.server.on_local(FOLLOWER)
+    node.send(b"clerk", put(session, 1))
+    node.server.on_raft(FOLLOWER)
     node.turn()
 
-    node.server.on_local(Proposed(SYSTEM_REGION, node.log[0].number, 3, 2))
-    node.server.on_local(ProposalRefused(SYSTEM_REGION, node.log[0].number, ErrorCode.NOT_LEADER))
+    node.server.on_raft(Proposed(SYSTEM_REGION, node.log[0].number, 3, 2))
+    node.server.on_raft(ProposalRefused(SYSTEM_REGION, node.log[0].number, ErrorCode.NOT_LEADER))
 
     assert node.turn() == []
-    assert isinstance(LIMITS, Limits)
 
 
-def test_an_unknown_context_is_our_bug(node):
-    """Raft answers what it was asked, once."""
-    try:
-        node.server.on_local(ReadIndexResponse(SYSTEM_REGION, 99, 1))
-    except KeyError:
-        return
-    raise AssertionError
+def test_an_unknown_read_context_is_a_bug(node):
+    with pytest.raises(KeyError):
+        node.server.on_raft(ReadIndexResponse(SYSTEM_REGION, 99, 1))
 
 
-def told_to_raft(node, *wanted: Request[bool]):
-    """What Raft hears when these are applied."""
+def messages_for_raft(node, *changes: Request[bool]):
+    """Apply the requests and return the resulting messages for Raft."""
     session = node.session()
     node.turn()
-    operations = tuple(encode_operation(request.command) for request in wanted)
-    node.says(b"clerk", WriteRequest(session, 1, 1, operations))
-    node.place()
+    operations = tuple(encode_operation(request.command) for request in changes)
+    node.send(b"clerk", WriteRequest(session, 1, 1, operations))
+    node.append()
     entries = tuple(Entry(node.term, COMMAND, message.payload) for message in node.log)
-    node.server.on_local(Committed(SYSTEM_REGION, node.machine.applied_index + 1, entries))
+    node.server.on_raft(Committed(SYSTEM_REGION, node.machine.applied_index + 1, entries))
     return node.server.turn(0).to_raft
 
 
-def test_raft_hears_of_the_members_that_are_wanted(node):
-    """Also a clerk: it finds the leader, wherever that is."""
-    wanted = [set_member(2, "node2", "new:2", "new:12"), remove_member(3), lead(2)]
+def test_membership_changes_reach_raft_and_the_leader_hint(node):
+    changes = [set_member(2, "node2", "new:2", "new:12"), remove_member(3), lead(2)]
 
-    assert told_to_raft(node, *wanted)[:2] == [
-        TransferLeadership(SYSTEM_REGION, 2, BY_OPERATOR),
+    assert messages_for_raft(node, *changes)[:2] == [
+        TransferLeadership(SYSTEM_REGION, 2, "requested by an operator"),
         DesiredMembers(SYSTEM_REGION, ((2, "new:12"),), (3,)),
     ]
 
-    node.server.on_local(RoleChanged(SYSTEM_REGION, "follower", 2, 4))
-    assert node.server.leader_endpoint == "new:2"
+    node.server.on_raft(RoleChanged(SYSTEM_REGION, "follower", 2, 4))
+    assert node.region.leader_endpoint == "new:2"
 
 
-@pytest.mark.parametrize("nonsense", ["", "elsewhere", "tcp://two:2", "two:2\0", "two :2"])
-def test_a_member_is_not_looked_for_where_nothing_can_be(node, nonsense):
-    """Any client may write an address, and one that no socket takes would end each node."""
-    assert DesiredMembers(SYSTEM_REGION, ((2, ""),), ()) in told_to_raft(
-        node, set_member(2, "node2", nonsense, nonsense)
+@pytest.mark.parametrize("address", ["", "elsewhere", "tcp://two:2", "two:2\0", "two :2"])
+def test_a_malformed_member_address_is_never_connected_to(node, address):
+    assert DesiredMembers(SYSTEM_REGION, ((2, ""),), ()) in messages_for_raft(
+        node, set_member(2, "node2", address, address)
     )
 
-    ((_, told),) = node.says(b"clerk", MembersRequest(7))
-    assert told.members[1] == (2, "voter", "node2", "two:2", nonsense)
+    ((_, response),) = node.send(b"clerk", MembersRequest(7))
+    assert response.members[1] == (2, "voter", "node2", "two:2", address)
 
 
-def test_a_node_lists_the_members(node):
-    """What Raft knows and what an operator wants; founders that never moved have no address."""
+def test_the_member_list_combines_desired_and_actual_membership(node):
     session = node.session()
-    wanted = [
+    changes = [
         set_member(2, "node2", "new:2", "new:12"),
         remove_member(3),
         set_member(4, "node4", "four:4", "four:14"),
         set_learner(5, "node5", "five:5", "five:15"),
         remove_member(6),
     ]
-    operations = tuple(encode_operation(request.command) for request in wanted)
+    operations = tuple(encode_operation(request.command) for request in changes)
     node.run(b"clerk", WriteRequest(session, 1, 1, operations))
 
-    ((_, told),) = node.says(b"clerk", MembersRequest(7))
+    ((_, response),) = node.send(b"clerk", MembersRequest(7))
 
-    assert told.members == (
+    assert response.members == (
         (1, "voter", "", "one:1", ""),
         (2, "voter", "node2", "new:2", "new:12"),
-        (3, "voter", "", "", ""),  # until the others can do without it
+        (3, "voter", "", "", ""),  # until its removal commits
         (4, "joining", "node4", "four:4", "four:14"),
         (5, "learner", "node5", "five:5", "five:15"),
         (6, "removed", "", "", ""),
     )
 
 
-def test_a_node_that_was_removed_says_so(node):
-    """It goes on: the others may still need it."""
+def test_a_removed_node_reports_that_in_its_status(node):
     session = node.session()
     operation = encode_operation(remove_member(1).command)
     node.run(b"clerk", WriteRequest(session, 1, 1, (operation,)))
 
-    node.server.on_local(RoleChanged(SYSTEM_REGION, "follower", 0, 4))
+    node.server.on_raft(RoleChanged(SYSTEM_REGION, "follower", 0, 4))
 
     node.server.on_frame(b"clerk", encode(StatusRequest(1)))
-    node.server.on_local(LogStatus(SYSTEM_REGION, 1, 1, 0, ()))
+    node.server.on_raft(LogStatus(SYSTEM_REGION, 1, 1, 0, ()))
     replies = node.server.turn(0).replies
     assert "was removed" in replies[-1][1].reason

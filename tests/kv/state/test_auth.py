@@ -1,4 +1,4 @@
-"""kv/auth.py: what users may do, at each revision alike on every server."""
+"""Permission checks while operations are applied."""
 
 import pickle
 from typing import Any
@@ -10,7 +10,6 @@ from hypothesis import strategies as st
 from kvorum.kv.auth import Guard
 from kvorum.kv.client import op
 from kvorum.kv.client.op import Request
-from kvorum.kv.commands import encode
 from kvorum.kv.state.leases import ALLOCATED_ID_MAX
 from kvorum.messages.access import (
     ADMIN,
@@ -28,7 +27,6 @@ from kvorum.messages.access import (
 )
 from kvorum.messages.client import ErrorResponse
 from kvorum.messages.errors import ErrorCode
-from kvorum.messages.payload import UserExecution
 from tests.kv.conftest import values_of
 from tests.kv.state.conftest import apply, write
 
@@ -41,45 +39,38 @@ NAMES = {b"rita": (b"reader",), b"walt": (b"writer",), b"both": (b"reader", b"wr
 
 
 class Cluster:
-    """A machine that serves only known users, and what they do."""
+    """A state machine with authentication enabled and a few users."""
 
     def __init__(self, machine) -> None:
         self.machine = machine
         self._number = 0
         users = {**NAMES, b"ada": (b"admin",)}
-        self.does(OPERATOR, op.create_space(USERS), op.create_space("other"))
+        self.run(OPERATOR, op.create_space(USERS), op.create_space("other"))
         records = {
             USER_PREFIX + name: encode_user(User("", (), roles)) for name, roles in users.items()
         }
         records |= {ROLE_PREFIX + role: encode_role(allows) for role, allows in ROLES.items()}
         self.writes = [op.in_space(USERS, op.put(key, value)) for key, value in records.items()]
-        self.does(OPERATOR, *self.writes, op.put("a/1", "x"), op.put("c/1", "y"))
-        self.does(OPERATOR, op.in_space(USERS, op.put(AUTH_ENABLED, "")))
+        self.run(OPERATOR, *self.writes, op.put("a/1", "x"), op.put("c/1", "y"))
+        self.run(OPERATOR, op.in_space(USERS, op.put(AUTH_ENABLED, "")))
 
-    def does(self, user: bytes | None, *requests: Request[Any]) -> list[int]:
-        """The reasons of the results, NONE for what is done."""
+    def run(self, user: bytes | None, *requests: Request[Any]) -> list[int]:
+        """Apply the requests as `user`, and return their error codes."""
         first = self._number + 1
         request = write(first, *(request.command for request in requests), below=first)
-        if user is not None:
-            request = UserExecution(user, *request)
-        (answer,) = apply(self.machine, request)
-        if isinstance(answer, ErrorResponse):
-            return [answer.code]
+        (response,) = apply(self.machine, request._replace(user=user))
+        if isinstance(response, ErrorResponse):
+            return [response.code]
         self._number += len(requests)
-        return [result.reason for result in answer.executed[0].results] or [0] * len(requests)
-
-    def reads(self, user: bytes, request: Request[Any]) -> object:
-        """What a read returns, as in a transaction."""
-        return self.machine.keys_of(user).execute(encode(request.command))
+        return [result.code for result in response.batches[0].results] or [0] * len(requests)
 
 
 @pytest.fixture
 def cluster(machine):
-    """One whose operator has added some users."""
     return Cluster(machine)
 
 
-NO = ErrorCode.PERMISSION_DENIED
+DENIED = ErrorCode.PERMISSION_DENIED
 
 
 @pytest.mark.parametrize(
@@ -91,8 +82,8 @@ NO = ErrorCode.PERMISSION_DENIED
         pytest.param(op.delete("a/1"), {b"walt", b"both"}, id="delete"),
         pytest.param(op.delete_range("a/"), {b"walt", b"both"}, id="a range"),
         pytest.param(op.delete_range(""), set(), id="a wider range"),
-        pytest.param(op.increment("a/n"), {b"both"}, id="what returns the value"),
-        pytest.param(op.put("a/1", "v", ttl=9), {b"walt", b"both"}, id="with a lease"),
+        pytest.param(op.increment("a/n"), {b"both"}, id="increment"),
+        pytest.param(op.put("a/1", "v", ttl=9), {b"walt", b"both"}, id="with a TTL"),
         pytest.param(op.txn(then=[op.get("a/1")]), {b"rita", b"both"}, id="a read inside"),
         pytest.param(op.txn([op.exists("a/1")]), {b"rita", b"both"}, id="a compare"),
         pytest.param(op.txn([op.exists("c/1")]), set(), id="a compare elsewhere"),
@@ -106,56 +97,50 @@ NO = ErrorCode.PERMISSION_DENIED
         pytest.param(op.drop_space(USERS), set(), id="drop the users"),
     ],
 )
-def test_users_do_what_their_roles_allow(cluster, request_, allowed):
-    """What is not allowed changes nothing; administrators and the operator may do it all."""
+def test_users_may_do_only_what_their_roles_allow(cluster, request_, allowed):
     before = cluster.machine.revision
     for user in (*NAMES, b"nobody"):
         if user not in allowed:
-            assert cluster.does(user, request_) == [NO], user
+            assert cluster.run(user, request_) == [DENIED], user
     assert cluster.machine.revision == before
     for user in sorted(allowed):
-        assert cluster.does(user, request_) == [ErrorCode.OK], user
-    assert cluster.does(b"ada", request_) == [ErrorCode.OK]
+        assert cluster.run(user, request_) == [ErrorCode.OK], user
+    assert cluster.run(b"ada", request_) == [ErrorCode.OK]
 
 
-def test_a_transaction_that_is_allowed_in_part_changes_nothing(cluster):
-    """All or nothing."""
+def test_a_partly_permitted_transaction_changes_nothing(cluster):
     both = op.txn(then=[op.put("a/1", "changed"), op.put("c/1", "changed")])
 
-    assert cluster.does(b"walt", both) == [NO]
-    assert values_of(cluster.machine.store) == {b"a/1": b"x", b"c/1": b"y"}
+    assert cluster.run(b"walt", both) == [DENIED]
+    assert values_of(cluster.machine.keyspaces[0]) == {b"a/1": b"x", b"c/1": b"y"}
 
 
-def test_who_is_not_known_is_told_to_log_in(cluster):
-    """And nothing of the request counts, so that it can be sent again."""
-    assert cluster.does(None, op.put("a/1", "v")) == [ErrorCode.UNAUTHENTICATED]
-    assert cluster.does(b"walt", op.put("a/1", "v")) == [ErrorCode.OK]
+def test_an_unauthenticated_write_can_be_retried_with_the_same_sequence_number(cluster):
+    assert cluster.run(None, op.put("a/1", "v")) == [ErrorCode.UNAUTHENTICATED]
+    assert cluster.run(b"walt", op.put("a/1", "v")) == [ErrorCode.OK]
 
 
-def test_a_change_of_roles_holds_for_the_next_operation(cluster):
-    """Also within one entry of the log, and also if the change itself is taken back."""
+def test_a_role_change_applies_to_the_next_operation_unless_it_is_rolled_back(cluster):
     promote = op.in_space(USERS, op.put(USER_PREFIX + b"ada", encode_user(User("", (), ()))))
-    undone = op.txn(then=[promote, op.increment("a/1")])  # its value is no number
+    undone = op.txn(then=[promote, op.increment("a/1")])  # the value is not a number
 
-    assert cluster.does(b"ada", undone, op.compact(2)) == [ErrorCode.NOT_A_NUMBER, ErrorCode.OK]
-    assert cluster.does(b"ada", promote, op.compact(3)) == [ErrorCode.OK, NO]
+    assert cluster.run(b"ada", undone, op.compact(2)) == [ErrorCode.NOT_A_NUMBER, ErrorCode.OK]
+    assert cluster.run(b"ada", promote, op.compact(3)) == [ErrorCode.OK, DENIED]
 
 
-def test_a_user_ends_with_the_lease_of_its_record(cluster):
-    """No operation changes the users then, and still the machine must forget what it has cached."""
+def test_an_expired_user_record_invalidates_the_cache(cluster):
     record = encode_user(User("", (), (b"writer",)))
-    cluster.does(OPERATOR, op.in_space(USERS, op.put(USER_PREFIX + b"guest", record, ttl=1)))
-    assert cluster.does(b"guest", op.put("a/1", "y")) == [ErrorCode.OK]
-    assert cluster.machine.user(b"guest")
+    cluster.run(OPERATOR, op.in_space(USERS, op.put(USER_PREFIX + b"guest", record, ttl=1)))
+    assert cluster.run(b"guest", op.put("a/1", "y")) == [ErrorCode.OK]
+    assert cluster.machine.auth.user(b"guest")
 
-    apply(cluster.machine, elapsed_ms=1_000)
+    apply(cluster.machine, elapsed_ms=1_001)
 
-    assert cluster.does(b"guest", op.put("a/1", "z")) == [ErrorCode.PERMISSION_DENIED]
-    assert cluster.machine.user(b"guest") is None
+    assert cluster.run(b"guest", op.put("a/1", "z")) == [ErrorCode.PERMISSION_DENIED]
+    assert cluster.machine.auth.user(b"guest") is None
 
 
-def test_invented_spaces_take_no_memory():
-    """A guard lives until the users change, and a client may name any space in a write."""
+def test_made_up_space_names_do_not_grow_the_guard():
     guard = Guard([Permission(WRITE, None, b"a", b"b"), Permission(WRITE, b"other")])
     sizes = set()
     for space in (b"x", b"y", b"z"):
@@ -164,46 +149,41 @@ def test_invented_spaces_take_no_memory():
     assert len(sizes) == 1
 
 
-def test_a_lease_ends_only_with_all_of_its_keys(cluster):
-    """Who may not delete one of them may not end it."""
-    cluster.does(OPERATOR, op.grant(60, 5), op.put("a/l", "", lease=5))
-    assert cluster.does(b"rita", op.revoke(5)) == [NO]
-    cluster.does(OPERATOR, op.put("c/l", "", lease=5))
-    assert cluster.does(b"both", op.revoke(5)) == [NO]
-    assert cluster.does(b"both", op.keep_alive(5)) == [ErrorCode.OK]
+def test_revoking_a_lease_requires_write_permission_for_all_its_keys(cluster):
+    cluster.run(OPERATOR, op.grant(60, 5), op.put("a/l", "", lease=5))
+    assert cluster.run(b"rita", op.revoke(5)) == [DENIED]
+    cluster.run(OPERATOR, op.put("c/l", "", lease=5))
+    assert cluster.run(b"both", op.revoke(5)) == [DENIED]
+    assert cluster.run(b"both", op.keep_alive(5)) == [ErrorCode.OK]
 
 
-def test_no_user_attaches_a_key_to_the_lease_of_others(cluster):
-    """They could not end it any more, or would find it full."""
-    cluster.does(OPERATOR, op.grant(60, 5), op.put("c/l", "", lease=5))
-    assert cluster.does(b"walt", op.put("a/l", "", lease=5)) == [NO]
+def test_users_cannot_attach_keys_to_another_users_lease(cluster):
+    cluster.run(OPERATOR, op.grant(60, 5), op.put("c/l", "", lease=5))
+    assert cluster.run(b"walt", op.put("a/l", "", lease=5)) == [DENIED]
 
-    cluster.does(OPERATOR, op.delete("c/l"))
-    assert cluster.does(b"walt", op.put("a/l", "", lease=5)) == [ErrorCode.OK]
+    cluster.run(OPERATOR, op.delete("c/l"))
+    assert cluster.run(b"walt", op.put("a/l", "", lease=5)) == [ErrorCode.OK]
 
 
-def test_no_user_makes_others_share_a_lease(cluster):
-    """Whichever numbers it chooses for its own."""
-    cluster.does(b"rita", op.grant(60, ALLOCATED_ID_MAX - 1), op.grant(60, ALLOCATED_ID_MAX + 1))
+def test_chosen_lease_ids_never_collide_with_allocated_ones(cluster):
+    cluster.run(b"rita", op.grant(60, ALLOCATED_ID_MAX - 1), op.grant(60, ALLOCATED_ID_MAX + 1))
 
-    cluster.does(b"walt", op.grant(60), op.revoke(ALLOCATED_ID_MAX), op.grant(60), op.grant(60))
+    cluster.run(b"walt", op.grant(60), op.revoke(ALLOCATED_ID_MAX), op.grant(60), op.grant(60))
 
     assert sorted(lease - ALLOCATED_ID_MAX for lease in cluster.machine.leases) == [-1, 1, 2, 3]
 
 
 @pytest.mark.parametrize("damaged", [USER_PREFIX + b"ada", ROLE_PREFIX + b"admin"])
-def test_a_damaged_record_allows_nothing(cluster, damaged):
-    """Rather too little than too much; the operator can mend it."""
-    cluster.does(OPERATOR, op.in_space(USERS, op.put(damaged, b"\xc1")))
+def test_a_malformed_user_or_role_grants_nothing(cluster, damaged):
+    cluster.run(OPERATOR, op.in_space(USERS, op.put(damaged, b"\xc1")))
 
-    assert cluster.does(b"ada", op.put("a/1", "v")) == [NO]
+    assert cluster.run(b"ada", op.put("a/1", "v")) == [DENIED]
 
 
-def test_without_a_limit_everybody_is_served(cluster):
-    """The users stay, and count again later."""
-    cluster.does(OPERATOR, op.in_space(USERS, op.delete(AUTH_ENABLED)))
+def test_anonymous_writes_succeed_once_authentication_is_disabled(cluster):
+    cluster.run(OPERATOR, op.in_space(USERS, op.delete(AUTH_ENABLED)))
 
-    assert cluster.does(None, op.put("c/1", "v")) == [ErrorCode.OK]
+    assert cluster.run(None, op.put("c/1", "v")) == [ErrorCode.OK]
 
 
 KEYS = st.binary(max_size=2)
@@ -211,16 +191,15 @@ RANGES = st.tuples(KEYS, KEYS)
 
 
 @given(st.lists(RANGES, max_size=5), RANGES)
-def test_a_range_is_allowed_if_all_its_keys_are(allowed, asked):
-    """Also where several permissions cover it together."""
-    guard = Guard(Permission(READ, None, *found) for found in allowed)
-    first, last = asked
-    # No bound has more than two bytes: one key behind each of them stands for all in between.
-    bounds = {first, last, *(bound for found in allowed for bound in found)}
-    inside = [key for key in bounds if key >= first and (not last or key < last)]
+def test_a_range_is_allowed_exactly_if_the_permissions_together_cover_it(allowed, requested):
+    guard = Guard(Permission(READ, None, *pair) for pair in allowed)
+    start, end = requested
+    # Permissions change only at the bounds, so testing the bounds covers all keys between them.
+    bounds = {start, end, *(bound for pair in allowed for bound in pair)}
+    inside = [key for key in bounds if key >= start and (not end or key < end)]
     expected = all(
         any(key >= low and (not high or key < high) for low, high in allowed) for key in inside
     )
-    if inside and (not last or first < last):
-        assert guard.allows(READ, b"", first, last) == expected
-    assert not guard.allows(WRITE, b"", first, last) or not inside
+    if inside and (not end or start < end):
+        assert guard.allows(READ, b"", start, end) == expected
+    assert not guard.allows(WRITE, b"", start, end) or not inside

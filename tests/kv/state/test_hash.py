@@ -1,4 +1,4 @@
-"""kv/state/hash.py: S6, equal states have equal hashes, and a state that changed has not."""
+"""The state hash: equal for equal states, and different once they diverge."""
 
 import pytest
 from hypothesis import given, settings
@@ -12,65 +12,61 @@ from kvorum.kv.state.machine import StateMachine
 from kvorum.messages.payload import Payload, SessionOpen, SessionWrite, encode_payload
 from kvorum.messages.peer import COMMAND, NOOP, Entry
 from kvorum.sim.nodes.store import SimulatedStore, StateDisk
-from tests.kv.conftest import fill, stores_of
-from tests.kv.state.conftest import EARLY, FIRST, append, apply, put, write
+from tests.kv.conftest import fill, make_keyspaces
+from tests.kv.state.conftest import FAR_FUTURE, INITIAL, append, apply, put, write
 from tests.kv.state.test_machine_against_model import a_heavy_write, a_light_write
 
 INTERVAL_MS = 10
 
 
 class Replica:
-    """One node's state, which is flushed, lost and replaced at moments of its own."""
+    """A replica that flushes, restarts and installs snapshots on its own schedule."""
 
     def __init__(self, log, known) -> None:
         self.log = log
-        self.known = known  # the hash by index, as the first replica that came there had it
+        self.known = known  # the first hash seen at each index
         self.disk = StateDisk()
         self.restart()
 
     def restart(self):
-        """Go on from the disk."""
         self.store = SimulatedStore(self.disk)
         self.load()
 
     def load(self):
-        """The state as it is on disk."""
 
         def make(store, applied, meta):
             return StateMachine(store, applied, meta, scrub_interval_ms=INTERVAL_MS)
 
-        self.machine = load_machine(make, self.store, FIRST)
+        self.machine = load_machine(make, self.store, INITIAL)
         self.check()
 
     def apply_one(self):
-        """Apply the next entry, if there is one."""
         index = self.machine.applied_index + 1
         if index <= len(self.log):
             self.machine.apply(index, self.log[index - 1])
             self.check()
 
     def flush(self):
-        """Make the state durable."""
         machine = self.machine
         if machine.applied_index > self.store.applied_index:
-            meta, place = machine.meta(), machine.applied
-            self.store.freeze(meta, place, machine.revision, machine.retention_by_database())
+            meta, position = machine.meta(), machine.applied
+            self.store.freeze(meta, position, machine.revision, machine.retention_by_database())
             self.store.flush()
             self.store.release()
 
     def install(self, other):
-        """Take over the durable state of another replica, if it is later."""
+        """Install another replica's durable state if it is newer."""
         later = other.disk.durable
         if later.snapshot.last_included_index > self.machine.applied_index:
-            self.disk.install(later._replace(installed=True))
+            self.disk.install(later._reposition(installed=True))
             self.store.adopt()
             self.load()
 
     def check(self):
-        """At equal indexes all replicas have equal hashes."""
+        """Assert that all replicas had the same hash at this index."""
         index = self.machine.applied_index
-        found = self.machine.hash_at(index)
-        assert found == self.known.setdefault(index, found)
+        value = self.machine.hash_at(index)
+        assert value == self.known.setdefault(index, value)
 
 
 an_entry = st.tuples(
@@ -85,8 +81,7 @@ a_step = st.tuples(
 
 @settings(max_examples=150, deadline=None)
 @given(st.lists(an_entry, min_size=1, max_size=15), st.lists(a_step, max_size=80))
-def test_whenever_it_is_flushed_lost_or_sent_a_state_has_one_hash(entries, steps):
-    """S6: five replicas apply one log, each with other flushes, restarts and snapshots."""
+def test_flushes_restarts_and_snapshots_do_not_affect_the_hash(entries, steps):
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(hash_chain, "SCRUB_KEYS", 2)
         log: list[Entry] = []
@@ -108,8 +103,8 @@ def test_whenever_it_is_flushed_lost_or_sent_a_state_has_one_hash(entries, steps
 
 
 def add_entries(log, first, entries):
-    """The first replica applies each entry at once: what may be compacted depends on it."""
-    payload = Payload(FEATURE_LEVEL, 0, 0, (SessionOpen(7, EARLY),))
+    """Append entries and apply them on `first`, whose revision determines the compaction."""
+    payload = Payload(FEATURE_LEVEL, 0, 0, (SessionOpen(7, FAR_FUTURE),))
     log.append(Entry(1, COMMAND, encode_payload(payload)))
     first.apply_one()
     sequence = 1
@@ -123,71 +118,66 @@ def add_entries(log, first, entries):
 
 
 def two_machines(machine):
-    """Another one that has done the same."""
-    other = StateMachine(stores_of(), FIRST, b"")
-    apply(other, SessionOpen(7, EARLY))
+    """Return the fixture's machine and an identical one."""
+    other = StateMachine(make_keyspaces(), INITIAL, b"")
+    apply(other, SessionOpen(7, FAR_FUTURE))
     assert hash_of(other) == hash_of(machine)
     return machine, other
 
 
 def hash_of(machine):
-    """The hash of its state now."""
     return machine.hash_at(machine.applied_index)
 
 
-def test_another_change_gives_another_hash(machine):
-    """Whatever comes later, the hashes stay different."""
+def test_hashes_stay_different_after_one_different_write(machine):
     one, other = two_machines(machine)
     apply(one, write(1, put(b"v")))
     apply(other, write(1, put(b"w")))
     assert hash_of(one) != hash_of(other)
 
-    for found in (one, other):
-        apply(found, write(2, put(b"x")))
+    for each in (one, other):
+        apply(each, write(2, put(b"x")))
     assert hash_of(one) != hash_of(other)
 
 
-def test_a_stored_value_that_has_changed_is_noticed(machine):
-    """Though nobody writes to its key again: all stored keys are read in turn."""
+def test_scrubbing_detects_a_corrupted_value_that_is_never_written_again(machine):
     one, other = two_machines(machine)
-    fill(one.store, {b"cold": b"value"})
-    fill(other.store, {b"cold": b"valuf"})
-    for found in (one, other):
-        apply(found, write(1, put(b"v")), elapsed_ms=SCRUB_INTERVAL_MS - 1)
+    fill(one.keyspaces[0], {b"cold": b"value"})
+    fill(other.keyspaces[0], {b"cold": b"valuf"})
+    for each in (one, other):
+        apply(each, write(1, put(b"v")), elapsed_ms=SCRUB_INTERVAL_MS - 1)
     assert hash_of(one) == hash_of(other)
 
-    for found in (one, other):
-        apply(found, write(2, put(b"v")), elapsed_ms=1)
+    for each in (one, other):
+        apply(each, write(2, put(b"v")), elapsed_ms=1)
     assert hash_of(one) != hash_of(other)
 
 
-def test_under_load_stored_keys_are_read_less_often(machine):
-    """To put a long memtable in order would hold up all clients."""
+def test_a_busy_region_scrubs_less_often(machine):
     one, other = two_machines(machine)
-    fill(one.store, {b"cold": b"value"})
+    fill(one.keyspaces[0], {b"cold": b"value"})
     many = [append(b"x") for _ in range(BUSY_CHANGES + 1)]
-    for found in (one, other):
-        apply(found, write(1, *many), elapsed_ms=SCRUB_INTERVAL_MS)
+    for each in (one, other):
+        apply(each, write(1, *many), elapsed_ms=SCRUB_INTERVAL_MS)
     assert hash_of(one) == hash_of(other)
 
-    for found in (one, other):
+    for each in (one, other):
         apply(
-            found, write(1 + len(many), *many), elapsed_ms=(BUSY_INTERVALS - 1) * SCRUB_INTERVAL_MS
+            each, write(1 + len(many), *many), elapsed_ms=(BUSY_INTERVALS - 1) * SCRUB_INTERVAL_MS
         )
     assert hash_of(one) != hash_of(other)
 
 
-def test_the_hash_is_known_of_the_last_entries_only(machine):
-    """A question about an earlier one, or one that is not applied yet, has no answer."""
+def test_only_recent_hashes_are_kept(machine):
     apply(machine, write(1, put(b"v")))
-    found = hash_of(machine)
+    expected = hash_of(machine)
     for index in range(3, RECENT_MAX + 3):
         machine.apply(index, Entry(1, NOOP, b""))
 
-    assert machine.hash_at(2) == found
+    assert machine.hash_at(2) == expected
     assert machine.hash_at(RECENT_MAX + 3) is None
     machine.apply(RECENT_MAX + 3, Entry(1, NOOP, b""))
     assert machine.hash_at(2) is None
-    restarted = StateMachine(machine.stores, machine.applied, machine.meta())
+    restarted = StateMachine(machine.keyspaces, machine.applied, machine.meta())
     assert restarted.hash_at(RECENT_MAX + 3) == hash_of(machine)
     assert restarted.hash_at(RECENT_MAX + 2) is None

@@ -1,4 +1,4 @@
-"""kv/state/machine.py: what entries mean, the same on every server, and each write once."""
+"""The apply loop: ordering, deduplication, rollback and determinism."""
 
 from random import Random
 
@@ -17,12 +17,18 @@ from kvorum.kv.client.op import (
 )
 from kvorum.kv.client.op import txn as transaction
 from kvorum.kv.commands import FEATURE_LEVEL, encode
-from kvorum.kv.commands.command import Bound, Key, Noop, Rejected
+from kvorum.kv.commands.alarms import SetAlarm
+from kvorum.kv.commands.command import Bound, Key, Name, Noop, Rejected, Signed, Value
+from kvorum.kv.commands.compact import Compact, RaiseRevision
 from kvorum.kv.commands.get import Get
-from kvorum.kv.commands.put import Put
+from kvorum.kv.commands.leases import Grant, Renew, Revoke
+from kvorum.kv.commands.members import MoveLeader, RemoveMember
+from kvorum.kv.commands.put import Put, PutWithOptions
 from kvorum.kv.commands.scan import Scan
-from kvorum.kv.state import work
-from kvorum.kv.state.leases import Leases
+from kvorum.kv.commands.spaces import CreateSpace, DropSpace
+from kvorum.kv.commands.transaction import Transaction
+from kvorum.kv.commands.ttl import Expire
+from kvorum.kv.state import txn as txn_module
 from kvorum.kv.state.machine import StateMachine
 from kvorum.messages.client import (
     VALUE_BYTES_LIMIT,
@@ -34,7 +40,7 @@ from kvorum.messages.client import (
 from kvorum.messages.codec import MEMBERS_MAX, CodecError, encode_membership
 from kvorum.messages.errors import ErrorCode
 from kvorum.messages.hello import NODE_ID_MAX
-from kvorum.messages.meta import Meta, encode_meta
+from kvorum.messages.meta import CORRUPT, decode_meta, encode_meta
 from kvorum.messages.payload import (
     Payload,
     SessionOpen,
@@ -43,111 +49,103 @@ from kvorum.messages.payload import (
     encode_payload,
 )
 from kvorum.messages.peer import COMMAND, MEMBERSHIP, NOOP, Entry, Membership, Snapshot
-from tests.kv.conftest import stores_of, values_of
-from tests.kv.state.conftest import EARLY, FIRST, append, apply, put, write
+from tests.kv.conftest import make_keyspaces, values_of
+from tests.kv.state.conftest import FAR_FUTURE, INITIAL, append, apply, execute, put, read, write
 
 LONGEST = bytes(VALUE_BYTES_LIMIT)
 
 
-def test_operations_are_executed_in_their_order(machine):
-    """And the answer tells up to which one, and the revision that the store has now."""
+def test_operations_execute_in_order(machine):
     commands = [append(b"a"), append(b"b"), put(b"x", b"l"), put(b"y", b"l")]
 
-    (answer,) = apply(machine, write(1, *commands))
+    (response,) = apply(machine, write(1, *commands))
 
-    assert values_of(machine.store) == {b"k": b"ab", b"l": b"y"}
-    assert answer == WriteResponse(7, 4, 5, (BatchResult(4, 5, ()),))
+    assert values_of(machine.keyspaces[0]) == {b"k": b"ab", b"l": b"y"}
+    assert response == WriteResponse(7, 4, 5, (BatchResult(4, 5, ()),))
 
 
-def test_each_operation_that_changes_something_makes_one_revision(machine):
-    """Sessions, time and what changes nothing make none."""
+def test_only_operations_that_change_keys_create_a_revision(machine):
     apply(machine, write(1, put(LONGEST), put(b"v", b"l")))
-    apply(machine, SessionOpen(8, EARLY), elapsed_ms=5)
+    apply(machine, SessionOpen(8, FAR_FUTURE), elapsed_ms=5)
 
-    (answer,) = apply(machine, write(3, Noop(), append(b"x"), put(b"w", b"l"), below=3))
+    (response,) = apply(machine, write(3, Noop(), append(b"x"), put(b"w", b"l"), below=3))
 
-    assert [result.revision for result in answer.executed[0].results] == [3, 3, 4]
-    assert machine.revision == answer.executed[0].revision == 4
+    assert [result.revision for result in response.batches[0].results] == [3, 3, 4]
+    assert machine.revision == response.batches[0].revision == 4
 
 
-def test_a_repeated_write_is_answered_and_not_executed_again(machine):
-    """Mission row 3, C2: exactly once, also for a request that overlaps what was executed."""
+def test_a_duplicate_or_overlapping_request_is_not_executed_again(machine):
     (first,) = apply(machine, write(1, append(b"a"), append(b"b")))
-    apply(machine, write(1, put(b"other"), session=8), SessionOpen(8, EARLY))
+    apply(machine, write(1, put(b"other"), session=8), SessionOpen(8, FAR_FUTURE))
 
     (again,) = apply(machine, write(1, append(b"a")))
     (overlapping,) = apply(machine, write(2, append(b"b"), append(b"c")))
 
     assert again == first
-    assert overlapping == WriteResponse(7, 3, 4, (*first.executed, BatchResult(3, 4, ())))
-    assert machine.store.get(b"k") == b"abc"
+    assert overlapping == WriteResponse(7, 3, 4, (*first.batches, BatchResult(3, 4, ())))
+    assert machine.keyspaces[0].get(b"k") == b"abc"
 
 
-def test_a_repeated_write_gets_the_result_of_its_one_execution(machine):
-    """Though it would have another one now: the value has become short meanwhile."""
+def test_a_duplicate_gets_the_original_result_even_if_the_state_has_changed(machine):
     apply(machine, write(1, put(LONGEST)))
     (rejected,) = apply(machine, write(2, append(b"x"), below=2))
-    apply(machine, SessionOpen(8, EARLY), write(1, put(b"short"), session=8))
+    apply(machine, SessionOpen(8, FAR_FUTURE), write(1, put(b"short"), session=8))
 
     (again,) = apply(machine, write(2, append(b"x"), below=2))
 
-    assert again.executed == rejected.executed
-    assert again.executed[0].results == (Result(2, ErrorCode.TOO_LARGE, VALUE_BYTES_LIMIT),)
-    assert machine.store.get(b"k") == b"short"
+    assert again.batches == rejected.batches
+    assert again.batches[0].results == (Result(2, ErrorCode.TOO_LARGE, VALUE_BYTES_LIMIT),)
+    assert machine.keyspaces[0].get(b"k") == b"short"
 
 
-def test_a_write_that_runs_ahead_is_not_executed(machine):
-    """Writes of a session take effect in their order, so a lost request holds up the next."""
-    (answer,) = apply(machine, write(2, put(b"v")))
+def test_a_write_after_a_gap_is_not_executed(machine):
+    (response,) = apply(machine, write(2, put(b"v")))
 
-    assert answer == ErrorResponse(7, 1, ErrorCode.OUT_OF_ORDER, "")
-    assert values_of(machine.store) == {}
+    assert response == ErrorResponse(7, 1, ErrorCode.OUT_OF_ORDER, "")
+    assert values_of(machine.keyspaces[0]) == {}
 
 
 @pytest.mark.parametrize("guessed", [1, 6, 8])
-def test_without_its_number_nobody_writes_in_a_session(machine, guessed):
-    """C2, K3: nor is anything executed whose session is gone, as nobody knows whether it was."""
-    (answer,) = apply(machine, write(1, put(b"v"), session=guessed))
+def test_a_write_in_an_unknown_session_is_not_executed(machine, guessed):
+    (response,) = apply(machine, write(1, put(b"v"), session=guessed))
 
-    assert answer == ErrorResponse(guessed, 1, ErrorCode.SESSION_EXPIRED, "")
-    assert values_of(machine.store) == {}
+    assert response == ErrorResponse(guessed, 1, ErrorCode.SESSION_EXPIRED, "")
+    assert values_of(machine.keyspaces[0]) == {}
 
 
-def test_an_operation_that_is_rejected_changes_nothing_and_says_so(machine):
-    """Its neighbours are executed."""
+def test_a_rejected_operation_does_not_affect_the_others_in_its_request(machine):
     apply(machine, write(1, put(LONGEST)))
 
-    (answer,) = apply(machine, write(2, append(b"x"), Noop(), put(b"v", b"l"), below=2))
+    (response,) = apply(machine, write(2, append(b"x"), Noop(), put(b"v", b"l"), below=2))
 
-    assert answer.executed[0].results == (
+    assert response.batches[0].results == (
         Result(2, ErrorCode.TOO_LARGE, VALUE_BYTES_LIMIT),
         Result(2, ErrorCode.OK, None),
         Result(3, ErrorCode.OK, None),
     )
-    assert values_of(machine.store) == {b"k": LONGEST, b"l": b"v"}
-    assert answer.through == 4
+    assert values_of(machine.keyspaces[0]) == {b"k": LONGEST, b"l": b"v"}
+    assert response.through == 4
 
 
-def test_the_members_have_a_bound(machine):
-    """O3: each node connects to all of them, and any client of an open cluster may add one."""
+def test_the_number_of_members_is_limited(machine):
     added = [set_member(node, "n", "a:1", "a:2") for node in range(1, MEMBERS_MAX + 2)]
     others = set_member(1, "moved", "b:1", "b:2"), remove_member(NODE_ID_MAX + 1)
 
-    (answer,) = apply(machine, write(1, *[request.command for request in (*added, *others)]))
+    (response,) = apply(machine, write(1, *[request.command for request in (*added, *others)]))
 
-    reasons = [result.reason for result in answer.executed[0].results]
+    reasons = [result.code for result in response.batches[0].results]
     assert reasons == [ErrorCode.OK] * MEMBERS_MAX + [
         ErrorCode.TOO_LARGE,
         ErrorCode.OK,
         ErrorCode.TOO_LARGE,
     ]
-    assert len(machine.members) == MEMBERS_MAX
+    assert len(machine.catalog.members) == MEMBERS_MAX
 
 
-def test_what_an_operation_changed_before_it_was_rejected_is_taken_back(machine, monkeypatch):
-    """No revision has half of an operation."""
+def test_a_rejected_operation_is_rolled_back(machine, monkeypatch):
 
-    def half_done(_, keys):
+    def half_done(_, txn):
+        keys = txn.keys(None)
         keys.put(b"k", b"half")
         keys.put(b"new", b"half")
         raise Rejected(ErrorCode.TOO_LARGE, 1)
@@ -155,15 +153,14 @@ def test_what_an_operation_changed_before_it_was_rejected_is_taken_back(machine,
     apply(machine, write(1, put(b"whole")))
     monkeypatch.setattr(Put, "apply", half_done)
 
-    (answer,) = apply(machine, write(2, put(b"v"), below=2))
+    (response,) = apply(machine, write(2, put(b"v"), below=2))
 
-    assert answer.executed[0].results == (Result(2, ErrorCode.TOO_LARGE, 1),)
-    assert values_of(machine.store) == {b"k": b"whole"}
+    assert response.batches[0].results == (Result(2, ErrorCode.TOO_LARGE, 1),)
+    assert values_of(machine.keyspaces[0]) == {b"k": b"whole"}
     assert machine.revision == 2
 
 
 def test_results_are_kept_until_they_are_acknowledged(machine):
-    """A clerk that did not hear the answer gets it again; one that did lets us forget it."""
     apply(machine, write(1, put(b"a"), put(b"b")))
     apply(machine, write(3, put(b"c")))
 
@@ -171,14 +168,13 @@ def test_results_are_kept_until_they_are_acknowledged(machine):
     (all_but_last,) = apply(machine, write(4, put(b"d"), below=4))
     (nothing_left,) = apply(machine, write(5, below=5))
 
-    assert [executed.last_sequence for executed in in_part.executed] == [2, 3, 4]
-    assert [executed.last_sequence for executed in all_but_last.executed] == [4]
+    assert [executed.last_sequence for executed in in_part.batches] == [2, 3, 4]
+    assert [executed.last_sequence for executed in all_but_last.batches] == [4]
     assert nothing_left == WriteResponse(7, 4, 5, ())
     assert machine.sessions.result_bytes == 0
 
 
-def test_a_membership_is_remembered_with_the_state(machine):
-    """D3: it goes to disk with the keys of the same index."""
+def test_the_applied_position_includes_the_membership(machine):
     later = Membership((1, 2), (), (3,))
 
     machine.apply(2, Entry(4, MEMBERSHIP, encode_membership(later)))
@@ -189,124 +185,156 @@ def test_a_membership_is_remembered_with_the_state(machine):
 
 
 def test_entries_are_applied_once_and_in_order(machine):
-    """An index that is not the next is our bug."""
     for index in (1, 3):
         with pytest.raises(AssertionError):
             machine.apply(index, Entry(1, NOOP, b""))
 
 
 @pytest.mark.parametrize("payload", [b"", b"\xc1", b"\x05", b"\x93\x01\x00\x91\x05"])
-def test_an_entry_that_no_leader_makes_stops_the_node(machine, payload):
-    """S3, K5: to pass over it might leave this node with another state than all others."""
+def test_a_malformed_entry_stops_the_node(machine, payload):
     with pytest.raises(CodecError):
         machine.apply(2, Entry(1, COMMAND, payload))
 
 
-def test_an_entry_of_a_later_level_stops_the_node(machine):
-    """K5: it may hold what this program would execute in another way."""
+def test_an_entry_with_a_higher_feature_level_stops_the_node(machine):
     payload = encode_payload(Payload(FEATURE_LEVEL + 1, 0, 0, (write(1, put(b"v")),)))
 
     with pytest.raises(
         UnsupportedFeatureLevel,
-        match=f"needs feature level {FEATURE_LEVEL + 1}, and this program knows",
+        match=f"requires feature level {FEATURE_LEVEL + 1}, but this version supports",
     ):
         machine.apply(2, Entry(1, COMMAND, payload))
-    assert values_of(machine.store) == {}
+    assert values_of(machine.keyspaces[0]) == {}
 
 
-def test_an_unknown_operation_stops_the_node(machine):
-    """K5: to leave it out would make another state, and another revision, of it."""
-    for unknown in ((30, b"k"), (33, (), ((30, b"k"),), ())):
-        with pytest.raises(
-            UnsupportedFeatureLevel, match="operation 30, which this program does not know"
-        ):
+def test_an_unknown_opcode_stops_the_node(machine):
+    for unknown in ((99, b"k"), (16, (), ((99, b"k"),), ())):
+        with pytest.raises(UnsupportedFeatureLevel, match="unknown opcode 99"):
             apply(machine, SessionWrite(7, 1, 1, (unknown,)))
 
 
-def test_a_state_of_a_later_level_is_not_loaded():
-    """It may have come as a snapshot from a node that was upgraded."""
-    later = encode_meta(
-        Meta(FEATURE_LEVEL + 1, 1, 0, 0, (b"", b""), (), Leases().dump(), {}, (0, 0, ()))
-    )
+def test_a_state_with_a_higher_feature_level_is_not_loaded(machine):
+    later = encode_meta(decode_meta(machine.meta())._replace(feature_level=FEATURE_LEVEL + 1))
 
-    with pytest.raises(UnsupportedFeatureLevel, match="the state needs feature level"):
-        StateMachine(stores_of(), FIRST, later)
+    with pytest.raises(UnsupportedFeatureLevel, match="the stored state requires feature level"):
+        StateMachine(make_keyspaces(), INITIAL, later)
 
 
 def test_an_empty_store_is_at_revision_1(machine):
-    """As in etcd, so that 0 can mean: now."""
     assert (machine.revision, machine.compacted) == (1, 0)
 
 
-def test_a_rejected_operation_takes_back_what_it_has_forgotten(machine):
-    """A transaction of which half was done would be seen by those who read the past."""
+def test_a_rejected_transaction_does_not_compact(machine):
     apply(machine, write(1, put(b"a"), put(b"b")))
-    forgets = transaction(then=[compact(3), increment("k")])
+    compacting = transaction(then=[compact(3), increment("k")])
 
-    (answer,) = apply(machine, write(3, forgets.command, below=3))
+    (response,) = apply(machine, write(3, compacting.command, below=3))
 
-    assert answer.executed[0].results == (Result(3, ErrorCode.NOT_A_NUMBER, 0),)
+    assert response.batches[0].results == (Result(3, ErrorCode.NOT_A_NUMBER, 0),)
     assert machine.compacted == 0
-    assert machine.execute(encode(Get(Key(b"k"), 2))) == b"a"
+    assert read(machine, encode(Get(Key(b"k"), 2))) == b"a"
 
 
-def test_the_past_can_be_read_until_the_log_says_that_it_is_forgotten(machine):
-    """An entry may say so without any request; an earlier revision in a later entry is nothing."""
+def test_a_rejected_transaction_does_not_transfer_leadership(machine):
+    missing_lease = PutWithOptions(Key(b"k"), Value(b"v"), 99, 0, 0)
+
+    (rejected,) = execute(machine, Transaction((), (MoveLeader(2), missing_lease), ()))
+
+    assert rejected.code == ErrorCode.LEASE_NOT_FOUND
+    assert machine.take_leader_transfer() is None
+    execute(machine, Transaction((), (MoveLeader(2),), ()))
+    assert [machine.take_leader_transfer() for _ in range(2)] == [2, None]
+
+
+def test_a_rejected_transaction_has_no_effect_of_any_kind(machine):
+    name, key, value = Name(b"old"), Key(b"leased"), Value(b"v")
+    execute(machine, Grant(1, 1_000), Grant(2, 1_000), CreateSpace(name, 9, 9), put(b"text"))
+    execute(
+        machine, PutWithOptions(key, value, 2, 0, 0), PutWithOptions(Key(b"t"), value, 0, 900, 0)
+    )
+    apply(machine, elapsed_ms=10)
+    before, keys_before = decode_meta(machine.meta()), list(machine.keyspaces[0].scan(b"", None))
+    effects = (
+        *(Grant(0, 5), Renew((1,)), Revoke(2), PutWithOptions(Key(b"new"), value, 1, 0, 0)),
+        *(Expire(Key(b"t"), 1), CreateSpace(Name(b"new"), 9, 9), DropSpace(name), Compact(2)),
+        *(RaiseRevision(1_000), RemoveMember(3), SetAlarm(CORRUPT, Signed(1), 1)),
+    )
+
+    (rejected,) = execute(machine, Transaction((), (*effects, increment("k").command), ()))
+
+    assert rejected.code == ErrorCode.NOT_A_NUMBER
+    after = decode_meta(machine.meta())
+    assert after._replace(state_hash=before.state_hash, sessions=before.sessions) == before
+    assert list(machine.keyspaces[0].scan(b"", None)) == keys_before
+
+
+def test_a_space_id_is_never_reused(machine):
+    name = Name(b"space")
+    execute(machine, CreateSpace(name, 9, 9))
+    first = machine.catalog.spaces[name]
+
+    execute(machine, DropSpace(name))
+    restored = StateMachine(machine.keyspaces, machine.applied, machine.meta())
+    execute(restored, CreateSpace(name, 9, 9))
+
+    second = restored.catalog.spaces[name]
+    assert second.database == first.database
+    assert second.id > first.id
+
+
+def test_history_is_readable_until_an_entry_compacts_it(machine):
     apply(machine, write(1, put(b"a"), put(b"b"), put(b"c")))
     past = [encode(Get(Key(b"k"), revision)) for revision in (2, 3, 4)]
-    assert [machine.execute(read) for read in past] == [b"a", b"b", b"c"]
+    assert [read(machine, each) for each in past] == [b"a", b"b", b"c"]
 
     apply(machine, compact=3)
     apply(machine, compact=2)
 
     assert machine.compacted == 3
-    assert [machine.execute(read) for read in past[1:]] == [b"b", b"c"]
+    assert [read(machine, each) for each in past[1:]] == [b"b", b"c"]
     assert rejection(machine, past[0]) == (ErrorCode.COMPACTED, 3)
 
 
-def test_the_future_cannot_be_read(machine):
-    """Not even the next revision, which a write is about to make."""
+def test_a_future_revision_cannot_be_read(machine):
     apply(machine, write(1, put(b"a")))
 
-    for read in (Get(Key(b"k"), 3), Scan(Bound(b""), Bound(b""), 3, 1, 0)):
-        assert rejection(machine, encode(read)) == (ErrorCode.FUTURE_REVISION, 2)
+    for command in (Get(Key(b"k"), 3), Scan(Bound(b""), Bound(b""), 3, 1, 0)):
+        assert rejection(machine, encode(command)) == (ErrorCode.FUTURE_REVISION, 2)
 
 
-def test_a_transaction_that_is_sent_again_gets_its_results_again(machine):
-    """What it has read then, though the keys are others now; until they are acknowledged."""
+def test_a_retried_transaction_gets_its_original_reads(machine):
     apply(machine, write(1, put(b"then")))
     reads = transaction(then=[Request(Get(Key(b"k"))), Request(append(b"!"))]).command
     (first,) = apply(machine, write(2, reads, below=2))
-    apply(machine, SessionOpen(8, EARLY), write(1, put(b"now"), session=8))
+    apply(machine, SessionOpen(8, FAR_FUTURE), write(1, put(b"now"), session=8))
 
     (again,) = apply(machine, write(2, reads, below=2))
 
-    assert first.executed[0].results == (Result(3, ErrorCode.OK, (True, (b"then", 3))),)
-    assert again.executed == first.executed
+    assert first.batches[0].results == (Result(3, ErrorCode.OK, (True, (b"then", 3))),)
+    assert again.batches == first.batches
     (acknowledged,) = apply(machine, write(3, below=3))
-    assert acknowledged.executed == ()
+    assert acknowledged.batches == ()
 
 
 def rejection(machine, operation):
-    """Why a read is not possible."""
+    """Return the error code and limit with which a read is rejected."""
     with pytest.raises(Rejected) as rejected:
-        machine.execute(operation)
+        read(machine, operation)
     return rejected.value.code, rejected.value.limit
 
 
 @pytest.mark.parametrize("seed", range(20))
-def test_a_machine_that_was_saved_and_loaded_goes_on_the_same(seed):
-    """S1, S7: state, sessions, clock, revision and answers are those of one never stopped."""
+def test_a_restored_machine_behaves_like_one_that_never_stopped(seed):
     random = Random(seed)
-    stores = [stores_of({b"full": LONGEST}) for _ in range(2)]
-    steady, moved = (StateMachine(store, FIRST, b"") for store in stores)
+    stores = [make_keyspaces({b"full": LONGEST}) for _ in range(2)]
+    steady, moved = (StateMachine(store, INITIAL, b"") for store in stores)
     for _ in range(60):
         if random.random() < 0.2:
             moved = StateMachine(stores[1], moved.applied, moved.meta())
-        requests = [drawn(random) for _ in range(random.randint(0, 3))]
+        requests = [random_request(random) for _ in range(random.randint(0, 3))]
         elapsed_ms = random.choice([0, 5, 60_000, 1_800_000])
-        answers = [apply(found, *requests, elapsed_ms=elapsed_ms) for found in (steady, moved)]
-        assert answers[0] == answers[1]
+        responses = [apply(each, *requests, elapsed_ms=elapsed_ms) for each in (steady, moved)]
+        assert responses[0] == responses[1]
 
     assert list(stores[0][0].scan(b"", None)) == list(stores[1][0].scan(b"", None))
     assert steady.meta() == moved.meta()
@@ -314,10 +342,10 @@ def test_a_machine_that_was_saved_and_loaded_goes_on_the_same(seed):
     assert msgpack.unpackb(moved.meta())[:2] == [FEATURE_LEVEL, moved.revision]
 
 
-def drawn(random):
-    """A request of any kind that may lie in the log, often repeated or out of order."""
+def random_request(random):
+    """Return a random request, which is often a duplicate or out of order."""
     if random.random() < 0.2:
-        return SessionOpen(random.randint(1, 3), random.choice([0, EARLY]))
+        return SessionOpen(random.randint(1, 3), random.choice([0, FAR_FUTURE]))
     commands = [
         random.choice([put(value), append(value), append(value, b"full"), Noop()])
         for value in (bytes(random.randint(0, 3)) for _ in range(random.randint(1, 4)))
@@ -327,18 +355,19 @@ def drawn(random):
 
 
 @pytest.mark.parametrize("reverse", [False, True])
-def test_a_read_of_the_past_ends_its_page_among_later_keys(machine, monkeypatch, reverse):
-    """K6: a million keys that came later held up the node. A write cannot count them alike."""
-    monkeypatch.setattr(work, "PASSED_KEYS_MAX", 3)
+def test_a_historical_scan_ends_its_page_after_skipping_many_newer_keys(
+    machine, monkeypatch, reverse
+):
+    monkeypatch.setattr(txn_module, "SKIPPED_KEYS_MAX", 3)
     apply(machine, write(1, *(put(b"", bytes([key])) for key in b"azbcdefgh")))
-    pages, found = Pages(revision=3, reverse=reverse), []
+    pages, keys = Pages(revision=3, reverse=reverse), []
 
     while request := pages.next():
-        answer = request.returns(machine.execute(encode(request.command)))
-        found.append([item.key for item in pages.take(answer)])
+        response = request.returns(read(machine, encode(request.command)))
+        keys.append([item.key for item in pages.take(response)])
 
-    assert found == [[b"a"], [], [b"z"]][:: -1 if reverse else 1]
-    assert machine.execute(encode(count_page(revision=3).command)) == (3, b"e", 1)
+    assert keys == [[b"a"], [], [b"z"]][:: -1 if reverse else 1]
+    assert read(machine, encode(count_page(revision=3).command)) == (3, b"e", 1)
     whole = transaction(then=[page(revision=3)])
-    (wrote,) = apply(machine, write(10, whole.command, below=10))
-    assert whole.returns(wrote.executed[0].results[0].value).results[0].rest is None
+    (written,) = apply(machine, write(10, whole.command, below=10))
+    assert whole.returns(written.batches[0].results[0].value).results[0].rest is None

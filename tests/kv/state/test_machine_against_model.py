@@ -1,22 +1,24 @@
-"""The state machine on LMDB against one dict a revision, whatever is flushed, lost or sent when."""
+"""Compares the state machine on LMDB with the reference model, across flushes, crashes and
+snapshots.
+"""
 
 from functools import cache
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import Any, get_type_hints
+from typing import Any
 
 import pytest
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
-from kvorum.kv.commands import FEATURE_LEVEL, OPERATIONS, WRITES, delete, scan, transaction, watch
+from kvorum.kv.commands import FEATURE_LEVEL, decode, delete, is_write, scan, transaction, watch
 from kvorum.kv.commands import command as definition
-from kvorum.kv.commands.command import READ, Key, Rejected, Signed, Value
+from kvorum.kv.commands.command import Rejected, View
 from kvorum.kv.commands.validate import SizeLimits, Validator
 from kvorum.kv.state import hash as hash_chain
-from kvorum.kv.state import leases, machine, past, work
-from kvorum.kv.state.machine import Answer, StateMachine
+from kvorum.kv.state import leases, machine, system, txn
+from kvorum.kv.state.machine import Response, StateMachine
 from kvorum.messages.client import Operation, Result, WriteResponse
 from kvorum.messages.errors import ErrorCode
 from kvorum.messages.payload import Payload, SessionOpen, SessionWrite, encode_payload
@@ -26,40 +28,44 @@ from kvorum.sim.invariants.model import Model
 from kvorum.storage.lmdb_env import open_environment
 from kvorum.storage.snapshot import SnapshotWriter
 from kvorum.storage.state import StateStore
-from tests.kv.conftest import stores_of
+from tests.kv.conftest import make_keyspaces
 from tests.storage.conftest import fast_tmp_root
 from tests.storage.fakes import IDENTITY
 from tests.storage.mvcc.test_keyspace import SMALL
 from tests.storage.test_snapshot import read, stage
 
-FEW = {"PAST_STEPS": 1, "SPACES_MAX": 3, "LEASES_MAX": 2, "KEYS_MAX": 2, "ENDED_KEYS_MAX": 2}
-FEW_CHANGES = {"PAST_STEPS": 1, "CHANGES_MAX": 8, "CHANGES_A_STEP": 2}
+LEASE_LIMITS = {"LEASES_MAX": 2, "KEYS_MAX": 2}
+HISTORY_LIMITS = {"HISTORY_STEPS": 1, "CHANGES_MAX": 8, "CHANGES_PER_STEP": 2, "STEP_BYTES": 2}
 
 BOUNDS = SMALL | {
-    definition: {"STEP_BYTES": 2},
-    machine: FEW | {"FLUSHED_STEPS": 0},  # the model has no flushes, which would end pages sooner
-    work: {"PASSED_STEPS": 0},
-    leases: {"KEYS_MAX": 2, "CLEANING_MS": 5},
-    past: FEW_CHANGES,
-    model: FEW | FEW_CHANGES | {"CLEANING_MS": 5},
-    hash_chain: {"SCRUB_KEYS": 3, "SCRUB_MS": 1},
-    scan: {"PAGE_KEYS": 3, "PAGE_BYTES": 6, "COUNTED_KEYS": 4},
+    definition: {"STEP_BYTES": 2, "STEPS_MAX": 12},
+    machine: {"EXPIRED_KEYS_MAX": 2},
+    system: {"SPACES_MAX": 3},
+    # The model has no flushes, so work that depends on them must not end pages sooner.
+    txn: LEASE_LIMITS | HISTORY_LIMITS | {"FLUSHED_EVENT_STEPS": 0, "SKIPPED_KEY_STEPS": 0},
+    leases: {"KEYS_MAX": 2, "PRUNE_INTERVAL_MS": 5},
+    model: LEASE_LIMITS
+    | HISTORY_LIMITS
+    | {"PRUNE_INTERVAL_MS": 5, "SPACES_MAX": 3, "EXPIRED_KEYS_MAX": 2},
+    hash_chain: {"SCRUB_KEYS": 3, "SCRUB_INTERVAL_MS": 1},
+    scan: {"PAGE_KEYS": 3, "PAGE_BYTES": 6, "PAGE_STEPS": 4},
     delete: {"DELETED_KEYS_MAX": 4},
     watch: {"PAGE_EVENTS": 2, "PAGE_BYTES": 5, "PAGE_STEPS": 4, "REVISION_BYTES_MAX": 9},
     transaction: {
-        "STEPS_MAX": 12,
         "RESULT_BYTES_MAX": 150,
     },
 }
-"""Bounds that a few keys reach."""
+"""Limits so low that a few keys reach them."""
 
 BEGINNING = Snapshot(0, 0, Membership((1, 2, 3)))
 SESSION = 7
-EARLY = 10**9
+FAR_FUTURE = 10**9
 
 a_key = st.sampled_from([b"a", b"a\0", b"aa", b"b", b"ba", b"c", b"\xff", b"\xff\xff"])
 a_bound = st.just(b"") | a_key
 a_name = st.sampled_from([b"", b"one", b"two", b"three"])
+a_space = st.none() | st.none() | st.none() | a_name
+in_space = st.tuples(a_space)
 a_lease = st.integers(0, 3)
 a_time = st.integers(0, 9)
 a_value = st.sampled_from([b"", b"1", b"-22", b"x"])
@@ -67,83 +73,64 @@ a_range = st.tuples(a_bound, a_bound) | a_key.map(lambda key: (key, key + b"\0")
 
 
 def one_of(*numbers: int) -> st.SearchStrategy[int]:
-    """One of these."""
     return st.sampled_from(numbers)
 
 
 def an_array(number: int, *fields: st.SearchStrategy[Any]) -> st.SearchStrategy[Operation]:
-    """An operation with that number and these fields."""
+    """Return a strategy for operations with this opcode and these fields."""
     return st.tuples(st.just(number), *fields)
 
 
-def a_plain_write() -> st.SearchStrategy[Operation]:
-    """Any write whose fields are keys, values and amounts, drawn from its definition."""
-    drawn: dict[Any, st.SearchStrategy[Any]] = {
-        Key: a_key,
-        Value: a_value,
-        Signed: one_of(-3, 0, 1, 2**62),
-    }
-    fields = {number: get_type_hints(command).values() for number, command in WRITES.items()}
-    return st.one_of(
-        [
-            an_array(number, *(drawn[kind] for kind in kinds))
-            for number, kinds in fields.items()
-            if Key in kinds and set(kinds) <= drawn.keys()
-        ]
-    )
-
-
-def somewhere(operation: st.SearchStrategy[Operation]) -> st.SearchStrategy[Operation]:
-    """At home, or now and then in another space."""
-    elsewhere = st.tuples(a_name, operation).map(
-        lambda found: (found[1][0] & 96 | 31, *found)  # of the same kind
-    )
-    return operation | operation | operation | elsewhere
+def flat(*groups: st.SearchStrategy[tuple[Any, ...]]) -> st.SearchStrategy[tuple[Any, ...]]:
+    """Return a strategy for the concatenation of several tuples."""
+    return st.tuples(*groups).map(lambda drawn: sum(drawn, ()))
 
 
 @cache
 def a_revision(compacted: int, revision: int) -> st.SearchStrategy[int]:
-    """Now, or one that can be read, or a neighbour of those."""
+    """Return a strategy for 0, the readable revisions, and their neighbors."""
     return st.just(0) | st.integers(max(0, compacted - 1), revision + 1)
 
 
 @cache
 def a_read(compacted: int, revision: int) -> st.SearchStrategy[Operation]:
-    """Any read that may be a part of a transaction."""
+    """Return a strategy for the reads that a transaction may contain."""
     at = a_revision(compacted, revision)
-    ranges = st.tuples(a_range, at)
     filters = st.tuples(*[st.just(0) | st.just(0) | st.integers(0, revision)] * 4)
-    return somewhere(
-        an_array(64, a_key, at)
-        | an_array(65, a_key, at)
-        | an_array(66)
-        | an_array(67, a_lease)
-        | an_array(99, a_lease)
-        | st.tuples(
-            ranges, st.integers(0, 5), st.integers(0, 3) | st.integers(0, 127), filters
-        ).map(lambda found: (96, *found[0][0], found[0][1], *found[1:3], *found[3]))
-        | ranges.map(lambda found: (97, *found[0], found[1]))
+    options = st.integers(0, 3) | st.integers(0, 127)
+    return (
+        an_array(20, a_key, at, a_space)
+        | an_array(21, a_key, at, a_space)
+        | an_array(25)
+        | an_array(26, a_lease)
+        | an_array(27, a_lease)
+        | an_array(28)
+        | an_array(30, a_key, a_space)
+        | an_array(31)
+        | flat(an_array(22), a_range, st.tuples(at, st.integers(0, 5), options), filters, in_space)
+        | flat(an_array(23), a_range, st.tuples(at), in_space)
     )
 
 
 @cache
 def a_read_of_changes(compacted: int, revision: int) -> st.SearchStrategy[Operation]:
-    """What was written to some keys since a revision."""
-    return somewhere(
-        st.tuples(a_range, a_revision(compacted, revision), one_of(0, 1, 3, 5)).map(
-            lambda found: (98, *found[0], *found[1:])
-        )
-    )
+    after = a_revision(compacted, revision)
+    return flat(an_array(24), a_range, st.tuples(after, one_of(0, 1, 3, 5), a_space))
 
 
 @cache
 def a_light_write(compacted: int) -> st.SearchStrategy[Operation]:
-    """Any write that may have neighbours."""
-    return somewhere(
+    """Return a strategy for the writes that may share a request."""
+    a_ttl, options = one_of(0, 0, 0, 2, 5), one_of(0, 0, 1, 2, 3, 6)
+    return (
         st.just((0,))
-        | an_array(1, a_key, a_value)
-        | an_array(1, a_key, a_value)
-        | a_plain_write()
+        | an_array(1, a_key, a_value, a_space)
+        | an_array(1, a_key, a_value, a_space)
+        | an_array(2, a_key, a_value, a_space)
+        | an_array(3, a_key, a_space)
+        | an_array(4, a_key, one_of(-3, 0, 1, 2**62), a_ttl, a_space)
+        | an_array(29, a_key, a_time, a_space)
+        | an_array(19, one_of(1, 2, 2), st.just(0), one_of(0, 0, 1))
         | an_array(5, st.integers(0, compacted + 3))
         | an_array(6, a_name, st.integers(0, 5), one_of(1, 9))
         | an_array(6, a_name, st.integers(0, 5), one_of(1, 9))
@@ -154,41 +141,39 @@ def a_light_write(compacted: int) -> st.SearchStrategy[Operation]:
         | an_array(12, a_lease)
         | an_array(13, a_lease)
         | an_array(9, st.lists(a_lease, max_size=3).map(tuple))
-        | an_array(10, a_key, a_value, a_lease, one_of(0, 0, 0, 5), one_of(0, 0, 1, 2, 3))
-        | an_array(10, a_key, a_value, a_lease, one_of(0, 0, 0, 5), one_of(0, 0, 1, 2, 3))
+        | an_array(10, a_key, a_value, a_lease, a_ttl, options, a_space)
+        | an_array(10, a_key, a_value, a_lease, a_ttl, options, a_space)
     )
 
 
 @cache
 def a_compare(compacted: int, revision: int) -> st.SearchStrategy[tuple[Any, ...]]:
-    """What must hold for a key or a range."""
     of_value = st.tuples(st.just(0), one_of(0, 1, 2, 3), a_range, a_value)
     of_number = st.tuples(
         one_of(1, 2, 3, 4), one_of(0, 1, 2, 3), a_range, one_of(0, 1, 2) | st.integers(0, revision)
     )
     unchanged = st.tuples(st.just(5), st.just(0), a_range, a_revision(compacted, revision))
-    in_space = st.none() | a_name
-    return st.tuples(of_value | of_number | unchanged, in_space).map(
-        lambda found: (*found[0][:2], *found[0][2], found[0][3], found[1])
+    return st.tuples(of_value | of_number | unchanged, a_space).map(
+        lambda drawn: (*drawn[0][:2], *drawn[0][2], drawn[0][3], drawn[1])
     )
 
 
 @cache
 def a_heavy_write(compacted: int, revision: int, depth: int = 2) -> st.SearchStrategy[Operation]:
-    """One that is a request of its own."""
+    """Return a strategy for the writes that need a request of their own."""
     parts = a_light_write(compacted) | a_read(compacted, revision)
     if depth:
         parts |= a_heavy_write(compacted, revision, depth - 1)
-    some = st.lists(parts, max_size=4).map(tuple)
+    branch = st.lists(parts, max_size=4).map(tuple)
     compares = st.lists(a_compare(compacted, revision), max_size=2).map(tuple)
-    a_transaction = an_array(33, compares, some, some)
-    a_deletion = a_range.map(lambda found: (32, *found))  # more of them would leave no keys
-    a_revocation = an_array(34, a_lease)
-    return somewhere(a_transaction | a_transaction | a_transaction | a_deletion | a_revocation)
+    a_transaction = an_array(16, compares, branch, branch)
+    a_deletion = flat(an_array(17), a_range, in_space)  # rare, or no keys would be left
+    a_revocation = an_array(18, a_lease)
+    return a_transaction | a_transaction | a_transaction | a_deletion | a_revocation
 
 
 class AgainstModel(RuleBasedStateMachine):
-    """One replica never stops or flushes; the other one does all that a node does."""
+    """One replica stays in memory; the other flushes, crashes and installs snapshots."""
 
     @initialize()
     def start(self) -> None:
@@ -196,19 +181,21 @@ class AgainstModel(RuleBasedStateMachine):
         for module, bounds in BOUNDS.items():
             for name, value in bounds.items():
                 self.patch.setattr(module, name, value)
-        self.place = TemporaryDirectory(dir=fast_tmp_root())
-        self.lives = 0
+        self.directory = TemporaryDirectory(dir=fast_tmp_root())
+        self.generation = 0
         self.model = Model()
-        self.inspector = Validator(OPERATIONS, SizeLimits())
-        self.steady = StateMachine(stores_of(), BEGINNING, b"")
+        self.validator = Validator(SizeLimits())
+        self.steady = StateMachine(make_keyspaces(), BEGINNING, b"")
         self.log: list[Entry] = []
-        self.answers: list[list[Answer]] = []
+        self.responses: list[list[Response]] = []
         self.sequence = 0
         self.open()
-        self.commit(SessionOpen(SESSION, EARLY))
+        self.commit(SessionOpen(SESSION, FAR_FUTURE))
 
     def open(self) -> None:
-        self.environment = open_environment(Path(self.place.name) / str(self.lives), IDENTITY)
+        self.environment = open_environment(
+            Path(self.directory.name) / str(self.generation), IDENTITY
+        )
         self.state = StateStore(self.environment)
         self.load()
 
@@ -217,46 +204,47 @@ class AgainstModel(RuleBasedStateMachine):
         self.environment.close()
 
     def load(self) -> None:
-        """Go on from what is on disk, and apply the rest of the log once more."""
+        """Load the state from disk and replay the rest of the log."""
         index, meta = self.state.load()
         base = self.state.last_included if index else BEGINNING
         self.machine = StateMachine(self.state.keyspaces, base, meta)
         for at in range(index, len(self.log)):
-            assert self.machine.apply(at + 1, self.log[at]) == self.answers[at]
+            assert self.machine.apply(at + 1, self.log[at]) == self.responses[at]
 
     def commit(
         self, request: SessionOpen | SessionWrite, compact: int = 0, elapsed_ms: int = 0
-    ) -> Answer:
-        """Both replicas apply it, and answer the same; each entry of the log may end leases."""
-        self.model.pass_time(elapsed_ms)
+    ) -> Response:
+        """Apply an entry on both replicas, which must respond identically."""
+        self.model.advance_clock(elapsed_ms)
         payload = encode_payload(Payload(FEATURE_LEVEL, elapsed_ms, compact, (request,)))
         self.apply(Entry(1, COMMAND, payload))
-        return self.answers[-1][0]
+        return self.responses[-1][0]
 
     def apply(self, entry: Entry) -> None:
         self.log.append(entry)
         index = len(self.log)
-        self.answers.append(self.steady.apply(index, entry))
-        assert self.machine.apply(index, entry) == self.answers[-1]
+        self.responses.append(self.steady.apply(index, entry))
+        assert self.machine.apply(index, entry) == self.responses[-1]
 
     def write(self, operations: tuple[Operation, ...]) -> None:
-        """Each operation leads to what it must."""
-        assert self.inspector.first_too_large(operations) is None
+        """Apply the operations and compare their results with the model's."""
+        assert self.validator.first_too_large(operations) is None
         first = self.sequence + 1
         self.sequence += len(operations)
-        answer = self.commit(SessionWrite(SESSION, first, first, operations))
+        response = self.commit(SessionWrite(SESSION, first, first, operations))
         expected = [self.model.do(operation) for operation in operations]
-        assert isinstance(answer, WriteResponse)
-        ((last, revision, results),) = answer.batches
+        assert isinstance(response, WriteResponse)
+        ((last, revision, results),) = response.batches
         if not results:
-            made = range(revision + 1 - len(operations), revision + 1)
-            results = tuple([Result(each, ErrorCode.OK, None) for each in made])
+            revisions = range(revision + 1 - len(operations), revision + 1)
+            results = tuple([Result(each, ErrorCode.OK, None) for each in revisions])
         assert (last, revision, list(results)) == (self.sequence, self.model.revision, expected)
+        self.model.end_entry()
 
     @rule(data=st.data())
     def write_some(self, data: st.DataObject) -> None:
-        some = st.lists(a_light_write(self.model.compacted), min_size=1, max_size=4)
-        self.write(tuple(data.draw(some)))
+        writes = st.lists(a_light_write(self.model.compacted), min_size=1, max_size=4)
+        self.write(tuple(data.draw(writes)))
 
     @rule(data=st.data())
     def write_heavy(self, data: st.DataObject) -> None:
@@ -264,28 +252,25 @@ class AgainstModel(RuleBasedStateMachine):
 
     @rule(data=st.data())
     def read_some(self, data: st.DataObject) -> None:
-        """The same from both replicas as from the model, also that it cannot be read."""
         of_model = self.model.compacted, self.model.revision
         for operation in data.draw(st.lists(a_read(*of_model) | a_read_of_changes(*of_model))):
-            assert operation[0] & READ
-            expected = told(self.model, operation)
-            assert told(self.machine, operation) == told(self.steady, operation) == expected
+            assert not is_write(operation)
+            expected = read_result(self.model, operation)
+            assert read_result(self.machine.read_view(None), operation) == expected
+            assert read_result(self.steady.read_view(None), operation) == expected
 
     @rule(kept=st.integers(0, 10))
-    def forget(self, kept: int) -> None:
-        """The leader has the past forgotten."""
+    def compact(self, kept: int) -> None:
         oldest = max(0, self.model.revision - kept)
-        self.commit(SessionOpen(SESSION, EARLY), compact=oldest)
-        self.model.compacted = max(self.model.compacted, oldest)
+        self.commit(SessionOpen(SESSION, FAR_FUTURE), compact=oldest)
+        self.model.discard_history(oldest)
 
     @rule(elapsed_ms=a_time)
-    def pass_time(self, elapsed_ms: int) -> None:
-        """Leases may end."""
-        self.commit(SessionOpen(SESSION, EARLY), elapsed_ms=elapsed_ms)
+    def advance_clock(self, elapsed_ms: int) -> None:
+        self.commit(SessionOpen(SESSION, FAR_FUTURE), elapsed_ms=elapsed_ms)
 
     @rule()
     def change_leader(self) -> None:
-        """Leases have their full time again."""
         self.model.renew_all()
         self.apply(Entry(1, NOOP, b""))
 
@@ -294,8 +279,8 @@ class AgainstModel(RuleBasedStateMachine):
     def freeze(self) -> None:
         machine = self.machine
         if machine.applied_index > self.state.applied_index:
-            place, oldest = machine.applied, machine.retention_by_database()
-            self.state.freeze(machine.meta(), place, machine.revision, oldest)
+            position, oldest = machine.applied, machine.retention_by_database()
+            self.state.freeze(machine.meta(), position, machine.revision, oldest)
 
     @rule()
     def flush(self) -> None:
@@ -307,7 +292,7 @@ class AgainstModel(RuleBasedStateMachine):
 
     @rule()
     def flush_all(self) -> None:
-        """The usual way, so that a run has many flushes."""
+        """Complete any flush and run another one, so that each example has many."""
         self.flush()
         self.release()
         self.freeze()
@@ -321,12 +306,14 @@ class AgainstModel(RuleBasedStateMachine):
 
     @rule()
     def move(self) -> None:
-        """Another node takes the state over as a snapshot, and the rest from the log."""
+        """Move the state to a new directory as a snapshot, and replay the rest of the log."""
         self.flush_all()
         chunks, snapshot = read(self.state, 50), self.state.last_included
         self.close()
-        self.lives += 1
-        self.environment = open_environment(Path(self.place.name) / str(self.lives), IDENTITY)
+        self.generation += 1
+        self.environment = open_environment(
+            Path(self.directory.name) / str(self.generation), IDENTITY
+        )
         self.state = StateStore(self.environment)
         writer = SnapshotWriter(self.state, snapshot)
         stage(writer, chunks)
@@ -337,25 +324,26 @@ class AgainstModel(RuleBasedStateMachine):
     @invariant()
     def states_are_equal(self) -> None:
         for replica in (self.machine, self.steady):
-            assert list(replica.catalog.spaces) == list(self.model.catalog.spaces)
-            assert replica.catalog.members == self.model.catalog.members
+            assert list(replica.catalog.spaces) == list(self.model.contents.spaces)
+            assert replica.catalog.alarms == self.model.alarms
+            assert len(replica.expirations) == len(self.model.deadlines())
+            assert replica.catalog.members == self.model.contents.members
             for space in replica.catalog.spaces.values():
                 records = list(replica.keyspaces[space.database].scan(b"", None, 2**63 - 1))
-                assert records == sorted(self.model.states[space.create_revision].items())
-            found = (replica.revision, replica.compacted)
-            assert found == (self.model.revision, self.model.compacted)
+                assert records == sorted(self.model.contents.states[space.id].items())
+            actual = (replica.revision, replica.compacted)
+            assert actual == (self.model.revision, self.model.compacted)
         assert self.machine.meta() == self.steady.meta()
 
     def teardown(self) -> None:
         self.close()
-        self.place.cleanup()
+        self.directory.cleanup()
         self.patch.undo()
 
 
-def told(keys: StateMachine | Model, operation: Operation) -> object:
-    """What a read returns, or why it returns nothing."""
+def read_result(view: View, operation: Operation) -> object:
     try:
-        return keys.execute(operation)
+        return decode(operation).apply(view)
     except Rejected as rejected:
         return "rejected", rejected.code, rejected.limit
 

@@ -32,7 +32,12 @@ SMALL = {
     keyspace_file: {"FIRST_CHUNK_KEYS": 1, "CHUNK_KEYS": 2, "NARROW_KEYS": 3, "GAP_KEYS_MIN": 1},
     rows_file: {"BLOCK_KEYS": 2, "ORDER_CHANGES": 3},
     memtable_file: {"SHORT_MAX": 10, "SAMPLE_STEP": 2},
-    state_file: {"CHUNK_KEYS_MAX": 3, "FIRST_CHUNK_KEYS": 1, "CHUNK_BYTES": 99, "FORGOTTEN_MAX": 2},
+    state_file: {
+        "CHUNK_KEYS_MAX": 3,
+        "FIRST_CHUNK_KEYS": 1,
+        "CHUNK_BYTES": 99,
+        "CHUNK_KEYS_MAX": 2,
+    },
 }
 """Bounds that a few keys reach."""
 
