@@ -175,7 +175,7 @@ class Witnessed(StateMachine):
             self._invariants.calls.model.value_bytes_max = payload.value_bytes_max
         answers = super().apply(index, entry)
         if self._is_news:
-            self._laws.calls.model.end_entry()
+            self._invariants.calls.model.end_entry()
         self._invariants.revisions[index] = self.revision
         self._invariants.check_state(self._node, index, self)
         self._check_sessions()

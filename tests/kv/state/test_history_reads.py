@@ -2,6 +2,7 @@
 
 from contextlib import closing
 from random import Random
+from typing import Any
 from unittest.mock import Mock
 
 import pytest
@@ -39,7 +40,7 @@ def transactions(monkeypatch):
     """Collect the transactions that the state machine creates."""
     created: list[WriteTxn] = []
 
-    def create(*args):
+    def create(*args: Any):
         created.append(WriteTxn(*args))
         return created[-1]
 

@@ -1,6 +1,4 @@
-"""Compares the state machine on LMDB with the reference model, across flushes, crashes and
-snapshots.
-"""
+"""Compares the state machine with the reference model across flushes, crashes and snapshots."""
 
 from functools import cache
 from pathlib import Path

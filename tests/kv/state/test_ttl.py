@@ -140,6 +140,6 @@ def test_deadlines_live_on_disk_and_expire_in_slices_after_a_restart(tmp_path):
             for elapsed_ms in (101, 0, 0):
                 assert machine.next_timeout_ms == elapsed_ms
                 apply(machine, elapsed_ms=elapsed_ms)
-                remaining.append(len(values_of(machine.keyspaces[0])))
+                remaining.append(len(values_of(state.keyspaces[0])))
 
     assert remaining == [EXPIRED_KEYS_MAX + 1, 1, 0]

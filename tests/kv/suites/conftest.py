@@ -13,11 +13,11 @@ from kvorum.kv.client.router import Router
 from kvorum.kv.commands import encode as encode_operation
 from kvorum.kv.region.host import Limits
 from kvorum.messages.client_codec import decode_reply, encode
-from tests.kv.conftest import ABOUT, Node
+from tests.kv.conftest import NODE_INFO, Node
 
 T = TypeVar("T")
 
-SERVER = ABOUT.endpoints[1]
+SERVER = NODE_INFO.endpoints[1]
 LIMITS = Limits(
     key_bytes_max=500,
     value_bytes_max=1_048_576,
@@ -63,7 +63,7 @@ class DirectLoop:
         node, router = self._node, self._router
         requests, settled = router.turn(self._now)
         replies = node.run(b"clerk", *(request for _, request in requests))
-        replies += node.answer_reads(node.machine.applied_index)
+        replies += node.confirm_reads(node.machine.applied_index)
         for _, reply in replies:
             router.on_reply(SERVER, decode_reply(encode(reply)), self._now)
         for waiter, outcome in settled + router.take_settled():

@@ -36,7 +36,7 @@ SMALL = {
         "CHUNK_KEYS_MAX": 3,
         "FIRST_CHUNK_KEYS": 1,
         "CHUNK_BYTES": 99,
-        "CHUNK_KEYS_MAX": 2,
+        "COMPACTED_ROWS_MAX": 2,
     },
 }
 """Bounds that a few keys reach."""
