@@ -2,7 +2,6 @@
 
 from contextlib import closing
 from random import Random
-from typing import Any
 from unittest.mock import Mock
 
 import pytest
@@ -40,7 +39,7 @@ def transactions(monkeypatch):
     """Collect the transactions that the state machine creates."""
     created: list[WriteTxn] = []
 
-    def create(*args: Any):
+    def create(*args):  # noqa: ANN002
         created.append(WriteTxn(*args))
         return created[-1]
 
