@@ -21,7 +21,7 @@ from ..messages.peer import COMMAND, Entry, HardState, Membership, Snapshot
 from ..storage.directory import NodeDirectory, open_node
 from ..storage.identity import Identity
 from ..storage.log import LogStore
-from ..storage.mvcc.rows import BEHIND_RECORDS, ORDER
+from ..storage.mvcc.rows import ORDER, RECORD_END
 from ..storage.snapshot import SnapshotReader, SnapshotWriter
 from ..storage.state import StateStore
 
@@ -122,7 +122,7 @@ def _snapshot(directory: Path) -> None:
         reading += read - started
         staging += perf_counter() - read
         offset += len(data)
-    rows = sending.keyspaces[0].rows.between(ORDER, BEHIND_RECORDS)  # all there are
+    rows = sending.keyspaces[0].rows.between(ORDER, RECORD_END)  # all there are
     raw = sum(len(key) + len(value) for key, value in rows) / 1e6
     _print(f"read a snapshot of {raw:,.0f} MB", f"{raw / reading:,.0f} MB/s")
     _print("stage it", f"{raw / staging:,.0f} MB/s")

@@ -57,8 +57,8 @@ def open_slots(disk: Disk) -> tuple[Slot, Slot]:
         is_new = txn.get(_SAVED) is None
         first, second = (
             tuple(
-                disk.environment.open_db(b"keys%d.%d" % (slot, place), txn, create=is_new)
-                for place in range(DATABASES)
+                disk.environment.open_db(b"keys%d.%d" % (slot, database), txn, create=is_new)
+                for database in range(DATABASES)
             )
             for slot in range(2)
         )

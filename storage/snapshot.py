@@ -173,12 +173,12 @@ class SnapshotReader:
     def _rows(self, space: int, start: bytes) -> Iterator[_Row]:
         if not start:
             yield _Row(0, b"", self._position)
-        for place in range(space, len(self._databases)):
-            cursor = self._txn.cursor(self._databases[place])
+        for database in range(space, len(self._databases)):
+            cursor = self._txn.cursor(self._databases[database])
             if cursor.set_range(start) if start else cursor.first():
                 for key, value in cursor.iternext():
                     check(key, value)  # otherwise damage would spread to the followers
-                    yield _Row(place, key, value)
+                    yield _Row(database, key, value)
             start = b""
 
     def _remember(self, offset: int, boundary: _Boundary) -> None:

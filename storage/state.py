@@ -17,7 +17,7 @@ from .errors import OutOfSpace
 from .lmdb_env import RESERVE_BYTES, Disk
 from .mvcc.keyspaces import Keyspaces, Unflushed
 from .mvcc.memtable import Memtable
-from .mvcc.rows import Row, flushed, forgotten, order_rows
+from .mvcc.rows import Row, flush_part, obsolete_rows, order_rows
 from .saved import Slot, open_slots, read_header, write_header
 
 CHUNK_KEYS_MAX = 1_000
@@ -260,22 +260,22 @@ class StateStore:
         )
         self._page_bytes = stats[0]["psize"]
 
-    def _rows(self, place: int) -> LmdbRows:
-        return LmdbRows(self._read, self.slots[self._saved.slot][place])
+    def _rows(self, database: int) -> LmdbRows:
+        return LmdbRows(self._read, self.slots[self._saved.slot][database])
 
     def _write(self, txn: "lmdb.Transaction[bytes]", slot: Slot, frozen: Frozen) -> None:
-        for place in frozen.changes.emptied:
-            txn.drop(slot[place], delete=False)
-        for place, memtable in frozen.changes.memtables.items():
+        for database in frozen.changes.emptied:
+            txn.drop(slot[database], delete=False)
+        for database, memtable in frozen.changes.memtables.items():
             if memtable.newest:
-                compacted = frozen.compacted[place]
-                self._write_keys(txn, slot[place], memtable, frozen.revision, compacted)
+                compacted = frozen.compacted[database]
+                self._write_keys(txn, slot[database], memtable, frozen.revision, compacted)
         remaining = COMPACTED_ROWS_MAX
-        for place, compacted in frozen.compacted.items():
-            rows = forgotten(LmdbRows(txn, slot[place]), compacted, remaining)
+        for database, compacted in frozen.compacted.items():
+            rows = obsolete_rows(LmdbRows(txn, slot[database]), compacted, remaining)
             remaining -= len(rows)
             for key in rows:
-                txn.delete(key, db=slot[place])
+                txn.delete(key, db=slot[database])
 
     def _write_keys(
         self,
@@ -292,7 +292,7 @@ class StateStore:
             while part:
                 keys = part[:keys_max]
                 del part[:keys_max]
-                written, deleted, histories = flushed(memtable, revision, compacted, rows, keys)
+                written, deleted, histories = flush_part(memtable, revision, compacted, rows, keys)
                 for chunk in (written, histories):
                     consumed, added = cursor.putmulti(chunk)
                     assert consumed == added == len(chunk), "LMDB skipped a key"

@@ -14,7 +14,7 @@ from ...messages.history import Record, decode_record, encode_record
 from ...messages.meta import DEFAULT_SPACE
 from ...messages.peer import Membership, Snapshot
 from ...storage.mvcc.keyspaces import Keyspaces
-from ...storage.mvcc.rows import RECORD, Row, flushed, forgotten, order_rows
+from ...storage.mvcc.rows import RECORD, Row, flush_part, obsolete_rows, order_rows
 from ...storage.state import Frozen
 
 PART_KEYS = 2
@@ -193,14 +193,14 @@ def _written(durable: Durable, frozen: Frozen, place: int) -> dict[bytes, bytes]
     if place in memtables:
         memtable = memtables[place]
         for part in memtable.parts(PART_KEYS):
-            written, deleted, histories = flushed(
+            written, deleted, histories = flush_part(
                 memtable, frozen.revision, compacted, before, part
             )
             rows.update((*written, *histories))
             for key in deleted:
                 del rows[key]
         rows.update(order_rows(memtable, frozen.revision, compacted))
-    for key in forgotten(DictRows(rows), compacted, FORGOTTEN_ROWS):
+    for key in obsolete_rows(DictRows(rows), compacted, FORGOTTEN_ROWS):
         del rows[key]
     return rows
 

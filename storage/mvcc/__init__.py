@@ -1,1 +1,1 @@
-"""Keys and their history, as rows and as changes in memory. Nothing here knows LMDB."""
+"""Multi-version key storage: rows on disk and memtables in memory. It is independent of LMDB."""

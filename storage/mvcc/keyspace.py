@@ -1,7 +1,7 @@
-"""The keys of one space, now and at earlier revisions: rows on disk, newer changes in memtables.
+"""The keys of one space at current and past revisions: rows on disk, overlaid with memtables.
 
-To read a past revision, a scan undoes the later flushes: each flush stores the previous records of
-the keys that it changed.
+Each flush stores the previous records of the keys that it changed, so a scan can reconstruct a past
+revision from the flushes that follow it.
 """
 
 from bisect import bisect_left, bisect_right
@@ -26,84 +26,89 @@ from ...messages.history import (
 from .gaps import GAP_KEYS_MIN, Gaps
 from .memtable import Memtable
 from .rows import (
-    BEHIND_RECORDS,
     BLOCK_BYTES,
     CRC_BYTES,
     HISTORY,
     KEY_BYTES_MAX,
     RECORD,
+    RECORD_END,
     Row,
     Rows,
     check,
     flushes_after,
-    histories_of,
-    history_of,
+    history_bytes,
     order_after,
-    weight_of,
+    read_histories,
+    read_history,
 )
 
 FIRST_CHUNK_KEYS, CHUNK_KEYS = 16, 1_000
-"""A scan of the past reads its sources in chunks. The first chunk is small, because the caller may
-want only a few keys; each further chunk doubles, up to CHUNK_KEYS."""
+"""A historical scan reads in chunks.
+
+The first is small, because the caller may want only a few keys. The size then doubles up to
+CHUNK_KEYS.
+"""
 
 CHUNK_BYTES = 1_048_576
-"""A chunk also ends at this many bytes of values: a thousand long values would fill the memory."""
+"""A chunk also ends after this many bytes of values, which bounds its memory."""
 
 NEIGHBOURS_MAX = 1_024
-"""The most long rows that _check_neighbour() remembers as verified; then it forgets them all."""
+"""How many large rows `_check_neighbour` remembers as verified before it clears its cache."""
 
 NARROW_KEYS = 64
-"""If a flush changed fewer keys in a watched range, the node sorts their changes in memory.
-Otherwise it reads the flush's order rows (storage/mvcc/rows.py)."""
+"""If a flush changed fewer keys than this in a watched range, their changes are sorted in memory.
 
-BEHIND_KEYS = b"\xff" * (KEY_BYTES_MAX + 1)
+Otherwise the flush's order rows are read (see rows.py).
+"""
 
-Found = tuple[bytes, Record | None]
-"""A key that a scan has looked at, and its record if it has a value."""
+KEYS_END = b"\xff" * (KEY_BYTES_MAX + 1)
+
+ScanEntry = tuple[bytes, Record | None]
+"""A key that a scan has visited, and its record; None if the key did not exist."""
 
 Source = Callable[..., Iterator[KeyHistory]]
-"""A function that yields the histories of the keys from first up to last, in order or backward."""
+"""A function of `(start, end, reverse)` that yields the history of each key in the range."""
 
 
 class WatchedFlush(NamedTuple):
     """A cache of one flush's decoded histories: a watch may need the same ones for many pages."""
 
-    asked: tuple[int, bytes, bytes | None]  # the flush and the range
+    query: tuple[int, bytes, bytes | None]  # (flush, start, end)
     histories: dict[bytes, KeyHistory]
     order: list[tuple[int, bytes]] | None  # revisions and keys; None: read the order rows
 
 
 class Keyspace:
-    """The keys of one space; `revision` is the last revision that is on disk."""
+    """The keys of one space. `revision` is the last revision that is on disk."""
 
     def __init__(self, rows: Rows, revision: int) -> None:
         self.rows = rows
         self.revision = revision
         self.memtable = Memtable()
-        self.frozen: Memtable | None = None  # complete, and on its way to disk
+        self.frozen: Memtable | None = None  # immutable while it is being flushed
         self._neighbours: dict[bytes, bytes] = {}  # the checksums of verified long rows, by key
         self.gaps = Gaps()
-        self._watched: WatchedFlush | None = None  # only the last one
+        self._watched: WatchedFlush | None = None  # only the most recent one is cached
 
     @property
     def _layers(self) -> list[Memtable]:
-        """The memtables, the oldest first."""
+        """The memtables, oldest first."""
         return [self.frozen, self.memtable] if self.frozen is not None else [self.memtable]
 
     @property
     def changes(self) -> list[tuple[int, bytes, Mutation]]:
-        """The changes in the active memtable, the oldest first."""
+        """The changes in the active memtable, oldest first."""
         return self.memtable.changes
 
     def put(self, revision: int, key: bytes, value: bytes | None, expiry: int = 0) -> None:
-        """Set the value, attached to a lease or to none; None: delete the key."""
+        """Set a key's value and `Record.expiry`. A value of None deletes the key."""
         assert 0 < len(key) <= KEY_BYTES_MAX
         if self.gaps.edges:
             self.gaps.remove(key)
         self.memtable.put(revision, key, (expiry, value) if expiry and value is not None else value)
 
     def append(self, revision: int, key: bytes, value: bytes) -> None:
-        """Add to the end of the value; where there is none, set it."""
+        """Append to a key's value, creating the key if it does not exist."""
         assert 0 < len(key) <= KEY_BYTES_MAX
         self.gaps.remove(key)
         self.memtable.put(revision, key, (value, self.size(key) + len(value)))
@@ -126,140 +131,140 @@ class Keyspace:
         self.gaps, self._watched = Gaps(), None
 
     def get(self, key: bytes) -> bytes | None:
-        """The value now; None where there is none."""
+        """Return a key's current value, or None if it does not exist."""
         for layer in (self.memtable, self.frozen):
-            if layer is not None and (place := layer.newest.get(key)) is not None:
-                what = layer.changes[place][2]
-                if not isinstance(what, tuple):
-                    return what
-                break  # the change is an append, or a put with a lease
+            if layer is not None and (index := layer.newest.get(key)) is not None:
+                mutation = layer.changes[index][2]
+                if not isinstance(mutation, tuple):
+                    return mutation
+                break  # the change is an append, or a put with a lease or TTL
         record = self.record(key)
         return record.value if record else None
 
     def size(self, key: bytes) -> int:
-        """How long the value is now; 0 where there is none."""
+        """Return the length of a key's current value, or 0 if it does not exist."""
         for layer in (self.memtable, self.frozen):
-            if layer is not None and (place := layer.newest.get(key)) is not None:
-                what = layer.changes[place][2]
-                return length_after(what)
+            if layer is not None and (index := layer.newest.get(key)) is not None:
+                mutation = layer.changes[index][2]
+                return length_after(mutation)
         return len(self.get(key) or b"")
 
     def record(self, key: bytes) -> Record | None:
-        """The record now; None where there is no value."""
+        """Return a key's current record, or None if it does not exist."""
         frozen = self.frozen
         if frozen is None:
             return self.memtable.record(key, self._record_on_disk)
         return self.memtable.record(key, lambda key: frozen.record(key, self._record_on_disk))
 
     def scan(
-        self, first: bytes, last: bytes | None, revision: int = LATEST, *, reverse: bool = False
+        self, start: bytes, end: bytes | None, revision: int = LATEST, *, reverse: bool = False
     ) -> Iterator[tuple[bytes, Record]]:
-        """Keys from first up to last, without it (None: no end), as they were at that revision.
+        """Iterate over the keys in `[start, end)` and their records as of `revision`.
 
-        The caller must not change any key while it iterates.
+        An `end` of None is unbounded. The keyspace must not be modified during the iteration.
         """
         if revision >= LATEST:
-            return self._present(first, BEHIND_KEYS if last is None else last, reverse=reverse)
-        found = self.scan_history(first, last, revision, reverse=reverse)
-        return ((key, record) for key, record in found if record is not None)
+            return self._scan_latest(start, KEYS_END if end is None else end, reverse=reverse)
+        entries = self.scan_history(start, end, revision, reverse=reverse)
+        return ((key, record) for key, record in entries if record is not None)
 
     def scan_history(
-        self, first: bytes, last: bytes | None, revision: int, *, reverse: bool
-    ) -> Iterator[Found]:
-        """Yield the keys with their records at that revision; None if a key had no value then."""
-        if revision < self.revision and last == first + b"\0":
-            yield first, self._at(first, revision)  # a chunk would decode all later flushes
+        self, start: bytes, end: bytes | None, revision: int, *, reverse: bool
+    ) -> Iterator[ScanEntry]:
+        """Like `scan`, but also yield the visited keys that did not exist then, with None."""
+        if revision < self.revision and end == start + b"\0":
+            yield start, self._record_at(start, revision)  # a chunk would decode all later flushes
             return
         keys_max = FIRST_CHUNK_KEYS
         while True:
-            found, low, high = self._chunk(first, last, revision, keys_max, reverse=reverse)
-            for key in sorted(found, reverse=reverse):
-                yield key, found[key]
-            if (low, high) == (first, last):
+            entries, low, high = self._chunk(start, end, revision, keys_max, reverse=reverse)
+            for key in sorted(entries, reverse=reverse):
+                yield key, entries[key]
+            if (low, high) == (start, end):
                 return
             if reverse:
-                last = low
+                end = low
             else:
-                assert high is not None, "a key ends the chunk, or the range does"
-                first = high
+                assert high is not None, "a partial chunk must have an upper bound"
+                start = high
             keys_max = min(2 * keys_max, CHUNK_KEYS)
 
-    def _present(
-        self, first: bytes, last: bytes, *, reverse: bool
+    def _scan_latest(
+        self, start: bytes, end: bytes, *, reverse: bool
     ) -> Iterator[tuple[bytes, Record]]:
-        """Yield the current keys and records, and note each long run of deleted keys as a gap."""
-        edge, passed = last if reverse else first, 0  # where the present run of deleted keys began
-        part = self.gaps.skip(first, last, reverse=reverse)
+        """Yield the current keys and records, and record each long run of tombstones as a gap."""
+        edge, tombstones = end if reverse else start, 0  # the current run of tombstones
+        part = self.gaps.skip(start, end, reverse=reverse)
         while part:
-            found, part = self._merged(*part, reverse=reverse), None
-            for key, record in found:
+            entries, part = self._merged(*part, reverse=reverse), None
+            for key, record in entries:
                 if record is not None:
-                    if passed > GAP_KEYS_MIN:
+                    if tombstones > GAP_KEYS_MIN:
                         self.gaps.add(*((key + b"\0", edge) if reverse else (edge, key)))
-                    edge, passed = key if reverse else key + b"\0", 0
+                    edge, tombstones = key if reverse else key + b"\0", 0
                     yield key, record
                     continue
-                passed += 1
-                if passed > GAP_KEYS_MIN and key in self.gaps:  # to skip costs a new search
-                    rest = (first, key) if reverse else (key, last)
+                tombstones += 1
+                if tombstones > GAP_KEYS_MIN and key in self.gaps:  # skipping costs a new seek
+                    rest = (start, key) if reverse else (key, end)
                     part = self.gaps.skip(*rest, reverse=reverse)
                     break
-        if passed > GAP_KEYS_MIN:
-            self.gaps.add(*((first, edge) if reverse else (edge, last)))
+        if tombstones > GAP_KEYS_MIN:
+            self.gaps.add(*((start, edge) if reverse else (edge, end)))
 
-    def _merged(self, first: bytes, last: bytes, *, reverse: bool) -> Iterator[Found]:
-        """The keys on disk and those in memory, in one order."""
-        above = self._changed_keys(first, last, reverse=reverse)
-        over = next(above, None)
-        for key, raw in self._on_disk(first, last, reverse=reverse):
-            while over is not None and over != key and (over > key) is reverse:
-                yield over, self.record(over)
-                over = next(above, None)
-            if key == over:
+    def _merged(self, start: bytes, end: bytes, *, reverse: bool) -> Iterator[ScanEntry]:
+        """Merge the keys on disk with those in the memtables."""
+        changed_keys = self._changed_keys(start, end, reverse=reverse)
+        changed_key = next(changed_keys, None)
+        for key, raw in self._on_disk(start, end, reverse=reverse):
+            while changed_key is not None and changed_key != key and (changed_key > key) is reverse:
+                yield changed_key, self.record(changed_key)
+                changed_key = next(changed_keys, None)
+            if key == changed_key:
                 yield key, self.record(key)
-                over = next(above, None)
+                changed_key = next(changed_keys, None)
             else:
                 yield key, decode_record(key, raw)
-        while over is not None:
-            yield over, self.record(over)
-            over = next(above, None)
+        while changed_key is not None:
+            yield changed_key, self.record(changed_key)
+            changed_key = next(changed_keys, None)
 
-    def _changed_keys(self, first: bytes, last: bytes | None, *, reverse: bool) -> Iterator[bytes]:
+    def _changed_keys(self, start: bytes, end: bytes | None, *, reverse: bool) -> Iterator[bytes]:
         """Yield each key of a range that a memtable has changed, once."""
         if self.frozen is None:
-            return self.memtable.keys(first, last, reverse=reverse)
-        layers = [layer.keys(first, last, reverse=reverse) for layer in self._layers]
+            return self.memtable.keys(start, end, reverse=reverse)
+        layers = [layer.keys(start, end, reverse=reverse) for layer in self._layers]
         return (key for key, _ in groupby(merge(*layers, reverse=reverse)))
 
-    def is_changed(self, first: bytes, last: bytes | None, since: int) -> bool:
-        """Whether any key of the range was set or deleted after that revision."""
-        if any(layer.is_changed(first, last, since) for layer in self._layers):
+    def is_changed(self, start: bytes, end: bytes | None, since: int) -> bool:
+        """Return whether any key in `[start, end)` changed after revision `since`."""
+        if any(layer.is_changed(start, end, since) for layer in self._layers):
             return True
         return self.revision > since and any(
             history.changes[-1][0] > since
-            for end in flushes_after(self.rows, since)
-            for history in histories_of(self.rows, end, first, last)
+            for flush in flushes_after(self.rows, since)
+            for history in read_histories(self.rows, flush, start, end)
         )
 
-    def transitions(self, first: bytes, last: bytes | None, after: int) -> Iterator[Transition]:
-        """What was changed in a range after that revision, in the order of revisions."""
+    def transitions(self, start: bytes, end: bytes | None, after: int) -> Iterator[Transition]:
+        """Yield the changes in `[start, end)` after revision `after`, in revision order."""
         if after < self.revision:
             for flush in flushes_after(self.rows, after):
-                yield from self._flushed_transitions(flush, first, last, after)
+                yield from self._flushed_transitions(flush, start, end, after)
         frozen, base = self.frozen, self._record_on_disk
         if frozen is not None:
-            yield from frozen.transitions(first, last, after, base)
+            yield from frozen.transitions(start, end, after, base)
             base = partial(frozen.record, base=base)
-        yield from self.memtable.transitions(first, last, after, base)
+        yield from self.memtable.transitions(start, end, after, base)
 
     def keys_after(self, revision: int) -> Iterator[bytes] | None:
-        """The keys that changed after that revision; None if it is older than the last flush."""
+        """Return the keys changed after `revision`, or None if it precedes the last flush."""
         if revision < self.revision:
             return None
         return chain.from_iterable(layer.keys_after(revision) for layer in self._layers)
 
     def changed_after(self, revision: int) -> Iterator[bytes]:
-        """The key of each change after that revision. Only their order depends on the flushes."""
+        """Yield the key of each change after `revision`, in an order that varies by replica."""
         for layer in self._layers:
             yield from layer.keys_after(revision)
         for flush in flushes_after(self.rows, revision) if revision < self.revision else ():
@@ -268,84 +273,88 @@ class Keyspace:
                 yield from (key for at, key in row.changes if at > after)
                 after = row.through
             if after < flush:  # an order row is missing
-                for key, _, changes in histories_of(self.rows, flush, b"", None):
+                for key, _, changes in read_histories(self.rows, flush, b"", None):
                     yield from (key for at, _ in changes if at > after)
 
     def _flushed_transitions(
-        self, flush: int, first: bytes, last: bytes | None, after: int
+        self, flush: int, start: bytes, end: bytes | None, after: int
     ) -> Iterator[Transition]:
-        """Yield the transitions of one flush; decode further histories only when they are due."""
-        _, histories, whole = self._watched_flush(flush, first, last)
-        if whole is None:
-            order = self._order(flush, first, last, after)
+        """Yield the transitions of one flush, decoding histories only as they are needed."""
+        _, histories, cached_order = self._watched_flush(flush, start, end)
+        if cached_order is None:
+            order = self._order(flush, start, end, after)
         else:
-            order = islice(whole, bisect_right(whole, after, key=itemgetter(0)), None)
-        known: dict[bytes, tuple[int, Record | None]] = {}  # by key: next change's index, record
+            order = islice(cached_order, bisect_right(cached_order, after, key=itemgetter(0)), None)
+        replayed: dict[bytes, tuple[int, Record | None]] = {}  # by key: (next index, record)
         for revision, key in order:
-            history = histories.get(key) or history_of(self.rows, flush, key)
+            history = histories.get(key) or read_history(self.rows, flush, key)
             if history is None:
-                raise CorruptRecord(f"the history of revision {flush} lacks the key {key!r}")
-            place, before = known.get(key) or _until(history, revision)
+                raise CorruptRecord(f"the history of revision {flush} is missing the key {key!r}")
+            index, before = replayed.get(key) or _state_before(history, revision)
             changes = history.changes
-            behind = bisect_right(changes, revision, key=itemgetter(0))
-            is_last = behind == len(changes)
-            record = self._at(key, flush) if is_last else replay(before, changes[place:behind])
-            histories[key], known[key] = history, (behind, record)
+            next_index = bisect_right(changes, revision, key=itemgetter(0))
+            is_last = next_index == len(changes)
+            record = (
+                self._record_at(key, flush)
+                if is_last
+                else replay(before, changes[index:next_index])
+            )
+            histories[key], replayed[key] = history, (next_index, record)
             if record or before:
                 yield Transition(revision, key, record, before)
 
-    def _watched_flush(self, flush: int, first: bytes, last: bytes | None) -> WatchedFlush:
-        """Return the cache for this flush and range; it replaces the cache of any other."""
-        asked = flush, first, last
-        if self._watched is None or self._watched.asked != asked:
-            some, is_whole = _some(histories_of(self.rows, *asked), NARROW_KEYS)
-            histories = {history.key: history for history in some}
-            self._watched = WatchedFlush(asked, histories, _sorted(some, 0) if is_whole else None)
+    def _watched_flush(self, flush: int, start: bytes, end: bytes | None) -> WatchedFlush:
+        """Return the cache for this flush and range, replacing any other."""
+        query = flush, start, end
+        if self._watched is None or self._watched.query != query:
+            batch, is_complete = _take(read_histories(self.rows, *query), NARROW_KEYS)
+            histories = {history.key: history for history in batch}
+            self._watched = WatchedFlush(
+                query, histories, _sorted_changes(batch, 0) if is_complete else None
+            )
         return self._watched
 
     def _order(
-        self, flush: int, first: bytes, last: bytes | None, after: int
+        self, flush: int, start: bytes, end: bytes | None, after: int
     ) -> Iterator[tuple[int, bytes]]:
-        """The revisions and keys of a flush's changes in a range, sorted."""
-        end = BEHIND_KEYS if last is None else last
+        """Yield the `(revision, key)` pairs of a flush's changes in a range, in order."""
+        high = KEYS_END if end is None else end
         while row := order_after(self.rows, flush, after):
             yield from sorted(
-                {(at, key) for at, key in row.changes if first <= key < end and at > after}
+                {(at, key) for at, key in row.changes if start <= key < high and at > after}
             )
             after = row.through
-        if after < flush:  # a flipped bit hides a row of the order
-            yield from _sorted(histories_of(self.rows, flush, first, last), after)
+        if after < flush:  # an order row is missing, for example because its key is corrupt
+            yield from _sorted_changes(read_histories(self.rows, flush, start, end), after)
 
-    def _at(self, key: bytes, revision: int) -> Record | None:
-        """A key's record at a flushed revision; the history of its next change has it, if any."""
+    def _record_at(self, key: bytes, revision: int) -> Record | None:
+        """Return a key's record at a flushed revision, from the history of its next change."""
         record = self._record_on_disk(key)
         if record is None or record.mod_revision > revision:
             for flush in flushes_after(self.rows, revision):
-                history = history_of(self.rows, flush, key)
+                history = read_history(self.rows, flush, key)
                 if history and history.changes[-1][0] > revision:
-                    return _until(history, revision + 1)[1]
+                    return _state_before(history, revision + 1)[1]
         return record
 
     def _record_on_disk(self, key: bytes) -> Record | None:
         raw = self.rows.get(RECORD + key)
         if raw is not None:
             return decode_record(key, raw)
-        found = next(self._on_disk(key, key + b"\0"), None)  # proves that there is none
-        return None if found is None else decode_record(*found)
+        row = next(self._on_disk(key, key + b"\0"), None)  # verifies that the key is absent
+        return None if row is None else decode_record(*row)
 
-    def _on_disk(self, first: bytes, last: bytes | None, *, reverse: bool = False) -> Iterator[Row]:
-        """The keys of a range, with their records; RecordDamaged if one may be missing.
+    def _on_disk(self, start: bytes, end: bytes | None, *, reverse: bool = False) -> Iterator[Row]:
+        """Yield the raw records in a range, or raise `CorruptRecord` if one may be missing.
 
-        A key with a flipped bit is out of order, and can mislead a search, which then ends next
-        to that key. So this method also verifies the rows on both sides of the range.
+        A key with a flipped bit is out of order and can mislead a seek, which then lands next to
+        that key. So the rows on both sides of the range are verified too.
         """
-        low, high = RECORD + first, BEHIND_RECORDS if last is None else RECORD + last
-        before = BEHIND_RECORDS if reverse else b""
+        low, high = RECORD + start, RECORD_END if end is None else RECORD + end
+        before = RECORD_END if reverse else b""
         for key, raw in self.rows.around(high if reverse else low, reverse=reverse):
             if (key > before) is reverse:
-                raise CorruptRecord(
-                    f"the keys around {key[len(RECORD) :]!r} are not in their order"
-                )
+                raise CorruptRecord(f"the keys around {key[len(RECORD) :]!r} are out of order")
             before = key
             if low <= key < high:
                 yield key[len(RECORD) :], raw
@@ -356,7 +365,7 @@ class Keyspace:
                 return
 
     def _check_neighbour(self, key: bytes, raw: bytes) -> None:
-        """Verify a row next to a range. Only its key matters, so verify a long row only once."""
+        """Verify a row next to a range. Only its key matters, so a large row is verified once."""
         if len(raw) < BLOCK_BYTES:
             check(key, raw)
         elif self._neighbours.get(key) != raw[:CRC_BYTES]:
@@ -366,76 +375,79 @@ class Keyspace:
             self._neighbours[key] = raw[:CRC_BYTES]
 
     def _chunk(
-        self, first: bytes, last: bytes | None, revision: int, keys_max: int, *, reverse: bool
+        self, start: bytes, end: bytes | None, revision: int, keys_max: int, *, reverse: bool
     ) -> tuple[dict[bytes, Record | None], bytes, bytes | None]:
-        """Return the next chunk of records (None: no value), and the range that it covers fully.
+        """Return the next chunk of records, and the range that it covers completely.
 
-        If a source has more keys than fit, the range shrinks, and the later sources read less.
+        If a source has more keys than fit, the range shrinks, so later sources read less.
         """
         parts: list[list[KeyHistory]] = []
         for source in self._sources(revision):
-            part, is_whole = _some(source(first, last, reverse=reverse), keys_max)
-            if not is_whole:
-                end = part[-1].key
-                first, last = (end, last) if reverse else (first, end + b"\0")
+            part, is_complete = _take(source(start, end, reverse=reverse), keys_max)
+            if not is_complete:
+                edge = part[-1].key
+                start, end = (edge, end) if reverse else (start, edge + b"\0")
             parts.append(part)
-        is_past = revision < self.revision
-        if is_past:
+        is_flushed = revision < self.revision
+        if is_flushed:
             parts.append(parts.pop(0))  # use the record on disk only if no history applies
-        found: dict[bytes, Record | None] = {}
+        records: dict[bytes, Record | None] = {}
         for key, before, changes in chain.from_iterable(parts):
-            if key < first or (last is not None and key >= last):
+            if key < start or (end is not None and key >= end):
                 continue
-            if is_past and key in found:
-                continue  # an earlier flush has already given the record
-            if is_past and changes and changes[-1][0] <= revision:
+            if is_flushed and key in records:
+                continue  # an earlier flush already provided the record
+            if is_flushed and changes and changes[-1][0] <= revision:
                 continue  # a later source has the result of this flush's last change
-            record = found.get(key) if before is None else decode_record(key, before)
-            found[key] = replay(record, changes, revision) if changes else record
-        return found, first, last
+            record = records.get(key) if before is None else decode_record(key, before)
+            records[key] = replay(record, changes, revision) if changes else record
+        return records, start, end
 
     def _sources(self, revision: int) -> list[Source]:
-        """The sources that a scan at that revision must read, the records on disk first."""
+        """Return the sources for a scan at `revision`, starting with the records on disk."""
         if revision < self.revision:
             flushes = flushes_after(self.rows, revision)
-            return [self._records, *(partial(histories_of, self.rows, end) for end in flushes)]
+            return [
+                self._records,
+                *(partial(read_histories, self.rows, flush) for flush in flushes),
+            ]
         return [self._records, *(partial(_changes, layer) for layer in self._layers)]
 
     def _records(
-        self, first: bytes, last: bytes | None, *, reverse: bool = False
+        self, start: bytes, end: bytes | None, *, reverse: bool = False
     ) -> Iterator[KeyHistory]:
         """Yield each record on disk as a history without changes."""
-        for key, raw in self._on_disk(first, last, reverse=reverse):
+        for key, raw in self._on_disk(start, end, reverse=reverse):
             yield KeyHistory(key, raw, ())
 
 
-def _sorted(histories: Iterable[KeyHistory], after: int) -> list[tuple[int, bytes]]:
-    """The revisions and keys of their changes after a revision."""
+def _sorted_changes(histories: Iterable[KeyHistory], after: int) -> list[tuple[int, bytes]]:
+    """Return the sorted `(revision, key)` pairs of the changes after revision `after`."""
     return sorted({(at, key) for key, _, changes in histories for at, _ in changes if at > after})
 
 
-def _until(history: KeyHistory, revision: int) -> tuple[int, Record | None]:
+def _state_before(history: KeyHistory, revision: int) -> tuple[int, Record | None]:
     """Return the number of changes before that revision, and the key's record after them."""
     key, raw, changes = history
-    place = bisect_left(changes, revision, key=itemgetter(0))
-    return place, replay(None if raw is None else decode_record(key, raw), changes[:place])
+    index = bisect_left(changes, revision, key=itemgetter(0))
+    return index, replay(None if raw is None else decode_record(key, raw), changes[:index])
 
 
 def _changes(
-    layer: Memtable, first: bytes, last: bytes | None, *, reverse: bool
+    layer: Memtable, start: bytes, end: bytes | None, *, reverse: bool
 ) -> Iterator[KeyHistory]:
-    """What a memtable changes of a range."""
-    for key in layer.keys(first, last, reverse=reverse):
-        yield KeyHistory(key, None, tuple(layer.changes_of(key)))
+    """Yield a memtable's changes in a range as histories."""
+    for key in layer.keys(start, end, reverse=reverse):
+        yield KeyHistory(key, None, tuple(layer.key_changes(key)))
 
 
-def _some(histories: Iterator[KeyHistory], keys_max: int) -> tuple[list[KeyHistory], bool]:
-    """Take histories up to keys_max or CHUNK_BYTES; also return True if neither was reached."""
-    some: list[KeyHistory] = []
+def _take(histories: Iterator[KeyHistory], keys_max: int) -> tuple[list[KeyHistory], bool]:
+    """Take histories up to `keys_max` or CHUNK_BYTES. Also return whether neither was reached."""
+    batch: list[KeyHistory] = []
     size = 0
     for history in histories:
-        some.append(history)
-        size += weight_of(history)
-        if len(some) == keys_max or size >= CHUNK_BYTES:
-            return some, False
-    return some, True
+        batch.append(history)
+        size += history_bytes(history)
+        if len(batch) == keys_max or size >= CHUNK_BYTES:
+            return batch, False
+    return batch, True

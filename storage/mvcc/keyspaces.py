@@ -1,4 +1,4 @@
-"""The keys of all spaces; a space's "place" is the number of its database (Space.place)."""
+"""The keyspaces of one region, indexed by database number (`Space.database`)."""
 
 from collections.abc import Callable, Iterator, Sequence
 from typing import NamedTuple
@@ -9,96 +9,101 @@ from .rows import Row, Rows
 
 
 class NoRows:
-    """The empty database of a space that has no rows on disk yet."""
+    """Implements `Rows` for a space that has nothing on disk yet."""
 
     def get(self, _: bytes) -> None:
-        """There is no value."""
+        """Return None."""
 
     def get_many(self, _: Sequence[bytes]) -> dict[bytes, bytes]:
-        """There are no values."""
+        """Return an empty dict."""
         return {}
 
     def between(self, *_: bytes, reverse: bool = False) -> Iterator[Row]:
-        """There are no rows."""
+        """Return an empty iterator."""
         del reverse
         return iter(())
 
     around = between
 
     def keys(self, *_: bytes, reverse: bool = False) -> Iterator[bytes]:
-        """There are no keys."""
+        """Return an empty iterator."""
         del reverse
         return iter(())
 
 
 class Unflushed(NamedTuple):
-    """What a flush brings to disk, by place."""
+    """The changes that a flush has to write, by database number."""
 
-    emptied: frozenset[int]  # a space was dropped there; what is in a memtable came after that
+    emptied: frozenset[int]  # databases to truncate first, because their space was dropped
     memtables: dict[int, Memtable]
 
 
 class Keyspaces:
-    """One state's keyspaces; `rows` gives what lies on disk at a place, as of `revision`."""
+    """All keyspaces of one region, each created on first use.
+
+    Args:
+        rows: Returns the rows on disk, given a database number.
+        revision: The last revision that is on disk.
+    """
 
     def __init__(self, rows: Callable[[int], Rows], revision: int) -> None:
         self._rows, self._revision = rows, revision
         self._emptied: set[int] = set()  # since the last freeze
-        self._known: dict[int, Keyspace] = {}
+        self._keyspaces: dict[int, Keyspace] = {}
 
-    def __getitem__(self, place: int) -> Keyspace:
-        found = self._known.get(place)
-        if found is None:
-            found = self._known[place] = Keyspace(self._rows(place), self._revision)
-        return found
+    def __getitem__(self, database: int) -> Keyspace:
+        keyspace = self._keyspaces.get(database)
+        if keyspace is None:
+            keyspace = self._keyspaces[database] = Keyspace(self._rows(database), self._revision)
+        return keyspace
 
     @property
     def memtable_keys(self) -> int:
-        """How many keys a flush would write."""
-        return sum(len(known.memtable.newest) for known in self._known.values())
+        """The number of keys that a flush would write."""
+        return sum(len(keyspace.memtable.newest) for keyspace in self._keyspaces.values())
 
     @property
     def memtable_bytes(self) -> int:
         """The estimated size of all active memtables."""
-        return sum(known.memtable.bytes for known in self._known.values())
+        return sum(keyspace.memtable.bytes for keyspace in self._keyspaces.values())
 
     @property
     def stored_bytes(self) -> int:
         """The bytes of keys and values that the active memtables add to the history."""
         size = 0
-        for known in self._known.values():
-            size += known.memtable.bytes - CHANGE_OVERHEAD_BYTES * len(known.memtable.changes)
+        for keyspace in self._keyspaces.values():
+            size += keyspace.memtable.bytes - CHANGE_OVERHEAD_BYTES * len(keyspace.memtable.changes)
         return size
 
     @property
     def unflushed_bytes(self) -> int:
         """The estimated size of all memtables, including frozen ones."""
-        frozen = (keyspace.frozen for keyspace in self._known.values())
+        frozen = (keyspace.frozen for keyspace in self._keyspaces.values())
         return self.memtable_bytes + sum(memtable.bytes for memtable in frozen if memtable)
 
-    def clear(self, place: int) -> None:
-        """Drop all keys of the space at this place; the next flush removes them from the disk."""
-        self._emptied.add(place)
-        self._known[place] = Keyspace(NoRows(), 0)
+    def clear(self, database: int) -> None:
+        """Drop all keys of a database. The next flush removes them from disk."""
+        self._emptied.add(database)
+        self._keyspaces[database] = Keyspace(NoRows(), 0)
 
     def freeze(self) -> Unflushed:
         """Freeze the memtables and return them for a flush; further changes go into new ones."""
         changes = Unflushed(frozenset(self._emptied), {})
         self._emptied.clear()
-        for place, known in self._known.items():
-            changes.memtables[place] = known.frozen = known.memtable
-            known.memtable = Memtable()
+        for database, keyspace in self._keyspaces.items():
+            changes.memtables[database] = keyspace.frozen = keyspace.memtable
+            keyspace.memtable = Memtable()
         return changes
 
     def thaw(self, frozen: Unflushed) -> None:
         """Unfreeze the memtables of all spaces."""
         self._emptied |= frozen.emptied
-        for known in self._known.values():
-            known.thaw()
+        for keyspace in self._keyspaces.values():
+            keyspace.thaw()
 
     def release(self, rows: Callable[[int], Rows], revision: int) -> None:
         """Drop the frozen memtables after their flush, and read from the new rows."""
         self._rows, self._revision = rows, revision
-        for place, known in self._known.items():
-            if place not in self._emptied:
-                known.release(rows(place), revision)
+        for database, keyspace in self._keyspaces.items():
+            if database not in self._emptied:
+                keyspace.release(rows(database), revision)

@@ -1,7 +1,7 @@
-"""The changes since the last flush, in memory: a list in revision order, and their sorted keys.
+"""Holds the changes since the last flush, as a list in revision order plus a sorted key index.
 
-A put only appends to the list, which keeps it cheap. A flush or a read computes the key's record
-later. In this file, the "place" of a change is its index in the list.
+A put only appends to the list, which keeps it cheap. The key's record is computed later, by a read
+or a flush. An "index" in this module is a position in that list.
 """
 
 from bisect import bisect_left, bisect_right, insort
@@ -12,28 +12,28 @@ from operator import itemgetter
 from ...messages.history import Change, Mutation, Record, Transition, mutation_bytes, replay
 
 CHANGE_OVERHEAD_BYTES = 160
-"""Each change counts this many bytes beside its key and value; empty values must not be free."""
+"""The estimated memory of a change beyond its key and value, so that empty values count too."""
 
 SHORT_MAX = 2_000
-"""New keys gather in a short list that is quick to sort; a longer one joins the long list."""
+"""New keys go into a short sorted list, which is merged into the long one at this length."""
 
 SAMPLE_STEP = 50
 """parts() samples one key in this many to choose the boundaries of its parts."""
 
 
 class Memtable:
-    """All changes of some revisions."""
+    """The unflushed changes of one keyspace."""
 
     __slots__ = (
         "_copied",
         "_earlier",
-        "_kept",
-        "_known",
         "_long",
+        "_read_cache",
         "_short",
-        "_told",
-        "_undone",
+        "_undo_cache",
+        "_undo_points",
         "_unsorted",
+        "_watch_cache",
         "bytes",
         "changes",
         "newest",
@@ -41,173 +41,175 @@ class Memtable:
 
     def __init__(self) -> None:
         self.changes: list[tuple[int, bytes, Mutation]] = []
-        self.newest: dict[bytes, int] = {}  # the place of a key's latest change
+        self.newest: dict[bytes, int] = {}  # the index of each key's latest change
         self.bytes = 0
-        self._earlier: dict[int, int] = {}  # the place of the same key's change before
-        self._known: dict[bytes, tuple[int, Record | None]] = {}  # records that were asked for
-        self._undone: dict[bytes, int] = {}  # by key: the last place that its last undo kept
-        self._kept: dict[bytes, tuple[int, Record | None]] = {}  # records at such places
-        self._told: dict[int, Record | None] = {}  # for watches: the record after each place
-        self._copied: dict[bytes, int] = {}  # by key: the place in _told with a copied value
-        self._long: list[bytes] = []  # keys in order, as _short
+        self._earlier: dict[int, int] = {}  # by index: the index of the key's previous change
+        # Caches that avoid replaying a key's changes from the beginning:
+        self._read_cache: dict[bytes, tuple[int, Record | None]] = {}  # (index, record) by key
+        self._undo_points: dict[bytes, int] = {}  # each key's latest index after its last undo
+        self._undo_cache: dict[bytes, tuple[int, Record | None]] = {}  # records at undo points
+        self._watch_cache: dict[int, Record | None] = {}  # the record after each index
+        self._copied: dict[bytes, int] = {}  # each key's _watch_cache index with a copied value
+        self._long: list[bytes] = []  # every key is in _long, _short (both sorted) or _unsorted
         self._short: list[bytes] = []
-        self._unsorted: list[bytes] = []  # keys that are new since the last _sort()
+        self._unsorted: list[bytes] = []
 
-    def put(self, revision: int, key: bytes, what: Mutation) -> None:
+    def put(self, revision: int, key: bytes, mutation: Mutation) -> None:
         """Append a change."""
-        place = len(self.changes)
+        index = len(self.changes)
         before = self.newest.get(key)
         if before is None:
             self._unsorted.append(key)
         else:
-            self._earlier[place] = before
-        self.newest[key] = place
-        self.changes.append((revision, key, what))
-        self.bytes += _size_of(key, what, is_first=before is None)
+            self._earlier[index] = before
+        self.newest[key] = index
+        self.changes.append((revision, key, mutation))
+        self.bytes += _change_size(key, mutation, is_first=before is None)
 
     def undo(self, count: int) -> None:
         """Keep the first `count` changes, and undo the others."""
         while len(self.changes) > count:
-            _, key, what = self.changes.pop()
+            _, key, mutation = self.changes.pop()
             before = self._earlier.pop(len(self.changes), None)
-            self.bytes -= _size_of(key, what, is_first=before is None)
-            self._known.pop(key, None)
-            self._told.pop(len(self.changes), None)
-            if key in self._kept and self._kept[key][0] >= count:
-                del self._kept[key]
+            self.bytes -= _change_size(key, mutation, is_first=before is None)
+            self._read_cache.pop(key, None)
+            self._watch_cache.pop(len(self.changes), None)
+            if key in self._undo_cache and self._undo_cache[key][0] >= count:
+                del self._undo_cache[key]
             if before is None:
                 del self.newest[key]
-                self._undone.pop(key, None)
-                self._forget_order(key)
+                self._undo_points.pop(key, None)
+                self._remove_sorted_key(key)
             else:
-                self.newest[key] = self._undone[key] = before
+                self.newest[key] = self._undo_points[key] = before
 
-    def changes_of(self, key: bytes, after: int = -1, through: int | None = None) -> list[Change]:
-        """A key's changes after one place and up to another (None: all), the oldest first."""
-        found: list[Change] = []
-        place = self.newest.get(key, -1) if through is None else through
-        while place > after:
-            revision, _, what = self.changes[place]
-            found.append((revision, what))
-            place = self._earlier.get(place, -1)
-        found.reverse()
-        return found
+    def key_changes(self, key: bytes, after: int = -1, through: int | None = None) -> list[Change]:
+        """Return a key's changes with an index in `(after, through]`, oldest first."""
+        changes: list[Change] = []
+        index = self.newest.get(key, -1) if through is None else through
+        while index > after:
+            revision, _, mutation = self.changes[index]
+            changes.append((revision, mutation))
+            index = self._earlier.get(index, -1)
+        changes.reverse()
+        return changes
 
     def record(self, key: bytes, base: Callable[[bytes], Record | None]) -> Record | None:
-        """A key's record now; base gives the one before all these changes."""
+        """Return a key's current record. `base` returns its record before this memtable."""
         newest = self.newest.get(key)
         if newest is None:
             return base(key)
-        place, record = self._known.get(key, (-1, None))
-        if place != newest:
-            if place < 0:
-                place, record = self._resume(key, base) if key in self._undone else (-1, base(key))
-            record = replay(record, self.changes_of(key, place))
-            self._known[key] = newest, record
+        index, record = self._read_cache.get(key, (-1, None))
+        if index != newest:
+            if index < 0:
+                index, record = (
+                    self._resume(key, base) if key in self._undo_points else (-1, base(key))
+                )
+            record = replay(record, self.key_changes(key, index))
+            self._read_cache[key] = newest, record
         return record
 
     def _resume(
         self, key: bytes, base: Callable[[bytes], Record | None]
     ) -> tuple[int, Record | None]:
-        """Return the place and the record that a key's last undo kept, and cache them.
+        """Return and cache the index and the record at which a key's last undo left it.
 
-        Otherwise each rejected transaction would replay all changes of a busy key (K6).
+        Otherwise each rejected transaction would replay all changes of a hot key.
         """
-        place, record = self._kept.get(key) or (-1, base(key))
-        through = self._undone[key]
-        self._kept[key] = through, replay(record, self.changes_of(key, place, through))
-        return self._kept[key]
+        index, record = self._undo_cache.get(key) or (-1, base(key))
+        through = self._undo_points[key]
+        self._undo_cache[key] = through, replay(record, self.key_changes(key, index, through))
+        return self._undo_cache[key]
 
     def keys_after(self, revision: int) -> Iterator[bytes]:
-        """The keys that changed after that revision, once for each change."""
-        behind = bisect_right(self.changes, revision, key=itemgetter(0))
-        return (self.changes[place][1] for place in range(behind, len(self.changes)))
+        """Yield the key of each change after `revision`."""
+        first_index = bisect_right(self.changes, revision, key=itemgetter(0))
+        return (self.changes[index][1] for index in range(first_index, len(self.changes)))
 
     def transitions(
-        self, first: bytes, last: bytes | None, after: int, base: Callable[[bytes], Record | None]
+        self, start: bytes, end: bytes | None, after: int, base: Callable[[bytes], Record | None]
     ) -> Iterator[Transition]:
-        """What was changed in a range after that revision, in the order of revisions and keys.
+        """Yield the changes in `[start, end)` after revision `after`, by revision and then key.
 
-        `base` is as for record().
+        `base` returns a key's record before this memtable.
         """
-        if not self.is_changed(first, last, after):
-            return  # to go through all changes takes longer
-        behind = bisect_right(self.changes, after, key=itemgetter(0))
+        if not self.is_changed(start, end, after):
+            return  # cheaper than iterating over all changes
+        first_index = bisect_right(self.changes, after, key=itemgetter(0))
         inside = (
-            place
-            for place in range(behind, len(self.changes))
-            if self.changes[place][1] >= first and (last is None or self.changes[place][1] < last)
+            index
+            for index in range(first_index, len(self.changes))
+            if self.changes[index][1] >= start and (end is None or self.changes[index][1] < end)
         )
-        for revision, found in groupby(inside, lambda place: self.changes[place][0]):
-            places: dict[bytes, list[int]] = {}
-            for place in found:
-                places.setdefault(self.changes[place][1], []).append(place)
-            for key, of_key in sorted(places.items()):
-                before = self._before(of_key[0], key, base)
-                record = replay(before, [(revision, self.changes[place][2]) for place in of_key])
-                self._keep_told(of_key[-1], record)
+        for revision, group in groupby(inside, lambda index: self.changes[index][0]):
+            indexes: dict[bytes, list[int]] = {}
+            for index in group:
+                indexes.setdefault(self.changes[index][1], []).append(index)
+            for key, key_indexes in sorted(indexes.items()):
+                before = self._before(key_indexes[0], key, base)
+                record = replay(
+                    before, [(revision, self.changes[index][2]) for index in key_indexes]
+                )
+                self._cache_for_watches(key_indexes[-1], record)
                 if record or before:
                     yield Transition(revision, key, record, before)
 
-    def _keep_told(self, place: int, record: Record | None) -> None:
-        """Cache the record after that change, for watches that are at other revisions.
+    def _cache_for_watches(self, index: int, record: Record | None) -> None:
+        """Cache the record after a change, for other watches that will read it.
 
-        The record of a put shares its value with the change. The record of an append holds a copy
-        of the whole value, so the cache keeps only one such record for each key.
+        A put's record shares its value with the change. An append's record holds a copy of the
+        whole value, so only one such record is cached per key.
         """
-        _, key, what = self.changes[place]
-        if record is not None and record.value is not mutation_bytes(what):
-            self._told.pop(self._copied.get(key, -1), None)
-            self._copied[key] = place
-        self._told[place] = record
+        _, key, mutation = self.changes[index]
+        if record is not None and record.value is not mutation_bytes(mutation):
+            self._watch_cache.pop(self._copied.get(key, -1), None)
+            self._copied[key] = index
+        self._watch_cache[index] = record
 
     def _before(
-        self, place: int, key: bytes, base: Callable[[bytes], Record | None]
+        self, index: int, key: bytes, base: Callable[[bytes], Record | None]
     ) -> Record | None:
-        """A key's record before the change at that place.
-
-        Usually transitions() has cached it. To replay all changes of a busy key takes long.
-        """
-        earlier = self._earlier.get(place)
+        """Return a key's record before the change at `index`, from a cache if possible."""
+        earlier = self._earlier.get(index)
         if earlier is None:
             return base(key)
-        if earlier in self._told:
-            return self._told[earlier]
-        at, record = self._known.get(key, (-1, None))
-        if at == earlier:
+        if earlier in self._watch_cache:
+            return self._watch_cache[earlier]
+        cached_index, record = self._read_cache.get(key, (-1, None))
+        if cached_index == earlier:
             return record
         until = self.changes[earlier][0]
-        return replay(base(key), self.changes_of(key), until)
+        return replay(base(key), self.key_changes(key), until)
 
-    def is_changed(self, first: bytes, last: bytes | None, since: int) -> bool:
-        """Whether a key of the range was set or deleted after that revision.
+    def is_changed(self, start: bytes, end: bytes | None, since: int) -> bool:
+        """Return whether any key in `[start, end)` was written or deleted after revision `since`.
 
-        The loop walks the range's keys and the later changes together, and ends with the shorter
-        list. Either list gives the answer, and either may have a hundred thousand items.
+        Either the range's keys or the later changes are enough to decide, and either list may be
+        huge. So the loop walks both together and stops at the end of the shorter one.
         """
-        behind = bisect_right(self.changes, since, key=itemgetter(0))
-        later = range(behind, len(self.changes))
-        for place, key in zip(later, self.keys(first, last) if later else (), strict=False):
-            changed_key = self.changes[place][1]
-            is_inside = changed_key >= first and (last is None or changed_key < last)
-            if is_inside or self.newest[key] >= behind:
+        first_index = bisect_right(self.changes, since, key=itemgetter(0))
+        later = range(first_index, len(self.changes))
+        for index, key in zip(later, self.keys(start, end) if later else (), strict=False):
+            changed_key = self.changes[index][1]
+            is_inside = changed_key >= start and (end is None or changed_key < end)
+            if is_inside or self.newest[key] >= first_index:
                 return True
         return False
 
-    def keys(self, first: bytes, last: bytes | None, *, reverse: bool = False) -> Iterator[bytes]:
-        """Keys from first up to last, without it (None: no end), in order or backward."""
+    def keys(self, start: bytes, end: bytes | None, *, reverse: bool = False) -> Iterator[bytes]:
+        """Iterate over the changed keys in `[start, end)`. An `end` of None is unbounded."""
         self._sort()
-        parts = [_between(keys, first, last, reverse=reverse) for keys in (self._long, self._short)]
+        parts = [_between(keys, start, end, reverse=reverse) for keys in (self._long, self._short)]
         return _merged(*parts, reverse=reverse)
 
-    def parts(self, about: int) -> Iterator[list[bytes]]:
-        """All keys in order, in lists of about so many; for a thread that only reads.
+    def parts(self, size: int) -> Iterator[list[bytes]]:
+        """Yield all keys in order, in lists of about `size`. This does not modify the memtable.
 
-        Sorting all at once would hold up every other thread: 19 ms for 85,000 keys, this way 22 ms
-        that others may interrupt.
+        One big sort would hold the GIL for 19 ms with 85,000 keys. Sorting in parts takes 22 ms,
+        but other threads can run in between.
         """
         sample = sorted(islice(self.newest, 0, None, SAMPLE_STEP))
-        ends = sample[:: max(1, about // SAMPLE_STEP)][1:]
+        ends = sample[:: max(1, size // SAMPLE_STEP)][1:]
         parts: list[list[bytes]] = [[] for _ in range(len(ends) + 1)]
         for key in self.newest:
             parts[bisect_right(ends, key)].append(key)
@@ -227,10 +229,10 @@ class Memtable:
         self._unsorted.clear()
         if len(self._short) > SHORT_MAX:
             self._long += self._short
-            self._long.sort()  # two sorted parts, which Python's sort merges
+            self._long.sort()  # Timsort merges the two sorted runs in linear time
             self._short.clear()
 
-    def _forget_order(self, key: bytes) -> None:
+    def _remove_sorted_key(self, key: bytes) -> None:
         if self._unsorted and self._unsorted[-1] == key:
             self._unsorted.pop()
             return
@@ -238,33 +240,33 @@ class Memtable:
             self._unsorted.remove(key)
             return
         for keys in (self._short, self._long):
-            place = bisect_left(keys, key)
-            if place < len(keys) and keys[place] == key:
-                del keys[place]
+            index = bisect_left(keys, key)
+            if index < len(keys) and keys[index] == key:
+                del keys[index]
                 return
 
 
-def _size_of(key: bytes, what: Mutation, *, is_first: bool) -> int:
-    """The size of a change. If a key's first change is an append, the whole value counts.
+def _change_size(key: bytes, mutation: Mutation, *, is_first: bool) -> int:
+    """Estimate a change's size.
 
-    The flush must write that whole value again.
+    A key's first append counts the whole value, as a flush rewrites it.
     """
-    if is_first and type(what) is tuple and type(what[1]) is int:
-        return CHANGE_OVERHEAD_BYTES + len(key) + what[1]
-    return CHANGE_OVERHEAD_BYTES + len(key) + len(mutation_bytes(what))
+    if is_first and type(mutation) is tuple and type(mutation[1]) is int:
+        return CHANGE_OVERHEAD_BYTES + len(key) + mutation[1]
+    return CHANGE_OVERHEAD_BYTES + len(key) + len(mutation_bytes(mutation))
 
 
 def _between(
-    keys: list[bytes], first: bytes, last: bytes | None, *, reverse: bool
+    keys: list[bytes], start: bytes, end: bytes | None, *, reverse: bool
 ) -> Iterator[bytes]:
-    low = bisect_left(keys, first)
-    high = len(keys) if last is None else bisect_left(keys, last)
-    places = range(high - 1, low - 1, -1) if reverse else range(low, high)
-    return (keys[place] for place in places)
+    low = bisect_left(keys, start)
+    high = len(keys) if end is None else bisect_left(keys, end)
+    indexes = range(high - 1, low - 1, -1) if reverse else range(low, high)
+    return (keys[index] for index in indexes)
 
 
 def _merged(one: Iterator[bytes], other: Iterator[bytes], *, reverse: bool) -> Iterator[bytes]:
-    """Two ordered lists of different keys as one."""
+    """Merge two sorted iterators that have no key in common."""
     left, right = next(one, None), next(other, None)
     while left is not None and right is not None:
         if (left < right) is not reverse:

@@ -10,7 +10,7 @@ from kvorum.messages.peer import Membership, Snapshot
 from kvorum.storage import state as state_module
 from kvorum.storage.errors import StorageUnusable
 from kvorum.storage.mvcc.memtable import CHANGE_OVERHEAD_BYTES
-from kvorum.storage.mvcc.rows import KEY_BYTES_MAX, flushed
+from kvorum.storage.mvcc.rows import KEY_BYTES_MAX, flush_part
 from kvorum.storage.state import CHUNK_KEYS_MAX, StateStore
 from tests.storage.fakes import fill, pairs, position
 
@@ -138,11 +138,11 @@ def test_a_flush_holds_few_large_values_in_memory(state, monkeypatch):
     sizes = []
 
     def record_size(memtable, revision, compacted, rows, part):
-        result = flushed(memtable, revision, compacted, rows, part)
+        result = flush_part(memtable, revision, compacted, rows, part)
         sizes.append(sum(len(value) for _, value in result.histories))
         return result
 
-    monkeypatch.setattr(state_module, "flushed", record_size)
+    monkeypatch.setattr(state_module, "flush_part", record_size)
     fill(state, 2, dict.fromkeys(large, b""))
 
     assert sum(sizes) > 30_000_000

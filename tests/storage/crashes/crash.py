@@ -148,9 +148,9 @@ def flush_new(directory: Path) -> None:
 def check_flush(directory: Path) -> None:
     """Check that the state and the log are each entirely old or new, and consistent."""
     recovered, values = contents(directory)
-    flushed = {**OLD, **NEW}
-    del flushed[b"00"]
-    assert (recovered.last_applied, values) in [(20, OLD), (25, flushed)]
+    flush_part = {**OLD, **NEW}
+    del flush_part[b"00"]
+    assert (recovered.last_applied, values) in [(20, OLD), (25, flush_part)]
     assert recovered.base in [position(0, 0), position(20)]
     assert recovered.base.last_included_index + len(recovered.entries) == 30
     node = open_stores(directory)

@@ -30,7 +30,7 @@ def test_a_crash_at_any_line_leaves_the_old_or_new_data(case):
 @pytest.mark.parametrize("seed", range(10))
 def test_a_kill_loses_nothing_that_was_acknowledged(seed, directory):
     """SIGKILL arrives during log writes, while another thread is flushing."""
-    written, flushed = kill_after(Random(seed).randint(1, 60), directory, seed)
+    written, flush_part = kill_after(Random(seed).randint(1, 60), directory, seed)
 
     opened = open_node(directory, IDENTITY)
     log, state = LogStore(opened.log), StateStore(opened.state)
@@ -38,7 +38,7 @@ def test_a_kill_loses_nothing_that_was_acknowledged(seed, directory):
     before = history[-2].after if written else history[-1].after
     loaded = log.load(0)
     assert loaded in (before, history[-1].after)
-    assert load_region(log, state, 0).last_applied == state.applied_index >= flushed
+    assert load_region(log, state, 0).last_applied == state.applied_index >= flush_part
 
     expected = dict(effect(index) for index in range(1, state.applied_index + 1))
     values = {key: value for key, value in expected.items() if value is not None}
