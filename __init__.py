@@ -1,23 +1,43 @@
-"""Kvorum's front door: the names that programs import.
+"""Kvorum, a replicated key-value store. Start with `Clerk` or `AsyncClerk`.
 
-Python loads each of them at its first use. So `import kvorum.raft.core` needs no ZeroMQ, and a node
-does not load the client library.
+    from kvorum import Clerk
+
+    db = Clerk()  # KVORUM_ENDPOINTS, or the local cluster of `kvorum up`
+    db.put("colour", "red")
+    db.get("colour")
+
+The names are imported on first use, so that `kvorum.raft` loads without ZeroMQ and a node does not
+load the client library.
 """
 
 from importlib import import_module
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from .client.async_clerk import AsyncClerk
-    from .client.clerk import Clerk, Pipeline
-    from .client.errors import (
+    from .client import (
+        Admin,
+        AsyncAdmin,
+        AsyncClerk,
+        AsyncLease,
+        AsyncPipeline,
+        AsyncTransaction,
+        AsyncWatch,
         BatchFailed,
+        Clerk,
         ClerkClosed,
+        Codec,
         Compacted,
         Conflict,
+        Credentials,
+        DecodeError,
         DiskFull,
+        ErrorCode,
+        Event,
         FutureRevision,
+        Item,
+        KeyNotFound,
         KvorumError,
+        Lease,
         LeaseExpired,
         NoSuchSpace,
         NotANumber,
@@ -25,16 +45,20 @@ if TYPE_CHECKING:
         OutcomeUnknown,
         Overloaded,
         PermissionDenied,
+        Pipeline,
+        QuotaExceeded,
         TooLarge,
+        Transaction,
+        TransactionClosed,
+        TxnResult,
         Unavailable,
+        UsageError,
+        Watch,
         WrongVersion,
+        op,
     )
-    from .client.lease import Lease
-    from .client.watch import AsyncWatch, Watch
     from .cluster.testing import Cluster, ClusterFailed
     from .config import ConfigError
-    from .kv.client import op
-    from .kv.client.op import Event, Item
     from .recipes.cache import Cache
     from .recipes.election import Election
     from .recipes.lock import Lock
@@ -43,7 +67,12 @@ if TYPE_CHECKING:
 __version__ = "0.1.0"
 
 __all__ = [
+    "Admin",
+    "AsyncAdmin",
     "AsyncClerk",
+    "AsyncLease",
+    "AsyncPipeline",
+    "AsyncTransaction",
     "AsyncWatch",
     "BatchFailed",
     "Cache",
@@ -51,15 +80,20 @@ __all__ = [
     "ClerkClosed",
     "Cluster",
     "ClusterFailed",
+    "Codec",
     "Compacted",
     "ConfigError",
     "Conflict",
+    "Credentials",
+    "DecodeError",
     "DiskFull",
     "Election",
+    "ErrorCode",
     "Event",
     "FutureRevision",
     "Item",
     "Job",
+    "KeyNotFound",
     "KvorumError",
     "Lease",
     "LeaseExpired",
@@ -72,42 +106,39 @@ __all__ = [
     "PermissionDenied",
     "Pipeline",
     "Queue",
+    "QuotaExceeded",
     "TooLarge",
+    "Transaction",
+    "TransactionClosed",
+    "TxnResult",
     "Unavailable",
+    "UsageError",
     "Watch",
     "WrongVersion",
     "op",
 ]
 
-_ELSEWHERE = {
-    "AsyncClerk": "kvorum.client.async_clerk",
-    "AsyncWatch": "kvorum.client.watch",
-    "Cache": "kvorum.recipes.cache",
-    "Clerk": "kvorum.client.clerk",
-    "Cluster": "kvorum.cluster.testing",
-    "ClusterFailed": "kvorum.cluster.testing",
-    "ConfigError": "kvorum.config",
-    "Election": "kvorum.recipes.election",
-    "Event": "kvorum.kv.commands.watch",
-    "Item": "kvorum.kv.commands.get",
-    "Job": "kvorum.recipes.queue",
-    "Lease": "kvorum.client.lease",
-    "Lock": "kvorum.recipes.lock",
-    "Pipeline": "kvorum.client.clerk",
-    "Queue": "kvorum.recipes.queue",
-    "Watch": "kvorum.client.watch",
-    "op": "kvorum.client.verbs",
+_MODULES = {
+    "Cache": ".recipes.cache",
+    "Cluster": ".cluster.testing",
+    "ClusterFailed": ".cluster.testing",
+    "ConfigError": ".config",
+    "Election": ".recipes.election",
+    "Job": ".recipes.queue",
+    "Lock": ".recipes.lock",
+    "Queue": ".recipes.queue",
 }
-"""The modules of names that are not errors of a clerk."""
+"""The module of each public name that is not in `kvorum.client`."""
 
 
-def __getattr__(name: str) -> object:
-    """Load a name of __all__ (PEP 562)."""
-    if name not in __all__:
-        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-    found = getattr(import_module(_ELSEWHERE.get(name, "kvorum.client.errors")), name)
-    globals()[name] = found
-    return found
+if not TYPE_CHECKING:  # a type checker would accept any misspelled name
+
+    def __getattr__(name: str) -> object:
+        if name not in __all__:
+            raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+        value = getattr(import_module(_MODULES.get(name, ".client"), __name__), name)
+        globals()[name] = value
+        return value
 
 
 def __dir__() -> list[str]:

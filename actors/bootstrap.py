@@ -25,7 +25,7 @@ from ..messages.hello import MemberStage, MemberState
 from ..raftstore.bootstrap import Bootstrap
 from .host.logging import EventLog
 from .loop import Actor, Handler, send
-from .net.curve import Encryption, FirstContact, port_keys
+from .net.curve import ConnectionProbe, Encryption, port_keys
 from .net.keys import ClusterKey, client_port_keys
 from .net.listener import Listener
 from .net.peers import PeerTransport
@@ -78,7 +78,7 @@ class BootstrapActor(Actor):
         self._encrypted = {
             endpoint: name for name, endpoint in others.items() if encryption.covers(endpoint)
         }
-        self._first_contact = FirstContact(context, encryption)
+        self._connection_probe = ConnectionProbe(context, encryption)
         self._reason = self._logged_reason = ""
         self._reason_ticks = 0
         ticks = LISTEN_TICKS_ON_LOOPBACK if is_loopback(address.host) else LISTEN_TICKS
@@ -97,15 +97,15 @@ class BootstrapActor(Actor):
             if listener.end_flood():
                 self.has_new_sockets = True
         if self._encrypted:  # on an encrypted port, a wrong key gets no response at all
-            self._first_contact.look(tuple(self._encrypted), time.monotonic())
+            self._connection_probe.poll(tuple(self._encrypted), time.monotonic())
         statuses = self._probe.statuses()
         foreign = {
             name for name, status in statuses.items() if status.cluster_id != self._key.cluster
         }
         running = {name for name, status in statuses.items() if status.leader}
         reason = why_waiting(self._bootstrap, self._address.node_id, self._names, foreign, running)
-        if reason and not foreign and self._first_contact.faults:
-            rejecting = self._encrypted[min(self._first_contact.faults)]
+        if reason and not foreign and self._connection_probe.rejecting:
+            rejecting = self._encrypted[min(self._connection_probe.rejecting)]
             reason = f"{rejecting} rejects the handshake: it may have a different cluster.key"
         self._reason_ticks = self._reason_ticks + 1 if reason == self._reason else 0
         self._reason = reason
@@ -129,7 +129,7 @@ class BootstrapActor(Actor):
         self._transport.close()
         self._listener.close()
         self._probe.close()
-        self._first_contact.close()
+        self._connection_probe.close()
 
     def _on_peer(self, frames: list[bytes]) -> None:
         self._transport.receive(frames)

@@ -46,7 +46,7 @@ class Restore:
         for number, block in enumerate(self._backup.blocks(first), first + 1):
             if len(in_flight) == BLOCKS_IN_FLIGHT:
                 self._finish(*in_flight.popleft(), tell)
-            done = self._clerk.futures.call(_restored(block, is_forced=self._is_forced))
+            done = self._clerk.submit(_restored(block, is_forced=self._is_forced))
             in_flight.append((number, len(block.items), done))
         while in_flight:
             self._finish(*in_flight.popleft(), tell)
@@ -61,7 +61,7 @@ class Restore:
 
     def _find_done(self) -> int:
         """How many blocks of this backup are all that the cluster has."""
-        found, spaces = self._clerk.page(limit=1), self._clerk.spaces()
+        found, spaces = self._clerk.call(op.page(limit=1)), self._clerk.spaces()
         if not found.items and not spaces and found.revision <= self._begin:
             return 0
         done = found.revision - self._begin
@@ -86,33 +86,33 @@ def _restored(block: BackupBlock, *, is_forced: bool) -> Request[int]:
     when: list[Compare] = []
     writes: list[Request[Any]] = []
     if options:
-        writes = [create_space(space, *options)]
+        writes = [create_space(space, history=options[0], value_bytes_max=options[1])]
     else:
         when = [] if is_forced else [missing(items[0][0])]
         writes = [op.put(key, value) for key, value in items]
     request = transaction(when, [*writes, create_revision], [create_revision])
 
-    def result(told: Any) -> int:  # noqa: ANN401 - as transaction() gets it
+    def result(told: Any, _: object) -> int:  # noqa: ANN401 - as transaction() gets it
         revision: int = request.returns(told).results[-1]
         return revision
 
-    return in_space(_place_of(block), Request(request.command, result=result))
+    return in_space(_place_of(block), Request(request.command, parse=result))
 
 
 def _created(block: BackupBlock) -> Request[int]:
     """The revision that created the block's space or its first key; 0: it is not there."""
     if block.options:
         return SPACES._replace(
-            result=lambda rows: next((row[1] for row in rows if row[0] == block.space), 0)
+            parse=lambda rows, _: next((row[1] for row in rows if row[0] == block.space), 0)
         )
     first, _ = block.items[0]
     request = page(first, first + b"\0", keys_only=True)
 
-    def result(told: Any) -> int:  # noqa: ANN401 - as page() gets it
+    def result(told: Any, _: object) -> int:  # noqa: ANN401 - as page() gets it
         items = request.returns(told).items
         return items[0].create_revision if items else 0
 
-    return Request(request.command, None, request.level, None, result)
+    return Request(request.command, None, request.consistency, result)
 
 
 def _place_of(block: BackupBlock) -> bytes:

@@ -7,10 +7,8 @@ from typing import Any, BinaryIO, TypeVar
 
 from ..client.clerk import Clerk
 from ..client.errors import Compacted, FutureRevision, NoSuchSpace
-from ..kv.client.dialogues import Pages
-from ..kv.client.op import Request, in_space, page
+from ..kv.client.op import Paginator, Request, in_space, page, spaces
 from ..kv.client.op import txn as transaction
-from ..kv.commands.spaces import ListSpaces
 from ..messages.meta import DEFAULT_SPACE
 from .file import BackupBlock, BackupFailed, BackupHeader, BackupSummary, BackupWriter, SavedSpace
 
@@ -28,7 +26,7 @@ at full speed it would halve the writes of a host that has no idle core."""
 PAUSES_S_MAX = 120.0
 """All pauses together: the history must last until the end."""
 
-SPACES: Request[Any] = Request(ListSpaces(), level="linearizable")
+SPACES: Request[Any] = spaces()._replace(parse=None)
 """All spaces, their names as bytes."""
 
 T = TypeVar("T")
@@ -55,7 +53,7 @@ class Backup:
             SavedSpace(DEFAULT_SPACE.name, DEFAULT_SPACE.history, DEFAULT_SPACE.value_bytes_max)
         ]
         self._spaces += [SavedSpace(name, *rest) for name, _, *rest in rows if name not in without]
-        told = {at: status for at, status in clerk.status().items() if status}
+        told = {at: status for at, status in clerk.admin.statuses().items() if status}
         if not told:
             raise BackupFailed("no node tells its status in time: try again")
         any_node = next(iter(told.values()))
@@ -70,7 +68,7 @@ class Backup:
         """About how many keys there are: those of now, as the past takes longer to read."""
         with Clerk(self._target) as clerk:
             clerks = [clerk, *(clerk.space(space.name) for space in self._spaces[1:])]
-            return sum(each.count(level="stale") for each in clerks)
+            return sum(each.count(consistency="stale") for each in clerks)
 
     def write(self, output: BinaryIO, tell: Tell) -> BackupSummary:
         """Write all of it."""
@@ -86,7 +84,7 @@ class Backup:
 
     def _items(self, clerk: Clerk, space: bytes) -> Iterator[tuple[bytes, bytes]]:
         """The keys of a space that no lease ends, one page in memory."""
-        pages = Pages(revision=self.header.revision, level="stale")
+        pages = Paginator(revision=self.header.revision, consistency="stale")
         while (request := pages.next()) is not None:
             began, revision = time.monotonic(), clerk.revision
             for item in pages.take(self._read(clerk, space, request)):

@@ -15,7 +15,7 @@ from itertools import pairwise
 from statistics import median
 
 from .. import Clerk, Cluster, NotApplied, OutcomeUnknown
-from ..client.status import ask_all
+from ..client.status import poll_once
 from .peers.systems import until
 
 TIMEOUT_S = 30.0
@@ -30,7 +30,7 @@ class SteadyWriter:
         self.acknowledged_at: list[float] = []
         self.acknowledged: list[int] = []
         self.unknown: list[int] = []
-        self._clerk = Clerk(endpoints, TIMEOUT_S)
+        self._clerk = Clerk(endpoints, timeout=TIMEOUT_S)
         self._stopping = False
         self._thread = threading.Thread(target=self._run, daemon=True)
         self._thread.start()
@@ -109,7 +109,7 @@ def _kill_leader(cluster: Cluster, writers: list[SteadyWriter]) -> float:
 
 def _all_follow(cluster: Cluster) -> bool:
     """Whether every node answers and knows a leader: the next kill must leave a majority."""
-    answers = ask_all(dict(zip(cluster.names, cluster.endpoints, strict=True)), 1.0)
+    answers = poll_once(dict(zip(cluster.names, cluster.endpoints, strict=True)), 1.0)
     return len(answers) == len(cluster.names) and all(
         answer.status.leader for answer in answers.values()
     )

@@ -33,7 +33,8 @@ from typing import NamedTuple
 from rich.progress import BarColumn, Progress, TextColumn, TimeRemainingColumn
 
 from .. import AsyncClerk, Cluster, KvorumError
-from ..client.arguments import target_of
+from ..client import op
+from ..client.target import resolve_target
 from .tally import LoadResult, Measurement, Tally, merge, result_of
 
 OPS = ("put", "get", "append", "mixed", "keepalive", "watch")
@@ -235,8 +236,8 @@ async def _load(
 ) -> Measurement:
     keys = [b"key/%09d" % number for number in plan.keys]
     Random(0).shuffle(keys)
-    cluster = target_of(plan.endpoints, plan.login, plan.public_key)
-    clerks = [AsyncClerk(cluster, plan.timeout_s) for _ in range(plan.conns)]
+    cluster = resolve_target(plan.endpoints, plan.login, plan.public_key)
+    clerks = [AsyncClerk(cluster, timeout=plan.timeout_s) for _ in range(plan.conns)]
     calls = [_operation(plan, clerk) for clerk in clerks]
     tally = Tally()
     watches = WatchRounds(plan, clerks, tally)
@@ -286,7 +287,7 @@ def _operation(plan: LoadPlan, clerk: AsyncClerk) -> Call:
 
 
 def _renewals(clerk: AsyncClerk) -> Call:
-    granted = clerk.grant(LEASE_S)
+    granted = clerk.submit(op.grant(LEASE_S))
 
     async def renew(_: bytes) -> None:
         (is_alive,) = await clerk.keep_alive(await granted)

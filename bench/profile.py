@@ -11,7 +11,7 @@ import importlib
 import importlib.util
 import sys
 from collections import Counter
-from contextlib import nullcontext
+from contextlib import nullcontext, suppress
 from pathlib import Path
 from typing import NamedTuple
 
@@ -21,7 +21,8 @@ from rich.console import Console
 from rich.table import Table
 
 from .. import Cluster
-from ..client.status import ask_all, ask_counters, leadership
+from ..client import Clerk, NotApplied
+from ..client.status import leadership, poll_once
 from .figures.stages import Profile, share_of, stages_of
 from .load import LoadPlan, run_load
 from .machine import facts
@@ -134,11 +135,18 @@ def _profile(
     )
 
 
+def read_counters(endpoint: str, timeout_s: float) -> dict[str, int] | None:
+    """Return a node's counters, or None if it does not respond in time."""
+    with Clerk(endpoint) as clerk, suppress(NotApplied):
+        return clerk.admin.counters(endpoint, timeout=timeout_s)
+    return None
+
+
 def _snapshot(endpoints: list[str]) -> CounterSnapshot:
     """Without nodes that do not answer."""
-    answers = ask_all({endpoint: endpoint for endpoint in endpoints}, STATUS_S)
+    answers = poll_once({endpoint: endpoint for endpoint in endpoints}, STATUS_S)
     found = {
-        answer.status.name: Counter(ask_counters(endpoint, STATUS_S))
+        answer.status.name: Counter(read_counters(endpoint, STATUS_S))
         for endpoint, answer in answers.items()
     }
     leader = leadership(answer.status for answer in answers.values()).leader

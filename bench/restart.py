@@ -12,6 +12,7 @@ import sys
 import time
 
 from .. import Clerk, Cluster, KvorumError
+from ..client import Consistency, op
 
 VALUE_BYTES = 100
 BURST_KEYS = 50_000
@@ -47,10 +48,10 @@ def _fill(clerk: Clerk, keys: int) -> None:
     value = bytes(VALUE_BYTES)
     with clerk.pipeline() as pipeline:
         for number in range(keys):
-            pipeline.put(b"key/%09d" % number, value)
+            pipeline.submit(op.put(b"key/%09d" % number, value))
 
 
-def _answered_at(endpoint: str, level: str) -> float:
+def _answered_at(endpoint: str, level: Consistency) -> float:
     """The time of the first successful read at this node."""
     deadline = time.monotonic() + TIMEOUT_S
     while not _answers(endpoint, level):
@@ -59,10 +60,10 @@ def _answered_at(endpoint: str, level: str) -> float:
     return time.monotonic()
 
 
-def _answers(endpoint: str, level: str) -> bool:
-    with Clerk([endpoint], TRY_S) as clerk:
+def _answers(endpoint: str, level: Consistency) -> bool:
+    with Clerk([endpoint], timeout=TRY_S) as clerk:
         try:
-            return clerk.lookup(b"key/%09d" % 0, level=level) is not None
+            return clerk.lookup(b"key/%09d" % 0, consistency=level) is not None
         except KvorumError:
             return False
 

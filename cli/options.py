@@ -10,7 +10,8 @@ from typing import Any, NamedTuple
 
 import click
 
-from ..client.arguments import Target, endpoints_of, target_of
+from ..client import Target
+from ..client.target import parse_endpoints, resolve_target
 from ..config import ConfigError
 
 
@@ -33,11 +34,11 @@ class ConnectionOptions(NamedTuple):
             ConfigError: An endpoint, the key file or the public key is invalid.
         """
         try:
-            servers = endpoints_of(self.endpoints) if self.endpoints else default()
+            servers = parse_endpoints(self.endpoints) if self.endpoints else default()
         except ValueError as error:
             raise ConfigError(str(error)) from None
         key_file = Path("/dev/stdin") if self.login == Path("-") else self.login
-        return target_of(servers, key_file or self._credentials(), self.public_key)
+        return resolve_target(servers, key_file or self._credentials(), self.public_key)
 
     def _credentials(self) -> tuple[str, str] | None:
         if not self.user:

@@ -1,1 +1,169 @@
-"""The public client API: `Clerk`, `AsyncClerk` and the objects they return."""
+"""The public client API: `Clerk`, `AsyncClerk`, and the objects they take and return.
+
+Gateways, recipes and backups import everything they need from here. `clerk.py`, `admin.py` and
+`txn.py` are generated from their `async_` twins.
+"""
+
+from ..actors.clerk.connections import Target
+from ..actors.clerk.threaded import PendingCall
+from ..actors.net.curve import Encryption, NoPublicKey
+from ..kv.client import op
+from ..kv.client.login import Credentials
+from ..kv.client.op import (
+    Codec,
+    Consistency,
+    CountPage,
+    Event,
+    Item,
+    LeaseInfo,
+    Page,
+    Request,
+    SpaceInfo,
+    Text,
+    TxnResult,
+    WatchResponse,
+    WithRevision,
+)
+from ..kv.commands.compact import REVISION_MAX
+from ..kv.commands.delete import DELETED_KEYS_MAX
+from ..kv.commands.scan import PAGE_BYTES, PAGE_KEYS, SortOrder
+from ..kv.commands.transaction import RESULT_BYTES_MAX, Compare
+from ..kv.commands.validate import LIST_LENGTH_MAX, NESTING_MAX, TXN_BYTES_MAX
+from ..messages.access import ADMIN, READ, USERS, WRITE, Permission
+from ..messages.client import (
+    KEY_BYTES_LIMIT,
+    VALUE_BYTES_LIMIT,
+    ClientList,
+    ListedMember,
+    RaftView,
+    Status,
+)
+from ..messages.codec import INTEGER_MAX
+from ..messages.meta import CORRUPT, NOSPACE, Alarm
+from .admin import Admin
+from .async_admin import AsyncAdmin
+from .async_clerk import AsyncClerk, AsyncPipeline
+from .async_txn import AsyncTransaction
+from .auth import Access, UserInfo
+from .clerk import Clerk, Pipeline
+from .errors import (
+    BatchFailed,
+    ClerkClosed,
+    Compacted,
+    Conflict,
+    DecodeError,
+    DiskFull,
+    ErrorCode,
+    FutureRevision,
+    KeyNotFound,
+    KvorumError,
+    LeaseExpired,
+    NoSuchSpace,
+    NotANumber,
+    NotApplied,
+    OutcomeUnknown,
+    Overloaded,
+    PermissionDenied,
+    QuotaExceeded,
+    TooLarge,
+    TransactionClosed,
+    Unavailable,
+    UsageError,
+    WrongVersion,
+)
+from .lease import AsyncLease, Lease
+from .status import NodeReport, StatusPoller, leadership, poll_once
+from .target import load_target, operator_target, resolve_target
+from .txn import Transaction
+from .watch import AsyncWatch, Watch
+
+__all__ = [
+    "ADMIN",
+    "CORRUPT",
+    "DELETED_KEYS_MAX",
+    "INTEGER_MAX",
+    "KEY_BYTES_LIMIT",
+    "LIST_LENGTH_MAX",
+    "NESTING_MAX",
+    "NOSPACE",
+    "PAGE_BYTES",
+    "PAGE_KEYS",
+    "READ",
+    "RESULT_BYTES_MAX",
+    "REVISION_MAX",
+    "TXN_BYTES_MAX",
+    "USERS",
+    "VALUE_BYTES_LIMIT",
+    "WRITE",
+    "Access",
+    "Admin",
+    "Alarm",
+    "AsyncAdmin",
+    "AsyncClerk",
+    "AsyncLease",
+    "AsyncPipeline",
+    "AsyncTransaction",
+    "AsyncWatch",
+    "BatchFailed",
+    "Clerk",
+    "ClerkClosed",
+    "ClientList",
+    "Codec",
+    "Compacted",
+    "Compare",
+    "Conflict",
+    "Consistency",
+    "CountPage",
+    "Credentials",
+    "DecodeError",
+    "DiskFull",
+    "Encryption",
+    "ErrorCode",
+    "Event",
+    "FutureRevision",
+    "Item",
+    "KeyNotFound",
+    "KvorumError",
+    "Lease",
+    "LeaseExpired",
+    "LeaseInfo",
+    "ListedMember",
+    "NoPublicKey",
+    "NoSuchSpace",
+    "NodeReport",
+    "NotANumber",
+    "NotApplied",
+    "OutcomeUnknown",
+    "Overloaded",
+    "Page",
+    "PendingCall",
+    "Permission",
+    "PermissionDenied",
+    "Pipeline",
+    "QuotaExceeded",
+    "RaftView",
+    "Request",
+    "SortOrder",
+    "SpaceInfo",
+    "Status",
+    "StatusPoller",
+    "Target",
+    "Text",
+    "TooLarge",
+    "Transaction",
+    "TransactionClosed",
+    "TxnResult",
+    "Unavailable",
+    "UsageError",
+    "UserInfo",
+    "Watch",
+    "WatchResponse",
+    "WithRevision",
+    "WrongVersion",
+    "leadership",
+    "load_target",
+    "op",
+    "operator_target",
+    "poll_once",
+    "resolve_target",
+]

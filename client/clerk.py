@@ -1,169 +1,981 @@
-"""The Clerk for ordinary programs: blocking calls, futures and pipelines, from any thread.
-
-with Clerk("127.0.0.1:7101,127.0.0.1:7102,127.0.0.1:7103") as clerk:
-    clerk.put("colour", "red")
-    assert clerk.get("colour") == b"red"
-"""
+# Generated from client/async_clerk.py by `python -m tests.unasync`. Do not edit.
+"""Clerk, the client of a Kvorum cluster."""
 
 import random
 import time
-import weakref
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from concurrent.futures import Future
 from contextlib import suppress
-from typing import Any, Self, TypeVar, cast
+from copy import copy
+from typing import Any, Generic, Literal, Self, SupportsIndex, TypeVar, overload
 
-from ..actors.clerk.threaded import ClerkLoop, Promise, SpaceLoop, Waiter
-from ..kv.client.dialogues import Dialogue, Pages, count
-from ..kv.client.draft import Draft
-from ..kv.client.op import Item, Request, Text, WatchResponse, name_of
-from ..kv.client.watch import Watching
-from ..kv.commands.command import Rejected
-from ..messages.client import Status
-from .arguments import TIMEOUT_S, GivenLogin, Servers, requests_of, target_of
-from .errors import Compacted, KvorumError, all_done, result_or_error
-from .lease import Lease, Renewals
-from .status import ask_all
-from .txn import ATTEMPTS_MAX, PAUSE_S, OpenTransaction, conflict, impossible
-from .verbs import Verbs
+from ..actors.clerk.connections import Target
+from ..actors.clerk.threaded import PendingCall, Transport
+from ..kv.client import op
+from ..kv.client.login import Credentials
+from ..kv.client.op import UNSET, Codec, Consistency, Duration, Item, Request, Text, V
+from ..kv.client.txn import TxnBuffer
+from ..kv.client.watch import WatchLoop
+from ..kv.commands.leases import PAGE_LEASES
+from ..kv.commands.scan import PAGE_KEYS, SortOrder
+from ..kv.commands.transaction import Compare
+from ..messages.client import VALUE_BYTES_LIMIT
+from ..messages.codec import INTEGER_MAX
+from .admin import Admin
+from .codecs import resolve_codec
+from .errors import BatchFailed, Compacted, Conflict, DecodeError, KvorumError, make_error
+from .lease import Lease, LeaseKeeper
+from .target import TIMEOUT_S, Endpoints, LoginArgument, resolve_target
+from .txn import Transaction
 from .watch import Watch
 
 T = TypeVar("T")
 
-PIPELINE_CALLS_MAX = 16_384
-"""Calls of a pipeline, or of a batch, on their way; at the bound the next one waits for the first
-of them."""
+IN_FLIGHT_MAX = 16_384
+"""The most unfinished requests of one batch or pipeline."""
+
+TRANSACT_ATTEMPTS = 32
+
+TRANSACT_BACKOFF_S = 0.002
+"""The longest random pause between attempts grows by this much with each conflict."""
 
 
-class Clerk(Verbs):
-    """One cluster's keys; safe to share between threads, made anew after a fork."""
+class Clerk(Generic[V]):
+    """A client for a Kvorum cluster.
 
-    _space = b""  # the name of its space
+    Example:
+        >>> with Clerk("kvorum://127.0.0.1:7101", codec="json") as db:
+        ...     db.put("session/42", {"user": "ann"}, ttl=1800)
+        ...     db.get("session/42")
+        {'user': 'ann'}
 
+    The clerk connects on first use, finds the leader, and retries until a request's timeout. A
+    retried write is applied at most once. Create one clerk and share it: it is safe to use from any
+    number of threads, and it reconnects by itself in a forked child.
+
+    Keys are `bytes` or `str`, and come back as `bytes`. Values pass through the codec.
+
+    Every method that contacts the cluster takes `timeout`, in seconds, and may raise `NotApplied`
+    (the request had no effect) or, for a write, `OutcomeUnknown` (it may have been applied). Reads
+    also take these options:
+
+    - `revision`: Read the state as of an earlier revision. Raises `Compacted` if it has left the
+      history, and `FutureRevision` if it does not exist yet.
+    - `consistency`: "linearizable" sees every completed write. "lease" does too as long as clocks
+      are accurate, and may save a round trip. "stale" is served by any node, even without a quorum.
+
+    Args:
+        endpoints: A URL of the form
+            `kvorum://[user:password@]host:port[,host:port...][/space][?public_key=...]`, one or
+            more `host:port` addresses, or the path of a config file. The default is
+            `KVORUM_ENDPOINTS`, or else the local cluster that `kvorum up` starts.
+        codec: "bytes", "text", "json", "msgpack", or your own `Codec`.
+        timeout: The default timeout of a request, in seconds.
+        login: A `(user, password)` pair or the path of a user's key file. The default is the URL's
+            login, or else `KVORUM_USER` and `KVORUM_PASSWORD`.
+        public_key: The cluster's public key, as printed by `kvorum key show`. It is required for
+            nodes on other machines. "none" allows plaintext. The default is the URL's key, or else
+            `KVORUM_PUBLIC_KEY`.
+
+    Raises:
+        ValueError: The URL, an address or the codec is invalid.
+        ConfigError: A config or key file is invalid, or a required public key is missing.
+    """
+
+    @overload
+    def __init__(
+        self: "Clerk[bytes]",
+        endpoints: Endpoints = None,
+        *,
+        codec: Literal["bytes"] = "bytes",
+        timeout: float = TIMEOUT_S,
+        login: LoginArgument = None,
+        public_key: str | None = None,
+    ) -> None: ...
+    @overload
+    def __init__(
+        self: "Clerk[str]",
+        endpoints: Endpoints = None,
+        *,
+        codec: Literal["text"],
+        timeout: float = TIMEOUT_S,
+        login: LoginArgument = None,
+        public_key: str | None = None,
+    ) -> None: ...
+    @overload
+    def __init__(
+        self: "Clerk[Any]",
+        endpoints: Endpoints = None,
+        *,
+        codec: Literal["json", "msgpack"],
+        timeout: float = TIMEOUT_S,
+        login: LoginArgument = None,
+        public_key: str | None = None,
+    ) -> None: ...
+    @overload
+    def __init__(
+        self: "Clerk[V]",
+        endpoints: Endpoints = None,
+        *,
+        codec: Codec[V],
+        timeout: float = TIMEOUT_S,
+        login: LoginArgument = None,
+        public_key: str | None = None,
+    ) -> None: ...
     def __init__(
         self,
-        servers: Servers,
+        endpoints: Endpoints = None,
+        *,
+        codec: str | Codec[Any] = "bytes",
         timeout: float = TIMEOUT_S,
-        login: GivenLogin = None,
+        login: LoginArgument = None,
         public_key: str | None = None,
     ) -> None:
-        """Servers: config.yaml, or host:port of some nodes; timeout: of calls, in seconds.
+        self._codec: Codec[V] = resolve_codec(codec)
+        target = resolve_target(endpoints, login, public_key)
+        self._space = target.space
+        self._transport = Transport(target, timeout, make_error)
+        self._lease_keeper = LeaseKeeper(self._transport)
+        self._owns_transport = True
 
-        login: a user and its password, or the file of a key, where the cluster asks for one.
-        public_key: of the cluster, for nodes on other machines, unless a file here has it.
+    # Single keys
+
+    @overload
+    def get(
+        self: "Clerk[bytes]",
+        key: Text,
+        *,
+        revision: int = 0,
+        consistency: Consistency = "linearizable",
+        timeout: float | None = None,
+    ) -> bytes: ...
+    @overload
+    def get(
+        self: "Clerk[str]",
+        key: Text,
+        *,
+        revision: int = 0,
+        consistency: Consistency = "linearizable",
+        timeout: float | None = None,
+    ) -> str: ...
+    @overload
+    def get(
+        self,
+        key: Text,
+        *,
+        revision: int = 0,
+        consistency: Consistency = "linearizable",
+        timeout: float | None = None,
+    ) -> V | None: ...
+    @overload
+    def get(
+        self,
+        key: Text,
+        default: T,
+        *,
+        revision: int = 0,
+        consistency: Consistency = "linearizable",
+        timeout: float | None = None,
+    ) -> V | T: ...
+    def get(
+        self,
+        key: Text,
+        default: object = UNSET,
+        *,
+        revision: int = 0,
+        consistency: Consistency = "linearizable",
+        timeout: float | None = None,
+    ) -> object:
+        """Return a key's value.
+
+        A missing key yields `default` if it is given. Otherwise it yields the empty value: `b""`
+        with the bytes codec, `""` with the text codec, and None with all others. Use
+        `get(key, None)` to tell a missing key from an empty one.
         """
-        self.target = target_of(servers, login, public_key)  # enough to make an equal clerk
-        self._loop = ClerkLoop(self.target, timeout)
-        self._end = weakref.finalize(self, self._loop.close)
-        self._renewals = Renewals(self)
-        self.futures = Futures(self._loop)
+        return self._call(
+            op.get(key, default, revision=revision, consistency=consistency, timeout=timeout)
+        )
+
+    def lookup(
+        self,
+        key: Text,
+        *,
+        revision: int = 0,
+        consistency: Consistency = "linearizable",
+        timeout: float | None = None,
+    ) -> Item[V] | None:
+        """Return a key's value together with its revisions and lease, or None if it is missing."""
+        return self._call(
+            op.lookup(key, revision=revision, consistency=consistency, timeout=timeout)
+        )
+
+    def exists(
+        self,
+        key: Text,
+        *,
+        revision: int = 0,
+        consistency: Consistency = "linearizable",
+        timeout: float | None = None,
+    ) -> bool:
+        """Return whether a key exists."""
+        return self._call(
+            op.contains(key, revision=revision, consistency=consistency, timeout=timeout)
+        )
+
+    @overload
+    def put(
+        self,
+        key: Text,
+        value: V | Text,
+        *,
+        ttl: Duration | None = None,
+        lease: SupportsIndex = 0,
+        keep_lease: bool = False,
+        must_exist: bool = False,
+        previous: Literal[False] = False,
+        timeout: float | None = None,
+    ) -> int: ...
+    @overload
+    def put(
+        self,
+        key: Text,
+        value: V | Text,
+        *,
+        ttl: Duration | None = None,
+        lease: SupportsIndex = 0,
+        keep_lease: bool = False,
+        must_exist: bool = False,
+        previous: Literal[True],
+        timeout: float | None = None,
+    ) -> Item[V] | None: ...
+    def put(
+        self,
+        key: Text,
+        value: V | Text,
+        *,
+        ttl: Duration | None = None,
+        lease: SupportsIndex = 0,
+        keep_lease: bool = False,
+        must_exist: bool = False,
+        previous: bool = False,
+        timeout: float | None = None,
+    ) -> object:
+        """Set a key's value, and return the new revision.
+
+        Args:
+            key: The key.
+            value: The value.
+            ttl: Delete the key after this many seconds, or this timedelta. Without `ttl`, `lease`
+                or `keep_lease`, the key loses any TTL or lease that it had.
+            lease: Delete the key when this lease ends.
+            keep_lease: Keep the key's current TTL or lease.
+            must_exist: Raise `KeyNotFound` instead of creating the key.
+            previous: Return the key's previous `Item`, or None, instead of the revision.
+            timeout: How long to wait, in seconds.
+
+        Raises:
+            TooLarge: The key or the value exceeds the cluster's limit.
+            LeaseExpired: The lease does not exist.
+        """
+        request: Request[Any] = op.put(
+            key,
+            value,
+            ttl=ttl,
+            lease=lease,
+            keep_lease=keep_lease,
+            must_exist=must_exist,
+            timeout=timeout,
+        )
+        return self._call(op.previous(request) if previous else request)
+
+    def create(
+        self,
+        key: Text,
+        value: V | Text,
+        *,
+        ttl: Duration | None = None,
+        lease: SupportsIndex = 0,
+        timeout: float | None = None,
+    ) -> bool:
+        """Set a key only if it does not exist, like Redis's SET NX. Return whether it was set."""
+        return self._call(op.create(key, value, ttl=ttl, lease=lease, timeout=timeout))
+
+    def compare_and_set(
+        self, key: Text, expected: V | Text | None, value: V | Text, *, timeout: float | None = None
+    ) -> bool:
+        """Set a key only if its current value is `expected`. Return whether it was set.
+
+        Values are compared in encoded form. A missing key matches None and the codec's empty
+        value, so `compare_and_set(key, get(key), value)` also works for a missing key. Like `put`,
+        it clears the key's TTL or lease.
+        """
+        return self._call(op.compare_and_set(key, expected, value, timeout=timeout))
+
+    @overload
+    def append(
+        self,
+        key: Text,
+        value: Text,
+        *,
+        previous: Literal[False] = False,
+        timeout: float | None = None,
+    ) -> int: ...
+    @overload
+    def append(
+        self, key: Text, value: Text, *, previous: Literal[True], timeout: float | None = None
+    ) -> Item[V] | None: ...
+    def append(
+        self, key: Text, value: Text, *, previous: bool = False, timeout: float | None = None
+    ) -> object:
+        """Append to a key's value, and return the new revision. A missing key counts as empty.
+
+        The key keeps its TTL or lease. With `previous`, it returns the previous `Item` instead.
+
+        Raises:
+            TooLarge: The value would exceed the size limit.
+            TypeError: The codec is neither bytes nor text.
+        """
+        request: Request[Any] = op.append(key, value, timeout=timeout)
+        return self._call(op.previous(request) if previous else request)
+
+    @overload
+    def increment(
+        self,
+        key: Text,
+        amount: int = 1,
+        *,
+        ttl: Duration | None = None,
+        previous: Literal[False] = False,
+        timeout: float | None = None,
+    ) -> int: ...
+    @overload
+    def increment(
+        self,
+        key: Text,
+        amount: int = 1,
+        *,
+        ttl: Duration | None = None,
+        previous: Literal[True],
+        timeout: float | None = None,
+    ) -> Item[V] | None: ...
+    def increment(
+        self,
+        key: Text,
+        amount: int = 1,
+        *,
+        ttl: Duration | None = None,
+        previous: bool = False,
+        timeout: float | None = None,
+    ) -> object:
+        """Atomically add to a counter, and return the new count. A missing key counts as 0.
+
+        The counter is stored as decimal digits. `ttl` applies only if this call creates the key,
+        which makes a fixed-window rate limiter a single call. With `previous`, it returns the
+        previous `Item` instead.
+
+        Raises:
+            NotANumber: The value is not a 64-bit integer, or the result would overflow.
+            TypeError: The codec could not read the counter back, as with msgpack.
+        """
+        request: Request[Any] = op.increment(key, amount, ttl=ttl, timeout=timeout)
+        return self._call(op.previous(request) if previous else request)
+
+    @overload
+    def delete(
+        self, key: Text, *, previous: Literal[False] = False, timeout: float | None = None
+    ) -> bool: ...
+    @overload
+    def delete(
+        self, key: Text, *, previous: Literal[True], timeout: float | None = None
+    ) -> Item[V] | None: ...
+    def delete(self, key: Text, *, previous: bool = False, timeout: float | None = None) -> object:
+        """Delete a key, and return whether it existed; with `previous`, its last `Item` or None."""
+        request: Request[Any] = op.delete(key, timeout=timeout)
+        return self._call(op.previous(request) if previous else request)
+
+    def ttl(
+        self, key: Text, *, consistency: Consistency = "linearizable", timeout: float | None = None
+    ) -> float | None:
+        """Return the seconds until a key expires, or None if it has no TTL or does not exist.
+
+        For a key that is attached to a lease, use `time_to_live`.
+        """
+        return self._call(op.ttl(key, consistency=consistency, timeout=timeout))
+
+    def expire(self, key: Text, ttl: Duration, *, timeout: float | None = None) -> bool:
+        """Give a key a new TTL, replacing any TTL or lease. Return False if it does not exist.
+
+        A key never expires early, but time without a leader can delay its expiry.
+        """
+        return self._call(op.expire(key, ttl, timeout=timeout))
+
+    def persist(self, key: Text, *, timeout: float | None = None) -> bool:
+        """Remove a key's TTL. Return False if it has none or does not exist."""
+        return self._call(op.persist(key, timeout=timeout))
+
+    # Several keys
+
+    @overload
+    def get_many(
+        self: "Clerk[bytes]",
+        keys: Iterable[Text],
+        *,
+        revision: int = 0,
+        consistency: Consistency = "linearizable",
+        timeout: float | None = None,
+    ) -> list[bytes]: ...
+    @overload
+    def get_many(
+        self: "Clerk[str]",
+        keys: Iterable[Text],
+        *,
+        revision: int = 0,
+        consistency: Consistency = "linearizable",
+        timeout: float | None = None,
+    ) -> list[str]: ...
+    @overload
+    def get_many(
+        self,
+        keys: Iterable[Text],
+        *,
+        revision: int = 0,
+        consistency: Consistency = "linearizable",
+        timeout: float | None = None,
+    ) -> list[V | None]: ...
+    @overload
+    def get_many(
+        self,
+        keys: Iterable[Text],
+        default: T,
+        *,
+        revision: int = 0,
+        consistency: Consistency = "linearizable",
+        timeout: float | None = None,
+    ) -> list[V | T]: ...
+    def get_many(
+        self,
+        keys: Iterable[Text],
+        default: object = UNSET,
+        *,
+        revision: int = 0,
+        consistency: Consistency = "linearizable",
+        timeout: float | None = None,
+    ) -> list[Any]:
+        """Return the values of several keys, in order and at one revision. See also `get`."""
+        if isinstance(keys, str | bytes):
+            raise TypeError("get_many takes a list of keys; use get for a single key")
+        keys = list(keys)
+
+        def read(wanted: list[Text], at: int) -> list[op.WithRevision[Any]]:
+            try:
+                return self.batch(
+                    op.with_revision(
+                        op.get(key, default, revision=at, consistency=consistency, timeout=timeout)
+                    )
+                    for key in wanted
+                )
+            except BatchFailed as failure:
+                raise next(one for one in failure.results if isinstance(one, Exception)) from None
+
+        # The reads usually share a request. If a write came between them, repeat the older ones.
+        results = read(keys, revision)
+        latest = max((result.revision for result in results), default=0)
+        outdated = [index for index, one in enumerate(results) if one.revision < latest]
+        if outdated and not revision:
+            repeated = read([keys[index] for index in outdated], latest)
+            for index, result in zip(outdated, repeated, strict=True):
+                results[index] = result
+        return [result.result for result in results]
+
+    def put_many(
+        self,
+        items: Mapping[str, V | Text] | Mapping[bytes, V | Text],
+        *,
+        ttl: Duration | None = None,
+        lease: SupportsIndex = 0,
+        timeout: float | None = None,
+    ) -> int:
+        """Atomically set several keys, and return the new revision.
+
+        Raises:
+            TooLarge: There are more than 1,024 keys or 2 MiB. If the writes need not be atomic, use
+                `batch`.
+        """
+        request = op.with_revision(op.put_many(items, ttl=ttl, lease=lease, timeout=timeout))
+        result = self._call(request)
+        return result.revision
+
+    def delete_range(self, start: Text, end: Text, *, timeout: float | None = None) -> int:
+        """Atomically delete all keys in `[start, end)`, and return how many there were.
+
+        An empty bound is open.
+
+        Raises:
+            TooLarge: The range has more than 10,000 keys.
+        """
+        return self._call(op.delete_range(start, end, timeout=timeout))
+
+    def delete_prefix(self, prefix: Text, *, timeout: float | None = None) -> int:
+        """Atomically delete all keys with a prefix, and return how many there were.
+
+        Raises:
+            TooLarge: More than 10,000 keys have the prefix.
+        """
+        return self._call(op.delete_prefix(prefix, timeout=timeout))
+
+    def scan(  # noqa: PLR0913
+        self,
+        prefix: Text | None = None,
+        *,
+        start: Text = b"",
+        end: Text = b"",
+        reverse: bool = False,
+        limit: int | None = None,
+        keys_only: bool = False,
+        min_create_revision: int = 0,
+        max_create_revision: int = 0,
+        min_mod_revision: int = 0,
+        max_mod_revision: int = 0,
+        revision: int = 0,
+        consistency: Consistency = "linearizable",
+        timeout: float | None = None,
+    ) -> Iterator[Item[V]]:
+        """Iterate over a range in key order. It reads one page at a time, all at one revision.
+
+        Args:
+            prefix: The keys with this prefix. The default is all keys.
+            start: The start of an explicit range, inclusive.
+            end: Its end, exclusive. Empty means no upper bound.
+            reverse: Iterate in descending order.
+            limit: Stop after this many keys.
+            keys_only: Do not transfer values; each item has the codec's empty value.
+            min_create_revision: Skip keys created before this revision.
+            max_create_revision: Skip keys created after this revision.
+            min_mod_revision: Skip keys last changed before this revision.
+            max_mod_revision: Skip keys last changed after this revision.
+            revision: Read the state as of this revision.
+            consistency: See `Clerk`.
+            timeout: How long to wait for each page, in seconds.
+
+        Raises:
+            Compacted: The scan took so long that its revision left the history.
+        """
+        paginator = op.Paginator(
+            prefix,
+            start=start,
+            end=end,
+            reverse=reverse,
+            limit=limit,
+            keys_only=keys_only,
+            min_create_revision=min_create_revision,
+            max_create_revision=max_create_revision,
+            min_mod_revision=min_mod_revision,
+            max_mod_revision=max_mod_revision,
+            revision=revision,
+            consistency=consistency,
+            timeout=timeout,
+        )
+        while (request := paginator.next()) is not None:
+            yield from paginator.take(self._call(request))
+
+    def sort(  # noqa: PLR0913
+        self,
+        prefix: Text | None = None,
+        *,
+        start: Text = b"",
+        end: Text = b"",
+        by: SortOrder = "key",
+        reverse: bool = False,
+        limit: int = PAGE_KEYS,
+        keys_only: bool = False,
+        min_create_revision: int = 0,
+        max_create_revision: int = 0,
+        min_mod_revision: int = 0,
+        max_mod_revision: int = 0,
+        revision: int = 0,
+        consistency: Consistency = "linearizable",
+        timeout: float | None = None,
+    ) -> list[Item[V]]:
+        """Sort a range on the server, and return the first `limit` items, at most 1,000.
+
+        `by` is "key", "create_revision", "mod_revision", "version" or "value". The other arguments
+        are those of `scan`.
+
+        Raises:
+            TooLarge: The range has more than 10,000 keys, or the result exceeds 512 KiB.
+        """
+        request = op.sort(
+            prefix,
+            start=start,
+            end=end,
+            by=by,
+            reverse=reverse,
+            limit=limit,
+            keys_only=keys_only,
+            min_create_revision=min_create_revision,
+            max_create_revision=max_create_revision,
+            min_mod_revision=min_mod_revision,
+            max_mod_revision=max_mod_revision,
+            revision=revision,
+            consistency=consistency,
+            timeout=timeout,
+        )
+        return self._call(request)
+
+    def count(
+        self,
+        prefix: Text | None = None,
+        *,
+        start: Text = b"",
+        end: Text = b"",
+        revision: int = 0,
+        consistency: Consistency = "linearizable",
+        timeout: float | None = None,
+    ) -> int:
+        """Count the keys with a prefix, or in `[start, end)`; by default all keys."""
+        total = 0
+        rest: tuple[bytes, bytes] | None = op.key_range(prefix, start, end)
+        while rest is not None:
+            revision, keys, rest = self._call(
+                op.count_page(*rest, revision=revision, consistency=consistency, timeout=timeout)
+            )
+            total += keys
+        return total
+
+    # Transactions
+
+    def txn(
+        self,
+        when: Iterable[Compare] = (),
+        then: Iterable[Request[Any]] = (),
+        otherwise: Iterable[Request[Any]] = (),
+        *,
+        timeout: float | None = None,
+    ) -> op.TxnResult:
+        """Atomically run `then` if all compares in `when` hold, and `otherwise` if not.
+
+        Example:
+            >>> result = db.txn(
+            ...     when=[op.version("lock") == 0],
+            ...     then=[op.put("lock", "mine")],
+            ...     otherwise=[op.get("lock")],
+            ... )
+            >>> result.succeeded, result.results
+
+        Raises:
+            TooLarge: A list has more than 1,024 entries, the request exceeds 2 MiB, or the results
+                exceed 256 KiB.
+        """
+        return self._call(op.txn(when, then, otherwise, timeout=timeout))
+
+    def transaction(self, *, timeout: float | None = None) -> Transaction[V]:
+        """Begin an optimistic transaction, for use in a `with` block.
+
+        Leaving the block commits it, and raises `Conflict` if a key that it read has changed. An
+        exception discards it. To retry conflicts automatically, use `transact`.
+        """
+        return Transaction(self._transport, TxnBuffer(timeout), self._space, self._codec)
+
+    def transact(
+        self,
+        function: Callable[[Transaction[V]], T],
+        *,
+        timeout: float | None = None,
+    ) -> T:
+        """Run a function in a transaction, and return its result.
+
+        The function runs again if a key that it read has changed before the commit, so it must not
+        have other side effects. If it raises, nothing is written.
+
+        Raises:
+            Conflict: All 32 attempts had a conflict.
+        """
+        for attempt in range(TRANSACT_ATTEMPTS):
+            buffer = TxnBuffer(timeout)
+            transaction = Transaction(self._transport, buffer, self._space, self._codec)
+            with suppress(Compacted):  # the attempt outlasted the history
+                result = function(transaction)
+                if buffer.is_open:
+                    transaction.commit()
+                if buffer.committed:
+                    return result
+            time.sleep(random.uniform(0, TRANSACT_BACKOFF_S * attempt))
+        raise Conflict(
+            f"the transaction had a conflict in all {TRANSACT_ATTEMPTS} attempts;"
+            " nothing was written"
+        )
+
+    # Watches
+
+    def watch(  # noqa: PLR0913
+        self,
+        prefix: Text | None = None,
+        *,
+        key: Text | None = None,
+        start: Text = b"",
+        end: Text = b"",
+        after: int | None = None,
+        previous: bool = False,
+        puts: bool = True,
+        deletes: bool = True,
+        progress: float | None = None,
+    ) -> Watch[V]:
+        """Stream the changes to a range of keys, in order and without gaps or duplicates.
+
+        The watch survives leader changes and reconnects by itself. Iterating over it raises
+        `Compacted` if it falls behind the history; then read the range again and start a new watch.
+
+        Example:
+            >>> with db.watch("config/") as events:
+            ...     for event in events:
+            ...         print(event.key, event.value)
+
+        Args:
+            prefix: Watch the keys with this prefix. The default is all keys.
+            key: Watch only this key.
+            start: The start of an explicit range, inclusive.
+            end: Its end, exclusive.
+            after: Start with the changes after this revision. The default is the current revision.
+            previous: Include the key's previous item in each event.
+            puts: Whether to report writes.
+            deletes: Whether to report deletions and expirations.
+            progress: Emit a progress mark after this many seconds without an event.
+        """
+        loop = WatchLoop(
+            prefix,
+            key=key,
+            start=start,
+            end=end,
+            after=after,
+            previous=previous,
+            puts=puts,
+            deletes=deletes,
+            progress=progress,
+        )
+        return Watch(self._transport, loop, self._space, self._codec)
+
+    # Leases
+
+    def lease(self, ttl: Duration) -> Lease:
+        """Grant a lease that the clerk renews in the background until it is revoked.
+
+        If this process dies or stalls, the lease expires after `ttl` and its keys are deleted.
+
+        Example:
+            >>> with db.lease(10) as lease:
+            ...     db.put("workers/7", "ready", lease=lease)
+        """
+        return self._lease_keeper.grant(ttl)
+
+    def grant(self, ttl: Duration, *, lease: int = 0, timeout: float | None = None) -> int:
+        """Grant a lease that is not renewed automatically, and return its ID.
+
+        `lease` requests a specific ID. If that ID is taken, nothing changes and the result is 0.
+        """
+        return self._call(op.grant(ttl, lease=lease, timeout=timeout))
+
+    def keep_alive(self, *leases: SupportsIndex, timeout: float | None = None) -> list[bool]:
+        """Renew up to 1,024 leases once. The result has False for each that no longer exists."""
+        return self._call(op.keep_alive(*leases, timeout=timeout))
+
+    def revoke(self, lease: SupportsIndex, *, timeout: float | None = None) -> bool:
+        """Revoke a lease and delete its keys. Return whether the lease existed."""
+        return self._call(op.revoke(lease, timeout=timeout))
+
+    def attach(self, key: Text, lease: SupportsIndex, *, timeout: float | None = None) -> int:
+        """Attach a key to a lease without changing its value, and return the new revision.
+
+        A lease of 0 detaches the key.
+
+        Raises:
+            KeyNotFound: The key does not exist.
+            LeaseExpired: The lease does not exist.
+        """
+        return self._call(op.attach(key, lease, timeout=timeout))
+
+    def time_to_live(
+        self,
+        lease: SupportsIndex,
+        *,
+        consistency: Consistency = "linearizable",
+        timeout: float | None = None,
+    ) -> op.LeaseInfo | None:
+        """Return a lease's remaining time and its keys, or None if it does not exist."""
+        return self._call(op.time_to_live(lease, consistency=consistency, timeout=timeout))
+
+    def leases(
+        self, *, consistency: Consistency = "linearizable", timeout: float | None = None
+    ) -> list[int]:
+        """Return the IDs of all leases, in ascending order."""
+        ids: list[int] = []
+        while True:
+            page = self._call(
+                op.leases(ids[-1] if ids else 0, consistency=consistency, timeout=timeout)
+            )
+            ids += page
+            if len(page) < PAGE_LEASES:
+                return ids
+
+    # Spaces
+
+    def create_space(
+        self,
+        name: Text,
+        *,
+        history: int = INTEGER_MAX,
+        value_bytes_max: int = VALUE_BYTES_LIMIT,
+        timeout: float | None = None,
+    ) -> bool:
+        """Create a space, which is a separate set of keys. Return False if it already exists.
+
+        Args:
+            name: Up to 64 bytes.
+            history: How many recent revisions stay readable in this space. By default it has the
+                store's whole history. With 0 it cannot be watched.
+            value_bytes_max: The size limit for its values.
+            timeout: How long to wait, in seconds.
+        """
+        return self._call(
+            op.create_space(name, history=history, value_bytes_max=value_bytes_max, timeout=timeout)
+        )
+
+    def drop_space(self, name: Text, *, timeout: float | None = None) -> bool:
+        """Atomically delete a space and all of its keys. Return whether it existed."""
+        return self._call(op.drop_space(name, timeout=timeout))
+
+    def spaces(
+        self, *, consistency: Consistency = "linearizable", timeout: float | None = None
+    ) -> list[op.SpaceInfo]:
+        """List the named spaces."""
+        return self._call(op.spaces(consistency=consistency, timeout=timeout))
+
+    # Derived clerks
+
+    def space(self, name: Text) -> Self:
+        """Return a clerk for the keys of a space; "" is the default space. Spaces do not nest.
+
+        It shares this clerk's connections, so it is cheap and closing it does nothing. Its requests
+        raise `NoSuchSpace` until the space has been created.
+        """
+        return self._derive(op.space_name(name) if name else b"", self._codec)
+
+    @overload
+    def with_codec(self, codec: Literal["bytes"]) -> "Clerk[bytes]": ...
+    @overload
+    def with_codec(self, codec: Literal["text"]) -> "Clerk[str]": ...
+    @overload
+    def with_codec(self, codec: Literal["json", "msgpack"]) -> "Clerk[Any]": ...
+    @overload
+    def with_codec(self, codec: Codec[T]) -> "Clerk[T]": ...
+    def with_codec(self, codec: str | Codec[Any]) -> "Clerk[Any]":
+        """Return a clerk with another codec. Like `space`, it shares this clerk's connections."""
+        return self._derive(self._space, resolve_codec(codec))
+
+    def as_user(self, login: LoginArgument) -> "Clerk[V]":
+        """Return a clerk for the same cluster, space and codec that logs in as another user.
+
+        A login belongs to a connection, so the new clerk has its own and must be closed separately.
+        With None it is anonymous. Passing `Credentials` with a secret avoids hashing a password.
+        """
+        target = self.target._replace(credentials=None)
+        return Clerk(target, codec=self._codec, timeout=self._transport.timeout, login=login)
+
+    # Requests built with `op`
 
     def call(self, request: Request[T]) -> T:
-        """Do what is requested, and return what it leads to; put, get and all others use this."""
-        self._loop.check_may_wait()
-        return self._loop.wait_for(self._loop.submit(Waiter(request)))
+        """Execute a request from `op`, and return its result.
 
-    def scan(self, *given: Any, **named: Any) -> Iterator[Item]:  # noqa: ANN401 - as Pages takes
-        """The items of a range, one page in memory at a time, all as of one revision."""
-        pages = Pages(*given, **named)
-        while (request := pages.next()) is not None:
-            yield from pages.take(self.call(request))
+        Example:
+            >>> revision, value = db.call(op.with_revision(op.get("key")))
+        """
+        op.check_request(request)
+        return self._call(request)
 
-    def count(self, *given: Any, **named: Any) -> int:  # noqa: ANN401 - as dialogues.count takes
-        """How many keys a range has."""
-        return self._ask(count(*given, **named))
+    def submit(self, request: Request[T]) -> Future[T]:
+        """Send a request from `op` without waiting, and return a future for its result.
+
+        Writes are applied in the order of submission, but a read may overtake an unfinished write.
+        The future fails with `Overloaded` if 65,536 writes or reads are already pending.
+        """
+        op.check_request(request)
+        return self._transport.submit(op.bind(request, self._space, self._codec))
 
     def batch(self, requests: Iterable[Request[Any]]) -> list[Any]:
-        """Do independent operations, which travel together; returns their results in order.
+        """Send many independent requests from `op` together, and return their results in order.
 
-        An error does not stop the others: BatchFailed is raised at the end, and has all results.
+        Unlike `txn`, it is not atomic and has no size limit.
+
+        Raises:
+            BatchFailed: Some requests failed. The others were executed, and `results` has both.
         """
-        self._loop.check_may_wait()
-        waiting = [Waiter(request) for request in requests_of(requests)]
+        bound = []
+        for request in requests:  # so that an invalid argument is found before anything is sent
+            op.check_request(request)
+            bound.append(op.bind(request, self._space, self._codec))
         results: list[Any] = []
-        for first in range(0, len(waiting), PIPELINE_CALLS_MAX):
-            some = waiting[first : first + PIPELINE_CALLS_MAX]
-            calls = [result_or_error(self._loop.submit, waiter) for waiter in some]
-            results += [
-                result_or_error(self._loop.wait_for, call) if isinstance(call, Waiter) else call
-                for call in calls
-            ]
-        return all_done(results)
+        for offset in range(0, len(bound), IN_FLIGHT_MAX):
+            for call in [self._start(one) for one in bound[offset : offset + IN_FLIGHT_MAX]]:
+                try:
+                    results.append(
+                        call if isinstance(call, KvorumError) else self._transport.wait(call)
+                    )
+                except (KvorumError, DecodeError) as error:
+                    results.append(error)
+        if errors := [
+            result for result in results if isinstance(result, KvorumError | DecodeError)
+        ]:
+            raise BatchFailed(results, errors)
+        return results
 
-    def watch(self, *given: Any, **named: Any) -> Watch:  # noqa: ANN401 - as Watching
-        """What is changed in a range from now on, or after a revision: in order, none twice.
+    def pipeline(self, *, timeout: float | None = None) -> "Pipeline":
+        """Return a pipeline, which streams any number of requests with backpressure.
 
-        It waits for the next event, and goes on wherever servers are left to answer.
+        Example:
+            >>> with db.pipeline() as pipeline:
+            ...     for key, value in rows:
+            ...         pipeline.submit(op.put(key, value))
         """
-        watching = Watching(*given, **named)
-        if not watching.is_begun:
-            watching.take(self.call(watching.next()))  # now, and not when somebody looks
-        return Watch(watching, self._call_for_watch)
+        return Pipeline(self._transport, self._space, self._codec, timeout)
 
-    def lease(self, ttl: float) -> Lease:
-        """A lease that is kept alive in the background, for `with`: its keys end with it.
+    # Properties and lifecycle
 
-        If this process dies or stands still, they end `ttl` seconds after.
-        """
-        return self._renewals.grant(ttl)
-
-    def space(self, name: Text) -> "Clerk":
-        """The same clerk for the keys of that space; it ends with this one."""
-        return SpaceClerk(self, name_of(name))
-
-    def transaction(self, timeout: float | None = None) -> OpenTransaction:
-        """For `with`: its end writes all or nothing, and raises Conflict if somebody was faster."""
-        return OpenTransaction(self._ask, Draft(timeout, self._space))
-
-    def transact(self, decide: Callable[[OpenTransaction], T]) -> T:
-        """Let a function read and write, and do it all or nothing; returns what it returns.
-
-        It runs again if something that it has read was changed before it could write.
-        """
-        for attempt in range(ATTEMPTS_MAX):
-            transaction = self.transaction()
-            with suppress(Compacted):  # it took so long that what it reads is forgotten
-                result = decide(transaction)
-                if transaction.commit():
-                    return result
-            time.sleep(random.uniform(0, PAUSE_S * attempt))
-        raise conflict()
+    @property
+    def admin(self) -> Admin:
+        """Node status, membership, compaction, alarms, users and roles."""
+        return Admin(self._transport)
 
     @property
     def revision(self) -> int:
-        """The latest revision of the store that an answer to this clerk has told of."""
-        return self._loop.revision
+        """The highest revision that this clerk has seen in a response; 0 before the first."""
+        router = self._transport.router
+        return router.revision if router else 0
 
-    def pipeline(self, timeout: float | None = None) -> "Pipeline":
-        """Many calls on their way at a time, for `with`: its end waits for all of them."""
-        return Pipeline(self._loop, timeout)
+    @property
+    def codec(self) -> Codec[V]:
+        """The codec for values."""
+        return self._codec
 
-    def status(self, timeout: float = 1.0) -> dict[str, Status | None]:
-        """What each known server says of itself; None for those that say nothing in time."""
-        endpoints = self._loop.endpoints
-        named = {endpoint: endpoint for endpoint in endpoints}
-        answers = ask_all(named, timeout, self.target.encryption)
-        return {at: answers[at].status if at in answers else None for at in endpoints}
+    @property
+    def target(self) -> Target:
+        """The resolved connection settings. Pass them as `endpoints` to create an equal clerk."""
+        return self._transport.target._replace(space=self._space)
+
+    @property
+    def credentials(self) -> Credentials | None:
+        """The login. After the first successful login, a password is replaced by its secret."""
+        credentials, router = self._transport.target.credentials, self._transport.router
+        if credentials and router and router.secret:
+            return Credentials(credentials.user, secret=router.secret)
+        return credentials
 
     def close(self) -> None:
-        """End what waits, as not applied or unknown; calling it again does nothing."""
-        self._end()
+        """Close the connections. Pending requests raise `ClerkClosed` or `OutcomeUnknown`.
 
-    def _call_for_watch(self, request: Request[WatchResponse]) -> Future[WatchResponse]:
-        self._loop.check_may_wait()
-        return self.futures.call(request)
-
-    def _ask(self, dialogue: Dialogue[T]) -> T:
-        """Answer all that it asks."""
-        try:
-            request = next(dialogue)
-            while True:
-                request = dialogue.send(self.call(request))
-        except StopIteration as end:
-            return cast("T", end.value)
-        except Rejected as error:
-            raise impossible(error) from None
+        Leases are no longer renewed and will expire. Closing twice is harmless.
+        """
+        if self._owns_transport:
+            self._transport.close()
 
     def __enter__(self) -> Self:
         return self
@@ -171,64 +983,65 @@ class Clerk(Verbs):
     def __exit__(self, *_: object) -> None:
         self.close()
 
+    def __repr__(self) -> str:
+        endpoints, credentials, _, space = self.target
+        user = f"{credentials.user}@" if credentials and credentials.user else ""
+        path = f"/{space.decode(errors='replace')}" if space else ""
+        state = " closed" if self._transport.is_closed else ""
+        url = f"kvorum://{user}{','.join(endpoints)}{path}"
+        return f"<{type(self).__name__} {url} codec={self._codec.name}{state}>"
 
-class SpaceClerk(Clerk):
-    """A clerk for the keys of one space, which another clerk serves."""
+    def _call(self, request: Request[T]) -> T:
+        return self._transport.call(op.bind(request, self._space, self._codec))
 
-    def __init__(self, clerk: Clerk, space: bytes) -> None:
-        self.target = clerk.target
-        self._clerk = clerk  # it lives as long as this one
-        self._space = space
-        self._loop = cast("ClerkLoop", SpaceLoop(clerk._loop, space))  # noqa: SLF001 - a part of it
-        self.futures = Futures(self._loop)
+    def _start(self, request: Request[T]) -> PendingCall[T] | KvorumError:
+        try:
+            return self._transport.start(request)
+        except KvorumError as error:
+            return error
 
-    def lease(self, ttl: float) -> Lease:
-        """It may have keys of all spaces."""
-        return self._clerk.lease(ttl)
-
-    def close(self) -> None:
-        """The other clerk goes on."""
-
-
-class Futures(Verbs):
-    """The calls of a clerk, each returning at once with a concurrent.futures.Future."""
-
-    def __init__(self, loop: ClerkLoop) -> None:
-        self._loop = loop
-
-    def call(self, request: Request[T]) -> Future[T]:
-        """As Clerk.call, but the result comes later."""
-        return self._loop.leave(self._loop.submit(Promise(request)))
+    def _derive(self, space: bytes, codec: Codec[Any]) -> Self:
+        derived = copy(self)
+        derived._space, derived._codec, derived._owns_transport = space, codec, False  # noqa: SLF001
+        return derived
 
 
-class Pipeline(Verbs):
-    """Calls that do not wait for each other; writes take effect in the order of the calls.
+class Pipeline:
+    """Sends requests without waiting for their results; see `Clerk.pipeline`.
 
-    Each call returns at once; its result() waits, and gives or raises what the call led to. The
-    end of the `with` block waits for all, and raises the first error.
+    Writes are applied in order. A failed request does not stop the others. Leaving the block waits
+    for all requests, and raises the first error.
     """
 
-    def __init__(self, loop: ClerkLoop, timeout: float | None) -> None:
-        self._loop = loop
+    def __init__(
+        self, transport: Transport, space: bytes, codec: Codec[Any], timeout: float | None
+    ) -> None:
+        self._transport = transport
+        self._space = space
+        self._codec = codec
         self._timeout = timeout
-        self._calls: deque[Waiter[Any]] = deque()
-        self._error: KvorumError | None = None
+        self._calls: deque[PendingCall[Any]] = deque()
+        self._error: Exception | None = None
 
-    def call(self, request: Request[T]) -> Waiter[T]:
-        """As Clerk.call, but the result comes later; waits while too many are on their way."""
-        self._loop.check_may_wait()
-        if len(self._calls) >= PIPELINE_CALLS_MAX:
-            self._wait_for_first()
-        if request.timeout is None:
+    def submit(self, request: Request[T]) -> PendingCall[T]:
+        """Send a request from `op`, first waiting if too many are unfinished.
+
+        Returns:
+            An object whose `result()` has the outcome once the pipeline has been waited for.
+        """
+        op.check_request(request)
+        if len(self._calls) >= IN_FLIGHT_MAX:
+            self._wait_for_oldest()
+        if request.timeout is None and self._timeout is not None:
             request = request._replace(timeout=self._timeout)
-        waiter = self._loop.submit(Waiter(request))
-        self._calls.append(waiter)
-        return self._loop.leave(waiter)
+        call = self._transport.start(op.bind(request, self._space, self._codec))
+        self._calls.append(call)
+        return call
 
     def wait(self) -> None:
-        """Until all calls have ended; raises the first error since the last wait."""
+        """Wait for all requests, and raise the first error since the last `wait`."""
         while self._calls:
-            self._wait_for_first()
+            self._wait_for_oldest()
         error, self._error = self._error, None
         if error is not None:
             raise error
@@ -236,12 +1049,15 @@ class Pipeline(Verbs):
     def __enter__(self) -> Self:
         return self
 
-    def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
-        if kind is None:
+    def __exit__(self, error_type: type[BaseException] | None, *_: object) -> None:
+        if error_type is None:
             self.wait()
 
-    def _wait_for_first(self) -> None:
+    def __repr__(self) -> str:
+        return f"<Pipeline with {len(self._calls)} unfinished requests>"
+
+    def _wait_for_oldest(self) -> None:
         try:
-            self._calls.popleft().result()
-        except KvorumError as error:
+            self._transport.wait(self._calls.popleft())
+        except (KvorumError, DecodeError) as error:
             self._error = self._error or error

@@ -1,127 +1,199 @@
-"""The errors of calls: a call was certainly not applied, or its outcome is unknown (C1)."""
+"""The exceptions of the client, and the table that maps error codes to them."""
 
-from collections.abc import Callable, Iterable, Iterator
-from typing import Any, TypeVar
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Any
 
+from ..kv.client.op import DecodeError
 from ..kv.client.outcomes import Failed, Unknown
+from ..kv.commands.command import Command
 from ..kv.commands.leases import Renew
 from ..kv.commands.transaction import RESULT_BYTES_MAX, Transaction
-from ..kv.commands.validate import LIST_LENGTH_MAX, SizeLimits
-from ..kv.commands.validate import TXN_BYTES_MAX as BYTES_MAX
+from ..kv.commands.validate import LIST_LENGTH_MAX, TXN_BYTES_MAX, SizeLimits
 from ..messages.codec import INTEGER_MAX
 from ..messages.errors import ErrorCode
 
-Given = TypeVar("Given")
-T = TypeVar("T")
+__all__ = [
+    "BatchFailed",
+    "ClerkClosed",
+    "Compacted",
+    "Conflict",
+    "DecodeError",
+    "DiskFull",
+    "ErrorCode",
+    "FutureRevision",
+    "KeyNotFound",
+    "KvorumError",
+    "LeaseExpired",
+    "NoSuchSpace",
+    "NotANumber",
+    "NotApplied",
+    "OutcomeUnknown",
+    "Overloaded",
+    "PermissionDenied",
+    "QuotaExceeded",
+    "TooLarge",
+    "TransactionClosed",
+    "Unavailable",
+    "UsageError",
+    "WrongVersion",
+    "make_error",
+]
+
+KEY_SHOWN_BYTES_MAX = 64
 
 
 class KvorumError(Exception):
-    """A call failed or may have failed; `key` and `reason` say which and why."""
+    """A request failed, or may have failed.
 
-    limit = 0  # the limit that the reason names, if any
+    Attributes:
+        message: The description, without the key.
+        key: The key of the request; empty if it has none or several.
+        code: The precise cause, or None if the error did not come from a single request.
+        limit: The limit or revision that the message names, or 0.
+    """
 
-    def __init__(self, key: bytes, reason: str) -> None:
-        super().__init__(f"{reason} (key {_shown(key)})" if key else reason)
+    def __init__(
+        self, message: str, *, key: bytes = b"", code: ErrorCode | None = None, limit: int = 0
+    ) -> None:
+        super().__init__(f"{message} (key {_abbreviate(key)})" if key else message)
+        self.message = message
         self.key = key
-        self.reason = reason
+        self.code = code
+        self.limit = limit
 
     def __reduce__(self) -> tuple[Any, ...]:
-        """For copy and pickle, which would call __init__ with the message alone."""
-        return _without_init, (type(self), self.args), self.__dict__
+        # The default would call __init__ with the full text as `message`.
+        return _restore, (type(self), self.args), self.__dict__
 
 
-def _without_init(kind: type[KvorumError], args: tuple[Any, ...]) -> KvorumError:
-    return kind.__new__(kind, *args)
+def _restore(cls: type[KvorumError], args: tuple[Any, ...]) -> KvorumError:
+    error = cls.__new__(cls)
+    error.args = args
+    return error
 
 
-class NotApplied(KvorumError):  # noqa: N818 - named as the outcome is
-    """The call had no effect and never will have: it is safe to retry."""
+class NotApplied(KvorumError):
+    """The request had no effect and never will have. It is safe to retry."""
 
 
-class OutcomeUnknown(KvorumError):  # noqa: N818 - named as the outcome is
-    """The call may have taken effect, or may still do so: read the value before you retry."""
+class OutcomeUnknown(KvorumError, TimeoutError):
+    """A write was sent but not confirmed. It may have been applied, or may still be.
+
+    Unless the write is idempotent, read the key before you retry.
+    """
 
 
-class BatchFailed(KvorumError):  # noqa: N818 - named as the outcomes are
-    """Some operations of a batch failed; `results` has all in order, errors in their places."""
+class BatchFailed(KvorumError):
+    """Some requests of a batch failed. The others were executed.
 
-    def __init__(self, results: list[Any]) -> None:
-        errors = [result for result in results if isinstance(result, KvorumError)]
-        failed = f"{len(errors)} of {len(results)} operations failed"
-        super().__init__(errors[0].key, f"{failed}, the first one: {errors[0].reason}")
+    Attributes:
+        results: The result or the exception of each request, in order.
+    """
+
+    def __init__(self, results: list[Any], errors: Sequence[Exception]) -> None:
+        super().__init__(f"{len(errors)} of {len(results)} requests failed; the first: {errors[0]}")
         self.results = results
 
 
-class Unavailable(NotApplied):
-    """No leader answered in time: it or a majority is unreachable, or has another public key."""
+class Unavailable(NotApplied, ConnectionError, TimeoutError):
+    """No server, or no leader, could be reached in time. `code` and the message say why."""
 
 
 class Overloaded(NotApplied):
-    """The cluster or this clerk has too many requests: send fewer, or retry later."""
+    """The cluster or this clerk has too many pending requests. Send fewer, or retry later."""
 
 
 class DiskFull(NotApplied):
-    """The leader's disk is full; reads still work."""
+    """The leader's disk is full. Reads and deletions still work."""
+
+
+class QuotaExceeded(DiskFull):
+    """The NOSPACE alarm is active. Delete keys, compact, and then disarm the alarm."""
 
 
 class TooLarge(NotApplied):
-    """The call, or what it leads to, would exceed the limit that the sentence names."""
+    """The request or its result exceeds the limit that the message names."""
 
 
 class Compacted(NotApplied):
-    """The revision is forgotten; the sentence names the oldest one that can be read."""
+    """The revision is no longer in the history. `limit` is the first available revision.
 
-    revision = 0  # if it ends a watch: the program has got all events up to this one
+    Attributes:
+        revision: If this error ends a watch, all events up to this revision were delivered.
+    """
+
+    revision = 0
 
 
 class FutureRevision(NotApplied):
-    """The store has not come to that revision yet; the sentence names the latest."""
+    """The store has not reached the revision yet. `limit` is the current revision."""
+
+
+class KeyNotFound(NotApplied, LookupError):
+    """The request requires the key to exist."""
 
 
 class NoSuchSpace(NotApplied):
-    """The space was not created, or is dropped."""
+    """The space was never created, or has been dropped."""
 
 
 class LeaseExpired(NotApplied):
-    """The lease has ended, or never was: its keys are gone."""
+    """The lease has expired, was revoked or never existed."""
 
 
-class NotANumber(NotApplied):
-    """The value cannot be incremented: it is no whole number of 64 bits, or would pass them."""
+class NotANumber(NotApplied, ValueError):
+    """The value to increment is not a 64-bit integer, or the result would overflow."""
 
 
 class Conflict(NotApplied):
-    """Something that a transaction has read was changed before it could write."""
+    """A key that the transaction read was changed before it could commit."""
 
 
-class PermissionDenied(NotApplied):
-    """The cluster does not know this user, or no role of it allows the call."""
+class PermissionDenied(NotApplied, PermissionError):
+    """The login is missing or wrong, or none of the user's roles allows the request."""
 
 
 class WrongVersion(NotApplied):
-    """The clerk and the servers, or some of the servers, have incompatible versions."""
+    """The client and the servers, or some of the servers, have incompatible versions."""
 
 
 class ClerkClosed(NotApplied):
-    """The clerk was closed, or this process is a fork of the one that made it."""
+    """The clerk has been closed."""
 
 
-_BY_REASON: dict[ErrorCode, type[NotApplied]] = {
-    ErrorCode.OVERLOADED: Overloaded,
-    ErrorCode.QUEUE_FULL: Overloaded,
-    ErrorCode.DISK_FULL: DiskFull,
-    ErrorCode.TOO_LARGE: TooLarge,
+class UsageError(RuntimeError):
+    """An object was used in a state that does not allow it. This is a bug in the caller."""
+
+
+class TransactionClosed(UsageError):
+    """The transaction has already been committed or discarded."""
+
+
+EXCEPTIONS: dict[ErrorCode, type[NotApplied]] = {
     ErrorCode.UNAVAILABLE: Unavailable,
+    ErrorCode.UNREACHABLE: Unavailable,
+    ErrorCode.CONNECTION_REFUSED: Unavailable,
+    ErrorCode.UNKNOWN_HOST: Unavailable,
+    ErrorCode.NOT_RESPONDING: Unavailable,
     ErrorCode.ENCRYPTED: Unavailable,
     ErrorCode.NOT_ENCRYPTED: Unavailable,
     ErrorCode.HUNG_UP: Unavailable,
+    ErrorCode.NOT_LEADER: Unavailable,
+    ErrorCode.STOPPING: Unavailable,
+    ErrorCode.REGION_NOT_FOUND: Unavailable,
+    ErrorCode.OVERLOADED: Overloaded,
+    ErrorCode.QUEUE_FULL: Overloaded,
+    ErrorCode.DISK_FULL: DiskFull,
+    ErrorCode.QUOTA_EXCEEDED: QuotaExceeded,
+    ErrorCode.TOO_LARGE: TooLarge,
     ErrorCode.TOO_MANY_KEYS: TooLarge,
     ErrorCode.TOO_MANY_SPACES: TooLarge,
     ErrorCode.TOO_MANY_LEASES: TooLarge,
-    ErrorCode.LEASE_NOT_FOUND: LeaseExpired,
-    ErrorCode.SPACE_NOT_FOUND: NoSuchSpace,
     ErrorCode.COMPACTED: Compacted,
     ErrorCode.FUTURE_REVISION: FutureRevision,
+    ErrorCode.KEY_NOT_FOUND: KeyNotFound,
+    ErrorCode.SPACE_NOT_FOUND: NoSuchSpace,
+    ErrorCode.LEASE_NOT_FOUND: LeaseExpired,
     ErrorCode.NOT_A_NUMBER: NotANumber,
     ErrorCode.UNAUTHENTICATED: PermissionDenied,
     ErrorCode.INVALID_CREDENTIALS: PermissionDenied,
@@ -130,87 +202,66 @@ _BY_REASON: dict[ErrorCode, type[NotApplied]] = {
     ErrorCode.UNSUPPORTED: WrongVersion,
     ErrorCode.CLOSED: ClerkClosed,
 }
+"""The exception for a request that was not applied. Any other code raises NotApplied itself."""
 
-KEY_SHOWN_BYTES_MAX = 64
-
-
-_LIMITS = {
-    ErrorCode.COMPACTED: "the oldest that can be read is {}",
-    ErrorCode.FUTURE_REVISION: "the latest is {}",
-    ErrorCode.TOO_MANY_KEYS: "at most {} at a time",
-    ErrorCode.TOO_MANY_SPACES: "at most {}",
-    ErrorCode.TOO_MANY_LEASES: "at most {}",
+_LIMIT_TEXTS = {
+    ErrorCode.COMPACTED: "the first available revision is {}",
+    ErrorCode.FUTURE_REVISION: "the current revision is {}",
+    ErrorCode.TOO_MANY_KEYS: "the limit is {}",
+    ErrorCode.TOO_MANY_SPACES: "the limit is {}",
+    ErrorCode.TOO_MANY_LEASES: "the limit is {}",
 }
 
 
-def error_of(
-    outcome: Failed | Unknown, operation: Iterable[Any], limits: SizeLimits
+def make_error(
+    outcome: Failed | Unknown, command: Command | None, limits: SizeLimits, diagnosis: str = ""
 ) -> KvorumError:
-    """What to raise for a call that ended so."""
-    key, reason = key_in(operation), outcome.code.message
+    """Build the exception for a request that did not succeed."""
+    code, key = outcome.code, _key(command or ())
+    message = f"{code.message}; {diagnosis}" if diagnosis else code.message
     if isinstance(outcome, Unknown):
-        return OutcomeUnknown(key, f"{reason}, and the change may have been made or not")
-    if outcome.code is ErrorCode.TOO_LARGE:
-        what, limit = _too_large(operation, outcome.limit, limits)
-        reason = f"the {what} is {reason}: at most {limit}"
-    elif outcome.code in _LIMITS:
-        reason = f"{reason}: {_LIMITS[outcome.code].format(outcome.limit)}"
-    error = _BY_REASON.get(outcome.code, NotApplied)(key, reason)
-    error.limit = outcome.limit
-    return error
+        message = f"the write may or may not have been applied: {message}"
+        return OutcomeUnknown(message, key=key, code=code)
+    if code is ErrorCode.TOO_LARGE:
+        subject, limit = _exceeded_limit(command or (), outcome.limit, limits)
+        message = f"the {subject} is too large; the limit is {limit}"
+    elif code in _LIMIT_TEXTS:
+        message = f"{message}; {_LIMIT_TEXTS[code].format(outcome.limit)}"
+    return EXCEPTIONS.get(code, NotApplied)(message, key=key, code=code, limit=outcome.limit)
 
 
-def result_or_error(call: Callable[[Given], T], given: Given) -> T | KvorumError:
-    """What the call returns, or the error that it raises."""
-    try:
-        return call(given)
-    except KvorumError as error:
-        return error
-
-
-def all_done(results: list[Any]) -> list[Any]:
-    """The results of a batch; BatchFailed, if there are errors among them."""
-    if any(isinstance(result, KvorumError) for result in results):
-        raise BatchFailed(results)
-    return results
-
-
-def _too_large(operation: Iterable[Any], limit: int, limits: SizeLimits) -> tuple[str, str]:
-    """What is, and how large it may be; limit: the one that only the state could tell."""
+def _exceeded_limit(command: Iterable[Any], limit: int, limits: SizeLimits) -> tuple[str, str]:
+    """Return what is too large, and its limit. `limit` is 0 unless the state machine named it."""
     if limit:
-        is_result = limit == RESULT_BYTES_MAX and isinstance(operation, Transaction)
+        is_result = limit == RESULT_BYTES_MAX and isinstance(command, Transaction)
         return "result" if is_result else "value", f"{limit} bytes"
-    if isinstance(operation, Renew):
+    if isinstance(command, Renew):
         return "list of leases", str(LIST_LENGTH_MAX)
-    parts = list(_parts(operation))
-    if any(len(key_in(part)) > limits.key_bytes_max for part in parts):
+    parts = list(_flatten(command))
+    fields = [field for part in parts for field in part]
+    if any(len(_key(part)) > limits.key_bytes_max for part in parts):
         return "key", f"{limits.key_bytes_max} bytes"
-    if any(type(field) is int and field > INTEGER_MAX for part in parts for field in part):
+    if any(type(field) is int and field > INTEGER_MAX for field in fields):
         return "number", str(INTEGER_MAX)
-    longest = max(
-        (len(field) for part in parts for field in part if type(field) is bytes), default=0
-    )
-    if isinstance(operation, Transaction) and longest <= limits.value_bytes_max:
-        return "transaction", f"{BYTES_MAX} bytes and {LIST_LENGTH_MAX} operations"
+    longest = max((len(field) for field in fields if type(field) is bytes), default=0)
+    if isinstance(command, Transaction) and longest <= limits.value_bytes_max:
+        return "transaction", f"{TXN_BYTES_MAX} bytes and {LIST_LENGTH_MAX} operations"
     return "value", f"{limits.value_bytes_max} bytes"
 
 
-def _parts(operation: Iterable[Any]) -> Iterator[Iterable[Any]]:
-    """The compares and operations of a transaction, and of those in it; any other one itself."""
-    if isinstance(operation, Transaction):
-        yield from operation.compares
-        for part in (*operation.then, *operation.otherwise):
-            yield from _parts(part)
+def _flatten(command: Iterable[Any]) -> Iterator[Iterable[Any]]:
+    """Yield the compares and commands in a transaction, or the command itself."""
+    if isinstance(command, Transaction):
+        yield from command.compares
+        for part in (*command.then, *command.otherwise):
+            yield from _flatten(part)
     else:
-        yield operation
+        yield command
 
 
-def key_in(operation: Iterable[Any]) -> bytes:
-    """The key that it is about, which is its first field; nothing, if it is about several."""
-    return next((field for field in operation if type(field) is bytes), b"")
+def _key(command: Iterable[Any]) -> bytes:
+    return next((field for field in command if type(field) is bytes), b"")
 
 
-def _shown(key: bytes) -> str:
-    """The beginning of a key."""
-    cut = key[:KEY_SHOWN_BYTES_MAX]
-    return repr(cut) + ("..." if len(key) > len(cut) else "")
+def _abbreviate(key: bytes) -> str:
+    return repr(key[:KEY_SHOWN_BYTES_MAX]) + ("..." if len(key) > KEY_SHOWN_BYTES_MAX else "")

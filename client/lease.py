@@ -1,43 +1,143 @@
-"""Leases that a program holds: they are renewed in the background until it lets them go."""
+"""Leases that the clerk renews in the background until they are revoked."""
 
 import asyncio
+import logging
+import math
+import os
 import threading
 import time
+from collections.abc import Coroutine, Generator, Sequence
 from contextlib import suppress
-from typing import TYPE_CHECKING, Self
+from typing import Any, Self
 
-from ..kv.client.kept_leases import KeptLease, KeptLeases
+from ..actors.clerk.aio import AsyncTransport
+from ..actors.clerk.threaded import Transport
+from ..kv.client import op
 from .errors import KvorumError, LeaseExpired
 
-if TYPE_CHECKING:
-    from .async_clerk import AsyncClerk
-    from .clerk import Clerk
+logger = logging.getLogger("kvorum")
+
+RENEWALS_PER_TTL = 3
+"""A lease survives two failed renewals in a row."""
+
+RENEWAL_BATCH_MAX = 1_000
 
 
-class HeldLease(KeptLease):
-    """What leases of all clerks have in common."""
+class BaseLease:
+    """The state of a lease. Pass the lease itself wherever a lease ID is expected.
+
+    Attributes:
+        id: The lease ID.
+        ttl: The time to live, in seconds.
+    """
+
+    def __init__(self, lease_id: int, ttl: float, requested_at: float) -> None:
+        self.id = lease_id
+        self.ttl = ttl
+        self._process = os.getpid()
+        self._has_ended = False
+        self._valid_until = requested_at + ttl
 
     @property
     def is_lost(self) -> bool:
-        """Whether it has ended, or may have: no answer came for as long as it lasts."""
-        return self.is_lost_at(time.monotonic())
+        """Whether the lease has ended, or may have because no renewal was confirmed for `ttl`.
+
+        It is always True in a forked child, because the lease belongs to the parent.
+        """
+        return not self._is_held or time.monotonic() >= self._valid_until
 
     def check(self) -> None:
-        """Raise LeaseExpired if it is lost: then stop the work that needs it."""
+        """Check that the lease is still held. Call it before work that depends on the lease.
+
+        Raises:
+            LeaseExpired: The lease is lost.
+        """
         if self.is_lost:
-            raise LeaseExpired(b"", f"lease {self.number} has ended, or may have")
+            raise LeaseExpired(f"lease {self.id} has expired or could not be renewed in time")
+
+    @property
+    def _is_held(self) -> bool:
+        return not self._has_ended and self._process == os.getpid()
+
+    def _on_renewed(self, requested_at: float) -> None:
+        self._valid_until = requested_at + self.ttl
+
+    def _on_ended(self) -> None:
+        self._has_ended = True
+
+    def __index__(self) -> int:
+        return self.id
+
+    def __repr__(self) -> str:
+        state = "lost" if self.is_lost else "held"
+        return f"<{type(self).__name__} id={self.id} ttl={self.ttl:g} {state}>"
 
 
-class Lease(HeldLease):
-    """A lease of a Clerk; the end of its `with` block revokes it."""
+class RenewalSchedule:
+    """When each lease has to be renewed."""
 
-    def __init__(self, renewals: "Renewals", number: int, ttl: float, asked_at: float) -> None:
-        super().__init__(number, ttl, asked_at)
-        self._renewals = renewals
+    def __init__(self) -> None:
+        self._renew_at: dict[BaseLease, float] = {}
+
+    def __bool__(self) -> bool:
+        return bool(self._renew_at)
+
+    def add(self, lease: BaseLease, requested_at: float) -> None:
+        self._renew_at[lease] = requested_at + lease.ttl / RENEWALS_PER_TTL
+
+    def remove(self, lease: BaseLease) -> None:
+        lease._on_ended()  # noqa: SLF001
+        self._renew_at.pop(lease, None)
+
+    def delay(self) -> float:
+        """Return the seconds until the next renewal."""
+        return max(0.0, min(self._renew_at.values(), default=math.inf) - time.monotonic())
+
+    def due(self, now: float) -> tuple[list[BaseLease], op.Request[list[bool]]]:
+        """Return the leases to renew now, and the request that renews them."""
+        leases = [lease for lease, at in self._renew_at.items() if at <= now][:RENEWAL_BATCH_MAX]
+        timeout = min((lease.ttl for lease in leases), default=0.0) / RENEWALS_PER_TTL
+        return leases, op.keep_alive(*leases, timeout=timeout)
+
+    def on_renewed(
+        self, leases: Sequence[BaseLease], alive: Sequence[bool], requested_at: float
+    ) -> None:
+        for lease, is_alive in zip(leases, alive, strict=True):
+            if lease not in self._renew_at:
+                continue  # revoked in the meantime
+            if is_alive:
+                lease._on_renewed(requested_at)  # noqa: SLF001
+                self.add(lease, requested_at)
+            else:
+                logger.warning("lease %d is lost: it has expired or was revoked", lease.id)
+                self.remove(lease)
+
+    def on_failed(self, leases: Sequence[BaseLease], error: KvorumError) -> None:
+        for lease in leases:
+            if lease not in self._renew_at:
+                continue
+            if lease.is_lost:
+                logger.warning("lease %d is lost: it could not be renewed: %s", lease.id, error)
+                del self._renew_at[lease]
+            else:
+                self._renew_at[lease] = time.monotonic() + lease.ttl / 10
+
+
+class Lease(BaseLease):
+    """A lease that is renewed in the background. Leaving its `with` block revokes it."""
+
+    def __init__(
+        self, keeper: "LeaseKeeper", lease_id: int, ttl: float, requested_at: float
+    ) -> None:
+        super().__init__(lease_id, ttl, requested_at)
+        self._keeper = keeper
 
     def revoke(self) -> bool:
-        """End it now, and its keys with it; returns whether it had lived until then."""
-        return not self.has_ended and self._renewals.revoke(self)
+        """Revoke the lease and delete its keys. Return whether it was still alive.
+
+        In a forked child it does nothing and returns False.
+        """
+        return self._is_held and self._keeper.revoke(self)
 
     def __enter__(self) -> Self:
         return self
@@ -46,66 +146,80 @@ class Lease(HeldLease):
         self.revoke()
 
 
-class Renewals:
-    """Renews the leases of a Clerk, on a thread that lives as long as there are any."""
+class LeaseKeeper:
+    """Renews the leases of a Clerk on a thread that runs only while there are any."""
 
-    def __init__(self, clerk: "Clerk") -> None:
-        self._clerk = clerk
-        self._kept = KeptLeases()
-        self._changed = threading.Condition()
-        self._is_running = False
+    _process: int
+    _is_running: bool
 
-    def grant(self, ttl: float) -> Lease:
-        """Another one."""
-        asked_at = time.monotonic()
-        lease = Lease(self, self._clerk.grant(ttl), ttl, asked_at)
+    def __init__(self, transport: Transport) -> None:
+        self._transport = transport
+        self._reset()
+
+    def grant(self, ttl: op.Duration) -> Lease:
+        if self._process != os.getpid():
+            self._reset()
+        requested_at, seconds = time.monotonic(), op.to_milliseconds(ttl) / 1000
+        lease = Lease(self, self._transport.call(op.grant(ttl)), seconds, requested_at)
         with self._changed:
-            self._kept.all[lease.number] = lease
+            self._schedule.add(lease, requested_at)
             if not self._is_running:
                 self._is_running = True
-                threading.Thread(target=self._run, name="leases", daemon=True).start()
+                threading.Thread(target=self._run, name="kvorum-leases", daemon=True).start()
             self._changed.notify()
         return lease
 
     def revoke(self, lease: Lease) -> bool:
-        """One less; returns whether it was alive."""
         with self._changed:
-            lease.has_ended = True
-            self._kept.all.pop(lease.number, None)
+            self._schedule.remove(lease)
             self._changed.notify()
-        return self._clerk.revoke(lease)
+        return self._transport.call(op.revoke(lease))
+
+    def _reset(self) -> None:
+        self._schedule = RenewalSchedule()
+        self._changed = threading.Condition()
+        self._is_running = False
+        self._process = os.getpid()
 
     def _run(self) -> None:
         while True:
             with self._changed:
-                if not self._kept.all:
+                if not self._schedule or self._transport.is_closed:
                     self._is_running = False
                     return
-                self._changed.wait(max(0.0, self._kept.next_at - time.monotonic()))
-                asked_at = time.monotonic()
-                due, timeout = self._kept.due(asked_at)
-            if not due:
+                self._changed.wait(self._schedule.delay())
+                requested_at = time.monotonic()
+                leases, request = self._schedule.due(requested_at)
+            if not leases:
                 continue
             try:
-                are_alive = self._clerk.keep_alive(*due, timeout=timeout)
-            except KvorumError:
+                alive = self._transport.call(request)
+            except KvorumError as error:
                 with self._changed:
-                    self._kept.on_failed(due, time.monotonic())
+                    self._schedule.on_failed(leases, error)
             else:
                 with self._changed:
-                    self._kept.on_renewed(due, are_alive, asked_at)
+                    self._schedule.on_renewed(leases, alive, requested_at)
 
 
-class AsyncLease(HeldLease):
-    """A lease of an AsyncClerk; the end of its `async with` block revokes it."""
+class AsyncLease(BaseLease):
+    """A lease that is renewed in the background. Leaving its `async with` block revokes it.
 
-    def __init__(self, renewals: "AsyncRenewals", number: int, ttl: float, asked_at: float) -> None:
-        super().__init__(number, ttl, asked_at)
-        self._renewals = renewals
+    It is renewed by the event loop that granted it, for as long as that loop runs.
+    """
+
+    def __init__(
+        self, keeper: "AsyncLeaseKeeper", lease_id: int, ttl: float, requested_at: float
+    ) -> None:
+        super().__init__(lease_id, ttl, requested_at)
+        self._keeper = keeper
 
     async def revoke(self) -> bool:
-        """End it now, and its keys with it; returns whether it had lived until then."""
-        return not self.has_ended and await self._renewals.revoke(self)
+        """Revoke the lease and delete its keys. Return whether it was still alive.
+
+        In a forked child it does nothing and returns False.
+        """
+        return self._is_held and await self._keeper.revoke(self)
 
     async def __aenter__(self) -> Self:
         return self
@@ -114,45 +228,91 @@ class AsyncLease(HeldLease):
         await self.revoke()
 
 
-class AsyncRenewals:
-    """Renews the leases of an AsyncClerk, by a task that lives as long as there are any."""
+class AsyncLeaseGrant(Coroutine[Any, Any, AsyncLease]):
+    """A coroutine that returns an AsyncLease, and that `async with` also accepts directly."""
 
-    def __init__(self, clerk: "AsyncClerk") -> None:
-        self._clerk = clerk
-        self._kept = KeptLeases()
-        self._changed = asyncio.Event()
-        self._task: asyncio.Task[None] | None = None
+    def __init__(self, coroutine: Coroutine[Any, Any, AsyncLease]) -> None:
+        self._coroutine = coroutine
 
-    async def grant(self, ttl: float) -> AsyncLease:
-        """Another one."""
-        asked_at = time.monotonic()
-        lease = AsyncLease(self, await self._clerk.grant(ttl), ttl, asked_at)
-        self._kept.all[lease.number] = lease
-        self._changed.set()
-        if self._task is None or self._task.done():
-            self._task = asyncio.create_task(self._run())
-        return lease
+    def send(self, value: object) -> object:
+        return self._coroutine.send(value)
+
+    def throw(self, *args: Any) -> object:  # noqa: ANN401 - as for any coroutine
+        return self._coroutine.throw(*args)
+
+    def close(self) -> None:
+        self._coroutine.close()
+
+    def __await__(self) -> Generator[Any, None, AsyncLease]:
+        return self._coroutine.__await__()
+
+    async def __aenter__(self) -> AsyncLease:
+        self._lease = await self._coroutine
+        return self._lease
+
+    async def __aexit__(self, *_: object) -> None:
+        await self._lease.revoke()
+
+
+class AsyncLeaseKeeper:
+    """Renews the leases of an AsyncClerk, with one task for each event loop that has any."""
+
+    def __init__(self, transport: AsyncTransport) -> None:
+        self._transport = transport
+        self._renewers: dict[tuple[int, asyncio.AbstractEventLoop], _Renewer] = {}
+
+    def grant(self, ttl: op.Duration) -> AsyncLeaseGrant:
+        return AsyncLeaseGrant(self._grant(ttl))
 
     async def revoke(self, lease: AsyncLease) -> bool:
-        """One less; returns whether it was alive."""
-        lease.has_ended = True
-        self._kept.all.pop(lease.number, None)
+        lease._on_ended()  # noqa: SLF001
+        if renewer := self._renewers.get((os.getpid(), asyncio.get_running_loop())):
+            renewer.remove(lease)
+        return await self._transport.call(op.revoke(lease))
+
+    async def _grant(self, ttl: op.Duration) -> AsyncLease:
+        requested_at, seconds = time.monotonic(), op.to_milliseconds(ttl) / 1000
+        lease = AsyncLease(self, await self._transport.call(op.grant(ttl)), seconds, requested_at)
+        owner = os.getpid(), asyncio.get_running_loop()
+        self._renewers = {key: each for key, each in self._renewers.items() if each.is_running}
+        if owner not in self._renewers:
+            self._renewers[owner] = _Renewer(self._transport)
+        self._renewers[owner].add(lease, requested_at)
+        return lease
+
+
+class _Renewer:
+    def __init__(self, transport: AsyncTransport) -> None:
+        self._transport = transport
+        self._schedule = RenewalSchedule()
+        self._changed = asyncio.Event()
+        self._task = asyncio.create_task(self._run(), name="kvorum-leases")
+
+    @property
+    def is_running(self) -> bool:
+        return not self._task.done()
+
+    def add(self, lease: AsyncLease, requested_at: float) -> None:
+        self._schedule.add(lease, requested_at)
         self._changed.set()
-        return await self._clerk.revoke(lease)
+
+    def remove(self, lease: AsyncLease) -> None:
+        self._schedule.remove(lease)
+        self._changed.set()
 
     async def _run(self) -> None:
-        while self._kept.all:
+        while self._schedule and not self._transport.is_closed:
             self._changed.clear()
-            wait_s = max(0.0, self._kept.next_at - time.monotonic())
             with suppress(TimeoutError):
-                await asyncio.wait_for(self._changed.wait(), wait_s)
-            asked_at = time.monotonic()
-            due, timeout = self._kept.due(asked_at)
-            if not due:
+                async with asyncio.timeout(self._schedule.delay()):
+                    await self._changed.wait()
+            requested_at = time.monotonic()
+            leases, request = self._schedule.due(requested_at)
+            if not leases:
                 continue
             try:
-                are_alive = await self._clerk.keep_alive(*due, timeout=timeout)
-            except KvorumError:
-                self._kept.on_failed(due, time.monotonic())
+                alive = await self._transport.call(request)
+            except KvorumError as error:
+                self._schedule.on_failed(leases, error)
             else:
-                self._kept.on_renewed(due, are_alive, asked_at)
+                self._schedule.on_renewed(leases, alive, requested_at)

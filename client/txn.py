@@ -1,137 +1,122 @@
-"""Transactions that a program decides: it reads, thinks, writes, and all of it holds or nothing."""
+# Generated from client/async_txn.py by `python -m tests.unasync`. Do not edit.
+"""Interactive transactions: read, decide, and commit all writes or none."""
 
-from collections.abc import Awaitable, Callable
-from typing import Any, Self, TypeVar
+from typing import Any, Generic, Self, TypeVar, overload
 
-from ..kv.client.dialogues import Dialogue
-from ..kv.client.draft import Draft
-from ..kv.client.op import Text, key_of, value_of
+from ..actors.clerk.threaded import Transport
+from ..kv.client import op
+from ..kv.client.op import UNSET, Codec, Duration, Text, V
 from ..kv.client.outcomes import rejected
-from ..kv.commands.command import Rejected, Signed
-from ..kv.commands.delete import Delete
-from ..kv.commands.increment import Increment
-from ..kv.commands.put import Append, Put
+from ..kv.client.txn import Steps, TxnBuffer
+from ..kv.commands.command import Rejected
 from ..kv.commands.validate import SizeLimits
-from .errors import Conflict, error_of
+from .errors import Conflict, TransactionClosed, make_error
 
 T = TypeVar("T")
 
-ATTEMPTS_MAX = 32
-"""A transaction that was overtaken so often gives up: Conflict."""
 
-PAUSE_S = 0.002
-"""After each attempt it waits up to this much longer, so that one of many comes through."""
+class Transaction(Generic[V]):
+    """An optimistic transaction; see `Clerk.transact` and `Clerk.transaction`.
 
-
-class TransactionWrites:
-    """What a transaction will write; nothing is sent before its end."""
-
-    def __init__(self, draft: Draft, space: bytes | None) -> None:
-        """`space` None: that of the clerk that the transaction belongs to."""
-        self._draft = draft
-        self._space = space
-
-    def put(self, key: Text, value: Text) -> None:
-        """Set the value of a key."""
-        self._draft.write(Put(key_of(key), value_of(value)), self._space)
-
-    def append(self, key: Text, value: Text) -> None:
-        """Add to the end of a value, a missing key being empty."""
-        self._draft.write(Append(key_of(key), value_of(value)), self._space)
-
-    def increment(self, key: Text, amount: int = 1) -> None:
-        """Add to a number in decimal digits, a missing key being 0."""
-        self._draft.write(Increment(key_of(key), Signed(amount)), self._space)
-
-    def delete(self, key: Text) -> None:
-        """Remove a key."""
-        self._draft.write(Delete(key_of(key)), self._space)
-
-
-class OpenTransaction(TransactionWrites):
-    """What Clerk.transact and Clerk.transaction give a program."""
+    All reads see one revision, plus the transaction's own writes. Writes are buffered until the
+    commit, which succeeds only if nothing that was read has changed. Once it has been committed or
+    discarded, every method raises `TransactionClosed`.
+    """
 
     def __init__(
-        self, ask: Callable[[Dialogue[Any]], Any], draft: Draft, space: bytes | None = None
+        self, transport: Transport, buffer: TxnBuffer, space: bytes, codec: Codec[V]
     ) -> None:
-        super().__init__(draft, space)
-        self._ask = ask
+        self._transport = transport
+        self._buffer = buffer
+        self._space = space
+        self._codec = codec
 
-    def space(self, name: Text) -> "OpenTransaction":
-        """The same transaction for the keys of that space, or with "" for those of none."""
-        return OpenTransaction(self._ask, self._draft, self._draft.space_of(name))
+    def space(self, name: Text) -> "Transaction[V]":
+        """Return a view of this transaction on another space; "" is the default space."""
+        space = op.space_name(name) if name else b""
+        return Transaction(self._transport, self._buffer, space, self._codec)
 
-    def get(self, key: Text, default: Any = b"") -> Any:  # noqa: ANN401 - as that of a dict
-        """The value of a key, as if all writes so far were done."""
-        return self._ask(self._draft.get(key, default, self._space))
+    @overload
+    def get(self: "Transaction[bytes]", key: Text) -> bytes: ...
+    @overload
+    def get(self: "Transaction[str]", key: Text) -> str: ...
+    @overload
+    def get(self, key: Text) -> V | None: ...
+    @overload
+    def get(self, key: Text, default: T) -> V | T: ...
+    def get(self, key: Text, default: object = UNSET) -> object:
+        """Return a key's value. A missing key yields `default`, or the codec's empty value."""
+        encoded = op.encode_key(key)
+        value = self._run(self._buffer.get(encoded, self._space))
+        if value is None:
+            return self._codec.empty if default is UNSET else default
+        return op.decode_value(self._codec, encoded, value)
 
     def scan(
-        self, prefix: Text | None = None, first: Text = b"", last: Text = b""
-    ) -> list[tuple[bytes, bytes]]:
-        """The keys and values with a prefix, or from `first` up to `last`."""
-        found: list[tuple[bytes, bytes]] = self._ask(
-            self._draft.scan(prefix, first, last, self._space)
-        )
-        return found
+        self, prefix: Text | None = None, *, start: Text = b"", end: Text = b""
+    ) -> list[tuple[bytes, V]]:
+        """Return the keys and values with a prefix, or in `[start, end)`, in key order.
+
+        The commit fails if any key in the range changes, including a new one.
+        """
+        pairs = self._run(self._buffer.scan(prefix, start, end, self._space))
+        return [(key, op.decode_value(self._codec, key, value)) for key, value in pairs]
+
+    def put(self, key: Text, value: V | Text, *, ttl: Duration | None = None) -> None:
+        """Set a key's value, optionally with a TTL."""
+        self._write(op.put(key, value, ttl=ttl))
+
+    def append(self, key: Text, value: Text) -> None:
+        """Append to a key's value. A missing key counts as empty."""
+        self._write(op.append(key, value))
+
+    def increment(self, key: Text, amount: int = 1) -> None:
+        """Add to a counter. A missing key counts as 0."""
+        self._write(op.increment(key, amount))
+
+    def delete(self, key: Text) -> None:
+        """Delete a key."""
+        self._write(op.delete(key))
 
     def commit(self) -> bool:
-        """Write; False, and nothing is written, if something that was read has changed."""
-        return bool(self._ask(self._draft.commit()))
+        """Apply all writes atomically. Return False, and write nothing, on a conflict."""
+        return self._run(self._buffer.commit())
 
     def __enter__(self) -> Self:
+        self._check_open()
         return self
 
-    def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
-        if kind is None and not self.commit():
-            raise conflict()
+    def __exit__(self, error_type: type[BaseException] | None, *_: object) -> None:
+        if error_type is not None:
+            self._buffer.close()
+            return
+        if self._buffer.is_open:
+            self.commit()
+        if self._buffer.committed is False:
+            raise Conflict("a key that the transaction read has changed; nothing was written")
 
+    def __repr__(self) -> str:
+        return f"<Transaction {'open' if self._buffer.is_open else 'closed'}>"
 
-class AsyncOpenTransaction(TransactionWrites):
-    """The same for an AsyncClerk."""
+    def _write(self, request: op.Request[Any]) -> None:
+        self._check_open()
+        command: Any = op.bind(request, b"", self._codec).command
+        self._buffer.write(command, self._space)
 
-    def __init__(
-        self,
-        ask: Callable[[Dialogue[Any]], Awaitable[Any]],
-        draft: Draft,
-        space: bytes | None = None,
-    ) -> None:
-        super().__init__(draft, space)
-        self._ask = ask
+    def _run(self, steps: Steps[T]) -> T:
+        self._check_open()
+        try:
+            request = next(steps)
+            while True:
+                request = steps.send(self._transport.call(request))
+        except StopIteration as end:
+            result: T = end.value
+            return result
+        except Rejected as error:
+            raise make_error(rejected(error.code, error.limit), None, SizeLimits()) from None
 
-    def space(self, name: Text) -> "AsyncOpenTransaction":
-        """The same transaction for the keys of that space, or with "" for those of none."""
-        return AsyncOpenTransaction(self._ask, self._draft, self._draft.space_of(name))
-
-    async def get(self, key: Text, default: Any = b"") -> Any:  # noqa: ANN401 - as that of a dict
-        """The value of a key, as if all writes so far were done."""
-        return await self._ask(self._draft.get(key, default, self._space))
-
-    async def scan(
-        self, prefix: Text | None = None, first: Text = b"", last: Text = b""
-    ) -> list[tuple[bytes, bytes]]:
-        """The keys and values with a prefix, or from `first` up to `last`."""
-        found: list[tuple[bytes, bytes]] = await self._ask(
-            self._draft.scan(prefix, first, last, self._space)
-        )
-        return found
-
-    async def commit(self) -> bool:
-        """Write; False, and nothing is written, if something that was read has changed."""
-        return bool(await self._ask(self._draft.commit()))
-
-    async def __aenter__(self) -> Self:
-        return self
-
-    async def __aexit__(self, kind: type[BaseException] | None, *_: object) -> None:
-        if kind is None and not await self.commit():
-            raise conflict()
-
-
-def conflict() -> Conflict:
-    """What to raise when somebody else was faster."""
-    return Conflict(b"", "something that the transaction has read was changed: nothing was written")
-
-
-def impossible(error: Rejected) -> Exception:
-    """What to raise for a write that the transaction's own reads show to be impossible."""
-    return error_of(rejected(error.code, error.limit), (), SizeLimits())
+    def _check_open(self) -> None:
+        if not self._buffer.is_open:
+            raise TransactionClosed(
+                "this transaction has already been committed or discarded; start a new one"
+            )

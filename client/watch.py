@@ -1,140 +1,202 @@
-"""What `clerk.watch` returns: an iterator over events, for threads and for asyncio."""
+"""Watch and AsyncWatch, which drive the watch loop in kv/client/watch.py."""
 
 import asyncio
 import inspect
+import logging
 import math
+import os
 import threading
 import time
-import traceback
-from collections.abc import Callable
+from collections.abc import Callable, Generator
 from concurrent.futures import Future
 from contextlib import suppress
-from copy import copy
 from functools import partial
 from queue import Empty, SimpleQueue
-from typing import Any, Self, cast
+from typing import Any, Generic, Self
 
-from ..kv.client.op import Event, Request, WatchResponse
-from ..kv.client.router import CALLS_MAX
-from ..kv.client.watch import Watching
-from ..kv.commands.command import Command
+from ..actors.clerk.aio import AsyncTransport
+from ..actors.clerk.threaded import Transport
+from ..kv.client import op
+from ..kv.client.op import BYTES, Codec, Event, V, WatchResponse
+from ..kv.client.watch import WatchLoop, WatchRequest
 from .errors import ClerkClosed, Compacted
 
-Coming = Future[WatchResponse] | asyncio.Future[WatchResponse]
-OnEvent = Callable[[Event], object]
-OnError = Callable[[Exception], object]
+logger = logging.getLogger("kvorum")
+
+_AnyFuture = Future[WatchResponse] | asyncio.Future[WatchResponse]
 
 
-class AnyWatch:
-    """The base of both watches. Only the thread or task that takes events steps the brain."""
+class BaseWatch(Generic[V]):
+    """What both kinds of watch share. Only the consumer of the events advances the loop."""
 
-    def __init__(
-        self,
-        watching: Watching,
-        call: Callable[[Request[WatchResponse]], Coming],
-        wake: Callable[[], None],
-    ) -> None:
-        self._watching = watching
-        self._events = watching.events
-        self._call = call
-        self._wake = wake
-        self._answers: list[tuple[Request[WatchResponse], Coming]] = []  # two at most
+    def __init__(self, loop: WatchLoop, space: bytes, codec: Codec[V]) -> None:
+        self._loop = loop
+        self._events = loop.events
+        self._space = space
+        self._codec = codec
+        self._in_flight: set[_AnyFuture] = set()  # at most two
+        self._responses: list[tuple[WatchRequest, _AnyFuture]] = []
         self._error: BaseException | None = None
         self._is_closed = False
 
     @property
     def revision(self) -> int:
-        """All events up to this revision were taken: a new watch may begin after it."""
-        return self._watching.revision
+        """All events up to this revision have been consumed. To resume, watch `after` it."""
+        return self._loop.revision
 
-    def request_progress(self) -> None:
-        """Ask for a progress mark, which follows the events of all writes that are done by now."""
-        self._watching.want_mark()
+    def request_progress(self, revision: int = 0) -> None:
+        """Request a progress mark, which follows the events of all writes completed so far.
+
+        Args:
+            revision: If given, the mark follows the events up to this revision instead. That saves
+                a read if you already know the store's revision.
+        """
+        self._loop.want_mark(revision)
         self._wake()
 
     def close(self) -> None:
-        """End the iteration, or the callbacks; the clerk goes on."""
+        """Stop the watch, and end its iteration or callbacks."""
         self._is_closed = True
+        for future in list(self._in_flight):
+            with suppress(RuntimeError):  # its event loop is closed
+                future.cancel()
         self._wake()
 
-    def _turn(self) -> bool:
-        """Take answers, and ask for more if they had no event; False if the caller must wait."""
-        while self._answers:
-            self._take(*self._answers.pop(0))
+    def __repr__(self) -> str:
+        start, end = self._loop.range
+        state = " closed" if self._is_closed else ""
+        return f"<{type(self).__name__} [{start!r}, {end!r}) revision={self.revision}{state}>"
+
+    def _submit(self, request: WatchRequest) -> _AnyFuture:
+        raise NotImplementedError
+
+    def _wake(self) -> None:
+        raise NotImplementedError
+
+    def _advance(self) -> bool:
+        """Process responses and send requests. Return False if the consumer has to wait."""
+        while self._responses:
+            self._process_response(*self._responses.pop(0))
         if self._events or self._is_closed:
             return True
         if self._error is not None:
             raise self._error
-        for question in self._watching.questions(time.monotonic()):
-            self._ask(question)
-        return False
+        for request in self._loop.requests(time.monotonic()):
+            self._send(request)
+        return bool(self._events)
 
-    def _ask(self, question: Request[WatchResponse]) -> None:
+    def _send(self, request: WatchRequest) -> None:
         try:
-            self._call(question).add_done_callback(partial(self._on_done, question))
+            future = self._submit(request)
         except Exception as error:
-            self._error = error  # no answer comes, so a later turn must not wait for one
+            self._error = error  # no response will come, so later calls must not wait for one
             raise
+        self._in_flight.add(future)
+        future.add_done_callback(partial(self._on_done, request))
+        if self._is_closed:  # by another thread, which did not see this future
+            future.cancel()
 
-    def _on_done(self, question: Request[WatchResponse], answer: Coming) -> None:
-        answer.exception()  # or asyncio logs the errors of watches that nobody reads any more
-        self._answers.append((question, answer))
-        self._wake()
+    def _on_done(self, request: WatchRequest, future: _AnyFuture) -> None:
+        self._in_flight.discard(future)
+        if not future.cancelled():
+            future.exception()  # otherwise asyncio logs the error of an abandoned watch
+            self._responses.append((request, future))
+            self._wake()
 
-    def _take(self, question: Request[WatchResponse], answer: Coming) -> None:
-        error = answer.exception()
+    def _process_response(self, request: WatchRequest, future: _AnyFuture) -> None:
+        error = future.exception()
         if error is None:
-            self._watching.on_answer(question, answer.result())
+            self._loop.on_response(request, future.result())
         elif not isinstance(error, Compacted):
             self._error = error
-        elif not self._watching.on_compacted(question, error.limit):
-            error.revision = self._watching.after
+        elif not self._loop.on_compacted(request, error.limit):
+            error.revision = self._loop.after
             self._error = error
 
+    def _forget_requests(self) -> None:
+        """Start over after a fork or on a new event loop, where old responses cannot arrive."""
+        self._in_flight, self._responses = set(), []
+        self._loop.forget_requests()
 
-class Watch(AnyWatch):
-    """The events of a range, for one thread; any thread may close it or ask for a mark."""
+    def _pop_event(self) -> Event[V]:
+        event: Event[Any] = self._events.popleft()
+        codec: Codec[Any] = self._codec
+        return event if codec is BYTES else op.decode_event(event, codec)
+
+    def _pop_events(self) -> list[Event[V]]:
+        return [self._pop_event() for _ in range(len(self._events))]
+
+    def _report(self, error: Exception, on_error: Callable[[Exception], object] | None) -> None:
+        if on_error is None:
+            logger.error("%r has stopped: %s", self, error)
+        else:
+            on_error(error)
+
+
+class Watch(BaseWatch[V]):
+    """An iterator over the changes to a range of keys; see `Clerk.watch`.
+
+    One thread consumes the events. Any thread may call `close` or `request_progress`.
+    """
 
     def __init__(
-        self, watching: Watching, call: Callable[[Request[WatchResponse]], Coming]
+        self, transport: Transport, loop: WatchLoop, space: bytes, codec: Codec[V]
     ) -> None:
-        self._wakes: SimpleQueue[None] = SimpleQueue()  # a signal handler may put, too
-        super().__init__(watching, call, self._wake_thread)
+        super().__init__(loop, space, codec)
+        self._transport = transport
+        self._process = os.getpid()
+        self._wakeups: SimpleQueue[None] = SimpleQueue()  # safe to use in a signal handler
+        if not loop.has_started:
+            loop.take(transport.call(op.bind(loop.next(), space, BYTES)))
 
-    def poll(self, timeout: float = math.inf) -> Event | None:
-        """The next event; None after so many seconds without one, or if the watch is closed."""
-        deadline = time.monotonic() + timeout
-        while not (self._events or self._turn()):
-            now = time.monotonic()
-            if now >= deadline:
-                return None
-            wait_s = max(0, min(deadline, self._watching.mark_at) - now)
-            with suppress(Empty):
-                self._wakes.get(timeout=None if wait_s == math.inf else wait_s)
-        return None if self._is_closed else self._events.popleft()
+    def poll(self, timeout: float = math.inf) -> Event[V] | None:
+        """Return the next event, or None if the timeout passes or the watch is closed.
 
-    def each(self, callback: OnEvent, on_error: OnError = traceback.print_exception) -> Self:
-        """Call a function with each event, on a thread of its own; an error ends that."""
+        Raises:
+            Compacted: Events were compacted before this watch received them.
+            DecodeError: The codec cannot decode the event. The watch continues after it.
+        """
+        return self._pop_event() if self._wait(timeout) else None
+
+    def poll_batch(self, timeout: float = math.inf) -> list[Event[V]]:
+        """Like `poll`, but return all received events. A revision is never split across batches."""
+        return self._pop_events() if self._wait(timeout) else []
+
+    def each(
+        self,
+        callback: Callable[[Event[V]], object],
+        on_error: Callable[[Exception], object] | None = None,
+    ) -> Self:
+        """Call a function for each event, on a new thread. Return the watch.
+
+        Args:
+            callback: Called with each event. If it raises, the exception goes to the `kvorum`
+                logger and the watch continues.
+            on_error: Called if the watch itself fails, for example with `Compacted`. By default
+                the error is logged.
+        """
 
         def run() -> None:
             try:
                 with self, suppress(ClerkClosed):
-                    for event in self:
-                        callback(event)
-            except Exception as error:  # noqa: BLE001 - the program is told
-                on_error(error)
+                    while self._wait(math.inf):
+                        try:
+                            callback(self._pop_event())
+                        except Exception:
+                            logger.exception("the callback of %r failed", self)
+            except Exception as error:  # noqa: BLE001 - passed to the application
+                self._report(error, on_error)
 
-        threading.Thread(target=run, name="watch", daemon=True).start()
+        threading.Thread(target=run, name="kvorum-watch", daemon=True).start()
         return self
 
     def __iter__(self) -> Self:
         return self
 
-    def __next__(self) -> Event:
-        event = self.poll()
-        if event is None:
+    def __next__(self) -> Event[V]:
+        if not self._wait(math.inf):
             raise StopIteration
-        return event
+        return self._pop_event()
 
     def __enter__(self) -> Self:
         return self
@@ -142,113 +204,167 @@ class Watch(AnyWatch):
     def __exit__(self, *_: object) -> None:
         self.close()
 
-    def _wake_thread(self) -> None:
-        if self._wakes.empty():
-            self._wakes.put(None)
+    def _wait(self, timeout: float) -> bool:
+        """Wait until there is an event. Return False on timeout, or if the watch is closed."""
+        deadline = time.monotonic() + timeout
+        if self._process != os.getpid():
+            self._process, self._wakeups = os.getpid(), SimpleQueue()
+            self._forget_requests()
+        while not (self._events or self._advance()):
+            self._transport.check_may_block()
+            now = time.monotonic()
+            if now >= deadline:
+                return False
+            wait_s = max(0, min(deadline, self._loop.mark_at) - now)
+            with suppress(Empty):
+                self._wakeups.get(timeout=None if wait_s == math.inf else wait_s)
+        return not self._is_closed
+
+    def _submit(self, request: WatchRequest) -> Future[WatchResponse]:
+        return self._transport.submit(op.bind(request, self._space, BYTES))
+
+    def _wake(self) -> None:
+        if self._wakeups.empty():
+            self._wakeups.put(None)
 
 
-class SharedReads:
-    """Lets the watches of one AsyncClerk share a call and its events, if they ask the same."""
+class AsyncWatch(BaseWatch[V]):
+    """An async iterator over the changes to a range of keys; see `AsyncClerk.watch`.
 
-    def __init__(
-        self, call: Callable[[Request[WatchResponse]], asyncio.Future[WatchResponse]]
-    ) -> None:
-        self._call = call
-        self._waiting: dict[Command, list[asyncio.Future[WatchResponse]]] = {}
-
-    def call(self, request: Request[WatchResponse]) -> asyncio.Future[WatchResponse]:
-        """Return a future that one watch may cancel; at most CALLS_MAX watches share a call."""
-        loop, waiting = asyncio.get_running_loop(), self._waiting.get(request.command)
-        is_apart = waiting and (len(waiting) >= CALLS_MAX or waiting[0].get_loop() is not loop)
-        if request.level != "wait" or is_apart:
-            return self._call(request)
-        if waiting is None:
-            self._call(request).add_done_callback(partial(self._on_done, request.command))
-            waiting = self._waiting[request.command] = []
-        waiting.append(loop.create_future())
-        return waiting[-1]
-
-    def _on_done(self, command: Command, answer: asyncio.Future[WatchResponse]) -> None:
-        error = answer.exception()
-        for future in self._waiting.pop(command):
-            if future.done():
-                continue
-            if error is None:
-                future.set_result(answer.result())
-            else:
-                future.set_exception(copy(error))  # each watch adds its revision
-
-
-class AsyncWatch(AnyWatch):
-    """The events of a range, for one task; any task may close it or ask for a mark."""
+    One task consumes the events. Any task may call `close` or `request_progress`. Awaiting the
+    watch, or entering its `async with` block, waits until it has started, so that it reports every
+    later write.
+    """
 
     def __init__(
-        self, watching: Watching, call: Callable[[Request[WatchResponse]], Coming]
+        self, transport: AsyncTransport, loop: WatchLoop, space: bytes, codec: Codec[V]
     ) -> None:
-        super().__init__(watching, call, self._wake_task)
-        self._loop = asyncio.get_running_loop()
-        self._woken: asyncio.Future[Any] = self._loop.create_future()
+        super().__init__(loop, space, codec)
+        self._transport = transport
+        self._event_loop = asyncio.get_running_loop()
+        self._wakeup: asyncio.Future[None] = self._event_loop.create_future()
         self._timer: asyncio.TimerHandle | None = None
-        self._turn()  # start now, not when the program asks for the first event
+        self._task: asyncio.Task[None] | None = None
+        self._advance()  # start now, not when the first event is requested
 
-    def each(self, callback: OnEvent, on_error: OnError = traceback.print_exception) -> Self:
-        """Call a function or await a coroutine with each event, in a task; an error ends that."""
+    async def poll(self, timeout: float = math.inf) -> Event[V] | None:
+        """Return the next event, or None if the timeout passes or the watch is closed.
+
+        Raises:
+            Compacted: Events were compacted before this watch received them.
+            DecodeError: The codec cannot decode the event. The watch continues after it.
+        """
+        return self._pop_event() if await self._wait(timeout) else None
+
+    async def poll_batch(self, timeout: float = math.inf) -> list[Event[V]]:
+        """Like `poll`, but return all received events. A revision is never split across batches."""
+        return self._pop_events() if await self._wait(timeout) else []
+
+    def each(
+        self,
+        callback: Callable[[Event[V]], object],
+        on_error: Callable[[Exception], object] | None = None,
+    ) -> Self:
+        """Call a function or await a coroutine for each event, in a new task. Return the watch.
+
+        Args:
+            callback: Called with each event. If it raises, the exception goes to the `kvorum`
+                logger and the watch continues.
+            on_error: Called if the watch itself fails, for example with `Compacted`. By default
+                the error is logged.
+        """
 
         async def run() -> None:
             try:
-                async for event in self:
-                    if inspect.isawaitable(called := callback(event)):
-                        await called
+                while await self._wait(math.inf):
+                    try:
+                        if inspect.isawaitable(result := callback(self._pop_event())):
+                            await result
+                    except Exception:
+                        logger.exception("the callback of %r failed", self)
             except ClerkClosed:
                 return
-            except Exception as error:  # noqa: BLE001 - the program is told
-                on_error(error)
+            except Exception as error:  # noqa: BLE001 - passed to the application
+                self._report(error, on_error)
 
-        self._task = self._loop.create_task(run())  # a loop keeps weak references
+        self._task = asyncio.create_task(run(), name="kvorum-watch")
+        _tasks.add(self._task)
+        self._task.add_done_callback(_tasks.discard)
         return self
+
+    async def aclose(self) -> None:
+        """Stop the watch, like `close`."""
+        self.close()
 
     def __aiter__(self) -> Self:
         return self
 
-    async def __anext__(self) -> Event:
-        watching = self._watching
-        if not (self._events or self._is_closed or self._error) and watching.is_plain:
-            # Awaiting the answer itself saves a third of the time where many watches share it.
-            self._woken = cast("asyncio.Future[Any]", self._call(watching.next()))
-            try:
-                if news := await self._woken:
-                    self._events += watching.take(news)
-            except Compacted as error:
-                error.revision = watching.after
-                raise
-        while not (self._events or self._turn()):
-            await self._sleep()
-        if self._is_closed:
+    async def __anext__(self) -> Event[V]:
+        if not await self._wait(math.inf):
             raise StopAsyncIteration
-        return self._events.popleft()
+        return self._pop_event()
+
+    def __await__(self) -> Generator[Any, None, Self]:
+        return self.__aenter__().__await__()
 
     async def __aenter__(self) -> Self:
-        """Wait until the watch has begun: it hears every write that the block makes."""
-        while not (self._watching.is_begun or self._is_closed):
-            if not (self._answers or self._error):
-                await asyncio.shield(self._sleep())  # the task of `each` may wait for the same
-            self._turn()
+        while not (self._loop.has_started or self._is_closed):
+            if not (self._responses or self._error):
+                await asyncio.shield(self._sleep(math.inf))  # the task of `each` waits for it too
+            self._advance()
         return self
 
     async def __aexit__(self, *_: object) -> None:
         self.close()
 
-    def _sleep(self) -> asyncio.Future[None]:
-        """A future that completes when the watch has something to do."""
-        if self._woken.done():
-            self._woken = self._loop.create_future()
+    async def _wait(self, timeout: float) -> bool:
+        """Wait until there is an event. Return False on timeout, or if the watch is closed."""
+        if self._events:
+            return not self._is_closed
+        if self._event_loop is not asyncio.get_running_loop():
+            self._event_loop = asyncio.get_running_loop()
+            self._wakeup = self._event_loop.create_future()
+            self._forget_requests()
+        if timeout == math.inf and self._loop.is_simple and not (self._error or self._is_closed):
+            await self._receive_directly()
+        deadline = time.monotonic() + timeout
+        while not (self._events or self._advance()):
+            if time.monotonic() >= deadline:
+                return False
+            await self._sleep(deadline)
+        return not self._is_closed
+
+    async def _receive_directly(self) -> None:
+        """Await the response itself, which saves a third of the time if many watches share it."""
+        future: asyncio.Future[Any] = self._submit(self._loop.next())
+        self._wakeup = future
+        try:
+            if response := await future:
+                self._events += self._loop.take(response)
+            else:  # woken by `close` or `request_progress`
+                future.cancel()
+        except Compacted as error:
+            error.revision = self._loop.after
+            raise
+
+    def _sleep(self, deadline: float) -> asyncio.Future[None]:
+        """Return a future that completes when the watch has something to do."""
+        if self._wakeup.done():
+            self._wakeup = self._event_loop.create_future()
         if self._timer is not None:
             self._timer.cancel()
-        if self._watching.mark_at != math.inf:
-            wait_s = self._watching.mark_at - time.monotonic()
-            self._timer = self._loop.call_later(wait_s, self._wake_task)
-        return self._woken
+        wake_at = min(deadline, self._loop.mark_at)
+        if wake_at != math.inf:
+            self._timer = self._event_loop.call_later(wake_at - time.monotonic(), self._wake)
+        return self._wakeup
 
-    def _wake_task(self) -> None:
-        if not self._woken.done():
-            self._woken.set_result(None)
+    def _submit(self, request: WatchRequest) -> asyncio.Future[WatchResponse]:
+        return self._transport.submit_shared(op.bind(request, self._space, BYTES))
+
+    def _wake(self) -> None:
+        if not (self._wakeup.done() or self._event_loop.is_closed()):
+            self._wakeup.set_result(None)
+
+
+_tasks: set[asyncio.Task[None]] = set()
+"""Keeps the tasks of `each` alive, because an event loop holds only weak references."""

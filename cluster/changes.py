@@ -10,7 +10,7 @@ from itertools import count
 from pathlib import Path
 from typing import NamedTuple, Protocol
 
-from ..client.arguments import Target
+from ..client import Target
 from ..client.clerk import Clerk
 from ..client.errors import Unavailable
 from ..config import (
@@ -122,7 +122,7 @@ class MemberChanges:
             raise ConfigError(f"{name} is the last voter and cannot be removed")
         self._check(partial(safety.removal_risk, node_id=node_id, name=name))
         with self._clerk(excluding=node_id) as clerk:
-            clerk.remove_member(node_id)
+            clerk.admin.remove_member(node_id)
         for snapshot in self._poller.poll_for(REMOVAL_TIMEOUT_S):
             # Also wait for the supervisor to release the node, so that its data can be deleted.
             if not (snapshot.is_member(node_id) or (node and node.name in self._cluster.reports())):
@@ -205,7 +205,7 @@ class MemberChanges:
         if self._is_down(node.node_id):
             raise ConfigError(f"{name} cannot become the leader: it is not responding")
         with self._clerk() as clerk:
-            clerk.lead(node.node_id)
+            clerk.admin.transfer_leadership(node.node_id)
         for snapshot in self._poller.poll_for(TRANSFER_TIMEOUT_S):
             if snapshot.leader == node.node_id:
                 return ChangeResult(f"{name} is the leader", node)
@@ -244,10 +244,9 @@ class MemberChanges:
         """Record the node's address and role in the desired membership."""
         others = self._snapshot.statuses.keys() - {node.node_id}
         with self._clerk(excluding=node.node_id if others else 0) as clerk:
-            if voter:
-                clerk.set_member(node.node_id, node.name, node.client, node.peer)
-            else:
-                clerk.set_learner(node.node_id, node.name, node.client, node.peer)
+            clerk.admin.set_member(
+                node.node_id, node.name, node.client, node.peer, learner=not voter
+            )
 
     def _clerk(self, excluding: int = 0) -> Clerk:
         """Connect to the responding nodes, except one that is joining or leaving."""

@@ -2,11 +2,19 @@
 
 import time
 from collections.abc import Callable, Iterator, Mapping
+from contextlib import suppress
 from typing import NamedTuple, Self
 
 from ..actors.host.members_file import write_members_file
 from ..actors.net.curve import encryption_of
-from ..client.status import Answer, StatusPoller, ask_counters, is_from, latest_members, leadership
+from ..client import Clerk, NotApplied, Target
+from ..client.status import (
+    NodeReport,
+    StatusPoller,
+    is_from,
+    latest_members,
+    leadership,
+)
 from ..config import ConfigError, NodeAddress
 from ..messages.client import ListedMember, Status
 from ..messages.hello import MemberStage
@@ -108,7 +116,7 @@ class MembersPoller:
         self._known = self._known.merge(listed, self._nodes)
         if (nodes := self._known.nodes(self._nodes)) != self._nodes:
             self._nodes = nodes
-            self._poller.find(self._endpoints())
+            self._poller.set_endpoints(self._endpoints())
         responses = {node.node_id: self._response(node) for node in self._nodes}
         return MembersSnapshot(
             {node.node_id: node for node in (*self._known.removed, *self._nodes)},
@@ -161,8 +169,7 @@ class MembersPoller:
                 checked_at = now
                 self._check_started(node)
                 if status:
-                    counters = ask_counters(node.client, COUNTERS_TIMEOUT_S, self._encryption)
-                    received = (counters or {}).get("snapshot_bytes", received)
+                    received = self._counters(node).get("snapshot_bytes", received)
             if (applied, received) != before:
                 progressed_at = now
             on_progress(CatchUpProgress(node.name, applied, snapshot.commit_index, received))
@@ -170,12 +177,17 @@ class MembersPoller:
 
     def discard_responses(self) -> None:
         """Drop cached responses, which may come from a process that has since exited."""
-        self._poller.find({})
-        self._poller.find(self._endpoints())
+        self._poller.set_endpoints({})
+        self._poller.set_endpoints(self._endpoints())
 
     def save(self) -> None:
         """Write the membership learned so far to members.json."""
         write_members_file(self._cluster.data, self._known)
+
+    def _counters(self, node: NodeAddress) -> dict[str, int]:
+        with Clerk(Target([node.client], None, self._encryption)) as clerk, suppress(NotApplied):
+            return clerk.admin.counters(node.client, timeout=COUNTERS_TIMEOUT_S)
+        return {}
 
     def _check_started(self, node: NodeAddress) -> None:
         report = self._cluster.reports().get(node.name)
@@ -185,8 +197,8 @@ class MembersPoller:
     def _endpoints(self) -> dict[str, str]:
         return {node.name: node.client for node in self._nodes}
 
-    def _response(self, node: NodeAddress) -> Answer | None:
+    def _response(self, node: NodeAddress) -> NodeReport | None:
         """Return the node's response, ignoring any other process that listens on its port."""
-        response, name = self._poller.answer(node.name), self._cluster.config.cluster
+        response, name = self._poller.report(node.name), self._cluster.config.cluster
         is_ours = response is not None and is_from(response.status, name, self._cluster_id, node)
         return response if is_ours else None

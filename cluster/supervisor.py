@@ -7,7 +7,14 @@ from typing import NamedTuple, Protocol
 from ..actors.host.members_file import read_members_file, write_members_file
 from ..actors.net.curve import encryption_of
 from ..actors.net.keys import read_key
-from ..client.status import Answer, Leadership, StatusPoller, is_from, latest_members, leadership
+from ..client.status import (
+    Leadership,
+    NodeReport,
+    StatusPoller,
+    is_from,
+    latest_members,
+    leadership,
+)
 from ..config import Config, NodeAddress
 from ..messages.access import operator_secret
 from ..messages.client import Status
@@ -205,7 +212,7 @@ class Supervisor:
             self._known_members = known
             previous = self._config.nodes
             self._config = self._config.with_nodes(known.nodes(previous))
-            self._poller.find(_endpoints(self._config))
+            self._poller.set_endpoints(_endpoints(self._config))
             self._reconcile_children(set(previous), now)
 
     def _reconcile_children(self, previous: set[NodeAddress], now: float) -> None:
@@ -245,9 +252,9 @@ class Supervisor:
             return NodeView(node, child.state, child.pid, response)
         return NodeView(node, None, response.status.pid if response else None, response)
 
-    def _response(self, node: NodeAddress) -> Answer | None:
+    def _response(self, node: NodeAddress) -> NodeReport | None:
         """Return the node's response, unless it is from another cluster or an earlier process."""
-        response, child = self._poller.answer(node.name), self._children.get(node.name)
+        response, child = self._poller.report(node.name), self._children.get(node.name)
         cluster, cluster_id = self._config.cluster, self._known_members.cluster_id
         if response is None or not is_from(response.status, cluster, cluster_id, node):
             return None
@@ -296,7 +303,7 @@ class Supervisor:
         """Wait briefly for every node to respond or exit, so that startup can report failures."""
         self._serving_since = min(self._serving_since, now)
         return now - self._serving_since >= STRAGGLER_WAIT_S or all(
-            child.state not in SERVING_STATES or self._poller.answer(name)
+            child.state not in SERVING_STATES or self._poller.report(name)
             for name, child in self._children.items()
         )
 

@@ -16,11 +16,12 @@ from typing import Self
 
 from ..actors.net.curve import encryption_of
 from ..actors.net.keys import make_key
-from ..client.arguments import TIMEOUT_S, Target
+from ..client import Target
 from ..client.async_clerk import AsyncClerk
 from ..client.clerk import Clerk
 from ..client.errors import KvorumError
-from ..client.status import ask_all, leadership
+from ..client.status import leadership, poll_once
+from ..client.target import TIMEOUT_S
 from ..config import ConfigError, load, local_nodes
 from .child import REFUSED_CODE
 from .logs import log_path
@@ -93,18 +94,18 @@ class Cluster:
 
     def clerk(self, timeout: float = TIMEOUT_S) -> Clerk:
         """Create a client with this request timeout. The caller must close it."""
-        return Clerk(self._target, timeout)
+        return Clerk(self._target, timeout=timeout)
 
     def async_clerk(self, timeout: float = TIMEOUT_S) -> AsyncClerk:
         """Create an asyncio client, which the caller must close."""
-        return AsyncClerk(self._target, timeout)
+        return AsyncClerk(self._target, timeout=timeout)
 
     def leader(self, timeout: float = 10.0) -> str:
         """Return the leader's name, or raise `ClusterFailed` if there is none in time."""
         deadline = time.monotonic() + timeout
         endpoints = dict(zip(self.names, self.endpoints, strict=True))
         while time.monotonic() < deadline:
-            responses = ask_all(endpoints, 0.2, self._target.encryption)
+            responses = poll_once(endpoints, 0.2, self._target.encryption)
             leader = leadership(response.status for response in responses.values()).leader
             if leader:
                 return leader

@@ -7,13 +7,13 @@ from typing import NamedTuple, Self
 from ..actors.host.members_file import KnownMembers, Nodes
 from ..actors.net.curve import Encryption, encryption_of
 from ..client.status import (
-    Answer,
     Leadership,
+    NodeReport,
     StatusPoller,
-    ask_all,
     is_from,
     latest_members,
     leadership,
+    poll_once,
 )
 from ..config import ConfigError, NodeAddress, member_address
 from ..messages.client import ListedMember, Status
@@ -33,7 +33,7 @@ class NodeView(NamedTuple):
     address: NodeAddress
     state: ChildState | None  # None unless this machine's supervisor manages the node
     pid: int | None
-    response: Answer | None  # None if the node did not respond
+    response: NodeReport | None  # None if the node did not respond
     startup_error: str = ""
 
 
@@ -115,7 +115,7 @@ class StatusReader:
             OperationError: None of the endpoints responded.
         """
         by_name = {endpoint: endpoint for endpoint in endpoints}
-        responses = ask_all(by_name, STATUS_TIMEOUT_S, encryption)
+        responses = poll_once(by_name, STATUS_TIMEOUT_S, encryption)
         if not responses:
             raise OperationError(f"no node responded at {', '.join(by_name)}")
         nodes: dict[int, NodeAddress] = {}
@@ -130,11 +130,11 @@ class StatusReader:
         """Query every node once."""
         reports = self._reports()
         endpoints = _endpoints(self._nodes, reports)
-        responses = ask_all(endpoints, STATUS_TIMEOUT_S, self._encryption)
+        responses = poll_once(endpoints, STATUS_TIMEOUT_S, self._encryption)
         self._discover_members(responses)
         if (all_endpoints := _endpoints(self._nodes, reports)) != endpoints:
             # Query all of them again, so that the responses are from the same moment.
-            responses = ask_all(all_endpoints, STATUS_TIMEOUT_S, self._encryption)
+            responses = poll_once(all_endpoints, STATUS_TIMEOUT_S, self._encryption)
         return self._view(reports, responses)
 
     def watch(self, interval_s: float, *, with_counters: bool) -> Iterator[ClusterView]:
@@ -146,22 +146,22 @@ class StatusReader:
                     self._configured = self._local.known_members().nodes(self._configured)
                 deadline = time.monotonic() + interval_s
                 while (remaining_s := deadline - time.monotonic()) > 0:
-                    self._discover_members(poller.answers())
-                    poller.find(_endpoints(self._nodes, {}))
+                    self._discover_members(poller.reports())
+                    poller.set_endpoints(_endpoints(self._nodes, {}))
                     poller.turn(wait_s=remaining_s)
-                yield self._view(self._reports(), poller.answers())
+                yield self._view(self._reports(), poller.reports())
         finally:
             poller.close()
 
     def _reports(self) -> Report:
         return self._local.reports() if self._local else {}
 
-    def _discover_members(self, responses: Mapping[str, Answer]) -> None:
+    def _discover_members(self, responses: Mapping[str, NodeReport]) -> None:
         if listed := self._view({}, responses).listed:
             addresses = (member_address(member) for member in listed if member.kind != "removed")
             self._nodes = KnownMembers("", tuple(filter(None, addresses))).nodes(self._configured)
 
-    def _view(self, reports: Report, responses: Mapping[str, Answer]) -> ClusterView:
+    def _view(self, reports: Report, responses: Mapping[str, NodeReport]) -> ClusterView:
         nodes = []
         for address in self._nodes:
             response, report = responses.get(address.name), reports.get(address.name)
@@ -176,9 +176,11 @@ class StatusReader:
         return ClusterView(self._name, leadership(statuses), tuple(nodes), configured)
 
 
-def query_nodes(cluster: ClusterHandle, timeout_s: float = STATUS_TIMEOUT_S) -> dict[str, Answer]:
+def query_nodes(
+    cluster: ClusterHandle, timeout_s: float = STATUS_TIMEOUT_S
+) -> dict[str, NodeReport]:
     """Return the responses from the cluster's client ports by node name, whoever sent them."""
-    return ask_all(_endpoints(cluster.config.nodes, {}), timeout_s, encryption_of(cluster.config))
+    return poll_once(_endpoints(cluster.config.nodes, {}), timeout_s, encryption_of(cluster.config))
 
 
 def check_identity(cluster: ClusterHandle) -> None:

@@ -57,10 +57,14 @@ class ErrorCode(IntEnum):
     QUOTA_EXCEEDED = 26, "the NOSPACE alarm is active; delete keys, compact, then disarm the alarm"
 
     # Detected by the client; these never appear on the wire.
-    UNAVAILABLE = 64, "no leader responded before the timeout"
+    UNAVAILABLE = 64, "no leader responded before the timeout; the cluster may have no quorum"
     ENCRYPTED = 65, "the servers require encryption; pass the cluster's public_key"
     NOT_ENCRYPTED = 66, "the servers do not use encryption, but this client requires it"
     HUNG_UP = 67, "the servers closed the connection; they are starting, or public_key is wrong"
     QUEUE_FULL = 68, "this client has too many pending requests"
     NO_DESCRIPTOR = 69, "the process is out of file descriptors; raise `ulimit -n`"
     CLOSED = 70, "the client is closed"
+    CONNECTION_REFUSED = 71, "connection refused; check the port and that the cluster is running"
+    UNKNOWN_HOST = 72, "the host name cannot be resolved; check its spelling"
+    UNREACHABLE = 73, "no server is reachable; check the addresses, the network and the nodes"
+    NOT_RESPONDING = 74, "the servers accept connections but do not respond"

@@ -14,6 +14,7 @@ from contextlib import suppress
 from functools import wraps
 from typing import Any, Concatenate, Generic, ParamSpec, Protocol, Self, TypeVar, cast, overload
 
+from ..client import op
 from ..client.async_clerk import AsyncClerk
 from ..client.clerk import Clerk
 from ..client.errors import Compacted, KvorumError, NotApplied
@@ -63,8 +64,8 @@ class Recipe(Generic[AnyClerk]):
         while not events:
             timeout = max(0.0, deadline - time.monotonic())
             try:
-                after, events = yield self.clerk.changes(
-                    first, last, after, puts=puts, level="wait", timeout=timeout
+                after, events = yield self.clerk.call(
+                    op.changes(first, last, after, puts=puts, consistency="wait", timeout=timeout)
                 )
             except Compacted:
                 return  # nobody knows whether it was changed: look again

@@ -3,10 +3,11 @@
 import math
 import threading
 from collections.abc import ItemsView, Iterable, Iterator, Mapping, ValuesView
-from typing import Any, NamedTuple, Self
+from typing import Any, Literal, NamedTuple, Self
 
+from ..client import op
 from ..client.errors import ClerkClosed, Compacted, KvorumError, TooLarge
-from ..kv.client.op import Event, Text, range_of, value_of
+from ..kv.client.op import Event, Text, key_range, to_bytes
 from .both_clerks import AnyClerk, Recipe, Steps, for_both_clerks
 
 
@@ -22,7 +23,7 @@ class Cache(Recipe[AnyClerk], Mapping[Any, bytes]):
 
     def __init__(self, clerk: AnyClerk, prefix: Text = "") -> None:
         super().__init__(clerk)
-        self._range = range_of(prefix)
+        self._range = key_range(prefix)
         self._state = State(0, {})
         self._is_changing = threading.Lock()
         self._end = "the cache was not opened"
@@ -35,12 +36,12 @@ class Cache(Recipe[AnyClerk], Mapping[Any, bytes]):
     @for_both_clerks
     def refresh(self) -> Steps[None]:
         """Have all that was written before this call."""
-        revision, _ = yield self.clerk.changes()
+        revision, _ = yield self.clerk.call(op.changes())
         while self.revision < revision:
             yield from self._catch_up("linearizable")
 
     def __getitem__(self, key: Text) -> bytes:
-        return self._current.values[value_of(key)]
+        return self._current.values[to_bytes(key)]
 
     def __iter__(self) -> Iterator[bytes]:
         return iter(self._current.values)
@@ -78,7 +79,7 @@ class Cache(Recipe[AnyClerk], Mapping[Any, bytes]):
     @property
     def _current(self) -> State:
         if self._end:
-            raise ClerkClosed(b"", self._end)  # the state may be old
+            raise ClerkClosed(self._end)  # the state may be old
         return self._state
 
     def _follow(self) -> Steps[None]:
@@ -86,14 +87,16 @@ class Cache(Recipe[AnyClerk], Mapping[Any, bytes]):
             while True:
                 yield from self._catch_up("wait", math.inf)
         except KvorumError as error:
-            self._end = error.reason
+            self._end = error.message
 
-    def _catch_up(self, level: str, timeout: float | None = None) -> Steps[None]:
+    def _catch_up(
+        self, level: Literal["linearizable", "wait"], timeout: float | None = None
+    ) -> Steps[None]:
         """Take the next changes."""
         before, values = self._current
         try:
-            revision, events = yield self.clerk.changes(
-                *self._range, before, level=level, timeout=timeout
+            revision, events = yield self.clerk.call(
+                op.changes(*self._range, before, consistency=level, timeout=timeout)
             )
         except (Compacted, TooLarge):  # it was away for too long, or this is too much at a time
             yield from self._load(timeout)
@@ -105,7 +108,9 @@ class Cache(Recipe[AnyClerk], Mapping[Any, bytes]):
         revision, rest = 0, self._range
         values: dict[bytes, bytes] = {}
         while rest:
-            revision, items, rest = yield self.clerk.page(*rest, revision, timeout=timeout)
+            revision, items, rest = yield self.clerk.call(
+                op.page(*rest, revision=revision, timeout=timeout)
+            )
             values |= {item.key: item.value for item in items}
         self._take(State(revision, values))
 

@@ -5,7 +5,7 @@ from typing import Self
 
 from ..client.errors import LeaseExpired
 from ..kv.client import op
-from ..kv.client.op import Text, range_of, value_of
+from ..kv.client.op import Text, key_range, to_bytes
 from .both_clerks import AnyClerk, Recipe, Steps, for_both_clerks
 from .lock import Lock
 
@@ -27,14 +27,14 @@ class Election(Lock[AnyClerk]):
     ) -> None:
         """The value is what others learn of this candidate when it leads, such as its address."""
         super().__init__(clerk, name, ttl=ttl, timeout=timeout)
-        self._value = value_of(value)
+        self._value = to_bytes(value)
 
     @for_both_clerks
     def proclaim(self, value: Text) -> Steps[None]:
         """Tell everybody another value; LeaseExpired, if this candidate does not lead any more."""
         telling = op.put(self.key, value, keep_lease=True)
         if not (yield self.clerk.txn(when=[self.fence], then=[telling])).succeeded:
-            raise LeaseExpired(self.key, "another candidate may lead")
+            raise LeaseExpired("another candidate may lead", key=self.key)
 
     @for_both_clerks
     def leader(self) -> Steps[bytes | None]:
@@ -52,14 +52,18 @@ class Leaders(Recipe[AnyClerk]):
 
     def __init__(self, clerk: AnyClerk, line: bytes) -> None:
         super().__init__(clerk)
-        self._line = range_of(line)
+        self._line = key_range(line)
         self._told = 0, b""
 
     @for_both_clerks
     def __next__(self) -> Steps[bytes]:
         while True:
-            revision, _ = yield self.clerk.changes()  # what comes after it wakes us
-            for leader in (yield self.clerk.sort(None, *self._line, by="create_revision", limit=1)):
+            revision, _ = yield self.clerk.call(op.changes())  # what comes after it wakes us
+            for leader in (
+                yield self.clerk.sort(
+                    start=self._line[0], end=self._line[1], by="create_revision", limit=1
+                )
+            ):
                 if self._told != (leader.create_revision, leader.value):
                     self._told = leader.create_revision, leader.value
                     return self._told[1]

@@ -1,7 +1,7 @@
 """What one client has, and nobody else, as long as its lease lives."""
 
 from ..kv.client import op
-from ..kv.client.op import Text, value_of
+from ..kv.client.op import Text, to_bytes
 from ..kv.commands.transaction import Compare
 from .both_clerks import AnyClerk, AnyLease, Recipe
 
@@ -24,12 +24,12 @@ class Holding(Recipe[AnyClerk]):
     @property
     def fence(self) -> Compare:
         """For `when` of a transaction: it writes only if this is not lost, whatever was paused."""
-        return op.lease(self.key) == self.lease.number
+        return op.lease(self.key) == self.lease.id
 
 
 def prefix_of(name: Text, kind: bytes) -> bytes:
     """What the keys of a lock or a queue begin with, and those of no other one."""
-    given = value_of(name)
+    given = to_bytes(name)
     if b"//" in given + b"/":
         raise ValueError(f"a name contains no // and ends with no /: {name!r} does")
     return b"%s//%s/" % (given, kind)

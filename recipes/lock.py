@@ -44,7 +44,7 @@ class Lock(Holding[AnyClerk]):
     def release(self) -> Steps[None]:
         """Let the next one have it; LeaseExpired, if this one had lost it."""
         if not (yield self.lease.revoke()):
-            raise LeaseExpired(self.key, "the lock was lost before its release")
+            raise LeaseExpired("the lock was lost before its release", key=self.key)
 
     @for_both_clerks
     def __enter__(self) -> Steps[Self]:
@@ -63,7 +63,7 @@ class Lock(Holding[AnyClerk]):
 
     def _wait_in_line(self, deadline: float, lease: AnyLease) -> Steps[int]:
         """Until no key is older than ours; the same transaction shows that our lease lives (S5)."""
-        key = self._line + b"%016x" % lease.number
+        key = self._line + b"%016x" % lease.id
         place = 0  # not known yet, but ours is the last one
         while True:
             done = yield self.clerk.txn(

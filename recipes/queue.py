@@ -15,7 +15,7 @@ from typing import Any, Self
 
 from ..client.errors import KvorumError, LeaseExpired
 from ..kv.client import op
-from ..kv.client.op import Request, Text, range_of
+from ..kv.client.op import Request, Text, key_range
 from .both_clerks import AnyClerk, AnyLease, Recipe, Steps, for_both_clerks
 from .holding import Holding, prefix_of
 
@@ -41,7 +41,7 @@ class Queue(Recipe[AnyClerk]):
     @for_both_clerks
     def put(self, value: Text) -> Steps[None]:
         """Add a job, behind all that were added before this call."""
-        revision, _ = yield self.clerk.changes()  # later than in the key of any of those
+        revision, _ = yield self.clerk.call(op.changes())  # later than in the key of any of those
         key = self._prefix + b"%016x-%016x" % (revision, secrets.randbits(64))
         yield self.clerk.put(key, value)
 
@@ -52,7 +52,7 @@ class Queue(Recipe[AnyClerk]):
         while True:
             revision, free = yield from self._free_jobs()
             if not free:
-                yield from self._wait_for_change(*range_of(self._prefix), revision, deadline)
+                yield from self._wait_for_change(*key_range(self._prefix), revision, deadline)
                 continue
             with suppress(LeaseExpired):  # this process was paused
                 if job := (yield from self._with_lease(self._ttl, partial(self._take_one, free))):
@@ -67,11 +67,11 @@ class Queue(Recipe[AnyClerk]):
 
     def _free_jobs(self) -> Steps[tuple[int, list[bytes]]]:
         """The keys of the first ones, and the revision at which they were free."""
-        revision, rest = 0, range_of(self._prefix)
+        revision, rest = 0, key_range(self._prefix)
         keys: list[bytes] = []
         while True:
-            revision, items, rest = yield self.clerk.page(
-                *rest, revision, PAGE_KEYS, keys_only=True
+            revision, items, rest = yield self.clerk.call(
+                op.page(*rest, revision=revision, limit=PAGE_KEYS, keys_only=True)
             )
             # The last key of a page waits for the next page: that may begin with its worker's key.
             keys = [*keys[-1:], *(item.key for item in items), *([] if rest else [b""])]
@@ -114,7 +114,7 @@ class Job(Holding[AnyClerk]):
         """It does not come back, and these writes are made, once; else nothing is: LeaseExpired."""
         ending = [op.delete(self._job), op.revoke(self.lease)]
         if not (yield self.clerk.txn(when=[self.fence], then=[*writes, *ending])).succeeded:
-            raise LeaseExpired(self._job, "the job may be another worker's now")
+            raise LeaseExpired("the job may be another worker's now", key=self._job)
         self._is_over = True
 
     @for_both_clerks

@@ -2,9 +2,9 @@
 
 from functools import partial
 
-from ..kv.client.op import Event, Request, WatchResponse
+from ..kv.client.op import Event, Request, WatchResponse, make_event
 from ..kv.client.outcomes import Failed, Ok, Outcome
-from ..kv.client.watch import Watching
+from ..kv.client.watch import WatchLoop
 from ..messages.errors import ErrorCode
 from .invariants.watches import WatchReport, check_watch
 from .nodes.clerks import SimulatedClerk
@@ -39,8 +39,8 @@ class SimulatedWatcher:
         first, last = random.choice(((b"", b""), (key, b""), (key, key + b"\0")))
         previous, puts, deletes = (random.random() < 0.8 for _ in range(3))
         self._report = WatchReport(first, last, after, previous, puts, deletes)
-        self._watching = Watching(
-            None, first, last, after=after, previous=previous, puts=puts, deletes=deletes
+        self._watching = WatchLoop(
+            start=first, end=last, after=after, previous=previous, puts=puts, deletes=deletes
         )
         self._mark_min: int | None = None  # what was acknowledged when it asked for a mark
         self._is_last_mark = False
@@ -52,18 +52,18 @@ class SimulatedWatcher:
         if self._mark_min is None and (self._is_ending or random.random() < MARKS):
             self._mark_min, self._is_last_mark = self._calls.told_revision, self._is_ending
             self._watching.want_mark()
-        for question in self._watching.questions(0.0):
+        for question in self._watching.requests(0.0):
             self._clerk.read(question, partial(self._on_outcome, self._watching, question))
         ticks = 1 if self._is_ending else self._turn_ticks
         self._timeline.after(units_until(random, ticks), self._turn)
 
     def _on_outcome(
-        self, watching: Watching, question: Request[WatchResponse], outcome: Outcome
+        self, watching: WatchLoop, question: Request[WatchResponse], outcome: Outcome
     ) -> None:
         if watching is not self._watching or self.is_done:
             return
         if isinstance(outcome, Ok):
-            watching.on_answer(question, question.returns(*outcome))
+            watching.on_response(question, question.returns(*outcome))
             self._hear([watching.events.popleft() for _ in range(len(watching.events))])
             return
         assert isinstance(outcome, Failed) and outcome.code is ErrorCode.COMPACTED, (
@@ -88,7 +88,7 @@ class SimulatedWatcher:
     def _check(self) -> None:
         model = self._calls.model.at(self._watching.revision)
         written = [
-            Event(key, new and new.value, revision, new.version if new else 0, old and old.value)
+            make_event(revision, key, new, old)
             for revision, key, new, old in model.keys().transitions(b"", b"", self._report.after)
         ]
         check_watch(self._report, written, self._watching.revision)

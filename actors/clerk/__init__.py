@@ -1,1 +1,1 @@
-"""The client library: Clerk and AsyncClerk, both on kv/client, and the command `clerk`."""
+"""The client's transport: sockets around `kv/client`, driven by threads or by asyncio."""

@@ -1,103 +1,318 @@
-"""All frames that the AsyncClerks of one event loop have at a moment leave together.
+"""The asyncio transport.
 
-A frame wakes libzmq's thread, which costs more than the frame; frames right behind it find that
-thread awake. One timer serves all clerks (decision 0006).
+All clients of an event loop send their frames together and share one timer. Waking libzmq's thread
+costs more than sending a frame, and frames sent back to back wake it only once.
+See docs/decisions/0006-clerk-threads.md.
 """
 
+import os
+import threading
 import time
-from asyncio import AbstractEventLoop, TimerHandle
-from collections.abc import Callable, Iterable
-from weakref import WeakValueDictionary
+import weakref
+from asyncio import AbstractEventLoop, Future, TimerHandle, get_running_loop
+from collections.abc import Iterable
+from contextlib import suppress
+from copy import copy
+from functools import partial
+from typing import Any, TypeVar
 
-from ...kv.client.outcomes import NEVER, Settled
-from .connections import Connections
+from ...kv.client.admin import NodeRequest
+from ...kv.client.op import Request
+from ...kv.client.outcomes import NEVER, Completion, Failed, Ok
+from ...kv.client.reads import ReadCall
+from ...kv.client.router import Router
+from ...kv.client.session import CALLS_MAX
+from ...kv.commands import encode
+from ...kv.commands.command import Command
+from ...kv.commands.validate import SizeLimits
+from ...messages.client import WAIT
+from ...messages.errors import ErrorCode
+from .connections import AnyRequest, Connections, ErrorFactory, Target, abandon
 
 TIMER_S_MIN = 0.001
-"""Timers are no finer than this."""
+
+T = TypeVar("T")
+
+AsyncPendingCall = Future
 
 
-class BatchedClerk:
-    """One clerk among those of its event loop."""
+class AsyncTransport:
+    """Sends requests for the tasks of any event loop.
+
+    It connects on first use. When a loop closes, the next loop takes over its connections and its
+    session; loops that exist at the same time each get their own, and so does a forked child.
+
+    Args:
+        target: The cluster.
+        timeout: The default timeout of a request, in seconds.
+        make_error: Builds the exception for a failed request.
+    """
+
+    def __init__(self, target: Target, timeout: float, make_error: ErrorFactory) -> None:
+        self.target = target
+        self.timeout = timeout
+        self.is_closed = False
+        self._make_error = make_error
+        self._process = os.getpid()
+        self._lock = threading.Lock()
+        self._runners: dict[AbstractEventLoop, AsyncRunner] = {}
+        self._latest: AsyncRunner | None = None
+        weakref.finalize(self, _close_when_idle, self._runners)
+
+    @property
+    def router(self) -> Router | None:
+        """The router, for reading its properties; None before the first request."""
+        return self._latest.router if self._latest else None
+
+    def submit(self, request: Request[T] | NodeRequest[T]) -> Future[T]:
+        """Send a request with the loop's next batch, and return a future for its result.
+
+        Cancelling the future of a waiting read cancels it on the server. Any other request may
+        still be executed.
+        """
+        runner = self._runners.get(get_running_loop())
+        if runner is None or runner.process != os.getpid():
+            runner = self._attach(request)
+        return runner.submit(request)
+
+    call = start = submit
+
+    def wait(self, call: Future[T]) -> Future[T]:
+        """Return the awaitable for a call from `start`."""
+        return call
+
+    def submit_shared(self, request: Request[T]) -> Future[T]:
+        """Like `submit`, but identical waiting reads share one call and one result object."""
+        runner = self._runners.get(get_running_loop())
+        if runner is None or runner.process != os.getpid():
+            runner = self._attach(request)
+        return runner.submit_shared(request)
+
+    def close(self) -> None:
+        """Fail all pending calls, and close the connections."""
+        self.is_closed = True
+        while self._runners:
+            self._runners.popitem()[1].close()
+
+    def _attach(self, request: AnyRequest) -> "AsyncRunner":
+        if self.is_closed:
+            command = request.command if isinstance(request, Request) else None
+            raise self._make_error(Failed(ErrorCode.CLOSED), command, SizeLimits(), "")
+        if self._process != os.getpid():
+            abandon(self._runners.copy())
+            self._runners.clear()
+            self._process, self._lock = os.getpid(), threading.Lock()
+        loop = get_running_loop()
+        with self._lock:
+            idle = [self._runners.pop(old) for old in list(self._runners) if old.is_closed()]
+            if idle:
+                runner = idle.pop()
+                runner.move_to(loop)
+            else:
+                runner = AsyncRunner(loop, self.target, self.timeout, self._make_error)
+            for other in idle:
+                other.close()
+            self._latest = self._runners[loop] = runner
+        return runner
+
+
+class AsyncRunner:
+    """The connections of one client on one event loop."""
 
     def __init__(
-        self,
-        batching: "LoopBatching",
-        connections: Connections,
-        tell: Callable[[list[Settled]], None],
+        self, loop: AbstractEventLoop, target: Target, timeout: float, make_error: ErrorFactory
     ) -> None:
-        self.is_called = False  # it takes part in the next batch
-        self.connections = connections
-        self.tell = tell
-        self._batching = batching
+        self.process = os.getpid()
+        self.connections = Connections(target, self._watch, self._unwatch)
+        self.router = self.connections.router
+        self.loop = loop
+        self._batcher = _batcher_for(loop)
+        self._timeout = timeout
+        self._make_error = make_error
+        self._shared_reads: dict[Command, _SharedRead] = {}
+        self._is_closed = False
 
-    def call(self) -> None:
-        """It has something for the next batch."""
-        self._batching.call(self)
+    def submit(self, request: Request[T] | NodeRequest[T]) -> Future[T]:
+        future: Future[T] = self.loop.create_future()
+        timeout = request.timeout
+        deadline = time.monotonic() + (self._timeout if timeout is None else timeout)
+        if isinstance(request, NodeRequest):
+            self.router.request((future, request), request, deadline)
+        elif request.consistency is None:
+            self.router.write((future, request), encode(request.command), deadline)
+        else:
+            read = ReadCall((future, request), encode(request.command), deadline)
+            self.router.read(request.consistency, read)
+            if request.consistency == WAIT:
+                future.add_done_callback(partial(self._cancel_if_cancelled, read))
+        if self not in self._batcher.scheduled:
+            self._batcher.schedule(self)
+        return future
 
-    def hear(self, descriptors: Iterable[int] | None) -> None:
-        """Take what came; tasks that are woken by it may ask in the same batch."""
-        self.tell(self.connections.hear(descriptors))
-        self._batching.call_after_tasks(self)
+    def submit_shared(self, request: Request[T]) -> Future[T]:
+        shared = self._shared_reads.get(request.command)
+        if request.consistency != WAIT:
+            return self.submit(request)
+        if shared is None or shared.call.done() or len(shared.waiters) >= CALLS_MAX:
+            shared = self._shared_reads[request.command] = _SharedRead(self.submit(request))
+            shared.call.add_done_callback(partial(self._forget_shared, request.command, shared))
+        return shared.join()
+
+    def on_readable(self, descriptors: Iterable[int] | None) -> None:
+        """Receive frames. The tasks that they wake can add requests to the same batch."""
+        self.deliver(self.connections.receive(descriptors))
+        self._batcher.schedule_after_tasks(self)
+
+    def deliver(self, completed: list[Completion]) -> None:
+        for (future, request), outcome in completed:
+            if future.done():
+                continue  # cancelled
+            if not isinstance(outcome, Ok):
+                future.set_exception(self.connections.error(self._make_error, outcome, request))
+                continue
+            try:
+                future.set_result(request.returns(*outcome))
+            except ValueError as error:
+                future.set_exception(error)
+
+    def move_to(self, loop: AbstractEventLoop) -> None:
+        """Continue on a new loop after the old one has closed, dropping the old loop's calls."""
+        self.router.close()
+        self._shared_reads.clear()
+        self.loop, self._batcher = loop, _batcher_for(loop)
+        for descriptor in self.connections.descriptors:
+            self._watch(descriptor)
+        self.connections.receive(None)  # a signal may have been missed between the loops
+
+    def close(self) -> None:
+        """Fail all pending calls and close the connections. Does nothing in a forked child."""
+        if self._is_closed or self.process != os.getpid():
+            return
+        if self.loop.is_running() and not _is_current(self.loop):
+            self.loop.call_soon_threadsafe(self.close)
+            return
+        self._is_closed = True
+        completed = self.connections.close()
+        if not self.loop.is_closed():
+            self.deliver(completed)
+
+    def _cancel_if_cancelled(self, read: ReadCall, future: Future[Any]) -> None:
+        if future.cancelled() and not self._is_closed:
+            self.router.cancel(read)
+            self._batcher.schedule(self)
+
+    def _forget_shared(self, command: Command, shared: "_SharedRead", _: Future[Any]) -> None:
+        if self._shared_reads.get(command) is shared:
+            del self._shared_reads[command]
+
+    def _watch(self, descriptor: int) -> None:
+        self.loop.add_reader(descriptor, self.on_readable, (descriptor,))
+
+    def _unwatch(self, descriptor: int) -> None:
+        if not self.loop.is_closed():
+            self.loop.remove_reader(descriptor)
 
 
-class LoopBatching:
-    """The clerks of one event loop."""
+class _SharedRead:
+    """A waiting read with several waiters. It is cancelled when the last of them is."""
+
+    def __init__(self, call: Future[Any]) -> None:
+        self.call = call
+        self.waiters: set[_Waiter] = set()
+        call.add_done_callback(self._on_done)
+
+    def join(self) -> Future[Any]:
+        waiter = _Waiter(self)
+        self.waiters.add(waiter)
+        return waiter
+
+    def leave(self, waiter: "_Waiter") -> None:
+        self.waiters.discard(waiter)
+        if not self.waiters:
+            self.call.cancel()
+
+    def _on_done(self, call: Future[Any]) -> None:
+        waiters, self.waiters = self.waiters, set()
+        if call.cancelled():
+            return
+        error = call.exception()
+        for waiter in waiters:
+            if waiter.done():
+                continue
+            if error is None:
+                waiter.set_result(call.result())
+            else:
+                waiter.set_exception(copy(error))  # each watch adds its own revision
+
+
+class _Waiter(Future[Any]):
+    """Overrides `cancel`, because a done callback would cost every watch a loop iteration."""
+
+    def __init__(self, shared: _SharedRead) -> None:
+        super().__init__(loop=shared.call.get_loop())
+        self._shared = shared
+
+    def cancel(self, msg: Any = None) -> bool:  # noqa: ANN401 - as in Future
+        self._shared.leave(self)  # even if it is done: a watch wakes its consumer that way
+        return super().cancel(msg)
+
+
+class Batcher:
+    """Runs the turns of all clients on one event loop together.
+
+    Attributes:
+        scheduled: The runners that take part in the next batch, in order.
+    """
 
     def __init__(self, loop: AbstractEventLoop) -> None:
+        self.scheduled: dict[AsyncRunner, None] = {}
         self._loop = loop
-        self._called: dict[BatchedClerk, None] = {}  # in this order, each once
-        self._heard: dict[BatchedClerk, None] = {}
-        self._is_scheduled = False
-        self._waiting: dict[BatchedClerk, float] = {}  # when each is due
+        self._woken_runners = 0  # have delivered results since the last batch
+        self._is_batch_queued = False
+        self._due: dict[AsyncRunner, float] = {}
         self._timer: TimerHandle | None = None
         self._timer_at = NEVER
 
-    def call(self, clerk: BatchedClerk) -> None:
-        """It takes part in the next batch, once."""
-        clerk.is_called = True
-        self._called[clerk] = None
-        if not self._heard:  # else the batch comes after the tasks that were just answered
-            self._schedule()
+    def schedule(self, runner: AsyncRunner) -> None:
+        self.scheduled[runner] = None
+        if not self._woken_runners:  # otherwise a batch follows the tasks that were just woken
+            self._queue_batch()
 
-    def call_after_tasks(self, clerk: BatchedClerk) -> None:
-        """As call, once the tasks that are woken by now have run: they may have more to ask."""
-        clerk.is_called = True
-        if not self._heard:
-            self._loop.call_soon(self._call_heard)
-        self._heard[clerk] = None
+    def schedule_after_tasks(self, runner: AsyncRunner) -> None:
+        """Schedule a runner for after the tasks that it has woken, which may send more requests."""
+        self.scheduled[runner] = None
+        if not self._woken_runners:
+            self._loop.call_soon(self._after_tasks)
+        self._woken_runners += 1
 
-    def _schedule(self) -> None:
-        if not self._is_scheduled:
-            self._is_scheduled = True
-            self._loop.call_soon(self._send_batch)
+    def _queue_batch(self) -> None:
+        if not self._is_batch_queued:
+            self._is_batch_queued = True
+            self._loop.call_soon(self._run_batch)
 
-    def _call_heard(self) -> None:
-        """One clerk alone sends at once; of several the last may have woken further tasks."""
-        heard, self._heard = self._heard, {}
-        self._called |= heard
-        if len(heard) == 1:
-            self._send_batch()
-        else:
-            self._schedule()
+    def _after_tasks(self) -> None:
+        woken, self._woken_runners = self._woken_runners, 0
+        if woken == 1:
+            self._run_batch()
+        else:  # the tasks of the later runners are queued behind this callback
+            self._queue_batch()
 
-    def _send_batch(self) -> None:
-        called, self._called = self._called, {}
-        self._is_scheduled = False
-        for clerk in called:  # all of them first: an error in one must not lock the others out
-            clerk.is_called = False
-        for clerk in called:
-            if settled := clerk.connections.decide():
-                clerk.tell(settled)
-        for clerk in called:
-            clerk.connections.speak()
-        for clerk in called:
-            if clerk.connections.listen():
-                clerk.hear(())  # news that no descriptor would tell of
-            due = clerk.connections.due()
+    def _run_batch(self) -> None:
+        runners, self.scheduled = self.scheduled, {}
+        self._is_batch_queued = False
+        for runner in runners:
+            if completed := runner.connections.step():
+                runner.deliver(completed)
+        for runner in runners:
+            runner.connections.flush()
+        for runner in runners:
+            if runner.connections.recheck():
+                runner.on_readable(())  # the descriptor will not signal these events
+            due = runner.connections.due()
             if due == NEVER:
-                self._waiting.pop(clerk, None)
+                self._due.pop(runner, None)
                 continue
-            self._waiting[clerk] = due
+            self._due[runner] = due
             if due < self._timer_at:
                 self._set_timer(due)
 
@@ -105,26 +320,41 @@ class LoopBatching:
         if self._timer is not None:
             self._timer.cancel()
         self._timer_at = due
-        wait_s = max(TIMER_S_MIN, due - time.monotonic())
-        self._timer = self._loop.call_later(wait_s, self._on_timer)
+        delay_s = max(TIMER_S_MIN, due - time.monotonic())
+        self._timer = self._loop.call_later(delay_s, self._on_timer)
 
     def _on_timer(self) -> None:
-        """Most clerks were put off since it was set: cheaper than setting it each time."""
+        """Most deadlines have moved since the timer was set; that is cheaper than resetting it."""
         self._timer, self._timer_at = None, NEVER
         now = time.monotonic()
-        for clerk in [clerk for clerk, due in self._waiting.items() if due <= now]:
-            del self._waiting[clerk]
-            clerk.hear(None)
-        if self._waiting:
-            self._set_timer(min(self._waiting.values()))
+        for runner in [runner for runner, due in self._due.items() if due <= now]:
+            del self._due[runner]
+            runner.on_readable(None)
+        if self._due:
+            self._set_timer(min(self._due.values()))
 
 
-_batchings: WeakValueDictionary[AbstractEventLoop, LoopBatching] = WeakValueDictionary()
+_batchers = weakref.WeakValueDictionary[tuple[int, AbstractEventLoop], Batcher]()
 
 
-def batching_of(loop: AbstractEventLoop) -> LoopBatching:
-    """The batching of a loop; it lasts as long as a clerk holds it."""
-    batching = _batchings.get(loop)
-    if batching is None:
-        batching = _batchings[loop] = LoopBatching(loop)
-    return batching
+def _batcher_for(loop: AbstractEventLoop) -> Batcher:
+    key = os.getpid(), loop
+    batcher = _batchers.get(key)
+    if batcher is None:
+        batcher = _batchers[key] = Batcher(loop)
+    return batcher
+
+
+def _is_current(loop: AbstractEventLoop) -> bool:
+    with suppress(RuntimeError):
+        return get_running_loop() is loop
+    return False
+
+
+def _close_when_idle(runners: dict[AbstractEventLoop, AsyncRunner]) -> None:
+    """Close the runners of a garbage-collected transport, but never in the middle of a turn."""
+    for loop, runner in runners.items():
+        if loop.is_running() and runner.process == os.getpid():
+            loop.call_soon_threadsafe(runner.close)
+        else:
+            runner.close()

@@ -1,5 +1,9 @@
-"""A clerk's connections, and the steps of a turn of every clerk: hear, decide, speak, listen."""
+"""A client's sockets, wrapped around its sans-IO router.
 
+Every driver runs the same turn: `receive`, `step`, `flush`, then `recheck`.
+"""
+
+import logging
 import os
 import threading
 import time
@@ -7,15 +11,22 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 from errno import EMFILE, ENFILE
 from random import SystemRandom
+from typing import Any, NamedTuple
 
 import zmq
 
-from ...client.arguments import Target
-from ...kv.client.outcomes import Settled
-from ...kv.client.router import CALLS_MAX, Router
+from ...kv.client.admin import NodeRequest
+from ...kv.client.login import Credentials
+from ...kv.client.op import Request
+from ...kv.client.outcomes import NEVER, Completion, Failed, Unknown
+from ...kv.client.router import Router
+from ...kv.client.session import CALLS_MAX, Observer
+from ...kv.commands.command import Command
+from ...kv.commands.validate import SizeLimits
 from ...messages.client_codec import REPLY_BYTES_MAX, decode_reply, encode
 from ...messages.codec import CodecError
-from ..net.curve import FirstContact, NoPublicKey
+from ...messages.errors import ErrorCode
+from ..net.curve import WITHOUT_KEY, ConnectionProbe, Encryption, NoPublicKey
 from ..net.keys import CurveKeys
 from ..net.sockets import (
     Context,
@@ -26,23 +37,48 @@ from ..net.sockets import (
     tcp_dealer,
 )
 
-DRAIN_MAX = 1_024
-"""Frames received from one connection in a turn; the rest waits for the next turn."""
+logger = logging.getLogger("kvorum")
+
+RECEIVE_FRAMES_MAX = 1_024
+"""The most frames received from one connection per turn."""
 
 UNSENT_FRAMES_MAX = CALLS_MAX
-"""With more frames in its queue a server counts as unreachable. Each watched range is a frame, and
-all of them leave in one turn when the clerk changes its server."""
+"""A server with more queued frames counts as unreachable. Each watched range is one frame, and all
+of them are sent in one turn after a server switch."""
 
 CONNECT_S = 0.1
-"""How long frames wait for the first connection to a server; then it counts as unreachable."""
+"""How long frames wait for a new connection before the server counts as unreachable."""
 
+RECONNECT_S = 1.5
+"""A connection is replaced if a per-node request times out after this much silence. ZeroMQ would
+never retry a failed handshake, and would keep queueing requests for a paused node."""
+
+RECENT_S = 2.0
+"""A server that sent a message this recently is reported as reachable in error messages."""
+
+# Plain integers, because enum members doubled the cost of checking a socket.
 READABLE, WRITABLE = int(zmq.POLLIN), int(zmq.POLLOUT)
-AT_ONCE, EVENTS = int(zmq.NOBLOCK), int(zmq.EVENTS)
-"""Plain integers: enum members took half of the time that checking a socket takes."""
+NO_BLOCK, EVENTS = int(zmq.NOBLOCK), int(zmq.EVENTS)
+
+AnyRequest = Request[Any] | NodeRequest[Any]
+
+ErrorFactory = Callable[[Failed | Unknown, Command | None, SizeLimits, str], Exception]
+"""Builds the exception for an outcome, given the command, the limits and a diagnosis."""
+
+_LISTS_ADDRESSES = {ErrorCode.UNAUTHENTICATED, ErrorCode.INVALID_CREDENTIALS, ErrorCode.BAD_VERSION}
+
+
+class Target(NamedTuple):
+    """Everything needed to connect to a cluster. The repr does not show passwords or secrets."""
+
+    endpoints: list[str]
+    credentials: Credentials | None = None
+    encryption: Encryption = WITHOUT_KEY
+    space: bytes = b""
 
 
 class Connection:
-    """The connection to one server; frames wait only until it is open for the first time."""
+    """The socket for one server. Frames are buffered only until it first connects."""
 
     def __init__(self, context: Context, endpoint: str, keys: CurveKeys | None, now: float) -> None:
         self.endpoint = endpoint
@@ -50,201 +86,319 @@ class Connection:
             context, endpoint, REPLY_BYTES_MAX, keys, frames_max=UNSENT_FRAMES_MAX
         )
         self.descriptor = option_of(self.socket, zmq.FD)
-        self.made_at = now
+        self.created_at = now
+        self.received_at = -NEVER
         self.is_up = False
-        self.waiting: list[bytes] | None = []  # None once it was open, or CONNECT_S has passed
+        self.buffered: list[bytes] | None = []  # None once connected, or after CONNECT_S
 
     def events(self) -> int:
-        """Whether the socket is READABLE and WRITABLE, as a bit mask."""
         return option_of(self.socket, EVENTS)
 
-    def has_news(self) -> bool:
-        """Whether a frame waits, or the connection was opened or closed."""
+    def needs_attention(self) -> bool:
+        """Return whether a frame is waiting, or the connection went up or down."""
         events = self.events()
         return bool(events & READABLE) or bool(events & WRITABLE) is not self.is_up
 
 
+class _LoggingObserver(Observer):
+    def on_retry(self, endpoint: str, cause: str) -> None:
+        logger.debug("retrying the requests sent to %s: %s", endpoint, cause)
+
+    def on_server_change(self, old: str, new: str) -> None:
+        logger.info("leader or server changed from %s to %s", old, new)
+
+
 class Connections:
-    """The connections of one clerk, around its router (kv/client/router.py)."""
+    """The connections of one client.
+
+    ZeroMQ signals a descriptor only once for any number of frames, and any use of the socket may
+    consume the signal. After `flush` or `receive`, call `recheck` until it returns False.
+
+    Args:
+        target: The cluster.
+        watch: Called with each new descriptor. Call `receive` when it becomes readable.
+        unwatch: Called before a descriptor is closed.
+        diagnose: Whether to probe why servers are unreachable, for `error`.
+    """
 
     def __init__(
         self,
         target: Target,
-        on_connection: Callable[[int], None],
+        watch: Callable[[int], object],
+        unwatch: Callable[[int], object],
+        *,
+        diagnose: bool = True,
     ) -> None:
-        """on_connection gets each connection's file descriptor: when it is readable, call hear().
-
-        ZeroMQ signals it only once for all frames, and any use of the socket may consume the
-        signal. So after speak() or hear(), call listen() until it returns False.
-        """
-        self.router = Router(target.endpoints, SystemRandom(), time.monotonic(), target.credentials)
-        self._encryption = target.encryption
+        self.router = Router(
+            target.endpoints,
+            SystemRandom(),
+            time.monotonic(),
+            target.credentials,
+            observer=_LoggingObserver(),
+        )
         self.bad_replies = 0
-        self._context = _acquire_context()
-        self._first_contact: FirstContact | None  # None: a server was reached
-        self._first_contact = FirstContact(self._context, self._encryption)
-        self._on_connection = on_connection
-        self._connections: dict[str, Connection] = {}
+        self._encryption = target.encryption
+        self._shared_context = _acquire_context()
+        self._context = self._shared_context.context
+        # Dropped at the first successful connection.
+        self._probe = ConnectionProbe(self._context, self._encryption) if diagnose else None
+        self._watch, self._unwatch = watch, unwatch
+        self._by_endpoint: dict[str, Connection] = {}
         self._by_descriptor: dict[int, Connection] = {}
         self._is_closed = False
-        self._unread: list[int] = []  # connections with more frames than a turn receives
+        self._backlogged: list[int] = []  # descriptors with more frames than one turn receives
         self._outgoing: list[tuple[str, bytes]] = []
-        self._unchecked: set[Connection] = set()  # used since the last check: a signal may be lost
+        self._unchecked: set[Connection] = set()  # used since the last check; signals may be lost
 
-    def hear(self, descriptors: Iterable[int] | None) -> list[Settled]:
-        """Receive from these, or all if None; returns the calls that ended. Then call listen()."""
+    @property
+    def descriptors(self) -> list[int]:
+        return list(self._by_descriptor)
+
+    def receive(self, descriptors: Iterable[int] | None) -> list[Completion]:
+        """Receive from these descriptors, or from all if None. Return the completed calls."""
         now = time.monotonic()
-        if descriptors is None and self._first_contact and self._connections:
-            with suppress(zmq.ZMQError):  # no descriptor is left, or no such host
-                self._first_contact.look(tuple(self._connections), now)
-        unread, self._unread = self._unread, []
-        for descriptor in self._by_descriptor if descriptors is None else unread:
+        if descriptors is None and self._probe and self._by_endpoint:
+            with suppress(zmq.ZMQError):  # out of descriptors, or an invalid address
+                self._probe.poll(tuple(self._by_endpoint), now)
+        backlogged, self._backlogged = self._backlogged, []
+        for descriptor in self._by_descriptor if descriptors is None else backlogged:
             self._check(self._by_descriptor[descriptor], now)
         for descriptor in descriptors or ():
             connection = self._by_descriptor[descriptor]
             self._unchecked.add(connection)
-            self._receive_one(connection, now)  # mostly there is one; listen() finds others
-        return self.router.take_settled()
+            self._receive_one(connection, now)  # usually there is just one; recheck finds others
+        return self.router.take_completed()
 
-    def decide(self) -> list[Settled]:
-        """Choose the requests to send; returns the calls that ended.
-
-        A closed clerk sends nothing: the loop's batch leaves without its frames.
-        """
+    def step(self) -> list[Completion]:
+        """Advance the router and encode its messages. Return the completed calls."""
         if self._is_closed:
             return []
-        requests, settled = self.router.turn(time.monotonic())
-        for endpoint, request in requests:
-            self._outgoing.append((endpoint, encode(request)))
-        return self._first_contact.explain(settled) if self._first_contact else settled
+        now = time.monotonic()
+        messages, completed = self.router.turn(now)
+        for endpoint, message in messages:
+            self._outgoing.append((endpoint, encode(message)))
+        if completed:
+            for endpoint in self.router.take_unresponsive():
+                self._disconnect_if_silent(endpoint, now)
+        return completed
 
-    def speak(self) -> None:
-        """Send them, and do nothing in between: so libzmq's thread wakes once for all frames."""
+    def flush(self) -> None:
+        """Send the encoded messages back to back, so that libzmq's thread wakes only once."""
         outgoing, self._outgoing = self._outgoing, []
         for endpoint, frame in outgoing:
             self._send(endpoint, frame)
 
-    def listen(self) -> bool:
-        """Receive frames whose signal was consumed; returns whether anything happened.
-
-        A call may also have ended in speak(), if there was no free file descriptor.
-        """
+    def recheck(self) -> bool:
+        """Handle events whose signal was consumed. Return whether another turn is needed."""
         unchecked, self._unchecked = self._unchecked, set()
-        found = [connection for connection in unchecked if connection.has_news()]
-        for connection in found:
+        active = [connection for connection in unchecked if connection.needs_attention()]
+        for connection in active:
             self._check(connection, time.monotonic())
-        return bool(found) or self.router.has_settled
+        return bool(active) or self.router.has_completed
 
     def due(self) -> float:
-        """When to call hear() and decide() again if no signal comes."""
+        """Return when to run the next turn if no descriptor becomes readable."""
         now = time.monotonic()
-        return now if self._unread else self.router.due(now)
+        return now if self._backlogged else self.router.due(now)
 
-    def close(self) -> list[Settled]:
-        """Close all connections; returns the calls that were waiting."""
+    def error(
+        self, make_error: ErrorFactory, outcome: Failed | Unknown, request: AnyRequest
+    ) -> Exception:
+        """Return the exception for a failed call, with what is known about the servers."""
+        is_direct = isinstance(request, NodeRequest)
+        diagnosis = ""
+        if outcome.code is ErrorCode.UNAVAILABLE:
+            endpoints = [request.endpoint] if isinstance(request, NodeRequest) else self._tried()
+            code, diagnosis = self._diagnose(endpoints, needs_leader=not is_direct)
+            outcome = outcome._replace(code=code)
+        elif isinstance(request, NodeRequest):
+            diagnosis = f"tried {request.endpoint}"
+        elif outcome.code in _LISTS_ADDRESSES:
+            diagnosis = f"tried {', '.join(self._tried())}"
+        command = None if isinstance(request, NodeRequest) else request.command
+        return make_error(outcome, command, self.router.limits, diagnosis)
+
+    def disconnect(self, endpoint: str) -> None:
+        """Close the connection to a server, if there is one. The next message opens a new one."""
+        connection = self._by_endpoint.pop(endpoint, None)
+        if connection is None:
+            return
+        descriptor = connection.descriptor
+        self._unwatch(descriptor)
+        del self._by_descriptor[descriptor]
+        self._unchecked.discard(connection)
+        self._backlogged = [other for other in self._backlogged if other != descriptor]
+        connection.socket.close()
+
+    def close(self) -> list[Completion]:
+        """Close all connections. Return the calls that were pending."""
         self._is_closed = True
-        self._end_first_contact()
-        for connection in self._connections.values():
-            connection.socket.close()
-        for left in (
-            self._connections,
-            self._by_descriptor,
-            self._unread,
-            self._outgoing,
-            self._unchecked,
-        ):
-            left.clear()
-        _release_context(self._context)
+        self._stop_probing()
+        for endpoint in list(self._by_endpoint):
+            self.disconnect(endpoint)
+        self._outgoing.clear()
+        _release_context(self._shared_context)
         return self.router.close()
 
+    def _tried(self) -> list[str]:
+        endpoints = self.router.endpoints
+        return [each for each in endpoints if each in self._by_endpoint] or list(endpoints)
+
+    def _diagnose(self, endpoints: list[str], *, needs_leader: bool) -> tuple[ErrorCode, str]:
+        """Return the most specific cause of a timeout, and the state of each server."""
+        now = time.monotonic()
+        faults = self._probe.faults if self._probe else {}
+        codes, states = [], []
+        for endpoint in endpoints:
+            connection = self._by_endpoint.get(endpoint)
+            if not (connection and connection.is_up):
+                code = faults.get(endpoint, ErrorCode.UNREACHABLE)
+                state = _STATES.get(code, "handshake failed")
+            elif needs_leader and now - connection.received_at < RECENT_S:
+                code, state = ErrorCode.UNAVAILABLE, "reachable"
+            else:
+                code, state = ErrorCode.NOT_RESPONDING, "connected but silent"
+            codes.append(code)
+            states.append(f"{endpoint} ({state})")
+        return min(codes, key=_MOST_SPECIFIC_FIRST.index), f"tried {', '.join(states)}"
+
+    def _disconnect_if_silent(self, endpoint: str, now: float) -> None:
+        connection = self._by_endpoint.get(endpoint)
+        if connection and now - max(connection.created_at, connection.received_at) >= RECONNECT_S:
+            self.disconnect(endpoint)
+            self.router.on_unreachable(endpoint, now)
+
     def _check(self, connection: Connection, now: float) -> None:
-        """Receive frames, and notice whether the connection was opened or lost."""
-        is_up = bool(self._receive(connection, now) & WRITABLE)
-        if connection.waiting is None and is_up is connection.is_up:
+        """Receive frames, and notice whether the connection went up or down."""
+        is_up = bool(self._receive_all(connection, now) & WRITABLE)
+        if connection.buffered is None and is_up is connection.is_up:
             return
         was_up, connection.is_up = connection.is_up, is_up
         if is_up:
-            self._end_first_contact()
-        if is_up and connection.waiting is not None:
-            for frame in connection.waiting:
-                send_frame(connection.socket, frame, AT_ONCE)
-            connection.waiting = None
+            self._stop_probing()
+        if is_up and connection.buffered is not None:
+            for frame in connection.buffered:
+                send_frame(connection.socket, frame, NO_BLOCK)
+            connection.buffered = None
+            self._unchecked.add(connection)
         elif was_up and not is_up:
             self.router.on_unreachable(connection.endpoint, now)
-        elif connection.waiting is not None and now - connection.made_at >= CONNECT_S:
-            connection.waiting = None
+        elif connection.buffered is not None and now - connection.created_at >= CONNECT_S:
+            connection.buffered = None
             self.router.on_unreachable(connection.endpoint, now)
 
-    def _receive(self, connection: Connection, now: float) -> int:
-        """Receive all frames, up to a bound; returns the events afterwards.
+    def _receive_all(self, connection: Connection, now: float) -> int:
+        """Receive waiting frames, and return the socket's events afterwards.
 
-        It does not ask for the events first: that is a system call, and mostly one frame waits.
+        It tries to receive before it checks the events, which saves a system call.
         """
-        for _ in range(DRAIN_MAX):
+        for _ in range(RECEIVE_FRAMES_MAX):
             self._receive_one(connection, now)
             events = connection.events()
             if not events & READABLE:
                 return events
-        self._unread.append(connection.descriptor)
+        self._backlogged.append(connection.descriptor)
         return connection.events()
 
     def _receive_one(self, connection: Connection, now: float) -> None:
-        """Receive one frame, if there is one."""
         try:
-            frame = receive_frame(connection.socket, AT_ONCE)
+            frame = receive_frame(connection.socket, NO_BLOCK)
             self.router.on_reply(connection.endpoint, decode_reply(frame), now)
         except zmq.Again:
             pass
         except CodecError:
             self.bad_replies += 1
+        else:
+            connection.received_at = now
 
     def _send(self, endpoint: str, frame: bytes) -> None:
         try:
-            connection = self._connections.get(endpoint) or self._connect(endpoint)
+            connection = self._by_endpoint.get(endpoint) or self._connect(endpoint)
             self._unchecked.add(connection)
-            if connection.waiting is None:
-                send_frame(connection.socket, frame, AT_ONCE)
+            if connection.buffered is None:
+                send_frame(connection.socket, frame, NO_BLOCK)
             else:
-                connection.waiting.append(frame)
+                connection.buffered.append(frame)
         except zmq.ZMQError as error:
             if error.errno in (EMFILE, ENFILE):
                 self.router.on_no_descriptor(endpoint, time.monotonic())
-            else:  # no server there, or no such host
+            else:
                 self.router.on_unreachable(endpoint, time.monotonic())
-        except NoPublicKey:  # other servers have named this one
+        except NoPublicKey:  # a remote address learned from another server
             self.router.on_unreachable(endpoint, time.monotonic())
 
     def _connect(self, endpoint: str) -> Connection:
         keys = self._encryption.keys_for(endpoint)
         connection = Connection(self._context, endpoint, keys, time.monotonic())
-        self._connections[endpoint] = connection
+        self._by_endpoint[endpoint] = connection
         self._by_descriptor[connection.descriptor] = connection
-        self._on_connection(connection.descriptor)
+        self._watch(connection.descriptor)
         return connection
 
-    def _end_first_contact(self) -> None:
-        if self._first_contact:
-            self._first_contact.close()
-            self._first_contact = None
+    def _stop_probing(self) -> None:
+        if self._probe:
+            self._probe.close()
+            self._probe = None
 
 
-_contexts: dict[int, tuple[Context, int]] = {}  # by process, since a fork must not use its parent's
-_contexts_lock = threading.Lock()
+_STATES = {
+    ErrorCode.CONNECTION_REFUSED: "connection refused",
+    ErrorCode.UNKNOWN_HOST: "unknown host",
+    ErrorCode.UNREACHABLE: "not connected",
+}
+
+_MOST_SPECIFIC_FIRST = [
+    ErrorCode.UNAVAILABLE,
+    ErrorCode.NOT_RESPONDING,
+    ErrorCode.ENCRYPTED,
+    ErrorCode.NOT_ENCRYPTED,
+    ErrorCode.HUNG_UP,
+    ErrorCode.CONNECTION_REFUSED,
+    ErrorCode.UNKNOWN_HOST,
+    ErrorCode.UNREACHABLE,
+]
 
 
-def _acquire_context() -> Context:
-    """All clerks of a process share one context, and so one I/O thread of libzmq."""
-    with _contexts_lock:
-        context, users = _contexts.get(os.getpid(), (None, 0))
-        context = context or context_for_many_sockets()
-        _contexts[os.getpid()] = context, users + 1
-        return context
+class _SharedContext:
+    """The ZeroMQ context of a process. All clients share it, and with it one I/O thread."""
+
+    def __init__(self) -> None:
+        self.context = context_for_many_sockets()
+        self.users = 0
 
 
-def _release_context(context: Context) -> None:
-    with _contexts_lock:
-        users = _contexts[os.getpid()][1] - 1
-        _contexts[os.getpid()] = context, users
-        if users == 0:
-            del _contexts[os.getpid()]
-            context.term()
+_current_context: _SharedContext | None = None
+_context_lock = threading.RLock()  # reentrant, because garbage collection may close a client
+
+_inherited: list[object] = []
+
+
+def _acquire_context() -> _SharedContext:
+    global _current_context  # noqa: PLW0603
+    with _context_lock:
+        shared = _current_context = _current_context or _SharedContext()
+        shared.users += 1
+        return shared
+
+
+def _release_context(shared: _SharedContext) -> None:
+    global _current_context  # noqa: PLW0603
+    with _context_lock:
+        shared.users -= 1
+        if shared.users == 0:
+            _current_context = None
+            shared.context.term()
+
+
+def abandon(inherited: object) -> None:
+    """Keep an object from the parent process alive, so that no finalizer touches its sockets."""
+    _inherited.append(inherited)
+
+
+def _after_fork() -> None:
+    global _current_context, _context_lock
+    abandon(_current_context)
+    _current_context, _context_lock = None, threading.RLock()
+
+
+os.register_at_fork(after_in_child=_after_fork)

@@ -1,8 +1,9 @@
-"""The turns of a Clerk: run by a caller that waits, or by the clerk's own thread while none does.
+"""The blocking transport.
 
-One thread at a time is the runner: it alone touches the brain and the sockets, all others hand it
-their calls. A caller that finds no runner becomes it until its own call ends, which saves two
-changes of threads. The clerk's own thread runs what is then still on its way (decision 0006).
+One thread at a time is the runner. It alone touches the router and the sockets, and other threads
+hand it their calls. A caller that finds no runner takes the role until its own call completes,
+which saves two context switches. A background thread handles calls that nobody is blocked on.
+See docs/decisions/0006-clerk-threads.md.
 """
 
 import math
@@ -12,285 +13,375 @@ import threading
 import time
 import weakref
 from collections import deque
-from collections.abc import Iterable
-from concurrent.futures import Future
+from collections.abc import Callable, Iterable
+from concurrent.futures import Future, InvalidStateError
 from contextlib import suppress
 from queue import Empty, SimpleQueue
-from typing import Any, Generic, Protocol, TypeVar, cast
+from typing import Any, Generic, Protocol, TypeVar
 
-from ...client.arguments import Target, level_of
-from ...client.errors import ClerkClosed, error_of, key_in
-from ...kv.client.op import Request, in_space
-from ...kv.client.outcomes import Failed, Ok, Outcome, Settled
-from ...kv.client.read_calls import ReadCall
-from ...kv.client.writing import ACKNOWLEDGE_S
+from ...kv.client.admin import NodeRequest
+from ...kv.client.op import Request
+from ...kv.client.outcomes import Completion, Failed, Ok
+from ...kv.client.reads import ReadCall
+from ...kv.client.router import Router
+from ...kv.client.session import ACKNOWLEDGE_S
 from ...kv.commands import encode
 from ...kv.commands.validate import SizeLimits
-from ...messages.client import Operation
+from ...messages.client import WAIT
 from ...messages.errors import ErrorCode
-from .connections import Connections
+from .connections import AnyRequest, Connections, ErrorFactory, Target, abandon
 
 CLOSE_S = 5.0
+"""How long `close` waits for the background thread."""
 
-NOBODY = 0
-"""No thread has this identity."""
+NO_THREAD = 0
 
 T = TypeVar("T")
 
-
-class Pending(Protocol):
-    """A call that has not ended; one or no thread waits for it."""
-
-    request: Request[Any]
-
-    def settle(self, outcome: Outcome, limits: SizeLimits) -> None:
-        """The call ended; limits are the cluster's, for the sentence. A second time is nothing."""
+_lock = threading.Lock()
+"""Held briefly to create a Runner, or the lock of a PendingCall."""
 
 
-Token = TypeVar("Token", bound=Pending)
+def _after_fork() -> None:
+    global _lock  # noqa: PLW0603
+    _lock = threading.Lock()
 
 
-_FIRST_TO_WAIT = threading.Lock()
-"""Held for a moment by a thread that begins to wait for a Waiter."""
+os.register_at_fork(after_in_child=_after_fork)
 
 
-class Waiter(Generic[T]):
-    """A call that a thread, or a few, may wait for; a tenth of a Future's price."""
-
-    __slots__ = ("_limits", "_lock", "_outcome", "request")
-
-    def __init__(self, request: Request[T]) -> None:
-        self.request = request
-        self._outcome: Outcome | None = None
-        self._limits = SizeLimits()
-        self._lock: threading.Lock | None = None
-
+class _Call(Protocol):
     @property
-    def has_ended(self) -> bool:
-        """Whether result() returns at once."""
+    def request(self) -> AnyRequest: ...
+
+    def complete(self, outcome: Ok | Exception) -> None:
+        """Deliver the outcome. A second delivery is ignored."""
+
+
+class PendingCall(Generic[T]):
+    """The result of a call that has been sent. It costs a tenth of a Future."""
+
+    __slots__ = ("_outcome", "_ready", "request")
+
+    def __init__(self, request: Request[T] | NodeRequest[T]) -> None:
+        self.request = request
+        self._outcome: Ok | Exception | None = None
+        self._ready: threading.Lock | None = None
+
+    def done(self) -> bool:
+        """Return whether `result` would return without waiting."""
         return self._outcome is not None
 
-    def settle(self, outcome: Outcome, limits: SizeLimits) -> None:
-        """The call ended. Outcome first, then the lock: result() looks the other way round."""
-        if self._outcome is None:
-            self._limits = limits
-            self._outcome = outcome
-            if self._lock is not None:
-                self._lock.release()
-
     def result(self) -> T:
-        """What the call returns, when it has ended; raises what went wrong."""
+        """Wait for the call, and return its result or raise its error."""
         if self._outcome is None:
-            with _FIRST_TO_WAIT:
-                if self._lock is None:
-                    lock = threading.Lock()
-                    lock.acquire()
-                    self._lock = lock
+            with _lock:
+                if self._ready is None:
+                    ready = threading.Lock()
+                    ready.acquire()
+                    self._ready = ready
             if self._outcome is None:
-                with self._lock:  # settle() releases it once, and each thread for the next
+                with self._ready:  # `complete` releases it once, and each waiter for the next
                     pass
         outcome = self._outcome
         assert outcome is not None
         if isinstance(outcome, Ok):
-            return cast("T", self.request.returns(*outcome))
-        raise error_of(outcome, self.request.command, self._limits)
+            result: T = self.request.returns(*outcome)
+            return result
+        raise outcome
+
+    def complete(self, outcome: Ok | Exception) -> None:
+        # Set the outcome before reading the lock; `result` does it in the opposite order.
+        if self._outcome is None:
+            self._outcome = outcome
+            if self._ready is not None:
+                self._ready.release()
+
+    def __repr__(self) -> str:
+        return f"<PendingCall {'done' if self.done() else 'pending'}>"
 
 
-class Promise(Future[T]):
-    """A call as a future."""
-
+class _FutureCall(Future[T]):
     def __init__(self, request: Request[T]) -> None:
         super().__init__()
         self.request = request
-        self.set_running_or_notify_cancel()  # it is on its way: it cannot be taken back
+        if request.consistency != WAIT:
+            self.set_running_or_notify_cancel()  # only a waiting read can be cancelled
 
-    def settle(self, outcome: Outcome, limits: SizeLimits) -> None:
-        """The call ended."""
-        if self.done():
-            return
-        if isinstance(outcome, Ok):
-            self.set_result(self.request.returns(*outcome))
-        else:
-            self.set_exception(error_of(outcome, self.request.command, limits))
+    def complete(self, outcome: Ok | Exception) -> None:
+        with suppress(InvalidStateError):  # cancelled, or already completed
+            if not isinstance(outcome, Ok):
+                self.set_exception(outcome)
+                return
+            try:
+                result = self.request.returns(*outcome)
+            except ValueError as error:
+                self.set_exception(error)
+            else:
+                self.set_result(result)
 
 
-Submitted = tuple[Pending, Operation, float] | tuple[int, ReadCall]
+class Transport:
+    """Sends requests for any number of threads.
 
+    It connects on first use. After a fork, the child gets new connections and a new session.
 
-class ClerkLoop:
-    """Runs the turns of one clerk."""
+    Args:
+        target: The cluster.
+        timeout: The default timeout of a request, in seconds.
+        make_error: Builds the exception for a failed request.
+    """
 
-    def __init__(self, target: Target, timeout_s: float) -> None:
-        """timeout_s: of calls that do not say how long they may take."""
-        self._timeout_s = timeout_s
-        self._process = os.getpid()
-        self._woken, self._wake = os.pipe()
-        # Not closed by our thread: a caller that is about to write would hit a reused descriptor.
-        weakref.finalize(self, _close_both, self._woken, self._wake)
-        os.set_blocking(self._woken, False)
-        os.set_blocking(self._wake, False)
-        self._poll = select.poll()
-        self._poll.register(self._woken, select.POLLIN)
-        self._connections = Connections(target, lambda fd: self._poll.register(fd, select.POLLIN))
-        self._router = self._connections.router
-        self._inbox: deque[Submitted] = deque()
-        self._untold: deque[Settled] = deque()
-        # A full fence, too: sockets change threads under it. Only its holder can release it.
-        self._running = threading.RLock()
-        self._runner = NOBODY
-        self._is_in_turn = False
-        self._is_asleep = False
-        self._is_closing = False
-        self._has_ended = False
-        self._wishes: SimpleQueue[None] = SimpleQueue()  # that our thread be the runner
-        self._is_attentive = False  # our thread looks each second whether anything is due
-        self._thread = threading.Thread(target=self._run, name="clerk", daemon=True)
-        self._thread.start()
+    def __init__(self, target: Target, timeout: float, make_error: ErrorFactory) -> None:
+        self.target = target
+        self.timeout = timeout
+        self.is_closed = False
+        self._make_error = make_error
+        self._runner: Runner | None = None
 
     @property
-    def endpoints(self) -> tuple[str, ...]:
-        """All servers known."""
-        return self._router.endpoints
+    def router(self) -> Router | None:
+        """The router, for reading its properties; None before the first request."""
+        return self._runner.router if self._runner else None
 
-    @property
-    def revision(self) -> int:
-        """The highest that an answer told of."""
-        return self._router.revision
+    def call(self, request: Request[T] | NodeRequest[T]) -> T:
+        """Send a request and wait for its result."""
+        runner = self._current_runner(request)
+        runner.check_may_block()
+        call = PendingCall(request)
+        runner.submit(call)
+        return runner.wait(call)
 
-    def submit(self, token: Token) -> Token:
-        """Hand in a call; writes of one thread take effect in this order."""
-        command, timeout_s, level, *_ = token.request
-        operation = encode(command)
-        deadline = time.monotonic() + (self._timeout_s if timeout_s is None else timeout_s)
-        if level is None:
-            self._hand_in((token, operation, deadline), operation)
-        else:
-            read = ReadCall(token, operation, deadline)
-            self._hand_in((level_of(level), read), operation)
-        return token
+    def start(self, request: Request[T] | NodeRequest[T]) -> PendingCall[T]:
+        """Send a request without waiting for it."""
+        runner = self._current_runner(request)
+        runner.check_may_block()
+        call = PendingCall(request)
+        runner.submit(call)
+        runner.ensure_running()
+        return call
 
-    def wait_for(self, waiter: Waiter[T]) -> T:
-        """The result of a call that was handed in; runs the turns if no other thread does."""
-        try:
-            if not waiter.has_ended and self._running.acquire(blocking=False):
-                self._run_turns(waiter)
-        except BaseException:
-            self._stop_running()  # an interrupt may come when the lock is taken and not yet used
-            raise
-        return waiter.result()
+    def wait(self, call: PendingCall[T]) -> T:
+        """Wait for a call from `start`."""
+        assert self._runner is not None
+        return self._runner.wait(call)
 
-    def leave(self, token: Token) -> Token:
-        """Nobody waits for this call now: see that some thread runs the turns."""
-        if self._runner == NOBODY:  # a runner looks at the inbox after it has stopped
-            self._wishes.put(None)
-        return token
+    def submit(self, request: Request[T]) -> Future[T]:
+        """Send a request, and return a future for its result."""
+        runner = self._current_runner(request)
+        future = _FutureCall(request)
+        read = runner.submit(future)
+        if read is not None and request.consistency == WAIT:
+            future.add_done_callback(lambda _: runner.cancel_if_cancelled(future, read))
+        runner.ensure_running()
+        return future
 
-    def check_may_wait(self) -> None:
-        """A callback of a future runs on the runner's thread, which would wait for itself."""
-        if threading.get_ident() == self._runner:
-            raise RuntimeError("a future's callback must not wait for another call of its clerk")
+    def check_may_block(self) -> None:
+        """Raise RuntimeError if this thread is running a future's callback."""
+        if self._runner is not None:
+            self._runner.check_may_block()
 
     def close(self) -> None:
-        """End all that waits, and the thread; a fork of its process leaves both alone."""
-        if self._is_closing or self._process != os.getpid():
+        """Fail all pending calls, and close the connections."""
+        with _lock:
+            self.is_closed = True
+        if self._runner is not None:
+            self._runner.close()
+
+    def _current_runner(self, request: AnyRequest) -> "Runner":
+        runner = self._runner
+        if runner is not None and runner.process == os.getpid():
+            return runner
+        command = request.command if isinstance(request, Request) else None
+        with _lock:
+            if self.is_closed:
+                raise self._make_error(Failed(ErrorCode.CLOSED), command, SizeLimits(), "")
+            if self._runner is runner:
+                if runner is not None:
+                    abandon(runner)
+                try:
+                    self._runner = Runner(self.target, self.timeout, self._make_error)
+                except OSError as error:
+                    outcome = Failed(ErrorCode.NO_DESCRIPTOR)
+                    raise self._make_error(outcome, command, SizeLimits(), "") from error
+                weakref.finalize(self, self._runner.close)
+            assert self._runner is not None
+            return self._runner
+
+
+class Runner:
+    """Runs the turns of one client in one process."""
+
+    def __init__(self, target: Target, timeout: float, make_error: ErrorFactory) -> None:
+        self.process = os.getpid()
+        self._timeout = timeout
+        self._make_error = make_error
+        self._wakeup_reader, self._wakeup_writer = os.pipe()
+        # Closing them any earlier could make a late caller write to a reused descriptor.
+        weakref.finalize(self, _close_pipe, self._wakeup_reader, self._wakeup_writer)
+        os.set_blocking(self._wakeup_reader, False)
+        os.set_blocking(self._wakeup_writer, False)
+        poll = self._poll = select.poll()
+        poll.register(self._wakeup_reader, select.POLLIN)
+        self._connections = Connections(
+            target, lambda descriptor: poll.register(descriptor, select.POLLIN), poll.unregister
+        )
+        self.router = self._connections.router
+        self._inbox: deque[tuple[_Call, Callable[..., None], tuple[Any, ...]]] = deque()
+        self._undelivered: deque[Completion] = deque()
+        # Also the memory barrier for moving sockets between threads. It is an RLock so that only
+        # its holder can release it.
+        self._running = threading.RLock()
+        self._running_thread = NO_THREAD
+        self._is_mid_turn = False
+        self._is_asleep = False
+        self._is_closing = False
+        self._has_stopped = False
+        self._background_wakeups: SimpleQueue[None] = SimpleQueue()
+        self._has_timer = False  # the background thread must wake up periodically
+        self._thread = threading.Thread(target=self._run, name="kvorum-clerk", daemon=True)
+        self._thread.start()
+
+    def submit(self, call: _Call) -> ReadCall | None:
+        """Queue a call. Return the handle for cancelling it, if it is a read."""
+        request = call.request
+        if self._is_closing:
+            raise self._connections.error(self._make_error, Failed(ErrorCode.CLOSED), request)
+        timeout = request.timeout
+        deadline = time.monotonic() + (self._timeout if timeout is None else timeout)
+        if isinstance(request, NodeRequest):
+            self._enqueue(call, self.router.request, (call, request, deadline))
+        elif request.consistency is None:
+            self._enqueue(call, self.router.write, (call, encode(request.command), deadline))
+        else:
+            read = ReadCall(call, encode(request.command), deadline)
+            self._enqueue(call, self.router.read, (request.consistency, read))
+            return read
+        return None
+
+    def cancel_if_cancelled(self, future: _FutureCall[Any], read: ReadCall) -> None:
+        """Drop a waiting read if its future was cancelled."""
+        if not future.cancelled():
+            return
+        future.set_running_or_notify_cancel()
+        if not self._is_closing and self.process == os.getpid():
+            self._enqueue(future, self.router.cancel, (read,))
+            self.ensure_running()
+
+    def wait(self, call: PendingCall[T]) -> T:
+        """Return the result of a submitted call, running turns if no other thread does."""
+        try:
+            if not call.done() and self._running.acquire(blocking=False):
+                self._run_turns(call)
+        except BaseException:
+            self._stop_running()  # Ctrl-C can arrive between acquiring the lock and using it
+            raise
+        return call.result()
+
+    def ensure_running(self) -> None:
+        """Wake the background thread, unless some thread is already running turns."""
+        if self._running_thread == NO_THREAD:  # a runner checks the inbox after it stops
+            self._background_wakeups.put(None)
+
+    def check_may_block(self) -> None:
+        if threading.get_ident() == self._running_thread:
+            raise RuntimeError(
+                "a future's callback must not wait for the same clerk, which would deadlock;"
+                " use clerk.submit instead"
+            )
+
+    def close(self) -> None:
+        """Fail all pending calls and stop the thread. Does nothing in a forked child."""
+        if self._is_closing or self.process != os.getpid():
             return
         self._is_closing = True
-        self._wishes.put(None)
-        os.write(self._wake, b"\0")
-        if threading.get_ident() not in (self._thread.ident, self._runner):
+        self._background_wakeups.put(None)
+        os.write(self._wakeup_writer, b"\0")
+        if threading.get_ident() not in (self._thread.ident, self._running_thread):
             self._thread.join(CLOSE_S)
 
-    def _hand_in(self, submitted: Submitted, operation: Operation) -> None:
-        if self._process != os.getpid():
-            reason = "a clerk does not survive a fork: make another one in here"
-            raise ClerkClosed(key_in(operation), reason)
-        if self._is_closing:
-            raise ClerkClosed(key_in(operation), ErrorCode.CLOSED.message)
-        self._inbox.append(submitted)
+    def _enqueue(self, call: _Call, action: Callable[..., None], args: tuple[Any, ...]) -> None:
+        self._inbox.append((call, action, args))
         if self._is_asleep:
             self._is_asleep = False
-            os.write(self._wake, b"\0")
-        if self._has_ended:
-            self._refuse_inbox()  # it ended after we looked, and may have missed this
+            os.write(self._wakeup_writer, b"\0")
+        if self._has_stopped:
+            self._fail_inbox()  # it stopped after our check, and may have missed this call
 
     def _run(self) -> None:
-        """Our own thread: the runner when there is work and nobody waits; ends it all."""
         try:
             while not self._is_closing:
                 with suppress(Empty):
-                    self._wishes.get(timeout=ACKNOWLEDGE_S if self._is_attentive else None)
+                    self._background_wakeups.get(timeout=ACKNOWLEDGE_S if self._has_timer else None)
                 if self._running.acquire(blocking=False):
                     self._run_turns(None)
         finally:
             self._is_closing = True
             with self._running:
-                self._untold += self._connections.close()
-                self._has_ended = True
-                self._tell()
-                self._refuse_inbox()
+                self._undelivered += self._connections.close()
+                self._has_stopped = True
+                self._deliver()
+                self._fail_inbox()
 
-    def _run_turns(self, waiter: Waiter[Any] | None) -> None:
-        """Run turns until that call has ended, or every call; then let another thread run them."""
-        self._runner = threading.get_ident()
+    def _run_turns(self, call: PendingCall[Any] | None) -> None:
+        """Run turns until this call completes or, with None, until no call is pending."""
+        self._running_thread = threading.get_ident()
         try:
             self._turn()
-            while not self._is_over(waiter):
-                self._hear(self._sleep())
-                if not self._is_over(waiter):
+            while not self._may_stop(call):
+                self._receive(self._sleep())
+                if not self._may_stop(call):
                     self._turn()
         finally:
             self._stop_running()
 
     def _stop_running(self) -> None:
-        """Once more does no harm: an interrupt may come between two steps."""
-        if self._runner == threading.get_ident():
-            # Interrupted between two steps, nobody knows what the brain has half done.
-            self._is_closing |= self._is_in_turn
-            self._runner = NOBODY
-        is_left = self._router.has_work or self._is_closing
-        was_attentive = self._is_attentive
-        self._is_attentive = self._router.due(time.monotonic()) != math.inf
-        with suppress(RuntimeError):  # we do not hold it any more
+        """Give up the runner role. It is idempotent, because Ctrl-C can interrupt any line."""
+        if self._running_thread == threading.get_ident():
+            # An interrupted turn may have left the router in an inconsistent state.
+            self._is_closing |= self._is_mid_turn
+            self._running_thread = NO_THREAD
+        has_work = self.router.has_work or self._is_closing
+        had_timer = self._has_timer
+        self._has_timer = self.router.due(time.monotonic()) != math.inf
+        with suppress(RuntimeError):  # already released
             self._running.release()
-        if is_left or self._inbox or (self._is_attentive and not was_attentive):
-            self._wishes.put(None)
+        if has_work or self._inbox or (self._has_timer and not had_timer):
+            self._background_wakeups.put(None)
 
-    def _is_over(self, waiter: Waiter[Any] | None) -> bool:
+    def _may_stop(self, call: PendingCall[Any] | None) -> bool:
         if self._is_closing:
             return True
-        if waiter is not None:
-            return waiter.has_ended
-        return not (self._inbox or self._router.has_work)
+        if call is not None:
+            return call.done()
+        return not (self._inbox or self.router.has_work)
 
     def _turn(self) -> None:
-        self._is_in_turn = True
-        inbox, router, connections = self._inbox, self._router, self._connections
-        is_news = True
-        while is_news:
+        self._is_mid_turn = True
+        inbox, connections = self._inbox, self._connections
+        needs_turn = True
+        while needs_turn:
             while inbox:
-                submitted = inbox.popleft()
-                if len(submitted) == 3:
-                    router.write(*submitted)
-                else:
-                    router.read(*submitted)
-            self._untold += connections.decide()
-            connections.speak()
-            is_news = connections.listen()
-            self._tell()
-        self._is_in_turn = False
+                _, action, args = inbox.popleft()
+                action(*args)
+            self._undelivered += connections.step()
+            connections.flush()
+            needs_turn = connections.recheck()
+            self._deliver()
+        self._is_mid_turn = False
 
-    def _hear(self, ready: Iterable[int] | None) -> None:
-        self._is_in_turn = True
-        self._untold += self._connections.hear(ready)
-        self._tell()
-        self._is_in_turn = False
+    def _receive(self, readable: Iterable[int] | None) -> None:
+        self._is_mid_turn = True
+        self._undelivered += self._connections.receive(readable)
+        self._deliver()
+        self._is_mid_turn = False
 
     def _sleep(self) -> Iterable[int] | None:
-        """Until something comes, somebody calls, or time is up; where to look then, None: all."""
+        """Wait for a frame, a call or a timer. Return the readable descriptors; None for all."""
         wait_s = self._connections.due() - time.monotonic()
         self._is_asleep = True
         try:
-            if self._inbox or self._is_closing:  # a caller that comes after this look will wake us
+            if self._inbox or self._is_closing:  # any later caller sees `_is_asleep` and wakes us
                 return ()
             wait_ms = None if wait_s == math.inf else max(0, math.ceil(wait_s * 1000))
             events = self._poll.poll(wait_ms)
@@ -298,45 +389,31 @@ class ClerkLoop:
             self._is_asleep = False
         if not events:
             return None
-        ready = [descriptor for descriptor, _ in events]
-        if self._woken in ready:
-            os.read(self._woken, 4096)
-            ready.remove(self._woken)
-        return ready
+        readable = [descriptor for descriptor, _ in events]
+        if self._wakeup_reader in readable:
+            os.read(self._wakeup_reader, 4096)
+            readable.remove(self._wakeup_reader)
+        return readable
 
-    def _refuse_inbox(self) -> None:
+    def _fail_inbox(self) -> None:
+        closed = Failed(ErrorCode.CLOSED)
         with suppress(IndexError):
             while True:
-                submitted = self._inbox.popleft()
-                token = submitted[0] if len(submitted) == 3 else submitted[1].token
-                assert token is not None
-                token.settle(Failed(ErrorCode.CLOSED), self._router.limits)
+                call, _, _ = self._inbox.popleft()
+                call.complete(self._connections.error(self._make_error, closed, call.request))
 
-    def _tell(self) -> None:
-        """Each is told before it is taken off: one more time does no harm, never would."""
-        untold, limits = self._untold, self._router.limits
-        while untold:
-            token, outcome = untold[0]
-            token.settle(outcome, limits)
-            untold.popleft()
-
-
-class SpaceLoop:
-    """A clerk's loop, for calls about the keys of one space."""
-
-    def __init__(self, loop: ClerkLoop, space: bytes) -> None:
-        self._loop = loop
-        self._space = space
-
-    def submit(self, token: Token) -> Token:
-        """As that of the loop."""
-        token.request = in_space(self._space, token.request)
-        return self._loop.submit(token)
-
-    def __getattr__(self, name: str) -> Any:  # noqa: ANN401 - as that of the loop
-        return getattr(self._loop, name)
+    def _deliver(self) -> None:
+        """Deliver before dequeuing: after Ctrl-C a duplicate is harmless, but a loss would hang."""
+        undelivered = self._undelivered
+        while undelivered:
+            call, outcome = undelivered[0]
+            if isinstance(outcome, Ok):
+                call.complete(outcome)
+            else:
+                call.complete(self._connections.error(self._make_error, outcome, call.request))
+            undelivered.popleft()
 
 
-def _close_both(first: int, second: int) -> None:
-    os.close(first)
-    os.close(second)
+def _close_pipe(reader: int, writer: int) -> None:
+    os.close(reader)
+    os.close(writer)

@@ -11,7 +11,6 @@ import zmq
 from zmq.utils.monitor import parse_monitor_message
 
 from ...config import Config, ConfigError, NodeAddress, is_loopback, parse_public_key
-from ...kv.client.outcomes import Failed, Settled
 from ...messages.errors import ErrorCode
 from .keys import ClusterKey, CurveKeys, client_port_keys, read_key
 from .sockets import Context, tcp_dealer
@@ -105,71 +104,78 @@ def encryption_by(public_key: str) -> Encryption:
     return Encryption(ALWAYS, bytes.fromhex(parse_public_key(public_key)))
 
 
-class Handshake:
-    """A single connection attempt, monitored to learn how its handshake fails."""
+class ConnectionAttempt:
+    """A connection made only to learn why it fails, which libzmq reports to a monitor socket."""
 
     def __init__(self, context: Context, endpoint: str, encryption: Encryption) -> None:
         self._is_encrypted = encryption.covers(endpoint)
         keys = encryption.keys_for(endpoint)
-        self._socket = tcp_dealer(
-            context, endpoint, RECEIVED_BYTES_MAX, keys, monitored=MISMATCH | HUNG_UP
-        )
+        events = MISMATCH | HUNG_UP | zmq.EVENT_CLOSED | zmq.EVENT_CONNECT_RETRIED
+        self._socket = tcp_dealer(context, endpoint, RECEIVED_BYTES_MAX, keys, monitored=events)
         self._monitor = self._socket.get_monitor_socket()
 
     def fault(self) -> ErrorCode | None:
-        """Return why the handshake failed, or None if it has not failed so far."""
+        """Return why the attempt failed, or None if it has not failed yet."""
         if not self._monitor.poll(0):
             return None
         event = parse_monitor_message(self._monitor.recv_multipart())["event"]
+        if event == zmq.EVENT_CONNECT_RETRIED:  # without CLOSED: it never got as far as a socket
+            return ErrorCode.UNKNOWN_HOST
+        if event == zmq.EVENT_CLOSED:
+            return ErrorCode.CONNECTION_REFUSED
         if event == HUNG_UP:
             return ErrorCode.HUNG_UP
         return ErrorCode.NOT_ENCRYPTED if self._is_encrypted else ErrorCode.ENCRYPTED
 
     def close(self) -> None:
-        """Abort the attempt."""
         self._socket.disable_monitor()
         self._monitor.close()
         self._socket.close()
 
 
-class FirstContact:
-    """Finds out whether servers are unreachable because of their encryption settings."""
+class ConnectionProbe:
+    """Finds out why servers are unreachable, by connecting to one at a time without blocking.
+
+    Attributes:
+        faults: Why the latest attempt failed, by endpoint.
+    """
 
     def __init__(self, context: Context, encryption: Encryption) -> None:
-        self.faults: dict[
-            str, ErrorCode
-        ] = {}  # the result of each server's latest failed handshake
+        self.faults: dict[str, ErrorCode] = {}
         self._context = context
         self._encryption = encryption
-        self._handshake: Handshake | None = None
+        self._attempt: ConnectionAttempt | None = None
         self._endpoint = ""
-        self._ends_at = 0.0
+        self._deadline = 0.0
         self._attempts = 0
 
-    def look(self, endpoints: Sequence[str], now: float) -> None:
-        """Start a handshake with the next server, unless one is still in progress."""
-        if self._handshake:
-            fault = self._handshake.fault()
-            if not fault and now < self._ends_at:
+    @property
+    def rejecting(self) -> list[str]:
+        """The servers that accepted the connection but failed the handshake."""
+        return [endpoint for endpoint, fault in self.faults.items() if fault in _HANDSHAKE_FAULTS]
+
+    def poll(self, endpoints: Sequence[str], now: float) -> None:
+        """Check the current attempt and, if it has ended, start one with the next server."""
+        if self._attempt:
+            fault = self._attempt.fault()
+            if not fault and now < self._deadline:
                 return
             self.close()
-            if not fault:
+            previous = self.faults.get(self._endpoint)
+            timed_out = fault is ErrorCode.CONNECTION_REFUSED and now >= self._deadline
+            if not fault or (timed_out and not is_loopback(self._endpoint.rpartition(":")[0])):
                 self.faults.pop(self._endpoint, None)
-            elif fault is not ErrorCode.HUNG_UP or self._endpoint not in self.faults:
+            elif fault is not ErrorCode.HUNG_UP or previous not in _HANDSHAKE_FAULTS:
                 self.faults[self._endpoint] = fault
         self._endpoint = endpoints[self._attempts % len(endpoints)]
         self._attempts += 1
-        self._ends_at = now + ATTEMPT_S
-        self._handshake = Handshake(self._context, self._endpoint, self._encryption)
-
-    def explain(self, settled: list[Settled]) -> list[Settled]:
-        """Replace the error of each call that reached no server with the handshake failure."""
-        silent = Failed(ErrorCode.UNAVAILABLE)
-        explained = Failed(next(iter(self.faults.values()), ErrorCode.UNAVAILABLE))
-        return [(token, explained if how == silent else how) for token, how in settled]
+        self._deadline = now + ATTEMPT_S
+        self._attempt = ConnectionAttempt(self._context, self._endpoint, self._encryption)
 
     def close(self) -> None:
-        """Abort the current handshake."""
-        if self._handshake:
-            self._handshake.close()
-            self._handshake = None
+        if self._attempt:
+            self._attempt.close()
+            self._attempt = None
+
+
+_HANDSHAKE_FAULTS = {ErrorCode.HUNG_UP, ErrorCode.ENCRYPTED, ErrorCode.NOT_ENCRYPTED}

@@ -162,7 +162,7 @@ def tcp_dealer(
     socket = context.socket(zmq.DEALER)
     _set(socket, _TCP_OPTIONS | {zmq.MAXMSGSIZE: message_bytes_max, zmq.SNDHWM: frames_max})
     if monitored:
-        socket.setsockopt(zmq.RECONNECT_IVL, -1)
+        socket.setsockopt(zmq.RECONNECT_IVL, 2**30)  # with -1, a failed lookup has no event
         socket.get_monitor_socket(monitored)  # before connecting, or events could be missed
     if keys:
         socket.setsockopt(zmq.CURVE_SERVERKEY, keys.server)

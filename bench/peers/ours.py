@@ -8,7 +8,7 @@ from subprocess import CalledProcessError
 
 from ...actors.net.curve import WITHOUT_KEY, Encryption
 from ...actors.net.keys import client_port_keys, make_key, read_key
-from ...client.status import ask_all, leadership
+from ...client.status import leadership, poll_once
 from ...config import NodeAddress
 from ..tally import LoadResult
 from .systems import ALL_OPS, ENVIRONMENT, Command, Load, System, output_of, until
@@ -63,7 +63,7 @@ class Kvorum(System):
         endpoints = {node.name: node.client for node in self.nodes}
 
         def look() -> str | None:
-            answers = ask_all(endpoints, 0.5, self.encryption)
+            answers = poll_once(endpoints, 0.5, self.encryption)
             return leadership(answer.status for answer in answers.values()).leader
 
         return until(look, "Kvorum elects a leader")

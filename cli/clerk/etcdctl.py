@@ -3,7 +3,7 @@
 import argparse
 import os
 
-from ...kv.client.op import key_of
+from ...kv.client.op import encode_key
 
 RANGED = {"get": "scan", "delete": "delete_range"}
 """The operation that each verb becomes when it gets a range."""
@@ -36,7 +36,7 @@ def add_range(parser: argparse.ArgumentParser, name: str) -> None:
     """The three ways to name a range that begins at KEY, and what `get` prints of it."""
     add = parser.add_argument
     about = "all keys from KEY up to END, without END"
-    make_optional(add("end", metavar="END", type=os.fsencode, help=about))
+    make_optional(add("range_end", metavar="END", type=os.fsencode, help=about))
     add("--prefix", dest="is_prefix", action="store_true", help="all keys that begin with KEY")
     add("--from-key", action="store_true", help="all keys from KEY on")
     if name == "get":
@@ -62,14 +62,16 @@ def translate(arguments: argparse.Namespace) -> argparse.Namespace:
 
 def _range_of(arguments: argparse.Namespace) -> dict[str, bytes] | None:
     key = arguments.key
-    if bool(arguments.end) + arguments.is_prefix + arguments.from_key > 1:
+    if bool(arguments.range_end) + arguments.is_prefix + arguments.from_key > 1:
         raise ValueError("a range has END, --prefix or --from-key, and only one of them")
     if arguments.is_prefix:
         return {"prefix": key}
     if arguments.from_key:
-        return {"first": key or b"\0"}
-    if arguments.end:  # an empty KEY is refused: it may be a variable that a script has not set
-        return {"first": key_of(key), "last": arguments.end}
+        return {"start": key or b"\0"}
+    if (
+        arguments.range_end
+    ):  # an empty KEY is refused: it may be a variable that a script has not set
+        return {"start": encode_key(key), "end": arguments.range_end}
     if any(getattr(arguments, option, None) for option in OF_SCANS):
-        return {"first": key_of(key), "last": key + b"\0"}
+        return {"start": encode_key(key), "end": key + b"\0"}
     return None

@@ -44,13 +44,13 @@ EXAMPLES = {
     "append": ("clerk append log 'one more line'",),
     "increment": ("clerk incr visits", "clerk incr stock -5"),
     "delete": ("clerk del colour", "clerk del --prefix users/", "clerk del a c --previous"),
-    "delete_range": ("clerk delete_range users/", "clerk delete_range --first a --last c"),
+    "delete_range": ("clerk delete_range users/", "clerk delete_range --start a --end c"),
     "create": ("clerk create leader node1 && echo 'node1 is the first'",),
     "compare_and_set": ("clerk cas leader node1 node2",),
     "get": ("clerk get colour", "clerk get --prefix users/ --limit 10", "clerk get a c"),
     "scan": (
         "clerk scan users/ --keys-only",
-        "clerk scan --first a --last c --reverse --json",
+        "clerk scan --start a --end c --reverse --json",
         "clerk scan users/ --sort modified --reverse --limit 10",
     ),
     "count": ("clerk count users/",),
@@ -96,14 +96,14 @@ def names_of(name: str) -> list[str]:
 def about_operation(name: str) -> str:
     """One sentence; what the function returns is behind a semicolon, and for programs."""
     about = ABOUT.get(name) or ((OPERATIONS | RANGES)[name].__doc__ or "").partition("\n")[0]
-    return about.partition(";")[0].rstrip(".") + "."
+    return about.partition(";")[0].partition(". ")[0].rstrip(".") + "."
 
 
 def group_of(name: str) -> str:
     """Where an operation stands among the verbs: what reads can choose how fresh."""
     if name in {"compact", "set_member", "set_learner", "remove_member", "lead"}:
         return CLUSTER
-    return READ if "level" in signature((OPERATIONS | RANGES)[name]).parameters else CHANGE
+    return READ if "consistency" in signature((OPERATIONS | RANGES)[name]).parameters else CHANGE
 
 
 def examples(name: str) -> str:

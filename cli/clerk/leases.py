@@ -4,7 +4,7 @@ import argparse
 import time
 
 from ...client.clerk import Clerk
-from ...kv.client.kept_leases import RENEWALS
+from ...client.lease import RENEWALS_PER_TTL
 from ...kv.client.op import leases, time_to_live
 from .operations import FAILURES, ShownResult, add_arguments, given_to, show
 from .output import DONE, as_json, encode_json, say
@@ -12,7 +12,7 @@ from .output import DONE, as_json, encode_json, say
 
 def add_keep_alive(parser: argparse.ArgumentParser) -> None:
     """Its arguments."""
-    add_arguments(parser.add_argument, time_to_live, {"level"})
+    add_arguments(parser.add_argument, time_to_live, {"consistency"})
     parser.add_argument("--once", action="store_true", help="renew it, and end")
     parser.set_defaults(run=keep_alive)
 
@@ -42,7 +42,7 @@ def keep_alive(clerk: Clerk, arguments: argparse.Namespace) -> int:
         say(encode_json(facts) if arguments.json else f"lease {lease} has {found.ttl:g} s again")
         if arguments.once:
             return DONE
-        time.sleep(found.ttl / RENEWALS)
+        time.sleep(found.ttl / RENEWALS_PER_TTL)
     return show(_ended(lease), arguments)
 
 
@@ -52,8 +52,8 @@ def ttl(clerk: Clerk, arguments: argparse.Namespace) -> int:
     found = clerk.time_to_live(**given_to(time_to_live, arguments))
     if found is None:
         return show(_ended(lease), arguments)
-    facts = {"lease": lease, "ttl": found.ttl, "left": found.left}
-    lines = [b"%.1f of %g s left" % (found.left, found.ttl)]
+    facts = {"lease": lease, "ttl": found.ttl, "left": found.remaining}
+    lines = [b"%.1f of %g s left" % (found.remaining, found.ttl)]
     if arguments.keys:
         facts["keys"] = [as_json("key", key) for key in found.keys]
         lines += found.keys
@@ -63,7 +63,7 @@ def ttl(clerk: Clerk, arguments: argparse.Namespace) -> int:
 def list_leases(clerk: Clerk, arguments: argparse.Namespace) -> int:
     """Print the numbers of all leases."""
     after = 0
-    while some := clerk.leases(after, **given_to(leases, arguments)):
+    while some := clerk.call(leases(after, **given_to(leases, arguments))):
         for lease in some:
             say(encode_json({"lease": lease}) if arguments.json else str(lease))
         after = some[-1]

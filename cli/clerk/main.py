@@ -9,6 +9,7 @@ from .. import interrupt as ctrl_c
 ctrl_c.exit_on_interrupt()  # while the rest is loaded
 
 import argparse
+import getpass
 import os
 import sys
 from collections.abc import Callable, Sequence
@@ -17,17 +18,10 @@ from pathlib import Path
 from typing import Any, NoReturn
 
 from ... import __version__
-from ...client.arguments import (
-    TIMEOUT_S,
-    GivenLogin,
-    Target,
-    ask_password,
-    endpoints_of,
-    target_in,
-    target_of,
-)
+from ...client import Target
 from ...client.clerk import Clerk
 from ...client.errors import KvorumError, OutcomeUnknown, Unavailable
+from ...client.target import TIMEOUT_S, LoginArgument, load_target, parse_endpoints, resolve_target
 from ...config import ConfigError, find_config, seconds
 from .help import (
     CHANGE,
@@ -57,17 +51,15 @@ ctrl_c.raise_on_interrupt()
 
 def main(argv: Sequence[str] | None = None) -> int:
     """Run a command line; returns the exit code."""
-    servers: list[str] = []
     if isinstance(sys.stdin, TextIOWrapper):
         sys.stdin.reconfigure(errors="surrogateescape")  # keys may be any bytes
     try:
         arguments = _parser().parse_args(argv)
-        target = target_of(_servers(arguments), _login(arguments), arguments.public_key)
-        servers = target.endpoints
-        with Clerk(target, seconds("--timeout", arguments.timeout)) as clerk:
+        target = resolve_target(_servers(arguments), _login(arguments), arguments.public_key)
+        with Clerk(target, timeout=seconds("--timeout", arguments.timeout)) as clerk:
             return run_verb(clerk, arguments)
     except Unavailable as error:
-        return fail(f"{error}; asked {', '.join(servers)}", NOT_APPLIED)
+        return fail(str(error), NOT_APPLIED)
     except KvorumError as error:
         return fail(str(error), UNKNOWN if isinstance(error, OutcomeUnknown) else NOT_APPLIED)
     except (ConfigError, ValueError) as error:
@@ -84,16 +76,23 @@ def main(argv: Sequence[str] | None = None) -> int:
 
 def _servers(arguments: argparse.Namespace) -> Target:
     if arguments.endpoints is not None:
-        return Target(endpoints_of(arguments.endpoints))
-    return target_in(arguments.config or find_config())
+        return Target(parse_endpoints(arguments.endpoints))
+    return load_target(arguments.config or find_config())
 
 
-def _login(arguments: argparse.Namespace) -> GivenLogin:
+def _login(arguments: argparse.Namespace) -> LoginArgument:
     """The user that was named; a password is never an argument, which others could read."""
     if arguments.login or not arguments.user:
         login: Path | None = arguments.login
         return login
-    return arguments.user, ask_password(f"password of {arguments.user}: ")
+    return arguments.user, _ask_password(f"password of {arguments.user}: ")
+
+
+def _ask_password(prompt: str) -> str:
+    try:
+        return getpass.getpass(prompt)
+    except EOFError:
+        raise ConfigError("no password was given") from None
 
 
 class VerbParser(argparse.ArgumentParser):

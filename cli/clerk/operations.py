@@ -5,14 +5,22 @@ import os
 import sys
 from collections.abc import Callable, Collection, Iterable
 from inspect import Parameter, signature
-from types import NoneType
 from typing import Any, NamedTuple, SupportsIndex, get_args
 
-from ...client.arguments import LEVELS
 from ...client.clerk import Clerk
-from ...client.verbs import VERBS, WriteVerb
-from ...kv.client.dialogues import Pages, count
-from ...kv.client.op import Item, Page, Request, page, previous, sort, txn, with_revision
+from ...kv.client import op
+from ...kv.client.op import (
+    Item,
+    Page,
+    Paginator,
+    Request,
+    Text,
+    page,
+    previous,
+    sort,
+    txn,
+    with_revision,
+)
 from ...kv.commands.scan import PAGE_KEYS, PAGE_STEPS, SORT_OPTIONS
 from ...messages.client import VALUE_BYTES_LIMIT
 from .etcdctl import FILTERS, RANGED, add_range, choice_of, make_optional, translate
@@ -28,30 +36,80 @@ from .output import (
     say_columns,
 )
 
-WORDS = {str, bytes, int, float, bool, NoneType, Any, SupportsIndex}
-"""What a shell can hand over; operations that take anything else are for programs."""
+LEVELS = ("linearizable", "lease", "stale")
 
 
-def _takes_words(request: Callable[..., Any]) -> bool:
-    kinds = [
-        parameter.annotation
-        for parameter in signature(request).parameters.values()
-        if parameter.name != "timeout"
-    ]
-    return all(set(get_args(kind) or [kind]) <= WORDS for kind in kinds)
+def put(
+    key: Text,
+    value: Text | None = None,
+    *,
+    lease: int = 0,
+    ttl: float = 0,
+    keep_lease: bool = False,
+    keep_value: bool = False,
+) -> Request[int]:
+    """Set a key's value."""
+    content = op.UNSET if value is None else value
+    return op.put(
+        key, content, lease=lease, ttl=ttl or None, keep_lease=keep_lease, keep_value=keep_value
+    )
 
 
-ELSEWHERE = {"lookup", "page", "changes", "spaces", "leases", "keep_alive", "time_to_live"}
-"""Operations that other verbs offer, under the names that users of etcdctl look for."""
+def delete_range(prefix: Text | None = None, start: Text = b"", end: Text = b"") -> Request[int]:
+    """Delete all keys with a prefix, or in a range."""
+    if prefix is None and not (start or end):
+        raise ValueError("no range is named: prefix='' is every key")
+    return op.delete_range(*op.key_range(prefix, start, end))
+
+
+def count(
+    prefix: Text | None = None,
+    start: Text = b"",
+    end: Text = b"",
+    revision: int = 0,
+    consistency: str = "linearizable",
+) -> None:
+    """Count the keys with a prefix, or in a range."""
+
+
+def increment(key: Text, amount: int = 1) -> Request[int]:
+    """Add to a counter."""
+    return op.increment(key, amount)
+
+
+def create(key: Text, value: Text) -> Request[bool]:
+    """Set a key if it does not exist."""
+    return op.create(key, value)
+
+
+def grant(ttl: float, lease: int = 0) -> Request[int]:
+    """Grant a lease."""
+    return op.grant(ttl, lease=lease)
+
 
 OPERATIONS: dict[str, Callable[..., Any]] = {
-    name: verb.request
-    for name, verb in VERBS.items()
-    if name not in ELSEWHERE and _takes_words(verb.request)
+    "put": put,
+    "append": op.append,
+    "increment": increment,
+    "delete": op.delete,
+    "delete_range": delete_range,
+    "create": create,
+    "compare_and_set": op.compare_and_set,
+    "get": op.get,
+    "compact": op.compact,
+    "grant": grant,
+    "revoke": op.revoke,
+    "attach": op.attach,
+    "create_space": op.create_space,
+    "drop_space": op.drop_space,
+    "set_member": op.set_member,
+    "set_learner": op.set_learner,
+    "remove_member": op.remove_member,
+    "lead": op.transfer_leadership,
 }
 """What a shell can ask for, by name; `get` tells a missing value from an empty one by itself."""
 
-RANGES: dict[str, Callable[..., Any]] = {"scan": Pages, "count": count}
+RANGES: dict[str, Callable[..., Any]] = {"scan": Paginator, "count": count}
 """What takes several requests."""
 
 OPTIONAL_WORDS = {"prefix", "amount"}
@@ -59,7 +117,6 @@ OPTIONAL_WORDS = {"prefix", "amount"}
 
 ETCDCTL_OPTIONS = {
     "revision": ["--rev"],
-    "level": ["--consistency"],
     "previous": ["--prev-kv"],
     "keep_lease": ["--ignore-lease"],
     "keep_value": ["--ignore-value"],
@@ -76,10 +133,10 @@ HINTS = {
     "value_bytes_max": "how long a value may be there",
     "default": "what to print where there is no value",
     "revision": "read the state as it was at that revision",
-    "level": "how fresh; default: linearizable",
+    "consistency": "how fresh; default: linearizable",
     "prefix": "how the keys begin",
-    "first": "where the range begins",
-    "last": "the first key behind the range",
+    "start": "where the range begins",
+    "end": "the first key behind the range",
     "reverse": "the last key first",
     "limit": "at most so many keys",
     "keys_only": "without their values",
@@ -138,7 +195,7 @@ def add_operation(parser: argparse.ArgumentParser, name: str) -> None:
         add_range(parser, name)
         ranged = RANGED[name]
         add = parser.add_argument_group("for many keys").add_argument
-        known = {"prefix", "first", "last", *signature(request).parameters}
+        known = {"prefix", "start", "end", *signature(request).parameters}
         add_arguments(add, (OPERATIONS | RANGES)[ranged], known)
         if ranged == "scan":
             _add_sort(add)
@@ -163,7 +220,7 @@ def add_arguments(
             add("--no-" + name, dest=name, action="store_false", help=hint)
         elif kind is bool:
             add(*options, action="store_true", help=hint)
-        elif name == "level":
+        elif name == "consistency":
             add(*options, type=choice_of, choices=LEVELS, default=default, help=hint)
         elif default is Parameter.empty:
             add(name, metavar=name.upper(), type=_type_of(kind), help=hint)
@@ -198,7 +255,7 @@ def perform(clerk: Clerk, arguments: argparse.Namespace) -> int:
             if len(items) == PAGE_KEYS != arguments.limit:
                 fail(f"only the first {PAGE_KEYS:,} keys of a sorted range are printed", DONE)
             return _tell_items(items, arguments)
-        return _tell_items(clerk.scan(**given_to(Pages, arguments)), arguments)
+        return _tell_items(clerk.scan(**given_to(Paginator, arguments)), arguments)
     if arguments.operation == "count":
         number = _count(clerk, arguments)
         found = {"count": number, "revision": clerk.revision}
@@ -212,7 +269,7 @@ def perform(clerk: Clerk, arguments: argparse.Namespace) -> int:
 def _count(clerk: Clerk, arguments: argparse.Namespace) -> int:
     """Count a range; only a scan has filters."""
     given = given_to(count, arguments)
-    filters = {name: getattr(arguments, name, 0) for name in FILTERS}
+    filters: dict[str, Any] = {name: getattr(arguments, name, 0) for name in FILTERS}
     if any(filters.values()):
         return sum(1 for _ in clerk.scan(**given, **filters, keys_only=True))
     return clerk.count(**given)
@@ -223,7 +280,7 @@ def request_of(arguments: argparse.Namespace) -> Request[Any]:
     if arguments.operation == "scan":
         if arguments.by is not None:
             return _sort(arguments)
-        return Pages(**given_to(Pages, arguments)).next() or page(limit=0)
+        return Paginator(**given_to(Paginator, arguments)).next() or page(limit=0)
     request = OPERATIONS[arguments.operation]
     given = given_to(request, arguments)
     if "value" in given:
@@ -252,7 +309,7 @@ def _value_of(arguments: argparse.Namespace) -> bytes | None:
 def _with_first_page(deletion: Request[int]) -> Request[Any]:
     """A transaction that reads a range, and deletes it."""
     command: Any = deletion.command
-    return txn(then=[page(command.first, command.last), deletion])
+    return txn(then=[page(command.start, command.end), deletion])
 
 
 def _sort(arguments: argparse.Namespace) -> Request[list[Item]]:
@@ -274,7 +331,7 @@ def answer_of(
     if arguments.operation == "delete_range" and arguments.previous:
         before, number = result.results
         return _shown_deleted(before.items, number, revision)
-    if request.level is None:
+    if request.consistency is None:
         return _shown_write(arguments, result, revision)
     found = as_json("key", arguments.key) | as_json("value", result) | {"revision": revision}
     if result is None:
@@ -312,7 +369,7 @@ def _subject(given: dict[str, Any]) -> tuple[dict[str, Any], str]:
 
 def _is_write(name: str) -> bool:
     """Whether it changes one key, and can tell what was there before."""
-    return isinstance(VERBS.get(name), WriteVerb)
+    return name in {"put", "append", "increment", "delete"}
 
 
 def _shown_write(
@@ -390,7 +447,7 @@ def _line(item: Item, arguments: argparse.Namespace) -> bytes:
 
 
 def _facts(item: Item, *, keys_only: bool) -> dict[str, Any]:
-    key, value, version, create_revision, mod_revision, lease = item
+    key, value, version, create_revision, mod_revision, lease, _ = item
     found = as_json("key", key) | ({} if keys_only else as_json("value", value))
     found |= {"version": version, "create_revision": create_revision, "mod_revision": mod_revision}
     return found | ({"lease": lease} if lease else {})

@@ -3,7 +3,7 @@
 import argparse
 
 from ...client.clerk import Clerk
-from ...client.status import facts, leadership
+from ...client.status import leadership, status_fields
 from ...messages.client import Status
 from .output import DONE, NOT_APPLIED, encode_json, say, say_table
 
@@ -12,7 +12,7 @@ COUNTS = ("term", "commit", "applied", "pid")
 
 def status(clerk: Clerk, arguments: argparse.Namespace) -> int:
     """Print how each node is; not done if nobody leads."""
-    answers = clerk.status(min(arguments.timeout, 1.0))
+    answers = clerk.admin.statuses(timeout=min(arguments.timeout, 1.0))
     known = [found for found in answers.values() if found]
     leader, term = leadership(known)
     if arguments.json:
@@ -28,10 +28,10 @@ def status(clerk: Clerk, arguments: argparse.Namespace) -> int:
 def _node(client: str, found: Status | None) -> dict[str, object]:
     """As `kvorum status --json` has it, but for what only a config tells."""
     name, number = (found.name, found.node) if found else (None, None)
-    return {"name": name, "id": number, **facts(found), "client": client}
+    return {"name": name, "id": number, **status_fields(found), "client": client}
 
 
 def _row(client: str, found: Status | None) -> tuple[object, ...]:
     name, role = (found.name, found.role) if found else ("?", "no answer")
-    told = facts(found)
+    told = status_fields(found)
     return name, role, *(told[count] or "" for count in COUNTS), client

@@ -20,11 +20,10 @@ from typing import TYPE_CHECKING, BinaryIO, NamedTuple
 from ...client.clerk import Clerk
 from ...client.errors import KvorumError
 from ...kv.client import op
-from ...kv.client.dialogues import Pages, count
-from ...kv.client.op import Item, key_of
+from ...kv.client.op import Item, Paginator, encode_key
 from ...messages.client import KEY_BYTES_LIMIT, VALUE_BYTES_LIMIT
 from ..files import atomic_output
-from .operations import add_arguments, given_to
+from .operations import add_arguments, count, given_to
 from .output import DONE, as_json, encode_json, fail, say
 
 if TYPE_CHECKING:
@@ -52,7 +51,7 @@ class Chunk(NamedTuple):
 
 def add_export(parser: argparse.ArgumentParser) -> None:
     """The arguments of a scan, and a file."""
-    add_arguments(parser.add_argument, Pages, UNUSED)
+    add_arguments(parser.add_argument, Paginator, UNUSED)
     about = "a file, which is replaced when the export is complete; default: standard output"
     parser.add_argument("--output", "-o", type=Path, metavar="FILE", help=about)
     parser.set_defaults(run=export_keys)
@@ -78,7 +77,7 @@ def export_keys(clerk: Clerk, arguments: argparse.Namespace) -> int:
 
         if not bar.disable:  # beside the export, since it takes a while for a million keys
             Thread(target=find_total, daemon=True).start()
-        items = clerk.scan(**given_to(Pages, arguments))
+        items = clerk.scan(**given_to(Paginator, arguments))
         while some := list(islice(items, PROGRESS_KEYS)):
             output.writelines(map(_line, some))
             keys += len(some)
@@ -95,7 +94,7 @@ def import_keys(clerk: Clerk, arguments: argparse.Namespace) -> int:
             task = bar.add_task("", total=_size(file), keys=0)
             for pairs, end in _chunks(file):
                 for key, value in pairs:
-                    pipeline.call(op.put(key, value))
+                    pipeline.submit(op.put(key, value))
                 pipeline.wait()
                 keys += len(pairs)
                 bar.update(task, completed=end, keys=keys)
@@ -145,7 +144,7 @@ def _pair(line: bytes) -> tuple[bytes, bytes]:
         found = json.loads(line)
     except json.JSONDecodeError as error:
         raise ValueError(f"it is no JSON: {error.msg} at character {error.colno}") from None
-    return key_of(_content(found, "key")), _content(found, "value")
+    return encode_key(_content(found, "key")), _content(found, "value")
 
 
 def _content(found: object, what: str) -> bytes:

@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Any, NamedTuple, TypeVar
 
 from ...client.clerk import Clerk
-from ...kv.client.op import Request, in_space, key_of
+from ...kv.client.op import Request, encode_key, in_space
 from ...kv.client.op import txn as transaction
 from ...kv.commands.transaction import (
     CREATE_REVISION,
@@ -109,7 +109,7 @@ def compare_of(line: str) -> Compare:
     if what != VALUE and not operand.isdigit():
         raise ValueError(f"{line} compares a number with something else")
     wanted = operand if what == VALUE else int(operand)
-    return Compare(what, RELATIONS.index(sign), key_of(key), key + b"\0", wanted)
+    return Compare(what, RELATIONS.index(sign), encode_key(key), key + b"\0", wanted)
 
 
 def _parts(

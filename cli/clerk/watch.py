@@ -9,10 +9,11 @@ import sys
 from collections.abc import Iterator
 from typing import Any
 
+from ...client import op
 from ...client.clerk import Clerk
 from ...client.watch import Watch
 from ...kv.client.op import Event
-from ...kv.client.watch import Watching
+from ...kv.client.watch import WatchLoop
 from .operations import add_arguments, given_to
 from .output import DONE, NOT_APPLIED, as_json, encode_json, fail, say, say_bytes, say_row
 
@@ -25,7 +26,7 @@ VARIABLE_BYTES_MAX = 100_000
 
 def add_watch(parser: argparse.ArgumentParser) -> None:
     """Its arguments."""
-    add_arguments(parser.add_argument, Watching, without={"key"})
+    add_arguments(parser.add_argument, WatchLoop, without={"key"})
     parser.add_argument("--key", type=os.fsencode, help="only this key")
     about = "changes nothing: PREFIX always is one"
     parser.add_argument("--prefix", dest="is_prefix", action="store_true", help=about)
@@ -41,8 +42,8 @@ def watch(clerk: Clerk, arguments: argparse.Namespace) -> int:
         if arguments.after is not None:
             raise ValueError("a watch begins at --rev or behind --after, and not both")
         arguments.after = arguments.rev - 1
-    clerk.changes()  # a cluster that does not answer is an error; later it is waited for
-    events = clerk.watch(**given_to(Watching, arguments))
+    clerk.call(op.changes())  # a cluster that does not answer is an error; later it is waited for
+    events = clerk.watch(**given_to(WatchLoop, arguments))
     signal.signal(signal.SIGUSR1, lambda *_: events.request_progress())
     for event in _while_read(events):
         if event.is_progress:
@@ -79,13 +80,19 @@ def _tell(event: Event, arguments: argparse.Namespace) -> None:
         found: dict[str, Any] = {"event": what, "revision": event.revision}
         found |= as_json("key", event.key) | as_json("value", event.value)
         say(
-            encode_json(found | (as_json("previous", event.previous) if arguments.previous else {}))
+            encode_json(
+                found | (as_json("previous", _previous(event)) if arguments.previous else {})
+            )
         )
         return
     cells = [b"%d" % event.revision, what.encode(), event.key, event.value or b""]
     if arguments.previous:
-        cells.append(event.previous or b"")
+        cells.append(_previous(event) or b"")
     _tell_cells(cells)
+
+
+def _previous(event: Event) -> bytes | None:
+    return event.previous.value if event.previous else None
 
 
 def _tell_cells(cells: list[bytes]) -> None:
@@ -102,7 +109,7 @@ def _execute(command: str, event: Event) -> int:
         b"KVORUM_REVISION": b"%d" % event.revision,
         b"KVORUM_KEY": event.key,
         b"KVORUM_VALUE": event.value,
-        b"KVORUM_PREVIOUS": event.previous,
+        b"KVORUM_PREVIOUS": _previous(event),
     }
     environment = dict(os.environb) | {
         name: content

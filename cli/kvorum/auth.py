@@ -10,12 +10,12 @@ from typing import Any
 
 import click
 
-from ...client.arguments import Target
+from ...client import Access, Admin, Target
+from ...client.auth import ACCESS_BITS
 from ...client.clerk import Clerk
-from ...client.users import KINDS, May, Users
 from ...cluster.handle import Selector
 from ...config import ConfigError
-from ...kv.client.op import range_of
+from ...kv.client.op import key_range
 from ...messages.access import ADMIN, Permission
 from ..commands import Group
 from ..files import FILE, STANDARD_STREAM
@@ -34,7 +34,7 @@ def with_admin(command: Callable[..., None]) -> Callable[..., None]:
     def wrapper(selector: Selector, connection: ConnectionOptions, **kwargs: Any) -> None:  # noqa: ANN401
         with Clerk(client_target(selector, connection)) as clerk:
             try:
-                command(admin=Users(clerk), **kwargs)
+                command(admin=clerk.admin, **kwargs)
             except (LookupError, ValueError) as error:
                 raise ConfigError(str(error)) from None
 
@@ -46,7 +46,7 @@ def permission_arguments(command: Callable[..., None]) -> Callable[..., None]:
     for decorator in (
         click.option("--space", help="Limit it to one space; '' is the default space."),
         click.option("--prefix", help="Limit it to keys with this prefix."),
-        click.argument("access", type=click.Choice(list(KINDS))),
+        click.argument("access", type=click.Choice(list(ACCESS_BITS))),
         click.argument("name", metavar="ROLE"),
     ):
         command = decorator(command)
@@ -70,31 +70,31 @@ def user() -> None:
 @click.option("--role", "roles", multiple=True, metavar="ROLE", help="Grant a role. Repeatable.")
 @click.option("--key", type=FILE, metavar="FILE", help="Write a key file instead of a password.")
 @with_admin
-def add_user(admin: Users[Clerk], name: str, roles: tuple[str, ...], key: Path | None) -> None:
+def add_user(admin: Admin, name: str, roles: tuple[str, ...], key: Path | None) -> None:
     """Add a user with a password or a key file.
 
     The password is read from KVORUM_NEW_PASSWORD, piped input or a prompt.
     """
     _check_roles(admin, roles)
     if key:
-        _write_key(key, name, partial(admin.add, name, "", roles), admin.clerk.target)
+        _write_key(key, name, partial(admin.add_user, name, roles=roles), admin.target)
     else:
-        admin.add(name, read_new_password(name), roles)
+        admin.add_user(name, read_new_password(name), roles=roles)
     report(f"added user {name}", stderr=key == STANDARD_STREAM)
 
 
 @user.command("delete", examples=["kvorum user delete ann"])
 @click.argument("name", metavar="USER")
 @with_admin
-def delete_user(admin: Users[Clerk], name: str) -> None:
+def delete_user(admin: Admin, name: str) -> None:
     """Delete a user."""
-    admin.remove(name)
+    admin.delete_user(name)
     report(f"deleted user {name}")
 
 
 @user.command("list", examples=["kvorum user list"])
 @with_admin
-def list_users(admin: Users[Clerk]) -> None:
+def list_users(admin: Admin) -> None:
     """List users with their roles and key fingerprints.
 
     Fingerprints are listed oldest first. A password has one too.
@@ -107,7 +107,7 @@ def list_users(admin: Users[Clerk]) -> None:
 @user.command(examples=["kvorum user passwd ann", "kvorum user passwd ann < password.txt"])
 @click.argument("name", metavar="USER")
 @with_admin
-def passwd(admin: Users[Clerk], name: str) -> None:
+def passwd(admin: Admin, name: str) -> None:
     """Set a user's password and revoke all their keys.
 
     The password is read from KVORUM_NEW_PASSWORD, piped input or a prompt.
@@ -120,10 +120,10 @@ def passwd(admin: Users[Clerk], name: str) -> None:
 @click.argument("name", metavar="USER")
 @click.argument("role_name", metavar="ROLE")
 @with_admin
-def grant_role(admin: Users[Clerk], name: str, role_name: str) -> None:
+def grant_role(admin: Admin, name: str, role_name: str) -> None:
     """Grant an existing role to a user."""
     _check_roles(admin, [role_name])
-    admin.give(name, role_name)
+    admin.grant_role(name, role_name)
     report(f"granted role {role_name} to {name}")
 
 
@@ -131,9 +131,9 @@ def grant_role(admin: Users[Clerk], name: str, role_name: str) -> None:
 @click.argument("name", metavar="USER")
 @click.argument("role_name", metavar="ROLE")
 @with_admin
-def revoke_role(admin: Users[Clerk], name: str, role_name: str) -> None:
+def revoke_role(admin: Admin, name: str, role_name: str) -> None:
     """Revoke a role from a user."""
-    admin.take(name, role_name)
+    admin.revoke_role(name, role_name)
     report(f"revoked role {role_name} from {name}")
 
 
@@ -141,12 +141,12 @@ def revoke_role(admin: Users[Clerk], name: str, role_name: str) -> None:
 @click.argument("name", metavar="USER")
 @click.argument("file", type=FILE)
 @with_admin
-def add_key(admin: Users[Clerk], name: str, file: Path) -> None:
+def add_key(admin: Admin, name: str, file: Path) -> None:
     """Create another key for a user and write it to FILE.
 
     Existing keys stay valid until they are revoked, so keys can be rotated without downtime.
     """
-    _write_key(file, name, partial(admin.add_key, name), admin.clerk.target)
+    _write_key(file, name, partial(admin.add_key, name), admin.target)
     report(f"added a key for {name}", stderr=file == STANDARD_STREAM)
 
 
@@ -154,7 +154,7 @@ def add_key(admin: Users[Clerk], name: str, file: Path) -> None:
 @click.argument("name", metavar="USER")
 @click.argument("fingerprint")
 @with_admin
-def revoke_key(admin: Users[Clerk], name: str, fingerprint: str) -> None:
+def revoke_key(admin: Admin, name: str, fingerprint: str) -> None:
     """Revoke one of a user's keys.
 
     `kvorum user list` shows the fingerprints.
@@ -171,7 +171,7 @@ def role() -> None:
 @role.command("add", examples=["kvorum role add reader"])
 @click.argument("name", metavar="ROLE")
 @with_admin
-def add_role(admin: Users[Clerk], name: str) -> None:
+def add_role(admin: Admin, name: str) -> None:
     """Add a role without permissions."""
     admin.add_role(name)
     report(f"added role {name}")
@@ -180,15 +180,15 @@ def add_role(admin: Users[Clerk], name: str) -> None:
 @role.command("delete", examples=["kvorum role delete reader"])
 @click.argument("name", metavar="ROLE")
 @with_admin
-def delete_role(admin: Users[Clerk], name: str) -> None:
+def delete_role(admin: Admin, name: str) -> None:
     """Delete a role and revoke it from all users."""
-    admin.remove_role(name)
+    admin.delete_role(name)
     report(f"deleted role {name}")
 
 
 @role.command("list", examples=["kvorum role list"])
 @with_admin
-def list_roles(admin: Users[Clerk]) -> None:
+def list_roles(admin: Admin) -> None:
     """List roles and their permissions."""
     roles = admin.roles()
     rows = [
@@ -212,14 +212,14 @@ def list_roles(admin: Users[Clerk]) -> None:
 @permission_arguments
 @with_admin
 def grant_permission(
-    admin: Users[Clerk], name: str, access: May, prefix: str | None, space: str | None
+    admin: Admin, name: str, access: Access, prefix: str | None, space: str | None
 ) -> None:
     """Grant read, write or admin access to a role.
 
     The role is created if it does not exist. By default the permission covers all keys in all
     spaces.
     """
-    admin.allow(name, access, prefix, space=space)
+    admin.grant_permission(name, access, prefix, space=space)
     report(f"granted {access} access to role {name}")
 
 
@@ -229,13 +229,13 @@ def grant_permission(
 @permission_arguments
 @with_admin
 def revoke_permission(
-    admin: Users[Clerk], name: str, access: May, prefix: str | None, space: str | None
+    admin: Admin, name: str, access: Access, prefix: str | None, space: str | None
 ) -> None:
     """Revoke a permission from a role.
 
     The arguments must match those that it was granted with.
     """
-    admin.forbid(name, access, prefix, space=space)
+    admin.revoke_permission(name, access, prefix, space=space)
     report(f"revoked {access} access from role {name}")
 
 
@@ -246,32 +246,32 @@ def auth() -> None:
 
 @auth.command(examples=["kvorum auth enable"])
 @with_admin
-def enable(admin: Users[Clerk]) -> None:
+def enable(admin: Admin) -> None:
     """Require clients to log in.
 
     Anyone who can read cluster.key remains an administrator, so you cannot lock yourself out.
     """
-    admin.limit()
+    admin.enable_auth()
     report("authentication is enabled", enabled=True)
 
 
 @auth.command(examples=["kvorum auth disable"])
 @with_admin
-def disable(admin: Users[Clerk]) -> None:
+def disable(admin: Admin) -> None:
     """Give every client full access. Users and roles are kept."""
-    admin.unlimit()
+    admin.disable_auth()
     report("authentication is disabled", enabled=False)
 
 
 @auth.command(examples=["kvorum auth status"])
 @with_admin
-def status(admin: Users[Clerk]) -> None:
+def status(admin: Admin) -> None:
     """Show whether authentication is enabled."""
-    enabled = admin.is_limited()
+    enabled = admin.is_auth_enabled()
     report(f"authentication is {'enabled' if enabled else 'disabled'}", enabled=enabled)
 
 
-def _check_roles(admin: Users[Clerk], names: Iterable[str]) -> None:
+def _check_roles(admin: Admin, names: Iterable[str]) -> None:
     for name in names:
         if name not in admin.roles():
             raise ConfigError(f"unknown role {name}: create it with `kvorum role add {name}`")
@@ -305,7 +305,7 @@ def _new_private_file(path: Path) -> Iterator[Callable[[str], None]]:
 def _permission_object(permission: Permission) -> dict[str, str | None]:
     kind, space, start, end = permission
     return {
-        "access": next((name for name, value in KINDS.items() if value == kind), "none"),
+        "access": next((name for name, value in ACCESS_BITS.items() if value == kind), "none"),
         "space": None if space is None else _text(space),
         "start": _text(start),
         "end": _text(end),
@@ -316,7 +316,7 @@ def _permission_row(permission: Permission) -> tuple[str, str, str]:
     kind, space, start, end = permission
     if kind == ADMIN or not (start or end):
         keys = "*"
-    elif range_of(start) == (start, end):
+    elif key_range(start) == (start, end):
         keys = f"{_text(start)}*"
     else:
         keys = f"[{_text(start)}, {_text(end)})"

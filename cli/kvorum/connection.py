@@ -3,7 +3,8 @@
 import click
 from click.core import ParameterSource
 
-from ...client.arguments import Target, operator_of
+from ...client import Target
+from ...client.target import operator_target
 from ...cluster.handle import ClusterHandle, Selector
 from ...cluster.view import StatusReader, check_identity
 from ..options import ConnectionOptions
@@ -28,7 +29,7 @@ def client_target(selector: Selector, connection: ConnectionOptions) -> Target:
     def local_target() -> Target:
         cluster = select_existing(selector)
         check_identity(cluster)
-        return operator_of(cluster.config)
+        return operator_target(cluster.config)
 
     return effective(connection).target(local_target)
 

@@ -12,9 +12,9 @@ import click
 from ...actors.host.logging import EventLog
 from ...actors.host.resources import raise_descriptor_limit
 from ...actors.net.sockets import PortUnavailable, listen
-from ...client.arguments import endpoints_of, operator_of
 from ...client.clerk import Clerk
 from ...client.errors import KvorumError
+from ...client.target import operator_target, parse_endpoints
 from ...cluster.handle import ClusterHandle, OperationError, Selector
 from ...config import Config, ConfigError
 from ...gateways.connections import DropReporter
@@ -80,10 +80,10 @@ def gateway(
     tls, connection = _tls(cert, key, client_ca), effective(connection)
     try:
         # Even with --endpoints, a readable cluster.key makes the gateway the operator.
-        operator = operator_of(config)
+        operator = operator_target(config)
         if connection.endpoints:
-            operator = operator._replace(endpoints=endpoints_of(connection.endpoints))
-        (address,) = endpoints_of([address])
+            operator = operator._replace(endpoints=parse_endpoints(connection.endpoints))
+        (address,) = parse_endpoints([address])
         host, _, port = address.rpartition(":")
         if host == "0.0.0.0" and not advertise:  # noqa: S104 - only compared
             raise ConfigError("--listen 0.0.0.0 needs --advertise: clients cannot connect to it")
@@ -113,7 +113,7 @@ def sidecar(selector: Selector, name: str, listener_fd: int, stop_fd: int) -> No
     cluster = ServedCluster(config.nodes, config.etcd_url, config.node(name).node_id)
     tls = _tls(config.etcd.cert, config.etcd.key, config.etcd.client_ca)
     listener, stopping = socket.socket(fileno=listener_fd), socket.socket(fileno=stop_fd)
-    target, drops = operator_of(config), _drop_reporter(config, name)
+    target, drops = operator_target(config), _drop_reporter(config, name)
     asyncio.run(serve(listener, cluster, target, tls, stopping, config.storage.quota_bytes, drops))
 
 
@@ -131,7 +131,7 @@ def import_(selector: Selector, connection: ConnectionOptions, source: str) -> N
     target = client_target(selector, connection)
     try:
         reader = EtcdReader(source)
-        with Clerk(target, TIMEOUT_S) as clerk, KeyCounter(reader.count) as bar:
+        with Clerk(target, timeout=TIMEOUT_S) as clerk, KeyCounter(reader.count) as bar:
             for count in import_keys(reader, clerk):
                 imported += count
                 bar.advance(count)

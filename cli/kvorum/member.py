@@ -5,7 +5,7 @@ from typing import NamedTuple
 
 import click
 
-from ...client.arguments import operator_of
+from ...client.target import operator_target
 from ...cluster.changes import ChangeResult, MemberChanges, change_members
 from ...cluster.handle import OperationError, Selector
 from ...cluster.view import NON_MEMBER, ClusterView
@@ -168,7 +168,7 @@ def _change(
             " --data instead of --endpoints or KVORUM_ENDPOINTS"
         )
     cluster = select_existing(selector)
-    target = connection.target(lambda: operator_of(cluster.config))
+    target = connection.target(lambda: operator_target(cluster.config))
     with (
         status_bar("Checking the members") as update,
         change_members(cluster, target, CatchUpDisplay(update), force=force) as changes,

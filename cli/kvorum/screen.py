@@ -16,7 +16,7 @@ from rich.table import Table
 from rich.text import Text
 
 from ...actors.host.logging import stamp
-from ...client.status import facts
+from ...client.status import status_fields
 from ...cluster.child import ChildState
 from ...cluster.view import ClusterView, NodeView, waiting_reason
 from .trends import Trends, samples_by_node
@@ -246,7 +246,7 @@ def _event_style(event: str) -> str:
 
 def _node_object(node: NodeView, membership: str) -> dict[str, object]:
     address = node.address
-    status = facts(node.response.status if node.response else None) | {"pid": node.pid}
+    status = status_fields(node.response.status if node.response else None) | {"pid": node.pid}
     status["reason"] = status["reason"] or node.startup_error or None
     identity = {"name": address.name, "id": address.node_id, "member": membership or None}
     peer = address.peer if address.peer_port else None

@@ -7,7 +7,7 @@ from rich import box
 from rich.table import Table
 from rich.text import Text
 
-from ...client.status import Answer
+from ...client.status import NodeReport
 
 POINT_S = 1.0
 """The interval between two points of a sparkline."""
@@ -68,7 +68,7 @@ class Trends:
         return grid
 
 
-def samples_by_node(responses: Mapping[int, Answer]) -> Mapping[int, Sample]:
+def samples_by_node(responses: Mapping[int, NodeReport]) -> Mapping[int, Sample]:
     """Extract samples by node ID. The leader reports the lag even of nodes that are down."""
     samples: dict[int, dict[str, float]] = defaultdict(dict)
     for node, (status, _, writes_per_s, _, counters) in responses.items():

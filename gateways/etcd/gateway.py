@@ -9,9 +9,9 @@ from ssl import SSLContext
 from typing import NamedTuple
 
 from ...actors.net.curve import Encryption
-from ...client.arguments import Target
+from ...client import Target
 from ...client.async_clerk import AsyncClerk
-from ...client.status import ask_all
+from ...client.status import poll_once
 from ...config import NodeAddress
 from ..connections import ConnectionTracker, DropReporter, connection_limit
 from .services.table import serving
@@ -44,7 +44,7 @@ def cluster_at(endpoints: list[str], url: str, encryption: Encryption) -> Served
 
     A node that does not respond gets its endpoint as its name and a placeholder ID of at most 0.
     """
-    responses = ask_all(
+    responses = poll_once(
         {endpoint: endpoint for endpoint in endpoints}, DISCOVERY_TIMEOUT_S, encryption
     )
     nodes = []

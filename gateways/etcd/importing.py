@@ -99,7 +99,7 @@ def _put(clerk: Clerk, etcd: EtcdReader, page: list[EtcdKey], leases: dict[int, 
     for lease in {key.lease for key in page} - leases.keys():
         ttl = etcd.ttl(lease)
         if ttl:
-            clerk.grant(ttl, lease)  # an existing lease stays as it is
+            clerk.grant(ttl, lease=lease)  # an existing lease stays as it is
         leases[lease] = ttl > 0
     alive = [key for key in page if leases[key.lease]]
     clerk.batch(_put_one(*key) for key in alive)

@@ -8,14 +8,14 @@ from base64 import b64decode, b64encode
 from collections.abc import AsyncGenerator, Mapping
 from typing import Any
 
-from ...client.arguments import Target
+from ...client import Consistency, Target, op
 from ...client.async_clerk import AsyncClerk
 from ...client.errors import Compacted, KvorumError, PermissionDenied
-from ...kv.client.op import Item, count_page, range_of
+from ...kv.client.op import Item, count_page, key_range
 from ...kv.commands.scan import PAGE_STEPS
 from .live import event_of
 
-LEVEL = "stale"
+LEVEL: Consistency = "stale"
 TIMEOUT_S = 3.0
 LIMIT_MAX = 1_000
 LIST_PAGES_MAX = 10
@@ -47,11 +47,11 @@ class KeyBrowser:
     """Answers what the page asks about keys and leases."""
 
     def __init__(self, target: Target) -> None:
-        self._clerk = AsyncClerk(target._replace(credentials=None), TIMEOUT_S)
+        self._clerk = AsyncClerk(target._replace(credentials=None), timeout=TIMEOUT_S)
 
     async def keys(self, query: Query) -> dict[str, Any]:
         """The first keys with a prefix, or those after a key, and how many there are in all."""
-        low, high = range_of(_bytes_in(query, "prefix"))
+        low, high = key_range(_bytes_in(query, "prefix"))
         after = _bytes_in(query, "after")
         limit = min(int(query.get("limit", "100")), LIMIT_MAX)
         first = max(low, after + b"\0") if after else low
@@ -64,7 +64,7 @@ class KeyBrowser:
     async def key(self, query: Query) -> dict[str, Any] | None:
         """A key, now or at a revision, and its revisions; None where there is none."""
         key, revision = b64decode(query["key"]), int(query.get("revision", "0"))
-        item = await self._clerk.lookup(key, revision, level=LEVEL)
+        item = await self._clerk.lookup(key, revision=revision, consistency=LEVEL)
         if item is None:
             return None
         shown = item.value if query.get("whole") else item.value[:VALUE_BYTES]
@@ -75,7 +75,7 @@ class KeyBrowser:
 
     async def changes(self, query: Query) -> AsyncGenerator[bytes, None]:
         """What is changed among the keys with a prefix, from now on."""
-        now = (await self._clerk.changes(level=LEVEL)).revision
+        now = (await self._clerk.call(op.changes(consistency=LEVEL))).revision
         async for event in self._clerk.watch(_bytes_in(query, "prefix"), after=now):
             value = event.value or b""
             what = {"deleted": event.is_delete, "created": event.is_create, "size": len(value)}
@@ -84,11 +84,11 @@ class KeyBrowser:
 
     async def leases(self) -> dict[str, Any]:
         """The first leases, each with its first keys."""
-        numbers = await self._clerk.leases(level=LEVEL)
+        numbers = await self._clerk.call(op.leases(consistency=LEVEL))
         items = []
         for number in numbers[:LEASES_MAX]:
-            if left := await self._clerk.time_to_live(number, level=LEVEL):
-                times = {"lasts_s": left.ttl, "left_s": round(left.left, 1)}
+            if left := await self._clerk.time_to_live(number, consistency=LEVEL):
+                times = {"lasts_s": left.ttl, "left_s": round(left.remaining, 1)}
                 keys = {"keys": len(left.keys), "first": list(map(_text, left.keys[:KEYS_TOLD]))}
                 items.append({"lease": str(number)} | times | keys)
         return {"items": items}
@@ -96,7 +96,7 @@ class KeyBrowser:
     async def check_open(self, *, needs_answer: bool) -> None:
         """PermissionDenied unless this cluster serves everybody: the page has no user."""
         try:
-            await self._clerk.changes(level=LEVEL)
+            await self._clerk.call(op.changes(consistency=LEVEL))
         except KvorumError as error:
             if needs_answer or isinstance(error, PermissionDenied):
                 raise
@@ -111,7 +111,9 @@ class KeyBrowser:
         for _ in range(LIST_PAGES_MAX):
             if rest is None or len(listed) >= limit:
                 break
-            page = await self._clerk.page(*rest, limit=limit - len(listed), level=LEVEL)
+            page = await self._clerk.call(
+                op.page(*rest, limit=limit - len(listed), consistency=LEVEL)
+            )
             listed += [
                 _facts(item) | {"value": _text(item.value[:SAMPLE_BYTES])} for item in page.items
             ]
@@ -123,8 +125,10 @@ class KeyBrowser:
         count, revision = 0, 0
         rest: Rest = (first, last)
         while rest and count < COUNTED_MAX:
-            counted = await self._clerk.call(count_page(*rest, revision, LEVEL))
-            revision, rest, count = counted.revision, counted.rest, count + counted.found
+            counted = await self._clerk.call(
+                count_page(*rest, revision=revision, consistency=LEVEL)
+            )
+            revision, rest, count = counted.revision, counted.rest, count + counted.keys
         return count, rest is None, revision
 
     async def _revisions(self, key: bytes) -> list[tuple[int, int | None]]:
@@ -133,7 +137,9 @@ class KeyBrowser:
         after = 1
         for _ in range(PAGES_MAX):
             try:
-                news = await self._clerk.changes(key, key + b"\0", after, level=LEVEL)
+                news = await self._clerk.call(
+                    op.changes(key, key + b"\0", after, consistency=LEVEL)
+                )
             except Compacted as error:
                 after = error.limit - 1
                 continue

@@ -9,24 +9,14 @@ import json
 import time
 from asyncio import Queue, Task
 from collections.abc import AsyncGenerator, Callable, Coroutine
+from contextlib import suppress
 from functools import partial
 from typing import Any
 
 from ... import __version__
 from ...actors.net.curve import encryption_of
-from ...client.questions import Question, Questions
+from ...client import AsyncClerk, ErrorCode, NotApplied, RaftView, Target
 from ...config import NodeAddress
-from ...messages.client import (
-    ClientReply,
-    Counters,
-    CountersRequest,
-    MemberList,
-    MembersRequest,
-    RaftView,
-    RaftViewRequest,
-    Status,
-    StatusRequest,
-)
 from .picture.cluster import ClusterPicture
 from .settings import PageSettings, SupervisorRequest
 
@@ -56,8 +46,8 @@ class LiveCluster:
         self.picture = ClusterPicture(config, node, time_ms)
         self._viewers: dict[Queue[bytes | None], int] = {}  # with the last event that each knows
         self._tasks: list[Task[None]] = []
-        self._asked: dict[str, int] = {}  # by node: when its unanswered question was sent
-        self._answers: list[tuple[str, ClientReply, int, int]] = []  # asked and answered when
+        self._asked: dict[str, Task[None]] = {}  # the pending RaftView requests, by node
+        self._answers: list[tuple[str, RaftView | None, int, int]] = []  # asked and answered when
 
     async def frames(self) -> AsyncGenerator[bytes, None]:
         """One viewer's stream of frames."""
@@ -75,7 +65,8 @@ class LiveCluster:
 
     def _start(self) -> None:
         self.picture.resume(now_us())
-        self._questions = Questions(self._encryption)
+        endpoints = [node.client for node in self.picture.nodes]
+        self._clerk = AsyncClerk(Target(endpoints[:1], None, self._encryption))
         self._asked.clear()
         self._begin(_every(FRAME_S, self._turn))
         if self._supervisor:
@@ -85,18 +76,17 @@ class LiveCluster:
 
     def _follow(self, node: NodeAddress) -> None:
         """Ask this node, too."""
-        self._questions.add(node.name, node.client)
-        self._begin(_every(COUNTERS_S, partial(self._ask_counters, node.name)))
+        self._begin(_every(COUNTERS_S, partial(self._ask_counters, node)))
 
     def _begin(self, loop: Coroutine[Any, Any, None]) -> None:
         self._tasks.append(asyncio.create_task(loop))
         self._tasks[-1].add_done_callback(self._on_end)
 
     def _stop(self) -> None:
-        for task in self._tasks:
+        for task in (*self._tasks, *self._asked.values()):
             task.cancel()
         self._tasks.clear()
-        self._questions.close()
+        self._clerk.close()
 
     def _on_end(self, task: Task[None]) -> None:
         """A fault of ours ends all streams; the pages connect again, and all begins anew."""
@@ -121,38 +111,29 @@ class LiveCluster:
                 self.picture.news[name].heard_at = now
         self._draw()
         for node in self.picture.nodes:
-            self._ask_live(node.name, now_us())
+            if node.name not in self._asked or self._asked[node.name].done():
+                self._asked[node.name] = asyncio.create_task(self._ask_live(node))
 
-    def _ask_live(self, name: str, now: int) -> None:
-        asked_at = self._asked.get(name)
-        if asked_at is not None and now - asked_at < UNANSWERED_S * 1_000_000:
-            return
-        if asked_at is not None:
-            self._questions.reconnect(name)
+    async def _ask_live(self, node: NodeAddress) -> None:
+        after, every, asked_at = self.picture.news[node.name].traced, self.picture.every, now_us()
+        view = None
+        try:
+            view = await self._clerk.admin.raft_view(
+                node.client, after=after, every=every, timeout=UNANSWERED_S
+            )
+        except NotApplied as error:
+            if error.code is not ErrorCode.NOT_LEADER:  # the response of a bootstrapping node
+                return
+        self._answers.append((node.name, view, asked_at, now_us()))
 
-        def on_answer(answer: ClientReply) -> None:
-            self._asked.pop(name, None)
-            self._answers.append((name, answer, now, now_us()))
-
-        self._asked[name] = now
-        after, every = self.picture.news[name].traced, self.picture.every
-        self._questions.post(name, partial(RaftViewRequest, after=after, every=every), on_answer)
-
-    async def _ask_counters(self, name: str) -> None:
-        questions: tuple[Callable[[int], Question], ...] = (
-            StatusRequest,
-            CountersRequest,
-            MembersRequest,
-        )
-        for question in questions:
-            answer = await self._questions.ask(name, question, UNANSWERED_S)
-            if isinstance(answer, Status):
-                self.picture.on_status(name, answer, now_us())
-            elif isinstance(answer, Counters):
-                self.picture.on_counters(name, dict(answer.counters), now_us())
-            elif isinstance(answer, MemberList):
-                for node in self.picture.on_members(name, answer.members, now_us()):
-                    self._follow(node)
+    async def _ask_counters(self, node: NodeAddress) -> None:
+        admin, name = self._clerk.admin, node.name
+        with suppress(NotApplied):
+            self.picture.on_status(name, await admin.status(node.client), now_us())
+            self.picture.on_counters(name, await admin.counters(node.client), now_us())
+            members = await admin.members(node.client, timeout=UNANSWERED_S)
+            for added in self.picture.on_members(name, tuple(members), now_us()):
+                self._follow(added)
 
     async def _poll_supervisor(self, request: SupervisorRequest) -> None:
         while True:

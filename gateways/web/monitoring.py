@@ -3,10 +3,10 @@
 Prometheus, Kubernetes and load balancers know no token, and call the port by any name.
 """
 
-from ...actors.net.curve import Encryption
-from ...client.questions import Questions
+from contextlib import suppress
+
+from ...client import AsyncClerk, Encryption, NotApplied, Target
 from ...config import NodeAddress
-from ...messages.client import Counters, CountersRequest, Status, StatusRequest
 from ..http import HttpRequest, HttpResponse
 from ..metrics import exposition
 from ..readiness import why_not_healthy, why_not_ready
@@ -21,27 +21,28 @@ class Monitoring:
     """Answers each request of monitoring by asking the gateway's own node."""
 
     def __init__(self, node: NodeAddress, encryption: Encryption) -> None:
-        self._name = node.name
-        self._questions = Questions(encryption)
-        self._questions.add(node.name, node.client)
+        self._endpoint = node.client
+        self._clerk = AsyncClerk(Target([node.client], None, encryption))
 
     async def answer(self, request: HttpRequest) -> HttpResponse | None:
         """None if the request is about something else."""
         if request.path not in {"/metrics", "/health", "/ready"}:
             return None
-        found = await self._questions.ask(self._name, StatusRequest, ANSWER_S)
-        status = found if isinstance(found, Status) else None
+        status = None
+        with suppress(NotApplied):
+            status = await self._clerk.admin.status(self._endpoint, timeout=ANSWER_S)
         if request.path == "/health":
             return _verdict(why_not_healthy(status))
         if request.path == "/ready" or status is None:
             return _verdict(why_not_ready(status))
-        counters = await self._questions.ask(self._name, CountersRequest, ANSWER_S)
-        counts = dict(counters.counters) if isinstance(counters, Counters) else {}
+        counts: dict[str, int] = {}
+        with suppress(NotApplied):
+            counts = await self._clerk.admin.counters(self._endpoint, timeout=ANSWER_S)
         return HttpResponse(200, *exposition(status, counts, request.headers.get("accept", "")))
 
     def close(self) -> None:
         """End the connection to the node."""
-        self._questions.close()
+        self._clerk.close()
 
 
 def _verdict(fault: str) -> HttpResponse:

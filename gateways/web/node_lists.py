@@ -2,16 +2,17 @@
 
 from asyncio import gather
 from base64 import b64encode
-from typing import Any
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from typing import Any, TypeVar
 
-from ...actors.net.curve import Encryption
-from ...client.questions import MakeQuestion, Questions
-from ...messages.client import ClientList, ClientReply, ClientsRequest, Samples, SamplesRequest
+from ...client import AsyncAdmin, AsyncClerk, ClientList, Encryption, NotApplied, Target
+from ...config import NodeAddress
 from .live import now_us
 from .picture.cluster import LEADER, ClusterPicture
 from .picture.history import history
 
-ANSWER_S = 1.0
+T = TypeVar("T")
 
 
 class NodeLists:
@@ -23,8 +24,7 @@ class NodeLists:
 
     async def history(self) -> dict[str, Any]:
         """The figures of the last ten minutes."""
-        answers = await self._ask(SamplesRequest)
-        samples = {name: told.rows for name, told in answers.items() if isinstance(told, Samples)}
+        samples = await self._ask(AsyncAdmin.samples)
         return {"rows": history(samples, self._picture.names, self._picture.time(now_us()))}
 
     async def sessions(self) -> dict[str, Any]:
@@ -54,18 +54,19 @@ class NodeLists:
         return {"items": sorted(items, key=lambda item: -int(item["clients"]))}
 
     async def _clients(self) -> dict[str, ClientList]:
-        answers = await self._ask(ClientsRequest)
-        return {name: told for name, told in answers.items() if isinstance(told, ClientList)}
+        return await self._ask(AsyncAdmin.clients)
 
-    async def _ask(self, question: MakeQuestion) -> dict[str, ClientReply | None]:
-        questions, names = Questions(self._encryption), [node.name for node in self._picture.nodes]
-        try:
-            for node in self._picture.nodes:
-                questions.add(node.name, node.client)
-            answers = await gather(*(questions.ask(name, question, ANSWER_S) for name in names))
-        finally:
-            questions.close()
-        return dict(zip(names, answers, strict=True))
+    async def _ask(self, request: Callable[[AsyncAdmin, str], Awaitable[T]]) -> dict[str, T]:
+        nodes = list(self._picture.nodes)
+        results: dict[str, T] = {}
+
+        async def ask(admin: AsyncAdmin, node: NodeAddress) -> None:
+            with suppress(NotApplied):
+                results[node.name] = await request(admin, node.client)
+
+        async with AsyncClerk(Target([nodes[0].client], None, self._encryption)) as clerk:
+            await gather(*(ask(clerk.admin, node) for node in nodes if node.client))
+        return {node.name: results[node.name] for node in nodes if node.name in results}
 
 
 def _text(value: bytes) -> str:

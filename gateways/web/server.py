@@ -9,8 +9,8 @@ from pathlib import Path
 from typing import Any
 
 from ...actors.net.keys import read_key
-from ...client.arguments import operator_of
 from ...client.errors import KvorumError, PermissionDenied
+from ...client.target import operator_target
 from ..http import HttpRequest, HttpResponse, serve_until
 from .controls import HARMLESS, press
 from .guard import SECURITY_HEADERS, fault_of, has_token, hosts_of, token_of
@@ -67,7 +67,7 @@ class PageServer:
         self._hosts = hosts_of(node.host, config.web_port(node) or 0)
         self._live = LiveCluster(settings, key.cluster)
         others = (other.client for other in config.nodes if other is not node)
-        cluster = operator_of(config)._replace(endpoints=[node.client, *others])
+        cluster = operator_target(config)._replace(endpoints=[node.client, *others])
         self._lists = NodeLists(self._live.picture, cluster.encryption)
         self._browser = KeyBrowser(cluster)
         self._monitoring = Monitoring(node, cluster.encryption)

@@ -1,1 +1,1 @@
-"""The Clerk's brain: which server to ask, when to ask again, and how each call ends."""
+"""The sans-IO core of the client: request builders, routing, retries and the watch loop."""

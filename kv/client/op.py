@@ -1,17 +1,22 @@
-"""Operations and compares, as batches and transactions take them.
+"""Builders for requests and compares, and the types of their results.
 
-op.put("a", "1") is what clerk.put("a", "1") does; the signatures are the same. In a transaction,
-`level` and `timeout` of its parts mean nothing. op.version("a") == 0 is a compare: ==, !=, < and >
-make one. Of a range, it must hold for each key; an empty range is compared as a missing key is.
+`op.put("a", "1")` describes the same write as `clerk.put("a", "1")` without sending it. Pass
+requests to `clerk.txn`, `clerk.batch`, `clerk.submit` or `clerk.call`, which apply the clerk's
+space and codec. The `Clerk` methods of the same names document the arguments.
+
+Compares are the conditions of a transaction: `op.version("a") == 0`, `op.exists("a")`.
 """
 
 import math
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
+from datetime import timedelta
+from enum import Enum
 from functools import partial
 from operator import eq, gt, index, lt, ne
-from typing import Any, Generic, NamedTuple, SupportsIndex, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Generic, Literal, NamedTuple, SupportsIndex, overload
 
-from ...messages.client import VALUE_BYTES_LIMIT
+from ...messages.client import LEASE as LEASE_READ
+from ...messages.client import LINEARIZABLE, STALE, VALUE_BYTES_LIMIT, WAIT
 from ...messages.codec import INTEGER_MAX
 from ...messages.meta import Alarm
 from ..commands.alarms import ListAlarms, SetAlarm
@@ -22,7 +27,7 @@ from ..commands.get import Get, Lookup
 from ..commands.increment import Increment
 from ..commands.leases import Grant, ListLeases, Renew, Revoke, TimeToLive
 from ..commands.members import MoveLeader, RemoveMember, SetLearner, SetMember
-from ..commands.put import KEEP_LEASE, KEEP_VALUE, Append, Put, PutWithOptions
+from ..commands.put import KEEP_LEASE, KEEP_VALUE, MUST_EXIST, Append, Put, PutWithOptions
 from ..commands.scan import KEYS_ONLY, PAGE_KEYS, REVERSE, SORT_OPTIONS, Count, Scan, SortOrder
 from ..commands.spaces import CreateSpace, DropSpace, ListSpaces
 from ..commands.transaction import (
@@ -36,210 +41,419 @@ from ..commands.transaction import (
     Compare,
     Transaction,
 )
+from ..commands.ttl import Clock, Expire, Ttl
 from ..commands.watch import NO_DELETES, NO_PUTS, NOW, PREVIOUS, Changes
+
+if TYPE_CHECKING:
+    from typing_extensions import TypeVar
+
+    V = TypeVar("V", default=bytes)  # so that a plain `Item` or `Clerk` has bytes values
+else:
+    from typing import TypeVar
+
+    V = TypeVar("V")
 
 T = TypeVar("T")
 
 Text = str | bytes
-"""A key or a value. A `str` is encoded as UTF-8."""
+"""A key, or a value without a codec. A `str` is encoded as UTF-8."""
+
+Duration = float | timedelta
+"""A number of seconds, or a timedelta."""
+
+Consistency = Literal["linearizable", "lease", "stale"]
+
+CONSISTENCY_LEVELS = {
+    "linearizable": LINEARIZABLE,
+    "lease": LEASE_READ,
+    "stale": STALE,
+    "wait": WAIT,
+}
 
 TTL_S_MAX = 10**9
 """About thirty years."""
 
+_EQUAL, _NOT_EQUAL = RELATIONS.index(eq), RELATIONS.index(ne)
+
+
+class Unset(Enum):
+    """The type of UNSET, the default for arguments where None is a valid value."""
+
+    UNSET = 0
+
+    def __repr__(self) -> str:
+        return "UNSET"
+
+
+UNSET = Unset.UNSET
+
+
+def to_bytes(text: object) -> Value:
+    """Convert `str` (as UTF-8) or a bytes-like object to bytes."""
+    if type(text) is bytes:
+        return Value(text)
+    if isinstance(text, str):
+        return Value(text.encode())
+    if isinstance(text, bytes | bytearray | memoryview):
+        return Value(bytes(text))
+    raise TypeError(
+        f"expected bytes or str, not {type(text).__name__};"
+        " to store other values, create the clerk with codec='json'"
+    )
+
+
+def encode_key(key: Text) -> Key:
+    """Convert a key to bytes, and check that it is not empty."""
+    if type(key) is not bytes:
+        if not isinstance(key, str | bytes | bytearray | memoryview):
+            raise TypeError(f"a key must be bytes or str, not {type(key).__name__}")
+        key = key.encode() if isinstance(key, str) else bytes(key)
+    if not key:
+        raise ValueError("a key must not be empty")
+    return Key(key)
+
+
+def space_name(name: Text) -> Name:
+    """Convert the name of a space to bytes, and check its length."""
+    encoded = to_bytes(name)
+    if not 0 < len(encoded) <= NAME_BYTES_MAX:
+        raise ValueError(f"a space name must have 1 to {NAME_BYTES_MAX} bytes, not {len(encoded)}")
+    return Name(encoded)
+
+
+def key_range(prefix: Text | None, start: Text = b"", end: Text = b"") -> tuple[bytes, bytes]:
+    """Return `[start, end)` for a prefix, or for explicit bounds. An empty bound is open."""
+    if prefix is None:
+        return to_bytes(start), to_bytes(end)
+    if start or end:
+        raise ValueError("pass either a prefix or start and end, not both")
+    start = to_bytes(prefix)
+    stem = start.rstrip(b"\xff")
+    return start, stem[:-1] + bytes([stem[-1] + 1]) if stem else b""
+
+
+def to_milliseconds(ttl: Duration) -> int:
+    """Check a TTL and round it up to milliseconds."""
+    seconds = ttl.total_seconds() if isinstance(ttl, timedelta) else ttl
+    if not 0 < seconds <= TTL_S_MAX:
+        raise ValueError(f"ttl must be more than 0 and at most {TTL_S_MAX} seconds, not {seconds}")
+    return math.ceil(seconds * 1000)
+
+
+def _read_level(consistency: str) -> int:
+    if consistency not in CONSISTENCY_LEVELS or consistency == "wait":
+        raise ValueError(
+            f"consistency must be 'linearizable', 'lease' or 'stale', not {consistency!r}"
+        )
+    return CONSISTENCY_LEVELS[consistency]
+
+
+class DecodeError(ValueError):
+    """A stored value is not valid for the clerk's codec. The request itself succeeded."""
+
+
+class Codec(NamedTuple, Generic[V]):
+    """Converts between Python values and stored bytes.
+
+    Example:
+        >>> users = Codec(lambda user: user.model_dump_json().encode(), User.model_validate_json)
+        >>> db = Clerk(codec=users)
+
+    Attributes:
+        encode: Converts a value to bytes.
+        decode: Converts bytes to a value.
+        name: Appears in reprs and error messages.
+        empty: What `get` returns for a missing key.
+        empty_bytes: The encoding of `empty`, if it can be stored.
+        can_increment: Whether `decode` understands the decimal digits that `increment` stores.
+        can_append: Whether two concatenated encodings are a valid encoding.
+    """
+
+    encode: Callable[[V], bytes]
+    decode: Callable[[bytes], V]
+    name: str = "custom"
+    empty: V | None = None
+    empty_bytes: bytes | None = None
+    can_increment: bool = False
+    can_append: bool = False
+
+    def __repr__(self) -> str:
+        return f"<Codec {self.name}>"
+
+
+BYTES: Codec[bytes] = Codec(to_bytes, bytes, "bytes", b"", b"", can_increment=True, can_append=True)
+
+
+def decode_value(codec: Codec[V], key: bytes, value: bytes) -> V:
+    """Decode a value, or raise a DecodeError that names the key."""
+    try:
+        return codec.decode(value)
+    except Exception as error:
+        message = f"the {codec.name} codec cannot decode the value of {key!r}: {error}"
+        raise DecodeError(message) from error
+
+
+def require_increment(codec: Codec[Any]) -> None:
+    """Raise TypeError if the codec could not read a counter back."""
+    if not codec.can_increment:
+        raise TypeError(
+            f"increment stores decimal digits, which the {codec.name} codec cannot read;"
+            " use clerk.with_codec('json') for counters"
+        )
+
+
+def require_append(codec: Codec[Any]) -> None:
+    """Raise TypeError if appending would corrupt the codec's values."""
+    if not codec.can_append:
+        raise TypeError(
+            f"append would corrupt values of the {codec.name} codec;"
+            " use clerk.with_codec('bytes') or clerk.with_codec('text')"
+        )
+
 
 class Request(NamedTuple, Generic[T]):
-    """A call that ends with a T: what to do, and how the caller wants it done."""
+    """An operation that has not been sent yet, and whose result will be a T."""
 
     command: Command
-    timeout: float | None = None  # in seconds; None: the clerk's own
-    level: str | None = None  # of a read; None: this is a write
-    missing: Any = None  # what a read gives where there is no value
-    result: Callable[[Any], T] | None = None  # makes it of what the servers tell
-    wants_revision: bool = False  # see dated()
+    timeout: float | None = None  # None uses the clerk's timeout
+    consistency: int | None = None  # None for a write
+    parse: Callable[[Any, Codec[Any]], T] | None = None  # converts the server's result
+    recode: Callable[[Codec[Any]], Command] | None = None  # rebuilds `command` under a codec
+    codec: Codec[Any] = BYTES
+    wants_revision: bool = False
 
-    def returns(self, told: Any, revision: int = 0) -> Any:  # noqa: ANN401 - a T, not known here
-        """The result for the caller; `revision` is the store's at the time of the result."""
-        found = self.missing
-        if told is not None:
-            found = told if self.result is None else self.result(told)
-        return WithRevision(revision, found) if self.wants_revision else found
+    def returns(self, raw: Any, revision: int = 0) -> Any:  # noqa: ANN401 - a T
+        """Convert the server's result to the caller's."""
+        result = raw if self.parse is None else self.parse(raw, self.codec)
+        return WithRevision(revision, result) if self.wants_revision else result
+
+    def __repr__(self) -> str:
+        return f"<Request {self.command!r}>"
 
 
 class WithRevision(NamedTuple, Generic[T]):
-    """A result, and the revision of the store of which it is true."""
+    """A result, together with the store's revision when it was produced."""
 
     revision: int
     result: T
 
 
-def with_revision(request: Request[T]) -> Request[WithRevision[T]]:
-    """Do the same, and also return the revision that the store had then."""
-    return request._replace(wants_revision=True)  # type: ignore[return-value]
+class Item(NamedTuple, Generic[V]):
+    """A key with its value and metadata.
 
-
-def key_of(given: Text) -> Key:
-    """The bytes of a key; an empty one names nothing."""
-    key = given if type(given) is bytes else value_of(given)
-    if not key:
-        raise ValueError("a key is empty: it must have at least one byte")
-    return Key(key)
-
-
-def value_of(given: Text) -> Value:
-    """The bytes of a value."""
-    if type(given) is bytes:
-        return Value(given)
-    if isinstance(given, str):
-        return Value(given.encode())
-    if isinstance(given, bytes | bytearray | memoryview):
-        return Value(bytes(given))
-    raise TypeError(f"keys and values are bytes or str, not {type(given).__name__}")
-
-
-class Item(NamedTuple):
-    """A key, its value, and the revisions that say when it changed."""
+    Attributes:
+        key: The key.
+        value: The decoded value.
+        version: How many times the key was written since it was created.
+        create_revision: The revision that created the key.
+        mod_revision: The revision that last changed the key.
+        lease: The ID of the lease that the key is attached to, or 0.
+        deadline_ms: When the key expires on the cluster's clock (`op.clock`); 0 without a TTL.
+    """
 
     key: bytes
-    value: bytes
-    version: int  # how many revisions changed it since it was created
-    create_revision: int  # the revision that created it
-    mod_revision: int  # that of its last change
-    lease: int = 0  # the key is deleted when that lease ends; 0: it has none
+    value: V
+    version: int
+    create_revision: int
+    mod_revision: int
+    lease: int = 0
+    deadline_ms: int = 0
+
+
+class Page(NamedTuple, Generic[V]):
+    """One page of a range.
+
+    Attributes:
+        revision: The revision that was read.
+        items: The keys in order. A page can be empty even though more pages follow.
+        rest: The `(start, end)` of the remaining range, or None after the last page.
+    """
+
+    revision: int
+    items: list[Item[V]]
+    rest: tuple[bytes, bytes] | None
+
+
+class CountPage(NamedTuple):
+    """A partial count of a range. `rest` is the range that is still uncounted, or None."""
+
+    revision: int
+    keys: int
+    rest: tuple[bytes, bytes] | None
+
+
+class TxnResult(NamedTuple):
+    """The result of a transaction.
+
+    Attributes:
+        succeeded: Whether all compares held.
+        results: The result of each request in the branch that ran.
+    """
+
+    succeeded: bool
+    results: list[Any]
+
+
+class Event(NamedTuple, Generic[V]):
+    """A change to one key, or a progress mark.
+
+    Attributes:
+        key: The key; empty for a progress mark.
+        value: The new value; None for a deletion.
+        revision: The revision of the change.
+        version: How many times the key was written since it was created; 0 for a deletion.
+        previous: The key before the change, if it existed and the watch has `previous=True`.
+        create_revision: The revision that created the key; 0 for a deletion.
+        lease: The ID of the lease that the key is attached to, or 0.
+        deadline_ms: When the key expires on the cluster's clock (`op.clock`); 0 without a TTL.
+    """
+
+    key: bytes
+    value: V | None
+    revision: int
+    version: int
+    previous: Item[V] | None = None
+    create_revision: int = 0
+    lease: int = 0
+    deadline_ms: int = 0
+
+    @property
+    def is_create(self) -> bool:
+        """Whether this change created the key."""
+        return self.version == 1
+
+    @property
+    def is_delete(self) -> bool:
+        """Whether the key was deleted or expired."""
+        return not self.version and bool(self.key)
+
+    @property
+    def is_progress(self) -> bool:
+        """Whether this is a progress mark: all events up to `revision` have been delivered."""
+        return not self.key
+
+    @property
+    def item(self) -> Item[V] | None:
+        """The key after the change, or None for a deletion or a progress mark."""
+        if not self.version:
+            return None
+        value: Any = self.value
+        revisions = self.create_revision, self.revision
+        return Item(self.key, value, self.version, *revisions, self.lease, self.deadline_ms)
+
+
+class WatchResponse(NamedTuple, Generic[V]):
+    """All events in a range after the requested revision, up to and including `revision`."""
+
+    revision: int
+    events: list[Event[V]]
+
+
+class LeaseInfo(NamedTuple):
+    """The status of a lease.
+
+    Attributes:
+        ttl: The granted time to live, in seconds.
+        remaining: The seconds until it expires unless it is renewed.
+        keys: The attached keys. A key in a named space appears as `space/key`.
+    """
+
+    ttl: float
+    remaining: float
+    keys: list[bytes]
+
+
+class SpaceInfo(NamedTuple):
+    """The name and the limits of a space; see `Clerk.create_space`."""
+
+    name: str
+    create_revision: int
+    history: int
+    value_bytes_max: int
+
+
+# Reads
 
 
 def get(
     key: Text,
-    default: Any = b"",  # noqa: ANN401 - as that of a dict
+    default: object = UNSET,
+    *,
     revision: int = 0,
-    level: str = "linearizable",
+    consistency: Consistency = "linearizable",
     timeout: float | None = None,
-) -> Request[bytes]:
-    """The value of a key, by default the empty one where it has none."""
-    return Request(Get(key_of(key), revision), timeout, level, default)
+) -> Request[Any]:
+    """Read a key's value. A missing key yields `default`, or else the codec's empty value."""
+    encoded = encode_key(key)
+
+    def parse(raw: bytes | None, codec: Codec[Any]) -> object:
+        if raw is None:
+            return codec.empty if default is UNSET else default
+        return raw if codec is BYTES else decode_value(codec, encoded, raw)
+
+    return Request(Get(encoded, revision), timeout, _read_level(consistency), parse)
 
 
 def lookup(
-    key: Text, revision: int = 0, level: str = "linearizable", timeout: float | None = None
-) -> Request[Item | None]:
-    """The value of a key and when it changed, None if it has none."""
-    named = key_of(key)
-
-    def result(told: tuple[Any, ...]) -> Item:
-        create_revision, mod_revision, version, value, lease = told
-        return Item(named, value, version, create_revision, mod_revision, lease)
-
-    return Request(Lookup(named, revision), timeout, level, None, result)
-
-
-def put(
     key: Text,
-    value: Text | None = None,
-    timeout: float | None = None,
     *,
-    lease: SupportsIndex = 0,
-    ttl: float = 0,
-    keep_lease: bool = False,
-    keep_value: bool = False,
-) -> Request[int]:
-    """Set the value of a key; returns the revision.
-
-    It is deleted when the lease ends, or after `ttl` seconds. `keep_lease` keeps the present one.
-    With `keep_value` it takes no value, and the key must have one.
-    """
-    if (value is None) != keep_value:
-        raise TypeError("put takes a value, which is bytes or str, or else keep_value=True")
-    named, content = key_of(key), value_of(b"" if value is None else value)
-    if not (lease or ttl or keep_lease or keep_value):
-        return Request(Put(named, content), timeout)
-    if bool(lease) + bool(ttl) + keep_lease > 1:
-        raise ValueError("a key has one lease: lease, ttl or keep_lease, and not several")
-    ttl_ms, options = ms_of(ttl) if ttl else 0, KEEP_LEASE * keep_lease | KEEP_VALUE * keep_value
-    return Request(PutWithOptions(named, content, index(lease), ttl_ms, options), timeout)
-
-
-def attach(key: Text, lease: SupportsIndex, timeout: float | None = None) -> Request[int]:
-    """Let a key end with a lease, 0: with none, and keep its value; returns the revision."""
-    return Request(PutWithOptions(key_of(key), Value(b""), index(lease), 0, KEEP_VALUE), timeout)
-
-
-def append(key: Text, value: Text, timeout: float | None = None) -> Request[int]:
-    """Add to the end of a value, a missing key being empty; returns the revision."""
-    return Request(Append(key_of(key), value_of(value)), timeout)
-
-
-def delete(key: Text, timeout: float | None = None) -> Request[bool]:
-    """Remove a key; returns whether it was there."""
-    return Request(Delete(key_of(key)), timeout)
-
-
-def delete_range(
-    prefix: Text | None = None,
-    first: Text = b"",
-    last: Text = b"",
+    revision: int = 0,
+    consistency: Consistency = "linearizable",
     timeout: float | None = None,
-) -> Request[int]:
-    """Remove all keys of a prefix, or from `first` up to `last`; returns how many there were."""
-    if prefix is None and not (first or last):
-        raise ValueError("no range is named: prefix='' is every key")
-    low, high = range_of(prefix, first, last)
-    return Request(DeleteRange(Bound(low), Bound(high)), timeout)
+) -> Request[Item[Any] | None]:
+    """Read a key's value and metadata. A missing key yields None."""
+    encoded = encode_key(key)
+    parse = partial(_item, encoded)
+    return Request(Lookup(encoded, revision), timeout, _read_level(consistency), parse)
 
 
-def increment(key: Text, amount: int = 1, timeout: float | None = None) -> Request[int]:
-    """Add to a number in decimal digits, a missing key being 0; returns the sum."""
-    return Request(Increment(key_of(key), Signed(amount)), timeout)
+def contains(
+    key: Text,
+    *,
+    revision: int = 0,
+    consistency: Consistency = "linearizable",
+    timeout: float | None = None,
+) -> Request[bool]:
+    """Check whether a key exists. For a transaction's condition, use `exists`."""
+    command = Get(encode_key(key), revision)
+    return Request(command, timeout, _read_level(consistency), lambda raw, _: raw is not None)
 
 
-class Page(NamedTuple):
-    """Some keys of a range, in order, all as they were at one revision."""
-
-    revision: int
-    items: list[Item]  # with filters, or in the past, there may be none and still more to come
-    rest: tuple[bytes, bytes] | None  # the range that is left; None: this was the last page
-
-
-class Counted(NamedTuple):
-    """How many keys of a range there are, as far as they were counted."""
-
-    revision: int
-    found: int
-    rest: tuple[bytes, bytes] | None
-
-
-def page(  # noqa: PLR0913 - each is a choice of the caller's
-    first: Text = b"",
-    last: Text = b"",
+def page(  # noqa: PLR0913
+    start: Text = b"",
+    end: Text = b"",
+    *,
     revision: int = 0,
     limit: int = PAGE_KEYS,
-    *,
     reverse: bool = False,
     keys_only: bool = False,
     min_create_revision: int = 0,
     max_create_revision: int = 0,
     min_mod_revision: int = 0,
     max_mod_revision: int = 0,
-    level: str = "linearizable",
+    consistency: Consistency = "linearizable",
     timeout: float | None = None,
-) -> Request[Page]:
-    """The first keys from `first` up to `last`, without it; an empty one is no bound."""
-    low, high = Bound(value_of(first)), Bound(value_of(last))
+) -> Request[Page[Any]]:
+    """Read the first page of `[start, end)`: up to 1,000 keys or 512 KiB."""
+    low, high = Bound(to_bytes(start)), Bound(to_bytes(end))
 
-    def result(told: tuple[Any, ...]) -> Page:
-        at, behind, rows = told
-        rest = (low, behind + b"\0") if reverse else (behind, high)
-        return Page(at, _items(rows), rest if behind else None)
+    def parse(raw: tuple[Any, ...], codec: Codec[Any]) -> Page[Any]:
+        read_revision, next_key, rows = raw
+        rest = (low, next_key + b"\0") if reverse else (next_key, high)
+        items = _items(rows, codec, keys_only=keys_only)
+        return Page(read_revision, items, rest if next_key else None)
 
     options = REVERSE * reverse | KEYS_ONLY * keys_only
     filters = (min_create_revision, max_create_revision, min_mod_revision, max_mod_revision)
     command = Scan(low, high, revision, limit, options, *filters)
-    return Request(command, timeout, level, None, result)
+    return Request(command, timeout, _read_level(consistency), parse)
 
 
-def sort(  # noqa: PLR0913 - each is a choice of the caller's
+def sort(  # noqa: PLR0913
     prefix: Text | None = None,
-    first: Text = b"",
-    last: Text = b"",
     *,
+    start: Text = b"",
+    end: Text = b"",
     by: SortOrder = "key",
     reverse: bool = False,
     limit: int = PAGE_KEYS,
@@ -249,422 +463,674 @@ def sort(  # noqa: PLR0913 - each is a choice of the caller's
     max_create_revision: int = 0,
     min_mod_revision: int = 0,
     max_mod_revision: int = 0,
-    level: str = "linearizable",
+    consistency: Consistency = "linearizable",
     timeout: float | None = None,
-) -> Request[list[Item]]:
-    """The first `limit` of a range in another order, up to 1,000 of up to 10,000 keys."""
+) -> Request[list[Item[Any]]]:
+    """Sort a range of up to 10,000 keys on the server, and read the first `limit` of them."""
     if by not in SORT_OPTIONS:
-        raise ValueError(f"keys are sorted by {', '.join(SORT_OPTIONS)}, not by {by!r}")
+        raise ValueError(f"by must be one of {', '.join(SORT_OPTIONS)}, not {by!r}")
     if limit > PAGE_KEYS:
-        raise ValueError(f"a sort returns at most {PAGE_KEYS:,} keys: scan, and sort them yourself")
-    low, high = map(Bound, range_of(prefix, first, last))
+        raise ValueError(f"sort returns at most {PAGE_KEYS:,} keys; use scan and sort locally")
+
+    def parse(raw: tuple[Any, ...], codec: Codec[Any]) -> list[Item[Any]]:
+        return _items(raw[2], codec, keys_only=keys_only)
+
+    low, high = map(Bound, key_range(prefix, start, end))
     options = SORT_OPTIONS[by] | REVERSE * reverse | KEYS_ONLY * keys_only
     filters = (min_create_revision, max_create_revision, min_mod_revision, max_mod_revision)
     command = Scan(low, high, revision, limit, options, *filters)
-    return Request(command, timeout, level, None, lambda told: _items(told[2]))
+    return Request(command, timeout, _read_level(consistency), parse)
 
 
 def count_page(
-    first: Text = b"",
-    last: Text = b"",
+    start: Text = b"",
+    end: Text = b"",
+    *,
     revision: int = 0,
-    level: str = "linearizable",
+    consistency: Consistency = "linearizable",
     timeout: float | None = None,
-) -> Request[Counted]:
-    """How many keys there are from `first` up to `last`, up to 10,000 at a time."""
-    low, high = Bound(value_of(first)), Bound(value_of(last))
+) -> Request[CountPage]:
+    """Count the keys in `[start, end)`, stopping after about 10,000."""
+    low, high = Bound(to_bytes(start)), Bound(to_bytes(end))
 
-    def result(told: tuple[int, bytes, int]) -> Counted:
-        at, behind, count = told
-        return Counted(at, count, (behind, high) if behind else None)
+    def parse(raw: tuple[int, bytes, int], _: Codec[Any]) -> CountPage:
+        read_revision, next_key, count = raw
+        return CountPage(read_revision, count, (next_key, high) if next_key else None)
 
-    return Request(Count(low, high, revision), timeout, level, None, result)
-
-
-def range_of(prefix: Text | None, first: Text = b"", last: Text = b"") -> tuple[bytes, bytes]:
-    """Return the bounds of the keys with this prefix; without a prefix, `first` and `last`."""
-    if prefix is None:
-        return value_of(first), value_of(last)
-    if first or last:
-        raise ValueError("a range is a prefix, or first and last, and not both")
-    begin = value_of(prefix)
-    kept = begin.rstrip(b"\xff")
-    return begin, kept[:-1] + bytes([kept[-1] + 1]) if kept else b""
+    return Request(Count(low, high, revision), timeout, _read_level(consistency), parse)
 
 
-def _items(rows: tuple[tuple[Any, ...], ...]) -> list[Item]:
+def changes(
+    start: Text = b"",
+    end: Text = b"",
+    after: int = NOW,
+    *,
+    previous: bool = False,
+    puts: bool = True,
+    deletes: bool = True,
+    consistency: Consistency | Literal["wait"] = "linearizable",
+    timeout: float | None = None,
+) -> Request[WatchResponse[Any]]:
+    """Read one page of the changes to `[start, end)` after a revision.
+
+    Without `after`, it reads only the current revision. With `consistency="wait"` any node may
+    serve it, and the response is delayed until there is an event or a minute has passed.
+    """
+    options = PREVIOUS * previous | NO_PUTS * (not puts) | NO_DELETES * (not deletes)
+    command = Changes(Bound(to_bytes(start)), Bound(to_bytes(end)), after, options)
+    level = WAIT if consistency == "wait" else _read_level(consistency)
+    return Request(command, timeout, level, _watch_response)
+
+
+def decode_event(event: Event, codec: Codec[V]) -> Event[V]:
+    """Decode an event's value and its previous value."""
+    key, value, revision, version, before, *metadata = event
+    new = None if value is None else decode_value(codec, key, value)
+    old: Any = before and Item[Any](key, decode_value(codec, key, before.value), *before[2:])
+    return Event(key, new, revision, version, old, *metadata)
+
+
+def _item(key: bytes, record: tuple[Any, ...] | None, codec: Codec[Any]) -> Item[Any] | None:
+    if record is None:
+        return None
+    create_revision, mod_revision, version, value, expiry = record
+    if codec is not BYTES:
+        value = decode_value(codec, key, value)
+    lease, deadline_ms = max(0, expiry), max(0, -expiry)
+    return Item(key, value, version, create_revision, mod_revision, lease, deadline_ms)
+
+
+def _items(rows: Iterable[tuple[Any, ...]], codec: Codec[Any], *, keys_only: bool) -> list[Item]:
+    items = [
+        Item(key, value, version, created, modified, expiry, 0)
+        if expiry >= 0
+        else Item(key, value, version, created, modified, 0, -expiry)
+        for key, created, modified, version, value, expiry in rows
+    ]
+    if codec is BYTES:
+        return items
     return [
-        Item(key, value, version, create_revision, mod_revision, lease)
-        for key, create_revision, mod_revision, version, value, lease in rows
+        item._replace(value=codec.empty if keys_only else decode_value(codec, item.key, item.value))
+        for item in items
     ]
 
 
-class TxnResult(NamedTuple):
-    """How a transaction ended."""
+def _watch_response(raw: tuple[int, tuple[Any, ...]], codec: Codec[Any]) -> WatchResponse[Any]:
+    revision, rows = raw
+    events = [make_event(*row) for row in rows]
+    if codec is not BYTES:
+        events = [decode_event(event, codec) for event in events]
+    return WatchResponse(revision, events)
 
-    succeeded: bool  # whether all compares held
-    results: list[Any]  # of the operations that were executed
+
+def make_event(
+    revision: int, key: bytes, record: tuple[Any, ...] | None, before: tuple[Any, ...] | None
+) -> Event:
+    """Build an event from a key's stored records after and before a change."""
+    create_revision, _, version, value, expiry = record or (0, 0, 0, None, 0)
+    previous = None if before is None else _item(key, before, BYTES)
+    lease, deadline_ms = (expiry, 0) if expiry >= 0 else (0, -expiry)
+    return Event(key, value, revision, version, previous, create_revision, lease, deadline_ms)
+
+
+# Writes
+
+
+def _encode_now(value: Any) -> Value:  # noqa: ANN401 - anything that a codec accepts
+    """Encode text. Any other value stays as it is until the clerk applies its codec."""
+    if type(value) is bytes or not isinstance(value, str | bytes | bytearray | memoryview):
+        return Value(value)
+    return to_bytes(value)
+
+
+def put(
+    key: Text,
+    value: object = UNSET,
+    *,
+    ttl: Duration | None = None,
+    lease: SupportsIndex = 0,
+    keep_lease: bool = False,
+    keep_value: bool = False,
+    must_exist: bool = False,
+    timeout: float | None = None,
+) -> Request[int]:
+    """Set a key's value. The result is the new revision.
+
+    With `keep_value`, pass no value; the key must exist, and only its lease or TTL changes.
+    """
+    if (value is UNSET) != keep_value:
+        raise TypeError("put needs either a value or keep_value=True")
+    encoded_key, content = encode_key(key), Value(b"") if keep_value else _encode_now(value)
+    command: Put | PutWithOptions
+    if ttl is None and not (lease or keep_lease or keep_value or must_exist):
+        command = Put(encoded_key, content)
+    elif bool(lease) + (ttl is not None) + keep_lease > 1:
+        raise ValueError("pass at most one of ttl, lease and keep_lease")
+    else:
+        ttl_ms = 0 if ttl is None else to_milliseconds(ttl)
+        options = KEEP_LEASE * keep_lease | KEEP_VALUE * keep_value | MUST_EXIST * must_exist
+        command = PutWithOptions(encoded_key, content, index(lease), ttl_ms, options)
+
+    def recode(codec: Codec[Any]) -> Command:
+        if keep_value or (codec is BYTES and type(content) is bytes):
+            return command
+        return command._replace(value=Value(codec.encode(value)))
+
+    return Request(command, timeout, None, None, recode)
+
+
+def put_many(
+    items: Mapping[Any, object],
+    *,
+    ttl: Duration | None = None,
+    lease: SupportsIndex = 0,
+    timeout: float | None = None,
+) -> Request[TxnResult]:
+    """Set up to 1,024 keys in one transaction."""
+    puts = [put(key, value, ttl=ttl, lease=lease) for key, value in items.items()]
+    return txn(then=puts, timeout=timeout)
+
+
+def attach(key: Text, lease: SupportsIndex, *, timeout: float | None = None) -> Request[int]:
+    """Attach an existing key to a lease, or detach it with lease 0."""
+    return put(key, lease=lease, keep_value=True, timeout=timeout)
+
+
+def append(key: Text, value: Text, *, timeout: float | None = None) -> Request[int]:
+    """Append to a key's value. The result is the new revision."""
+    command = Append(encode_key(key), to_bytes(value))
+
+    def recode(codec: Codec[Any]) -> Command:
+        require_append(codec)
+        return command if codec is BYTES else command._replace(value=Value(codec.encode(value)))
+
+    return Request(command, timeout, None, None, recode)
+
+
+def increment(
+    key: Text, amount: int = 1, *, ttl: Duration | None = None, timeout: float | None = None
+) -> Request[int]:
+    """Add to a counter. The result is the new count."""
+    command = Increment(encode_key(key), Signed(amount), 0 if ttl is None else to_milliseconds(ttl))
+
+    def recode(codec: Codec[Any]) -> Command:
+        require_increment(codec)
+        return command
+
+    return Request(command, timeout, None, None, recode)
+
+
+def delete(key: Text, *, timeout: float | None = None) -> Request[bool]:
+    """Delete a key. The result is whether it existed."""
+    return Request(Delete(encode_key(key)), timeout)
+
+
+def delete_range(start: Text, end: Text, *, timeout: float | None = None) -> Request[int]:
+    """Delete all keys in `[start, end)`. The result is how many there were."""
+    return Request(DeleteRange(Bound(to_bytes(start)), Bound(to_bytes(end))), timeout)
+
+
+def delete_prefix(prefix: Text, *, timeout: float | None = None) -> Request[int]:
+    """Delete all keys with a prefix. The result is how many there were."""
+    return delete_range(*key_range(to_bytes(prefix)), timeout=timeout)
+
+
+# TTLs
+
+
+def expire(key: Text, ttl: Duration, *, timeout: float | None = None) -> Request[bool]:
+    """Give a key a new TTL. The result is False if the key does not exist."""
+    return Request(Expire(encode_key(key), to_milliseconds(ttl)), timeout)
+
+
+def persist(key: Text, *, timeout: float | None = None) -> Request[bool]:
+    """Remove a key's TTL. The result is False if it has none or does not exist."""
+    return Request(Expire(encode_key(key), 0), timeout)
+
+
+def ttl(
+    key: Text, *, consistency: Consistency = "linearizable", timeout: float | None = None
+) -> Request[float | None]:
+    """Read the seconds until a key expires. A missing key, or one without a TTL, yields None."""
+
+    def parse(milliseconds: int | None, _: Codec[Any]) -> float | None:
+        return None if milliseconds is None else milliseconds / 1000
+
+    return Request(Ttl(encode_key(key)), timeout, _read_level(consistency), parse)
+
+
+def clock(
+    *, consistency: Consistency = "linearizable", timeout: float | None = None
+) -> Request[int]:
+    """Read the cluster's replicated clock in milliseconds. It is unrelated to the wall clock."""
+    return Request(Clock(), timeout, _read_level(consistency))
+
+
+# Transactions
 
 
 def txn(
     when: Iterable[Compare] = (),
     then: Iterable[Request[Any]] = (),
     otherwise: Iterable[Request[Any]] = (),
+    *,
     timeout: float | None = None,
 ) -> Request[TxnResult]:
-    """If all of `when` holds, do what `then` says, else what `otherwise` says: all or nothing."""
-    then, otherwise = tuple(then), tuple(otherwise)
-    for request in then + otherwise:
+    """Atomically run `then` if all compares in `when` hold, and `otherwise` if not.
+
+    Transactions can be nested. The `timeout` and `consistency` of the inner requests are ignored.
+    """
+    compares, branches = tuple(when), (tuple(then), tuple(otherwise))
+    for compare in compares:
+        if not isinstance(compare, Compare):
+            raise TypeError(f"`when` takes compares such as op.exists(key), not {compare!r}")
+    for request in branches[0] + branches[1]:
+        check_request(request)
         if request.wants_revision:
-            raise ValueError("a part has no revision of its own: date the whole transaction")
+            raise ValueError("apply with_revision to the whole transaction, not to its requests")
 
-    def result(told: tuple[bool, tuple[Any, ...]]) -> TxnResult:
-        holds, results = told
-        requests = then if holds else otherwise
-        return TxnResult(
-            holds,
-            [request.returns(value) for request, value in zip(requests, results, strict=True)],
-        )
+    def parse(raw: tuple[bool, tuple[Any, ...]], codec: Codec[Any]) -> TxnResult:
+        succeeded, results = raw
+        pairs = zip(branches[not succeeded], results, strict=True)
+        parsed = [part.parse(result, codec) if part.parse else result for part, result in pairs]
+        return TxnResult(succeeded, parsed)
 
-    first, second = [tuple([request.command for request in some]) for some in (then, otherwise)]
-    command = Transaction(tuple(when), first, second)
-    return Request(command, timeout, None, None, result)
+    def recode(codec: Codec[Any]) -> Command:
+        first, second = (tuple([_command(part, codec) for part in parts]) for parts in branches)
+        return Transaction(tuple([_recode_compare(c, codec) for c in compares]), first, second)
+
+    first, second = (tuple([request.command for request in parts]) for parts in branches)
+    return Request(Transaction(compares, first, second), timeout, None, parse, recode)
 
 
 def compare_and_set(
-    key: Text, expected: Text | None, value: Text, timeout: float | None = None
+    key: Text, expected: object, value: object, *, timeout: float | None = None
 ) -> Request[bool]:
-    """Set the value if it is the expected one, None: if there is none; returns whether it was."""
-    named = key_of(key)
-    if expected is None:
-        compare = Compare(VERSION, RELATIONS.index(eq), named, named + b"\0", 0)
-    else:
-        compare = Compare(VALUE, RELATIONS.index(eq), named, named + b"\0", value_of(expected))
-    request = txn([compare], [Request(Put(named, value_of(value)))], timeout=timeout)
-    return Request(request.command, timeout, result=_succeeded)
+    """Set a key if its value is `expected`. The result is whether it was set."""
+    encoded = encode_key(key)
+
+    def build(codec: Codec[Any]) -> Command:
+        write = (Put(encoded, Value(codec.encode(value))),)
+        if expected is None and (codec.empty is not None or codec.empty_bytes is None):
+            return Transaction((missing(encoded),), write, ())
+        operand = codec.encode(expected)
+        if operand != codec.empty_bytes:
+            return Transaction((_compare_value(encoded, _EQUAL, operand),), write, ())
+        # A missing key fails every value compare, so it reaches `otherwise` like an empty value.
+        return Transaction((_compare_value(encoded, _NOT_EQUAL, operand),), (), write)
+
+    return Request(build(_DEFERRED), timeout, None, _has_written, build)
 
 
-def create(key: Text, value: Text, timeout: float | None = None) -> Request[bool]:
-    """Set the value if the key has none; returns whether it was so."""
-    return compare_and_set(key, None, value, timeout)
-
-
-def _succeeded(told: tuple[bool, tuple[Any, ...]]) -> bool:
-    return told[0]
-
-
-class Event(NamedTuple):
-    """One change of a key, or a progress mark, which has only a revision."""
-
-    key: bytes
-    value: bytes | None  # None: it was deleted
-    revision: int
-    version: int  # how many revisions changed it since it was created; 0: it was deleted
-    previous: bytes | None  # the value before, if it was asked for and there was one
-
-    @property
-    def is_delete(self) -> bool:
-        """Whether the key has no value any more."""
-        return self.value is None and not self.is_progress
-
-    @property
-    def is_progress(self) -> bool:
-        """Whether it only says that all events up to its revision have come."""
-        return not self.key
-
-    @property
-    def is_create(self) -> bool:
-        """Whether the key had no value before."""
-        return self.version == 1
-
-
-class WatchResponse(NamedTuple):
-    """All events of a range after the requested revision, through `revision`."""
-
-    revision: int
-    events: list[Event]
-
-
-def changes(
-    first: Text = b"",
-    last: Text = b"",
-    after: int = NOW,
+def create(
+    key: Text,
+    value: object,
     *,
-    previous: bool = False,
-    puts: bool = True,
-    deletes: bool = True,
-    level: str = "linearizable",
+    ttl: Duration | None = None,
+    lease: SupportsIndex = 0,
     timeout: float | None = None,
-) -> Request[WatchResponse]:
-    """What was changed from `first` up to `last` after a revision; by default only how far it is.
-
-    With the level "wait" the answer comes when there is an event, or after a minute.
-    """
-    options = PREVIOUS * previous | NO_PUTS * (not puts) | NO_DELETES * (not deletes)
-    command = Changes(Bound(value_of(first)), Bound(value_of(last)), after, options)
-    return Request(command, timeout, level, None, _news)
+) -> Request[bool]:
+    """Set a key if it does not exist. The result is whether it was set."""
+    request = txn([missing(key)], [put(key, value, ttl=ttl, lease=lease)])
+    return Request(request.command, timeout, None, _has_written, request.recode)
 
 
-def _news(told: tuple[int, tuple[Any, ...]]) -> WatchResponse:
-    revision, rows = told
-    return WatchResponse(revision, [_event(*row) for row in rows])
+def _has_written(raw: tuple[bool, tuple[Any, ...]], _: Codec[Any]) -> bool:
+    return bool(raw[1])
 
 
-def _event(
-    revision: int, key: bytes, record: tuple[Any, ...] | None, before: tuple[Any, ...] | None
-) -> Event:
-    _, _, version, value, _ = record or (0, 0, 0, None, 0)
-    return Event(key, value, revision, version, before[3] if before else None)
+def _compare_value(key: bytes, relation: int, operand: bytes) -> Compare:
+    return Compare(VALUE, relation, key, key + b"\0", operand)
 
 
-class Remaining(NamedTuple):
-    """What is known of a lease."""
-
-    ttl: float  # for how many seconds it was granted
-    left: float  # how many of them it has left, if nobody renews it
-    keys: list[bytes]  # the attached keys; a key in a named space appears as space/key
+_DEFERRED: Codec[Any] = BYTES._replace(encode=_encode_now)
 
 
-def grant(ttl: float, lease: int = 0, timeout: float | None = None) -> Request[int]:
-    """Let a lease begin that ends after so many seconds; returns its number.
+# Leases
 
-    If `lease` asks for a number that is taken, the call returns 0 and changes nothing.
-    """
-    return Request(Grant(lease, ms_of(ttl)), timeout)
+
+def grant(ttl: Duration, *, lease: int = 0, timeout: float | None = None) -> Request[int]:
+    """Grant a lease. The result is its ID, or 0 if the requested ID is taken."""
+    return Request(Grant(lease, to_milliseconds(ttl)), timeout)
 
 
 def keep_alive(*leases: SupportsIndex, timeout: float | None = None) -> Request[list[bool]]:
-    """Give leases their full time again; returns False for each that has ended."""
-    return Request(
-        Renew(tuple(map(index, leases))), timeout, result=lambda told: list(map(bool, told))
-    )
+    """Renew leases. The result has False for each lease that no longer exists."""
+    command = Renew(tuple(map(index, leases)))
+    return Request(command, timeout, None, lambda raw, _: list(map(bool, raw)))
 
 
-def revoke(lease: SupportsIndex, timeout: float | None = None) -> Request[bool]:
-    """End a lease now, and its keys with it; returns whether there was one."""
+def revoke(lease: SupportsIndex, *, timeout: float | None = None) -> Request[bool]:
+    """Revoke a lease and delete its keys. The result is whether it existed."""
     return Request(Revoke(index(lease)), timeout)
 
 
 def time_to_live(
-    lease: SupportsIndex, level: str = "linearizable", timeout: float | None = None
-) -> Request[Remaining | None]:
-    """How much time a lease has left, and its keys; None if it has ended."""
+    lease: SupportsIndex,
+    *,
+    consistency: Consistency = "linearizable",
+    timeout: float | None = None,
+) -> Request[LeaseInfo | None]:
+    """Read a lease's remaining time and its keys. A lease that does not exist yields None."""
 
-    def result(told: tuple[int, int, tuple[Any, ...]]) -> Remaining:
-        ttl_ms, left_ms, keys = told
+    def parse(raw: tuple[int, int, tuple[Any, ...]] | None, _: Codec[Any]) -> LeaseInfo | None:
+        if raw is None:
+            return None
+        ttl_ms, remaining_ms, keys = raw
         names = [space + b"/" + key if space else key for space, key in keys]
-        return Remaining(ttl_ms / 1000, left_ms / 1000, names)
+        return LeaseInfo(ttl_ms / 1000, remaining_ms / 1000, names)
 
-    return Request(TimeToLive(index(lease)), timeout, level, None, result)
+    return Request(TimeToLive(index(lease)), timeout, _read_level(consistency), parse)
 
 
 def leases(
-    after: int = 0, level: str = "linearizable", timeout: float | None = None
+    after: int = 0, *, consistency: Consistency = "linearizable", timeout: float | None = None
 ) -> Request[list[int]]:
-    """The first 1,000 leases with greater numbers, in order."""
-    return Request(ListLeases(after), timeout, level, None, list)
+    """List the first 1,000 lease IDs above `after`."""
+    return Request(ListLeases(after), timeout, _read_level(consistency), lambda raw, _: list(raw))
 
 
-def ms_of(ttl: float) -> int:
-    """Check a time to live in seconds, and round it up to milliseconds."""
-    if not 0 < ttl <= TTL_S_MAX:
-        raise ValueError(f"a lease lasts more than 0 and up to {TTL_S_MAX} seconds, not {ttl}")
-    ttl_ms: int = math.ceil(ttl * 1000)
-    return ttl_ms
-
-
-def compact(revision: int, timeout: float | None = None) -> Request[bool]:
-    """Forget what keys were before that revision, which stays readable itself."""
-    return Request(Compact(revision), timeout)
-
-
-def raise_revision(revision: int, timeout: float | None = None) -> Request[bool]:
-    """Skip all revisions up to that one; returns False if the store is at it, or beyond it."""
-    return Request(RaiseRevision(revision), timeout)
-
-
-def set_member(
-    node: int, name: str, client: str, peer: str, timeout: float | None = None
-) -> Request[bool]:
-    """Let a node belong to the cluster, and say where clients and other nodes find it."""
-    found = (Value(part.encode()) for part in (name, client, peer))
-    return Request(SetMember(node, *found), timeout)
-
-
-def set_learner(
-    node: int, name: str, client: str, peer: str, timeout: float | None = None
-) -> Request[bool]:
-    """Let a node belong to the cluster without a vote, until set_member gives it one."""
-    found = (Value(part.encode()) for part in (name, client, peer))
-    return Request(SetLearner(node, *found), timeout)
-
-
-def remove_member(node: int, timeout: float | None = None) -> Request[bool]:
-    """Let a node not belong to the cluster any more."""
-    return Request(RemoveMember(node), timeout)
-
-
-def lead(node: int = 0, timeout: float | None = None) -> Request[bool]:
-    """Ask the leader to hand over to that node, or to the fittest one."""
-    return Request(MoveLeader(node), timeout)
-
-
-class SpaceInfo(NamedTuple):
-    """What is known of a space."""
-
-    name: str
-    create_revision: int  # the revision that created it
-    history: int  # so many revisions of its past can be read, if the store keeps them
-    value_bytes_max: int
+# Administration
 
 
 def create_space(
     name: Text,
+    *,
     history: int = INTEGER_MAX,
     value_bytes_max: int = VALUE_BYTES_LIMIT,
     timeout: float | None = None,
 ) -> Request[bool]:
-    """Create a space, whose keys are its own; returns False if there is one of that name."""
-    return Request(CreateSpace(name_of(name), history, value_bytes_max), timeout)
+    """Create a space. The result is False if it already exists."""
+    return Request(CreateSpace(space_name(name), history, value_bytes_max), timeout)
 
 
-def drop_space(name: Text, timeout: float | None = None) -> Request[bool]:
-    """Remove a space and all of its keys, at once; returns whether there was one."""
-    return Request(DropSpace(name_of(name)), timeout)
+def drop_space(name: Text, *, timeout: float | None = None) -> Request[bool]:
+    """Delete a space and all of its keys. The result is whether it existed."""
+    return Request(DropSpace(space_name(name)), timeout)
 
 
-def spaces(level: str = "linearizable", timeout: float | None = None) -> Request[list[SpaceInfo]]:
-    """All spaces that were created."""
+def spaces(
+    *, consistency: Consistency = "linearizable", timeout: float | None = None
+) -> Request[list[SpaceInfo]]:
+    """List the named spaces."""
 
-    def result(told: tuple[tuple[Any, ...], ...]) -> list[SpaceInfo]:
-        return [SpaceInfo(name.decode(errors="replace"), *rest) for name, *rest in told]
+    def parse(rows: tuple[tuple[Any, ...], ...], _: Codec[Any]) -> list[SpaceInfo]:
+        return [SpaceInfo(name.decode(errors="replace"), *fields) for name, *fields in rows]
 
-    return Request(ListSpaces(), timeout, level, None, result)
+    return Request(ListSpaces(), timeout, _read_level(consistency), parse)
+
+
+def compact(revision: int, *, timeout: float | None = None) -> Request[bool]:
+    """Discard the history before a revision."""
+    return Request(Compact(revision), timeout)
+
+
+def raise_revision(revision: int, *, timeout: float | None = None) -> Request[bool]:
+    """Skip ahead to a revision. The result is False if the store has already reached it."""
+    return Request(RaiseRevision(revision), timeout)
+
+
+def set_member(
+    node: int, name: str, client: str, peer: str, *, timeout: float | None = None
+) -> Request[bool]:
+    """Add a voting member, or update its addresses."""
+    return Request(SetMember(node, *map(to_bytes, (name, client, peer))), timeout)
+
+
+def set_learner(
+    node: int, name: str, client: str, peer: str, *, timeout: float | None = None
+) -> Request[bool]:
+    """Add a non-voting member, or update its addresses."""
+    return Request(SetLearner(node, *map(to_bytes, (name, client, peer))), timeout)
+
+
+def remove_member(node: int, *, timeout: float | None = None) -> Request[bool]:
+    """Remove a member."""
+    return Request(RemoveMember(node), timeout)
+
+
+def transfer_leadership(node: int = 0, *, timeout: float | None = None) -> Request[bool]:
+    """Ask the leader to hand over to `node`; with 0, to the most up-to-date voter."""
+    return Request(MoveLeader(node), timeout)
+
+
+def set_alarm(
+    kind: int, member: int = 0, *, active: bool, timeout: float | None = None
+) -> Request[bool]:
+    """Raise or disarm an alarm. The result is False if it was already in that state."""
+    return Request(SetAlarm(kind, Signed(member), int(active)), timeout)
+
+
+def alarms(
+    *, consistency: Consistency = "linearizable", timeout: float | None = None
+) -> Request[list[Alarm]]:
+    """List the active alarms."""
+    level = _read_level(consistency)
+    return Request(ListAlarms(), timeout, level, lambda rows, _: [Alarm(*row) for row in rows])
+
+
+# Modifiers
+
+
+def with_revision(request: Request[T]) -> Request[WithRevision[T]]:
+    """Make a request also return the store's revision. A watch after it misses no change."""
+    return request._replace(wants_revision=True)  # type: ignore[return-value]
+
+
+def previous(write: Request[Any]) -> Request[Item[Any] | None]:
+    """Make a write to one key return the key's previous item, or None if it did not exist."""
+    command: Any = write.command
+    before = lookup(command.key)._replace(command=Lookup(command.key, 0, command.space))
+    both = txn(then=[before, write])
+
+    def parse(raw: tuple[bool, tuple[Any, ...]], codec: Codec[Any]) -> Item[Any] | None:
+        return _item(command.key, raw[1][0], codec)
+
+    return Request(both.command, write.timeout, None, parse, both.recode)
 
 
 @overload
 def in_space(name: Text, request: Request[T]) -> Request[T]: ...
-
-
 @overload
 def in_space(name: Text, request: Compare) -> Compare: ...
-
-
 def in_space(name: Text, request: Request[T] | Compare) -> Request[T] | Compare:
-    """The same request or compare, for the keys of that space; with "" for those of none."""
+    """Direct a request or compare to a space instead of the clerk's; "" is the default space."""
+    space = to_bytes(name)
     if isinstance(request, Compare):
-        return request._replace(space=value_of(name)) if request.space is None else request
-    return request._replace(command=_bind(request.command, value_of(name)))
+        if isinstance(request, _ValueCompare):
+            return _ValueCompare.of(_set_space(request, space), request.value)
+        compare: Compare = _set_space(request, space)
+        return compare
+    recode = request.recode
+    return request._replace(
+        command=_set_space(request.command, space),
+        recode=recode and (lambda codec: _set_space(recode(codec), space)),
+    )
 
 
-def _bind(command: Any, space: bytes) -> Any:  # noqa: ANN401 - any command or compare
+def bind(request: Request[T], space: bytes, codec: Codec[Any]) -> Request[T]:
+    """Apply a clerk's space and codec to a request."""
+    command = request.command if request.recode is None else request.recode(codec)
+    if space:
+        command = _set_space(command, space)
+    if command is request.command and codec is request.codec:
+        return request
+    _, timeout, consistency, parse, _, _, wants_revision = request
+    return Request(command, timeout, consistency, parse, None, codec, wants_revision)
+
+
+def check_request(request: object) -> None:
+    """Raise TypeError for anything that was not built by this module."""
+    if not isinstance(request, Request):
+        raise TypeError(
+            f"expected a request such as op.put(key, value), not {type(request).__name__}"
+        )
+
+
+def _command(request: Request[Any], codec: Codec[Any]) -> Command:
+    return request.command if request.recode is None else request.recode(codec)
+
+
+def _set_space(command: Any, space: bytes) -> Any:  # noqa: ANN401 - any command or compare
     """Fill in `space` wherever a command, or a part of a transaction, does not name one."""
     if type(command) is Transaction:
-        return Transaction(*(tuple([_bind(part, space) for part in parts]) for parts in command))
+        return Transaction(*(tuple([_set_space(one, space) for one in part]) for part in command))
     if command._fields[-1:] == ("space",) and command.space is None:
         return type(command)(*command[:-1], space)
     return command
 
 
-def set_alarm(kind: int, member: int = 0, *, active: bool) -> Request[bool]:
-    """Raise or disarm an alarm. Returns False if it was already in that state."""
-    return Request(SetAlarm(kind, Signed(member), int(active)))
+# Compares
 
 
-def alarms(level: str = "linearizable") -> Request[list[Alarm]]:
-    """List the active alarms."""
-    return Request(ListAlarms(), None, level, None, lambda rows: [Alarm(*row) for row in rows])
+class _ValueCompare(Compare):
+    """A compare that remembers its operand, so that the clerk's codec can encode it."""
+
+    value: object
+
+    @classmethod
+    def of(cls, compare: Compare, value: object) -> "_ValueCompare":
+        instance = cls(*compare)
+        instance.value = value
+        return instance
 
 
-def name_of(given: Text) -> Name:
-    """The bytes of a name."""
-    name = value_of(given)
-    if not name:
-        raise ValueError("the name of a space is empty")
-    if len(name) > NAME_BYTES_MAX:
-        raise ValueError(f"the name of a space is longer than {NAME_BYTES_MAX} bytes")
-    return Name(name)
+def _recode_compare(compare: Compare, codec: Codec[Any]) -> Compare:
+    if isinstance(compare, _ValueCompare):
+        return Compare(*compare)._replace(operand=codec.encode(compare.value))
+    return compare
 
 
-def previous(write: Request[Any]) -> Request[Item | None]:
-    """Do this write of one key; returns the item that was there before, None if there was none."""
-    command: Any = write.command
-    before = lookup(command.key)._replace(command=Lookup(command.key, 0, command.space))
-    both = txn(then=[before, write], timeout=write.timeout)
-    return Request(both.command, both.timeout, result=lambda told: both.returns(told).results[0])
+class Comparable:
+    """A property of a key, or of every key in a range. `==`, `!=`, `<` and `>` build a compare.
 
+    An empty range is compared like a missing key.
+    """
 
-class Compared:
-    """What is compared: a value or a revision of a key, or of each key of a range."""
-
-    __hash__: None  # type: ignore[assignment]  # == makes a compare, and tells nothing
+    __hash__: None  # type: ignore[assignment]
 
     def __init__(
         self,
-        what: int,
+        target: int,
         key: Text | None = None,
+        *,
         prefix: Text | None = None,
-        first: Text = b"",
-        last: Text = b"",
+        start: Text = b"",
+        end: Text = b"",
     ) -> None:
-        self._what = what
-        self._range = range_of(prefix, first, last)
+        self._target = target
+        self._range = key_range(prefix, start, end)
         if key is not None:
-            if prefix is not None or first or last:
-                raise ValueError("a compare is about a key or a range, and not both")
-            self._range = key_of(key), key_of(key) + b"\0"
+            if prefix is not None or start or end:
+                raise ValueError("compare either a key or a range, not both")
+            self._range = encode_key(key), encode_key(key) + b"\0"
 
-    def __eq__(self, operand: Text | int) -> Compare:  # type: ignore[override]
+    def __eq__(self, operand: object) -> Compare:  # type: ignore[override]
         return self._compare(eq, operand)
 
-    def __ne__(self, operand: Text | int) -> Compare:  # type: ignore[override]
+    def __ne__(self, operand: object) -> Compare:  # type: ignore[override]
         return self._compare(ne, operand)
 
-    def __lt__(self, operand: Text | int) -> Compare:
+    def __lt__(self, operand: object) -> Compare:
         return self._compare(lt, operand)
 
-    def __gt__(self, operand: Text | int) -> Compare:
+    def __gt__(self, operand: object) -> Compare:
         return self._compare(gt, operand)
 
-    def _compare(self, relation: Any, operand: Text | int) -> Compare:  # noqa: ANN401
-        given = operand if isinstance(operand, int) else value_of(operand)
-        if isinstance(given, int) == (self._what == VALUE):
-            raise TypeError("a value is compared with bytes or str, all else with a number")
-        return Compare(self._what, RELATIONS.index(relation), *self._range, given)
+    def _compare(self, relation: Callable[[Any, Any], bool], operand: object) -> Compare:
+        fields = (self._target, RELATIONS.index(relation), *self._range)
+        if self._target == VALUE:
+            return _ValueCompare.of(Compare(*fields, _encode_now(operand)), operand)
+        if not isinstance(operand, SupportsIndex):
+            raise TypeError(f"compare revisions, versions and leases with an int, not {operand!r}")
+        return Compare(*fields, index(operand))
 
 
-value = partial(Compared, VALUE)
-"""The value; a missing key has none, and so no compare of it holds."""
+value = partial(Comparable, VALUE)
+"""A key's encoded value. As in etcd, every value compare of a missing key fails."""
 
-version = partial(Compared, VERSION)
-"""How many revisions have changed the key since it was created; 0 if it is missing."""
+version = partial(Comparable, VERSION)
+"""How many times a key was written since it was created; 0 if it is missing."""
 
-create_revision = partial(Compared, CREATE_REVISION)
-"""The revision that created the key; 0 if it is missing."""
+create_revision = partial(Comparable, CREATE_REVISION)
+"""The revision that created a key; 0 if it is missing."""
 
-mod_revision = partial(Compared, MOD_REVISION)
-"""The revision of the key's last change; 0 if it is missing."""
+mod_revision = partial(Comparable, MOD_REVISION)
+"""The revision that last changed a key; 0 if it is missing."""
 
-lease = partial(Compared, LEASE)
-"""The number of the lease that the key ends with; 0 if it has none."""
+lease = partial(Comparable, LEASE)
+"""The ID of the lease that a key is attached to; 0 if there is none."""
 
 
 def exists(
-    key: Text | None = None, prefix: Text | None = None, first: Text = b"", last: Text = b""
+    key: Text | None = None, *, prefix: Text | None = None, start: Text = b"", end: Text = b""
 ) -> Compare:
-    """The key has a value, or the range has keys."""
-    return version(key, prefix, first, last) > 0
+    """Build a compare that holds if the key exists, or if the range is not empty."""
+    return version(key, prefix=prefix, start=start, end=end) > 0
 
 
 def missing(
-    key: Text | None = None, prefix: Text | None = None, first: Text = b"", last: Text = b""
+    key: Text | None = None, *, prefix: Text | None = None, start: Text = b"", end: Text = b""
 ) -> Compare:
-    """The key has no value, or the range no keys."""
-    return version(key, prefix, first, last) == 0
+    """Build a compare that holds if the key does not exist, or if the range is empty."""
+    return version(key, prefix=prefix, start=start, end=end) == 0
 
 
 def unchanged(
-    since: int, prefix: Text | None = None, first: Text = b"", last: Text = b""
+    since: int, prefix: Text | None = None, *, start: Text = b"", end: Text = b""
 ) -> Compare:
-    """No key of the range was set or deleted after that revision."""
-    return Compare(UNCHANGED, RELATIONS.index(eq), *range_of(prefix, first, last), since)
+    """Build a compare that holds if no key in the range changed after revision `since`."""
+    return Compare(UNCHANGED, _EQUAL, *key_range(prefix, start, end), since)
+
+
+class Paginator:
+    """Produces the page requests of a scan, all at the revision of the first page.
+
+    The arguments are those of `Clerk.scan`.
+    """
+
+    def __init__(  # noqa: PLR0913
+        self,
+        prefix: Text | None = None,
+        *,
+        start: Text = b"",
+        end: Text = b"",
+        reverse: bool = False,
+        limit: int | None = None,
+        keys_only: bool = False,
+        revision: int = 0,
+        min_create_revision: int = 0,
+        max_create_revision: int = 0,
+        min_mod_revision: int = 0,
+        max_mod_revision: int = 0,
+        consistency: Consistency = "linearizable",
+        timeout: float | None = None,
+    ) -> None:
+        self._rest: tuple[bytes, bytes] | None = key_range(prefix, start, end)
+        self._remaining = limit
+        self._revision = revision
+        self._page = partial(
+            page,
+            reverse=reverse,
+            keys_only=keys_only,
+            min_create_revision=min_create_revision,
+            max_create_revision=max_create_revision,
+            min_mod_revision=min_mod_revision,
+            max_mod_revision=max_mod_revision,
+            consistency=consistency,
+            timeout=timeout,
+        )
+
+    def next(self) -> Request[Page[Any]] | None:
+        """Return the request for the next page, or None after the last page."""
+        if self._rest is None or self._remaining == 0:
+            return None
+        limit = PAGE_KEYS if self._remaining is None else min(self._remaining, PAGE_KEYS)
+        return self._page(*self._rest, revision=self._revision, limit=limit)
+
+    def take(self, response: Page[V]) -> list[Item[V]]:
+        """Advance past a page, and return its items."""
+        self._revision, items, self._rest = response
+        if self._remaining is not None:
+            self._remaining -= len(items)
+        return items

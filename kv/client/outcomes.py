@@ -1,8 +1,10 @@
-"""How a call ends: done, certainly not done, or nobody can know; nothing rounds the last (C1)."""
+"""The three ways a call can end: applied, not applied, or unknown."""
 
 from typing import Any, NamedTuple
 
 from ...messages.errors import ErrorCode
+
+NEVER = float("inf")
 
 REJECTED = {
     ErrorCode.UNSUPPORTED,
@@ -19,30 +21,25 @@ REJECTED = {
     ErrorCode.PERMISSION_DENIED,
     ErrorCode.QUOTA_EXCEEDED,
 }
-"""What the state does not allow, or a server does not know; other reasons are of later versions."""
+"""The codes with which a server can reject one operation."""
 
 
 class Ok(NamedTuple):
-    """Done; what the operation returns, and the revision of the store when it was done."""
+    """The operation was applied. `revision` is the store's revision at that moment."""
 
     value: Any
     revision: int
 
 
 class Failed(NamedTuple):
-    """Not done, and it never will be; limit: the one that it would have passed, if any."""
+    """The operation was not applied and never will be. `limit` is the number that `code` names."""
 
     code: ErrorCode
     limit: int = 0
 
 
-def rejected(reason: int, limit: int) -> Failed:
-    """The outcome of an operation that the state does not allow."""
-    return Failed(ErrorCode(reason) if reason in REJECTED else ErrorCode.BAD_VERSION, limit)
-
-
 class Unknown(NamedTuple):
-    """It may have been done, or may still be, or never."""
+    """The write may have been applied, or may still be."""
 
     code: ErrorCode
 
@@ -50,8 +47,11 @@ class Unknown(NamedTuple):
 Outcome = Ok | Failed | Unknown
 
 Token = Any
-"""What stands for the caller of a call; the brain only hands it back."""
+"""Identifies a call to its caller. The core returns it without looking at it."""
 
-Settled = tuple[Token, Outcome]
+Completion = tuple[Token, Outcome]
 
-NEVER = float("inf")
+
+def rejected(code: int, limit: int) -> Failed:
+    """Return the outcome of a rejected operation. An unknown code comes from a newer server."""
+    return Failed(ErrorCode(code) if code in REJECTED else ErrorCode.BAD_VERSION, limit)

@@ -1,78 +1,36 @@
-"""The Clerk's brain: which server to ask, when to ask again, and how each call ends.
+"""The entry point of the client's core: validates calls and routes them to a region's session."""
 
-It asks one server at a time, the one that it takes for the leader. Writes are safe to send again to
-any server, because their session makes each take effect once; reads change nothing.
-"""
-
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from random import Random
 from typing import Any
 
-from ...messages.client import (
-    STALE,
-    VERSION,
-    WAIT,
-    ClientReply,
-    ClientRequest,
-    Counters,
-    ErrorResponse,
-    Hello,
-    LoginResponse,
-    MemberList,
-    MembersRequest,
-    Operation,
-    ReadRequest,
-    ReadResponse,
-    SessionOpened,
-    Status,
-    Welcome,
-    WriteResponse,
-)
+from ...messages.client import ClientReply, ErrorResponse, Operation, Welcome, WriteResponse
 from ...messages.codec import CodecError
 from ...messages.errors import ErrorCode
+from ...messages.peer import SYSTEM_REGION
 from ..commands.validate import SizeLimits, Validator
-from .flow_control import FlowControl
-from .outcomes import Failed, Settled, Token
-from .read_calls import ReadCall, ReadCalls
-from .server_choice import Alarm, Credentials, LoginSteps, ServerChoice
-from .write_queue import Bounds
-from .writing import Writing
+from .admin import NodeCalls, NodeRequest
+from .login import Authenticator, Credentials
+from .outcomes import NEVER, Completion, Failed, Token
+from .reads import ReadCall
+from .session import WATCH_LOST_S, Observer, Outgoing, Session, SharedState
 
-CALLS_MAX = 65_536
-"""Writes, and as many reads, that wait in one clerk; more are refused: QUEUE_FULL."""
+ID_BITS = 41
+"""Each session draws request IDs from its own range of this size, so the upper bits of a
+response's ID identify the session. The range after the last region's is for per-node requests."""
 
-BOUNDS = Bounds(
-    calls_max=CALLS_MAX,
-    bytes_max=256 * 1024 * 1024,
-    window_bytes=1024 * 1024,  # of every clerk at a time: at 128 MiB a server disconnects them all
-)
-
-PROBE_S = 5.0
-"""Where only reads wait that may take long, the server is asked so often whether it is there."""
-
-WATCH_LOST_S = 65.0
-"""A server answers a waiting read within a minute. Without an answer the read is lost, for example
-with a connection that broke and came back while this process was busy."""
-
-MEMBERS_S = 5.0
-"""How often a busy clerk asks for the members: all nodes that it knows may be replaced.
-A clerk that knows only one node asks with its first call."""
-
-ELSEWHERE = {ErrorCode.NOT_LEADER, ErrorCode.LEADERSHIP_LOST, ErrorCode.STOPPING}
-"""Refusals that mean: ask another server. After any other, the same one is asked again later."""
-
-FINAL: dict[int, ErrorCode] = {
-    ErrorCode.BAD_VERSION: ErrorCode.BAD_VERSION,
-    ErrorCode.INVALID_CREDENTIALS: ErrorCode.INVALID_CREDENTIALS,
-}
-"""Refusals that end all calls."""
-
-Request = tuple[str, ClientRequest]
-"""A message and the endpoint, host:port, of the server it is for."""
+NODE_CALLS_RANGE = 2**20
 
 
 class Router:
-    """All calls of one clerk; time in seconds is handed in and never goes back."""
+    """All pending calls of one client.
+
+    The caller supplies the time, in seconds that never decrease. After submitting calls or passing
+    in responses, it calls `turn` to get the messages to send and the calls that have completed.
+
+    Attributes:
+        limits: The cluster's size limits; the protocol's maximums until a server reports them.
+    """
 
     def __init__(
         self,
@@ -80,352 +38,184 @@ class Router:
         random: Random,
         now: float,
         credentials: Credentials | None = None,
+        *,
+        observer: Observer | None = None,
+        watch_lost_s: float = WATCH_LOST_S,
     ) -> None:
-        self.limits = SizeLimits()  # until a server says less
-        self.revision = 0  # of the latest state that an answer was of
-        self.older_answers = 0  # R5; each would be a bug of a server
-        self.watch_lost_s = WATCH_LOST_S
-        self._choice = ServerChoice(endpoints, random, now)
-        self._login = LoginSteps(credentials)
-        self._writes = Validator(self.limits)
-        self._queries = Validator(self.limits, reads=True)
-        self._settled: list[Settled] = []
-        self._writing = Writing(BOUNDS, random, now, self._settled)
-        self._queue = self._writing.queue
-        self._reads = ReadCalls(CALLS_MAX)
-        self._watches = ReadCalls(CALLS_MAX)  # whose answers may come much later
-        self._probe_at = now
-        self._members_at = now + MEMBERS_S if len(self.endpoints) > 1 else now
-        self._is_probing = False
-        self._has_stayed = False  # at a follower, which is enough for stale reads
-        self._read_flow_control = FlowControl(random)
+        self._set_limits(SizeLimits())
+        self._initial_endpoints = tuple(endpoints)
+        self._random = random
         self._now = now
-        self._request_id = random.getrandbits(40)  # so that no answer to another clerk fits
-        self._first_id = self._request_id  # smaller ones were sent before the last change of server
+        self._completed: list[Completion] = []
+        self._shared = SharedState(
+            Authenticator(credentials), self._completed, observer or Observer(), watch_lost_s
+        )
+        self._sessions: dict[int, Session] = {}  # by region
+        self._id_ranges: list[Session] = []
+        if self._initial_endpoints:
+            self.session(SYSTEM_REGION)
+        self._node_calls = NodeCalls(NODE_CALLS_RANGE << ID_BITS, self._completed)
+
+    def session(self, region: int = SYSTEM_REGION) -> Session:
+        """Return a region's session, creating it on first use."""
+        session = self._sessions.get(region)
+        if session is None:
+            id_base = len(self._id_ranges) << ID_BITS
+            session = Session(
+                region, self.endpoints, self._shared, self._random, self._now, id_base
+            )
+            self._sessions[region] = session
+            self._id_ranges.append(session)
+        return session
 
     @property
     def has_work(self) -> bool:
-        """Whether any call waits."""
-        return self._queue.live > 0 or self._reads.live > 0 or self._watches.live > 0
+        """Whether any call is pending."""
+        for session in self._id_ranges:
+            if session.has_work:
+                return True
+        return bool(self._node_calls.pending)
 
     @property
-    def has_settled(self) -> bool:
-        """Whether a call ended that turn() or take_settled() has not told of."""
-        return bool(self._settled)
+    def has_completed(self) -> bool:
+        """Whether `take_completed` would return anything."""
+        return bool(self._completed)
 
     @property
-    def session(self) -> int:
-        """The session that numbers the writes; 0: none yet."""
-        return self._queue.session
+    def revision(self) -> int:
+        """The highest revision of the system region seen in any response."""
+        return self.session().revision
 
     @property
     def secret(self) -> bytes:
-        """The secret of the login; empty until a server has sent the password's salt."""
-        return self._login.secret
+        """The login secret. For a password it is empty until a server has sent the salt."""
+        return self._shared.authenticator.secret
 
     @property
     def endpoints(self) -> tuple[str, ...]:
-        """All servers known."""
-        return tuple(self._choice.endpoints)
+        """The configured endpoints, plus those learned from the cluster."""
+        return self._id_ranges[0].endpoints if self._id_ranges else self._initial_endpoints
 
-    def write(self, token: Token, operation: Operation, deadline: float) -> None:
-        """Take a write; it takes effect after all writes taken before."""
-        refused = _refused(self._writes, operation)
-        if refused is not None:
-            self._settled.append((token, refused))
-        elif not self._queue.submit(token, operation, deadline):
-            self._settled.append((token, Failed(ErrorCode.QUEUE_FULL)))
+    def write(
+        self, token: Token, operation: Operation, deadline: float, region: int = SYSTEM_REGION
+    ) -> None:
+        """Submit a write. A region applies writes in the order of submission."""
+        if failure := _validate(self._write_validator, operation):
+            self._completed.append((token, failure))
+        else:
+            (self._sessions.get(region) or self.session(region)).write(token, operation, deadline)
 
-    def read(self, level: int, call: ReadCall) -> None:
-        """Take a read; it may be answered before writes that were taken before."""
-        if self._has_stayed and level != STALE:
-            self._has_stayed = self._choice.is_greeted = False  # the next Welcome names the leader
-        token = call.token
-        refused = _refused(self._queries, call.operation)
-        if refused is not None:
-            self._settled.append((token, refused))
-        elif not (self._watches if level == WAIT else self._reads).submit(level, call):
-            self._settled.append((token, Failed(ErrorCode.QUEUE_FULL)))
+    def read(self, consistency: int, call: ReadCall, region: int = SYSTEM_REGION) -> None:
+        """Submit a read. It may overtake writes that were submitted earlier."""
+        if failure := _validate(self._read_validator, call.operation):
+            self._completed.append((call.token, failure))
+            call.token = None
+        else:
+            (self._sessions.get(region) or self.session(region)).read(consistency, call)
+
+    def cancel(self, call: ReadCall, region: int = SYSTEM_REGION) -> None:
+        """Cancel a waiting read. It does not complete, and its server is told to drop it."""
+        self.session(region).cancel(call)
+
+    def request(self, token: Token, request: NodeRequest[Any], deadline: float) -> None:
+        """Submit a request for one specific node."""
+        self._node_calls.submit(token, request, deadline)
+
+    def forget_node(self, endpoint: str) -> None:
+        """Fail the pending per-node requests for one endpoint."""
+        self._node_calls.fail(ErrorCode.CLOSED, endpoint)
 
     def on_reply(self, endpoint: str, reply: ClientReply, now: float) -> None:
-        """A server said something; some replies count only from the server in use."""
+        """Handle a message from a server."""
         self._now = now
-        self._choice.on_message(endpoint, now)
-        if endpoint == self._choice.endpoint:
-            self._is_probing = False
-            self._probe_at = now + PROBE_S
-        HANDLERS[type(reply)](self, endpoint, reply)
+        if isinstance(reply, WriteResponse) or (isinstance(reply, ErrorResponse) and reply.session):
+            self._on_write_reply(endpoint, reply, now)
+        else:
+            request_id = reply.number if isinstance(reply, ErrorResponse) else reply.request_id
+            id_range = request_id >> ID_BITS
+            if id_range == NODE_CALLS_RANGE:
+                self._node_calls.on_reply(request_id, reply)
+            elif 0 <= id_range < len(self._id_ranges):
+                if isinstance(reply, Welcome):
+                    self._on_welcome(reply)
+                self._id_ranges[id_range].on_reply(endpoint, reply, now)
 
     def on_unreachable(self, endpoint: str, now: float) -> None:
-        """There is no connection to that server now, and nothing that was on its way arrives."""
+        """Handle a failed or lost connection. No response to earlier requests will arrive."""
         self._now = now
-        self._choice.shun(endpoint, now, silent=False)
-        self._queue.write_off(endpoint)
-        if endpoint == self._choice.endpoint:
-            self._move(self._choice.look_elsewhere)
+        self._node_calls.on_unreachable(endpoint, now)
+        for session in self._id_ranges:
+            session.on_unreachable(endpoint, now)
 
     def on_no_descriptor(self, endpoint: str, now: float) -> None:
-        """This process has no descriptor left for a connection: another server is no help."""
-        if endpoint == self._choice.endpoint:
-            self._give_up_all(ErrorCode.NO_DESCRIPTOR)
-        else:
-            self.on_unreachable(endpoint, now)
+        """Handle a connection that failed because the process is out of file descriptors."""
+        self._node_calls.fail(ErrorCode.NO_DESCRIPTOR, endpoint)
+        for session in self._id_ranges:
+            if endpoint == session.endpoint:
+                session.fail_all(ErrorCode.NO_DESCRIPTOR)  # another server would not help
+            else:
+                session.on_unreachable(endpoint, now)
 
-    def turn(self, now: float) -> tuple[list[Request], list[Settled]]:
-        """Everything to be sent now, in order, and every call that ended."""
+    def turn(self, now: float) -> tuple[list[Outgoing], list[Completion]]:
+        """Return the messages to send now, in order, and the calls that have completed."""
         self._now = now
-        queue, reads = self._queue, self._reads
-        if now >= queue.due:
-            self._settled += queue.expire(now, self._writing.flow_control.code)
-        for waiting in (reads, self._watches):
-            if now >= waiting.due:
-                self._settled += waiting.expire(now, self._read_flow_control.code)
-        if now >= self._watches.lost_at:
-            self._watches.ask_lost_again(now)
-        requests: list[Request] = []
-        if self.has_work and now >= self._choice.not_before:
-            requests = self._requests()
-        if now >= self._writing.acknowledges_at:
-            requests.append((self._choice.endpoint, self._writing.acknowledge(now)))
-        return requests, self.take_settled()
+        messages: list[Outgoing] = []
+        for session in self._id_ranges:
+            messages += session.turn(now)
+        if self._node_calls.pending:
+            messages += self._node_calls.turn(now)
+        return messages, self.take_completed()
 
-    def take_settled(self) -> list[Settled]:
-        """The calls that ended since the last time."""
-        settled = self._settled.copy()
-        self._settled.clear()
-        return settled
+    def take_completed(self) -> list[Completion]:
+        """Return the calls that have completed since the last call."""
+        completed = self._completed.copy()
+        self._completed.clear()
+        return completed
+
+    def take_unresponsive(self) -> set[str]:
+        """Return the nodes that let a per-node request time out and that no session is using."""
+        in_use = {session.endpoint for session in self._id_ranges if session.has_work}
+        return self._node_calls.take_timed_out() - in_use
 
     def due(self, now: float) -> float:
-        """When the next turn must be, if nothing happens until then."""
-        due = self._writing.acknowledges_at
-        if not self.has_work:
-            return due
-        due = min(due, self._queue.due, self._reads.due, self._watches.due, self._watches.lost_at)
-        if self._queue.live or self._reads.live or self._is_probing or self._watches.is_left:
-            due = min(due, self._choice.due(now))
-        else:
-            due = min(due, self._probe_at)
-        for at in (self._writing.flow_control.not_before, self._read_flow_control.not_before):
-            if now < at < due:
-                due = at
+        """Return when `turn` must be called again if nothing arrives."""
+        due = self._node_calls.due(now) if self._node_calls.pending else NEVER
+        for session in self._id_ranges:
+            due = min(due, session.due(now))
         return due
 
-    def close(self) -> list[Settled]:
-        """End every call as what is known of it."""
-        self._give_up_all(ErrorCode.CLOSED)
-        return self.take_settled()
+    def close(self) -> list[Completion]:
+        """Complete every pending call as not applied or unknown."""
+        self._node_calls.fail(ErrorCode.CLOSED)
+        for session in self._id_ranges:
+            session.fail_all(ErrorCode.CLOSED)
+        return self.take_completed()
 
-    def _requests(self) -> list[Request]:
-        requests: list[Request] = []
-        choice = self._choice
-        is_greeting = choice.is_greeted and self._writing.needs_welcome
-        is_due = self._reads.on_way or self._writing.is_waiting or is_greeting
-        if is_due or self._is_probing:
-            requests = self._answer_alarm(choice.alarm(self._now, self._queue.sent_bytes))
-            if self._now < choice.not_before:
-                return requests
-        else:
-            choice.begin(self._now)
+    def _on_write_reply(
+        self, endpoint: str, reply: WriteResponse | ErrorResponse, now: float
+    ) -> None:
+        for session in self._id_ranges:
+            if session.id == reply.session:
+                session.on_reply(endpoint, reply, now)
+                return
+        if self._id_ranges:  # a response for an expired session still shows that the server is up
+            self._id_ranges[0].on_reply(endpoint, reply, now)
 
-        found: list[ClientRequest] = []
-        if not choice.is_greeted or (self._watches.on_way and self._now >= self._probe_at):
-            choice.is_greeted = self._is_probing = True
-            self._probe_at = self._now + PROBE_S
-            found += [Hello(self._next_id(), VERSION), *self._login.requests(self._next_id)]
-        if self._login.is_pending:
-            return [*requests, *((choice.endpoint, request) for request in found)]
-        if self._queue.live:
-            found += self._writing.requests(choice.endpoint, self._next_id, self._now)
-        if self._now >= self._read_flow_control.not_before:
-            found += self._read_requests()
-        if self._now >= self._members_at:
-            self._members_at = self._now + MEMBERS_S
-            found.append(MembersRequest(self._next_id()))
-        for request in found:
-            requests.append((choice.endpoint, request))
-        return requests
-
-    def _read_requests(self) -> list[ReadRequest]:
-        found: list[ReadRequest] = []
-        window, lost_at = self._read_flow_control.window, self._now + self.watch_lost_s
-        for waiting, calls_max in ((self._reads, window), (self._watches, CALLS_MAX)):
-            if waiting.live:
-                found += waiting.requests(self._request_id + 1 + len(found), calls_max, lost_at)
-        self._request_id += len(found)
-        return found
-
-    def _answer_alarm(self, alarm: Alarm) -> list[Request]:
-        choice, now = self._choice, self._now
-        if alarm is Alarm.LEAVE:
-            choice.shun(choice.endpoint, now, silent=True)
-            self._move(choice.look_elsewhere)
-        elif alarm is Alarm.RESEND:
-            choice.be_patient(now)
-            choice.is_greeted = choice.is_greeted and not self._login.is_pending
-            self._queue.write_off(choice.endpoint)
-            self._ask_all_again()
-        elif alarm is Alarm.ASK_AROUND:
-            hello = Hello(self._next_id(), VERSION)
-            return [(endpoint, hello) for endpoint in choice.ask_around(now)]
-        return []
-
-    def _next_id(self) -> int:
-        self._request_id += 1
-        return self._request_id
-
-    def on_welcome(self, endpoint: str, reply: Welcome) -> None:
-        """A server's limits are the cluster's; a follower names the leader without being asked."""
-        self._writing.open_before_ms = reply.open_before_ms
+    def _on_welcome(self, reply: Welcome) -> None:
         limits = SizeLimits(reply.key_bytes_max, reply.value_bytes_max)
         if limits != self.limits:
-            self.limits = limits
-            self._writes = Validator(limits)
-            self._queries = Validator(limits, reads=True)
-        choice = self._choice
-        in_use = endpoint == choice.endpoint and reply.request_id >= self._first_id
-        if reply.leader in ("", choice.endpoint):
-            return
-        needs_leader = self._queue.live or self._watches.live or not self._reads.are_stale
-        if (in_use and needs_leader) or choice.is_overdue(self._now):
-            self._move(lambda now: choice.follow(reply.leader, now))
-        elif in_use:
-            self._has_stayed = True
+            self._set_limits(limits)
 
-    def on_logged_in(self, endpoint: str, reply: LoginResponse) -> None:
-        """Send the requests that waited, or the login itself if this answer brought the salt."""
-        if endpoint == self._choice.endpoint and not self._login.on_logged_in(reply.salt):
-            self._log_in(endpoint)
-
-    def on_session_opened(self, endpoint: str, reply: SessionOpened) -> None:
-        """Any server may have opened it: the session is the cluster's."""
-        if self._writing.on_opened(reply, self._now):
-            self._on_answer(endpoint, self._writing.flow_control)
-
-    def on_wrote(self, endpoint: str, reply: WriteResponse) -> None:
-        """Everything of our session up to a number is done."""
-        if self._writing.on_wrote(reply, self._now):
-            self._on_answer(endpoint, self._writing.flow_control)
-            if reply.revision > self.revision:
-                self.revision = reply.revision
-
-    def on_values(self, endpoint: str, reply: ReadResponse) -> None:
-        """Answers to reads; an older state than one we have seen is no answer (R5)."""
-        if settled := self._watches.on_values(reply):
-            self._settled += settled
-            self.revision = max(self.revision, reply.revision)
-            return
-        if reply.revision >= self.revision:
-            self.revision = reply.revision
-        elif self._reads.is_older(reply, self.revision):
-            self.older_answers += 1
-            self._reads.ask_again(reply.request_id)
-            if endpoint == self._choice.endpoint:
-                self._move(self._choice.look_elsewhere)
-            return
-        settled = self._reads.on_values(reply)
-        self._settled += settled
-        if settled:
-            self._on_answer(endpoint, self._read_flow_control)
-        else:
-            self._choice.on_answer(self._now)  # a part of a long answer is no sign to ask for more
-
-    def on_members(self, _: str, reply: MemberList) -> None:
-        """Learn the current members of the cluster."""
-        present = [member for member in reply.members if member.kind != "removed"]
-        self._choice.learn(member.client for member in present if member.client)
-
-    def on_status(self, _: str, __: Status | Counters) -> None:
-        """A Router asks for none."""
-
-    def on_refused(self, endpoint: str, reply: ErrorResponse) -> None:
-        """The server in use cannot or will not; the reason decides what to do.
-
-        A refusal of a request that is on its way again already must not be acted on: each would
-        have everything sent once more, and those requests would be refused in their turn.
-        """
-        in_use = endpoint == self._choice.endpoint
-        if self._concerns_all(reply, in_use=in_use):
-            return
-        is_write = self._writing.concerns(reply)
-        if is_write and not reply.session and reply.code == ErrorCode.SESSION_EXPIRED:
-            self._choice.is_greeted = False  # the next Welcome tells anew until when it may open
-        if is_write:
-            is_news = self._writing.on_refused(endpoint, reply, in_use=in_use)
-        else:
-            is_news = self._reads.ask_again(reply.number) or self._watches.ask_again(reply.number)
-        is_idle = is_write and not self.has_work  # then only an acknowledgement was refused
-        if not in_use or not (is_news or is_idle):
-            return
-        if reply.code == ErrorCode.UNAUTHENTICATED:
-            self._log_in(endpoint)
-        elif reply.code in ELSEWHERE:
-            self._move(lambda now: self._choice.follow(reply.leader, now))
-        elif is_write:
-            self._writing.back_off(reply, self._now)
-        elif reply.code == ErrorCode.TOO_LARGE:
-            self._read_flow_control.ask_for_less()
-        else:
-            self._read_flow_control.back_off(self._now, ErrorCode.OVERLOADED)
-
-    def _concerns_all(self, reply: ErrorResponse, *, in_use: bool) -> bool:
-        """Act on a refusal that is not about single calls; returns whether it was one."""
-        if reply.code in FINAL:
-            if in_use:  # no server of this cluster will say anything else
-                self._login.on_refused()
-                self._give_up_all(FINAL[reply.code])
-            return True
-        if self._login.is_pending and reply.code == ErrorCode.OVERLOADED:
-            self._move(self._choice.look_elsewhere)  # somebody guesses passwords of this user
-            return True
-        return False
-
-    def _log_in(self, endpoint: str) -> None:
-        """Start over with that server, and log in first."""
-        if self._login.begin():
-            self._move(lambda now: self._choice.follow(endpoint, now))
-        else:
-            self._give_up_all(ErrorCode.UNAUTHENTICATED)
-
-    def _on_answer(self, endpoint: str, flow_control: FlowControl) -> None:
-        self._choice.on_answer(self._now)
-        if endpoint == self._choice.endpoint:
-            flow_control.on_answer()
-
-    def _move(self, choose: Callable[[float], None]) -> None:
-        """Ask another server, for everything that is not settled."""
-        choose(self._now)
-        self._first_id = self._request_id + 1
-        self._writing.flow_control.begin()
-        self._read_flow_control.begin()
-        self._ask_all_again()
-
-    def _ask_all_again(self) -> None:
-        self._writing.ask_all_again()
-        self._reads.ask_all_again()
-        self._watches.ask_all_again()
-
-    def _give_up_all(self, code: ErrorCode) -> None:
-        self._writing.give_up_all(code)
-        self._settled += self._reads.give_up_all(code) + self._watches.give_up_all(code)
+    def _set_limits(self, limits: SizeLimits) -> None:
+        self.limits = limits
+        self._write_validator = Validator(limits)
+        self._read_validator = Validator(limits, reads=True)
 
 
-def _refused(inspector: Validator, operation: Operation) -> Failed | None:
-    """How a call ends that no server would take."""
+def _validate(validator: Validator, operation: Operation) -> Failed | None:
+    """Return the outcome of an operation that every server would refuse, or None."""
     try:
-        is_too_large = inspector.first_too_large((operation,)) is not None
+        is_too_large = validator.first_too_large((operation,)) is not None
     except CodecError:
         return Failed(ErrorCode.BAD_REQUEST)
     return Failed(ErrorCode.TOO_LARGE) if is_too_large else None
-
-
-HANDLERS: dict[type, Callable[[Router, str, Any], None]] = {
-    Welcome: Router.on_welcome,
-    LoginResponse: Router.on_logged_in,
-    SessionOpened: Router.on_session_opened,
-    WriteResponse: Router.on_wrote,
-    ReadResponse: Router.on_values,
-    Status: Router.on_status,
-    Counters: Router.on_status,
-    MemberList: Router.on_members,
-    ErrorResponse: Router.on_refused,
-}

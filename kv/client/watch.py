@@ -1,8 +1,8 @@
-"""A watch as its client sees it: the same question again and again, from where the answer ended.
+"""The watch loop: repeat a waiting read, each time from the revision where the last one ended.
 
-A progress mark takes reads that do not wait: one for the revision of the store, and others for the
-changes up to it. The waiting read stays on its way meanwhile, or each mark would leave one behind
-at the node. So two answers may hold the same events, and the watch drops those that it has.
+A progress mark needs reads that do not wait: one for the store's revision, and more for the changes
+up to it. The waiting read stays in flight meanwhile, so two responses can contain the same events,
+and the loop drops the duplicates.
 """
 
 import math
@@ -10,127 +10,144 @@ from collections import deque
 from functools import partial
 
 from ..commands.watch import NOW
-from .op import Event, Request, Text, WatchResponse, changes, range_of, value_of
+from .op import Event, Request, Text, WatchResponse, changes, key_range, to_bytes
+
+WatchRequest = Request[WatchResponse]
 
 
-class Watching:
-    """All that is changed in a range, in order, none twice, whichever server answers."""
+class WatchLoop:
+    """Yields every change to a range once and in order, whichever servers respond.
 
-    def __init__(  # noqa: PLR0913 - each is a choice of the caller's
+    The driver sends what `requests` returns, reports the results with `on_response` and
+    `on_compacted`, and consumes `events`. The arguments are those of `Clerk.watch`.
+
+    Attributes:
+        events: Received events that the application has not consumed; at most two responses.
+        after: All events up to this revision have been received.
+        mark_at: When the next periodic progress mark is due.
+    """
+
+    def __init__(  # noqa: PLR0913
         self,
         prefix: Text | None = None,
-        first: Text = b"",
-        last: Text = b"",
         *,
         key: Text | None = None,
+        start: Text = b"",
+        end: Text = b"",
         after: int | None = None,
         previous: bool = False,
         puts: bool = True,
         deletes: bool = True,
         progress: float | None = None,
     ) -> None:
-        """One key, the keys with a prefix, or those from `first` up to `last`; by default: all.
-
-        What was changed after that revision, or from now on; with the previous values, if wanted,
-        and with a progress mark after `progress` seconds without an event.
-        """
         if key is not None:
-            if prefix is not None or first or last:
-                raise ValueError("a watch takes a key, a prefix or a range, and only one of them")
-            first, last = key, value_of(key) + b"\0"
+            if prefix is not None or start or end:
+                raise ValueError("watch either a key, a prefix or a range, not several")
+            start, end = key, to_bytes(key) + b"\0"
         if progress is not None and not progress > 0:
-            raise ValueError("progress is a number of seconds above 0")
-        self.events: deque[Event] = deque()  # of two answers at most; the program takes them
-        self.mark_at = math.inf  # when to ask for a progress mark
-        self._changes = partial(
-            changes, *range_of(prefix, first, last), previous=previous, puts=puts, deletes=deletes
-        )
-        self.after = NOW if after is None else after  # all is heard up to this revision
+            raise ValueError(f"progress must be a positive number of seconds, not {progress}")
+        self.range = key_range(prefix, start, end)
+        self.events: deque[Event] = deque()
+        self.after = NOW if after is None else after
+        self.mark_at = math.inf
+        self._changes = partial(changes, *self.range, previous=previous, puts=puts, deletes=deletes)
         self._progress_s = progress or math.inf
-        self._waiting: Request[WatchResponse] | None = None
-        self._for_mark: Request[WatchResponse] | None = None
+        self._waiting_request: WatchRequest | None = None
+        self._mark_request: WatchRequest | None = None
         self._is_mark_wanted = False
-        self._mark_revision = 0  # the next mark names at least this one; 0: not known
-        self._is_forgotten = False  # only the waiting read can still tell what was changed
+        self._wanted_revision = 0  # from want_mark, which any thread may call
+        self._mark_revision = 0  # the next mark must reach this revision; 0 if not yet known
+        self._is_compacted = False  # only the waiting read can still report what changed
 
     @property
-    def is_begun(self) -> bool:
-        """Whether the revision is known after which all is told."""
+    def has_started(self) -> bool:
+        """Whether the starting revision is known."""
         return self.after != NOW
 
     @property
-    def is_plain(self) -> bool:
-        """Whether `next` and `take` are enough: no question is on its way, and no mark is due."""
-        is_busy = self._waiting or self._for_mark or self._is_mark_wanted or self._mark_revision
-        return not is_busy and self._progress_s == math.inf
+    def is_simple(self) -> bool:
+        """Whether `next` and `take` suffice: no request is in flight and no mark can be due."""
+        in_flight = self._waiting_request or self._mark_request
+        wants_mark = self._is_mark_wanted or self._wanted_revision or self._mark_revision
+        return self.after != NOW and not (in_flight or wants_mark) and self._progress_s == math.inf
 
     @property
     def revision(self) -> int:
-        """The program has taken all events up to this revision; 0 before the watch has begun."""
+        """The revision up to which all events have been consumed; 0 before the watch starts."""
         if self.events and not self.events[0].is_progress:
             return self.events[0].revision - 1
         if self.events:
             return self.events[0].revision
-        return self.after if self.is_begun else 0
+        return self.after if self.has_started else 0
 
-    def next(self) -> Request[WatchResponse]:
-        """What asks for the next events; the first one of a watch from now on only for the time."""
+    def next(self) -> WatchRequest:
+        """Return the next waiting read, or first a read of the starting revision."""
         if self.after == NOW:
             return self._changes(NOW)
-        return self._changes(self.after, level="wait", timeout=math.inf)
+        return self._changes(self.after, consistency="wait", timeout=math.inf)
 
-    def take(self, news: WatchResponse) -> list[Event]:
-        """The events of an answer that no other answer had."""
-        after, events = self.after, news.events
-        if news.revision > after or after == NOW:
-            self.after = news.revision
+    def take(self, response: WatchResponse) -> list[Event]:
+        """Advance past a response, and return the events that no earlier response contained."""
+        after, events = self.after, response.events
+        if response.revision > after or after == NOW:
+            self.after = response.revision
         if events and events[0].revision <= after:
             return [event for event in events if event.revision > after]
         return events
 
-    def want_mark(self) -> None:
-        """A mark shall follow all changes that are done by now."""
-        self._is_mark_wanted = True
+    def want_mark(self, revision: int = 0) -> None:
+        """Request a progress mark at or after `revision`; by default the store's current one."""
+        if revision:
+            self._wanted_revision = max(self._wanted_revision, revision)
+        else:
+            self._is_mark_wanted = True
 
-    def questions(self, now: float) -> list[Request[WatchResponse]]:
-        """What to ask, now that the program has taken all events and waits for more."""
-        found = []
-        if self._waiting is None:
-            self._waiting = self.next()
-            found.append(self._waiting)
-        if self._for_mark is None and self.after != NOW and not self._is_forgotten:
-            self._for_mark = self._question_for_mark(now)
-            if self._for_mark is not None:
+    def requests(self, now: float) -> list[WatchRequest]:
+        """Return the requests to send once `events` is empty. It may also add a mark to them."""
+        requests = []
+        if self._waiting_request is None:
+            self._waiting_request = self.next()
+            requests.append(self._waiting_request)
+        if self._mark_request is None and self.after != NOW and not self._is_compacted:
+            self._mark_request = self._next_mark_request(now)
+            if self._mark_request is not None:
                 self.mark_at = math.inf
-                found.append(self._for_mark)
-        return found
+                requests.append(self._mark_request)
+        return requests
 
-    def on_answer(self, question: Request[WatchResponse], news: WatchResponse) -> None:
-        """Add the answer's events to `events`, and a progress mark if one is complete."""
-        if question is self._waiting:
-            self._waiting, self._is_forgotten = None, False
-            self.events += self.take(news)
+    def on_response(self, request: WatchRequest, response: WatchResponse) -> None:
+        """Add the response's events to `events`, followed by a progress mark if one is complete."""
+        if request is self._waiting_request:
+            self._waiting_request, self._is_compacted = None, False
+            self.events += self.take(response)
             if self.events:
                 self.mark_at = math.inf
             return
-        self._for_mark = None
+        self._mark_request = None
         if self._mark_revision:
-            self.events += self.take(news)
+            self.events += self.take(response)
         else:
-            self._mark_revision = news.revision
-        if self.after >= self._mark_revision:
-            self._mark_revision = 0
-            self.events.append(Event(b"", None, self.after, 0, None))
+            self._mark_revision = response.revision
+        self._add_mark_if_reached()
 
-    def on_compacted(self, question: Request[WatchResponse], oldest: int) -> bool:
-        """The revision of a question is forgotten; False if that ends the watch."""
-        if question is self._waiting:
-            self._waiting = None
-            return oldest <= self.after + 1
-        self._for_mark, self._is_forgotten = None, oldest > self.after + 1
+    def on_compacted(self, request: WatchRequest, first_available: int) -> bool:
+        """Handle a COMPACTED error. Return False if events were lost, which ends the watch."""
+        has_gap = first_available > self.after + 1
+        if request is self._waiting_request:
+            self._waiting_request = None
+            return not has_gap
+        self._mark_request, self._is_compacted = None, has_gap
         return True
 
-    def _question_for_mark(self, now: float) -> Request[WatchResponse] | None:
+    def forget_requests(self) -> None:
+        """Treat the requests in flight as lost, so that `requests` returns new ones."""
+        self._is_mark_wanted |= self._mark_request is not None and not self._mark_revision
+        self._waiting_request = self._mark_request = None
+
+    def _next_mark_request(self, now: float) -> WatchRequest | None:
+        if self._wanted_revision and not self._mark_revision:
+            self._mark_revision, self._wanted_revision = self._wanted_revision, 0
+            self._add_mark_if_reached()
         if self._mark_revision:
             return self._changes(self.after, timeout=math.inf)
         if self._is_mark_wanted or now >= self.mark_at:
@@ -139,3 +156,8 @@ class Watching:
         if self.mark_at == math.inf:
             self.mark_at = now + self._progress_s
         return None
+
+    def _add_mark_if_reached(self) -> None:
+        if self.after >= self._mark_revision:
+            self._mark_revision = 0
+            self.events.append(Event(b"", None, self.after, 0))

@@ -1,8 +1,8 @@
-"""A clerk's writes that are not settled, in the order in which they take effect.
+"""A session's pending writes, in the order in which they are applied.
 
-The session numbers them without a gap, so a call's number follows from its place. One that was
-given up after its number was used keeps its place and from then on does nothing, or the numbers
-behind it would never be executed.
+Sequence numbers have no gaps, so a write's number follows from its position in the queue. A write
+that is abandoned after it was sent keeps its position as a no-op; otherwise the writes behind it
+would never be executed.
 """
 
 from collections import deque
@@ -14,21 +14,24 @@ from typing import NamedTuple
 from ...messages.client import BatchResult, Operation, Result, WriteRequest
 from ...messages.client_codec import OPERATIONS_MAX
 from ...messages.errors import ErrorCode
+from ...messages.peer import SYSTEM_REGION
 from ..commands import LARGE_RESULTS_MAX, Cost, cost_of, encode
 from ..commands.command import Noop, approximate_size
-from .outcomes import NEVER, Failed, Ok, Outcome, Settled, Token, Unknown, rejected
+from .outcomes import NEVER, Completion, Failed, Ok, Outcome, Token, Unknown, rejected
 
-FRAME_BYTES_MAX = 256 * 1024
-"""A frame is closed here; a larger operation has one of its own."""
+REQUEST_BYTES = 256 * 1024
+"""The target size of a request. A larger write is sent alone."""
 
-SENT_MAX = 1_024
-"""Transmissions remembered; of a forgotten one no refusal is believed any more."""
+TRANSMISSIONS_MAX = 1_024
+"""How many transmissions are remembered. An error for a forgotten one proves nothing."""
 
-NOTHING = encode(Noop())
+NOOP = encode(Noop())
+
+_LIGHT, _HEAVY = Cost.LIGHT, Cost.HEAVY
 
 
 class Bounds(NamedTuple):
-    """How much may wait in the clerk, and how much of it be on its way at a time."""
+    """How much may be queued, and how many bytes may be in flight."""
 
     calls_max: int
     bytes_max: int
@@ -37,261 +40,276 @@ class Bounds(NamedTuple):
 
 @dataclass(slots=True)
 class QueuedWrite:
-    """One write; token is None once it is settled and only keeps its place."""
+    """One write. Its token is None once it has been abandoned."""
 
     token: Token | None
     operation: Operation
     deadline: float
     size: int
-    doubts: int = 0  # transmissions that may have been, or may yet be, executed
+    cost: Cost
+    doubts: int = 0  # transmissions that may have been executed, or may still be
 
 
 @dataclass(slots=True)
-class Sent:
-    """One transmission to one server of which not all is known to be executed or refused."""
+class Transmission:
+    """One request to one server that is neither fully executed nor known to be refused."""
 
     endpoint: str
-    first: int
-    last: int  # the numbers of its operations
+    first_sequence: int
+    last_sequence: int
     calls: list[QueuedWrite]
-    is_owed: bool = True  # a refusal of it may yet come
-    is_last: bool = True  # nothing was sent all over again since
+    may_be_refused: bool = True
+    is_latest: bool = True  # False once everything has been resent
 
 
-class RefusedWrites(NamedTuple):
-    """What the refusal of a number says."""
+class Refusal(NamedTuple):
+    """What an error response revealed."""
 
-    cleared: list[QueuedWrite]  # of one doubt each
-    is_news: bool  # it is of what was sent last, not of what is sent again already
+    cleared: list[QueuedWrite]  # the writes that now have one doubt fewer
+    is_latest: bool  # it refers to the latest transmission of these writes
 
 
 class WriteQueue:
-    """One session's writes; at the bounds no more are taken."""
+    """The pending writes of one session.
 
-    def __init__(self, bounds: Bounds) -> None:
+    Attributes:
+        session: The session ID, or 0 if none is open.
+        due: No deadline passes before this time.
+        pending: How many writes callers are waiting for.
+        in_flight: How many writes have been sent to the current server.
+    """
+
+    def __init__(self, bounds: Bounds, region: int = SYSTEM_REGION) -> None:
         self.session = 0
-        self.due = NEVER  # no deadline passes before
-        self.live = 0  # so many writes are waited for
-        self.on_way = 0  # so many of those sent by their number are due from the server in use
+        self.due = NEVER
+        self.pending = 0
+        self.in_flight = 0
+        self.bytes_in_flight = 0
         self._bounds = bounds
+        self._region = region
         self._calls: deque[QueuedWrite] = deque()
         self._bytes = 0
-        self._first = 1  # the number of _calls[0]
-        self._used = 0  # so many of _calls, from the first on, were ever sent by their number
-        self.sent_bytes = 0
-        self._transmissions: deque[Sent] = deque()
-        self._forgotten = 0  # the highest number in a transmission that is not remembered
-        self._has_kept = False  # servers keep results that take room until they are told
+        self._first = 1  # the sequence number of _calls[0]
+        self._ever_sent = 0  # the length of the prefix of _calls whose numbers have been used
+        self._transmissions: deque[Transmission] = deque()
+        self._forgotten = 0  # the highest sequence number of a forgotten transmission
+        self._servers_keep_results = False
 
     @property
     def has_unacknowledged(self) -> bool:
-        """Whether servers keep results that have arrived here, and no write will tell them."""
-        return self._has_kept and not self.live
+        """Whether servers keep results that no pending write will acknowledge."""
+        return self._servers_keep_results and not self.pending
 
     def acknowledgement(self) -> WriteRequest:
-        """Tell them, without asking for anything; the answer holds no results.
+        """Return an empty request that acknowledges all results.
 
-        It has the number of the last write: a refusal must not be taken for one of the next (C1).
+        It carries the last write's number, so that an error for it cannot be mistaken for proof
+        that the next write was not executed.
         """
-        return WriteRequest(self.session, self._first - 1, self._first, ())
+        return WriteRequest(self.session, self._first - 1, self._first, (), self._region)
 
     def submit(self, token: Token, operation: Operation, deadline: float) -> bool:
-        """Take a write; False at a bound."""
+        """Queue a write. Return False if the queue is full."""
         size = approximate_size(operation)
         bounds = self._bounds
         if len(self._calls) >= bounds.calls_max or self._bytes + size > bounds.bytes_max:
             return False
-        self._calls.append(QueuedWrite(token, operation, deadline, size))
+        self._calls.append(QueuedWrite(token, operation, deadline, size, cost_of(operation)))
         self._bytes += size
-        self.live += 1
+        self.pending += 1
         if deadline < self.due:
             self.due = deadline
         return True
 
-    def frames(self, endpoint: str, calls_max: int) -> list[WriteRequest]:
-        """What may be sent to that server now, within the window and so many calls on their way."""
-        frames: list[WriteRequest] = []
-        while self.live and self.on_way < len(self._calls):
-            calls = self._next_calls(calls_max)
+    def requests(self, endpoint: str, calls_max: int) -> list[WriteRequest]:
+        """Return the requests to send, keeping at most `calls_max` writes in flight."""
+        requests: list[WriteRequest] = []
+        while self.pending and self.in_flight < len(self._calls):
+            calls = self._next_batch(calls_max)
             if not calls:
                 break
-            first = self._first + self.on_way
-            self.on_way += len(calls)
-            if self.on_way > self._used:
-                self._used = self.on_way
-            self._remember(Sent(endpoint, first, self._first + self.on_way - 1, calls))
+            first = self._first + self.in_flight
+            self.in_flight += len(calls)
+            if self.in_flight > self._ever_sent:
+                self._ever_sent = self.in_flight
+            self._remember(Transmission(endpoint, first, self._first + self.in_flight - 1, calls))
             operations = tuple([call.operation for call in calls])
-            frames.append(WriteRequest(self.session, first, self._first, operations))
-        return frames
+            requests.append(
+                WriteRequest(self.session, first, self._first, operations, self._region)
+            )
+        return requests
 
-    def send_all_again(self) -> None:
-        """The next server gets everything; refusals of what was sent before are old."""
-        for sent in self._transmissions:
-            sent.is_last = False
+    def resend_all(self) -> None:
+        """Resend every write, and treat errors for earlier transmissions as outdated."""
+        for transmission in self._transmissions:
+            transmission.is_latest = False
         self.resend()
 
+    def resend(self, sequence: int = 0) -> None:
+        """Resend from this sequence number on; by default from the first pending write."""
+        self.in_flight = max(0, min(self.in_flight, sequence - self._first))
+        self.bytes_in_flight = sum(call.size for call in islice(self._calls, self.in_flight))
+
     def write_off(self, endpoint: str) -> None:
-        """What was sent there so far will not be refused any more: it, or the answer, is lost."""
-        for sent in self._transmissions:
-            if sent.endpoint == endpoint:
-                sent.is_owed = False
+        """Expect no more errors for what was sent to `endpoint`; it or its response was lost."""
+        for transmission in self._transmissions:
+            if transmission.endpoint == endpoint:
+                transmission.may_be_refused = False
 
-    def resend(self, number: int = 0) -> None:
-        """Send again from that number on, or from the first that is not settled."""
-        self.on_way = max(0, min(self.on_way, number - self._first))
-        self.sent_bytes = sum(call.size for call in islice(self._calls, self.on_way))
-
-    def on_wrote(self, through: int, executed: Sequence[BatchResult]) -> list[Settled]:
-        """Everything up to through was executed, once."""
-        self._has_kept = any(together.results for together in executed)
-        count = min(through + 1 - self._first, self._used)
+    def on_executed(self, through: int, executed: Sequence[BatchResult]) -> list[Completion]:
+        """Complete the writes up to and including sequence number `through`."""
+        self._servers_keep_results = any(batch.results for batch in executed)
+        count = min(through + 1 - self._first, self._ever_sent)
         outcomes = _outcomes(executed, self._first, self._first + count - 1)
         if count <= 0 or len(outcomes) != count:
-            return []  # the results of some are in another answer
-        settled: list[Settled] = []
+            return []  # some of the results are in another response
+        completed: list[Completion] = []
         size = 0
         popleft = self._calls.popleft
         for outcome in outcomes:
             call = popleft()
             size += call.size
             if call.token is not None:
-                settled.append((call.token, outcome))
+                completed.append((call.token, outcome))
         self._first += count
-        self._used -= count
+        self._ever_sent -= count
         self._bytes -= size
-        self.live -= len(settled)
-        if count < self.on_way:
-            self.on_way -= count
-            self.sent_bytes -= size
+        self.pending -= len(completed)
+        if count < self.in_flight:
+            self.in_flight -= count
+            self.bytes_in_flight -= size
         else:
-            self.on_way = self.sent_bytes = 0
-        while self._transmissions and self._transmissions[0].last < self._first:
+            self.in_flight = self.bytes_in_flight = 0
+        while self._transmissions and self._transmissions[0].last_sequence < self._first:
             self._transmissions.popleft()
-        return settled
+        return completed
 
-    def on_refused(self, endpoint: str, number: int, *, is_certain: bool) -> RefusedWrites:
-        """That server refused the transmission this number is in; certain: it did not execute it.
+    def on_refused(self, endpoint: str, sequence: int, *, is_certain: bool) -> Refusal:
+        """Record that a server refused the transmission containing `sequence`.
 
-        Where it may be one of several transmissions, none of them is cleared of doubt: the other
-        one may be the one that is executed. That no transmission arrives twice is TCP's promise.
-        Each is refused once, so of several this is taken for the oldest.
+        If several transmissions to that server contain it, the error is attributed to the oldest
+        unanswered one, but no doubt is cleared: another of them may have been executed. TCP
+        guarantees that no transmission arrives twice.
+
+        Args:
+            endpoint: The server that sent the error.
+            sequence: The sequence number in the error.
+            is_certain: Whether the error proves that the transmission was not executed.
         """
-        if number < self._first:
-            return RefusedWrites([], is_news=False)
-        if number <= self._forgotten:
-            return RefusedWrites([], is_news=True)
-        found = [
+        if sequence < self._first:
+            return Refusal([], is_latest=False)
+        if sequence <= self._forgotten:
+            return Refusal([], is_latest=True)
+        matches = [
             sent
             for sent in self._transmissions
-            if sent.endpoint == endpoint and sent.first <= number <= sent.last
+            if sent.endpoint == endpoint and sent.first_sequence <= sequence <= sent.last_sequence
         ]
-        refused = next((sent for sent in found if sent.is_owed), None)
-        is_news = refused is not None and refused.is_last
+        refused = next((sent for sent in matches if sent.may_be_refused), None)
+        is_latest = refused is not None and refused.is_latest
         if refused is not None:
-            refused.is_owed = False
-        if not is_certain or len(found) != 1:
-            return RefusedWrites([], is_news)
-        self._transmissions = deque(sent for sent in self._transmissions if sent is not found[0])
-        for call in found[0].calls:
+            refused.may_be_refused = False
+        if not is_certain or len(matches) != 1:
+            return Refusal([], is_latest)
+        self._transmissions = deque(sent for sent in self._transmissions if sent is not matches[0])
+        for call in matches[0].calls:
             call.doubts -= 1
-        return RefusedWrites(found[0].calls, is_news)
+        return Refusal(matches[0].calls, is_latest)
 
-    def call_of(self, number: int) -> QueuedWrite | None:
-        """The unsettled call that number was used for."""
-        place = number - self._first
-        return self._calls[place] if 0 <= place < self._used else None
+    def find(self, sequence: int) -> QueuedWrite | None:
+        """Return the queued write that was sent with this sequence number."""
+        index = sequence - self._first
+        return self._calls[index] if 0 <= index < self._ever_sent else None
 
-    def give_up(self, calls: Sequence[QueuedWrite], code: ErrorCode) -> list[Settled]:
-        """Settle these by what is known of each; from now on their places do nothing."""
-        settled: list[Settled] = []
+    def abandon(self, calls: Sequence[QueuedWrite], code: ErrorCode) -> list[Completion]:
+        """Complete these writes as failed or, if in doubt, unknown, and turn them into no-ops."""
+        completed: list[Completion] = []
         for call in calls:
             if call.token is not None:
-                settled.append((call.token, Unknown(code) if call.doubts else Failed(code)))
-                call.token, call.operation = None, NOTHING
-        self.live -= len(settled)
-        if settled:
-            self._drop_unused()
-        return settled
+                completed.append((call.token, Unknown(code) if call.doubts else Failed(code)))
+                call.token, call.operation, call.cost = None, NOOP, _LIGHT
+        self.pending -= len(completed)
+        if completed:
+            self._drop_unsent_noops()
+        return completed
 
-    def give_up_all(self, code: ErrorCode) -> list[Settled]:
-        """Settle every call."""
-        return self.give_up(list(self._calls), code)
+    def abandon_all(self, code: ErrorCode) -> list[Completion]:
+        return self.abandon(list(self._calls), code)
 
-    def expire(self, now: float, code: ErrorCode) -> list[Settled]:
-        """Settle the calls whose deadline has passed."""
+    def expire(self, now: float, code: ErrorCode) -> list[Completion]:
+        """Abandon the writes whose deadline has passed."""
         if now < self.due:
             return []
-        settled = self.give_up([call for call in self._calls if call.deadline <= now], code)
-        live = (call.deadline for call in self._calls if call.token is not None)
-        self.due = min(live, default=NEVER)
-        return settled
+        completed = self.abandon([call for call in self._calls if call.deadline <= now], code)
+        deadlines = (call.deadline for call in self._calls if call.token is not None)
+        self.due = min(deadlines, default=NEVER)
+        return completed
 
-    def restart(self, session: int, code: ErrorCode) -> list[Settled]:
-        """Another session: what may have been executed in the old one is unknown for ever."""
-        settled = self.give_up([call for call in self._calls if call.doubts], code)
+    def restart(self, session: int, code: ErrorCode) -> list[Completion]:
+        """Switch to another session. Writes in doubt end as unknown; the rest are renumbered."""
+        completed = self.abandon([call for call in self._calls if call.doubts], code)
         self.session = session
-        self._first, self._used, self._forgotten, self._has_kept = 1, 0, 0, False
+        self._first, self._ever_sent, self._forgotten = 1, 0, 0
+        self._servers_keep_results = False
         self._transmissions.clear()
         self.resend()
-        self._drop_unused()
-        return settled
+        self._drop_unsent_noops()
+        return completed
 
-    def _next_calls(self, calls_max: int) -> list[QueuedWrite]:
-        """The calls of one more frame; none at the end of the window."""
+    def _next_batch(self, calls_max: int) -> list[QueuedWrite]:
+        """Return the writes for one more request, or none if the window is full."""
         calls: list[QueuedWrite] = []
-        size = long = 0
-        room = self._bounds.window_bytes - self.sent_bytes
-        for call in islice(self._calls, self.on_way, min(calls_max, self.on_way + OPERATIONS_MAX)):
-            cost = cost_of(call.operation)
+        size = large_results = 0
+        in_flight = self.in_flight
+        free_bytes = self._bounds.window_bytes - self.bytes_in_flight
+        for call in islice(self._calls, in_flight, min(calls_max, in_flight + OPERATIONS_MAX)):
             size += call.size
-            long += cost is Cost.LARGE_RESULT
-            is_full = calls and (
-                size > FRAME_BYTES_MAX or cost is Cost.HEAVY or long > LARGE_RESULTS_MAX
-            )
-            if is_full or (size > room and (calls or self.on_way)):
+            is_full = size > REQUEST_BYTES
+            if call.cost is not _LIGHT:
+                large_results += 1
+                is_full = is_full or call.cost is _HEAVY or large_results > LARGE_RESULTS_MAX
+            if (is_full and calls) or (size > free_bytes and (calls or in_flight)):
                 size -= call.size
                 break
             call.doubts += 1
             calls.append(call)
-            if cost is Cost.HEAVY:
+            if call.cost is _HEAVY:
                 break
-        self.sent_bytes += size
+        self.bytes_in_flight += size
         return calls
 
-    def _remember(self, sent: Sent) -> None:
-        if len(self._transmissions) == SENT_MAX:
-            self._forgotten = max(self._forgotten, self._transmissions.popleft().last)
-        self._transmissions.append(sent)
+    def _remember(self, transmission: Transmission) -> None:
+        if len(self._transmissions) == TRANSMISSIONS_MAX:
+            self._forgotten = max(self._forgotten, self._transmissions.popleft().last_sequence)
+        self._transmissions.append(transmission)
 
-    def _drop_unused(self) -> None:
-        """A settled call whose number was never used needs no place."""
-        used = list(islice(self._calls, self._used))
-        rest = [call for call in islice(self._calls, self._used, None) if call.token is not None]
-        self._calls = deque(used + rest)
+    def _drop_unsent_noops(self) -> None:
+        sent = list(islice(self._calls, self._ever_sent))
+        unsent = islice(self._calls, self._ever_sent, None)
+        self._calls = deque(sent + [call for call in unsent if call.token is not None])
         self._bytes = sum(call.size for call in self._calls)
 
 
 def _outcomes(executed: Sequence[BatchResult], first: int, last: int) -> list[Outcome]:
-    """What came of the operations with these numbers, as far as it is told without a gap."""
+    """Return the outcomes of sequence numbers `first` to `last`, stopping at the first gap."""
     outcomes: list[Outcome] = []
     for last_sequence, revision, results in executed:
-        number, end = first + len(outcomes), min(last_sequence, last)
-        if end < number:
+        sequence, end = first + len(outcomes), min(last_sequence, last)
+        if end < sequence:
             continue
-        if not results:
-            before = revision - last_sequence
-            outcomes += [Ok(at, at) for at in range(before + number, before + end + 1)]
+        if not results:  # each write created one revision and has no other result
+            offset = revision - last_sequence
+            outcomes += [Ok(each, each) for each in range(offset + sequence, offset + end + 1)]
             continue
         offset = last_sequence + 1 - len(results)
-        if offset > number:
+        if offset > sequence:
             break
-        outcomes += map(_outcome, results[number - offset : end + 1 - offset])
+        outcomes += map(_outcome, results[sequence - offset : end + 1 - offset])
     return outcomes
 
 
 def _outcome(result: Result) -> Outcome:
-    """An operation that has nothing else to tell gives its revision."""
-    revision, reason, value = result
-    if reason != ErrorCode.OK:
-        return rejected(reason, value)
+    revision, code, value = result
+    if code != ErrorCode.OK:
+        return rejected(code, value)
     return Ok(revision if value is None else value, revision)

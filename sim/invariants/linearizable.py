@@ -15,7 +15,7 @@ from collections.abc import Iterable, Sequence
 from enum import Enum
 from typing import Any, NamedTuple
 
-from ...kv.client.draft import OneKey
+from ...kv.client.txn import OneKey
 from ...kv.commands import COMMANDS, Kind
 from ...kv.commands.command import Rejected
 from ...kv.commands.increment import Increment

@@ -11,8 +11,8 @@ from random import Random
 from typing import Any, get_type_hints
 
 from ...kv.client.op import Request, in_space, previous
-from ...kv.client.outcomes import NEVER, REJECTED, Ok, Outcome, Settled
-from ...kv.client.read_calls import ReadCall
+from ...kv.client.outcomes import NEVER, REJECTED, Completion, Ok, Outcome
+from ...kv.client.reads import ReadCall
 from ...kv.client.router import Router
 from ...kv.commands import COMMANDS, Kind
 from ...kv.commands import encode as encode_operation
@@ -124,7 +124,7 @@ class SimulatedClerk:
     @property
     def session(self) -> int:
         """The session of its writes; 0: none yet."""
-        return self._router.session
+        return self._router.session().id
 
     @property
     def has_work(self) -> bool:
@@ -169,7 +169,7 @@ class SimulatedClerk:
 
     def read(self, request: Request[Any], tell: Callable[[Outcome], None]) -> None:
         """Ask a question of a watch, which has no deadline."""
-        level = WAIT if request.level == "wait" else LINEARIZABLE
+        level = WAIT if request.consistency == WAIT else LINEARIZABLE
         self._router.read(level, ReadCall(tell, encode_operation(request.command), NEVER))
         self._wake()
 
@@ -251,8 +251,7 @@ class SimulatedClerk:
         self._life += 1
         self.name = f"C{self.number}.{self._life}"
         random = Random(self._timeline.random.getrandbits(32))
-        self._router = Router(self._nodes.values(), random, self._now())
-        self._router.watch_lost_s = 1.0  # no world lasts for a minute
+        self._router = Router(self._nodes.values(), random, self._now(), watch_lost_s=1.0)
         self._opened_at.clear()
 
     def _now(self) -> float:
@@ -319,7 +318,7 @@ class SimulatedClerk:
         )
         asked.append(now)
 
-    def _settle(self, settled: list[Settled]) -> None:
+    def _settle(self, settled: list[Completion]) -> None:
         for call, outcome in settled:
             if not isinstance(call, ClientCall):
                 call(outcome)

@@ -17,7 +17,7 @@ from kvorum.actors.net.curve import (
 )
 from kvorum.actors.net.keys import client_port_keys, make_key
 from kvorum.actors.net.sockets import CLIENT_DOMAIN, IO_THREADS, PEER_DOMAIN, listen, tcp_router
-from kvorum.client.arguments import target_of
+from kvorum.client.target import resolve_target
 from kvorum.config import Config, ConfigError
 from tests.cluster.harness.cluster import until
 
@@ -78,23 +78,23 @@ def test_the_public_key_comes_from_the_config_a_key_file_or_an_argument(tmp_path
     config, login = tmp_path / "config.yaml", tmp_path / "shop.key"
     config.write_text(f"data_directory: nowhere\n{CONFIG}")
     with pytest.raises(NoPublicKey):
-        target_of(config)
+        resolve_target(config)
 
     login.write_text(json.dumps({"user": "shop", "secret": "00", "public_key": public_key}))
     told = bytes.fromhex(public_key)
-    assert target_of(config, login).encryption.public_key == told
-    assert target_of(THERE, login).encryption.public_key == told
-    assert target_of(THERE, None, public_key).encryption.public_key == told
-    assert target_of(HERE, None, public_key).encryption.covers(HERE)  # the end of a tunnel
+    assert resolve_target(config, login).encryption.public_key == told
+    assert resolve_target(THERE, login).encryption.public_key == told
+    assert resolve_target(THERE, None, public_key).encryption.public_key == told
+    assert resolve_target(HERE, None, public_key).encryption.covers(HERE)  # the end of a tunnel
     config.write_text(f"data_directory: nowhere\nsecurity:\n  public_key: {public_key}\n{CONFIG}")
-    assert target_of(config).encryption == Encryption("auto", told)
+    assert resolve_target(config).encryption == Encryption("auto", told)
 
 
 def test_plain_text_must_be_requested_explicitly(tmp_path):
-    assert not target_of(THERE, None, NONE).encryption.covers(THERE)
+    assert not resolve_target(THERE, None, NONE).encryption.covers(THERE)
     config = tmp_path / "config.yaml"
     config.write_text(f"security:\n  client_encryption: never\n{CONFIG}")
-    assert not target_of(config).encryption.covers(THERE)
+    assert not resolve_target(config).encryption.covers(THERE)
     for wrong in ("", "ab", 64 * "g"):
         with pytest.raises(ConfigError, match="64 hex digits"):
             encryption_by(wrong)
@@ -122,9 +122,9 @@ def serve():
 @pytest.mark.parametrize(
     ("server", "client", "sentence"),
     [
-        ("encrypted", None, "take only encrypted connections: this clerk needs their public_key"),
-        ("plain", "own", "speak plain text, and this clerk only encrypts"),
-        ("encrypted", "other", "public_key is not theirs"),
+        ("encrypted", None, "require encryption; pass the cluster"),
+        ("plain", "own", "do not use encryption, but this client requires it"),
+        ("encrypted", "other", "public_key is wrong"),
     ],
 )
 def test_a_clerk_explains_why_no_server_accepts_it(

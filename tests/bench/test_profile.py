@@ -5,7 +5,7 @@ import socket
 import pytest
 
 from kvorum.bench.figures.stages import STAGES, share_of, stages_of
-from kvorum.client.status import ask_counters
+from kvorum.bench.profile import read_counters
 
 COUNTERS = {
     "kvserver_turns": 30,
@@ -82,11 +82,11 @@ def test_profile_draws(cluster, run, tmp_path):
 
 def test_nodes_count_the_stages_of_each_put(cluster):
     """Each put of a lone client is a batch, a write and a commit of its own."""
-    before = ask_counters(cluster.endpoints[0], 5.0)
+    before = read_counters(cluster.endpoints[0], 5.0)
     with cluster.clerk(30.0) as clerk:
         for number in range(20):
             clerk.put(b"%d" % number, b"v")
-    after = ask_counters(cluster.endpoints[0], 5.0)
+    after = read_counters(cluster.endpoints[0], 5.0)
 
     assert before and after
     grown = {name: after[name] - before.get(name, 0) for name in after}
@@ -99,4 +99,4 @@ def test_nodes_count_the_stages_of_each_put(cluster):
 def test_a_silent_port_has_no_counters():
     """The question is given up in time."""
     with socket.create_server(("127.0.0.1", 0)) as silent:
-        assert ask_counters("{}:{}".format(*silent.getsockname()), 0.2) is None
+        assert read_counters("{}:{}".format(*silent.getsockname()), 0.2) is None

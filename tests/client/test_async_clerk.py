@@ -7,14 +7,14 @@ from typing import assert_type
 import pytest
 
 from kvorum import AsyncClerk, BatchFailed, ClerkClosed, TooLarge, Unavailable, op
-from kvorum.actors.clerk.aio import LoopBatching
+from kvorum.actors.clerk.aio import Batcher
 from kvorum.actors.clerk.connections import Connections
-from kvorum.kv.client.op import Item, TxnResult
-from tests.client.conftest import results_kept
+from kvorum.kv.client.op import Consistency, Item, TxnResult
+from tests.client.conftest import async_runner_of, results_kept
 from tests.cluster.harness.cluster import until
 
 NO_SERVER = "127.0.0.1:1"
-LEVELS = ("linearizable", "stale")
+LEVELS: tuple[Consistency, ...] = ("linearizable", "stale")
 
 
 def test_calls_of_many_tasks_are_done(cluster):
@@ -44,7 +44,9 @@ def test_every_verb_works(cluster):
         async with AsyncClerk(cluster.endpoints, timeout=30) as clerk:
             revision = await clerk.put("verbs", "a")
             assert await clerk.append("verbs", b"b") == revision + 1 == clerk.revision
-            assert await clerk.get("verbs") == await clerk.get("verbs", level="stale") == b"ab"
+            assert (
+                await clerk.get("verbs") == await clerk.get("verbs", consistency="stale") == b"ab"
+            )
             assert await clerk.get("no-verb") == b""
             assert await clerk.get("no-verb", None) is None
             assert await clerk.lookup("no-verb") is None
@@ -52,10 +54,10 @@ def test_every_verb_works(cluster):
             assert await clerk.lookup("verbs") == item
             with_revision = await clerk.call(op.with_revision(op.delete("no-verb")))
             assert with_revision == (revision + 1, False)
-            status = await clerk.status()
+            status = await clerk.admin.statuses()
             assert [found.name for found in status.values() if found] == ["node1"]
             with pytest.raises(TooLarge):
-                await clerk.put("verbs", bytes(1_500_000))
+                await clerk.put("verbs", bytes(1_600_000))
 
     asyncio.run(main())
 
@@ -88,13 +90,13 @@ def test_simultaneous_calls_are_sent_in_one_frame(cluster, monkeypatch):
     async def main() -> None:
         async with AsyncClerk(cluster.endpoints, timeout=30) as clerk:
             await clerk.put("k", "v")
-            send = clerk._connections._send
+            send = async_runner_of(clerk).connections._send
 
             def count(endpoint: str, frame: bytes) -> None:
                 frames.append(len(frame))
                 send(endpoint, frame)
 
-            monkeypatch.setattr(clerk._connections, "_send", count)
+            monkeypatch.setattr(async_runner_of(clerk).connections, "_send", count)
             await asyncio.gather(*(clerk.put("k", "v") for _ in range(50)))
 
     asyncio.run(main())
@@ -119,15 +121,15 @@ def test_clerks_of_one_loop_send_together(cluster, monkeypatch):
         clerks = [AsyncClerk(cluster.endpoints, timeout=30) for _ in range(5)]
         await asyncio.gather(*(clerk.put("k", "v") for clerk in clerks))
         for clerk in clerks:
-            note(clerk._connections, "decide")
-            note(clerk._connections, "speak")
+            note(async_runner_of(clerk).connections, "step")
+            note(async_runner_of(clerk).connections, "flush")
         await asyncio.gather(*(clerk.put("k", "v") for clerk in clerks for _ in range(3)))
         for clerk in clerks:
             clerk.close()
 
     asyncio.run(main())
 
-    assert steps[:10] == ["decide"] * 5 + ["speak"] * 5  # later batches only listen
+    assert steps[:10] == ["step"] * 5 + ["flush"] * 5  # later batches only listen
 
 
 def test_every_answer_is_received_without_a_timer(cluster, monkeypatch):
@@ -136,12 +138,12 @@ def test_every_answer_is_received_without_a_timer(cluster, monkeypatch):
     async def client(clerk: AsyncClerk, number: int) -> None:
         for _ in range(50):
             await clerk.put(f"heard/{number}", "v")
-            assert await clerk.get(f"heard/{number}", level=LEVELS[number % 2]) == b"v"
+            assert await clerk.get(f"heard/{number}", consistency=LEVELS[number % 2]) == b"v"
 
     async def main() -> None:
         clerks = [AsyncClerk(cluster.endpoints, timeout=30) for _ in range(10)]
         await asyncio.gather(*(clerk.put("k", "v") for clerk in clerks))
-        monkeypatch.setattr(LoopBatching, "_set_timer", lambda *_: None)
+        monkeypatch.setattr(Batcher, "_set_timer", lambda *_: None)
         clients = (client(clerks[number % 10], number) for number in range(40))
         await asyncio.wait_for(asyncio.gather(*clients), 60)
         for clerk in clerks:
@@ -178,7 +180,7 @@ def test_a_cancelled_call_does_not_disturb_others(cluster):
     async def main() -> None:
         async with AsyncClerk(cluster.endpoints, timeout=30) as clerk:
             cancelled = asyncio.ensure_future(clerk.put("cancelled", "v"))
-            other = clerk.put("other", "v")
+            other = clerk.submit(op.put("other", "v"))
             cancelled.cancel()
             await other
             assert await clerk.get("other") == b"v"
@@ -202,13 +204,13 @@ def test_a_closed_clerk_refuses_calls():
 
     async def main() -> None:
         clerk = AsyncClerk(NO_SERVER)
-        waiting = clerk.get("k")
+        waiting = clerk.submit(op.get("k"))
         clerk.close()
         clerk.close()
         with pytest.raises(ClerkClosed):
             await waiting
         with pytest.raises(ClerkClosed):
-            clerk.get("k")
+            await clerk.get("k")
 
     asyncio.run(main())
 
@@ -218,7 +220,7 @@ def test_a_clerk_may_be_closed_after_its_event_loop():
     clerk = AsyncClerk(NO_SERVER)
 
     async def ask() -> None:
-        clerk.get("key")
+        clerk.submit(op.get("key"))
 
     asyncio.run(ask())
     clerk.close()
@@ -230,13 +232,14 @@ def test_a_clerk_closed_before_its_batch_sends_nothing(cluster):
     async def main() -> None:
         clerk, other = (AsyncClerk(cluster.endpoints, timeout=30) for _ in range(2))
         await asyncio.gather(clerk.put("k", "v"), other.put("k", "v"))
-        waiting, going_on = clerk.put("closed", "v"), other.put("k", "w")
+        waiting, going_on = clerk.submit(op.put("closed", "v")), other.submit(op.put("k", "w"))
+        runner = async_runner_of(clerk)
         clerk.close()
         await going_on
         with pytest.raises(ClerkClosed):
             await waiting
         assert await other.get("closed") == b""
-        assert not clerk._connections._connections, "it has opened a new connection"
+        assert not runner.connections._by_endpoint, "it has opened a new connection"
         other.close()
 
     asyncio.run(main())
@@ -248,12 +251,12 @@ def test_a_closed_clerk_opens_no_connection(cluster):
     async def main() -> None:
         clerk, other = (AsyncClerk(cluster.endpoints, timeout=30) for _ in range(2))
         await asyncio.gather(clerk.delete("k"), other.delete("k"))
-        clerk._router._writing._acknowledge_at = 0  # it tells now that it has this result
-        assert clerk._batched is not None
-        clerk._batched.call()
+        runner = async_runner_of(clerk)
+        runner.router.session()._writer._acknowledge_at = 0  # an acknowledgement is due
+        runner._batcher.schedule(runner)
         clerk.close()
         await other.get("k")
-        left = dict(clerk._connections._connections)
+        left = dict(runner.connections._by_endpoint)
         for connection in left.values():
             connection.socket.close()
         other.close()
@@ -268,8 +271,10 @@ def test_an_idle_clerk_acknowledges_its_results(cluster):
     async def main() -> None:
         async with AsyncClerk(cluster.endpoints, timeout=30) as clerk:
             await clerk.put("idle", "v")
-            await asyncio.to_thread(until, lambda: results_kept(clerk._router) == ())
-            assert clerk._connections.due() == float("inf")
+            await asyncio.to_thread(
+                until, lambda: results_kept(async_runner_of(clerk).router) == ()
+            )
+            assert async_runner_of(clerk).connections.due() == float("inf")
 
     asyncio.run(main())
 
@@ -287,15 +292,15 @@ def test_the_end_of_a_lease_tells_whether_it_had_lived_until_then(cluster):
     asyncio.run(main())
 
 
-def test_a_clerk_serves_one_event_loop(cluster):
-    """A call from another loop than the first is refused."""
+def test_one_clerk_and_its_session_serve_successive_event_loops(cluster):
     clerk = AsyncClerk(cluster.endpoints, timeout=30)
 
-    async def ask() -> None:
-        await clerk.get("k")
+    async def increment() -> tuple[int, int]:
+        clerk.submit(op.changes(after=2**40, consistency="wait"))  # left pending at the end
+        return await clerk.increment("loops"), async_runner_of(clerk).router.session().id
 
-    asyncio.run(ask())
-    with pytest.raises(ClerkClosed, match="event loop"):
-        asyncio.run(ask())
+    counts, sessions = zip(*(asyncio.run(increment()) for _ in range(3)), strict=True)
     clerk.close()
     gc.collect()
+
+    assert (counts, len(set(sessions))) == ((1, 2, 3), 1)

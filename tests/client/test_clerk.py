@@ -1,7 +1,6 @@
 """The blocking Clerk on a real node."""
 
 import gc
-import os
 import sys
 import threading
 import time
@@ -25,10 +24,10 @@ from kvorum import (
     Unavailable,
     op,
 )
-from kvorum.actors.clerk import threaded as turns
-from kvorum.actors.clerk.threaded import ClerkLoop
+from kvorum.actors.clerk import threaded
+from kvorum.actors.clerk.threaded import Runner
 from kvorum.kv.client.op import Item
-from tests.client.conftest import results_kept
+from tests.client.conftest import results_kept, run_in_fork, runner_of
 from tests.cluster.harness.cluster import until
 
 NO_SERVER = ["127.0.0.1:1"]
@@ -42,7 +41,7 @@ def test_a_value_is_read_as_it_was_written(clerk):
     clerk.append(b"colour", b"\x00\xff")
 
     assert clerk.get("colour") == "grün".encode() + b"\x00\xff"
-    assert clerk.get(bytearray(b"colour")) == clerk.get("colour", level="lease")
+    assert clerk.get(bytearray(b"colour")) == clerk.get("colour", consistency="lease")
 
 
 def test_a_default_tells_missing_from_empty(clerk):
@@ -67,7 +66,7 @@ def test_a_write_returns_what_was_there_before(clerk: Clerk):
     """If the caller asks for it; type checkers know."""
     create_revision = assert_type(clerk.put("replaced", "1"), int)
     before = assert_type(clerk.increment("replaced", 2, previous=True), Item | None)
-    after = assert_type(clerk.futures.delete("replaced", previous=True), Future[Item | None])
+    after = clerk.submit(op.previous(op.delete("replaced")))
 
     assert before == Item(b"replaced", b"1", 1, create_revision, create_revision)
     assert after.result() == Item(b"replaced", b"3", 2, create_revision, create_revision + 1)
@@ -76,7 +75,7 @@ def test_a_write_returns_what_was_there_before(clerk: Clerk):
 
 def test_a_batch_returns_all_results_in_order(clerk, monkeypatch):
     """Also where it has more calls than may be on their way."""
-    monkeypatch.setattr("kvorum.client.clerk.PIPELINE_CALLS_MAX", 3)
+    monkeypatch.setattr("kvorum.client.clerk.IN_FLIGHT_MAX", 3)
     clerk.put("read", "by a batch")
     additions = [op.increment("batched") for _ in range(7)]
 
@@ -88,7 +87,7 @@ def test_an_error_in_a_batch_stops_no_other_operation(clerk):
     """What is raised has all results and errors; after a wrong argument, nothing was sent."""
     clerk.put("text", "x")
     with pytest.raises(
-        BatchFailed, match="2 of 4 operations failed, the first one: the value is no"
+        BatchFailed, match="2 of 4 requests failed; the first: the value is not"
     ) as failed:
         clerk.batch(
             [
@@ -98,8 +97,8 @@ def test_an_error_in_a_batch_stops_no_other_operation(clerk):
                 op.increment("b3"),
             ]
         )
-    with pytest.raises(ValueError, match="linearizable, lease, stale"):
-        clerk.batch([op.increment("b3"), op.get("b1", level="quick")])
+    with pytest.raises(ValueError, match="'linearizable', 'lease' or 'stale'"):
+        clerk.batch([op.increment("b3"), op.get("b1", consistency="quick")])  # type: ignore[arg-type]
 
     revision, no_number, too_large, total = failed.value.results
     assert (type(no_number), type(too_large)) == (NotANumber, TooLarge)
@@ -122,9 +121,9 @@ def test_an_argument_that_makes_no_sense_ends_its_own_call_only(clerk):
     for call in (
         lambda: clerk.get("k", revision=-1),
         lambda: clerk.increment("k", "5"),
-        lambda: clerk.page(limit=-1),
+        lambda: clerk.call(op.page(limit=-1)),
     ):
-        with pytest.raises(NotApplied, match="an argument is not what the operation takes"):
+        with pytest.raises(NotApplied, match="invalid argument"):
             call()
 
     clerk.put("after all", "v")
@@ -132,12 +131,12 @@ def test_an_argument_that_makes_no_sense_ends_its_own_call_only(clerk):
 
 def test_futures_are_done_when_their_calls_are(clerk):
     """Writes of one thread take effect in order, however many are unanswered."""
-    writes = [clerk.futures.append("futures", f"{number},") for number in range(200)]
+    writes = [clerk.submit(op.append("futures", f"{number},")) for number in range(200)]
     revisions = [write.result() for write in writes]
     assert revisions == list(range(revisions[0], revisions[0] + 200))
 
-    assert clerk.futures.get("futures").result() == b"".join(b"%d," % n for n in range(200))
-    assert clerk.futures.lookup("futures-missing").result() is None
+    assert clerk.submit(op.get("futures")).result() == b"".join(b"%d," % n for n in range(200))
+    assert clerk.submit(op.lookup("futures-missing")).result() is None
     assert not writes[0].cancel()
 
 
@@ -145,9 +144,9 @@ def test_a_pipeline_waits_at_its_end(clerk):
     """Its calls do not wait for each other, and each has its own result."""
     with clerk.pipeline() as pipeline:
         for number in range(100):
-            pipeline.append("pipeline", f"{number},")
-        found = pipeline.get("empty-in-pipeline")
-        missing = pipeline.lookup("missing-in-pipeline")
+            pipeline.submit(op.append("pipeline", f"{number},"))
+        found = pipeline.submit(op.get("empty-in-pipeline"))
+        missing = pipeline.submit(op.lookup("missing-in-pipeline"))
 
     assert clerk.get("pipeline") == b"".join(b"%d," % n for n in range(100))
     assert (found.result(), missing.result()) == (b"", None)
@@ -157,7 +156,7 @@ def test_several_threads_may_wait_for_one_call(clerk):
     """Such as the end of a pipeline's block, and a thread that wants one of its results."""
     found = []
     with clerk.pipeline() as pipeline:
-        calls = [pipeline.put(f"waited/{number}", "v") for number in range(200)]
+        calls = [pipeline.submit(op.put(f"waited/{number}", "v")) for number in range(200)]
         waiting = [
             threading.Thread(target=lambda: found.append(calls[-1].result()), daemon=True)
             for _ in range(3)
@@ -172,10 +171,10 @@ def test_several_threads_may_wait_for_one_call(clerk):
 
 def test_a_pipeline_has_a_limit_on_unanswered_calls(clerk, monkeypatch):
     """At the limit a new call waits for the oldest one."""
-    monkeypatch.setattr("kvorum.client.clerk.PIPELINE_CALLS_MAX", 3)
+    monkeypatch.setattr("kvorum.client.clerk.IN_FLIGHT_MAX", 3)
     with clerk.pipeline() as pipeline:
         for number in range(20):
-            pipeline.append("bounded", f"{number},")
+            pipeline.submit(op.append("bounded", f"{number},"))
             assert len(pipeline._calls) <= 3
 
     assert clerk.get("bounded") == b"".join(b"%d," % n for n in range(20))
@@ -184,9 +183,9 @@ def test_a_pipeline_has_a_limit_on_unanswered_calls(clerk, monkeypatch):
 def test_a_pipeline_raises_the_first_error_and_does_the_rest(clerk):
     """An error of one call ends no other."""
     pipeline = clerk.pipeline()
-    pipeline.put("fits", "1")
-    pipeline.put("too long", bytes(1_572_865))
-    pipeline.put("fits too", "2")
+    pipeline.submit(op.put("fits", "1"))
+    pipeline.submit(op.put("too long", bytes(1_572_865)))
+    pipeline.submit(op.put("fits too", "2"))
     with pytest.raises(TooLarge):
         pipeline.wait()
 
@@ -199,9 +198,9 @@ def test_an_error_in_the_block_of_a_pipeline_is_raised_at_once(clerk):
 
     def body() -> None:
         with clerk.pipeline() as pipeline:
-            pipeline.put("", "v")
+            pipeline.submit(op.put("", "v"))
 
-    with pytest.raises(ValueError, match="a key is empty"):
+    with pytest.raises(ValueError, match="must not be empty"):
         body()
 
 
@@ -228,7 +227,7 @@ def test_many_threads_share_a_clerk(clerk):
 def test_a_lone_caller_runs_the_turns_itself(clerk, monkeypatch):
     """The clerk's own thread is not woken, which saves two context switches."""
     clerk.put("k", "v")
-    loop = clerk._loop
+    loop = runner_of(clerk)
     turn, ran = loop._turn, []
 
     def count() -> None:
@@ -241,7 +240,7 @@ def test_a_lone_caller_runs_the_turns_itself(clerk, monkeypatch):
         assert clerk.get("k") == f"{number}".encode()
 
     assert set(ran) == {threading.get_ident()}
-    assert loop._wishes.empty() and loop._runner == turns.NOBODY
+    assert loop._background_wakeups.empty() and loop._running_thread == threaded.NO_THREAD
 
 
 def test_unanswered_calls_end_after_the_running_thread_has_left(clerk):
@@ -249,14 +248,14 @@ def test_unanswered_calls_end_after_the_running_thread_has_left(clerk):
 
     def work(name: int) -> None:
         for number in range(30):
-            future = clerk.futures.append("mixed", f"<{name}.{number}>")
+            future = clerk.submit(op.append("mixed", f"<{name}.{number}>"))
             if number % 3 == 0:
                 clerk.put(f"mixed{name}", f"{number}")
             elif number % 3 == 1:
                 future.result(30)
             else:
                 with clerk.pipeline() as pipeline:
-                    pipeline.put(f"piped{name}", f"{number}")
+                    pipeline.submit(op.put(f"piped{name}", f"{number}"))
             futures.append(future)
 
     futures: list[Future[int]] = []
@@ -277,7 +276,7 @@ def test_unanswered_calls_end_after_the_running_thread_has_left(clerk):
 def test_an_interrupt_while_waiting_ends_only_that_call(monkeypatch):
     """Calls of other threads, and later calls, still work."""
     with Clerk(NO_SERVER, timeout=0.3) as clerk:
-        loop = clerk._loop
+        loop = runner_of(clerk)
         sleep = loop._sleep
 
         def interrupt() -> None:
@@ -294,26 +293,26 @@ def test_an_interrupt_while_waiting_ends_only_that_call(monkeypatch):
 def test_an_interrupt_within_a_turn_closes_the_clerk(monkeypatch):
     """The state may be inconsistent: waiting calls end, and later calls are refused."""
     with Clerk(NO_SERVER) as clerk:
-        connections = clerk._loop._connections
-        decide = connections.decide
+        connections = runner_of(clerk)._connections
+        decide = connections.step
 
         def interrupt() -> None:
-            monkeypatch.setattr(connections, "decide", decide)
+            monkeypatch.setattr(connections, "step", decide)
             raise KeyboardInterrupt
 
-        monkeypatch.setattr(connections, "decide", interrupt)
+        monkeypatch.setattr(connections, "step", interrupt)
         with pytest.raises(KeyboardInterrupt):
             clerk.get("k")
         with pytest.raises(ClerkClosed):
             clerk.get("k")
-        clerk._loop._thread.join(30)
-        assert not clerk._loop._thread.is_alive()
+        runner_of(clerk)._thread.join(30)
+        assert not runner_of(clerk)._thread.is_alive()
 
 
 @pytest.mark.parametrize("place", range(1, 25))
 def test_an_interrupt_at_any_line_leaves_no_call_waiting_for_ever(place):
     """Ctrl-C may come between any two lines; another thread runs the turns of later calls."""
-    functions = (ClerkLoop.wait_for, ClerkLoop._run_turns, ClerkLoop._stop_running)
+    functions = (Runner.wait, Runner._run_turns, Runner._stop_running)
     codes = {function.__code__ for function in functions}
     with Clerk(NO_SERVER, timeout=0.02) as clerk:
         with suppress(KeyboardInterrupt, Unavailable), _interrupted(codes, place):
@@ -346,7 +345,7 @@ def _interrupted(functions: set[CodeType], place: int) -> Iterator[None]:
 def _ended_elsewhere(clerk: Clerk) -> BaseException | None:
     """The error of a call for which another thread runs the turns."""
     try:
-        return clerk.futures.get("k").exception(10)
+        return clerk.submit(op.get("k")).exception(10)
     except ClerkClosed as closed:
         return closed
     except TimeoutError as stuck:
@@ -356,24 +355,26 @@ def _ended_elsewhere(clerk: Clerk) -> BaseException | None:
 def test_errors_name_the_limit_that_was_exceeded(clerk):
     """Before and after the clerk has received the limits from a server."""
     for _ in range(2):
-        with pytest.raises(TooLarge, match=r"value is larger .* takes: at most 1572864 bytes"):
+        with pytest.raises(TooLarge, match=r"value is too large; the limit is 1572864 bytes"):
             clerk.put("k", bytes(1_700_000))
-        with pytest.raises(TooLarge, match=r"key is larger .* takes: at most 500 bytes"):
+        with pytest.raises(TooLarge, match=r"key is too large; the limit is 500 bytes"):
             clerk.get(bytes(501))
         clerk.get("k")
-    with pytest.raises(TooLarge, match=r"transaction is .* most \d+ bytes and 1024 operations"):
+    with pytest.raises(
+        TooLarge, match=r"transaction is too large; the limit is \d+ bytes and 1024 operations"
+    ):
         clerk.txn(then=[op.put("k", bytes(1_000_000))] * 3)
-    with pytest.raises(TooLarge, match=r"value is larger .* takes: at most 1572864 bytes"):
+    with pytest.raises(TooLarge, match=r"value is too large; the limit is 1572864 bytes"):
         clerk.txn(then=[op.txn(then=[op.put("k", bytes(1_572_865))])])
     clerk.put("long", bytes(262_145))
-    with pytest.raises(TooLarge, match=r"result is larger .* takes: at most 262144 bytes"):
+    with pytest.raises(TooLarge, match=r"result is too large; the limit is 262144 bytes"):
         clerk.delete("long", previous=True)
-    with pytest.raises(ValueError, match="a key is empty"):
+    with pytest.raises(ValueError, match="must not be empty"):
         clerk.put("", "v")
     with pytest.raises(TypeError, match="bytes or str, not int"):
         clerk.put("k", 1)
-    with pytest.raises(ValueError, match="linearizable, lease, stale"):
-        clerk.get("k", level="quick")
+    with pytest.raises(ValueError, match="'linearizable', 'lease' or 'stale'"):
+        clerk.get("k", consistency="quick")
 
 
 def test_an_append_past_the_limit_changes_nothing(clerk):
@@ -390,12 +391,12 @@ def test_an_append_past_the_limit_changes_nothing(clerk):
 def test_without_a_server_a_call_is_not_applied():
     """Nothing was sent, so the outcome is certain."""
     with Clerk(NO_SERVER, timeout=0.2) as clerk:
-        with pytest.raises(Unavailable, match=r"no leader answered in time \(key b'k'\)") as caught:
+        with pytest.raises(Unavailable, match=r"tried 127.0.0.1:1 .* \(key b'k'\)") as caught:
             clerk.put("k", "v")
         assert caught.value.key == b"k"
         with pytest.raises(Unavailable):
             clerk.get("k")
-        assert clerk.status(timeout=0.1) == {NO_SERVER[0]: None}
+        assert clerk.admin.statuses(timeout=0.1) == {NO_SERVER[0]: None}
 
 
 def test_one_working_endpoint_is_enough(cluster):
@@ -409,7 +410,7 @@ def test_one_working_endpoint_is_enough(cluster):
 def test_a_closed_clerk_refuses_calls(cluster):
     """Waiting calls end with ClerkClosed too; closing twice does nothing."""
     clerk = Clerk(NO_SERVER)
-    waiting: list[Future[int]] = [clerk.futures.put("k", "v") for _ in range(3)]
+    waiting: list[Future[int]] = [clerk.submit(op.put("k", "v")) for _ in range(3)]
     clerk.close()
     clerk.close()
 
@@ -429,35 +430,38 @@ def test_a_callback_may_start_a_call_but_not_wait_for_it(clerk):
             clerk.get("k")
         except RuntimeError as error:
             errors.append(error)
-        clerk.futures.put("k", "w").add_done_callback(lambda _: done.set())
+        clerk.submit(op.put("k", "w")).add_done_callback(lambda _: done.set())
 
-    clerk.futures.put("k", "v").add_done_callback(callback)
+    clerk.submit(op.put("k", "v")).add_done_callback(callback)
 
     assert done.wait(30)
     assert len(errors) == 1
 
 
-def test_a_clerk_refuses_calls_after_a_fork(clerk):
-    """Parent and child would otherwise use the same connection."""
-    clerk.put("before", "fork")
-    child = os.fork()
-    if child == 0:  # pytest must not run in the child
-        code = 1
-        try:
-            clerk.put("in", "child")
-        except ClerkClosed as error:
-            code = 0 if "fork" in str(error) else 2
-        clerk.close()
-        os._exit(code)
+def test_a_forked_child_gets_its_own_session_and_leaves_the_parents_leases_alone(clerk):
+    lease, watch = clerk.lease(30), clerk.watch("forked/")
+    clerk.put("forked/parent", "alive", lease=lease)
+    next(watch)
+    assert watch.poll(0) is None  # its waiting read is in flight during the fork
+    session = runner_of(clerk).router.session().id
 
-    assert os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]) == 0
-    assert clerk.get("before") == b"fork"
+    def child() -> None:
+        with clerk, lease, clerk.lease(30) as own:
+            clerk.put("forked/child", "1", lease=own)
+            assert next(watch).key == b"forked/child"
+            assert runner_of(clerk).router.session().id not in (0, session)
+            assert lease.is_lost and not own.is_lost
+
+    assert run_in_fork(child) == 0
+    assert clerk.get("forked/parent") == b"alive" and not lease.is_lost
+    assert lease.revoke() and runner_of(clerk).router.session().id == session
+    watch.close()
 
 
 def test_the_thread_of_a_deleted_clerk_ends(cluster):
     """Even if close() was never called."""
     clerk = Clerk(cluster.endpoints)
-    thread = clerk._loop._thread
+    thread = runner_of(clerk)._thread
     clerk.get("k")
     del clerk
     gc.collect()
@@ -472,18 +476,18 @@ def test_a_write_returns_the_revision_that_it_has_made(clerk):
 
     assert clerk.append("revisions", "b") == first + 1
     with clerk.pipeline() as pipeline:
-        last = [pipeline.put("revisions", "c") for _ in range(3)][-1]
+        last = [pipeline.submit(op.put("revisions", "c")) for _ in range(3)][-1]
     assert last.result() == clerk.revision == first + 4
 
 
 def test_an_idle_clerk_acknowledges_its_results(clerk):
     """Within about a second the node can delete them; then the clerk sleeps."""
     clerk.put("idle", "v")
-    loop = clerk._loop
+    loop = runner_of(clerk)
 
-    until(lambda: results_kept(loop._router) == ())
+    until(lambda: results_kept(loop.router) == ())
 
-    until(lambda: loop._runner == turns.NOBODY and not loop._is_attentive)
+    until(lambda: loop._running_thread == threaded.NO_THREAD and not loop._has_timer)
     assert loop._connections.due() == float("inf")
 
 
@@ -492,7 +496,7 @@ def test_a_write_that_was_sent_and_not_answered_is_unknown():
     with Cluster(nodes=1) as cluster, cluster.clerk(timeout=30) as clerk:
         clerk.put("k", "1")
         cluster.pause("node1")
-        with pytest.raises(OutcomeUnknown, match="may have been made or not"):
+        with pytest.raises(OutcomeUnknown, match="may or may not have been applied"):
             clerk.append("k", "2", timeout=0.3)
         with pytest.raises(NotApplied):
             clerk.get("k", timeout=0.3)
@@ -508,9 +512,9 @@ def test_a_clerk_finds_the_next_leader():
         written = b""
         for hurt, heal in ((cluster.kill, cluster.start), (cluster.pause, cluster.resume)):
             leader = cluster.leader()
-            futures = [clerk.futures.append("k", f"<{leader}{n}>") for n in range(50)]
+            futures = [clerk.submit(op.append("k", f"<{leader}{n}>")) for n in range(50)]
             hurt(leader)
-            futures += [clerk.futures.append("k", f"<{leader}{n}>") for n in range(50, 100)]
+            futures += [clerk.submit(op.append("k", f"<{leader}{n}>")) for n in range(50, 100)]
             wait(futures, timeout=30)
             assert [future.exception(0) for future in futures] == [None] * 100
             written += b"".join(f"<{leader}{n}>".encode() for n in range(100))
@@ -548,13 +552,13 @@ def test_a_watch_from_the_past_begins_with_what_was_there(clerk):
 
 def test_too_many_renewals_name_their_limit(clerk):
     """Not that of a value."""
-    with pytest.raises(TooLarge, match=r"list of leases .* at most 1024"):
+    with pytest.raises(TooLarge, match=r"list of leases .* the limit is 1024"):
         clerk.keep_alive(*range(1, 1_026))
 
 
 def test_an_error_names_what_is_too_large(clerk):
     """Also a number, and the key of a compare."""
-    with pytest.raises(TooLarge, match=f"the number is .* at most {2**63 - 1}"):
+    with pytest.raises(TooLarge, match=f"the number is .* the limit is {2**63 - 1}"):
         clerk.increment("k", 2**63)
     for request in (op.create("k" * 501, ""), op.txn([op.exists("k" * 501)])):
         with pytest.raises(TooLarge, match="the key is"):

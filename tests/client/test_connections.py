@@ -8,8 +8,8 @@ from collections.abc import Iterator
 import pytest
 
 from kvorum.actors.clerk.connections import Connections
-from kvorum.client.arguments import Target
-from kvorum.kv.client.read_calls import ReadCall
+from kvorum.client import Target
+from kvorum.kv.client.reads import ReadCall
 from kvorum.kv.commands import encode
 from kvorum.kv.commands.command import Key
 from kvorum.kv.commands.get import Get
@@ -42,11 +42,11 @@ def test_a_process_may_have_a_thousand_clerks():
     """With libzmq's default limit, the last ones could never connect."""
     get = encode(Get(Key(b"key")))
     connected: list[int] = []
-    clerks = [Connections(Target([NO_SERVER], None), connected.append) for _ in range(CLERKS)]
+    clerks = [Connections(Target([NO_SERVER], None), connected.append, id) for _ in range(CLERKS)]
     for clerk in clerks:
         clerk.router.read(LINEARIZABLE, ReadCall(None, get, float("inf")))
-        clerk.decide()
-        clerk.speak()
+        clerk.step()
+        clerk.flush()
     for clerk in clerks:
         clerk.close()
     assert len(connected) == CLERKS
@@ -55,7 +55,7 @@ def test_a_process_may_have_a_thousand_clerks():
 WITHOUT_DESCRIPTORS = """
 import asyncio, os, resource
 from contextlib import suppress
-from kvorum import AsyncClerk, Clerk, NotApplied, Unavailable
+from kvorum import AsyncClerk, Clerk, NotApplied, Unavailable, op
 
 def use_up():
     most = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
@@ -72,7 +72,7 @@ async def ask(clerks, call):
         except Unavailable:
             continue  # a descriptor was free just then
         except NotApplied as error:
-            return print(error.reason)
+            return print(error.message)
 
 async def main():
     of_loop = [AsyncClerk("127.0.0.1:1", timeout=0.2) for _ in range(9)]
@@ -81,7 +81,7 @@ async def main():
         of_threads[0].get("k")  # libzmq ends a process that cannot start its threads
     await ask(of_loop, lambda clerk: clerk.get("k"))
     await ask(of_threads[1:9], lambda clerk: clerk.put("k", "v"))
-    await ask(of_threads[9:], lambda clerk: asyncio.wrap_future(clerk.futures.put("k", "v")))
+    await ask(of_threads[9:], lambda clerk: asyncio.wrap_future(clerk.submit(op.put("k", "v"))))
 
 asyncio.run(main())
 """

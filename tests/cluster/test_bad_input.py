@@ -13,7 +13,7 @@ from zlib import crc32
 import msgpack
 import pytest
 
-from kvorum import Clerk, TooLarge
+from kvorum import Clerk, TooLarge, op
 from kvorum.actors.net.keys import peer_port_keys
 from kvorum.messages.client import (
     LINEARIZABLE,
@@ -318,5 +318,5 @@ def test_a_client_that_receives_nothing_costs_bounded_memory(make_cluster):
         print(f"RSS {early >> 20} MiB, at most {peak >> 20} MiB for 1500 MiB of answers")
         assert peak - early < 256 << 20
         with clerk.pipeline() as pipeline:
-            found = [pipeline.get("long") for _ in range(100)]
+            found = [pipeline.submit(op.get("long")) for _ in range(100)]
         assert {len(future.result() or b"") for future in found} == {1 << 20}

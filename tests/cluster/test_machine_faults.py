@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from kvorum import Clerk, DiskFull, OutcomeUnknown
+from kvorum import Clerk, DiskFull, OutcomeUnknown, op
 from kvorum.messages.client import LINEARIZABLE
 from kvorum.messages.errors import ErrorCode
 from tests.cluster.harness.clients import (
@@ -256,7 +256,7 @@ def test_deletions_make_room_on_a_full_disk(make_cluster):
                     keys += 1
             free = room_on(disk)
 
-            assert clerk.delete_range("old/") == keys
+            assert clerk.delete_prefix("old/") == keys
             until(lambda: not is_refused_for_space(clerk), what="writes work again")
             assert clerk.count("") == 1
             assert room_on(disk) <= free
@@ -362,7 +362,7 @@ def test_a_node_serves_soon_after_a_kill(make_cluster):
     cluster = make_cluster(3)
     with Clerk(cluster.endpoints(), timeout=60) as clerk, clerk.pipeline() as pipeline:
         for number in range(100_000):
-            pipeline.put(f"key/{number:09}", f"{number}" * 20)
+            pipeline.submit(op.put(f"key/{number:09}", f"{number}" * 20))
     cluster.caught_up()
     cluster.kill()
     cluster.start()

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from kvorum import Clerk, Compacted
+from kvorum import Clerk, Compacted, op
 from kvorum.cli.kvorum import main as launcher
 from kvorum.kv.client.op import raise_revision
 from tests.cli.kvorum.sandbox import free_base_port
@@ -201,7 +201,7 @@ def test_one_of_three_nodes_is_left_and_rescued(own):
     own.run("up", "--detach")
     with Clerk(f"127.0.0.1:{own.base_port + 1}", timeout=60) as clerk:
         clerk.put("a", "1")
-        seen = clerk.page("a").revision
+        seen = clerk.call(op.page("a")).revision
         assert "does not need recovery" in own.run("recover", "node1", code=2)
         own.run("down")
         for lost in ("node2", "node3"):

@@ -1,6 +1,6 @@
 """Stale reads may return an old state, but none from before a restart (R3)."""
 
-from kvorum import Clerk
+from kvorum import Clerk, op
 from kvorum.messages.client import STALE
 from tests.cluster.harness.raw_clerk import RawClerk
 
@@ -18,7 +18,7 @@ def test_time_does_not_go_back_over_a_restart(make_cluster):
         for _ in range(3):
             with clerk.pipeline() as pipeline:
                 for number in range(WRITES):
-                    pipeline.put(f"later/{number}", "value")
+                    pipeline.submit(op.put(f"later/{number}", "value"))
             cluster.kill(1)
             cluster.start(1)
             with RawClerk(node.endpoint, timeout_s=60) as reader:

@@ -12,7 +12,7 @@ from kvorum.config import NodeAddress
 from kvorum.gateways.etcd.services.table import TXN_OPS_MAX, serving
 from kvorum.gateways.etcd.services.watch import PROGRESS_S
 from kvorum.gateways.etcd.transport.port import Port
-from kvorum.kv.client.server_choice import Credentials
+from kvorum.kv.client.login import Credentials
 
 START_S = 60.0
 """The machine may be busy with many clusters."""

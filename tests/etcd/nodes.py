@@ -18,7 +18,7 @@ from kvorum.cli.kvorum import main as launcher
 from kvorum.cluster.logs import log_path
 from kvorum.cluster.testing import free_base_port
 from kvorum.config import NodeAddress, local_nodes
-from kvorum.kv.client.server_choice import Credentials
+from kvorum.kv.client.login import Credentials
 from kvorum.messages.access import operator_secret
 from tests.etcd import gateways
 from tests.etcd.gateways import Flags

@@ -31,7 +31,7 @@ from kvorum.backup.file import (
     _crc,
 )
 from kvorum.cli.clerk.transfer import _chunks
-from kvorum.client.arguments import target_of
+from kvorum.client.target import resolve_target
 from kvorum.config import ConfigError, load, local_nodes
 from kvorum.gateways.etcd.calls import CallFailed
 from kvorum.gateways.etcd.protobuf.etcdserverpb_pb2 import RangeRequest, RequestOp, TxnRequest
@@ -169,7 +169,7 @@ DECODERS = {
         b"- {name: a, id: 1, host: localhost, client_port: 7101, peer_port: 7201}\n",
     ),
     "the key of a user": Decoder(
-        partial(in_file, "k", lambda at: target_of("127.0.0.1:1", at / "k")),
+        partial(in_file, "k", lambda at: resolve_target("127.0.0.1:1", at / "k")),
         (ConfigError, ValueError),
         b'{"user": "a", "secret": "00", "public_key": "none"}',
     ),

@@ -18,7 +18,7 @@ from playwright.sync_api import Browser, Page, expect
 
 from kvorum import Clerk
 from kvorum.cli.kvorum import main as launcher
-from kvorum.client.status import ask_all, leadership
+from kvorum.client.status import leadership, poll_once
 from tests import ROOT
 from tests.cli.kvorum.sandbox import free_base_port
 from tests.gateways.browser import chromium
@@ -85,7 +85,7 @@ def running_cluster() -> Iterator[str]:
     writer = threading.Thread(target=write, args=(list(ports.values()), ended))
     writer.start()
     try:
-        answers = ask_all({name: f"127.0.0.1:{port}" for name, port in ports.items()}, 5.0)
+        answers = poll_once({name: f"127.0.0.1:{port}" for name, port in ports.items()}, 5.0)
         leader = leadership(answer.status for answer in answers.values()).leader
         assert leader is not None
         follower = next(port for name, port in ports.items() if name != leader)

@@ -27,10 +27,11 @@ class FaultyClerk(Clerk):
         super().__init__(servers, timeout=30)
         self._calls = calls
         self._signal = number
+        self._send = self._transport.call
+        self._transport.call = self._counted_call  # type: ignore[assignment]
 
-    def call(self, request: Request[T]) -> T:
-        """As that of a Clerk."""
-        result = super().call(request)
+    def _counted_call(self, request: Request[T]) -> T:
+        result = self._send(request)
         if threading.current_thread() is threading.main_thread():
             self._calls -= 1
             if self._calls == 0:

@@ -43,7 +43,7 @@ def test_it_shows_whole_transactions_while_the_leader_fails(cluster, clerk):
 def test_it_reads_anew_what_it_has_missed(clerk):
     """When it was away for longer than the history lasts."""
     with Cache(clerk, "missed/") as cache:
-        clerk.compact(clerk.put("elsewhere", ""))
+        clerk.admin.compact(clerk.put("elsewhere", ""))
         revision = clerk.put("missed/key", "value")
         until(lambda: cache.revision >= revision)
         assert dict(cache) == {b"missed/key": b"value"}

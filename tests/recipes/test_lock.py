@@ -128,7 +128,7 @@ def test_a_waiter_whose_lease_has_ended_does_not_get_the_lock(cluster, clerk):
             waiting = others.submit(Lock(other, "late").acquire)
             until(lambda: clerk.count("late//") == 2)
             for item in clerk.scan("late//"):
-                if item.lease != lock.lease.number:
+                if item.lease != lock.lease.id:
                     clerk.revoke(item.lease)
         with pytest.raises(LeaseExpired):
             waiting.result(60)
@@ -140,7 +140,7 @@ def test_a_lock_lasts_longer_than_the_history(cluster, clerk):
         with Lock(clerk, "long") as lock:
             waiting = others.submit(Lock(other, "long").acquire)
             until(lambda: clerk.count("long//") == 2)
-            clerk.compact(clerk.put("long", ""))
+            clerk.admin.compact(clerk.put("long", ""))
         assert waiting.result(60) > lock.token
 
 

@@ -8,7 +8,7 @@ from collections import Counter
 import pytest
 
 from kvorum.kv.client.outcomes import Failed, Ok
-from kvorum.kv.client.watch import Watching
+from kvorum.kv.client.watch import WatchLoop
 from kvorum.kv.commands.command import Key, Value
 from kvorum.kv.commands.put import Append, Put
 from kvorum.kv.region.reads import ReadQueue
@@ -161,8 +161,8 @@ def test_a_world_sees_a_right_node_that_gives_up(monkeypatch):
 
 def test_a_world_sees_a_watch_that_repeats_events(monkeypatch):
     """W1: the answer for a progress mark may hold the same events as that of the waiting read."""
-    take = Watching.take
-    monkeypatch.setattr(Watching, "take", lambda self, news: take(self, news) or news.events)
+    take = WatchLoop.take
+    monkeypatch.setattr(WatchLoop, "take", lambda self, news: take(self, news) or news.events)
 
     assert "failed: watch" in first_failure()
 

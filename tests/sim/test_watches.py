@@ -6,7 +6,7 @@ from kvorum import Event
 from kvorum.sim.invariants.watches import WatchReport, check_watch
 
 A, B = Event(b"a", b"1", 2, 1, None), Event(b"b", b"1", 2, 1, None)
-LATER, OUTSIDE = Event(b"a", b"2", 3, 2, b"1"), Event(b"z", b"1", 4, 1, None)
+LATER, OUTSIDE = Event(b"a", b"2", 3, 2, A.item), Event(b"z", b"1", 4, 1, None)
 
 MISTAKES = {
     "filter": [[A, B, LATER, OUTSIDE]],

@@ -102,7 +102,7 @@ class Candidates:
         last = _behind(key) if is_prefix else key + b"\0"
         waiting = self._watches.begin()
         try:
-            changes = op.changes(key, last, revision, level="wait", timeout=math.inf)
+            changes = op.changes(key, last, revision, consistency="wait", timeout=math.inf)
             news = await waiting.clerk.call(changes)
         except Compacted:
             return 0

@@ -198,10 +198,10 @@ class Answers:
 def _read(request: RangeRequest, *, reads: bool) -> Request[Any]:
     span = ranges.span_of(request)
     if not reads:
-        return op.page(*span, limit=0)
+        return op.page(*span[:2], revision=span.revision, limit=0)
     if ranges.is_one_key(request):
-        return op.lookup(request.key, span.revision)
-    return op.page(*span, keys_only=not ranges.needs_values(request))
+        return op.lookup(request.key, revision=span.revision)
+    return op.page(*span[:2], revision=span.revision, keys_only=not ranges.needs_values(request))
 
 
 def _put(request: PutRequest) -> list[Request[Any]]:
@@ -223,7 +223,7 @@ def _delete(request: DeleteRangeRequest) -> Request[Any]:
     if not request.range_end and len(request.key) <= KEY_BYTES_LIMIT:
         return op.delete(request.key)
     first, last = ranges.bounds(request.key, request.range_end)
-    return op.delete_range(first=first, last=last)
+    return op.delete_range(first, last)
 
 
 def _range_of(request: DeleteRangeRequest) -> RangeRequest:

@@ -137,7 +137,7 @@ def answer(request: RangeRequest, items: list[Item], count: int | None = None) -
 
 def key_value(item: Item, *, keys_only: bool = False) -> KeyValue:
     """An item as etcd has it."""
-    key, value, version, create_revision, mod_revision, lease = item
+    key, value, version, create_revision, mod_revision, lease, _ = item
     return KeyValue(
         key=key,
         value=b"" if keys_only else value,

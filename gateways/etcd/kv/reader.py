@@ -4,7 +4,7 @@ from collections.abc import Callable, Sequence
 
 from ....client.async_clerk import AsyncClerk
 from ....kv.client import op
-from ....kv.client.op import Item, WithRevision, count_page
+from ....kv.client.op import Consistency, Item, WithRevision, count_page
 from ....kv.commands.scan import PAGE_KEYS
 from ..protobuf.etcdserverpb_pb2 import RangeRequest, RangeResponse
 from . import ranges
@@ -26,10 +26,10 @@ class RangeReader:
         self._memory = ranges.AnswerMemory()
         self._counts: dict[Span, int] = {}
 
-    async def read(self, request: RangeRequest, level: str) -> WithRevision[RangeResponse]:
+    async def read(self, request: RangeRequest, level: Consistency) -> WithRevision[RangeResponse]:
         """The answer but for its header, and the revision of the store at that moment."""
         if ranges.is_one_key(request):
-            lookup = op.lookup(request.key, max(0, request.revision), level)
+            lookup = op.lookup(request.key, revision=max(0, request.revision), consistency=level)
             now, item = await self._clerk.call(op.with_revision(lookup))
             response = ranges.answer(request, [item] if item else [])
         else:
@@ -37,7 +37,7 @@ class RangeReader:
         return WithRevision(now, response)
 
     async def read_spans(
-        self, request: RangeRequest, spans: Sequence[Span], level: str
+        self, request: RangeRequest, spans: Sequence[Span], level: Consistency
     ) -> WithRevision[RangeResponse]:
         """Read a range whose parts have revisions of their own."""
         items: list[Item] = []
@@ -50,7 +50,11 @@ class RangeReader:
             return WithRevision(now, ranges.answer(request, items, count))
 
     async def _read_span(
-        self, request: RangeRequest, span: Span, level: str, hold: Callable[[list[Item]], None]
+        self,
+        request: RangeRequest,
+        span: Span,
+        level: Consistency,
+        hold: Callable[[list[Item]], None],
     ) -> WithRevision[tuple[list[Item], int]]:
         """The keys that the answer needs, and how many there are in all."""
         first, last, revision = span
@@ -60,7 +64,9 @@ class RangeReader:
         now = 0
         while rest is not None and (not now or len(items) < wanted):
             limit = min(PAGE_KEYS, wanted - len(items))
-            page = op.page(*rest, revision, limit, keys_only=keys_only, level=level)
+            page = op.page(
+                *rest, revision=revision, limit=limit, keys_only=keys_only, consistency=level
+            )
             at, (revision, some, rest) = await self._clerk.call(op.with_revision(page))
             now = now or at
             items += some
@@ -73,10 +79,14 @@ class RangeReader:
             self._remember(next_page, count - request.limit)
         return WithRevision(now, (items, count))
 
-    async def _count(self, rest: tuple[bytes, bytes] | None, revision: int, level: str) -> int:
+    async def _count(
+        self, rest: tuple[bytes, bytes] | None, revision: int, level: Consistency
+    ) -> int:
         count = 0
         while rest is not None:
-            _, some, rest = await self._clerk.call(count_page(*rest, revision, level))
+            _, some, rest = await self._clerk.call(
+                count_page(*rest, revision=revision, consistency=level)
+            )
             count += some
         return count
 

@@ -50,7 +50,7 @@ class KeyValueService:
     async def range(self, request: RangeRequest, _: Context) -> RangeResponse:
         """Read a key or a range, now or as it was."""
         ranges.check(request)
-        level = "stale" if request.serializable else "linearizable"
+        level: op.Consistency = "stale" if request.serializable else "linearizable"
         revision, response = await self._reader.read(request, level)
         if request.serializable and revision < self._clerk.revision:
             # A member of etcd shows what it has acknowledged, also in reads that may be stale.

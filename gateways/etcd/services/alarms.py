@@ -8,6 +8,7 @@ import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 
+from ....client import Consistency
 from ....client.async_clerk import AsyncClerk
 from ....client.errors import KvorumError
 from ..protobuf.etcdserverpb_pb2 import NOSPACE, AlarmMember, AlarmType
@@ -52,7 +53,7 @@ class Alarms:
         """
         name = f"{PREFIX}-{AlarmType.Name(alarm.alarm)}-{alarm.memberID}"
         if is_active:
-            has_changed = await clerk.create_space(name, 0)
+            has_changed = await clerk.create_space(name, history=0)
         else:
             has_changed = await clerk.drop_space(name)
         await self._look("linearizable")
@@ -66,9 +67,9 @@ class Alarms:
                 await self._look("stale")
             await asyncio.sleep(LOOK_S)
 
-    async def _look(self, level: str) -> None:
+    async def _look(self, level: Consistency) -> None:
         found = []
-        for space in await self._clerk.spaces(level):
+        for space in await self._clerk.spaces(consistency=level):
             if space.name.startswith(f"{PREFIX}-"):
                 _, kind, member = space.name.rsplit("-", 2)
                 found.append(AlarmMember(memberID=int(member), alarm=kind))

@@ -3,9 +3,9 @@
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
+from ....client import AsyncAdmin, UserInfo
 from ....client.async_clerk import AsyncClerk
 from ....client.errors import PermissionDenied
-from ....client.users import UserInfo, Users
 from ....messages.access import ADMIN, READ, WRITE, Permission
 from ....messages.meta import DEFAULT_SPACE
 from ..calls import Context
@@ -34,8 +34,7 @@ class AuthService:
         """The operator looks up what users may know of themselves."""
         self._clerk = clerk
         self._view = view
-        self._users = Users(clerk)
-        self._all_users = Users(operator)
+        self._all_users = operator.admin
 
     async def authenticate(
         self, request: pb.AuthenticateRequest, _: Context
@@ -53,17 +52,17 @@ class AuthService:
         roles = await self._roles_of(ROOT, errors.ROOT_USER_NOT_FOUND)
         if ROOT not in roles:
             raise failed(errors.ROOT_ROLE_NOT_FOUND)
-        await self._users.limit()
+        await self._users.enable_auth()
         return pb.AuthEnableResponse(header=self._header())
 
     async def disable(self, _: pb.AuthDisableRequest, __: Context) -> pb.AuthDisableResponse:
         """Serve everybody."""
-        await self._users.unlimit()
+        await self._users.disable_auth()
         return pb.AuthDisableResponse(header=self._header())
 
     async def status(self, _: pb.AuthStatusRequest, __: Context) -> pb.AuthStatusResponse:
         """Whether only users are served."""
-        enabled = await self._users.is_limited()
+        enabled = await self._users.is_auth_enabled()
         return pb.AuthStatusResponse(header=self._header(), enabled=enabled, authRevision=1)
 
     async def add_user(self, request: pb.AuthUserAddRequest, _: Context) -> pb.AuthUserAddResponse:
@@ -71,7 +70,7 @@ class AuthService:
         if not request.name:
             raise failed(errors.USER_EMPTY)
         async with _translating_errors(errors.USER_EXISTS):
-            await self._users.add(request.name, request.password)
+            await self._users.add_user(request.name, request.password)
         return pb.AuthUserAddResponse(header=self._header())
 
     async def delete_user(
@@ -80,7 +79,7 @@ class AuthService:
         """Delete a user, but not root while access is limited."""
         await self._keep_root(is_root=request.name == ROOT)
         async with _translating_errors(errors.USER_NOT_FOUND):
-            await self._users.remove(request.name)
+            await self._users.delete_user(request.name)
         return pb.AuthUserDeleteResponse(header=self._header())
 
     async def change_password(
@@ -111,11 +110,11 @@ class AuthService:
         await self._roles_of(request.user, errors.USER_NOT_FOUND)
         if request.role == ROOT:
             everything = (Permission(ADMIN, None),)
-            await self._users.change_role(ROOT, lambda _: everything)
+            await self._users.update_role(ROOT, lambda _: everything)
         elif request.role not in await self._users.roles():
             raise failed(errors.ROLE_NOT_FOUND)
         async with _translating_errors(errors.USER_NOT_FOUND):
-            await self._users.give(request.user, request.role)
+            await self._users.grant_role(request.user, request.role)
         return pb.AuthUserGrantRoleResponse(header=self._header())
 
     async def revoke_role(
@@ -125,7 +124,7 @@ class AuthService:
         await self._keep_root(is_root=request.name == request.role == ROOT)
         if request.role not in await self._roles_of(request.name, errors.USER_NOT_FOUND):
             raise failed(errors.ROLE_NOT_GRANTED)
-        await self._users.take(request.name, request.role)
+        await self._users.revoke_role(request.name, request.role)
         return pb.AuthUserRevokeRoleResponse(header=self._header())
 
     async def add_role(self, request: pb.AuthRoleAddRequest, _: Context) -> pb.AuthRoleAddResponse:
@@ -142,7 +141,7 @@ class AuthService:
         """Delete a role, and take it from all users."""
         await self._keep_root(is_root=request.role == ROOT)
         async with _translating_errors(errors.ROLE_NOT_FOUND):
-            await self._users.remove_role(request.role)
+            await self._users.delete_role(request.role)
         return pb.AuthRoleDeleteResponse(header=self._header())
 
     async def roles(self, _: pb.AuthRoleListRequest, __: Context) -> pb.AuthRoleListResponse:
@@ -166,7 +165,7 @@ class AuthService:
         first, last = bounds(request.perm.key or NO_END, request.perm.range_end)
         added = Permission(KINDS[request.perm.permType], DEFAULT_SPACE.name, first, last)
         await self._check_role(request.name)
-        await self._users.change_role(
+        await self._users.update_role(
             request.name, lambda found: (*_without(found, first, last), added)
         )
         return pb.AuthRoleGrantPermissionResponse(header=self._header())
@@ -184,15 +183,19 @@ class AuthService:
             return rest
 
         await self._check_role(request.role)
-        await self._users.change_role(request.role, change)
+        await self._users.update_role(request.role, change)
         return pb.AuthRoleRevokePermissionResponse(header=self._header())
+
+    @property
+    def _users(self) -> AsyncAdmin:
+        return self._clerk.admin
 
     def _header(self) -> pb.ResponseHeader:
         return self._view.header(self._clerk.revision)
 
     async def _is_enabled(self) -> bool:
         try:
-            return bool(await self._users.is_limited())
+            return bool(await self._users.is_auth_enabled())
         except PermissionDenied:
             return True
 

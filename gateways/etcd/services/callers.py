@@ -6,21 +6,17 @@ nodes check that login, so a token is worth nothing once the password is changed
 
 import asyncio
 import secrets
-from asyncio import Future
 from contextvars import ContextVar
 from time import time
-from typing import TypeVar
 
-from ....client.arguments import Target
+from ....actors.clerk.aio import AsyncTransport
+from ....client import Target
 from ....client.async_clerk import AsyncClerk
 from ....client.errors import PermissionDenied
-from ....kv.client.op import Request
-from ....kv.client.server_choice import Credentials
+from ....kv.client.login import Credentials
 from ..calls import Context
 from .errors import AUTH_FAILED, failed
 from .tokens import Tokens
-
-T = TypeVar("T")
 
 CALLERS_MAX = 100
 """The most users with connections of their own; the one that was idle longest is dropped."""
@@ -40,10 +36,9 @@ class CallerClerk(AsyncClerk):
         """The operator of the target speaks for users that a certificate names."""
         self._operator = target.credentials
         self._tokens = Tokens(self._operator.secret if self._operator else secrets.token_bytes())
-        self.target = target._replace(credentials=None)
-        self._nobody = AsyncClerk(self.target)
-        self._router = self._nobody._router  # noqa: SLF001 - for the clerks of spaces
-        self._renewals = self._nobody._renewals  # noqa: SLF001
+        self._target = target._replace(credentials=None)
+        self._nobody = AsyncClerk(self._target)
+        self._space, self._codec = b"", self._nobody.codec
         self._users: dict[str, AsyncClerk] = {}  # by login, the latest one last
 
     @property
@@ -67,13 +62,13 @@ class CallerClerk(AsyncClerk):
         else:
             LOGIN.set("")
 
-    def call(self, request: Request[T]) -> Future[T]:
-        """Make a call as the current user."""
-        return self._present().call(request)
+    @property
+    def _transport(self) -> AsyncTransport:  # type: ignore[override]
+        return self._present()._transport  # noqa: SLF001
 
     def another(self) -> AsyncClerk:
         """Another clerk of the present user; close it."""
-        return AsyncClerk(self.target, login=_credentials(self.login))
+        return AsyncClerk(self._target, login=_credentials(self.login))
 
     async def user(self) -> str:
         """The caller's name, as the nodes have confirmed it; empty for an unknown caller."""
@@ -89,12 +84,13 @@ class CallerClerk(AsyncClerk):
         return self._tokens.issue(login, time())
 
     async def _log_in(self, name: str, password: str) -> str:
-        async with AsyncClerk(self.target, login=(name, password)) as clerk:
+        async with AsyncClerk(self._target, login=(name, password)) as clerk:
             try:
                 await clerk.spaces()  # any question that every user may ask
             except PermissionDenied:
                 raise failed(AUTH_FAILED) from None
-            return f"{name}.{clerk.secret.hex()}"
+            assert clerk.credentials is not None
+            return f"{name}.{clerk.credentials.secret.hex()}"
 
     def close(self) -> None:
         """End the calls of all users."""

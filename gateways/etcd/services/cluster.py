@@ -2,8 +2,10 @@
 
 from collections.abc import Sequence
 from contextlib import suppress
+from functools import partial
 from urllib.parse import urlsplit
 
+from ....client import op
 from ....client.async_clerk import AsyncClerk
 from ....client.errors import KvorumError
 from ....config import LAG_MAX, NodeAddress
@@ -49,7 +51,7 @@ async def introduce(clerk: AsyncClerk, view: ClusterView, own: NodeAddress) -> N
     while not is_known():
         record = view.record(own.node_id)
         is_learner = record is not None and record.kind == "learner"
-        change = clerk.set_learner if is_learner else clerk.set_member
+        change = partial(clerk.admin.set_member, learner=is_learner)
         with suppress(KvorumError):  # there may be no leader yet
             await change(own.node_id, own.name, own.client, own.peer)
         await view.until(is_known, CHANGE_S)
@@ -66,7 +68,7 @@ class ClusterService:
         """List the nodes with the URLs of their gateways, to which clients may then connect."""
         revision = self._clerk.revision
         if request.linearizable:
-            revision = (await self._clerk.changes()).revision
+            revision = (await self._clerk.call(op.changes())).revision
         return MemberListResponse(header=self._view.header(revision), members=self._members())
 
     async def add(self, request: MemberAddRequest, _: Context) -> MemberAddResponse:
@@ -76,7 +78,7 @@ class ClusterService:
         """
         peer = self._free_address(request.peerURLs)
         node = self._view.free_id()
-        change = self._clerk.set_learner if request.isLearner else self._clerk.set_member
+        change = partial(self._clerk.admin.set_member, learner=request.isLearner)
         await change(node, "", "", peer)
         if not await self._view.until(lambda: node in self._ids(), CHANGE_S):
             raise failed(TIMED_OUT)
@@ -91,7 +93,7 @@ class ClusterService:
         rest = voters - {request.ID}
         if 2 * len(rest & self._view.statuses().keys()) <= len(rest):
             raise failed(NOT_ENOUGH_STARTED)
-        await self._clerk.remove_member(request.ID)
+        await self._clerk.admin.remove_member(request.ID)
         if not await self._view.until(lambda: request.ID not in self._ids(), CHANGE_S):
             raise failed(TIMED_OUT)
         header = self._view.header(self._clerk.revision)
@@ -102,7 +104,7 @@ class ClusterService:
         member = self._member(request.ID)
         peer = self._free_address(request.peerURLs, member.node)
         is_learner = member.kind == "learner"
-        change = self._clerk.set_learner if is_learner else self._clerk.set_member
+        change = partial(self._clerk.admin.set_member, learner=is_learner)
         await change(member.node, member.name, member.client, peer)
         if not await self._view.until(lambda: self._member(member.node).peer == peer, CHANGE_S):
             raise failed(TIMED_OUT)
@@ -118,7 +120,7 @@ class ClusterService:
         learner = statuses.get(member.node)
         if learner is None or committed - learner.applied_index > LAG_MAX:
             raise failed(LEARNER_NOT_READY)
-        await self._clerk.set_member(member.node, member.name, member.client, member.peer)
+        await self._clerk.admin.set_member(member.node, member.name, member.client, member.peer)
         if not await self._view.until(lambda: self._member(member.node).kind == "voter", CHANGE_S):
             raise failed(TIMED_OUT)
         header = self._view.header(self._clerk.revision)

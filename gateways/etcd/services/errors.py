@@ -11,6 +11,7 @@ from ....client.errors import (
     LeaseExpired,
     Overloaded,
     PermissionDenied,
+    QuotaExceeded,
     TooLarge,
     WrongVersion,
 )
@@ -87,16 +88,17 @@ ROOT_USER_NOT_FOUND = _fault(StatusCode.FAILED_PRECONDITION, "root user does not
 USER_NOT_FOUND = _fault(StatusCode.FAILED_PRECONDITION, "user name not found")
 ROLE_NOT_FOUND = _fault(StatusCode.FAILED_PRECONDITION, "role name not found")
 
-_BY_REASON = {
-    ErrorCode.KEY_NOT_FOUND.message: KEY_NOT_FOUND,
-    ErrorCode.UNAUTHENTICATED.message: USER_EMPTY,
-    ErrorCode.INVALID_CREDENTIALS.message: INVALID_TOKEN,
+_BY_CODE: dict[ErrorCode | None, Fault] = {
+    ErrorCode.KEY_NOT_FOUND: KEY_NOT_FOUND,
+    ErrorCode.UNAUTHENTICATED: USER_EMPTY,
+    ErrorCode.INVALID_CREDENTIALS: INVALID_TOKEN,
 }
 
 _BY_ERROR: dict[type[KvorumError], Fault] = {
     ClerkClosed: STOPPED,
     Compacted: COMPACTED,
     DiskFull: NO_SPACE,
+    QuotaExceeded: NO_SPACE,
     FutureRevision: FUTURE_REVISION,
     LeaseExpired: LEASE_NOT_FOUND,
     PermissionDenied: PERMISSION_DENIED,
@@ -117,4 +119,4 @@ def failure_of(error: KvorumError) -> CallFailed:
     Any error without a counterpart becomes a timeout. That also stands for an unknown outcome:
     etcd's clients neither repeat such a write nor assume that it failed.
     """
-    return failed(_BY_REASON.get(error.reason) or _BY_ERROR.get(type(error), TIMED_OUT))
+    return failed(_BY_CODE.get(error.code) or _BY_ERROR.get(type(error), TIMED_OUT))

@@ -44,7 +44,7 @@ class LeaseService:
             raise failed(LEASE_TTL_TOO_LARGE)
         if request.ID < 0:
             raise CallFailed(StatusCode.INVALID_ARGUMENT, "the id of a lease may not be negative")
-        with_revision = await self._clerk.call(op.with_revision(op.grant(ttl, request.ID)))
+        with_revision = await self._clerk.call(op.with_revision(op.grant(ttl, lease=request.ID)))
         revision, lease = with_revision
         if not lease:
             raise failed(LEASE_EXISTS)
@@ -85,7 +85,7 @@ class LeaseService:
         return LeaseTimeToLiveResponse(
             header=header,
             ID=request.ID,
-            TTL=int(found.left),
+            TTL=int(found.remaining),
             grantedTTL=int(found.ttl),
             keys=found.keys if request.keys else [],
         )
@@ -96,7 +96,7 @@ class LeaseService:
         revision, page = with_revision
         found = list(page)
         while len(page) == PAGE_LEASES:
-            page = await self._clerk.leases(page[-1])
+            page = await self._clerk.call(op.leases(page[-1]))
             found += page
         statuses = [LeaseStatus(ID=lease) for lease in found]
         return LeaseLeasesResponse(header=self._view.header(revision), leases=statuses)

@@ -9,9 +9,9 @@ from tempfile import TemporaryFile
 from typing import BinaryIO
 from zlib import crc32
 
+from ....client import op
 from ....client.async_clerk import AsyncClerk
 from ....client.errors import Compacted, KvorumError
-from ....client.status import ask_counters
 from ..calls import Context
 from ..kv import ranges
 from ..kv.reader import RangeReader
@@ -82,11 +82,14 @@ class MaintenanceService:
         if found is None:
             raise failed(NO_LEADER)
         endpoint = self._view.nodes[member].client
-        encryption = self._view.encryption
-        counters = await asyncio.to_thread(ask_counters, endpoint, ANSWER_S, encryption)
+        counters = None
+        with suppress(KvorumError):
+            counters = await self._clerk.admin.counters(endpoint, timeout=ANSWER_S)
         size = (counters or {}).get("disk_bytes", 0)
         with suppress(KvorumError):  # a member tells its status also if it cannot be read
-            await self._clerk.changes(level="stale", timeout=ANSWER_S)  # for the revision
+            await self._clerk.call(
+                op.changes(consistency="stale", timeout=ANSWER_S)
+            )  # for the revision
         return StatusResponse(
             header=self._view.header(self._clerk.revision),
             version=VERSION,
@@ -114,7 +117,7 @@ class MaintenanceService:
         revision, digest = await self._digest(max(0, request.revision))
         oldest = 0
         try:
-            await self._clerk.changes(b"\0", b"\0\0", after=0)
+            await self._clerk.call(op.changes(b"\0", b"\0\0", after=0))
         except Compacted as error:
             oldest = error.limit
         return HashKVResponse(
@@ -157,7 +160,7 @@ class MaintenanceService:
             raise failed(NOT_LEADER)
         if target not in {member.node for member in view.members()}:
             raise failed(BAD_TRANSFEREE)
-        await self._clerk.lead(target)
+        await self._clerk.admin.transfer_leadership(target)
         if not await view.until(lambda: view.leader == target, MOVE_S):
             raise failed(TIMED_OUT)
         return MoveLeaderResponse(header=view.header(self._clerk.revision))
@@ -167,7 +170,7 @@ class MaintenanceService:
         digest = 0
         rest: tuple[bytes, bytes] | None = (b"", b"")
         while rest is not None:
-            page = await self._clerk.page(*rest, revision)
+            page = await self._clerk.call(op.page(*rest, revision=revision))
             revision, items, rest = page
             for key, value, *numbers in items:
                 digest = crc32(b"%d %d %d %d " % tuple(numbers) + key + b"\0" + value, digest)

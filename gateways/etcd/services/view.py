@@ -154,7 +154,7 @@ class ClusterView:
 
     def _listed(self) -> Sequence[ListedMember]:
         """All present and former members, from the most up-to-date node."""
-        answers = self._poller.answers().values()
+        answers = self._poller.reports().values()
         latest = max(answers, key=lambda answer: answer.status.applied_index, default=None)
         return latest.members if latest else ()
 
@@ -171,7 +171,7 @@ class ClusterView:
 
     def statuses(self) -> dict[int, Status]:
         """What the nodes that answer say, by their ids."""
-        return {answer.status.node: answer.status for answer in self._poller.answers().values()}
+        return {answer.status.node: answer.status for answer in self._poller.reports().values()}
 
     def _endpoints(self) -> dict[str, str]:
         return {str(number): node.client for number, node in self.nodes.items()}
@@ -182,7 +182,7 @@ class ClusterView:
         found = self.nodes | {node.node_id: node for node in addresses if node}
         if found != self.nodes:
             self.nodes = found
-            self._poller.find(self._endpoints())
+            self._poller.set_endpoints(self._endpoints())
 
     async def _follow(self) -> None:
         while True:

@@ -3,7 +3,7 @@
 import asyncio
 import math
 from collections.abc import AsyncGenerator, AsyncIterator, Iterator
-from typing import Any
+from typing import Any, Literal
 
 from ....client.errors import Compacted, KvorumError, PermissionDenied, TooLarge
 from ....kv.client import op
@@ -128,7 +128,7 @@ class WatchService:
         """
         now_s = asyncio.get_running_loop().time()
         if now_s - self._asked_at > RECENT_S:
-            await self.clerk.changes()
+            await self.clerk.call(op.changes())
             self._asked_at = now_s
         return self.clerk.revision
 
@@ -136,7 +136,7 @@ class WatchService:
         """Why this user may not watch that range, or nothing."""
         if self.clerk.login:
             try:
-                await self.clerk.changes(*_range_of(request), now)
+                await self.clerk.call(op.changes(*_range_of(request), now))
             except PermissionDenied:
                 return PERMISSION_DENIED.sentence
         return ""
@@ -229,7 +229,7 @@ class WatchStream:
 
     async def _tell_progress(self) -> None:
         """Promise that everything up to a revision was sent, once it was."""
-        now, _ = await self.service.clerk.changes()
+        now, _ = await self.service.clerk.call(op.changes())
         await asyncio.gather(*(watch.catch_up(now) for watch in list(self._watches.values())))
         header = self.service.view.header(now)
         await self.responses.put(WatchResponse(header=header, watch_id=ALL_WATCHES))
@@ -297,13 +297,15 @@ class OneWatch:
         has_sent, self._has_sent = self._has_sent, False
         if has_sent:
             return
-        now, _ = await self._stream.service.clerk.changes()
+        now, _ = await self._stream.service.clerk.call(op.changes())
         await self.catch_up(now)
         if self._told == now and not self._has_sent:
             header = self._stream.service.view.header(now)
             await self._stream.responses.put(WatchResponse(header=header, watch_id=self.watch_id))
 
-    def _ask(self, level: str, after: int | None = None) -> Request[Any]:
+    def _ask(
+        self, level: Literal["linearizable", "wait"], after: int | None = None
+    ) -> Request[Any]:
         """The request for the next changes; with the level "wait" it waits until there is one."""
         filters = self._request.filters
         request: Request[Any] = op.changes(
@@ -312,16 +314,16 @@ class OneWatch:
             previous=self._request.prev_kv,
             puts=WatchCreateRequest.NOPUT not in filters,
             deletes=WatchCreateRequest.NODELETE not in filters,
-            level=level,
+            consistency=level,
             timeout=math.inf if level == "wait" else None,
         )
-        return request._replace(result=None)  # etcd tells more of a key than Kvorum's events
+        return request._replace(parse=None)  # etcd tells more of a key than Kvorum's events
 
     def _wait(self) -> asyncio.Future[WithRevision[Any]]:
-        return self.waiting.clerk.call(op.with_revision(self._ask("wait")))
+        return self.waiting.clerk.submit(op.with_revision(self._ask("wait")))
 
     def _call(self, request: Request[Any]) -> asyncio.Future[WithRevision[Any]]:
-        return self._stream.service.clerk.call(op.with_revision(request))
+        return self._stream.service.clerk.submit(op.with_revision(request))
 
     async def _take(self, found: WithRevision[Any]) -> None:
         """Send what was not sent yet; two questions may have overlapped."""
@@ -404,5 +406,6 @@ def _event(
 
 
 def _key_value(key: bytes, record: tuple[Any, ...]) -> KeyValue:
-    create_revision, mod_revision, version, value, lease = record
+    create_revision, mod_revision, version, value, expiry = record
+    lease = max(0, expiry)
     return ranges.key_value(Item(key, value, version, create_revision, mod_revision, lease))

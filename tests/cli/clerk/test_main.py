@@ -88,7 +88,7 @@ def test_a_range_is_printed_line_by_line(run):
     code, told, _ = run("scan", "cli-range/", "--limit", "2", "--reverse")
     assert (code, told) == (DONE, b"cli-range/3\tv3\ncli-range/2\tv2\n")
     assert run("scan", "cli-range/", "--keys-only", "--limit", "1")[1] == b"cli-range/1\n"
-    _, told, _ = run("--json", "scan", "--first", "cli-range/3", "--last", "cli-range/4")
+    _, told, _ = run("--json", "scan", "--start", "cli-range/3", "--end", "cli-range/4")
     found = json.loads(told)
     assert (found["key"], found["value"], found["version"]) == ("cli-range/3", "v3", 1)
     assert found["create_revision"] == found["mod_revision"] > 1

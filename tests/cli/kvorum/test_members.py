@@ -9,7 +9,7 @@ import pytest
 from kvorum.actors.host.members_file import KnownMembers, read_members_file, write_members_file
 from kvorum.actors.net.keys import make_key
 from kvorum.cli.kvorum.screen import headline, status_object
-from kvorum.client.status import Answer, Leadership
+from kvorum.client.status import Leadership, NodeReport
 from kvorum.cluster import safety
 from kvorum.cluster.data_directory import membership_lock
 from kvorum.cluster.members import MembersPoller, MembersSnapshot
@@ -136,7 +136,7 @@ def test_cluster_starts_without_its_learners(sandbox):
 def test_status_shows_the_membership_of_raft_not_of_the_config():
     reported = listed(INITIAL[0]), listed(INITIAL[1], "learner"), listed(NODE4)
     nodes = tuple(
-        NodeView(address, None, 1, Answer(status, 0.0, None, reported))
+        NodeView(address, None, 1, NodeReport(status, 0.0, None, reported))
         for address, status in zip(INITIAL, snapshot(3, 1, 2, 3).statuses.values(), strict=True)
     )
     view = ClusterView("kvorum", Leadership("node1", 1), nodes)

@@ -10,7 +10,7 @@ from kvorum.cli.kvorum.trends import (
     samples_by_node,
     sparkline,
 )
-from kvorum.client.status import Answer
+from kvorum.client.status import NodeReport
 from kvorum.messages.client import Status
 
 LEADER = Status(1, "kvorum", 2, "node2", "leader", 2, 3, 9, 9, 9, 0, 5, 4711)
@@ -41,7 +41,7 @@ def test_values_are_abbreviated():
 
 def test_lag_of_a_dead_node_comes_from_the_leader():
     counters = {"behind_1": 0, "behind_3": 70, "memory_bytes": 5}
-    answers = {1: Answer(FOLLOWER, 0.0, 4.0), 2: Answer(LEADER, 0.0, None, (), counters)}
+    answers = {1: NodeReport(FOLLOWER, 0.0, 4.0), 2: NodeReport(LEADER, 0.0, None, (), counters)}
 
     assert samples_by_node(answers) == {
         1: {"writes/s": 4.0, "lag": 0},

@@ -49,7 +49,7 @@ def test_a_backup_is_of_one_revision_while_clients_write(make_cluster, tmp_path,
         assert [space[2:] for space in restored.spaces()] == [space[2:] for space in clerk.spaces()]
         assert restored.revision > clerk.revision
         with pytest.raises(Compacted):
-            restored.changes(after=clerk.revision)
+            restored.call(op.changes(after=clerk.revision))
     capsys.readouterr()
     assert run("inspect", new, tmp_path, "--json") == 0
     assert json.loads(capsys.readouterr().out)["leased"] == 1
@@ -133,7 +133,7 @@ def fill(clerk):
     """Some pages of keys."""
     with clerk.pipeline() as pipeline:
         for number in range(KEYS):
-            pipeline.put(f"key{number:05}", f"value {number}")
+            pipeline.submit(op.put(f"key{number:05}", f"value {number}"))
 
 
 @contextmanager

@@ -46,13 +46,13 @@ def test_watchers_hear_every_event_once_and_in_order(make_cluster):
             cluster.start(node)
             cluster.cut_off(cluster.leader())
             go_on()
-            clerk.compact(writer.revision - WRITES)
+            clerk.admin.compact(writer.revision - WRITES)
             cluster.heal()
 
         slow = watchers[0]
         slow.is_reading.clear()
         go_on(without=slow)
-        clerk.compact(writer.revision)
+        clerk.admin.compact(writer.revision)
         last = max(status.commit_index for status in cluster.statuses().values())
         until(
             lambda: all(status.applied_index >= last for status in cluster.statuses().values()),

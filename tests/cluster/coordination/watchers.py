@@ -7,8 +7,8 @@ from itertools import count, cycle, islice
 from typing import Any, Self
 
 from kvorum import Clerk, Compacted, Event, KvorumError, op
-from kvorum.kv.client.op import Request, WatchResponse, range_of
-from kvorum.kv.client.watch import Watching
+from kvorum.kv.client.op import Request, WatchResponse, key_range
+from kvorum.kv.client.watch import WatchLoop
 from kvorum.kv.commands import encode
 from kvorum.messages.client import WAIT, ReadRequest, ReadResponse
 from kvorum.messages.errors import ErrorCode
@@ -81,8 +81,8 @@ class Watcher(Repeated):
             self.revision = answer.revision
 
     def _begin(self, after: int) -> None:
-        self.reports.append(WatchReport(*range_of(PREFIX), after, **self._options))
-        self._watching = Watching(PREFIX, after=after, **self._options)
+        self.reports.append(WatchReport(*key_range(PREFIX), after, **self._options))
+        self._watching = WatchLoop(PREFIX, after=after, **self._options)
         self.revision = after
 
 
@@ -112,7 +112,9 @@ class Writer(Repeated):
             before = self._last.get(key, Event(key, None, 0, 0, None))
             if value or before.value:
                 version = before.version + 1 if value else 0
-                self._last[key] = Event(key, value, self._clerk.revision, version, before.value)
+                revision = self._clerk.revision
+                created = (before.create_revision or revision) if value else 0
+                self._last[key] = Event(key, value, revision, version, before.item, created)
                 self.written.append(self._last[key])
 
     def __exit__(self, *given: object) -> None:

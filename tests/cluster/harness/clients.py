@@ -11,7 +11,7 @@ from itertools import pairwise
 from random import Random
 from typing import NamedTuple
 
-from kvorum import Clerk, KvorumError, NotApplied, OutcomeUnknown
+from kvorum import Clerk, KvorumError, NotApplied, OutcomeUnknown, op
 from kvorum.actors.net.keys import client_port_keys
 from kvorum.kv.client.op import Request
 from kvorum.kv.commands.command import Key, Value
@@ -63,7 +63,9 @@ class Client:
 
     def append_together(self, key: bytes, texts: Sequence[bytes]) -> None:
         """Append all texts at once to a key of this client; they take effect in this order."""
-        futures = [self._clerk.futures.append(key, text, self._timeout_s) for text in texts]
+        futures = [
+            self._clerk.submit(op.append(key, text, timeout=self._timeout_s)) for text in texts
+        ]
         attempts = self.attempts.setdefault(key, [])
         for text, future in zip(texts, futures, strict=True):
             error = future.exception()

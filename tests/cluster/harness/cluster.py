@@ -23,8 +23,8 @@ import yaml
 
 from kvorum.actors.net.curve import Encryption
 from kvorum.actors.net.keys import client_port_keys, make_key
-from kvorum.client.arguments import Target
-from kvorum.client.status import ask_all
+from kvorum.client import Target
+from kvorum.client.status import poll_once
 from kvorum.config import SECTION_BY_SETTING
 from kvorum.messages.client import Status
 from tests import ROOT
@@ -238,7 +238,7 @@ class Cluster:
         """The status of these nodes, or all, by id; without nodes that do not answer."""
         names = {self.nodes[at].name: at for at in (self.alive() if ids is None else ids)}
         endpoints = {name: self.nodes[at].endpoint for name, at in names.items()}
-        answers = ask_all(endpoints, ASK_S, self.target().encryption)
+        answers = poll_once(endpoints, ASK_S, self.target().encryption)
         return {names[name]: answer.status for name, answer in answers.items()}
 
     def leader(self, among: Iterable[int] | None = None, *, not_term: int = -1) -> int:

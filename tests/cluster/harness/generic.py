@@ -10,8 +10,8 @@ import shutil
 from random import Random
 from typing import Any
 
-from kvorum import Clerk
-from kvorum.client.status import ask_all, latest_members
+from kvorum import Clerk, op
+from kvorum.client.status import latest_members, poll_once
 from tests.cluster.conftest import MakeCluster
 from tests.cluster.harness.clients import (
     TIMEOUT_S,
@@ -47,13 +47,13 @@ class Changes:
     def voters(self) -> set[int]:
         """The nodes that vote, as the node knows that has applied most."""
         nodes = {node.name: node.endpoint for node in self._cluster.nodes.values()}
-        _, listed = latest_members(ask_all(nodes, TIMEOUT_S / 100).values())
+        _, listed = latest_members(poll_once(nodes, TIMEOUT_S / 100).values())
         return {member.node for member in listed if member.kind == "voter"}
 
     def ask_to_remove(self, *gone: int) -> None:
         """Say that these nodes do not belong to the cluster any more; they go on running."""
         with self._clerk() as clerk:
-            for asked in [clerk.futures.remove_member(at) for at in gone]:
+            for asked in [clerk.submit(op.remove_member(at)) for at in gone]:
                 asked.result()
 
     def remove(self, *gone: int) -> None:
@@ -66,7 +66,7 @@ class Changes:
         self._cluster.kill(at)
         shutil.rmtree(self._cluster.data(at))
         with self._clerk() as clerk:
-            clerk.set_member(at, "", "", "")  # it is where the configurations say
+            clerk.admin.set_member(at, "", "", "")  # it is where the configurations say
         self._cluster.start(at)
 
     def add(self, at: int) -> None:
@@ -77,10 +77,12 @@ class Changes:
     def lead(self, at: int) -> None:
         """Let this node lead; it cannot while it lags."""
         with self._clerk() as clerk:
-            until(lambda: self._cluster.leader() == at or clerk.lead(at) is None)
+            until(
+                lambda: self._cluster.leader() == at or not clerk.call(op.transfer_leadership(at))
+            )
 
     def _clerk(self) -> Clerk:
-        return Clerk(self._cluster.endpoints(), TIMEOUT_S)
+        return Clerk(self._cluster.endpoints(), timeout=TIMEOUT_S)
 
 
 def generic(

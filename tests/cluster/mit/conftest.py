@@ -2,10 +2,10 @@
 
 import pytest
 
-from kvorum.kv.client.server_choice import ServerChoice
+from kvorum.kv.client.session import ServerSelector
 
 
 @pytest.fixture(autouse=True)
 def clerks_learn_no_members(monkeypatch):
     """A clerk that is given only the minority would else find the majority, and be served."""
-    monkeypatch.setattr(ServerChoice, "learn", lambda *_: None)
+    monkeypatch.setattr(ServerSelector, "learn", lambda *_: None)

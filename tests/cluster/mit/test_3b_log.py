@@ -2,7 +2,7 @@
 
 import time
 
-from kvorum import Clerk
+from kvorum import Clerk, op
 from tests.cluster.harness.clients import (
     ACKNOWLEDGED,
     REFUSED,
@@ -119,8 +119,8 @@ def test_concurrent_starts_3b(make_cluster):
     put(cluster, b"warm", b"up")
     term = cluster.term()
     with Clerk(cluster.endpoints()) as one, Clerk(cluster.endpoints()) as two:
-        calls = [one.futures.append("log", b"%d " % number) for number in range(100, 105)]
-        calls += [two.futures.append("log", b"%d " % number) for number in range(105, 110)]
+        calls = [one.submit(op.append("log", b"%d " % number)) for number in range(100, 105)]
+        calls += [two.submit(op.append("log", b"%d " % number)) for number in range(105, 110)]
         for call in calls:
             call.result(timeout=30)
     value = get(cluster, b"log")
@@ -168,7 +168,7 @@ def test_backup_3b(make_cluster):
             lost.append("log", "lost ")  # opens its session
             cluster.partition({first, second}, everyone - {first, second})
             waiting = [
-                lost.futures.append("log", b"-%d " % at, timeout=SHORT_S) for at in range(50)
+                lost.submit(op.append("log", b"-%d " % at, timeout=SHORT_S)) for at in range(50)
             ]
             for number in range(50):
                 clerk.append("log", b"%d " % number, timeout=30)
@@ -204,7 +204,7 @@ def test_count_3b(make_cluster):
         term, began, before = cluster.term(), time.monotonic(), messages(cluster)
         with clerk.pipeline() as pipeline:
             for number in range(1000):
-                pipeline.append("log", f"{number} ")
+                pipeline.submit(op.append("log", f"{number} "))
     agreeing_s, agreed = time.monotonic() - began, messages(cluster) - before
     began, before = time.monotonic(), messages(cluster)
     until(lambda: messages(cluster) > before + 40)

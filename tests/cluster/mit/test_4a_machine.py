@@ -2,7 +2,7 @@
 
 import time
 
-from kvorum import Clerk
+from kvorum import Clerk, op
 from kvorum.messages.client import LINEARIZABLE, WriteResponse
 from tests.cluster.harness.clients import (
     ACKNOWLEDGED,
@@ -38,7 +38,7 @@ def test_concurrent_4a(make_cluster):
     """Increments of fifty threads at once, through one clerk, are each executed once."""
     cluster = make_cluster(3)
     with Clerk(cluster.endpoints()) as clerk:
-        calls = [clerk.futures.append("count", "+", timeout=30) for _ in range(50)]
+        calls = [clerk.submit(op.append("count", "+", timeout=30)) for _ in range(50)]
         for call in calls:
             call.result()
     assert_agreed(cluster, b"count", b"+" * 50)
@@ -100,8 +100,8 @@ def test_shutdown_4a(make_cluster):
         increment(clerk)
         cluster.partition()
         began = time.monotonic()
-        writes = [clerk.futures.append("count", "+", timeout=2.0) for _ in range(10)]
-        read = clerk.futures.get("count", timeout=2.0)
+        writes = [clerk.submit(op.append("count", "+", timeout=2.0)) for _ in range(10)]
+        read = clerk.submit(op.get("count", timeout=2.0))
         cluster.kill()
         assert all(fails(call.result) for call in writes)
         assert fails(read.result)

@@ -6,7 +6,7 @@ lab's versions are for, so the namesakes append: a write done twice or lost show
 
 import time
 
-from kvorum import Clerk
+from kvorum import Clerk, op
 from tests.cluster.harness.clients import (
     ACKNOWLEDGED,
     REFUSED,
@@ -67,7 +67,7 @@ def test_one_partition_4b(make_cluster):
         assert lost.put(b"1", b"15") in (REFUSED, UNKNOWN)
         assert lost.get(b"1") is None
         assert get(cluster, b"1", majority) == b"14"
-        waiting = clerk.futures.append(b"1", b"16", timeout=30)
+        waiting = clerk.submit(op.append(b"1", b"16", timeout=30))
         assert put(cluster, b"2", b"17", majority) == ACKNOWLEDGED
         assert not waiting.done()
         cluster.heal()

@@ -2,7 +2,7 @@
 
 import time
 
-from kvorum import Clerk
+from kvorum import Clerk, op
 from tests.cluster.harness.clients import assert_agreed
 from tests.cluster.harness.generic import SNAPSHOTS, assert_log_is_short, generic
 from tests.cluster.harness.lagging import INSTALLED, Writer, write_until_log_is_cut
@@ -40,7 +40,7 @@ def test_snapshot_size_4c(make_cluster):
             for _ in range(rounds):
                 with clerk.pipeline() as pipeline:
                     for number in range(200):
-                        pipeline.put(f"key{number % 2}", bytes(1000))
+                        pipeline.submit(op.put(f"key{number % 2}", bytes(1000)))
             assert_log_is_short(cluster)
             sizes.append([disk_bytes(cluster.data(at)) for at in cluster.ids])
     grown = [late - early for early, late in zip(*sizes, strict=True)]

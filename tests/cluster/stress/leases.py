@@ -71,7 +71,7 @@ def _measure(phase: str, clerk: Clerk, is_over: Callable[[], bool]) -> None:
             clerk.call(request)
             took_ms[name].append(1000 * (time.monotonic() - asked))
     seconds = time.monotonic() - began
-    term = max(status.term for status in clerk.status(TIMEOUT_S).values() if status)
+    term = max(status.term for status in clerk.admin.statuses(timeout=TIMEOUT_S).values() if status)
     told = [f"{name} p50 {median(ms):.1f} ms, max {max(ms):.0f} ms" for name, ms in took_ms.items()]
     print(f"{phase}: {seconds:.1f} s; {'; '.join(told)}; term {term}", flush=True)
 

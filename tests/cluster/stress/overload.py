@@ -70,7 +70,7 @@ class GreedyClients:
     """Clients that put without a pause, each over connections of its own."""
 
     def __init__(self, endpoints: list[str], clients: int) -> None:
-        self._clerks = [AsyncClerk(endpoints, TIMEOUT_S) for _ in range(clients)]
+        self._clerks = [AsyncClerk(endpoints, timeout=TIMEOUT_S) for _ in range(clients)]
         self._done = {LARGE: 0, SMALL: 0}
         self._failed = 0
 
@@ -97,7 +97,7 @@ class GreedyClients:
 def ask_little(endpoints: list[str], seconds: float) -> list[float]:
     """How long a modest client waits for each answer."""
     waits_s = []
-    with Clerk(endpoints, TIMEOUT_S) as clerk:
+    with Clerk(endpoints, timeout=TIMEOUT_S) as clerk:
         until = time.monotonic() + seconds
         while time.monotonic() < until:
             began = time.monotonic()

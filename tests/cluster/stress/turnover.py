@@ -39,7 +39,7 @@ class TurnoverLoad:
         self.written_at = [time.monotonic()]
         self.failure: Exception | None = None
         self._name = f"turnover/{number}"
-        self._clerk = Clerk(endpoint, TIMEOUT_S)
+        self._clerk = Clerk(endpoint, timeout=TIMEOUT_S)
         self._keys = self._clerk.space(space) if space else self._clerk
         self._is_over = Event()
         self._thread = Thread(target=self._run, daemon=True)

@@ -3,7 +3,7 @@
 from contextlib import suppress
 from pathlib import Path
 
-from kvorum.client.status import Answer, ask_all
+from kvorum.client.status import NodeReport, poll_once
 from kvorum.cluster.testing import Cluster
 
 GROWTH_BYTES_MAX = 512 << 20
@@ -49,8 +49,8 @@ class Witness:
             faults.append(f"a node has grown by {self.growth >> 20} MiB")
         return faults
 
-    def _ask(self) -> dict[str, Answer]:
-        return ask_all(self._endpoints, ANSWER_S)
+    def _ask(self) -> dict[str, NodeReport]:
+        return poll_once(self._endpoints, ANSWER_S)
 
 
 def _memory(pid: int) -> int:

@@ -95,5 +95,5 @@ def stale(cluster: Cluster, key: bytes, *ids: int) -> dict[int, bytes | None]:
     found: dict[int, bytes | None] = {}
     for at in ids:
         with Clerk([cluster.nodes[at].endpoint], timeout=30) as clerk:
-            found[at] = clerk.get(key, None, level="stale")
+            found[at] = clerk.get(key, None, consistency="stale")
     return found

@@ -33,7 +33,7 @@ def test_new_operations_work_when_all_nodes_are_upgraded(make_cluster):
         until(partial(follows, cluster, at), what=f"node{at} follows the leader")
         crowd.wait_for(20)
     with Clerk(cluster.endpoints(), timeout=30) as clerk:
-        clerk.call(op.lead(upgraded[0]))
+        clerk.call(op.transfer_leadership(upgraded[0]))
         until(lambda: cluster.leader() == upgraded[0], what="an upgraded node leads")
         assert not can_increment(clerk)
 

@@ -43,7 +43,7 @@ def assert_same(kvorum: list[str], etcd: list[str]) -> None:
         assert ours[shown] == theirs[shown], "\n".join(line[:SHOWN] for line in etcd[: place + 1])
 
 
-class Watching:
+class WatchLoop:
     """A stream of watches, and what each of them has told."""
 
     def __init__(self, connection: EtcdConnection) -> None:

@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from kvorum.gateways.etcd.protobuf import etcdserverpb_pb2 as pb
-from tests.etcd.same_answers.plays import Watching, assert_same, said
+from tests.etcd.same_answers.plays import WatchLoop, assert_same, said
 from tests.etcd.same_answers.requests import Step
 from tests.gateways.etcd.test_txn import IS_MISSING, delete, get, put, request
 
@@ -102,7 +102,7 @@ def test_rare_calls_have_the_answers_of_etcd(pair, name):
 def test_a_watch_can_begin_at_a_compaction_and_not_before(pair, start):
     """Elections and queues watch from the revision of their last read on."""
     create = pb.WatchCreateRequest(key=b"a", start_revision=start)
-    etcd, kvorum = both = [Watching(connection) for connection in pair]
+    etcd, kvorum = both = [WatchLoop(connection) for connection in pair]
 
     for one in both:
         one.play([SHORT_VALUES, SHORT_VALUES, compact(2), pb.WatchRequest(create_request=create)])

@@ -5,7 +5,7 @@ import os
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as some
 
-from tests.etcd.same_answers.plays import Watching, assert_same, said
+from tests.etcd.same_answers.plays import WatchLoop, assert_same, said
 from tests.etcd.same_answers.requests import CALLS, CHANGES, WATCH
 
 EXAMPLES = int(os.environ.get("SAME_ANSWERS", "150"))
@@ -32,7 +32,7 @@ def test_calls_have_the_answers_of_etcd(pair, steps):
 @given(some.lists(some.one_of(CHANGES, WATCH), min_size=1, max_size=12))
 def test_watches_tell_what_those_of_etcd_tell(pair, steps):
     """Each watch has the same events in the same order."""
-    both = [Watching(connection) for connection in pair]
+    both = [WatchLoop(connection) for connection in pair]
     for one in both:
         one.play(steps)
     etcd, kvorum = both

@@ -18,7 +18,7 @@ from kvorum.gateways.etcd.protobuf import etcdserverpb_pb2 as pb
 from kvorum.gateways.etcd.services import callers, tokens
 from kvorum.gateways.etcd.services.table import serving
 from kvorum.gateways.etcd.services.tokens import IDLE_S, Tokens
-from kvorum.kv.client.server_choice import Credentials
+from kvorum.kv.client.login import Credentials
 from kvorum.messages.access import operator_secret
 
 WRITE_A = authpb_pb2.Permission(permType=authpb_pb2.Permission.WRITE, key=b"a", range_end=b"b")

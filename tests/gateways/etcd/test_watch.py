@@ -16,9 +16,10 @@ from kvorum.gateways.etcd.protobuf.etcdserverpb_pb2 import (
     WatchRequest,
 )
 from kvorum.gateways.etcd.services.watch import ALL_WATCHES, WatchService
-from kvorum.kv.client.op import changes, compact
+from kvorum.kv.client.op import compact
 from kvorum.kv.commands import encode
 from kvorum.kv.commands.command import Rejected
+from kvorum.messages.client import WAIT
 from kvorum.sim.invariants.model import Model
 from tests.kv.requests import do, fill
 
@@ -37,20 +38,19 @@ class StoreClerk:
     def revision(self):
         return self.keys.revision
 
-    def changes(self):
-        return self.call(changes())
-
     def call(self, request):
         future = asyncio.get_running_loop().create_future()
-        if request.level != "wait":
+        if request.consistency != WAIT:
             try:
                 told = self.keys.execute(encode(request.command))
                 future.set_result(request.returns(told, self.keys.revision))
             except Rejected as rejected:
-                error = Compacted(b"", "that revision is forgotten")
+                error = Compacted("that revision is forgotten")
                 error.limit = rejected.limit
                 future.set_exception(error)
         return future
+
+    submit = call
 
     def another(self):
         return self
@@ -165,7 +165,7 @@ def test_a_cluster_without_a_leader_cancels_no_watch(keys, told, monkeypatch):
     """The stream fails instead: a client resumes its watches then, but never a cancelled one."""
 
     def fail(*_: object):
-        raise Unavailable(b"", "no leader answered in time")
+        raise Unavailable("no leader answered in time")
 
     fill(keys, {"a": "1"})
     monkeypatch.setattr(keys, "transitions", fail)

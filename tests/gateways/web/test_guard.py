@@ -70,7 +70,7 @@ def test_a_cluster_of_known_users_shows_no_keys_and_obeys_no_button(settings, pa
     """The page has no user: it must not become a way around their rights."""
 
     async def refuse(*_: object) -> None:
-        raise PermissionDenied(b"", "log in first")
+        raise PermissionDenied("log in first")
 
     monkeypatch.setattr(AsyncClerk, "call", refuse)
     supervised = settings._replace(supervisor=lambda *_: None)
@@ -82,7 +82,7 @@ def test_no_button_harms_a_cluster_that_does_not_answer(settings, page, monkeypa
     """It may serve only users, and be busy."""
 
     async def fail(*_: object) -> None:
-        raise KvorumError(b"", "nobody answers")
+        raise KvorumError("nobody answers")
 
     monkeypatch.setattr(AsyncClerk, "call", fail)
     supervised = settings._replace(supervisor=lambda *_: None)

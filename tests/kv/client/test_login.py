@@ -1,10 +1,10 @@
-"""A clerk that is asked who it is (kv/client/server_choice.py)."""
+"""A clerk that is asked who it is (kv/client/login.py)."""
 
 from random import Random
 
+from kvorum.kv.client.login import Credentials
 from kvorum.kv.client.outcomes import Failed, Ok
 from kvorum.kv.client.router import Router
-from kvorum.kv.client.server_choice import Credentials
 from kvorum.messages.access import password_secret
 from kvorum.messages.client import (
     ErrorResponse,

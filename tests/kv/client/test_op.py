@@ -15,7 +15,7 @@ COMPARES = [
     (op.value("a") == "x", Compare(0, 0, b"a", b"a\0", b"x")),
     (op.version("a") != 3, Compare(1, 1, b"a", b"a\0", 3)),
     (op.create_revision(prefix="a") < 3, Compare(2, 2, b"a", b"b", 3)),
-    (op.mod_revision(first="a", last="c") > 3, Compare(3, 3, b"a", b"c", 3)),
+    (op.mod_revision(start="a", end="c") > 3, Compare(3, 3, b"a", b"c", 3)),
     (op.value("a") > b"x", Compare(0, 3, b"a", b"a\0", b"x")),
     (op.exists("a"), Compare(1, 3, b"a", b"a\0", 0)),
     (op.missing(prefix="a"), Compare(1, 0, b"a", b"b", 0)),
@@ -31,10 +31,11 @@ def test_a_compare_reads_as_what_it_means(written, meant):
 
 def test_a_compare_of_different_things_is_refused():
     """Before it is sent."""
-    for compare in (lambda: op.value("a") == 1, lambda: op.version("a") > "1"):
-        with pytest.raises(TypeError, match="all else with a number"):
-            compare()
-    with pytest.raises(ValueError, match="a key is empty"):
+    with pytest.raises(TypeError, match="expected bytes or str"):
+        op.bind(op.txn([op.value("a") == 1]), b"", op.BYTES)
+    with pytest.raises(TypeError, match="with an int"):
+        _ = op.version("a") > "1"
+    with pytest.raises(ValueError, match="must not be empty"):
         op.exists("")
 
 
@@ -57,7 +58,7 @@ def test_every_operation_can_be_a_part_of_a_transaction():
     """Also those that are read page by page, and transactions."""
     parts: list[Request[Any]] = [
         *(op.put("a", "1"), op.append("a", "1"), op.increment("a"), op.delete("a")),
-        *(op.delete_range("a"), op.create("a", "1"), op.compare_and_set("a", None, "1")),
+        *(op.delete_prefix("a"), op.create("a", "1"), op.compare_and_set("a", None, "1")),
         *(op.get("a"), op.lookup("a"), op.page(), op.sort(), op.compact(1), op.txn()),
     ]
     inspector = Validator(SizeLimits())

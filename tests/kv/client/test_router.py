@@ -5,10 +5,10 @@ from random import Random
 import pytest
 
 from kvorum.kv.client.op import changes
-from kvorum.kv.client.outcomes import NEVER, Failed, Ok, Settled, Unknown
-from kvorum.kv.client.read_calls import ReadCall
-from kvorum.kv.client.router import MEMBERS_S, WATCH_LOST_S, Router
-from kvorum.kv.client.writing import ACKNOWLEDGE_S, SESSION_BITS
+from kvorum.kv.client.outcomes import NEVER, Completion, Failed, Ok, Unknown
+from kvorum.kv.client.reads import ReadCall
+from kvorum.kv.client.router import Router
+from kvorum.kv.client.session import ACKNOWLEDGE_S, MEMBERS_S, SESSION_BITS, WATCH_LOST_S
 from kvorum.kv.commands import encode
 from kvorum.kv.commands.command import Key, Value
 from kvorum.kv.commands.get import Get
@@ -36,7 +36,7 @@ from kvorum.messages.client import (
     WriteResponse,
 )
 from kvorum.messages.errors import ErrorCode
-from tests.kv.client.clerk_world import World, check
+from tests.kv.client.simulation import World, check
 
 
 @pytest.mark.parametrize("seed", range(60))
@@ -98,7 +98,7 @@ class Talk:
     def __init__(self, endpoints: tuple[str, ...] = ("a", "b", "c"), seed: int = 1) -> None:
         self.now = 0.0
         self.router = Router(endpoints, Random(seed), self.now)
-        self.settled: list[Settled] = []
+        self.settled: list[Completion] = []
         self.session = 0
 
     def asks(self, after_s: float = 0.0) -> list[tuple[str, ClientRequest]]:
@@ -469,7 +469,7 @@ def test_a_full_disk_at_the_first_write():
 
 
 @pytest.mark.parametrize(
-    ("reason", "why"),
+    ("reason", "code"),
     [(ErrorCode.TOO_LARGE, ErrorCode.TOO_LARGE), (ErrorCode.UNSUPPORTED, ErrorCode.UNSUPPORTED)],
 )
 def test_an_operation_that_is_refused_for_good_does_not_hold_up_the_others(reason, code):
@@ -526,7 +526,7 @@ def test_an_older_state_is_asked_for_again_elsewhere():
     asked, question = talk.question()
     talk.hears(asked, ReadResponse(question.request_id, 49, 0, (b"old",)))
 
-    assert talk.router.older_answers == 1
+    assert talk.router.session().stale_responses == 1
     elsewhere, again = talk.asks(0.02)[-1]
     assert isinstance(again, ReadRequest)
     assert elsewhere != asked and again.request_id != question.request_id
@@ -591,8 +591,8 @@ def test_what_no_server_takes_ends_at_once_and_alone():
     """C1: it is not done; calls beside it leave as if it had not been made."""
     talk = Talk()
     leader = talk.open()
-    talk.router.write("no amount", (4, b"k", "5"), 5.0)
-    talk.router.read(LINEARIZABLE, ReadCall("no revision", (64, b"k", -1), 5.0))
+    talk.router.write("no amount", (4, b"k", "5", 0, None), 5.0)
+    talk.router.read(LINEARIZABLE, ReadCall("no revision", (20, b"k", -1, None), 5.0))
     talk.put("k")
 
     assert talk.asks_whom() == [(leader, WriteRequest)]

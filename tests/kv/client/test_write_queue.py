@@ -2,14 +2,14 @@
 
 import pytest
 
-from kvorum.kv.client.op import create, delete_range, previous, put
+from kvorum.kv.client.op import create, delete_prefix, previous, put
 from kvorum.kv.client.outcomes import NEVER, Failed, Ok, Unknown
 from kvorum.kv.client.write_queue import (
-    FRAME_BYTES_MAX,
-    NOTHING,
-    SENT_MAX,
+    NOOP,
+    REQUEST_BYTES,
+    TRANSMISSIONS_MAX,
     Bounds,
-    RefusedWrites,
+    Refusal,
     WriteQueue,
 )
 from kvorum.kv.commands import LARGE_RESULTS_MAX, encode
@@ -46,7 +46,7 @@ def queue_of(count: int, value: bytes = b"v", **bounds: int) -> WriteQueue:
 def sizes(queue: WriteQueue, endpoint: str = "a", window: int = WINDOW) -> list[tuple[int, int]]:
     """The first number and the count of operations of each frame that may be sent."""
     return [
-        (frame.first_sequence, len(frame.operations)) for frame in queue.frames(endpoint, window)
+        (frame.first_sequence, len(frame.operations)) for frame in queue.requests(endpoint, window)
     ]
 
 
@@ -63,7 +63,7 @@ def test_all_that_waits_leaves_in_one_frame():
 def test_frames_are_bounded():
     """By operations, by bytes, and by the window; one large operation has a frame of its own."""
     assert sizes(queue_of(OPERATIONS_MAX + 1)) == [(1, OPERATIONS_MAX), (OPERATIONS_MAX + 1, 1)]
-    assert sizes(queue_of(3, bytes(FRAME_BYTES_MAX))) == [(1, 1), (2, 1), (3, 1)]
+    assert sizes(queue_of(3, bytes(REQUEST_BYTES))) == [(1, 1), (2, 1), (3, 1)]
     assert sizes(queue_of(3, bytes(1000), window_bytes=2500)) == [(1, 2)]
     assert sizes(queue_of(3, bytes(1000), window_bytes=10)) == [(1, 1)]
     assert sizes(queue_of(9), window=4) == [(1, 4)]
@@ -74,11 +74,11 @@ def test_one_answer_settles_all_before_it():
     queue = queue_of(5)
     sizes(queue, window=3)
 
-    assert queue.on_wrote(2, executed(2)) == [(1, Ok(1, 1)), (2, Ok(2, 2))]
+    assert queue.on_executed(2, executed(2)) == [(1, Ok(1, 1)), (2, Ok(2, 2))]
     assert sizes(queue, window=3) == [(4, 2)]
-    assert queue.on_wrote(2, executed(2)) == []
-    assert queue.on_wrote(5, executed(5)) == [(3, Ok(3, 3)), (4, Ok(4, 4)), (5, Ok(5, 5))]
-    assert (queue.live, queue.on_way) == (0, 0)
+    assert queue.on_executed(2, executed(2)) == []
+    assert queue.on_executed(5, executed(5)) == [(3, Ok(3, 3)), (4, Ok(4, 4)), (5, Ok(5, 5))]
+    assert (queue.pending, queue.in_flight) == (0, 0)
 
 
 def test_each_call_gets_the_result_of_its_own_operation():
@@ -91,8 +91,8 @@ def test_each_call_gets_the_result_of_its_own_operation():
         BatchResult(6, 14, (Result(14, ErrorCode.OK, True), Result(14, ErrorCode.OK, False))),
     )
 
-    assert queue.on_wrote(1, told[:1]) == [(1, Ok(11, 11))]
-    assert queue.on_wrote(6, told) == [
+    assert queue.on_executed(1, told[:1]) == [(1, Ok(11, 11))]
+    assert queue.on_executed(6, told) == [
         (2, Ok(12, 12)),
         (3, Failed(ErrorCode.TOO_LARGE, 99)),
         (4, Ok(13, 13)),
@@ -106,27 +106,27 @@ def test_without_its_result_no_call_ends():
     queue = queue_of(3)
     sizes(queue)
 
-    assert queue.on_wrote(3, executed(2)) == []
-    assert queue.on_wrote(3, ()) == []
-    assert queue.on_wrote(3, (BatchResult(3, 3, (Result(3, ErrorCode.OK, None),)),)) == []
-    assert queue.live == 3
+    assert queue.on_executed(3, executed(2)) == []
+    assert queue.on_executed(3, ()) == []
+    assert queue.on_executed(3, (BatchResult(3, 3, (Result(3, ErrorCode.OK, None),)),)) == []
+    assert queue.pending == 3
 
 
 def test_results_that_have_arrived_are_acknowledged():
     """With the next writes, or by itself where none are waited for."""
     queue = queue_of(3)
     sizes(queue, window=2)
-    queue.on_wrote(2, executed(2))
+    queue.on_executed(2, executed(2))
     assert not queue.has_unacknowledged, "the next writes will tell"
 
-    (writes,) = queue.frames("a", WINDOW)
+    (writes,) = queue.requests("a", WINDOW)
     assert (writes.first_sequence, writes.acknowledged_below) == (3, 3)
-    queue.on_wrote(3, with_results(3))
+    queue.on_executed(3, with_results(3))
     assert queue.has_unacknowledged
 
     assert queue.acknowledgement() == WriteRequest(7, 3, 4, ())
     assert queue.has_unacknowledged, "until a server confirms it"
-    queue.on_wrote(3, ())
+    queue.on_executed(3, ())
     assert not queue.has_unacknowledged
 
 
@@ -134,7 +134,7 @@ def test_results_that_take_no_room_need_no_acknowledgement():
     """Else each lone put would cost a second entry in the log."""
     queue = queue_of(1)
     sizes(queue)
-    queue.on_wrote(1, executed(1))
+    queue.on_executed(1, executed(1))
 
     assert not queue.has_unacknowledged
 
@@ -143,7 +143,7 @@ def test_a_refused_acknowledgement_is_no_refusal_of_the_next_write():
     """C1: that one may be executed already, and its caller would be told that it is not."""
     queue = queue_of(1)
     sizes(queue)
-    queue.on_wrote(1, with_results(1))
+    queue.on_executed(1, with_results(1))
     acknowledgement = queue.acknowledgement()
     queue.submit(2, append(b"next"), 9.0)
     sizes(queue)
@@ -151,7 +151,7 @@ def test_a_refused_acknowledgement_is_no_refusal_of_the_next_write():
     refusal = queue.on_refused("a", acknowledgement.first_sequence, is_certain=True)
 
     assert refusal.cleared == []
-    assert queue.give_up_all(ErrorCode.DISK_FULL) == [(2, Unknown(ErrorCode.DISK_FULL))]
+    assert queue.abandon_all(ErrorCode.DISK_FULL) == [(2, Unknown(ErrorCode.DISK_FULL))]
 
 
 def with_results(through):
@@ -164,7 +164,7 @@ def test_an_answer_to_what_was_never_sent_is_no_answer():
     queue = queue_of(3)
     sizes(queue, window=1)
 
-    assert queue.on_wrote(3, executed(3)) == [(1, Ok(1, 1))]
+    assert queue.on_executed(3, executed(3)) == [(1, Ok(1, 1))]
     assert sizes(queue) == [(2, 2)]
 
 
@@ -177,7 +177,7 @@ def test_what_was_never_sent_is_not_done():
     assert queue.expire(1.0, ErrorCode.UNAVAILABLE) == [(1, Failed(ErrorCode.UNAVAILABLE))]
     assert queue.due == 2.0
     assert sizes(queue) == [(1, 1)]
-    assert queue.on_wrote(1, executed(1)) == [(2, Ok(1, 1))]
+    assert queue.on_executed(1, executed(1)) == [(2, Ok(1, 1))]
     assert queue.expire(2.0, ErrorCode.UNAVAILABLE) == []
     assert queue.due == NEVER
 
@@ -189,10 +189,10 @@ def test_what_was_sent_is_unknown_and_does_nothing_later():
 
     assert queue.expire(1.0, ErrorCode.UNAVAILABLE) == [(1, Unknown(ErrorCode.UNAVAILABLE))]
     queue.resend()
-    (frame,) = queue.frames("b", WINDOW)
+    (frame,) = queue.requests("b", WINDOW)
     assert frame.first_sequence == 1
-    assert frame.operations[0] == NOTHING != frame.operations[1]
-    assert queue.on_wrote(2, executed(2)) == [(2, Ok(2, 2))]
+    assert frame.operations[0] == NOOP != frame.operations[1]
+    assert queue.on_executed(2, executed(2)) == [(2, Ok(2, 2))]
 
 
 def test_a_refusal_of_the_only_transmission_clears_it():
@@ -201,7 +201,7 @@ def test_a_refusal_of_the_only_transmission_clears_it():
     sizes(queue)
 
     assert [call.token for call in queue.on_refused("a", 1, is_certain=True).cleared] == [1, 2]
-    assert queue.give_up_all(ErrorCode.DISK_FULL) == [
+    assert queue.abandon_all(ErrorCode.DISK_FULL) == [
         (1, Failed(ErrorCode.DISK_FULL)),
         (2, Failed(ErrorCode.DISK_FULL)),
     ]
@@ -216,7 +216,7 @@ def test_a_refusal_of_one_of_two_transmissions_clears_nothing(endpoint):
     sizes(queue, endpoint)
     queue.on_refused("a", 1, is_certain=True)
 
-    assert queue.give_up_all(ErrorCode.OVERLOADED) == [(1, Unknown(ErrorCode.OVERLOADED))]
+    assert queue.abandon_all(ErrorCode.OVERLOADED) == [(1, Unknown(ErrorCode.OVERLOADED))]
 
 
 def test_a_refusal_of_a_transmission_that_is_answered_in_part_clears_nothing():
@@ -226,38 +226,38 @@ def test_a_refusal_of_a_transmission_that_is_answered_in_part_clears_nothing():
     queue.submit(2, append(), 2.0)
     queue.resend()
     assert sizes(queue) == [(1, 2)]
-    queue.on_wrote(1, executed(1))
+    queue.on_executed(1, executed(1))
 
     assert queue.on_refused("a", 1, is_certain=True).cleared == []
-    assert queue.give_up_all(ErrorCode.OVERLOADED) == [(2, Unknown(ErrorCode.OVERLOADED))]
+    assert queue.abandon_all(ErrorCode.OVERLOADED) == [(2, Unknown(ErrorCode.OVERLOADED))]
 
 
-def test_a_refusal_is_news_only_of_what_was_sent_last():
+def test_a_refusal_is_latest_only_of_what_was_sent_last():
     """Each transmission is refused once, and the oldest first; what is lost is not waited for."""
     queue = queue_of(1)
     sizes(queue)
-    queue.send_all_again()
+    queue.resend_all()
     sizes(queue)
-    news = [queue.on_refused("a", 1, is_certain=False).is_news for _ in range(3)]
+    news = [queue.on_refused("a", 1, is_certain=False).is_latest for _ in range(3)]
     assert news == [False, True, False]
 
     for _ in range(2):
-        queue.send_all_again()
+        queue.resend_all()
         queue.write_off("a")
         sizes(queue)
-    assert queue.on_refused("a", 1, is_certain=False).is_news
-    assert not queue.on_refused("b", 1, is_certain=False).is_news
+    assert queue.on_refused("a", 1, is_certain=False).is_latest
+    assert not queue.on_refused("b", 1, is_certain=False).is_latest
 
 
 def test_transmissions_remembered_are_bounded():
     """Where nobody answers for long; a refusal that may be of a forgotten one clears nothing."""
     queue = queue_of(1)
-    for _ in range(SENT_MAX + 5):
+    for _ in range(TRANSMISSIONS_MAX + 5):
         queue.resend()
         sizes(queue)
 
-    assert len(queue._transmissions) == SENT_MAX
-    assert queue.on_refused("a", 1, is_certain=True) == RefusedWrites([], is_news=True)
+    assert len(queue._transmissions) == TRANSMISSIONS_MAX
+    assert queue.on_refused("a", 1, is_certain=True) == Refusal([], is_latest=True)
 
 
 def test_another_session_begins_anew():
@@ -266,7 +266,7 @@ def test_another_session_begins_anew():
     sizes(queue, window=1)
 
     assert queue.restart(8, ErrorCode.SESSION_EXPIRED) == [(1, Unknown(ErrorCode.SESSION_EXPIRED))]
-    (frame,) = queue.frames("a", WINDOW)
+    (frame,) = queue.requests("a", WINDOW)
     assert (frame.session, frame.first_sequence, frame.acknowledged_below) == (8, 1, 1)
     assert len(frame.operations) == 2
 
@@ -278,9 +278,9 @@ def test_at_the_bounds_no_more_is_taken():
     queue = queue_of(2, bytes(9), bytes_max=100)
     assert not queue.submit(3, append(bytes(9)), 3.0)
     sizes(queue)
-    queue.on_wrote(1, executed(1))
+    queue.on_executed(1, executed(1))
     assert queue.submit(3, append(bytes(9)), 3.0)
-    queue.give_up_all(ErrorCode.CLOSED)
+    queue.abandon_all(ErrorCode.CLOSED)
     assert queue._bytes == approximate_size(
         append(bytes(9))
     )  # number 2 was sent and keeps its place
@@ -299,7 +299,7 @@ def test_from_a_number_on_is_sent_again():
 def test_a_heavy_operation_travels_alone():
     """K6: servers refuse it beside others; the order of all stays as it was."""
     queue = queue_of(0)
-    heavy = encode(delete_range(prefix="k").command)
+    heavy = encode(delete_prefix("k").command)
     for number, operation in enumerate([append(), append(), heavy, heavy, append()]):
         queue.submit(number, operation, 1.0)
 

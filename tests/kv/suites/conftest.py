@@ -1,4 +1,4 @@
-"""A clerk whose cluster is the brain of one node: no socket, thread or disk is between them."""
+"""A clerk connected directly to one in-memory server, without sockets, threads or disks."""
 
 from random import Random
 from typing import Any, TypeVar
@@ -6,11 +6,12 @@ from typing import Any, TypeVar
 import pytest
 
 from kvorum import Clerk
-from kvorum.actors.clerk.threaded import Waiter
-from kvorum.client.arguments import level_of
-from kvorum.kv.client.read_calls import ReadCall
+from kvorum.client.errors import make_error
+from kvorum.kv.client.op import Request
+from kvorum.kv.client.outcomes import Completion, Ok
+from kvorum.kv.client.reads import ReadCall
 from kvorum.kv.client.router import Router
-from kvorum.kv.commands import encode as encode_operation
+from kvorum.kv.commands import encode as encode_command
 from kvorum.kv.region.host import Limits
 from kvorum.messages.client_codec import decode_reply, encode
 from tests.kv.conftest import NODE_INFO, Node
@@ -18,6 +19,7 @@ from tests.kv.conftest import NODE_INFO, Node
 T = TypeVar("T")
 
 SERVER = NODE_INFO.endpoints[1]
+DEADLINE = 1_000
 LIMITS = Limits(
     key_bytes_max=500,
     value_bytes_max=1_048_576,
@@ -29,55 +31,42 @@ LIMITS = Limits(
 )
 
 
-class DirectLoop:
-    """In the place of a ClerkLoop: frames go from the clerk's brain to the node's and back."""
+class DirectTransport:
+    """Passes messages between a router and a server until each call completes."""
 
     def __init__(self) -> None:
+        self.router = Router([SERVER], Random(1), 0)
         self._node = Node(limits=LIMITS)
-        self._router = Router([SERVER], Random(1), 0)
         self._now = 0.0
 
-    @property
-    def revision(self) -> int:
-        return self._router.revision
-
-    def check_may_wait(self) -> None:
-        """It always may: there are no other threads."""
-
-    def submit(self, waiter: Waiter[T]) -> Waiter[T]:
-        request = waiter.request
-        operation = encode_operation(request.command)
-        if request.level is None:
-            self._router.write(waiter, operation, 1_000)
+    def call(self, request: Request[T]) -> T:
+        operation = encode_command(request.command)
+        if request.consistency is None:
+            self.router.write(request, operation, DEADLINE)
         else:
-            self._router.read(level_of(request.level), ReadCall(waiter, operation, 1_000))
-        return waiter
+            self.router.read(request.consistency, ReadCall(request, operation, DEADLINE))
+        while not (completed := self._exchange()):
+            pass
+        ((_, outcome),) = completed
+        if not isinstance(outcome, Ok):
+            raise make_error(outcome, request.command, self.router.limits)
+        result: T = request.returns(*outcome)
+        return result
 
-    def wait_for(self, waiter: Waiter[T]) -> T:
-        while not waiter.has_ended:
-            self._exchange()
-        return waiter.result()
-
-    def _exchange(self) -> None:
+    def _exchange(self) -> list[Completion]:
         self._now += 0.001
-        node, router = self._node, self._router
-        requests, settled = router.turn(self._now)
-        replies = node.run(b"clerk", *(request for _, request in requests))
+        node, router = self._node, self.router
+        messages, completed = router.turn(self._now)
+        replies = node.run(b"clerk", *(message for _, message in messages))
         replies += node.confirm_reads(node.machine.applied_index)
         for _, reply in replies:
             router.on_reply(SERVER, decode_reply(encode(reply)), self._now)
-        for waiter, outcome in settled + router.take_settled():
-            waiter.settle(outcome, router.limits)
-
-
-class DirectClerk(Clerk):
-    """A Clerk with that loop."""
-
-    def __init__(self) -> None:
-        self._loop: Any = DirectLoop()
+        return completed + router.take_completed()
 
 
 @pytest.fixture
 def clerk():
-    """A clerk of an empty store."""
-    return DirectClerk()
+    """A clerk for an empty store."""
+    clerk: Any = Clerk("127.0.0.1:1")
+    clerk._transport = DirectTransport()
+    return clerk

@@ -55,7 +55,7 @@ def test_v3_put_restart():
 def test_v3_compact_current_rev(clerk):
     """The latest revision can be read after everything before it was compacted."""
     fill(clerk, "aab")
-    clerk.compact(clerk.revision)
+    clerk.admin.compact(clerk.revision)
 
     assert names(clerk.scan(revision=clerk.revision)) == "ab"
     with pytest.raises(Compacted):
@@ -73,7 +73,7 @@ def test_v3_txn_too_many_ops(clerk, where):
         "nested": {"then": [op.txn(then=many)]},
     }
 
-    with pytest.raises(TooLarge, match=f"at most .* {LIST_LENGTH_MAX} operations"):
+    with pytest.raises(TooLarge, match=f"the limit is .* {LIST_LENGTH_MAX} operations"):
         clerk.txn(**parts[where])
     assert clerk.revision == 0  # no server was asked
 
@@ -84,7 +84,7 @@ def test_v3_txn_duplicate_keys(clerk):
     item = clerk.lookup("foo")
     assert (item.value, item.version) == (b"23", 1)
 
-    done = clerk.txn(then=[op.put("foo", "4"), op.delete_range("f"), op.get("foo", None)])
+    done = clerk.txn(then=[op.put("foo", "4"), op.delete_prefix("f"), op.get("foo", None)])
     assert done.results[1:] == [1, None]
 
 
@@ -92,7 +92,7 @@ def test_v3_txn_revision(clerk):
     """A transaction makes a revision if it changes something, however much, and else none."""
     made = clerk.put("foo", "bar")
 
-    for nothing in (op.get("foo"), op.delete("none"), op.delete_range("none")):
+    for nothing in (op.get("foo"), op.delete("none"), op.delete_prefix("none")):
         clerk.txn(then=[nothing])
         assert clerk.revision == made
     clerk.txn(then=[op.put("a", "1"), op.put("b", "2")])
@@ -118,8 +118,8 @@ def test_v3_txn_range_compare(clerk):
 
     for holds in (
         op.value(prefix="/a/") == "x",
-        op.value(first="/a/", last="/b") == "x",
-        op.value(first="/a/1") > "w",
+        op.value(start="/a/", end="/b") == "x",
+        op.value(start="/a/1") > "w",
         op.create_revision(prefix="/a/") < 4,
         op.version(prefix="/c/") == 0,
         op.missing(prefix="/c/"),
@@ -127,7 +127,7 @@ def test_v3_txn_range_compare(clerk):
     ):
         assert clerk.txn(when=[holds]).succeeded, holds
     for fails in (
-        op.value(first="/a/") == "x",
+        op.value(start="/a/") == "x",
         op.create_revision(prefix="/a/") < 3,
         op.value(prefix="/c/") != "x",
         op.exists(prefix="/c/"),
@@ -164,7 +164,7 @@ def test_v3_delete_range(clerk, first, last, deleted):
     fill(clerk, "abc")
     before = clerk.revision
 
-    assert clerk.delete_range(first=first, last=last) == len(deleted)
+    assert clerk.delete_range(start=first, end=last) == len(deleted)
     assert names(clerk.scan()) == "".join(key for key in "abc" if key not in deleted)
     assert clerk.revision == before + bool(deleted)
 
@@ -172,7 +172,7 @@ def test_v3_delete_range(clerk, first, last, deleted):
 def test_v3_txn_invalid_range(clerk):
     """If a range asks for a revision that cannot be read, nothing of its transaction is done."""
     fill(clerk, "aaa")
-    clerk.compact(clerk.revision - 1)
+    clerk.admin.compact(clerk.revision - 1)
 
     for revision, error in ((1, Compacted), (clerk.revision + 2, FutureRevision)):
         with pytest.raises(error):
@@ -182,7 +182,7 @@ def test_v3_txn_invalid_range(clerk):
 
 def test_v3_too_large_request(clerk):
     """A value beyond the limit is refused, and the error names the limit."""
-    with pytest.raises(TooLarge, match="at most 1048576 bytes"):
+    with pytest.raises(TooLarge, match="the limit is 1048576 bytes"):
         clerk.put("foo", bytes(1_048_577))
 
 
@@ -193,7 +193,7 @@ def test_v3_large_requests(clerk, beyond):
 
     for write in (lambda: clerk.put("a", value), lambda: clerk.txn(then=[op.put("b", value)])):
         if beyond:
-            with pytest.raises(TooLarge, match="the value is larger"):
+            with pytest.raises(TooLarge, match="the value is too large"):
                 write()
         else:
             write()
@@ -207,8 +207,8 @@ def test_v3_range_request(clerk):
     versions = {item.key.decode(): item.version for item in clerk.scan()}
 
     assert versions == {"a": 2, "b": 2, "c": 2, "d": 1}
-    assert names(clerk.scan(first="b", last="d")) == "bc"
-    assert names(clerk.scan(first="b", reverse=True, limit=2)) == "dc"
+    assert names(clerk.scan(start="b", end="d")) == "bc"
+    assert names(clerk.scan(start="b", reverse=True, limit=2)) == "dc"
     assert names(clerk.scan(min_create_revision=3, max_create_revision=4)) == "ab"
     assert names(clerk.scan(max_mod_revision=6)) == "cd"
     assert names(clerk.scan(max_create_revision=4, min_mod_revision=7, limit=1)) == "a"
@@ -222,7 +222,7 @@ def test_v3_range_request(clerk):
 
 def test_v3_range_stream_count(clerk, monkeypatch):
     """A scan in several pages has as many keys as are counted."""
-    monkeypatch.setattr("kvorum.kv.client.dialogues.PAGE_KEYS", 3)
+    monkeypatch.setattr("kvorum.kv.client.op.PAGE_KEYS", 3)
     fill(clerk, "abcdefgh")
 
     assert len(list(clerk.scan())) == clerk.count() == 8
@@ -231,12 +231,12 @@ def test_v3_range_stream_count(clerk, monkeypatch):
 
 def test_v3_range_stream_partial_then_compacted(clerk, monkeypatch):
     """A scan whose revision is compacted between two pages ends with that error."""
-    monkeypatch.setattr("kvorum.kv.client.dialogues.PAGE_KEYS", 1)
+    monkeypatch.setattr("kvorum.kv.client.op.PAGE_KEYS", 1)
     fill(clerk, "abc")
     items = clerk.scan()
     assert next(items).key == b"a"
     fill(clerk, "d")
-    clerk.compact(clerk.revision)
+    clerk.admin.compact(clerk.revision)
 
     with pytest.raises(Compacted):
         list(items)  # b may be there already: a clerk asks for one page ahead
@@ -244,7 +244,7 @@ def test_v3_range_stream_partial_then_compacted(clerk, monkeypatch):
 
 def test_v3_range_stream_write_between_chunks(clerk, monkeypatch):
     """A scan has nothing that was written after its first page."""
-    monkeypatch.setattr("kvorum.kv.client.dialogues.PAGE_KEYS", 1)
+    monkeypatch.setattr("kvorum.kv.client.op.PAGE_KEYS", 1)
     fill(clerk, "ac")
     items = clerk.scan()
     found = [next(items)]

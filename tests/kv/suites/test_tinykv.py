@@ -1,5 +1,7 @@
 """TinyKV's tests of scans: RawScan of server_test.go, and KvScan of commands4c_test.go."""
 
+from typing import Any
+
 import pytest
 
 from kvorum import Clerk
@@ -15,14 +17,14 @@ def filled(clerk: Clerk):
     return clerk
 
 
-def values_of(clerk: Clerk, *given: object, **named: object) -> dict[bytes, bytes]:
+def values_of(clerk: Clerk, *args: Any, **kwargs: Any) -> dict[bytes, bytes]:  # noqa: ANN401
     """What a scan finds, in its order."""
-    return {item.key: item.value for item in clerk.scan(*given, **named)}
+    return {item.key: item.value for item in clerk.scan(*args, **kwargs)}
 
 
 def test_raw_scan_1(filled):
     """A scan begins with its first key, ends at its limit, and is in the order of the keys."""
-    assert values_of(filled, first="b", limit=2) == {b"b": b"2", b"c": b"3"}
+    assert values_of(filled, start="b", limit=2) == {b"b": b"2", b"c": b"3"}
     assert list(values_of(filled)) == sorted(ABC)
 
 
@@ -43,7 +45,7 @@ def test_raw_scan_after_raw_delete_1(filled):
 
 def test_iter_with_raw_delete_1(filled, monkeypatch):
     """An iterator goes on behind a key that is deleted, and still has it if it began before."""
-    monkeypatch.setattr("kvorum.kv.client.dialogues.PAGE_KEYS", 1)
+    monkeypatch.setattr("kvorum.kv.client.op.PAGE_KEYS", 1)
     items = filled.scan()
     assert next(items).key == b"a"
     filled.delete("b")
@@ -54,7 +56,7 @@ def test_iter_with_raw_delete_1(filled, monkeypatch):
 
 def test_scan_empty_4c(clerk):
     """A scan of nothing finds nothing, also from a key on."""
-    assert values_of(clerk) == values_of(clerk, first="a") == {}
+    assert values_of(clerk) == values_of(clerk, start="a") == {}
 
 
 def test_scan_limit_zero_4c(filled):

@@ -64,8 +64,8 @@ def write_flushed_data(clerk: Clerk) -> None:
     clerk.create_space("dropped")
     clerk.drop_space("dropped")
     clerk.put("held", "for an hour", lease=clerk.call(op.grant(3_600)))
-    clerk.set_member(9, "node9", "host9:1", "host9:2")
-    clerk.remove_member(8)
+    clerk.admin.set_member(9, "node9", "host9:1", "host9:2")
+    clerk.admin.remove_member(8)
 
 
 def write_unflushed_data(clerk: Clerk) -> None:
@@ -75,7 +75,7 @@ def write_unflushed_data(clerk: Clerk) -> None:
     clerk.put("large", b"large" * 20_000)
     clerk.create_space("late")
     clerk.space("late").put("key", "value")
-    clerk.delete_range(first="l", last="long")
+    clerk.delete_range("l", "long")
 
 
 if __name__ == "__main__":

@@ -12,7 +12,6 @@ import pytest
 from kvorum import Clerk, Cluster, PermissionDenied
 from kvorum.cli.files import atomic_output
 from kvorum.cli.kvorum import main as launcher
-from kvorum.client.users import Users
 from kvorum.cluster.testing import LAUNCHER
 
 
@@ -48,7 +47,7 @@ def kvorum(cluster, *words: str, typed: tuple[str, ...] = ()) -> str:
     return output.decode()
 
 
-def test_only_users_are_served_once_access_is_limited(cluster, tmp_path):
+def test_only_users_are_served_once_access_is_auth_enabled(cluster, tmp_path):
     """A role is given, a key is changed without a pause, and nobody locks the operator out."""
     key, newer = tmp_path / "ann.key", tmp_path / "newer.key"
     with cluster.clerk() as anybody:
@@ -97,7 +96,7 @@ def test_no_user_is_added_whose_secret_nobody_has(cluster, tmp_path, capsys, mon
 def test_there_is_no_administrator_of_a_prefix(cluster):
     """It would administrate everything."""
     with cluster.clerk() as clerk, pytest.raises(ValueError, match="everything"):
-        Users(clerk).allow("shop", "admin", prefix="shop/")
+        clerk.admin.grant_permission("shop", "admin", prefix="shop/")
 
 
 def test_other_users_of_the_machine_read_no_values(cluster, tmp_path):
@@ -119,6 +118,6 @@ def test_a_printed_target_shows_no_password(cluster):
 def test_to_look_at_the_users_leaves_a_new_cluster_empty():
     """A backup is restored only into an empty one."""
     with Cluster(1) as new, new.clerk() as clerk:
-        users = Users(clerk)
-        assert (users.users(), users.roles(), users.is_limited()) == ([], {}, False)
+        users = clerk.admin
+        assert (users.users(), users.roles(), users.is_auth_enabled()) == ([], {}, False)
         assert not clerk.spaces()

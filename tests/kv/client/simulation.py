@@ -9,8 +9,8 @@ from collections.abc import Callable
 from random import Random
 from typing import Any, NamedTuple, cast
 
-from kvorum.kv.client.outcomes import Failed, Ok, Outcome, Settled
-from kvorum.kv.client.read_calls import ReadCall
+from kvorum.kv.client.outcomes import Completion, Failed, Ok, Outcome
+from kvorum.kv.client.reads import ReadCall
 from kvorum.kv.client.router import Router
 from kvorum.kv.commands import FEATURE_LEVEL
 from kvorum.kv.commands import encode as encode_operation
@@ -272,7 +272,7 @@ class World:
             server.on_raft(DiskSpace(has_space=True))
         self.group.change_leader(self.random.choice(NODES))
 
-    def settle(self, settled: list[Settled]) -> None:
+    def settle(self, settled: list[Completion]) -> None:
         """Note what became of calls."""
         for token, outcome in settled:
             assert isinstance(token, Token)

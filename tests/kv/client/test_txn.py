@@ -1,12 +1,11 @@
-"""kv/client/draft.py: a transaction reads one state, sees its own writes, may be overtaken."""
+"""kv/client/txn.py: a transaction reads one state, sees its own writes, may be overtaken."""
 
 from typing import Any, TypeVar
 
 import pytest
 
-from kvorum.kv.client.dialogues import Dialogue
-from kvorum.kv.client.draft import Draft
 from kvorum.kv.client.op import Request, compact, create_space, delete, get, in_space, put
+from kvorum.kv.client.txn import Steps, TxnBuffer
 from kvorum.kv.commands.command import Key, Rejected, Signed, Value
 from kvorum.kv.commands.delete import Delete
 from kvorum.kv.commands.increment import Increment
@@ -19,12 +18,12 @@ T = TypeVar("T")
 
 
 @pytest.fixture
-def draft() -> Draft:
+def draft() -> TxnBuffer:
     """One that has read and written nothing."""
-    return Draft(timeout=None)
+    return TxnBuffer(timeout=None)
 
 
-def ask(keys: Model, dialogue: Dialogue[T], questions: int | None = None) -> T:
+def ask(keys: Model, dialogue: Steps[T], questions: int | None = None) -> T:
     """Answer all that it asks the cluster, which must be so many questions, if that is told."""
     asked = 0
     try:
@@ -41,12 +40,12 @@ def ask(keys: Model, dialogue: Dialogue[T], questions: int | None = None) -> T:
 def test_a_transaction_reads_one_state(keys, draft):
     """That of its first read, whatever others write meanwhile."""
     fill(keys, {"a": "1", "b": "1"})
-    assert ask(keys, draft.get("a", None)) == b"1"
+    assert ask(keys, draft.get(b"a")) == b"1"
     fill(keys, {"a": "2", "b": "2", "c": "2"})
 
-    assert ask(keys, draft.get("a", None), questions=0) == b"1"
-    assert ask(keys, draft.get("b", None)) == b"1"
-    assert ask(keys, draft.get("c", None)) is None
+    assert ask(keys, draft.get(b"a"), questions=0) == b"1"
+    assert ask(keys, draft.get(b"b")) == b"1"
+    assert ask(keys, draft.get(b"c")) is None
     assert ask(keys, draft.scan("", "", "")) == [(b"a", b"1"), (b"b", b"1")]
 
 
@@ -64,7 +63,7 @@ def test_a_transaction_sees_its_own_writes(keys, draft):
     ):
         draft.write(command)
 
-    found = {key: ask(keys, draft.get(key, None)) for key in ("a", "b", "n", "new", "x")}
+    found = {key: ask(keys, draft.get(key.encode())) for key in ("a", "b", "n", "new", "x")}
     assert found == {"a": b"23", "b": None, "n": b"7", "new": b"4", "x": b"1"}
     everything = [(b"a", b"23"), (b"n", b"7"), (b"new", b"4"), (b"x", b"1")]
     assert ask(keys, draft.scan(None, "a", "y")) == everything
@@ -80,7 +79,7 @@ def test_a_write_that_is_impossible_is_found_by_reading(keys, draft):
     draft.write(Increment(Key(b"a"), Signed(1)))
 
     with pytest.raises(Rejected) as rejected:
-        ask(keys, draft.get("a", None))
+        ask(keys, draft.get(b"a"))
 
     assert rejected.value.code == ErrorCode.NOT_A_NUMBER
 
@@ -88,7 +87,7 @@ def test_a_write_that_is_impossible_is_found_by_reading(keys, draft):
 def test_without_writes_nothing_is_sent_at_the_end(keys, draft):
     """What was read was true at one moment, so it cannot be overtaken."""
     fill(keys, {"a": "1"})
-    ask(keys, draft.get("a", None))
+    ask(keys, draft.get(b"a"))
     fill(keys, {"a": "2"})
 
     assert ask(keys, draft.commit(), questions=0)
@@ -110,7 +109,7 @@ def test_a_transaction_whose_reads_have_changed_writes_nothing(keys, draft, name
     """It would be based on what is not true any more."""
     fill(keys, {"a": "1", "r/1": "1"})
     for key in ("a", "missing"):
-        ask(keys, draft.get(key, None))
+        ask(keys, draft.get(key.encode()))
     ask(keys, draft.scan("r/", "", ""))
     draft.write(Put(Key(b"result"), Value(b"1")))
     for request in CONFLICTS[name]:
@@ -124,7 +123,7 @@ def test_what_was_not_read_may_change(keys, draft):
     """Also a key that is only written; one that is missing again is as it was read."""
     fill(keys, {"a": "1", "only written": "1"})
     for key in ("a", "missing"):
-        ask(keys, draft.get(key, None))
+        ask(keys, draft.get(key.encode()))
     ask(keys, draft.scan("r/", "", ""))
     draft.write(Append(Key(b"only written"), Value(b"3")))
     fill(keys, {"only written": "2", "other": "2", "r": "2", "missing": "2"})
@@ -139,10 +138,10 @@ def test_a_transaction_that_takes_too_long_hears_that_its_state_is_forgotten(key
     fill(keys, {"a": "1", "b": "1"})
     ask(keys, draft.scan("a", "", ""))
     draft.write(Put(Key(b"result"), Value(b"1")))
-    fill(keys, {"c": "1"})
-    do(keys, compact(4))
+    fill(keys, {"c": "1", "d": "1"})
+    do(keys, compact(5))
 
-    for dialogue in (draft.get("b", None), draft.commit()):
+    for dialogue in (draft.get(b"b"), draft.commit()):
         with pytest.raises(Rejected) as rejected:
             ask(keys, dialogue)
         assert rejected.value.code == ErrorCode.COMPACTED
@@ -152,14 +151,14 @@ def test_a_transaction_reaches_into_spaces(keys, draft):
     """It is overtaken there as anywhere else."""
     do(keys, create_space("jobs"))
     do(keys, in_space(b"jobs", put("a", "1")))
-    other = Draft(timeout=None)
+    other = TxnBuffer(timeout=None)
     for each in (draft, other):
-        assert ask(keys, each.get("a", None, b"jobs")) == b"1"
-        assert ask(keys, each.get("a", None)) is None
+        assert ask(keys, each.get(b"a", b"jobs")) == b"1"
+        assert ask(keys, each.get(b"a")) is None
         assert ask(keys, each.scan("", "", "", b"jobs")) == [(b"a", b"1")]
         each.write(Put(Key(b"a"), Value(b"2")), b"jobs")
         each.write(Put(Key(b"a"), Value(b"home")))
-        assert ask(keys, each.get("a", None, b"jobs")) == b"2"
+        assert ask(keys, each.get(b"a", b"jobs")) == b"2"
 
     assert ask(keys, draft.commit())
     assert not ask(keys, other.commit())

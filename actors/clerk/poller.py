@@ -1,0 +1,227 @@
+"""Non-blocking status polling, for callers that run their own loop, such as the supervisor."""
+
+import math
+import select
+import time
+from collections.abc import Callable, Iterable, Mapping
+from functools import partial
+from types import MappingProxyType
+from typing import Any, NamedTuple
+
+from ...kv.client import op
+from ...kv.client.admin import NodeRequest
+from ...kv.client.outcomes import NEVER, Completion, Ok, Outcome
+from ...kv.commands import encode
+from ...messages.client import (
+    LINEARIZABLE,
+    ClientRequest,
+    Counters,
+    CountersRequest,
+    ListedMember,
+    Login,
+    MemberList,
+    MembersRequest,
+    ReadRequest,
+    ReadResponse,
+    Status,
+    StatusRequest,
+)
+from ..net.curve import WITHOUT_KEY, Encryption
+from .connections import RECONNECT_S, Connections, Target
+
+STALE_S = RECONNECT_S
+"""A node whose latest status is older than this counts as down."""
+
+COUNTERS_INTERVAL_S = 1.0
+"""Counters are polled less often, because they cost a node more than its status."""
+
+SMOOTHING = 0.3
+"""The weight of the latest interval in the write rate."""
+
+_ANY_READ = (encode(op.get("-").command),)
+
+
+class NodeReport(NamedTuple):
+    """What is known about a node from its latest responses."""
+
+    status: Status
+    received_at: float
+    writes_per_s: float | None  # None in the first report of a process
+    members: tuple[ListedMember, ...] = ()  # empty while the node is bootstrapping
+    counters: Mapping[str, int] = MappingProxyType({})
+
+
+class StatusPoller:
+    """Polls nodes for their status, and keeps the latest report of each.
+
+    Args:
+        endpoints: The nodes' client addresses, by name.
+        interval_s: How often to poll each node.
+        encryption: How to connect.
+        operator_secret: Lets `has_majority` work when authentication is enabled.
+        with_counters: Whether reports include the nodes' counters.
+
+    Raises:
+        NoPublicKey: An endpoint requires encryption, and the public key is unknown.
+    """
+
+    def __init__(
+        self,
+        endpoints: Mapping[str, str],
+        interval_s: float,
+        encryption: Encryption = WITHOUT_KEY,
+        operator_secret: bytes = b"",
+        *,
+        with_counters: bool = False,
+    ) -> None:
+        self._interval_s = interval_s
+        self._encryption = encryption
+        self._operator_secret = operator_secret
+        self._with_counters = with_counters
+        self._nodes: dict[str, _PolledNode] = {}
+        self.set_endpoints(endpoints)
+        poll = self._poll = select.poll()
+        self._connections = Connections(
+            Target([], None, encryption),
+            lambda descriptor: poll.register(descriptor, select.POLLIN),
+            poll.unregister,
+            diagnose=False,
+        )
+        self._is_closed = False
+
+    def set_endpoints(self, endpoints: Mapping[str, str]) -> None:
+        """Replace the set of nodes. Reports are kept for those whose address is unchanged."""
+        for endpoint in endpoints.values():
+            self._encryption.check(endpoint)
+        old, self._nodes = self._nodes, {}
+        for name, endpoint in endpoints.items():
+            is_known = name in old and old[name].endpoint == endpoint
+            self._nodes[name] = old.pop(name) if is_known else _PolledNode(endpoint)
+        for endpoint in {node.endpoint for node in old.values()} - set(endpoints.values()):
+            self._connections.router.forget_node(endpoint)
+            self._connections.disconnect(endpoint)
+
+    def turn(self, wait_s: float = 0) -> None:
+        """Poll the nodes that are due, and receive responses, waiting up to `wait_s` for one."""
+        deadline = time.monotonic() + wait_s
+        for node in self._nodes.values():
+            self._poll_if_due(node)
+        while not self._exchange() and (now := time.monotonic()) < deadline:
+            until = min(deadline, self._connections.due())
+            self._poll.poll(max(0, math.ceil((until - now) * 1000)))
+
+    def report(self, name: str) -> NodeReport | None:
+        """Return a node's latest report, or None if it has not responded recently."""
+        report = self._nodes[name].report
+        return report if report and time.monotonic() - report.received_at < STALE_S else None
+
+    def reports(self) -> dict[str, NodeReport]:
+        """Return the reports of all nodes that have responded recently, by name."""
+        return {name: report for name in self._nodes if (report := self.report(name))}
+
+    def has_majority(self, name: str) -> bool:
+        """Return whether a node has served a linearizable read, which needs a majority.
+
+        The first call only sends the read, so call it again after a turn.
+        """
+        node = self._nodes[name]
+        if not node.has_served_read and "read" not in node.in_flight:
+            if secret := self._operator_secret.hex():
+                self._send(node, "login", partial(Login, user="", secret=secret))
+            self._send(node, "read", lambda number: ReadRequest(number, LINEARIZABLE, _ANY_READ))
+        return node.has_served_read
+
+    def close(self) -> None:
+        """Close all connections."""
+        if not self._is_closed:
+            self._is_closed = True
+            self._connections.close()
+
+    def _poll_if_due(self, node: "_PolledNode") -> None:
+        now = time.monotonic()
+        if "status" in node.in_flight or now - node.polled_at < self._interval_s:
+            return
+        wants_counters = self._with_counters and now - node.counted_at >= COUNTERS_INTERVAL_S
+        node.on_poll(now, with_counters=wants_counters)
+        self._send(node, "members", MembersRequest)
+        if wants_counters:
+            self._send(node, "counters", CountersRequest)
+        self._send(node, "status", StatusRequest)  # last, so that its report includes the others
+
+    def _send(self, node: "_PolledNode", kind: str, build: Callable[[int], ClientRequest]) -> None:
+        node.in_flight.add(kind)
+        request: NodeRequest[Any] = NodeRequest(node.endpoint, build)
+        self._connections.router.request((node, kind), request, time.monotonic() + STALE_S)
+
+    def _exchange(self) -> bool:
+        """Send and receive without blocking. Return whether any request has completed."""
+        connections = self._connections
+        completed: list[Completion] = connections.receive(None)
+        needs_turn = True
+        while needs_turn:
+            completed += connections.step()
+            connections.flush()
+            needs_turn = connections.recheck()
+        for (node, kind), outcome in completed:
+            node.on_outcome(kind, outcome)
+        return bool(completed)
+
+
+class _PolledNode:
+    def __init__(self, endpoint: str) -> None:
+        self.endpoint = endpoint
+        self.report: NodeReport | None = None
+        self.in_flight: set[str] = set()
+        self.polled_at = self.counted_at = -NEVER
+        self.has_served_read = False
+        self._members: tuple[ListedMember, ...] = ()
+        self._counters: Mapping[str, int] = {}
+
+    def on_poll(self, now: float, *, with_counters: bool) -> None:
+        self.polled_at = now
+        if with_counters:
+            self.counted_at = now
+
+    def on_outcome(self, kind: str, outcome: Outcome) -> None:
+        self.in_flight.discard(kind)
+        response = outcome.value if isinstance(outcome, Ok) else None
+        if isinstance(response, ReadResponse):
+            self.has_served_read = True
+        elif isinstance(response, MemberList):
+            self._members = response.members
+        elif isinstance(response, Counters):
+            self._counters = dict(response.counters)
+            self.report = self.report and self.report._replace(counters=self._counters)
+        elif isinstance(response, Status):
+            now = time.monotonic()
+            rate = _write_rate(response, self.report, now)
+            self.report = NodeReport(response, now, rate, self._members, self._counters)
+
+
+def _write_rate(status: Status, previous: NodeReport | None, now: float) -> float | None:
+    if previous is None or previous.status.pid != status.pid or now <= previous.received_at:
+        return None
+    latest = max(0, status.writes - previous.status.writes) / (now - previous.received_at)
+    rate = latest if previous.writes_per_s is None else previous.writes_per_s
+    return rate + SMOOTHING * (latest - rate)
+
+
+def poll_once(
+    endpoints: Mapping[str, str], timeout_s: float, encryption: Encryption = WITHOUT_KEY
+) -> dict[str, NodeReport]:
+    """Return the reports of the nodes that respond within the timeout, by name."""
+    interval_s = timeout_s / 4
+    poller = StatusPoller(endpoints, interval_s, encryption)
+    deadline = time.monotonic() + timeout_s
+    try:
+        while len(poller.reports()) < len(endpoints) and time.monotonic() < deadline:
+            poller.turn(wait_s=interval_s)
+        return poller.reports()
+    finally:
+        poller.close()
+
+
+def latest_members(reports: Iterable[NodeReport]) -> tuple[int, tuple[ListedMember, ...]]:
+    """Return the applied index and the member list of the most up-to-date node."""
+    lists = [(report.status.applied_index, report.members) for report in reports if report.members]
+    return max(lists, key=lambda entry: entry[0], default=(0, ()))

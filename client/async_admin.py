@@ -1,0 +1,511 @@
+"""Cluster administration: node status, membership, maintenance, users and roles."""
+
+from collections.abc import Awaitable, Callable, Iterable
+from contextlib import suppress
+from functools import partial
+from typing import Any, TypeVar
+
+from ..actors.clerk.aio import AsyncTransport
+from ..actors.clerk.connections import Target
+from ..kv.client import op
+from ..kv.client.admin import NodeRequest
+from ..kv.client.op import Request, Text
+from ..messages.access import (
+    AUTH_ENABLED,
+    ROLE_PREFIX,
+    SECRETS_MAX,
+    USER_PREFIX,
+    USERS,
+    Permission,
+    User,
+    decode_role,
+    decode_user,
+    digest_of,
+    encode_role,
+    encode_user,
+    password_secret,
+)
+from ..messages.client import (
+    ClientList,
+    ClientRequest,
+    ClientsRequest,
+    Counters,
+    CountersRequest,
+    ListedMember,
+    Login,
+    MemberList,
+    MembersRequest,
+    RaftView,
+    RaftViewRequest,
+    Samples,
+    SamplesRequest,
+    Status,
+    StatusRequest,
+    TraceRow,
+)
+from ..messages.meta import Alarm
+from .auth import Access, UserInfo, fingerprint_of, make_permission, new_salt, new_secret
+from .errors import ClerkClosed, NoSuchSpace, NotApplied
+from .status import leadership
+
+T = TypeVar("T")
+
+STATUS_TIMEOUT_S = 1.0
+
+Node = str | int
+"""A node's client address as host:port, its name, or its ID."""
+
+Permissions = tuple[Permission, ...]
+
+
+class AsyncAdmin:
+    """The administrative API, available as `clerk.admin`.
+
+    Monitoring calls go to one specific node. They need neither a leader nor, except for `clients`,
+    a login, and they raise `Unavailable` if the node does not respond. A node that is still
+    bootstrapping responds only to `status`. Identify a node by its client address (`host:port`), or
+    by its name or ID, which costs an extra round of status requests.
+
+    When authentication is enabled, all changes require the `admin` permission. A client that can
+    read the cluster key always has it, so the operator cannot be locked out.
+    """
+
+    def __init__(self, transport: AsyncTransport) -> None:
+        self._transport = transport
+
+    @property
+    def target(self) -> Target:
+        """The clerk's connection settings."""
+        return self._transport.target
+
+    def __repr__(self) -> str:
+        return f"<AsyncAdmin {','.join(self._transport.target.endpoints)}>"
+
+    # Monitoring
+
+    async def status(self, node: Node, *, timeout: float = STATUS_TIMEOUT_S) -> Status:
+        """Return a node's role, term and log indexes."""
+        status: Status = await self._request(node, StatusRequest, timeout)
+        return status
+
+    async def statuses(
+        self, endpoints: Iterable[str] | None = None, *, timeout: float = STATUS_TIMEOUT_S
+    ) -> dict[str, Status | None]:
+        """Request the status of several nodes at once.
+
+        Args:
+            endpoints: Client addresses. The default is every node that the clerk knows.
+            timeout: How long to wait for the slowest node.
+
+        Returns:
+            The status by address, or None for a node that did not respond.
+        """
+        router = self._transport.router
+        if endpoints is None:
+            endpoints = router.endpoints if router else self._transport.target.endpoints
+        calls = {
+            endpoint: self._transport.start(NodeRequest[Status](endpoint, StatusRequest, timeout))
+            for endpoint in endpoints
+        }
+        statuses: dict[str, Status | None] = dict.fromkeys(calls)
+        for endpoint, call in calls.items():
+            with suppress(NotApplied):
+                statuses[endpoint] = await self._transport.wait(call)
+        if self._transport.is_closed:
+            raise ClerkClosed("the client is closed")
+        return statuses
+
+    async def leader(self, *, timeout: float = STATUS_TIMEOUT_S) -> str | None:
+        """Return the leader's name, or None if no known node claims to lead the latest term."""
+        statuses = await self.statuses(timeout=timeout)
+        return leadership(filter(None, statuses.values())).leader
+
+    async def counters(self, node: Node, *, timeout: float = STATUS_TIMEOUT_S) -> dict[str, int]:
+        """Return a node's counters and gauges by name."""
+        response: Counters = await self._request(node, CountersRequest, timeout)
+        return dict(response.counters)
+
+    async def raft_view(
+        self, node: Node, *, after: int = 0, every: int = 1, timeout: float = STATUS_TIMEOUT_S
+    ) -> RaftView:
+        """Return a node's Raft state and recent messages, and enable tracing for a few seconds.
+
+        Args:
+            node: The node.
+            after: Return only trace rows with a later timestamp.
+            every: Trace one message for this many entries or read rounds.
+            timeout: How long to wait, in seconds.
+        """
+        build = partial(RaftViewRequest, after=after, every=every)
+        view: RaftView = await self._request(node, build, timeout)
+        return view
+
+    async def samples(
+        self, node: Node, *, timeout: float = STATUS_TIMEOUT_S
+    ) -> tuple[TraceRow, ...]:
+        """Return a node's metrics for each second of the last ten minutes."""
+        response: Samples = await self._request(node, SamplesRequest, timeout)
+        return response.rows
+
+    async def clients(self, node: Node, *, timeout: float = STATUS_TIMEOUT_S) -> ClientList:
+        """Return the most recently used sessions, and the ranges that are watched on a node."""
+        endpoint = await self._resolve(node, timeout)
+        if credentials := self._transport.target.credentials:
+            if not credentials.secret:
+                await self._call(op.spaces(timeout=timeout))  # derives the secret, if it is needed
+            router = self._transport.router
+            if secret := credentials.secret or (router and router.secret):
+                login = partial(Login, user=credentials.user, secret=secret.hex())
+                await self._request(endpoint, login, timeout)
+        clients: ClientList = await self._request(endpoint, ClientsRequest, timeout)
+        return clients
+
+    # Membership
+
+    async def members(
+        self, node: Node | None = None, *, timeout: float | None = None
+    ) -> list[ListedMember]:
+        """List the members of the cluster.
+
+        Args:
+            node: Return this node's own list unchanged. It includes removed members, lacks the
+                names of the initial members, and is available without a quorum.
+            timeout: How long to wait for each request, in seconds.
+        """
+        if node is not None:
+            response: MemberList = await self._request(node, MembersRequest, timeout)
+            return list(response.members)
+        await self._call(op.spaces(timeout=timeout))  # finds the leader
+        assert self._transport.router is not None
+        listed = await self.members(self._transport.router.session().endpoint, timeout=timeout)
+        members = [member for member in listed if member.kind != "removed"]
+        statuses = await self.statuses(one.client for one in members if one.client and not one.name)
+        names = {status.node: status.name for status in statuses.values() if status}
+        return [one._replace(name=one.name or names.get(one.node, "")) for one in members]
+
+    async def set_member(
+        self,
+        node: int,
+        name: str,
+        client: str,
+        peer: str,
+        *,
+        learner: bool = False,
+        timeout: float | None = None,
+    ) -> None:
+        """Add a node to the desired membership, or update it.
+
+        The leader applies the change in the background. Unlike `kvorum member add`, this does not
+        check that the cluster keeps its quorum.
+
+        Args:
+            node: The node's ID.
+            name: The node's name.
+            client: Its address for clients, as host:port.
+            peer: Its address for other nodes.
+            learner: Keep it a non-voting member instead of promoting it once it has caught up.
+            timeout: How long to wait, in seconds.
+        """
+        build = op.set_learner if learner else op.set_member
+        await self._call(build(node, name, client, peer, timeout=timeout))
+
+    async def remove_member(self, node: int, *, timeout: float | None = None) -> None:
+        """Remove a node from the desired membership, without checking for a quorum."""
+        await self._call(op.remove_member(node, timeout=timeout))
+
+    async def transfer_leadership(self, node: int = 0, *, timeout: float | None = None) -> None:
+        """Ask the leader to hand over to a node ID; by default to the most up-to-date voter.
+
+        It returns once the request is committed, which is before the transfer completes.
+        """
+        await self._call(op.transfer_leadership(node, timeout=timeout))
+
+    # Maintenance
+
+    async def compact(self, revision: int, *, timeout: float | None = None) -> None:
+        """Discard the history before a revision. The revision itself stays readable.
+
+        Raises:
+            Compacted: The history is already compacted that far.
+            FutureRevision: The store has not reached the revision.
+        """
+        await self._call(op.compact(revision, timeout=timeout))
+
+    async def raise_revision(self, revision: int, *, timeout: float | None = None) -> bool:
+        """Skip ahead to a revision and compact all history. Return False if it is not ahead."""
+        return await self._call(op.raise_revision(revision, timeout=timeout))
+
+    async def alarms(self, *, timeout: float | None = None) -> list[Alarm]:
+        """List the active alarms."""
+        return await self._call(op.alarms(timeout=timeout))
+
+    async def set_alarm(
+        self, kind: int, member: int = 0, *, active: bool, timeout: float | None = None
+    ) -> bool:
+        """Raise or disarm an alarm. Return False if it was already in that state.
+
+        While a NOSPACE alarm is active, writes that add data raise `QuotaExceeded`.
+        """
+        return await self._call(op.set_alarm(kind, member, active=active, timeout=timeout))
+
+    # Authentication. Users and roles are keys in a reserved space.
+
+    async def enable_auth(self) -> None:
+        """Require a login from every client, and enforce the permissions of its roles."""
+        await self._call(op.create_space(USERS))
+        await self._call_users(op.put(AUTH_ENABLED, b""))
+
+    async def disable_auth(self) -> None:
+        """Give every client full access. Users and roles are kept."""
+        with suppress(NoSuchSpace):
+            await self._call_users(op.delete(AUTH_ENABLED))
+
+    async def is_auth_enabled(self) -> bool:
+        """Return whether clients have to log in."""
+        with suppress(NoSuchSpace):
+            return await self._call_users(op.contains(AUTH_ENABLED))
+        return False
+
+    async def users(self) -> list[UserInfo]:
+        """List all users, sorted by name."""
+        users = []
+        for name, value in await self._list(USER_PREFIX):
+            _, digests, roles = decode_user(value)
+            names = [role.decode() for role in roles]
+            users.append(UserInfo(name, names, list(map(fingerprint_of, digests))))
+        return users
+
+    async def add_user(self, name: str, password: str = "", *, roles: Iterable[str] = ()) -> bytes:
+        """Add a user, and return its secret. Without a password, the secret is a random key.
+
+        Raises:
+            ValueError: The user already exists.
+        """
+        salt = new_salt()
+        secret = password_secret(password, salt) if password else new_secret()
+        user = User(salt, (digest_of(secret),), tuple(role.encode() for role in roles))
+        if not await self._create(_key(USER_PREFIX, name), encode_user(user)):
+            raise ValueError(f"user {name} already exists")
+        return secret
+
+    async def delete_user(self, name: str) -> None:
+        """Delete a user. Its open connections lose access at once.
+
+        Raises:
+            LookupError: The user does not exist. All methods that change a user raise it.
+        """
+        await self._update_user(name, lambda _: None)
+
+    async def set_password(self, name: str, password: str) -> None:
+        """Set a user's password, and revoke all of its keys."""
+
+        def update(user: User) -> User:
+            return user._replace(digests=(digest_of(password_secret(password, user.salt)),))
+
+        await self._update_user(name, update)
+
+    async def add_key(self, name: str) -> bytes:
+        """Give a user another random key, and return it. Earlier keys stay valid.
+
+        Raises:
+            ValueError: The user already has the maximum number of keys.
+        """
+        secret = new_secret()
+
+        def update(user: User) -> User:
+            if len(user.digests) >= SECRETS_MAX:
+                raise ValueError(f"user {name} already has {SECRETS_MAX} keys; revoke one first")
+            return user._replace(digests=(*user.digests, digest_of(secret)))
+
+        await self._update_user(name, update)
+        return secret
+
+    async def revoke_key(self, name: str, fingerprint: str) -> None:
+        """Revoke one of a user's keys. Connections that logged in with it lose access at once.
+
+        Raises:
+            LookupError: The user has no key with this fingerprint.
+        """
+
+        def update(user: User) -> User:
+            kept = tuple(each for each in user.digests if fingerprint_of(each) != fingerprint)
+            if kept == user.digests:
+                raise LookupError(f"user {name} has no key {fingerprint}")
+            return user._replace(digests=kept)
+
+        await self._update_user(name, update)
+
+    async def grant_role(self, name: str, role: str) -> None:
+        """Grant a role to a user. A role that does not exist yet allows nothing."""
+
+        def update(user: User) -> User:
+            return user._replace(roles=tuple(sorted({*user.roles, role.encode()})))
+
+        await self._update_user(name, update)
+
+    async def revoke_role(self, name: str, role: str) -> None:
+        """Revoke a role from a user, if the user has it."""
+
+        def update(user: User) -> User:
+            return user._replace(roles=tuple(each for each in user.roles if each != role.encode()))
+
+        await self._update_user(name, update)
+
+    async def roles(self) -> dict[str, Permissions]:
+        """Return the permissions of every role, by name."""
+        return {name: decode_role(value) for name, value in await self._list(ROLE_PREFIX)}
+
+    async def add_role(self, role: str) -> None:
+        """Add a role without any permissions.
+
+        Raises:
+            ValueError: The role already exists.
+        """
+        if not await self._create(_key(ROLE_PREFIX, role), encode_role(())):
+            raise ValueError(f"role {role} already exists")
+
+    async def delete_role(self, role: str) -> None:
+        """Delete a role, and revoke it from all users.
+
+        Raises:
+            LookupError: The role does not exist.
+        """
+        existed = False
+        with suppress(NoSuchSpace):
+            existed = await self._call_users(op.delete(_key(ROLE_PREFIX, role)))
+        if not existed:
+            raise LookupError(f"role {role} does not exist")
+        for user in await self.users():
+            if role in user.roles:
+                await self.revoke_role(user.name, role)
+
+    async def grant_permission(
+        self,
+        role: str,
+        access: Access,
+        prefix: Text | None = None,
+        *,
+        start: Text = b"",
+        end: Text = b"",
+        space: Text | None = None,
+    ) -> None:
+        """Allow a role to access a range of keys, creating the role if necessary.
+
+        Args:
+            role: The role's name.
+            access: "read", "write" or "admin". "admin" allows everything and takes no range.
+            prefix: The keys with this prefix. The default is all keys.
+            start: The start of an explicit range, inclusive.
+            end: Its end, exclusive.
+            space: The space; "" is the default space, and None means all spaces.
+        """
+        if access == "admin" and (prefix or start or end or space is not None):
+            raise ValueError(
+                "admin access covers everything and takes no range; grant read and write instead"
+            )
+        added = make_permission(access, prefix, start, end, space)
+        await self.update_role(role, lambda old: old if added in old else (*old, added))
+
+    async def revoke_permission(
+        self,
+        role: str,
+        access: Access,
+        prefix: Text | None = None,
+        *,
+        start: Text = b"",
+        end: Text = b"",
+        space: Text | None = None,
+    ) -> None:
+        """Revoke a permission that `grant_permission` granted with the same arguments.
+
+        Raises:
+            LookupError: The role has no such permission.
+        """
+        removed = make_permission(access, prefix, start, end, space)
+
+        def update(permissions: Permissions) -> Permissions:
+            if removed not in permissions:
+                raise LookupError(f"role {role} has no such permission")
+            return tuple(each for each in permissions if each != removed)
+
+        with suppress(NoSuchSpace):
+            return await self._update_role(role, update)
+        raise LookupError(f"role {role} does not exist")
+
+    async def update_role(self, role: str, update: Callable[[Permissions], Permissions]) -> None:
+        """Atomically replace a role's permissions with `update(permissions)`.
+
+        The role is created if necessary. After a conflict, `update` is called again.
+        """
+        await self._call(op.create_space(USERS))
+        await self._update_role(role, update)
+
+    def _call(self, request: Request[T]) -> Awaitable[T]:
+        return self._transport.call(request)
+
+    def _call_users(self, request: Request[T]) -> Awaitable[T]:
+        return self._transport.call(op.bind(request, USERS, op.BYTES))
+
+    async def _request(
+        self, node: Node, build: Callable[[int], ClientRequest], timeout: float | None
+    ) -> Any:  # noqa: ANN401 - the response to that request
+        endpoint = await self._resolve(node, timeout)
+        return await self._transport.call(NodeRequest[Any](endpoint, build, timeout))
+
+    async def _resolve(self, node: Node, timeout: float | None) -> str:
+        if isinstance(node, str) and ":" in node:
+            return node
+        statuses = await self.statuses(timeout=timeout or STATUS_TIMEOUT_S)
+        for endpoint, status in statuses.items():
+            if status and node in (status.name, status.node):
+                return endpoint
+        raise LookupError(f"none of {', '.join(statuses)} responded as node {node!r}")
+
+    async def _list(self, prefix: bytes) -> list[tuple[str, bytes]]:
+        paginator = op.Paginator(prefix)
+        items: list[op.Item] = []
+        with suppress(NoSuchSpace):
+            while (request := paginator.next()) is not None:
+                items += paginator.take(await self._call_users(request))
+        return [(one.key.removeprefix(prefix).decode(errors="replace"), one.value) for one in items]
+
+    async def _create(self, key: bytes, value: bytes) -> bool:
+        await self._call(op.create_space(USERS))
+        return await self._call_users(op.create(key, value))
+
+    async def _update_user(self, name: str, update: Callable[[User], User | None]) -> None:
+        missing = LookupError(f"user {name} does not exist")
+
+        def replace(value: bytes | None) -> bytes | None:
+            if value is None:
+                raise missing
+            user = update(decode_user(value))
+            return user and encode_user(user)
+
+        try:
+            await self._update(_key(USER_PREFIX, name), replace)
+        except NoSuchSpace:
+            raise missing from None
+
+    async def _update_role(self, role: str, update: Callable[[Permissions], Permissions]) -> None:
+        def replace(value: bytes | None) -> bytes:
+            return encode_role(update(() if value is None else decode_role(value)))
+
+        await self._update(_key(ROLE_PREFIX, role), replace)
+
+    async def _update(self, key: bytes, replace: Callable[[bytes | None], bytes | None]) -> None:
+        """Read, modify and write a key, retrying if another client changed it in between."""
+        while True:
+            item = await self._call_users(op.lookup(key))
+            value = replace(item.value if item else None)
+            write = op.delete(key) if value is None else op.put(key, value)
+            unchanged = op.mod_revision(key) == (item.mod_revision if item else 0)
+            result = await self._call_users(op.txn([unchanged], [write]))
+            if result.succeeded:
+                return
+
+
+def _key(prefix: bytes, name: str) -> bytes:
+    if not name:
+        raise ValueError("the name of a user or role must not be empty")
+    return prefix + name.encode()

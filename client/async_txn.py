@@ -1,0 +1,121 @@
+"""Interactive transactions: read, decide, and commit all writes or none."""
+
+from typing import Any, Generic, Self, TypeVar, overload
+
+from ..actors.clerk.aio import AsyncTransport
+from ..kv.client import op
+from ..kv.client.op import UNSET, Codec, Duration, Text, V
+from ..kv.client.outcomes import rejected
+from ..kv.client.txn import Steps, TxnBuffer
+from ..kv.commands.command import Rejected
+from ..kv.commands.validate import SizeLimits
+from .errors import Conflict, TransactionClosed, make_error
+
+T = TypeVar("T")
+
+
+class AsyncTransaction(Generic[V]):
+    """An optimistic transaction; see `AsyncClerk.transact` and `AsyncClerk.transaction`.
+
+    All reads see one revision, plus the transaction's own writes. Writes are buffered until the
+    commit, which succeeds only if nothing that was read has changed. Once it has been committed or
+    discarded, every method raises `TransactionClosed`.
+    """
+
+    def __init__(
+        self, transport: AsyncTransport, buffer: TxnBuffer, space: bytes, codec: Codec[V]
+    ) -> None:
+        self._transport = transport
+        self._buffer = buffer
+        self._space = space
+        self._codec = codec
+
+    def space(self, name: Text) -> "AsyncTransaction[V]":
+        """Return a view of this transaction on another space; "" is the default space."""
+        space = op.space_name(name) if name else b""
+        return AsyncTransaction(self._transport, self._buffer, space, self._codec)
+
+    @overload
+    async def get(self: "AsyncTransaction[bytes]", key: Text) -> bytes: ...
+    @overload
+    async def get(self: "AsyncTransaction[str]", key: Text) -> str: ...
+    @overload
+    async def get(self, key: Text) -> V | None: ...
+    @overload
+    async def get(self, key: Text, default: T) -> V | T: ...
+    async def get(self, key: Text, default: object = UNSET) -> object:
+        """Return a key's value. A missing key yields `default`, or the codec's empty value."""
+        encoded = op.encode_key(key)
+        value = await self._run(self._buffer.get(encoded, self._space))
+        if value is None:
+            return self._codec.empty if default is UNSET else default
+        return op.decode_value(self._codec, encoded, value)
+
+    async def scan(
+        self, prefix: Text | None = None, *, start: Text = b"", end: Text = b""
+    ) -> list[tuple[bytes, V]]:
+        """Return the keys and values with a prefix, or in `[start, end)`, in key order.
+
+        The commit fails if any key in the range changes, including a new one.
+        """
+        pairs = await self._run(self._buffer.scan(prefix, start, end, self._space))
+        return [(key, op.decode_value(self._codec, key, value)) for key, value in pairs]
+
+    def put(self, key: Text, value: V | Text, *, ttl: Duration | None = None) -> None:
+        """Set a key's value, optionally with a TTL."""
+        self._write(op.put(key, value, ttl=ttl))
+
+    def append(self, key: Text, value: Text) -> None:
+        """Append to a key's value. A missing key counts as empty."""
+        self._write(op.append(key, value))
+
+    def increment(self, key: Text, amount: int = 1) -> None:
+        """Add to a counter. A missing key counts as 0."""
+        self._write(op.increment(key, amount))
+
+    def delete(self, key: Text) -> None:
+        """Delete a key."""
+        self._write(op.delete(key))
+
+    async def commit(self) -> bool:
+        """Apply all writes atomically. Return False, and write nothing, on a conflict."""
+        return await self._run(self._buffer.commit())
+
+    async def __aenter__(self) -> Self:
+        self._check_open()
+        return self
+
+    async def __aexit__(self, error_type: type[BaseException] | None, *_: object) -> None:
+        if error_type is not None:
+            self._buffer.close()
+            return
+        if self._buffer.is_open:
+            await self.commit()
+        if self._buffer.committed is False:
+            raise Conflict("a key that the transaction read has changed; nothing was written")
+
+    def __repr__(self) -> str:
+        return f"<AsyncTransaction {'open' if self._buffer.is_open else 'closed'}>"
+
+    def _write(self, request: op.Request[Any]) -> None:
+        self._check_open()
+        command: Any = op.bind(request, b"", self._codec).command
+        self._buffer.write(command, self._space)
+
+    async def _run(self, steps: Steps[T]) -> T:
+        self._check_open()
+        try:
+            request = next(steps)
+            while True:
+                request = steps.send(await self._transport.call(request))
+        except StopIteration as end:
+            result: T = end.value
+            return result
+        except Rejected as error:
+            raise make_error(rejected(error.code, error.limit), None, SizeLimits()) from None
+
+    def _check_open(self) -> None:
+        if not self._buffer.is_open:
+            raise TransactionClosed(
+                "this transaction has already been committed or discarded; start a new one"
+            )

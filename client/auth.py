@@ -1,0 +1,45 @@
+"""The types and helpers behind the user and role methods of `clerk.admin`."""
+
+import secrets
+from typing import Literal, NamedTuple
+
+from ..kv.client.op import Text, key_range, to_bytes
+from ..messages.access import ADMIN, PASSWORD_BYTES, READ, SALT_DIGITS, WRITE, Permission
+
+SECRET_BYTES = PASSWORD_BYTES + 8
+"""A key is longer than a password's secret, which is how servers tell them apart."""
+
+FINGERPRINT_DIGITS = 12
+
+Access = Literal["read", "write", "admin"]
+
+ACCESS_BITS: dict[Access, int] = {"read": READ, "write": WRITE, "admin": ADMIN}
+
+
+class UserInfo(NamedTuple):
+    """A user's name and roles, and the fingerprints of its password and keys, oldest first."""
+
+    name: str
+    roles: list[str]
+    fingerprints: list[str]
+
+
+def new_salt() -> str:
+    return secrets.token_hex(SALT_DIGITS // 2)
+
+
+def new_secret() -> bytes:
+    return secrets.token_bytes(SECRET_BYTES)
+
+
+def fingerprint_of(digest: bytes) -> str:
+    return digest.hex()[:FINGERPRINT_DIGITS]
+
+
+def make_permission(
+    access: Access, prefix: Text | None, start: Text, end: Text, space: Text | None
+) -> Permission:
+    if access not in ACCESS_BITS:
+        raise ValueError(f"access must be 'read', 'write' or 'admin', not {access!r}")
+    name = None if space is None else to_bytes(space)
+    return Permission(ACCESS_BITS[access], name, *key_range(prefix, start, end))

@@ -1,0 +1,47 @@
+"""The built-in codecs."""
+
+import json
+from functools import partial
+from typing import Any
+
+import msgpack
+
+from ..kv.client.op import BYTES, Codec
+
+
+def _encode_text(value: str | bytes) -> bytes:
+    if isinstance(value, str):
+        return value.encode()
+    if isinstance(value, bytes):
+        return value.decode().encode()  # raises for bytes that could not be read back
+    raise TypeError(f"the text codec stores str, not {type(value).__name__}")
+
+
+def _encode_json(value: object) -> bytes:
+    return json.dumps(value, ensure_ascii=False, separators=(",", ":")).encode()
+
+
+TEXT: Codec[str] = Codec(
+    _encode_text, bytes.decode, "text", "", b"", can_increment=True, can_append=True
+)
+JSON: Codec[Any] = Codec(_encode_json, json.loads, "json", None, b"null", can_increment=True)
+MSGPACK: Codec[Any] = Codec(
+    msgpack.packb, partial(msgpack.unpackb, strict_map_key=False), "msgpack", None, b"\xc0"
+)
+
+_BY_NAME: dict[str, Codec[Any]] = {
+    "bytes": BYTES,
+    "text": TEXT,
+    "json": JSON,
+    "msgpack": MSGPACK,
+}
+
+
+def resolve_codec(codec: str | Codec[Any]) -> Codec[Any]:
+    """Return the built-in codec with this name, or the given codec."""
+    if isinstance(codec, Codec):
+        return codec
+    if codec not in _BY_NAME:
+        names = ", ".join(map(repr, _BY_NAME))
+        raise ValueError(f"codec must be {names} or Codec(encode, decode), not {codec!r}")
+    return _BY_NAME[codec]

@@ -1,0 +1,189 @@
+"""Turns a URL, an address list, a config file or the environment into a connection target.
+
+No error message in this module may quote a URL, because it could contain a password.
+"""
+
+import json
+import os
+import re
+import socket
+from collections.abc import Iterable
+from contextlib import suppress
+from pathlib import Path
+from typing import NamedTuple
+from urllib.parse import parse_qsl, unquote
+
+from ..actors.clerk.connections import Target
+from ..actors.host.members_file import read_members_file
+from ..actors.net.curve import NoPublicKey, encryption_by, encryption_of
+from ..actors.net.keys import read_key
+from ..config import Config, ConfigError, load
+from ..kv.client.login import Credentials
+from ..kv.client.op import space_name
+from ..messages.access import operator_secret
+from ..messages.errors import ErrorCode
+from .errors import Unavailable
+
+TIMEOUT_S = 5.0
+"""The default timeout of a request."""
+
+DEFAULT_PORT = 7101
+DEFAULT_ENDPOINTS = "127.0.0.1:7101,127.0.0.1:7102,127.0.0.1:7103"
+"""The local cluster that `kvorum up` starts."""
+
+Endpoints = str | Path | Iterable[str] | Target | None
+"""A URL, `host:port` addresses (a list, or separated by commas), or the path of a config file."""
+
+LoginArgument = tuple[str, str] | str | Path | Credentials | None
+"""A `(user, password)` pair, the path of a user's key file, or Credentials."""
+
+_ENDPOINT = re.compile(r"([^/\s@:\0]+|\[[0-9A-Fa-f:]+\])(?::([0-9]{1,5}))?")
+
+
+class KeyFile(NamedTuple):
+    """The contents of a user's key file."""
+
+    credentials: Credentials
+    public_key: str | None
+
+
+def resolve_target(
+    endpoints: Endpoints = None, login: LoginArgument = None, public_key: str | None = None
+) -> Target:
+    """Resolve the connection arguments of `Clerk`, which documents them.
+
+    Arguments take precedence over the URL, and the URL over environment variables. A Target is
+    taken as it is, without looking at the environment.
+    """
+    if isinstance(endpoints, Target):
+        target = endpoints
+    else:
+        if endpoints is None:
+            endpoints = os.environ.get("KVORUM_ENDPOINTS") or DEFAULT_ENDPOINTS
+        target = _apply_environment(_parse(endpoints))
+    if isinstance(login, str | Path):
+        login, key_in_file = read_key_file(Path(login))
+        if not target.encryption.public_key:
+            public_key = public_key or key_in_file
+    if login is not None:
+        target = target._replace(credentials=Credentials(*login))
+    if public_key is not None:
+        target = target._replace(encryption=encryption_by(public_key))
+    for endpoint in target.endpoints:
+        try:
+            target.encryption.check(endpoint)
+        except NoPublicKey:
+            _check_host(endpoint)  # a misspelled host is the more helpful diagnosis
+            raise
+    return target
+
+
+def operator_target(config: Config) -> Target:
+    """Return the nodes of a config, with the operator's login if the cluster key is readable."""
+    credentials = None
+    with suppress(ConfigError):
+        credentials = Credentials(secret=operator_secret(read_key(config.data_directory).secret))
+    return Target([node.client for node in config.nodes], credentials, encryption_of(config))
+
+
+def load_target(path: Path | None) -> Target:
+    """Return the cluster of a config file, including members that were added since."""
+    config = load(path)
+    with suppress(ConfigError, OSError):  # only the operator can read the data directory
+        config = config.with_nodes(read_members_file(config.data_directory).nodes(config.nodes))
+    return operator_target(config)
+
+
+def read_key_file(path: Path) -> KeyFile:
+    """Read a user's key file, as written by `kvorum user add-key`."""
+    try:
+        fields = json.loads(path.read_text())
+        credentials = Credentials(fields["user"], secret=bytes.fromhex(fields["secret"]))
+        return KeyFile(credentials, fields.get("public_key"))
+    except OSError as error:
+        if ":" in path.name:  # probably "user:password"
+            raise ConfigError("login must be (user, password) or the path of a key file") from None
+        raise ConfigError(f"cannot read the key file {path}: {error.strerror}") from None
+    except (ValueError, TypeError, KeyError, RecursionError):
+        raise ConfigError(f"{path} is not a user's key file") from None
+
+
+def parse_endpoints(addresses: str | Iterable[str]) -> list[str]:
+    """Parse a non-empty list of `host:port` addresses. The port defaults to 7101."""
+    parts = addresses.split(",") if isinstance(addresses, str) else list(addresses)
+    if not parts:
+        raise ValueError("no endpoints given; pass at least one host:port")
+    if any("://" in part or "@" in part for part in parts):
+        raise ValueError(
+            "an endpoint must be host:port; to include a login, pass one URL:"
+            " kvorum://user:password@host:port,host:port"
+        )
+    endpoints = []
+    for part in parts:
+        match = _ENDPOINT.fullmatch(part.strip())
+        if not match or not 0 < int(match[2] or DEFAULT_PORT) < 65536:
+            raise ValueError(f"an endpoint must be host:port, not {part!r}")
+        endpoints.append(f"{match[1]}:{match[2] or DEFAULT_PORT}")
+    return endpoints
+
+
+def _parse(source: str | Path | Iterable[str]) -> Target:
+    if isinstance(source, str) and "://" in source:
+        return _parse_url(source)
+    if isinstance(source, Path) or (isinstance(source, str) and _is_path(source)):
+        return load_target(Path(source))
+    return Target(parse_endpoints(source))
+
+
+def _is_path(text: str) -> bool:
+    if "@" in text and ":" in text:
+        return False
+    return "/" in text or text.endswith((".yaml", ".yml")) or os.path.isfile(text)  # noqa: PTH113
+
+
+def _parse_url(url: str) -> Target:
+    scheme, _, rest = url.partition("://")
+    user_info, _, rest = rest.rpartition("@")
+    rest, _, query = rest.partition("?")
+    hosts, _, space = rest.partition("/")
+    try:
+        endpoints = parse_endpoints(hosts)
+    except ValueError:
+        raise ValueError(
+            "invalid URL; expected kvorum://[user:password@]host:port[,host:port...][/space]"
+        ) from None
+    if scheme != "kvorum":
+        shown = scheme if scheme.isalnum() else "..."
+        raise ValueError(
+            f"unsupported URL scheme {shown}://; use kvorum://{','.join(endpoints)}"
+            f" with the nodes' client ports ({DEFAULT_PORT} by default)"
+        )
+    target = Target(endpoints, space=space_name(unquote(space)) if space else b"")
+    if user_info:
+        user, _, password = user_info.partition(":")
+        password = unquote(password) or os.environ.get("KVORUM_PASSWORD", "")
+        target = target._replace(credentials=Credentials(unquote(user), password))
+    for name, value in parse_qsl(query, keep_blank_values=True):
+        if name != "public_key":
+            raise ValueError("the only supported URL parameter is public_key")
+        target = target._replace(encryption=encryption_by(value))
+    return target
+
+
+def _apply_environment(target: Target) -> Target:
+    user = os.environ.get("KVORUM_USER")
+    if user and not (target.credentials and target.credentials.user):
+        credentials = Credentials(user, os.environ.get("KVORUM_PASSWORD", ""))
+        target = target._replace(credentials=credentials)
+    public_key = os.environ.get("KVORUM_PUBLIC_KEY")
+    if public_key and target.encryption == Target([]).encryption:
+        target = target._replace(encryption=encryption_by(public_key))
+    return target
+
+
+def _check_host(endpoint: str) -> None:
+    try:
+        socket.getaddrinfo(endpoint.rpartition(":")[0], None)
+    except (OSError, UnicodeError):
+        code = ErrorCode.UNKNOWN_HOST
+        raise Unavailable(f"{code.message}; tried {endpoint} (unknown host)", code=code) from None

@@ -1,0 +1,101 @@
+"""Requests addressed to one specific node, such as status and counters.
+
+They are not redirected to the leader, and they are idempotent, so they are resent freely.
+"""
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Generic, NamedTuple, TypeVar, cast
+
+from ...messages.client import ClientReply, ClientRequest, ErrorResponse
+from ...messages.errors import ErrorCode
+from .outcomes import NEVER, Completion, Failed, Ok, Token
+
+T = TypeVar("T")
+
+RETRY_S = 0.05
+"""How long to wait before resending to a node that was unreachable."""
+
+CHECK_S = 0.1
+"""How often the transport checks its connections while a request is pending."""
+
+_CODES = {int(code): code for code in ErrorCode}
+
+
+class NodeRequest(NamedTuple, Generic[T]):
+    """A request for the node at `endpoint`, whose result is the response message."""
+
+    endpoint: str
+    build: Callable[[int], ClientRequest]  # takes the request ID
+    timeout: float | None = None
+
+    def returns(self, response: ClientReply, _revision: int = 0) -> T:
+        return cast("T", response)
+
+
+@dataclass(slots=True)
+class _Call:
+    token: Token
+    endpoint: str
+    message: ClientRequest
+    deadline: float
+    send_at: float = -NEVER  # NEVER while it is in flight
+
+
+class NodeCalls:
+    """The pending per-node requests of one client."""
+
+    def __init__(self, id_base: int, completed: list[Completion]) -> None:
+        self.pending: dict[int, _Call] = {}  # by request ID
+        self._request_id = id_base
+        self._completed = completed
+        self._timed_out: set[str] = set()
+
+    def submit(self, token: Token, request: NodeRequest[T], deadline: float) -> None:
+        self._request_id += 1
+        message = request.build(self._request_id)
+        self.pending[self._request_id] = _Call(token, request.endpoint, message, deadline)
+
+    def turn(self, now: float) -> list[tuple[str, ClientRequest]]:
+        """Time out expired calls, and return the messages to send."""
+        messages = []
+        for request_id, call in list(self.pending.items()):
+            if now >= call.deadline:
+                del self.pending[request_id]
+                self._timed_out.add(call.endpoint)
+                self._completed.append((call.token, Failed(ErrorCode.UNAVAILABLE)))
+            elif now >= call.send_at:
+                call.send_at = NEVER
+                messages.append((call.endpoint, call.message))
+        return messages
+
+    def due(self, now: float) -> float:
+        calls = self.pending.values()
+        return min(now + CHECK_S, *(min(call.deadline, call.send_at) for call in calls))
+
+    def take_timed_out(self) -> set[str]:
+        """Return the endpoints at which a request has timed out since the last call."""
+        timed_out, self._timed_out = self._timed_out, set()
+        return timed_out
+
+    def on_reply(self, request_id: int, reply: ClientReply) -> None:
+        call = self.pending.pop(request_id, None)
+        if call is None:
+            return
+        if isinstance(reply, ErrorResponse):
+            code = _CODES.get(reply.code, ErrorCode.BAD_VERSION)
+            self._completed.append((call.token, Failed(code)))
+        else:
+            self._completed.append((call.token, Ok(reply, 0)))
+
+    def on_unreachable(self, endpoint: str, now: float) -> None:
+        for call in self.pending.values():
+            if call.endpoint == endpoint:
+                call.send_at = now + RETRY_S
+
+    def fail(self, code: ErrorCode, endpoint: str | None = None) -> None:
+        """Fail the calls to one endpoint, or all calls."""
+        for request_id, call in list(self.pending.items()):
+            if endpoint in (None, call.endpoint):
+                del self.pending[request_id]
+                self._completed.append((call.token, Failed(code)))

@@ -1,0 +1,255 @@
+"""A session's pending reads. Reads change nothing, so any of them can be resent."""
+
+from collections import defaultdict
+from collections.abc import Sequence
+from dataclasses import dataclass
+from itertools import islice
+from typing import Any
+
+from ...messages.client import STALE, WAIT, Operation, ReadRequest, ReadResponse
+from ...messages.client_codec import OPERATIONS_MAX
+from ...messages.errors import ErrorCode
+from ...messages.peer import SYSTEM_REGION
+from ..commands import COMMANDS, Cost
+from .outcomes import NEVER, Completion, Failed, Ok, Outcome, Token, rejected
+
+LOST_CHECK_S = 1.0
+"""The shortest interval between scans for lost requests, since a scan visits every request."""
+
+_HEAVY_OPCODES = {opcode for opcode, spec in COMMANDS.items() if spec.cost is Cost.HEAVY}
+
+
+@dataclass(slots=True)
+class ReadCall:
+    """One read. Its token is None once nobody is waiting for it."""
+
+    token: Token | None
+    operation: Operation
+    deadline: float
+    request_id: int = 0  # for a waiting read: the latest request that carried it
+
+
+@dataclass(slots=True)
+class SentRequest:
+    """A request in flight."""
+
+    consistency: int
+    calls: list[ReadCall]
+    lost_at: float = NEVER  # when to resend it if no response has arrived
+    abandoned: int = 0  # how many of its calls were cancelled or timed out
+    values: dict[int, Any] | None = None  # by position, if the response comes in several parts
+
+    def add_part(self, response: ReadResponse) -> Sequence[Any]:
+        """Store part of a response. Return all values once they are complete, otherwise none."""
+        values = self.values = self.values or {}
+        remaining = len(self.calls) - response.offset
+        values.update(enumerate(islice(response.values, max(0, remaining)), response.offset))
+        positions = range(len(self.calls))
+        return [values[index] for index in positions] if len(values) == len(positions) else ()
+
+
+class ReadQueue:
+    """Reads that are queued or in flight.
+
+    Attributes:
+        due: No deadline passes before this time.
+        lost_at: No request counts as lost before this time.
+        pending: How many reads callers are waiting for.
+        in_flight: How many reads are in requests that have no response yet.
+        cancelled: The IDs of waiting requests that the server should drop.
+    """
+
+    def __init__(self, calls_max: int, region: int = SYSTEM_REGION) -> None:
+        self.due = NEVER
+        self.lost_at = NEVER
+        self.pending = 0
+        self.in_flight = 0
+        self.cancelled: list[int] = []
+        self._calls_max = calls_max
+        self._region = region
+        self._unsent: defaultdict[int, list[ReadCall]] = defaultdict(list)  # by consistency
+        self._sent: dict[int, SentRequest] = {}  # by request ID
+        self._waiting_requests: dict[Operation, int] = {}
+
+    @property
+    def has_unsent(self) -> bool:
+        return any(self._unsent.values())
+
+    @property
+    def all_stale(self) -> bool:
+        """Whether there are reads, and all of them are stale reads that any node can serve."""
+        unsent = {consistency for consistency, calls in self._unsent.items() if calls}
+        return unsent | {request.consistency for request in self._sent.values()} == {STALE}
+
+    def submit(self, consistency: int, call: ReadCall) -> bool:
+        """Queue a read. Return False if the queue is full."""
+        if self.pending >= self._calls_max:
+            return False
+        self.pending += 1
+        self._unsent[consistency].append(call)
+        if call.deadline < self.due:
+            self.due = call.deadline
+        return True
+
+    def cancel(self, call: ReadCall) -> None:
+        """Drop a waiting read, and its request if no other read shares it."""
+        if call.token is None:
+            return
+        call.token = None
+        self.pending -= 1
+        request = self._sent.get(call.request_id)
+        if request is not None:
+            request.abandoned += 1
+            self._drop_if_abandoned(call.request_id)
+        elif len(self._unsent[WAIT]) > 2 * self.pending:  # amortizes the cost of removal
+            self._drop_unsent_abandoned()
+
+    def take_cancelled(self) -> list[int]:
+        cancelled, self.cancelled = self.cancelled, []
+        return cancelled
+
+    def requests(self, first_id: int, calls_max: int, lost_at: float = NEVER) -> list[ReadRequest]:
+        """Return the requests to send, keeping at most `calls_max` reads in flight.
+
+        A resent read gets a new request ID, so that a response is never older than its request.
+        """
+        requests = self._waiting_read_requests(first_id, lost_at)
+        for consistency, unsent in self._unsent.items():
+            while unsent and self.in_flight < calls_max:
+                calls = _next_batch(unsent[: calls_max - self.in_flight][:OPERATIONS_MAX])
+                del unsent[: len(calls)]
+                request_id = first_id + len(requests)
+                self._sent[request_id] = SentRequest(consistency, calls)
+                self.in_flight += len(calls)
+                operations = tuple([call.operation for call in calls])
+                requests.append(ReadRequest(request_id, consistency, operations, self._region))
+        return requests
+
+    def is_stale(self, response: ReadResponse, revision: int) -> bool:
+        """Return whether the response predates `revision` although its request forbids that."""
+        request = self._sent.get(response.request_id)
+        return request is not None and request.consistency != STALE and response.revision < revision
+
+    def on_response(self, response: ReadResponse) -> list[Completion]:
+        """Complete the reads of a request once all parts of its response have arrived."""
+        request = self._sent.get(response.request_id)
+        if request is None:
+            return []  # it was resent under another ID, or cancelled
+        calls = request.calls
+        values: Sequence[Any] = response.values * (len(calls) if request.consistency == WAIT else 1)
+        if response.offset or len(values) != len(calls):
+            values = request.add_part(response)
+            if not values:
+                return []
+        self._remove(response.request_id)
+        completed: list[Completion] = []
+        revision = response.revision
+        for call, value in zip(calls, values, strict=True):
+            if call.token is not None:
+                is_array = type(value) is tuple
+                outcome = _array_outcome(value, revision) if is_array else Ok(value, revision)
+                completed.append((call.token, outcome))
+                call.token = None
+        self.pending -= len(completed)
+        return completed
+
+    def resend(self, request_id: int) -> bool:
+        """Queue a request's reads again. Return False if the request is not in flight."""
+        if request_id not in self._sent:
+            return False
+        request = self._remove(request_id)
+        pending = [call for call in request.calls if call.token is not None]
+        self._unsent[request.consistency] += pending
+        return True
+
+    def resend_all(self) -> None:
+        for request_id in list(self._sent):
+            self.resend(request_id)
+
+    def resend_lost(self, now: float) -> None:
+        """Resend the waiting reads that a server should have answered by now."""
+        for request_id, request in list(self._sent.items()):
+            if request.lost_at <= now:
+                self.resend(request_id)
+        earliest = min((request.lost_at for request in self._sent.values()), default=NEVER)
+        self.lost_at = max(earliest, now + LOST_CHECK_S)
+
+    def expire(self, now: float, code: ErrorCode) -> list[Completion]:
+        """Fail the reads whose deadline has passed."""
+        if now < self.due:
+            return []
+        self.due = NEVER
+        completed: list[Completion] = []
+        for request_id, request in list(self._sent.items()):
+            expired = self._expire_calls(request.calls, now, code)
+            completed += expired
+            request.abandoned += len(expired)
+            self._drop_if_abandoned(request_id)
+        for calls in self._unsent.values():
+            completed += self._expire_calls(calls, now, code)
+        self._drop_unsent_abandoned()
+        self.pending -= len(completed)
+        return completed
+
+    def fail_all(self, code: ErrorCode) -> list[Completion]:
+        return self.expire(NEVER, code)
+
+    def _waiting_read_requests(self, first_id: int, lost_at: float) -> list[ReadRequest]:
+        """Watches of the same range and revision share one request, even if it is already sent."""
+        requests: list[ReadRequest] = []
+        for call in self._unsent.pop(WAIT, ()):
+            if call.token is None:
+                continue
+            operation = call.operation
+            if operation not in self._waiting_requests:
+                request_id = self._waiting_requests[operation] = first_id + len(requests)
+                self._sent[request_id] = SentRequest(WAIT, [], lost_at)
+                self.lost_at = min(self.lost_at, lost_at)
+                requests.append(ReadRequest(request_id, WAIT, (operation,), self._region))
+            call.request_id = self._waiting_requests[operation]
+            self._sent[call.request_id].calls.append(call)
+            self.in_flight += 1
+        return requests
+
+    def _expire_calls(self, calls: list[ReadCall], now: float, code: ErrorCode) -> list[Completion]:
+        expired: list[Completion] = []
+        for call in calls:
+            if call.token is None:
+                continue
+            if call.deadline <= now:
+                expired.append((call.token, Failed(code)))
+                call.token = None
+            else:
+                self.due = min(self.due, call.deadline)
+        return expired
+
+    def _drop_if_abandoned(self, request_id: int) -> None:
+        request = self._sent[request_id]
+        if request.abandoned == len(request.calls):
+            self._remove(request_id)
+            if request.consistency == WAIT:
+                self.cancelled.append(request_id)
+
+    def _drop_unsent_abandoned(self) -> None:
+        for consistency, calls in list(self._unsent.items()):
+            self._unsent[consistency] = [call for call in calls if call.token is not None]
+
+    def _remove(self, request_id: int) -> SentRequest:
+        request = self._sent.pop(request_id)
+        self.in_flight -= len(request.calls)
+        if request.consistency == WAIT:
+            del self._waiting_requests[request.calls[0].operation]
+        return request
+
+
+def _next_batch(calls: list[ReadCall]) -> list[ReadCall]:
+    """Return the longest prefix that may share a request. A heavy read is sent alone."""
+    for index, call in enumerate(calls):
+        if call.operation[0] in _HEAVY_OPCODES:
+            return calls[: index or 1]
+    return calls
+
+
+def _array_outcome(value: tuple[Any, ...], revision: int) -> Outcome:
+    code, *fields = value
+    return Ok(tuple(fields), revision) if code == ErrorCode.OK else rejected(code, fields[0])

@@ -1,0 +1,837 @@
+"""A client's conversation with one region: finding the leader, retrying and backing off.
+
+A session talks to one server at a time, the one it believes to be the leader. Any request can be
+resent to any server: reads change nothing, and servers deduplicate writes by session ID and
+sequence number.
+"""
+
+from collections.abc import Callable, Iterable, Sequence
+from enum import Enum, auto
+from random import Random
+from typing import Any, ClassVar, NamedTuple
+
+from ...messages.client import (
+    STALE,
+    VERSION,
+    WAIT,
+    CancelRead,
+    ClientReply,
+    ClientRequest,
+    ErrorResponse,
+    Hello,
+    LoginResponse,
+    MemberList,
+    MembersRequest,
+    OpenSession,
+    Operation,
+    ReadRequest,
+    ReadResponse,
+    SessionOpened,
+    Welcome,
+    WriteRequest,
+    WriteResponse,
+)
+from ...messages.errors import ErrorCode
+from .login import Authenticator
+from .outcomes import NEVER, Completion, Failed, Token
+from .reads import ReadCall, ReadQueue
+from .write_queue import Bounds, WriteQueue
+
+CALLS_MAX = 65_536
+"""The most pending writes in a session; also the most reads, and the most watches."""
+
+BOUNDS = Bounds(
+    calls_max=CALLS_MAX,
+    bytes_max=256 * 1024 * 1024,
+    window_bytes=1024 * 1024,  # a server disconnects all clients once 128 MiB are queued
+)
+
+SILENCE_S = 0.3
+"""After this long without a result, ask other servers who leads. After twice as long without any
+message, switch servers."""
+
+CHECK_S = 0.1
+"""How often to check those timeouts."""
+
+RESEND_S = 2.0
+"""If a server sends messages but no result for this long, resend. Doubles with each attempt."""
+
+RESEND_BYTES_PER_S = 524_288
+"""The resend timeout grows with the bytes in flight at this rate. Large writes wait longest in a
+server's fair queue, and duplicates would only make that queue longer."""
+
+SWITCH_DELAY_S = 0.02
+"""Roughly how long to wait before trying the next server when the leader is unknown."""
+
+AVOID_UNREACHABLE_S, AVOID_SILENT_S = 0.05, 2.0
+"""How long to prefer other servers over one that was unreachable, or connected but silent."""
+
+REDIRECTS_MAX = 4
+"""Two servers may briefly redirect to each other, so pause after this many redirects in a row."""
+
+ENDPOINTS_MAX = 128
+
+PROBE_S = 5.0
+"""While only watches are pending, how often to check that the server is still alive."""
+
+WATCH_LOST_S = 65.0
+"""Servers answer a waiting read within a minute. After this long it counts as lost, for example
+because the connection broke and came back while this process was blocked."""
+
+MEMBERS_S = 5.0
+"""How often a busy client refreshes the member list, since every node it knows may be replaced."""
+
+WINDOW_INITIAL, WINDOW_MAX = 64, 8_192
+"""Bounds for the calls in flight. The window doubles with each result and halves on overload."""
+
+BACKOFF_S_MIN, BACKOFF_S_MAX = 0.005, 0.2
+
+BACKOFF_BYTES = 131_072
+"""Each multiple of this in a refused request adds one backoff period, because a server has to
+receive the whole request before it can refuse it."""
+
+SESSION_IDLE_S = 1_800.0
+"""A session that was idle for this long is replaced. Servers keep it twice as long."""
+
+SESSION_BITS = 63
+"""Session IDs are random, so that another client cannot guess one and write in its name."""
+
+ACKNOWLEDGE_S, ACKNOWLEDGE_S_MAX = 1.0, 64.0
+"""When an idle client acknowledges results so that servers can discard them, and the longest retry
+interval. A busy client acknowledges with its next write."""
+
+REDIRECTS = {
+    ErrorCode.NOT_LEADER,
+    ErrorCode.LEADERSHIP_LOST,
+    ErrorCode.STOPPING,
+    ErrorCode.REGION_NOT_FOUND,
+}
+"""Errors that mean "try another server". After any other error, the same server is retried."""
+
+FATAL = {ErrorCode.BAD_VERSION, ErrorCode.INVALID_CREDENTIALS}
+"""Errors that fail all pending calls, because every server would give the same response."""
+
+NOT_EXECUTED = {
+    ErrorCode.NOT_LEADER,
+    ErrorCode.REGION_NOT_FOUND,
+    ErrorCode.OVERLOADED,
+    ErrorCode.DISK_FULL,
+    ErrorCode.TOO_LARGE,
+    ErrorCode.SESSION_EXPIRED,
+    ErrorCode.UNSUPPORTED,
+    ErrorCode.UNACKNOWLEDGED,
+    ErrorCode.UNAUTHENTICATED,
+    ErrorCode.PERMISSION_DENIED,
+}
+"""Errors that prove a request had no effect. LEADERSHIP_LOST does not: the next leader may still
+commit what the old one proposed."""
+
+PERMANENT = {ErrorCode.TOO_LARGE, ErrorCode.UNSUPPORTED, ErrorCode.PERMISSION_DENIED}
+"""Errors for a single write that a retry would only repeat."""
+
+Outgoing = tuple[str, ClientRequest]
+"""A message and the host:port to send it to."""
+
+
+class Observer:
+    """Receives events that are worth logging. This base class ignores them."""
+
+    def on_retry(self, endpoint: str, cause: str) -> None:
+        """Called when requests sent to `endpoint` will be sent again."""
+
+    def on_server_change(self, old: str, new: str) -> None:
+        """Called when results start to come from a different server, usually a new leader."""
+
+
+class SharedState(NamedTuple):
+    """What the sessions of one client have in common."""
+
+    authenticator: Authenticator
+    completed: list[Completion]  # sessions append, the router drains
+    observer: Observer
+    watch_lost_s: float
+
+
+class FlowControl:
+    """A send window with exponential backoff.
+
+    Writes and reads each have their own, so that a full disk stops only writes.
+
+    Attributes:
+        window: The most calls that may be in flight.
+        not_before: Nothing is sent before this time.
+        code: The error for a call that times out now.
+    """
+
+    def __init__(self, random: Random) -> None:
+        self._random = random
+        self._backoff_s = BACKOFF_S_MIN
+        self.reset()
+
+    def reset(self) -> None:
+        """Start again with a small window, because the new server may not be the leader."""
+        self.window = WINDOW_INITIAL
+        self.not_before = -NEVER
+        self.code = ErrorCode.UNAVAILABLE
+
+    def on_result(self) -> None:
+        if self.window < WINDOW_MAX:
+            self.window *= 2
+        self.code = ErrorCode.UNAVAILABLE
+        self._backoff_s = BACKOFF_S_MIN
+
+    def shrink(self) -> None:
+        """Halve the window without pausing."""
+        self.window = max(1, self.window // 2)
+
+    def back_off(self, now: float, code: ErrorCode, size: int = 0) -> None:
+        """Pause after a server refused `size` bytes. Refusals during the pause do not extend it."""
+        self.code = code
+        if now < self.not_before:
+            return
+        self.shrink()
+        delay_s = self._backoff_s * (1 + size // BACKOFF_BYTES)
+        self.not_before = now + delay_s * self._random.uniform(0.5, 1.0)
+        self._backoff_s = min(2 * self._backoff_s, BACKOFF_S_MAX)
+
+
+class Action(Enum):
+    """What to do about overdue responses."""
+
+    WAIT = auto()
+    FIND_LEADER = auto()
+    RESEND = auto()
+    SWITCH = auto()
+
+
+class ServerSelector:
+    """Chooses the server to talk to.
+
+    A silent server is abandoned, but a slow one is not: duplicate requests would slow it further.
+
+    Attributes:
+        endpoint: The current server.
+        not_before: Nothing is sent before this time.
+    """
+
+    def __init__(self, endpoints: Iterable[str], random: Random, now: float) -> None:
+        self.endpoints = list(dict.fromkeys(endpoints))
+        assert self.endpoints
+        self.endpoint = random.choice(self.endpoints)
+        self.not_before = now
+        self._configured = tuple(self.endpoints)
+        self._random = random
+        self._cursor = self.endpoints.index(self.endpoint)
+        self._resend_s = RESEND_S
+        self._redirects = 0
+        self._avoid_until: dict[str, float] = {}
+        self.reset_timers(now)
+
+    def reset_timers(self, now: float) -> None:
+        self._message_at = self._result_at = self._searched_at = now
+
+    def on_message(self, endpoint: str, now: float) -> None:
+        if endpoint in self._avoid_until:
+            del self._avoid_until[endpoint]
+        if endpoint == self.endpoint:
+            self._message_at = now
+
+    def on_result(self, now: float) -> None:
+        self._result_at = now
+        self._redirects = 0
+        self._resend_s = RESEND_S
+
+    def on_resend(self, now: float) -> None:
+        self._result_at = now
+        self._resend_s *= 2
+
+    def check_timeouts(self, now: float, bytes_in_flight: int) -> Action:
+        if now - self._message_at >= 2 * SILENCE_S:
+            return Action.SWITCH
+        if now - self._result_at >= self._resend_s + bytes_in_flight // RESEND_BYTES_PER_S:
+            return Action.RESEND
+        if self.is_overdue(now) and now - self._searched_at >= SILENCE_S:
+            return Action.FIND_LEADER
+        return Action.WAIT
+
+    def is_overdue(self, now: float) -> bool:
+        """Return whether results are so late that other servers' leader hints should be trusted."""
+        return now - self._result_at >= SILENCE_S
+
+    def due(self, now: float) -> float:
+        return self.not_before if now < self.not_before else now + CHECK_S
+
+    def search_targets(self, now: float) -> list[str]:
+        """Return the servers to ask for the leader: the current one, and the others in turn."""
+        self._searched_at = now
+        self._cursor = (self._cursor + 1) % len(self.endpoints)
+        return list(dict.fromkeys([self.endpoint, self.endpoints[self._cursor]]))
+
+    def learn(self, members: Iterable[str]) -> None:
+        """Adopt the current members. Configured addresses stay, since they may be aliases."""
+        endpoints = dict.fromkeys([*self._configured, self.endpoint, *members])
+        self.endpoints = list(endpoints)[:ENDPOINTS_MAX]
+        self._cursor %= len(self.endpoints)
+
+    def follow(self, leader: str, now: float) -> None:
+        """Follow a redirect, or try the next server if the leader is unknown or unreachable."""
+        self._redirects += 1
+        if not leader or self._is_avoided(leader, now):
+            self.try_next(now)
+            return
+        self._select(leader, now)
+        if self._redirects > REDIRECTS_MAX:
+            self._pause(now)
+
+    def try_next(self, now: float) -> None:
+        """Switch to the next server after a short pause, which gives an election time to end."""
+        count = len(self.endpoints)
+        order = [self.endpoints[(self._cursor + step) % count] for step in range(1, count + 1)]
+        others = [endpoint for endpoint in order if endpoint != self.endpoint] or order
+        preferred = [endpoint for endpoint in others if not self._is_avoided(endpoint, now)]
+        endpoint = (preferred or others)[0]
+        self._cursor = self.endpoints.index(endpoint)
+        self._select(endpoint, now)
+        self._pause(now)
+
+    def avoid(self, endpoint: str, until: float) -> None:
+        """Prefer other servers until that time, or until this one sends a message."""
+        self._avoid_until[endpoint] = until
+
+    def _select(self, endpoint: str, now: float) -> None:
+        if endpoint not in self.endpoints and len(self.endpoints) < ENDPOINTS_MAX:
+            self.endpoints.append(endpoint)
+        self.endpoint = endpoint
+        self.reset_timers(now)
+
+    def _is_avoided(self, endpoint: str, now: float) -> bool:
+        return now < self._avoid_until.get(endpoint, -NEVER)
+
+    def _pause(self, now: float) -> None:
+        self.not_before = now + SWITCH_DELAY_S * self._random.uniform(0.5, 1.0)
+
+
+class Writer:
+    """Opens the server-side session, sends writes and handles their responses."""
+
+    def __init__(
+        self, region: int, random: Random, now: float, completed: list[Completion]
+    ) -> None:
+        self.flow_control = FlowControl(random)
+        self.queue = WriteQueue(BOUNDS, region)
+        self._region = region
+        self._random = random
+        self._completed = completed
+        self._open_request_id: int | None = None  # of the OpenSession in flight
+        self._open_before_ms: int | None = None  # from the latest Welcome
+        self._new_session_id = 0
+        self._resent_from = 0  # the sequence number of the latest OUT_OF_ORDER
+        self._used_at = now
+        self._acknowledge_at = now
+        self._acknowledge_s = ACKNOWLEDGE_S
+
+    @property
+    def awaits_response(self) -> bool:
+        return bool(self.queue.in_flight or self._open_request_id)
+
+    @property
+    def needs_welcome(self) -> bool:
+        """Whether writes are blocked until a Welcome gives the deadline for opening a session."""
+        return bool(self.queue.pending) and not self.queue.session and self._open_before_ms is None
+
+    @property
+    def acknowledge_at(self) -> float:
+        return self._acknowledge_at if self.queue.has_unacknowledged else NEVER
+
+    def acknowledge(self, now: float) -> WriteRequest:
+        self._acknowledge_s = min(2 * self._acknowledge_s, ACKNOWLEDGE_S_MAX)
+        self._acknowledge_at = now + self._acknowledge_s
+        return self.queue.acknowledgement()
+
+    def requests(
+        self, endpoint: str, next_id: Callable[[], int], now: float
+    ) -> Sequence[ClientRequest]:
+        """Return the next writes, or an OpenSession if there is no session yet."""
+        if self._open_request_id is not None or now < self.flow_control.not_before:
+            return ()
+        if not self.queue.in_flight and now - self._used_at > SESSION_IDLE_S:
+            self._restart(0)
+            if not self.queue.pending:
+                return ()  # all of them were in doubt and ended with the old session
+        if self.queue.session:
+            self._used_at = now
+            return self.queue.requests(endpoint, self.flow_control.window)
+        if self._open_before_ms is None:
+            return ()
+        request_id = self._open_request_id = next_id()
+        self._new_session_id = self._new_session_id or self._random.getrandbits(SESSION_BITS) or 1
+        return (OpenSession(request_id, self._new_session_id, self._open_before_ms, self._region),)
+
+    def resend_all(self) -> None:
+        self._open_request_id = None
+        self._resent_from = 0
+        self.queue.resend_all()
+
+    def fail_all(self, code: ErrorCode) -> None:
+        self._completed += self.queue.abandon_all(code)
+
+    def on_welcome(self, reply: Welcome) -> None:
+        self._open_before_ms = reply.open_before_ms
+
+    def on_session_opened(self, reply: SessionOpened, now: float) -> bool:
+        """Start using the session. Return False if it is not the one being opened."""
+        if not self._new_session_id or reply.session != self._new_session_id:
+            return False
+        self._used_at = now
+        self._restart(reply.session)
+        return True
+
+    def on_response(self, reply: WriteResponse, now: float) -> bool:
+        """Complete the executed writes. Return False if the response is for another session."""
+        if reply.session != self.queue.session:
+            return False
+        self._resent_from = 0
+        self._acknowledge_s = ACKNOWLEDGE_S
+        self._acknowledge_at = now + ACKNOWLEDGE_S
+        self._completed += self.queue.on_executed(reply.through, reply.batches)
+        return True
+
+    def owns(self, reply: ErrorResponse) -> bool:
+        """Return whether the error refers to a write or to the OpenSession in flight."""
+        return reply.session != 0 or reply.number == self._open_request_id
+
+    def on_error(self, endpoint: str, reply: ErrorResponse, *, is_current: bool) -> bool:
+        """Fail the writes that cannot succeed. Return whether to redirect or back off.
+
+        That is needed only if the current server refused the latest transmission. A late error for
+        an earlier one refers to writes that have already been resent.
+        """
+        if not reply.session:
+            self._open_request_id = None
+            if reply.code == ErrorCode.SESSION_EXPIRED:
+                self._open_before_ms = None  # the deadline from the last Welcome has passed
+                return False
+            return True
+        if reply.session != self.queue.session:
+            return False
+        if reply.code == ErrorCode.OUT_OF_ORDER:
+            if is_current:
+                self._on_out_of_order(endpoint, reply.number)
+            return False
+        is_latest = self._on_transmission_refused(endpoint, reply)
+        if is_current and reply.code in PERMANENT:
+            self.queue.resend()  # the refused write has become a no-op
+            return False
+        if is_current and reply.code == ErrorCode.SESSION_EXPIRED:
+            self._restart(0)
+            return False
+        return is_current and is_latest
+
+    def back_off(self, reply: ErrorResponse, now: float) -> None:
+        is_full = reply.code == ErrorCode.DISK_FULL
+        if is_full and not reply.session:  # without a session, no write can be in doubt
+            self.fail_all(ErrorCode.DISK_FULL)
+        size = self.queue.bytes_in_flight if reply.code == ErrorCode.OVERLOADED else 0
+        code = ErrorCode.DISK_FULL if is_full else ErrorCode.OVERLOADED
+        self.flow_control.back_off(now, code, size)
+        if reply.session:
+            # The session may be full of results whose responses were lost, so fetch them again.
+            has_results = reply.code == ErrorCode.UNACKNOWLEDGED
+            self.queue.resend(0 if has_results else reply.number)
+
+    def _on_transmission_refused(self, endpoint: str, reply: ErrorResponse) -> bool:
+        is_certain = reply.code in NOT_EXECUTED
+        refusal = self.queue.on_refused(endpoint, reply.number, is_certain=is_certain)
+        if reply.code == ErrorCode.DISK_FULL:
+            not_executed = [call for call in refusal.cleared if not call.doubts]
+            self._completed += self.queue.abandon(not_executed, ErrorCode.DISK_FULL)
+        elif reply.code in PERMANENT:
+            call = self.queue.find(reply.number)
+            self._completed += self.queue.abandon([call] if call else [], ErrorCode(reply.code))
+        return refusal.is_latest
+
+    def _on_out_of_order(self, endpoint: str, sequence: int) -> None:
+        # Every request after the lost one reports the same gap; resend only once.
+        if sequence != self._resent_from:
+            self._resent_from = sequence
+            self.queue.write_off(endpoint)
+            self.queue.resend(sequence)
+
+    def _restart(self, session: int) -> None:
+        self._open_request_id = None
+        self._new_session_id = 0
+        self._completed += self.queue.restart(session, ErrorCode.SESSION_EXPIRED)
+
+
+class Greeting:
+    """When to send a Hello to the current server: once after connecting, then as a liveness probe.
+
+    Attributes:
+        is_sent: The current server has been greeted.
+        is_unanswered: No message has arrived from it since the last Hello.
+        is_logging_in: A Login followed the Hello, and other requests wait for its response.
+        probe_at: When to probe next.
+    """
+
+    def __init__(self, now: float) -> None:
+        self.is_sent = False
+        self.is_unanswered = False
+        self.is_logging_in = False
+        self.probe_at = now
+
+    def on_sent(self, now: float, *, with_login: bool) -> None:
+        self.is_sent = self.is_unanswered = True
+        self.is_logging_in |= with_login
+        self.probe_at = now + PROBE_S
+
+    def on_message(self, now: float) -> None:
+        self.is_unanswered = False
+        self.probe_at = now + PROBE_S
+
+    def on_login_ended(self) -> None:
+        self.is_logging_in = False
+
+    def repeat(self) -> None:
+        self.is_sent = False
+
+
+class Session:
+    """The pending calls of one client in one region.
+
+    Attributes:
+        revision: The highest revision seen in any response.
+        stale_responses: How many responses were older than `revision`. Each is a server bug.
+    """
+
+    def __init__(
+        self,
+        region: int,
+        endpoints: Iterable[str],
+        shared: SharedState,
+        random: Random,
+        now: float,
+        id_base: int,
+    ) -> None:
+        self.revision = 0
+        self.stale_responses = 0
+        self._region = region
+        self._shared = shared
+        self._completed = shared.completed
+        self._selector = ServerSelector(endpoints, random, now)
+        self._greeting = Greeting(now)
+        self._writer = Writer(region, random, now, shared.completed)
+        self._writes = self._writer.queue
+        self._reads = ReadQueue(CALLS_MAX, region)
+        self._watches = ReadQueue(CALLS_MAX, region)  # their responses may take a minute
+        self._read_flow_control = FlowControl(random)
+        self._members_at = now + MEMBERS_S if len(self.endpoints) > 1 else now
+        self._is_at_follower = False  # stayed there because all reads were stale reads
+        self._result_from = ""
+        self._now = now
+        # A random start keeps responses meant for an earlier client from matching.
+        self._request_id = id_base + random.getrandbits(40)
+        self._first_id = self._request_id  # lower IDs were sent to the previous server
+
+    @property
+    def id(self) -> int:
+        """The ID of the server-side session, or 0 if none is open."""
+        return self._writes.session
+
+    @property
+    def has_work(self) -> bool:
+        """Whether any call is pending."""
+        return self._writes.pending > 0 or self._reads.pending > 0 or self._watches.pending > 0
+
+    @property
+    def endpoint(self) -> str:
+        """The server that receives this session's requests."""
+        return self._selector.endpoint
+
+    @property
+    def endpoints(self) -> tuple[str, ...]:
+        """All known servers."""
+        return tuple(self._selector.endpoints)
+
+    def write(self, token: Token, operation: Operation, deadline: float) -> None:
+        if not self._writes.submit(token, operation, deadline):
+            self._completed.append((token, Failed(ErrorCode.QUEUE_FULL)))
+
+    def read(self, consistency: int, call: ReadCall) -> None:
+        if self._is_at_follower and consistency != STALE:
+            self._is_at_follower = False
+            self._greeting.repeat()  # the Welcome will name the leader
+        if not (self._watches if consistency == WAIT else self._reads).submit(consistency, call):
+            self._completed.append((call.token, Failed(ErrorCode.QUEUE_FULL)))
+            call.token = None
+
+    def cancel(self, call: ReadCall) -> None:
+        self._watches.cancel(call)
+
+    def fail_all(self, code: ErrorCode) -> None:
+        """Complete every pending call with this error."""
+        self._writer.fail_all(code)
+        self._completed += self._reads.fail_all(code) + self._watches.fail_all(code)
+
+    def on_reply(self, endpoint: str, reply: ClientReply, now: float) -> None:
+        self._now = now
+        self._selector.on_message(endpoint, now)
+        if endpoint == self._selector.endpoint:
+            self._greeting.on_message(now)
+        if handler := self._HANDLERS.get(type(reply)):
+            handler(self, endpoint, reply)
+
+    def on_unreachable(self, endpoint: str, now: float) -> None:
+        self._now = now
+        self._selector.avoid(endpoint, now + AVOID_UNREACHABLE_S)
+        self._writes.write_off(endpoint)
+        if endpoint == self._selector.endpoint:
+            self._switch("unreachable")
+
+    def turn(self, now: float) -> list[Outgoing]:
+        """Time out expired calls, and return the messages to send."""
+        self._now = now
+        watches = self._watches
+        if now >= self._writes.due:
+            self._completed += self._writes.expire(now, self._writer.flow_control.code)
+        for queue in (self._reads, watches):
+            if now >= queue.due:
+                self._completed += queue.expire(now, self._read_flow_control.code)
+        if now >= watches.lost_at:
+            watches.resend_lost(now)
+        messages: list[Outgoing] = []
+        if watches.cancelled:
+            cancelled = watches.take_cancelled()
+            messages += [(self.endpoint, CancelRead(each, self._region)) for each in cancelled]
+        if self.has_work and now >= self._selector.not_before:
+            messages += self._requests()
+        if now >= self._writer.acknowledge_at:
+            messages.append((self.endpoint, self._writer.acknowledge(now)))
+        return messages
+
+    def due(self, now: float) -> float:
+        """Return when `turn` must be called again if nothing arrives."""
+        due = self._writer.acknowledge_at
+        if not self.has_work:
+            return due
+        writes, reads, watches = self._writes, self._reads, self._watches
+        due = min(due, writes.due, reads.due, watches.due, watches.lost_at)
+        if writes.pending or reads.pending or self._greeting.is_unanswered or watches.has_unsent:
+            due = min(due, self._selector.due(now))
+        else:
+            due = min(due, self._greeting.probe_at)
+        for resume_at in (self._writer.flow_control.not_before, self._read_flow_control.not_before):
+            if now < resume_at < due:
+                due = resume_at
+        return due
+
+    def _requests(self) -> list[Outgoing]:
+        messages: list[Outgoing] = []
+        selector, greeting, now = self._selector, self._greeting, self._now
+        awaits_welcome = greeting.is_sent and self._writer.needs_welcome
+        awaits_result = self._reads.in_flight or self._writer.awaits_response
+        if awaits_result or awaits_welcome or greeting.is_unanswered:
+            action = selector.check_timeouts(now, self._writes.bytes_in_flight)
+            if action is not Action.WAIT:
+                messages = self._on_timeout(action)
+            if now < selector.not_before:
+                return messages
+        else:
+            selector.reset_timers(now)
+
+        requests: list[ClientRequest] = []
+        if not greeting.is_sent or (self._watches.in_flight and now >= greeting.probe_at):
+            requests += self._greet()
+        if not greeting.is_logging_in:
+            if self._writes.pending:
+                requests += self._writer.requests(selector.endpoint, self._next_id, now)
+            if now >= self._read_flow_control.not_before:
+                requests += self._read_requests()
+            if now >= self._members_at:
+                self._members_at = now + MEMBERS_S
+                requests.append(MembersRequest(self._next_id()))
+        for request in requests:
+            messages.append((selector.endpoint, request))
+        return messages
+
+    def _greet(self) -> list[ClientRequest]:
+        authenticator = self._shared.authenticator
+        self._greeting.on_sent(self._now, with_login=authenticator.is_required)
+        hello = Hello(self._next_id(), VERSION, self._region)
+        if authenticator.is_required:
+            return [hello, authenticator.request(self._next_id())]
+        self._greeting.on_login_ended()  # another region's session may have given up on the login
+        return [hello]
+
+    def _read_requests(self) -> list[ReadRequest]:
+        requests: list[ReadRequest] = []
+        window, lost_at = self._read_flow_control.window, self._now + self._shared.watch_lost_s
+        for queue, calls_max in ((self._reads, window), (self._watches, CALLS_MAX)):
+            if queue.pending:
+                requests += queue.requests(self._request_id + 1 + len(requests), calls_max, lost_at)
+        self._request_id += len(requests)
+        return requests
+
+    def _on_timeout(self, action: Action) -> list[Outgoing]:
+        selector, now = self._selector, self._now
+        if action is Action.FIND_LEADER:
+            hello = Hello(self._next_id(), VERSION, self._region)
+            return [(endpoint, hello) for endpoint in selector.search_targets(now)]
+        if action is Action.SWITCH:
+            selector.avoid(selector.endpoint, now + AVOID_SILENT_S)
+            self._switch("not responding")
+        else:
+            self._shared.observer.on_retry(selector.endpoint, "no result yet")
+            selector.on_resend(now)
+            if self._greeting.is_logging_in:
+                self._greeting.repeat()
+            self._writes.write_off(selector.endpoint)
+            self._resend_all()
+        return []
+
+    def _next_id(self) -> int:
+        self._request_id += 1
+        return self._request_id
+
+    def _on_welcome(self, endpoint: str, reply: Welcome) -> None:
+        self._writer.on_welcome(reply)
+        is_current = endpoint == self.endpoint and reply.request_id >= self._first_id
+        if reply.leader in ("", self.endpoint):
+            return
+        needs_leader = self._writes.pending or self._watches.pending or not self._reads.all_stale
+        if (is_current and needs_leader) or self._selector.is_overdue(self._now):
+            self._switch("not the leader", reply.leader)
+        elif is_current:
+            self._is_at_follower = True
+
+    def _on_login_response(self, endpoint: str, reply: LoginResponse) -> None:
+        if endpoint != self.endpoint:
+            return
+        if self._shared.authenticator.on_response(reply.salt):
+            self._greeting.on_login_ended()
+        else:
+            self._log_in(endpoint)
+
+    def _on_session_opened(self, endpoint: str, reply: SessionOpened) -> None:
+        if self._writer.on_session_opened(reply, self._now):
+            self._on_result(endpoint, self._writer.flow_control)
+
+    def _on_write_response(self, endpoint: str, reply: WriteResponse) -> None:
+        if self._writer.on_response(reply, self._now):
+            self._on_result(endpoint, self._writer.flow_control)
+            if reply.revision > self.revision:
+                self.revision = reply.revision
+
+    def _on_read_response(self, endpoint: str, reply: ReadResponse) -> None:
+        if completed := self._watches.on_response(reply):
+            self._completed += completed
+            self.revision = max(self.revision, reply.revision)
+            return
+        if reply.revision >= self.revision:
+            self.revision = reply.revision
+        elif self._reads.is_stale(reply, self.revision):
+            # Accepting it would let this client see time go backwards.
+            self.stale_responses += 1
+            self._reads.resend(reply.request_id)
+            if endpoint == self.endpoint:
+                self._switch("stale response")
+            return
+        completed = self._reads.on_response(reply)
+        self._completed += completed
+        if completed:
+            self._on_result(endpoint, self._read_flow_control)
+        else:
+            self._selector.on_result(self._now)  # a partial response must not widen the window
+
+    def _on_members(self, _: str, reply: MemberList) -> None:
+        members = [member for member in reply.members if member.kind != "removed"]
+        self._selector.learn(member.client for member in members if member.client)
+
+    def _on_error(self, endpoint: str, reply: ErrorResponse) -> None:
+        """Redirect, log in or back off.
+
+        Errors for requests that were already resent are ignored. Otherwise each would resend
+        everything, and those requests would be refused in turn.
+        """
+        is_current = endpoint == self.endpoint
+        if self._on_session_error(reply, is_current=is_current):
+            return
+        is_write = self._writer.owns(reply)
+        if is_write and not reply.session and reply.code == ErrorCode.SESSION_EXPIRED:
+            self._greeting.repeat()  # the Welcome carries a new deadline for OpenSession
+        if is_write:
+            is_latest = self._writer.on_error(endpoint, reply, is_current=is_current)
+        else:
+            is_latest = self._reads.resend(reply.number) or self._watches.resend(reply.number)
+        is_acknowledgement = is_write and not self.has_work
+        if not is_current or not (is_latest or is_acknowledgement):
+            return
+        if reply.code == ErrorCode.UNAUTHENTICATED:
+            self._log_in(endpoint)
+        elif reply.code in REDIRECTS:
+            self._switch("not the leader", reply.leader)
+        elif is_write:
+            self._shared.observer.on_retry(endpoint, "it cannot accept writes now")
+            self._writer.back_off(reply, self._now)
+        elif reply.code == ErrorCode.TOO_LARGE:
+            self._read_flow_control.shrink()
+        else:
+            self._shared.observer.on_retry(endpoint, "overloaded")
+            self._read_flow_control.back_off(self._now, ErrorCode.OVERLOADED)
+
+    def _on_session_error(self, reply: ErrorResponse, *, is_current: bool) -> bool:
+        """Handle an error that affects all calls. Return False for any other error."""
+        if reply.code in FATAL:
+            if is_current:
+                self._shared.authenticator.on_refused()
+                self._greeting.on_login_ended()
+                self.fail_all(ErrorCode(reply.code))
+            return True
+        if self._greeting.is_logging_in and reply.code == ErrorCode.OVERLOADED:
+            self._switch("logins are rate limited")
+            return True
+        return False
+
+    def _log_in(self, endpoint: str) -> None:
+        if self._shared.authenticator.require():
+            self._switch("login required", endpoint)
+        else:
+            self.fail_all(ErrorCode.UNAUTHENTICATED)
+
+    def _on_result(self, endpoint: str, flow_control: FlowControl) -> None:
+        self._selector.on_result(self._now)
+        if endpoint != self._selector.endpoint:
+            return
+        flow_control.on_result()
+        if endpoint != self._result_from:
+            if self._result_from:
+                self._shared.observer.on_server_change(self._result_from, endpoint)
+            self._result_from = endpoint
+
+    def _switch(self, cause: str, leader: str | None = None) -> None:
+        """Resend all pending calls to `leader`, or to the next server if there is no redirect."""
+        if self.has_work:
+            self._shared.observer.on_retry(self.endpoint, cause)
+        if leader is None:
+            self._selector.try_next(self._now)
+        else:
+            self._selector.follow(leader, self._now)
+        self._greeting.repeat()
+        self._first_id = self._request_id + 1
+        self._writer.flow_control.reset()
+        self._read_flow_control.reset()
+        self._resend_all()
+
+    def _resend_all(self) -> None:
+        self._writer.resend_all()
+        self._reads.resend_all()
+        self._watches.resend_all()
+
+    _HANDLERS: ClassVar[dict[type, Callable[["Session", str, Any], None]]] = {
+        Welcome: _on_welcome,
+        LoginResponse: _on_login_response,
+        SessionOpened: _on_session_opened,
+        WriteResponse: _on_write_response,
+        ReadResponse: _on_read_response,
+        MemberList: _on_members,
+        ErrorResponse: _on_error,
+    }

@@ -1,0 +1,61 @@
+"""Generates the blocking twins of the async client modules: `python -m tests.unasync`.
+
+The substitutions are textual, so that they also convert the examples in docstrings. Lines between
+`# async-only: begin` and `# async-only: end` are left out.
+"""
+
+import re
+import subprocess
+import sys
+
+from tests import ROOT
+
+TWINS = {
+    "client/async_admin.py": "client/admin.py",
+    "client/async_clerk.py": "client/clerk.py",
+    "client/async_txn.py": "client/txn.py",
+}
+
+SUBSTITUTIONS = [
+    (r"(?s) *# async-only: begin\n.*?# async-only: end\n", ""),
+    (r"from asyncio import Future", "from concurrent.futures import Future"),
+    (r"import asyncio\b", "import time"),
+    (r"asyncio\.sleep", "time.sleep"),
+    (r"clerk\.aio\b", "clerk.threaded"),
+    (r"\.async_(\w+) import", r".\1 import"),
+    (r"AsyncLeaseGrant", "Lease"),
+    (r"Awaitable\[(\w+)\]", r"\1"),
+    (r"\ban `async with`", "a `with`"),
+    (r"\btasks and event loops\b", "threads"),
+    (r"\bAsync(?=[A-Z])", ""),
+    (r"\b(async|await) ", ""),
+    (r"__a(enter|exit|iter|next)__", r"__\1__"),
+]
+
+
+def generate(source: str) -> str:
+    """Return the blocking twin of an async module."""
+    text = (ROOT / source).read_text()
+    for pattern, replacement in SUBSTITUTIONS:
+        text = re.sub(pattern, replacement, text)
+    text = f"# Generated from {source} by `python -m tests.unasync`. Do not edit.\n{text}"
+    for arguments in (
+        ["check", "--fix-only", "--unsafe-fixes", "--select", "I,F401,UP028"],
+        ["format"],
+    ):
+        command = [
+            sys.executable,
+            "-m",
+            "ruff",
+            *arguments,
+            "-q",
+            "--stdin-filename",
+            TWINS[source],
+        ]
+        text = subprocess.check_output(command, input=text, text=True, cwd=ROOT)
+    return text
+
+
+if __name__ == "__main__":
+    for async_module, twin in TWINS.items():
+        (ROOT / twin).write_text(generate(async_module))
