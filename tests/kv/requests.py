@@ -1,4 +1,4 @@
-"""Operations as callers ask for them, done on the simplest store there is."""
+"""Runs client requests directly against the reference model."""
 
 from collections.abc import Mapping
 from typing import TypeVar
@@ -12,25 +12,26 @@ from kvorum.sim.invariants.model import Model
 T = TypeVar("T")
 
 
-def do(keys: Model, request: Request[T]) -> T:
-    """What the caller gets; Rejected, if the store does not allow it."""
+def do(model: Model, request: Request[T]) -> T:
+    """Execute a request and return the result that a client would get, or raise Rejected."""
     operation = encode(request.command)
-    if not is_write(operation):
-        found: T = request.returns(keys.read(operation))
-        return found
-    revision, reason, value = keys.do(operation)
-    if reason != ErrorCode.OK:
-        raise Rejected(ErrorCode(reason), value)
-    done: T = request.returns(revision if value is None else value)
-    return done
+    if is_write(operation):
+        revision, code, raw = model.do(operation)
+        if code != ErrorCode.OK:
+            raise Rejected(ErrorCode(code), raw)
+        raw = revision if raw is None else raw
+    else:
+        raw = model.read(operation)
+    result: T = request.returns(raw)
+    return result
 
 
-def fill(keys: Model, values: Mapping[str, str]) -> None:
-    """Put these, in a revision each."""
+def fill(model: Model, values: Mapping[str, str]) -> None:
+    """Put each key in a revision of its own."""
     for key, value in values.items():
-        do(keys, put(key, value))
+        do(model, put(key, value))
 
 
-def values_of(keys: Model) -> dict[bytes, bytes]:
-    """All keys and values now."""
-    return {key: record.value for key, record in keys.state.items()}
+def values_of(model: Model) -> dict[bytes, bytes]:
+    """Return all current keys and values."""
+    return {key: record.value for key, record in model.state.items()}

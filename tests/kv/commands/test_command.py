@@ -1,200 +1,187 @@
-"""kv/commands/: which numbers operations have, and what is taken for an operation."""
-
-from pathlib import Path
-from runpy import run_path
+"""The wire format of each command, and the validation of requests."""
 
 import pytest
 
-from kvorum.kv.client.op import Request, in_space, key_of, value_of
-from kvorum.kv.commands import FEATURE_LEVEL, OPERATIONS, SINCE, WRITES, encode
-from kvorum.kv.commands.command import (
-    LARGE_RESULTS_MAX,
-    READ,
-    Bound,
-    Command,
-    Key,
-    Name,
-    Noop,
-    Parts,
-    Value,
-)
-from kvorum.kv.commands.delete import DeleteRange
-from kvorum.kv.commands.get import Get
-from kvorum.kv.commands.members import MoveLeader, RemoveMember, SetLearner, SetMember
-from kvorum.kv.commands.put import Put
-from kvorum.kv.commands.scan import Count
-from kvorum.kv.commands.transaction import Transaction
+from kvorum.kv.client import op
+from kvorum.kv.commands import COMMANDS, FEATURE_LEVEL, LARGE_RESULTS_MAX, decode, encode
+from kvorum.kv.commands.command import Noop
 from kvorum.kv.commands.validate import SizeLimits, UnknownOperation, Validator
 from kvorum.messages.client import Operation
 from kvorum.messages.codec import INTEGER_MAX, CodecError
 
-KEY, VALUE, NAME = Key(b"k"), Value(b"v"), Name(b"s")
-FIRST, LAST = Bound(b"a"), Bound(b"b")
-
-
-def inside(command: Command) -> Command:
-    """The same in a space."""
-    return in_space(NAME, Request(command)).command
-
-
-def examples_of_other_files() -> list[tuple[Command, Operation]]:
-    """The test file of an operation has its examples, in its own GOLDEN."""
-    here = Path(__file__)
-    files = sorted(set(here.parent.rglob("test_*.py")) - {here})
-    return [example for file in files for example in run_path(str(file))["GOLDEN"]]
-
+FILTERS = {
+    "min_create_revision": 6,
+    "max_create_revision": 7,
+    "min_mod_revision": 8,
+    "max_mod_revision": 9,
+}
 
 GOLDEN = [
-    (Noop(), (0,)),
-    (SetMember(4, VALUE, VALUE, VALUE), (11, 4, b"v", b"v", b"v")),
-    (RemoveMember(4), (12, 4)),
-    (SetLearner(4, VALUE, VALUE, VALUE), (15, 4, b"v", b"v", b"v")),
-    (MoveLeader(4), (13, 4)),
-    (inside(Put(KEY, VALUE)), (31, b"s", (1, b"k", b"v"))),
-    (inside(DeleteRange(FIRST, LAST)), (63, b"s", (32, b"a", b"b"))),
+    (op.Request(Noop()), (0,)),
+    (op.put("k", "v"), (1, b"k", b"v", None)),
+    (op.in_space("s", op.put("k", "v")), (1, b"k", b"v", b"s")),
+    (op.append("k", "v"), (2, b"k", b"v", None)),
+    (op.delete("k"), (3, b"k", None)),
+    (op.increment("k", -5, ttl=1), (4, b"k", -5, 1_000, None)),
+    (op.compact(7), (5, 7)),
+    (op.create_space("s", history=7, value_bytes_max=8), (6, b"s", 7, 8)),
+    (op.drop_space("s"), (7, b"s")),
+    (op.grant(8, lease=7), (8, 7, 8_000)),
+    (op.keep_alive(7, 8), (9, (7, 8))),
+    (op.put("k", "v", lease=7, must_exist=True), (10, b"k", b"v", 7, 0, 4, None)),
+    (op.put("k", ttl=8, keep_value=True), (10, b"k", b"", 0, 8_000, 1, None)),
+    (op.put("k", "v", keep_lease=True), (10, b"k", b"v", 0, 0, 2, None)),
+    (op.set_member(4, "n", "c", "p"), (11, 4, b"n", b"c", b"p")),
+    (op.remove_member(4), (12, 4)),
+    (op.transfer_leadership(4), (13, 4)),
+    (op.raise_revision(7), (14, 7)),
+    (op.set_learner(4, "n", "c", "p"), (15, 4, b"n", b"c", b"p")),
     (
-        inside(Transaction(Parts(()), Parts((Get(KEY),)), Parts(()))),
-        (159, b"s", (144, (), ((64, b"k", 0),), ())),
+        op.txn([op.version("k") == 0], [op.put("k", "v")], [op.get("k")]),
+        (16, ((1, 0, b"k", b"k\0", 0, None),), ((1, b"k", b"v", None),), ((20, b"k", 0, None),)),
     ),
-    (inside(Get(KEY, 5)), (95, b"s", (64, b"k", 5))),
-    (inside(Count(FIRST, LAST, 5)), (127, b"s", (97, b"a", b"b", 5))),
-    *examples_of_other_files(),
+    (op.delete_range("a", "b"), (17, b"a", b"b", None)),
+    (op.revoke(7), (18, 7)),
+    (op.set_alarm(1, 4, active=True), (19, 1, 4, 1)),
+    (op.get("k", revision=5), (20, b"k", 5, None)),
+    (op.lookup("k", revision=5), (21, b"k", 5, None)),
+    (
+        op.page("a", "b", revision=5, limit=10, reverse=True, keys_only=True, **FILTERS),  # type: ignore[arg-type]
+        (22, b"a", b"b", 5, 10, 3, 6, 7, 8, 9, None),
+    ),
+    (op.count_page("a", "b", revision=5), (23, b"a", b"b", 5, None)),
+    (op.changes("a", "b", 5, previous=True, puts=False), (24, b"a", b"b", 5, 3, None)),
+    (op.spaces(), (25,)),
+    (op.time_to_live(7), (26, 7)),
+    (op.leases(7), (27, 7)),
+    (op.alarms(), (28,)),
+    (op.expire("k", 8), (29, b"k", 8_000, None)),
+    (op.ttl("k"), (30, b"k", None)),
+    (op.clock(), (31,)),
 ]
+"""An example of every command. Logs on disk and clients in other languages rely on this format."""
+
+NOOP, PUT, GET = (0,), (1, b"k", b"v", None), (20, b"k", 0, None)
+DELETE_RANGE = (17, b"a", b"b", None)
+UNKNOWN = (126, b"k")
 
 
-@pytest.mark.parametrize(("command", "operation"), GOLDEN)
-def test_an_operation_travels_as_it_always_did(command, operation):
-    """Logs on disk and clerks in other languages rely on numbers and fields."""
-    assert encode(command) == operation
+@pytest.mark.parametrize(("example", "operation"), GOLDEN)
+def test_encoding_is_stable(example, operation):
+    assert encode(example.command) == operation
+    assert decode(operation) == example.command
 
 
-def test_every_operation_has_an_example():
-    """A number that is not in GOLDEN could change, and nobody would notice."""
-    assert {operation[0] for _, operation in GOLDEN} == OPERATIONS.keys()
+def test_every_command_has_a_golden_example():
+    assert {operation[0] for _, operation in GOLDEN} == COMMANDS.keys()
 
 
-def test_no_operation_is_newer_than_the_program():
-    """An operation that is not in SINCE is as old as the first level."""
-    assert SINCE.keys() <= WRITES.keys()
-    assert all(1 < level <= FEATURE_LEVEL for level in SINCE.values())
+def test_no_command_exceeds_the_supported_feature_level():
+    assert all(1 <= spec.feature_level <= FEATURE_LEVEL for spec in COMMANDS.values())
 
 
 @pytest.fixture
-def inspector():
-    """Of replicated operations, in a cluster with small limits."""
-    return Validator(OPERATIONS, SizeLimits(key_bytes_max=3, value_bytes_max=5))
+def validator():
+    return Validator(SizeLimits(key_bytes_max=3, value_bytes_max=5))
 
 
-def test_the_first_operation_over_a_limit_is_named(inspector):
-    """Of a key, or of a value; what is exactly as long as its limit passes."""
-    fits = (1, b"kkk", b"vvvvv")
+def test_reports_the_first_operation_over_a_size_limit(validator):
+    fits = (1, b"kkk", b"vvvvv", None)
 
-    assert inspector.first_too_large((fits, (0,), fits)) is None
-    assert inspector.first_too_large(()) is None
-    assert inspector.first_too_large((fits, (1, b"kkkk", b""), fits)) == 1
-    assert inspector.first_too_large((fits, fits, (2, b"k", b"vvvvvv"))) == 2
+    assert validator.first_too_large((fits, NOOP, fits)) is None
+    assert validator.first_too_large(()) is None
+    assert validator.first_too_large((fits, (1, b"kkkk", b"", None), fits)) == 1
+    assert validator.first_too_large((fits, fits, (2, b"k", b"vvvvvv", None))) == 2
 
 
-NO_WRITES = {
-    "an unknown number": (126, b"k", b"v"),
-    "a negative number": (-1, b"k", b"v"),
-    "a field too few": (1, b"k"),
-    "a field too many": (1, b"k", b"v", b"w"),
-    "a key for nothing": (0, b"k"),
-    "a key that is text": (1, "k", b"v"),
-    "a value that is text": (1, b"k", "v"),
-    "a value that is missing": (1, b"k", None),
-    "an empty key": (1, b"", b"v"),
-    "an amount that is bytes": (4, b"k", b"5"),
-    "an amount that is a truth value": (4, b"k", True),
-    "an amount below every number": (4, b"k", -INTEGER_MAX - 1),
-    "a revision below 0": (5, -1),
-    "a read": (64, b"k", 0),
+INVALID_WRITES: dict[str, Operation] = {
+    "unknown opcode": (126, b"k", b"v", None),
+    "negative opcode": (-1, b"k", b"v", None),
+    "missing field": (1, b"k", b"v"),
+    "extra field": (1, b"k", b"v", None, None),
+    "noop with a key": (0, b"k"),
+    "text key": (1, "k", b"v", None),
+    "text value": (1, b"k", "v", None),
+    "nil value": (1, b"k", None, None),
+    "empty key": (1, b"", b"v", None),
+    "integer space": (1, b"k", b"v", 1),
+    "bytes amount": (4, b"k", b"5", 0, None),
+    "boolean amount": (4, b"k", True, 0, None),
+    "amount out of range": (4, b"k", -INTEGER_MAX - 1, 0, None),
+    "negative revision": (5, -1),
+    "lease ID that is not an integer": (9, (b"7",)),
+    "read": GET,
 }
 
 
-@pytest.mark.parametrize("name", NO_WRITES)
-def test_what_is_no_operation_is_a_clients_fault(name, inspector):
-    """C5: wherever it stands, it must not come into the log."""
+@pytest.mark.parametrize("name", INVALID_WRITES)
+def test_invalid_write_is_rejected_before_it_reaches_the_log(name, validator):
     with pytest.raises(CodecError):
-        inspector.first_too_large(((1, b"k", b"v"), NO_WRITES[name]))
+        validator.first_too_large((PUT, INVALID_WRITES[name]))
 
 
-def test_a_heavy_operation_is_a_request_of_its_own(inspector):
-    """K6: the work of a request has a bound, so it holds one of them and nothing else."""
-    heavy = (32, b"a", b"b")
+def test_heavy_operation_must_be_alone_in_its_request(validator):
+    heavy = DELETE_RANGE
 
-    assert inspector.first_too_large((heavy,)) is None
-    for operations in ((heavy, heavy), (heavy, (0,)), ((0,), heavy)):
-        with pytest.raises(CodecError):
-            inspector.first_too_large(operations)
-
-
-def test_a_request_has_few_operations_that_return_values(inspector):
-    """O3: its session has to keep their results."""
-    reading = (144, (), ((64, b"k", 0),), ())
-
-    assert inspector.first_too_large((reading,) * LARGE_RESULTS_MAX + ((0,),) * 100) is None
-    with pytest.raises(CodecError):
-        inspector.first_too_large((reading,) * (LARGE_RESULTS_MAX + 1))
+    assert validator.first_too_large((heavy,)) is None
+    for operations in ((heavy, heavy), (heavy, NOOP), (NOOP, heavy)):
+        with pytest.raises(CodecError, match="heavy"):
+            validator.first_too_large(operations)
 
 
-NO_READS = [
-    (1, b"k", b"v"),
-    (32, b"a", b"b"),
-    (64, 5, 0),
-    (64, b"", 0),
-    (64, "k", 0),
-    (64, b"k"),
-    (64, b"k", 0, 0),
-    (64, b"k", -1),
-    (96, b"", b"", 0, 5),
-    (63, b"k"),
+def test_operations_with_large_results_are_limited_per_request(validator):
+    reading = (16, (), (GET,), ())
+
+    assert validator.first_too_large((reading,) * LARGE_RESULTS_MAX + (NOOP,) * 100) is None
+    with pytest.raises(CodecError, match="large results"):
+        validator.first_too_large((reading,) * (LARGE_RESULTS_MAX + 1))
+
+
+INVALID_READS = [
+    PUT,
+    DELETE_RANGE,
+    (16, (), (GET,), ()),
+    (20, 5, 0, None),
+    (20, b"", 0, None),
+    (20, "k", 0, None),
+    (20, b"k", 0),
+    (20, b"k", 0, None, None),
+    (20, b"k", -1, None),
+    (22, b"", b"", 0, 5),
 ]
 
 
-@pytest.mark.parametrize("operation", NO_READS)
-def test_what_is_no_read_is_a_clients_fault(operation):
-    """Reads have numbers of their own."""
-    inspector = Validator(OPERATIONS, SizeLimits(), READ)
+@pytest.mark.parametrize("operation", INVALID_READS)
+def test_invalid_read_is_rejected(operation):
+    """A write that was accepted as a read would change only one replica."""
+    validator = Validator(SizeLimits(), reads=True)
 
-    assert inspector.first_too_large(((64, b"k", 0), (65, b"k", 9))) is None
+    assert validator.first_too_large((GET, (21, b"k", 9, b"space"))) is None
     with pytest.raises(CodecError):
-        inspector.first_too_large((operation,))
+        validator.first_too_large((operation,))
 
 
-def test_an_unknown_read_has_an_answer_of_its_own():
-    """A clerk of a later version asks for it; the reads beside it must not suffer."""
-    inspector = Validator(OPERATIONS, SizeLimits(), READ)
-
-    assert inspector.first_too_large(((64, b"k", 0), (126, b"k"))) is None
+def test_unknown_read_does_not_fail_the_other_reads_in_its_request():
+    assert Validator(SizeLimits(), reads=True).first_too_large((GET, UNKNOWN)) is None
 
 
-@pytest.mark.parametrize(
-    "operations",
-    [
-        ((33, (), ((0,), (126, b"k")), ()),),
-        ((0,), (31, b"space", (30, b"k"))),
-    ],
-)
-def test_an_unknown_part_is_the_fault_of_the_whole_operation(inspector, operations):
-    """The place is that of the operation that has the number that must be refused."""
+@pytest.mark.parametrize("operation", [UNKNOWN, (16, (), (NOOP, UNKNOWN), ())])
+def test_unknown_write_is_reported_with_its_index_in_the_request(validator, operation):
     with pytest.raises(UnknownOperation) as unknown:
-        inspector.first_too_large(operations)
-    assert unknown.value.database == len(operations) - 1
+        validator.first_too_large((NOOP, operation))
+
+    assert unknown.value.index == 1
 
 
-@pytest.mark.parametrize("given", ["grün", "grün".encode(), bytearray("grün".encode())])
-def test_callers_give_bytes_or_text(given):
-    """Text becomes UTF-8, and bytes stay as they are."""
-    for found in (key_of(given), value_of(given)):
-        assert found == "grün".encode()
-        assert type(found) is bytes
+@pytest.mark.parametrize("text", ["grün", "grün".encode(), bytearray("grün".encode())])
+def test_keys_and_values_may_be_text_or_bytes(text):
+    for encoded in (op.encode_key(text), op.to_bytes(text)):
+        assert encoded == "grün".encode()
+        assert type(encoded) is bytes
 
 
-def test_callers_give_nothing_else():
-    """A number is no text, and an empty key names nothing."""
-    with pytest.raises(ValueError, match="a key is empty"):
-        key_of("")
+def test_empty_keys_and_other_types_are_rejected():
+    with pytest.raises(ValueError, match="must not be empty"):
+        op.encode_key("")
     with pytest.raises(TypeError, match="bytes or str, not int"):
-        value_of(5)  # type: ignore[arg-type]
+        op.to_bytes(5)

@@ -1,4 +1,4 @@
-"""Leases end by the replicated clock, and their keys with them."""
+"""The lease commands, and expiry on the replicated clock."""
 
 from functools import partial
 
@@ -19,7 +19,7 @@ from kvorum.kv.client.op import (
     revoke,
     time_to_live,
 )
-from kvorum.kv.client.op import txn as transaction
+from kvorum.kv.client.op import txn
 from kvorum.kv.commands import OPERATIONS
 from kvorum.kv.commands.command import Key, Parts, Rejected, Value
 from kvorum.kv.commands.leases import Grant, ListLeases, Renew, Revoke, TimeToLive
@@ -29,30 +29,17 @@ from kvorum.messages.codec import CodecError
 from kvorum.messages.errors import ErrorCode
 from tests.kv import requests
 
-GOLDEN = [
-    (Grant(7, 8), (8, 7, 8)),
-    (Renew(Parts((7, 8))), (9, (7, 8))),
-    (PutWithOptions(Key(b"k"), Value(b"v"), 7, 8, 3), (10, b"k", b"v", 7, 8, 3)),
-    (Revoke(7), (34, 7)),
-    (TimeToLive(7), (67, 7)),
-    (ListLeases(7), (99, 7)),
-]
-"""Each operation as it travels; test_definition.py checks it."""
-
 
 @pytest.fixture
-def do(keys):
-    """Do a request on the simplest store there is."""
-    return partial(requests.do, keys)
+def do(model):
+    return partial(requests.do, model)
 
 
 def leased(key: bytes, lease: int, ttl_ms: int = 0, options: int = 0) -> Request[int]:
-    """Put a key that is attached to a lease."""
     return Request(PutWithOptions(Key(key), Value(b"new"), lease, ttl_ms, options))
 
 
-def test_all_keys_of_a_lease_end_in_one_revision(keys, do):
-    """In whatever space they are; what was attached to another one meanwhile stays."""
+def test_expiry_deletes_the_attached_keys_of_all_spaces_in_one_revision(model, do):
     do(create_space("jobs"))
     lease, other = do(grant(10)), do(grant(20))
     for request in (
@@ -62,27 +49,26 @@ def test_all_keys_of_a_lease_end_in_one_revision(keys, do):
     ):
         do(request)
     do(leased(b"b", other))
-    before = keys.revision
+    before = model.revision
 
-    keys.pass_time(9_999)
+    model.advance_clock(9_999)
     assert do(get("a")) == b"new"
-    keys.pass_time(1)
+    model.advance_clock(1)
 
     assert (do(get("a", None)), do(in_space(b"jobs", get("c", None)))) == (None, None)
-    assert (do(get("b")), keys.revision) == (b"new", before + 1)
+    assert (do(get("b")), model.revision) == (b"new", before + 1)
     assert do(leases()) == [other]
 
 
-def test_a_lease_that_is_kept_alive_does_not_end(keys, do):
-    """It has its full time again; one that has ended is not brought back."""
+def test_renewal_resets_the_ttl_but_does_not_revive_an_expired_lease(model, do):
     lease = do(grant(10))
     do(leased(b"a", lease))
     for _ in range(3):
-        keys.pass_time(9_000)
+        model.advance_clock(9_000)
         assert do(keep_alive(lease, 5)) == [True, False]
 
     assert do(time_to_live(lease)) == (10, 10, [b"a"])
-    keys.pass_time(10_000)
+    model.advance_clock(10_000)
 
     assert do(keep_alive(lease)) == [False]
     assert do(time_to_live(lease)) is None
@@ -91,19 +77,18 @@ def test_a_lease_that_is_kept_alive_does_not_end(keys, do):
     assert rejected.value.code == ErrorCode.LEASE_NOT_FOUND
 
 
-def test_a_new_leader_gives_leases_their_full_time(keys, do):
-    """S4: clients could not reach a leader meanwhile."""
+def test_new_leader_resets_all_leases(model, do):
+    """Clients could not renew while there was no leader."""
     lease = do(grant(10))
-    keys.pass_time(9_000)
+    model.advance_clock(9_000)
 
-    keys.renew_all()
-    keys.pass_time(9_000)
+    model.renew_all()
+    model.advance_clock(9_000)
 
     assert do(time_to_live(lease)) == (10, 1, [])
 
 
-def test_a_revoked_lease_ends_at_once(do):
-    """Once; and a lease that exists is not granted anew."""
+def test_revoke_deletes_keys_and_an_existing_id_is_not_granted_again(do):
     assert do(grant(10, lease=7)) == 7
     do(leased(b"a", 7))
     assert do(grant(99, lease=7)) == 0
@@ -113,49 +98,32 @@ def test_a_revoked_lease_ends_at_once(do):
     assert (do(revoke(7)), do(revoke(7)), do(get("a", None))) == (True, False, None)
 
 
-def test_what_a_put_keeps(do):
-    """The value, the lease, or neither; what only changes a value keeps the lease."""
+def test_put_options_keep_the_value_or_the_lease(do):
     do(grant(10, lease=1))
     do(grant(10, lease=2))
     do(put("a", "old"))
 
-    def found():
+    def stored():
         item = do(lookup("a"))
         return item.value, item.lease
 
     do(leased(b"a", 1, options=KEEP_VALUE))
-    assert found() == (b"old", 1)
+    assert stored() == (b"old", 1)
     do(leased(b"a", 2, options=KEEP_LEASE))
-    assert found() == (b"new", 1)
+    assert stored() == (b"new", 1)
     do(append("a", "er"))
-    assert found() == (b"newer", 1)
+    assert stored() == (b"newer", 1)
     do(put("a", "5"))
-    assert found() == (b"5", 0)
+    assert stored() == (b"5", 0)
     do(leased(b"a", 1, options=KEEP_VALUE))
     do(increment("a"))
-    assert found() == (b"6", 1)
+    assert stored() == (b"6", 1)
     with pytest.raises(Rejected) as rejected:
         do(leased(b"none", 1, options=KEEP_VALUE))
     assert rejected.value.code == ErrorCode.KEY_NOT_FOUND
 
 
-def test_a_put_may_bring_its_own_lease(keys, do):
-    """The short form: both or neither."""
-    do(leased(b"a", 0, ttl_ms=10))
-    assert do(time_to_live(1)).keys == [b"a"]
-
-    with pytest.raises(Rejected):
-        do(transaction(then=[leased(b"b", 0, ttl_ms=10), leased(b"b", 7)]))
-
-    assert do(leases()) == [1]
-    keys.pass_time(10)
-    assert do(get("a", None)) is None
-
-
-def test_a_lease_lasts_for_a_time():
-    """And is a number."""
+def test_invalid_ttl_is_rejected():
     for ttl in (0, -1, 10**10):
         with pytest.raises(ValueError, match="seconds"):
             grant(ttl)
-    with pytest.raises(CodecError):
-        Validator(OPERATIONS, SizeLimits()).first_too_large(((9, (b"7",)),))

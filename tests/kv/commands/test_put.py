@@ -1,4 +1,4 @@
-"""kv/commands/put.py."""
+"""The Put and Append commands."""
 
 import pytest
 
@@ -9,37 +9,28 @@ from kvorum.messages.client import VALUE_BYTES_LIMIT
 from kvorum.messages.errors import ErrorCode
 from tests.kv.requests import do, values_of
 
-GOLDEN = [
-    (Put(Key(b"k"), Value(b"v")), (1, b"k", b"v")),
-    (Append(Key(b"k"), Value(b"v")), (2, b"k", b"v")),
-]
-"""Each operation as it travels; test_definition.py checks it."""
 
-
-def test_a_put_replaces_the_value(keys):
-    """Whatever was there, if anything."""
+def test_put_replaces_the_value(model):
     for value in (b"long", b"", b"v"):
-        do(keys, put("k", value))
-        assert values_of(keys) == {b"k": value}
+        do(model, put("k", value))
+        assert values_of(model) == {b"k": value}
 
 
-def test_an_append_adds_to_the_end(keys):
-    """Mission row 2: a missing key has the empty value to append to."""
-    revisions = [do(keys, append("k", value)) for value in ("a", "", "bc")]
+def test_append_creates_a_missing_key_and_extends_an_existing_one(model):
+    revisions = [do(model, append("k", value)) for value in ("a", "", "bc")]
 
-    assert values_of(keys) == {b"k": b"abc"}
+    assert values_of(model) == {b"k": b"abc"}
     assert revisions == [2, 3, 4]
 
 
-def test_an_append_past_the_limit_is_rejected(keys):
-    """The limit is one constant for all servers: it decides what the state is."""
+def test_append_beyond_the_value_limit_is_rejected(model):
     full = bytes(VALUE_BYTES_LIMIT - 1)
-    do(keys, put("k", full))
+    do(model, put("k", full))
 
     with pytest.raises(Rejected) as rejected:
-        do(keys, append("k", "xx"))
+        do(model, append("k", "xx"))
 
     assert (rejected.value.code, rejected.value.limit) == (ErrorCode.TOO_LARGE, VALUE_BYTES_LIMIT)
-    assert values_of(keys) == {b"k": full}
-    do(keys, append("k", "x"))
-    assert len(values_of(keys)[b"k"]) == VALUE_BYTES_LIMIT
+    assert values_of(model) == {b"k": full}
+    do(model, append("k", "x"))
+    assert len(values_of(model)[b"k"]) == VALUE_BYTES_LIMIT

@@ -1,4 +1,4 @@
-"""Spaces: sets of keys of their own, over one revision."""
+"""Spaces: separate sets of keys that share one revision."""
 
 from functools import partial
 from typing import Any
@@ -18,9 +18,8 @@ from kvorum.kv.client.op import (
     put,
     spaces,
 )
-from kvorum.kv.client.op import txn as transaction
-from kvorum.kv.commands import OPERATIONS
-from kvorum.kv.commands.command import HEAVY, READ, Name, Rejected
+from kvorum.kv.client.op import txn
+from kvorum.kv.commands.command import Name, Rejected
 from kvorum.kv.commands.spaces import CreateSpace, DropSpace, ListSpaces
 from kvorum.kv.commands.transaction import Compare
 from kvorum.kv.commands.validate import SizeLimits, Validator
@@ -29,34 +28,24 @@ from kvorum.messages.errors import ErrorCode
 from kvorum.messages.meta import SPACES_MAX
 from tests.kv import requests
 
-GOLDEN = [
-    (CreateSpace(Name(b"s"), 7, 8), (6, b"s", 7, 8)),
-    (DropSpace(Name(b"s")), (7, b"s")),
-    (ListSpaces(), (66,)),
-]
-"""Each operation as it travels; test_definition.py checks it."""
-
 
 @pytest.fixture
-def do(keys):
-    """Do a request on the simplest store there is."""
-    return partial(requests.do, keys)
+def do(model):
+    return partial(requests.do, model)
 
 
-def test_each_space_has_keys_of_its_own(do):
-    """The same key may be in all of them."""
+def test_each_space_has_its_own_keys(do):
     assert do(create_space("jobs"))
-    do(put("k", "home"))
+    do(put("k", "default"))
 
     assert do(in_space(b"jobs", get("k", None))) is None
     do(in_space(b"jobs", put("k", "job")))
 
-    assert (do(get("k")), do(in_space(b"jobs", get("k")))) == (b"home", b"job")
+    assert (do(get("k")), do(in_space(b"jobs", get("k")))) == (b"default", b"job")
     assert [item.value for item in do(in_space(b"jobs", page())).items] == [b"job"]
 
 
 def test_all_spaces_share_one_revision(do):
-    """So what happened before what can be told, wherever it was."""
     do(create_space("jobs"))
 
     revisions = do(put("k", "")), do(in_space(b"jobs", put("k", ""))), do(put("k", ""))
@@ -65,16 +54,14 @@ def test_all_spaces_share_one_revision(do):
     assert do(in_space(b"jobs", lookup("k"))).mod_revision == 4
 
 
-def test_a_space_is_created_once(do):
-    """As a key is by `create`."""
+def test_create_of_an_existing_space_changes_nothing(do):
     assert do(create_space("jobs", history=5, value_bytes_max=10))
     assert not do(create_space("jobs"))
 
     assert do(spaces()) == [("jobs", 2, 5, 10)]
 
 
-def test_a_dropped_space_leaves_nothing(do):
-    """Also where another one of that name is created."""
+def test_recreated_space_is_empty(do):
     do(create_space("jobs"))
     do(in_space(b"jobs", put("k", "v")))
 
@@ -88,22 +75,21 @@ def test_a_dropped_space_leaves_nothing(do):
     assert do(in_space(b"jobs", get("k", None))) is None
 
 
-def test_the_past_of_an_earlier_space_cannot_be_read(do):
-    """A scan that began before would end with the keys of two spaces."""
+def test_history_of_a_dropped_space_is_unreadable(do):
+    """A scan would otherwise mix the keys of two spaces."""
     do(create_space("jobs"))
-    begun = do(in_space(b"jobs", put("k", "v")))
+    revision = do(in_space(b"jobs", put("k", "v")))
     do(drop_space("jobs"))
     create_revision = do(put("k", "")) + 1
     do(create_space("jobs"))
 
     with pytest.raises(Rejected) as rejected:
-        do(in_space(b"jobs", page(revision=begun)))
+        do(in_space(b"jobs", page(revision=revision)))
 
     assert (rejected.value.code, rejected.value.limit) == (ErrorCode.COMPACTED, create_revision)
 
 
-def test_a_space_keeps_as_much_history_as_it_was_created_with(do):
-    """In revisions of the whole store, the same on every server."""
+def test_space_limits_its_history(do):
     do(create_space("jobs", history=1))
     do(in_space(b"jobs", put("k", "1")))
     revision = do(in_space(b"jobs", put("k", "2")))
@@ -116,8 +102,7 @@ def test_a_space_keeps_as_much_history_as_it_was_created_with(do):
     assert (rejected.value.code, rejected.value.limit) == (ErrorCode.COMPACTED, revision)
 
 
-def test_a_space_has_a_limit_for_its_values(do):
-    """However they grow."""
+def test_space_limits_its_value_size(do):
     do(create_space("flags", value_bytes_max=2))
     do(in_space(b"flags", put("k", "12")))
 
@@ -127,8 +112,7 @@ def test_a_space_has_a_limit_for_its_values(do):
         assert (rejected.value.code, rejected.value.limit) == (ErrorCode.TOO_LARGE, 2)
 
 
-def test_a_transaction_reaches_into_all_spaces(do):
-    """It may also create the space that it fills."""
+def test_transaction_can_span_and_create_spaces(do):
     do(create_space("new"))
     do(in_space(b"new", put("job", "1")))
     is_new = Compare(1, 0, b"job", b"job\0", 1, b"new")
@@ -139,9 +123,9 @@ def test_a_transaction_reaches_into_all_spaces(do):
         put("moved", "1"),
     ]
 
-    assert do(transaction([is_new], move)).succeeded
+    assert do(txn([is_new], move)).succeeded
 
-    assert not do(transaction([is_new], move)).succeeded
+    assert not do(txn([is_new], move)).succeeded
     assert (
         do(in_space(b"done", lookup("job"))).create_revision
         == do(lookup("moved")).create_revision
@@ -149,8 +133,7 @@ def test_a_transaction_reaches_into_all_spaces(do):
     )
 
 
-def test_a_transaction_in_a_space_is_undone_everywhere(do):
-    """All or nothing, whichever space an operation fails in."""
+def test_rejected_transaction_is_rolled_back_in_every_space(do):
     do(create_space("a"))
     parts: list[Request[Any]] = [
         put("k", "v"),
@@ -160,13 +143,12 @@ def test_a_transaction_in_a_space_is_undone_everywhere(do):
     ]
 
     with pytest.raises(Rejected):
-        do(in_space(b"a", transaction(then=parts)))
+        do(in_space(b"a", txn(then=parts)))
 
     assert (do(get("k", None)), do(in_space(b"a", get("k", None)))) == (None, None)
 
 
-def test_there_are_not_more_spaces_than_databases(do):
-    """Every node has two for each."""
+def test_number_of_spaces_is_limited(do):
     for number in range(1, SPACES_MAX):
         assert do(create_space(f"{number}"))
 
@@ -180,21 +162,6 @@ def test_there_are_not_more_spaces_than_databases(do):
 
 
 @pytest.mark.parametrize("name", ["", "n" * 65])
-def test_a_name_has_1_to_64_bytes(name):
-    """The home of all other keys has none."""
+def test_space_name_must_have_1_to_64_bytes(name):
     with pytest.raises(ValueError, match="name"):
         create_space(name)
-
-
-@pytest.mark.parametrize("number", [31, 31 + HEAVY, 31 + READ, 31 + READ + HEAVY])
-def test_an_operation_hides_no_other_kind(number):
-    """A write that comes as a read would change one server only."""
-    inspector = Validator(OPERATIONS, SizeLimits(), number & READ)
-    inside = {0: (1, b"k", b"v"), 32: (32, b"", b""), 64: (64, b"k", 0), 96: (97, b"", b"", 0)}
-
-    for kind, operation in inside.items():
-        if kind == number - 31:
-            assert inspector.first_too_large(((number, b"s", operation),)) is None
-        else:
-            with pytest.raises(CodecError):
-                inspector.first_too_large(((number, b"s", operation),))
