@@ -154,7 +154,7 @@ class Node:
 
 
 @pytest.fixture
-def keys():
+def model():
     """Return an empty reference model at revision 1."""
     return Model()
 

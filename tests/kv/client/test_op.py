@@ -39,19 +39,19 @@ def test_a_compare_of_different_things_is_refused():
         op.exists("")
 
 
-def test_a_write_may_return_what_was_there_before(keys):
+def test_a_write_may_return_what_was_there_before(model):
     """Each that is about one key; the write is done as without it."""
-    fill(keys, {"a": "1"})
+    fill(model, {"a": "1"})
     writes = (op.put("a", "2"), op.append("a", "3"), op.increment("a"), op.delete("a"))
 
-    found = [do(keys, op.previous(write)) for write in writes]
+    found = [do(model, op.previous(write)) for write in writes]
 
     assert found == [
         Item(b"a", value, place, 2, 1 + place)
         for place, value in enumerate((b"1", b"2", b"23", b"24"), 1)
     ]
-    assert do(keys, op.previous(op.delete("a"))) is None
-    assert values_of(keys) == {}
+    assert do(model, op.previous(op.delete("a"))) is None
+    assert values_of(model) == {}
 
 
 def test_every_operation_can_be_a_part_of_a_transaction():
@@ -74,13 +74,13 @@ def test_no_part_of_a_condition_is_dropped_silently():
         op.exists("a", prefix="b")
 
 
-def test_a_transaction_keeps_its_own_list_of_operations(keys):
+def test_a_transaction_keeps_its_own_list_of_operations(model):
     """The caller may pass a generator, or use its list again before the answer comes."""
     parts = [op.increment("a")]
     requests = op.txn(then=parts), op.txn(then=iter(parts))
     parts.clear()
 
-    assert [do(keys, request).results for request in requests] == [[1], [2]]
+    assert [do(model, request).results for request in requests] == [[1], [2]]
 
 
 def test_a_part_of_a_transaction_cannot_be_dated():
@@ -89,12 +89,12 @@ def test_a_part_of_a_transaction_cannot_be_dated():
         op.txn(then=[op.with_revision(op.get("a"))])
 
 
-def test_compares_and_previous_values_reach_into_a_space(keys):
+def test_compares_and_previous_values_reach_into_a_space(model):
     """A transaction spans spaces with its conditions too."""
-    do(keys, op.create_space("s"))
-    do(keys, op.in_space("s", op.put("a", "1")))
+    do(model, op.create_space("s"))
+    do(model, op.in_space("s", op.put("a", "1")))
     when = [op.missing("a"), op.in_space("s", op.value("a") == "1")]
 
-    done = do(keys, op.txn(when, [op.previous(op.in_space("s", op.delete("a")))]))
+    done = do(model, op.txn(when, [op.previous(op.in_space("s", op.delete("a")))]))
 
     assert done == (True, [Item(b"a", b"1", 1, 3, 3)])

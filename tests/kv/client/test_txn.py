@@ -23,36 +23,36 @@ def draft() -> TxnBuffer:
     return TxnBuffer(timeout=None)
 
 
-def ask(keys: Model, dialogue: Steps[T], questions: int | None = None) -> T:
+def ask(model: Model, dialogue: Steps[T], questions: int | None = None) -> T:
     """Answer all that it asks the cluster, which must be so many questions, if that is told."""
     asked = 0
     try:
         request = next(dialogue)
         while True:
             asked += 1
-            request = dialogue.send(do(keys, request))
+            request = dialogue.send(do(model, request))
     except StopIteration as end:
         assert questions in (None, asked)
         found: T = end.value
         return found
 
 
-def test_a_transaction_reads_one_state(keys, draft):
+def test_a_transaction_reads_one_state(model, draft):
     """That of its first read, whatever others write meanwhile."""
-    fill(keys, {"a": "1", "b": "1"})
-    assert ask(keys, draft.get(b"a")) == b"1"
-    fill(keys, {"a": "2", "b": "2", "c": "2"})
+    fill(model, {"a": "1", "b": "1"})
+    assert ask(model, draft.get(b"a")) == b"1"
+    fill(model, {"a": "2", "b": "2", "c": "2"})
 
-    assert ask(keys, draft.get(b"a"), questions=0) == b"1"
-    assert ask(keys, draft.get(b"b")) == b"1"
-    assert ask(keys, draft.get(b"c")) is None
-    assert ask(keys, draft.scan("", "", "")) == [(b"a", b"1"), (b"b", b"1")]
+    assert ask(model, draft.get(b"a"), questions=0) == b"1"
+    assert ask(model, draft.get(b"b")) == b"1"
+    assert ask(model, draft.get(b"c")) is None
+    assert ask(model, draft.scan("", "", "")) == [(b"a", b"1"), (b"b", b"1")]
 
 
-def test_a_transaction_sees_its_own_writes(keys, draft):
+def test_a_transaction_sees_its_own_writes(model, draft):
     """Each kind of them, in their order, for a key and in a range; nobody else sees any."""
-    fill(keys, {"a": "1", "b": "1", "n": "5", "x": "1"})
-    before = values_of(keys)
+    fill(model, {"a": "1", "b": "1", "n": "5", "x": "1"})
+    before = values_of(model)
     for command in (
         Put(Key(b"a"), Value(b"2")),
         Append(Key(b"a"), Value(b"3")),
@@ -63,34 +63,34 @@ def test_a_transaction_sees_its_own_writes(keys, draft):
     ):
         draft.write(command)
 
-    found = {key: ask(keys, draft.get(key.encode())) for key in ("a", "b", "n", "new", "x")}
+    found = {key: ask(model, draft.get(key.encode())) for key in ("a", "b", "n", "new", "x")}
     assert found == {"a": b"23", "b": None, "n": b"7", "new": b"4", "x": b"1"}
     everything = [(b"a", b"23"), (b"n", b"7"), (b"new", b"4"), (b"x", b"1")]
-    assert ask(keys, draft.scan(None, "a", "y")) == everything
-    assert values_of(keys) == before
+    assert ask(model, draft.scan(None, "a", "y")) == everything
+    assert values_of(model) == before
 
-    assert ask(keys, draft.commit(), questions=1)
-    assert values_of(keys) == dict([*everything, (b"y", b"outside of the range")])
+    assert ask(model, draft.commit(), questions=1)
+    assert values_of(model) == dict([*everything, (b"y", b"outside of the range")])
 
 
-def test_a_write_that_is_impossible_is_found_by_reading(keys, draft):
+def test_a_write_that_is_impossible_is_found_by_reading(model, draft):
     """The program hears of it before it relies on it."""
-    fill(keys, {"a": "text"})
+    fill(model, {"a": "text"})
     draft.write(Increment(Key(b"a"), Signed(1)))
 
     with pytest.raises(Rejected) as rejected:
-        ask(keys, draft.get(b"a"))
+        ask(model, draft.get(b"a"))
 
     assert rejected.value.code == ErrorCode.NOT_A_NUMBER
 
 
-def test_without_writes_nothing_is_sent_at_the_end(keys, draft):
+def test_without_writes_nothing_is_sent_at_the_end(model, draft):
     """What was read was true at one moment, so it cannot be overtaken."""
-    fill(keys, {"a": "1"})
-    ask(keys, draft.get(b"a"))
-    fill(keys, {"a": "2"})
+    fill(model, {"a": "1"})
+    ask(model, draft.get(b"a"))
+    fill(model, {"a": "2"})
 
-    assert ask(keys, draft.commit(), questions=0)
+    assert ask(model, draft.commit(), questions=0)
 
 
 CONFLICTS: dict[str, list[Request[Any]]] = {
@@ -105,63 +105,63 @@ CONFLICTS: dict[str, list[Request[Any]]] = {
 
 
 @pytest.mark.parametrize("name", CONFLICTS)
-def test_a_transaction_whose_reads_have_changed_writes_nothing(keys, draft, name):
+def test_a_transaction_whose_reads_have_changed_writes_nothing(model, draft, name):
     """It would be based on what is not true any more."""
-    fill(keys, {"a": "1", "r/1": "1"})
+    fill(model, {"a": "1", "r/1": "1"})
     for key in ("a", "missing"):
-        ask(keys, draft.get(key.encode()))
-    ask(keys, draft.scan("r/", "", ""))
+        ask(model, draft.get(key.encode()))
+    ask(model, draft.scan("r/", "", ""))
     draft.write(Put(Key(b"result"), Value(b"1")))
     for request in CONFLICTS[name]:
-        do(keys, request)
+        do(model, request)
 
-    assert not ask(keys, draft.commit(), questions=1)
-    assert b"result" not in values_of(keys)
+    assert not ask(model, draft.commit(), questions=1)
+    assert b"result" not in values_of(model)
 
 
-def test_what_was_not_read_may_change(keys, draft):
+def test_what_was_not_read_may_change(model, draft):
     """Also a key that is only written; one that is missing again is as it was read."""
-    fill(keys, {"a": "1", "only written": "1"})
+    fill(model, {"a": "1", "only written": "1"})
     for key in ("a", "missing"):
-        ask(keys, draft.get(key.encode()))
-    ask(keys, draft.scan("r/", "", ""))
+        ask(model, draft.get(key.encode()))
+    ask(model, draft.scan("r/", "", ""))
     draft.write(Append(Key(b"only written"), Value(b"3")))
-    fill(keys, {"only written": "2", "other": "2", "r": "2", "missing": "2"})
-    do(keys, delete("missing"))
+    fill(model, {"only written": "2", "other": "2", "r": "2", "missing": "2"})
+    do(model, delete("missing"))
 
-    assert ask(keys, draft.commit())
-    assert values_of(keys)[b"only written"] == b"23"
+    assert ask(model, draft.commit())
+    assert values_of(model)[b"only written"] == b"23"
 
 
-def test_a_transaction_that_takes_too_long_hears_that_its_state_is_forgotten(keys, draft):
+def test_a_transaction_that_takes_too_long_hears_that_its_state_is_forgotten(model, draft):
     """At its next read, or at its end if it has read a range."""
-    fill(keys, {"a": "1", "b": "1"})
-    ask(keys, draft.scan("a", "", ""))
+    fill(model, {"a": "1", "b": "1"})
+    ask(model, draft.scan("a", "", ""))
     draft.write(Put(Key(b"result"), Value(b"1")))
-    fill(keys, {"c": "1", "d": "1"})
-    do(keys, compact(5))
+    fill(model, {"c": "1", "d": "1"})
+    do(model, compact(5))
 
     for dialogue in (draft.get(b"b"), draft.commit()):
         with pytest.raises(Rejected) as rejected:
-            ask(keys, dialogue)
+            ask(model, dialogue)
         assert rejected.value.code == ErrorCode.COMPACTED
 
 
-def test_a_transaction_reaches_into_spaces(keys, draft):
+def test_a_transaction_reaches_into_spaces(model, draft):
     """It is overtaken there as anywhere else."""
-    do(keys, create_space("jobs"))
-    do(keys, in_space(b"jobs", put("a", "1")))
+    do(model, create_space("jobs"))
+    do(model, in_space(b"jobs", put("a", "1")))
     other = TxnBuffer(timeout=None)
     for each in (draft, other):
-        assert ask(keys, each.get(b"a", b"jobs")) == b"1"
-        assert ask(keys, each.get(b"a")) is None
-        assert ask(keys, each.scan("", "", "", b"jobs")) == [(b"a", b"1")]
+        assert ask(model, each.get(b"a", b"jobs")) == b"1"
+        assert ask(model, each.get(b"a")) is None
+        assert ask(model, each.scan("", "", "", b"jobs")) == [(b"a", b"1")]
         each.write(Put(Key(b"a"), Value(b"2")), b"jobs")
         each.write(Put(Key(b"a"), Value(b"home")))
-        assert ask(keys, each.get(b"a", b"jobs")) == b"2"
+        assert ask(model, each.get(b"a", b"jobs")) == b"2"
 
-    assert ask(keys, draft.commit())
-    assert not ask(keys, other.commit())
+    assert ask(model, draft.commit())
+    assert not ask(model, other.commit())
 
-    assert do(keys, in_space(b"jobs", get("a"))) == b"2"
-    assert do(keys, get("a")) == b"home"
+    assert do(model, in_space(b"jobs", get("a"))) == b"2"
+    assert do(model, get("a")) == b"home"

@@ -4,10 +4,9 @@ from typing import Any
 
 import pytest
 
-from kvorum.kv.client.op import Request, changes, compact, get, put, raise_revision
-from kvorum.kv.client.op import txn
+from kvorum.kv.client.op import Request, changes, compact, get, put, raise_revision, txn
 from kvorum.kv.commands.command import Rejected
-from kvorum.kv.commands.compact import REVISION_MAX, Compact, RaiseRevision
+from kvorum.kv.commands.compact import REVISION_MAX
 from kvorum.messages.errors import ErrorCode
 from tests.kv.requests import do, fill
 

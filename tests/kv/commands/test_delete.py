@@ -5,8 +5,7 @@ import pytest
 from kvorum.kv.client.op import delete, delete_prefix, delete_range
 from kvorum.kv.commands import command
 from kvorum.kv.commands import delete as delete_module
-from kvorum.kv.commands.command import Bound, Key, Rejected
-from kvorum.kv.commands.delete import Delete, DeleteRange
+from kvorum.kv.commands.command import Rejected
 from kvorum.messages.errors import ErrorCode
 from tests.kv.requests import do, fill, values_of
 

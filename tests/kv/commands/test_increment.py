@@ -3,8 +3,7 @@
 import pytest
 
 from kvorum.kv.client.op import increment
-from kvorum.kv.commands.command import Key, Rejected, Signed
-from kvorum.kv.commands.increment import Increment
+from kvorum.kv.commands.command import Rejected
 from kvorum.messages.codec import INTEGER_MAX
 from kvorum.messages.errors import ErrorCode
 from tests.kv.requests import do, fill, values_of

@@ -19,13 +19,8 @@ from kvorum.kv.client.op import (
     revoke,
     time_to_live,
 )
-from kvorum.kv.client.op import txn
-from kvorum.kv.commands import OPERATIONS
-from kvorum.kv.commands.command import Key, Parts, Rejected, Value
-from kvorum.kv.commands.leases import Grant, ListLeases, Renew, Revoke, TimeToLive
+from kvorum.kv.commands.command import Key, Rejected, Value
 from kvorum.kv.commands.put import KEEP_LEASE, KEEP_VALUE, PutWithOptions
-from kvorum.kv.commands.validate import SizeLimits, Validator
-from kvorum.messages.codec import CodecError
 from kvorum.messages.errors import ErrorCode
 from tests.kv import requests
 

@@ -3,8 +3,7 @@
 import pytest
 
 from kvorum.kv.client.op import append, put
-from kvorum.kv.commands.command import Key, Rejected, Value
-from kvorum.kv.commands.put import Append, Put
+from kvorum.kv.commands.command import Rejected
 from kvorum.messages.client import VALUE_BYTES_LIMIT
 from kvorum.messages.errors import ErrorCode
 from tests.kv.requests import do, values_of

@@ -12,17 +12,14 @@ from kvorum.kv.client.op import (
     compact,
     count_page,
     delete,
-    page,
     key_range,
+    page,
     sort,
 )
-from kvorum.kv.commands import command
-from kvorum.kv.commands import scan
-from kvorum.kv.commands.command import Bound, Rejected
-from kvorum.kv.commands.scan import Count, Scan
+from kvorum.kv.commands import command, scan
+from kvorum.kv.commands.command import Rejected
 from kvorum.messages.errors import ErrorCode
 from tests.kv.requests import do, fill
-
 
 ABCD = {"c": "3", "a": "1", "d": "4", "b": "2"}
 

@@ -17,13 +17,10 @@ from kvorum.kv.client.op import (
     page,
     put,
     spaces,
+    txn,
 )
-from kvorum.kv.client.op import txn
-from kvorum.kv.commands.command import Name, Rejected
-from kvorum.kv.commands.spaces import CreateSpace, DropSpace, ListSpaces
+from kvorum.kv.commands.command import Rejected
 from kvorum.kv.commands.transaction import Compare
-from kvorum.kv.commands.validate import SizeLimits, Validator
-from kvorum.messages.codec import CodecError
 from kvorum.messages.errors import ErrorCode
 from kvorum.messages.meta import SPACES_MAX
 from tests.kv import requests

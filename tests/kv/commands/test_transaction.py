@@ -1,7 +1,6 @@
 """Transactions: compares, execution and validation."""
 
 from collections.abc import Callable
-from contextlib import suppress
 from typing import Any
 
 import pytest
@@ -22,22 +21,14 @@ from kvorum.kv.client.op import (
     lookup,
     page,
     put,
+    txn,
 )
-from kvorum.kv.client.op import txn
-from kvorum.kv.commands import LIGHT_TXN_SIZE_MAX, Cost, command, cost_of, encode
-from kvorum.kv.commands import transaction
+from kvorum.kv.commands import LIGHT_TXN_SIZE_MAX, Cost, command, cost_of, encode, transaction
 from kvorum.kv.commands.command import (
     NAME_BYTES_MAX,
-    Bound,
-    Key,
     Rejected,
-    Value,
     approximate_size,
 )
-from kvorum.kv.commands.delete import Delete
-from kvorum.kv.commands.get import Get
-from kvorum.kv.commands.put import Put
-from kvorum.kv.commands.scan import Count
 from kvorum.kv.commands.transaction import (
     CREATE_REVISION,
     MOD_REVISION,
@@ -45,7 +36,6 @@ from kvorum.kv.commands.transaction import (
     VALUE,
     VERSION,
     Compare,
-    Transaction,
 )
 from kvorum.kv.commands.validate import LIST_LENGTH_MAX, NESTING_MAX, SizeLimits, Validator
 from kvorum.messages.client import KEY_BYTES_LIMIT, VALUE_BYTES_LIMIT, Operation, WriteRequest
@@ -53,7 +43,6 @@ from kvorum.messages.client_codec import encode as encode_message
 from kvorum.messages.codec import INTEGER_MAX, CodecError
 from kvorum.messages.errors import ErrorCode
 from tests.kv.requests import do, fill, values_of
-
 
 Requests = list[Request[Any]]
 

@@ -13,12 +13,11 @@ from kvorum.kv.client.op import (
     delete,
     delete_prefix,
     put,
+    txn,
 )
-from kvorum.kv.client.op import txn
 from kvorum.kv.client.watch import WatchLoop
 from kvorum.kv.commands import watch
-from kvorum.kv.commands.command import Bound, Rejected
-from kvorum.kv.commands.watch import Changes
+from kvorum.kv.commands.command import Rejected
 from kvorum.messages.errors import ErrorCode
 from tests.kv import requests
 
