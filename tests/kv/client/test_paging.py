@@ -12,7 +12,7 @@ from tests.kv.requests import do, fill
 
 
 @pytest.fixture
-def model(monkeypatch) -> Model:
+def keys(monkeypatch) -> Model:
     """A store with five keys, and pages that hold two."""
     monkeypatch.setattr(scan, "PAGE_KEYS", 2)
     monkeypatch.setattr(scan, "PAGE_STEPS", 2)
@@ -22,35 +22,35 @@ def model(monkeypatch) -> Model:
     return store
 
 
-def read_pages(model: Model, paginator: op.Paginator) -> list[str]:
+def read_pages(keys: Model, paginator: op.Paginator) -> list[str]:
     """Return the keys of each page, writing another key after every page."""
     pages = []
     while (request := paginator.next()) is not None:
-        items = paginator.take(do(model, request))
+        items = paginator.take(do(keys, request))
         pages.append("".join(item.key.decode() for item in items))
-        do(model, op.put(f"c{len(pages)}", "new"))
+        do(keys, op.put(f"c{len(pages)}", "new"))
     return pages
 
 
-def test_a_scan_ignores_writes_between_its_pages(model):
-    assert read_pages(model, op.Paginator()) == ["ab", "cd", "e"]
-    assert read_pages(model, op.Paginator(revision=6, reverse=True)) == ["ed", "cb", "a"]
+def test_a_scan_ignores_writes_between_its_pages(keys):
+    assert read_pages(keys, op.Paginator()) == ["ab", "cd", "e"]
+    assert read_pages(keys, op.Paginator(revision=6, reverse=True)) == ["ed", "cb", "a"]
 
 
-def test_a_scan_sends_no_request_beyond_its_limit(model):
-    assert read_pages(model, op.Paginator(limit=3)) == ["ab", "c"]
-    assert read_pages(model, op.Paginator("a", limit=5)) == ["a"]
-    assert read_pages(model, op.Paginator(limit=0)) == []
+def test_a_scan_sends_no_request_beyond_its_limit(keys):
+    assert read_pages(keys, op.Paginator(limit=3)) == ["ab", "c"]
+    assert read_pages(keys, op.Paginator("a", limit=5)) == ["a"]
+    assert read_pages(keys, op.Paginator(limit=0)) == []
 
 
-def test_a_count_ignores_writes_between_its_requests(model):
+def test_a_count_ignores_writes_between_its_requests(keys):
     requests = []
 
     class BusyTransport:
         def call(self, request):
             requests.append(request)
-            result = do(model, request)
-            do(model, op.put(f"x{len(requests)}", "new"))
+            result = do(keys, request)
+            do(keys, op.put(f"x{len(requests)}", "new"))
             return result
 
     clerk: Any = Clerk("127.0.0.1:1")
