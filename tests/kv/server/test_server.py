@@ -10,10 +10,10 @@ from kvorum.kv.client.op import (
     delete_range,
     grant,
     in_space,
-    lead,
     remove_member,
     set_learner,
     set_member,
+    transfer_leadership,
 )
 from kvorum.kv.client.op import get as get_key
 from kvorum.kv.client.op import put as put_key
@@ -240,7 +240,7 @@ def test_a_full_disk_refuses_writes_and_serves_reads(node):
     ("request_", "is_accepted"),
     [
         (delete("k"), True),
-        (delete_range("k"), True),
+        (delete_range("k", "l"), True),
         (compact(1), True),
         (in_space("logs", delete("k")), True),
         (transaction([], [delete("k"), get_key("k")]), True),
@@ -581,7 +581,7 @@ def messages_for_raft(node, *changes: Request[bool]):
 
 
 def test_membership_changes_reach_raft_and_the_leader_hint(node):
-    changes = [set_member(2, "node2", "new:2", "new:12"), remove_member(3), lead(2)]
+    changes = [set_member(2, "node2", "new:2", "new:12"), remove_member(3), transfer_leadership(2)]
 
     assert messages_for_raft(node, *changes)[:2] == [
         TransferLeadership(SYSTEM_REGION, 2, "requested by an operator"),

@@ -80,8 +80,8 @@ DENIED = ErrorCode.PERMISSION_DENIED
         pytest.param(op.put("c/1", "v"), set(), id="put elsewhere"),
         pytest.param(op.append("a/1", "v"), {b"walt", b"both"}, id="append"),
         pytest.param(op.delete("a/1"), {b"walt", b"both"}, id="delete"),
-        pytest.param(op.delete_range("a/"), {b"walt", b"both"}, id="a range"),
-        pytest.param(op.delete_range(""), set(), id="a wider range"),
+        pytest.param(op.delete_prefix("a/"), {b"walt", b"both"}, id="a range"),
+        pytest.param(op.delete_prefix(""), set(), id="a wider range"),
         pytest.param(op.increment("a/n"), {b"both"}, id="increment"),
         pytest.param(op.put("a/1", "v", ttl=9), {b"walt", b"both"}, id="with a TTL"),
         pytest.param(op.txn(then=[op.get("a/1")]), {b"rita", b"both"}, id="a read inside"),
@@ -90,7 +90,7 @@ DENIED = ErrorCode.PERMISSION_DENIED
         pytest.param(op.in_space("other", op.put("c", "v")), {b"walt", b"both"}, id="a space"),
         pytest.param(op.in_space(USERS, op.put(USER_PREFIX + b"eve", "")), set(), id="the users"),
         pytest.param(op.compact(2), set(), id="compact"),
-        pytest.param(op.lead(2), set(), id="lead"),
+        pytest.param(op.transfer_leadership(2), set(), id="lead"),
         pytest.param(op.remove_member(2), set(), id="members"),
         pytest.param(op.create_space("new"), set(), id="create a space"),
         pytest.param(op.drop_space("other"), set(), id="drop a space"),
@@ -150,7 +150,7 @@ def test_made_up_space_names_do_not_grow_the_guard():
 
 
 def test_revoking_a_lease_requires_write_permission_for_all_its_keys(cluster):
-    cluster.run(OPERATOR, op.grant(60, 5), op.put("a/l", "", lease=5))
+    cluster.run(OPERATOR, op.grant(60, lease=5), op.put("a/l", "", lease=5))
     assert cluster.run(b"rita", op.revoke(5)) == [DENIED]
     cluster.run(OPERATOR, op.put("c/l", "", lease=5))
     assert cluster.run(b"both", op.revoke(5)) == [DENIED]
@@ -158,7 +158,7 @@ def test_revoking_a_lease_requires_write_permission_for_all_its_keys(cluster):
 
 
 def test_users_cannot_attach_keys_to_another_users_lease(cluster):
-    cluster.run(OPERATOR, op.grant(60, 5), op.put("c/l", "", lease=5))
+    cluster.run(OPERATOR, op.grant(60, lease=5), op.put("c/l", "", lease=5))
     assert cluster.run(b"walt", op.put("a/l", "", lease=5)) == [DENIED]
 
     cluster.run(OPERATOR, op.delete("c/l"))
@@ -166,7 +166,9 @@ def test_users_cannot_attach_keys_to_another_users_lease(cluster):
 
 
 def test_chosen_lease_ids_never_collide_with_allocated_ones(cluster):
-    cluster.run(b"rita", op.grant(60, ALLOCATED_ID_MAX - 1), op.grant(60, ALLOCATED_ID_MAX + 1))
+    cluster.run(
+        b"rita", op.grant(60, lease=ALLOCATED_ID_MAX - 1), op.grant(60, lease=ALLOCATED_ID_MAX + 1)
+    )
 
     cluster.run(b"walt", op.grant(60), op.revoke(ALLOCATED_ID_MAX), op.grant(60), op.grant(60))
 

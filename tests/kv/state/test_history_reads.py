@@ -73,7 +73,7 @@ def test_beyond_the_limit_a_range_counts_as_changed_and_cannot_be_scanned(machin
     """A single key and an empty page can still be read."""
     monkeypatch.setattr(txn, "CHANGES_MAX", 2)
     do(machine, puts(3))
-    small = op.txn(then=[op.get("k0", revision=1), op.page("a", "z", 1, limit=0)])
+    small = op.txn(then=[op.get("k0", revision=1), op.page("a", "z", revision=1, limit=0)])
 
     assert do(machine, op.txn([op.unchanged(1, prefix="quiet")]))[2] == (False, ())
     assert do(machine, op.txn(then=[op.page(revision=1)]))[1:] == (ErrorCode.TOO_MANY_KEYS, 2)
@@ -91,14 +91,20 @@ def random_transaction(random, oldest, revision):
     """Return a random mix of writes and historical reads."""
     parts, since = [], random.randint(max(1, oldest, revision - 12), revision)
     for _ in range(6):
-        key, last = random.choice("abcdefgh"), random.choice(["", *"cfh"])
+        key, end = random.choice("abcdefgh"), random.choice(["", *"cfh"])
         parts += random.choices(
             [
                 op.put(key, str(revision)),
                 op.append(key, "+"),
                 op.delete(key),
-                op.page(key, last, since, random.randrange(6), reverse=random.random() < 0.5),
-                op.txn([op.unchanged(since, first=key, last=last)]),
+                op.page(
+                    key,
+                    end,
+                    revision=since,
+                    limit=random.randrange(6),
+                    reverse=random.random() < 0.5,
+                ),
+                op.txn([op.unchanged(since, start=key, end=end)]),
                 op.compact(max(oldest + 1, since - 5)),
             ]
         )

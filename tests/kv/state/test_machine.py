@@ -5,8 +5,8 @@ from random import Random
 import msgpack
 import pytest
 
-from kvorum.kv.client.dialogues import Pages
 from kvorum.kv.client.op import (
+    Paginator,
     Request,
     compact,
     count_page,
@@ -360,7 +360,7 @@ def test_a_historical_scan_ends_its_page_after_skipping_many_newer_keys(
 ):
     monkeypatch.setattr(txn_module, "SKIPPED_KEYS_MAX", 3)
     apply(machine, write(1, *(put(b"", bytes([key])) for key in b"azbcdefgh")))
-    pages, keys = Pages(revision=3, reverse=reverse), []
+    pages, keys = Paginator(revision=3, reverse=reverse), []
 
     while request := pages.next():
         response = request.returns(read(machine, encode(request.command)))
