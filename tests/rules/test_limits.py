@@ -1,4 +1,4 @@
-"""docs/limits.md has the limits that there are."""
+"""Checks that the numbers in docs/limits.md match the code."""
 
 import re
 from importlib import import_module
@@ -6,29 +6,22 @@ from operator import attrgetter
 
 import pytest
 
-from kvorum.config import SECTION_BY_SETTING, Config
+from kvorum.config import Config
 from tests import ROOT
 
-ROWS = re.findall(
-    r"^\| [^|]+ \| ([\d,]+) \| (?:`(\w+)`|\[(\w+)\]\(\.\./([\w/]+)\.py\)) \|",
-    (ROOT / "docs" / "limits.md").read_text(),
-    re.MULTILINE,
-)
+ROWS = [
+    [cell.strip() for cell in line.split("|")[2:4]]
+    for line in (ROOT / "docs" / "limits.md").read_text().splitlines()
+    if line.startswith("| ") and not line.startswith("| Resource |")
+]
 
 
-@pytest.mark.parametrize(("told", "setting", "constant", "file"), ROWS, ids=lambda found: found)
-def test_a_limit_is_as_the_page_tells(told, setting, constant, file):
-    """Settings as they are by default."""
-    if setting:
-        limit = attrgetter(f"{SECTION_BY_SETTING[setting]}.{setting}")(Config())
+@pytest.mark.parametrize(("documented", "name"), ROWS, ids=[name for _, name in ROWS])
+def test_documented_limit_matches_the_code(documented, name):
+    if link := re.fullmatch(r"\[(\w+)\]\(\.\./([\w/]+)\.py\)", name):
+        constant, path = link.groups()
+        actual = getattr(import_module(f"kvorum.{path.replace('/', '.')}"), constant)
     else:
-        limit = getattr(import_module(f"kvorum.{file.replace('/', '.')}"), constant)
+        actual = attrgetter(name.strip("`"))(Config())
 
-    assert limit == int(told.replace(",", ""))
-
-
-def test_every_row_is_compared():
-    """But the heads of the tables."""
-    rows = [line for line in (ROOT / "docs" / "limits.md").read_text().splitlines() if "|" in line]
-    tables = sum(line.startswith("|---") for line in rows)
-    assert len(ROWS) == len(rows) - 2 * tables
+    assert actual == int(documented.replace(",", ""))
