@@ -2,7 +2,7 @@
 
 All clients of an event loop send their frames together and share one timer. Waking libzmq's thread
 costs more than sending a frame, and frames sent back to back wake it only once.
-See docs/decisions/0006-clerk-threads.md.
+See docs/decisions/0006-clerk-io-thread.md.
 """
 
 import os

@@ -3,7 +3,7 @@
 One thread at a time is the runner. It alone touches the router and the sockets, and other threads
 hand it their calls. A caller that finds no runner takes the role until its own call completes,
 which saves two context switches. A background thread handles calls that nobody is blocked on.
-See docs/decisions/0006-clerk-threads.md.
+See docs/decisions/0006-clerk-io-thread.md.
 """
 
 import math
