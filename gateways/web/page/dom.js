@@ -1,7 +1,7 @@
-/* Makes elements. Text is always set as text: a key called <img onerror=...> stays a name. */
+/* DOM helpers. Text is never parsed as HTML, so a key such as <img onerror=...> is harmless. */
 
-/** An element with properties and children; a child is a node or a text. */
-export function make(tag, properties = {}, ...children) {
+/** Create an element with the given properties. Each child is a DOM node or a string. */
+export function el(tag, properties = {}, ...children) {
   const element = document.createElement(tag);
   for (const [name, value] of Object.entries(properties)) {
     if (name in element) element[name] = value;
@@ -11,23 +11,22 @@ export function make(tag, properties = {}, ...children) {
   return element;
 }
 
-/** An SVG drawing with one path; `d` as in SVG. */
-export function drawing(viewBox, ...shapes) {
-  const space = "http://www.w3.org/2000/svg";
-  const svg = document.createElementNS(space, "svg");
-  svg.setAttribute("viewBox", viewBox);
+/** Create an SVG element from shapes, each given as [tag, attributes]. */
+export function svg(viewBox, ...shapes) {
+  const namespace = "http://www.w3.org/2000/svg";
+  const root = document.createElementNS(namespace, "svg");
+  root.setAttribute("viewBox", viewBox);
   for (const [tag, attributes] of shapes) {
-    const shape = document.createElementNS(space, tag);
+    const shape = document.createElementNS(namespace, tag);
     for (const [name, value] of Object.entries(attributes)) shape.setAttribute(name, value);
-    svg.append(shape);
+    root.append(shape);
   }
-  return svg;
+  return root;
 }
 
-/** Change an element's text only if it is another one: screen readers and layout stay quiet. */
+/** Set an element's text only if it changed, to avoid reflows and screen reader announcements. */
 export function setText(element, text) {
   if (element.textContent !== text) element.textContent = text;
 }
 
-/** The page's element with this id. */
 export const byId = (id) => document.getElementById(id);

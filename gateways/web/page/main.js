@@ -1,49 +1,49 @@
-/* Starts the page: which view is shown, its colours, and the keys of the keyboard. */
+/* Entry point: routing between views, the colour theme and keyboard shortcuts. */
 
 import { ClusterView } from "./cluster/view.js";
-import { byId, make, setText } from "./dom.js";
+import { byId, el, setText } from "./dom.js";
 import { KeysView } from "./keys/view.js";
-import { forget } from "./picture/palette.js";
+import { resetPalette } from "./canvas/palette.js";
 
 const cluster = new ClusterView();
 const keys = new KeysView(() => cluster.term);
-const system = matchMedia("(prefers-color-scheme: dark)");
+const prefersDark = matchMedia("(prefers-color-scheme: dark)");
 
 const HELP = [
-  ["C", "the cluster"],
-  ["K", "the keys"],
-  ["/", "find keys by their prefix"],
-  ["S", "slow motion, or back to live"],
-  ["Space", "play or pause slow motion"],
-  ["← →", "a step back or on"],
-  ["↑ ↓", "from node to node, from key to key"],
-  ["Enter", "details of a node"],
-  ["Esc", "back"],
-  ["T", "dark or light"],
-  ["?", "this list"],
+  ["C", "Show the cluster"],
+  ["K", "Browse keys"],
+  ["/", "Filter keys by prefix"],
+  ["S", "Toggle slow motion"],
+  ["Space", "Play or pause slow motion"],
+  ["← →", "Previous or next step"],
+  ["↑ ↓", "Previous or next node or key"],
+  ["Enter", "Show node details"],
+  ["Esc", "Go back"],
+  ["T", "Toggle dark mode"],
+  ["?", "Show this help"],
 ];
-const LETTERS = {
-  c: () => go("#cluster"),
-  k: () => go("#keys"),
+const SHORTCUTS = {
+  c: () => navigate("#cluster"),
+  k: () => navigate("#keys"),
   s: () => {
-    go("#cluster");
-    cluster.switchSlow();
+    navigate("#cluster");
+    cluster.toggleReplay();
   },
-  t: switchTheme,
+  t: toggleTheme,
   "?": () => byId("help").showModal(),
   "/": () => {
-    go("#keys");
-    showView();
+    navigate("#keys");
+    route();
     keys.focus();
   },
   ArrowUp: () => cluster.step(-1),
   ArrowDown: () => cluster.step(1),
   Escape: () => cluster.back(),
 };
-const IN_SLOW_MOTION = {
-  " ": (slow) => slow.play(),
-  ArrowLeft: (slow) => slow.step(-1),
-  ArrowRight: (slow) => slow.step(1),
+const REPLAY_SHORTCUTS = {
+  " ": (replay) => replay.play(),
+  ArrowLeft: (replay) => replay.step(-1),
+  ArrowRight: (replay) => replay.step(1),
 };
 
 function onKey(event) {
@@ -51,21 +51,21 @@ function onKey(event) {
     event.target.matches?.("input, textarea") || event.ctrlKey || event.metaKey || event.altKey;
   if (event.key === "Escape" && isTyping) event.target.blur();
   if (isTyping || byId("help").open || event.defaultPrevented) return;
-  const isPress = event.key === " " && event.target.matches?.("button");
-  const act = cluster.slow && !isPress && IN_SLOW_MOTION[event.key];
-  const letter = LETTERS[event.key] ?? LETTERS[event.key.toLowerCase()];
-  if (!act && !letter) return;
+  const isButtonPress = event.key === " " && event.target.matches?.("button");
+  const replayShortcut = cluster.replay && !isButtonPress && REPLAY_SHORTCUTS[event.key];
+  const shortcut = SHORTCUTS[event.key] ?? SHORTCUTS[event.key.toLowerCase()];
+  if (!replayShortcut && !shortcut) return;
   event.preventDefault();
-  if (act) act(cluster.slow);
-  else letter();
+  if (replayShortcut) replayShortcut(cluster.replay);
+  else shortcut();
 }
 
-const go = (view) => {
+const navigate = (view) => {
   if (location.hash !== view) location.hash = view;
 };
 
-/** The address tells the view: #cluster, #keys, or #keys/users/ for a prefix. */
-function showView() {
+/** Show the view named in the URL fragment: #cluster, #keys, or #keys/PREFIX. */
+function route() {
   const isKeys = location.hash.startsWith("#keys");
   if (byId("keys").hidden !== isKeys) return;
   byId("keys").hidden = !isKeys;
@@ -76,28 +76,28 @@ function showView() {
   else keys.close();
 }
 
-function showTheme() {
-  const theme = localStorage.getItem("kvorum-theme") ?? (system.matches ? "dark" : "light");
+function applyTheme() {
+  const theme = localStorage.getItem("kvorum-theme") ?? (prefersDark.matches ? "dark" : "light");
   document.documentElement.dataset.theme = theme;
   setText(byId("theme"), theme === "dark" ? "Light" : "Dark");
-  forget();
+  resetPalette();
 }
 
-function switchTheme() {
+function toggleTheme() {
   const isDark = document.documentElement.dataset.theme === "dark";
   localStorage.setItem("kvorum-theme", isDark ? "light" : "dark");
-  showTheme();
+  applyTheme();
 }
 
 byId("help").append(
-  make("h2", {}, "Keyboard"),
-  make("dl", {}, ...HELP.flatMap(([key, text]) => [make("dt", {}, key), make("dd", {}, text)])),
+  el("h2", {}, "Keyboard shortcuts"),
+  el("dl", {}, ...HELP.flatMap(([key, text]) => [el("dt", {}, key), el("dd", {}, text)])),
 );
 byId("help").onclick = () => byId("help").close();
-byId("theme").onclick = switchTheme;
-system.addEventListener("change", showTheme);
-addEventListener("hashchange", showView);
+byId("theme").onclick = toggleTheme;
+prefersDark.addEventListener("change", applyTheme);
+addEventListener("hashchange", route);
 document.addEventListener("keydown", onKey);
-showTheme();
-showView();
+applyTheme();
+route();
 cluster.start();

@@ -1,9 +1,9 @@
-/* Frames as a node sends them, as short as a test can be. */
+/* Builders for minimal frames and messages. */
 
 export const node = (name, changes = {}) => ({
   name,
   member: "voter",
-  state: "answers",
+  state: "up",
   role: "follower",
   term: 5,
   leader: "node1",
@@ -17,14 +17,14 @@ export const node = (name, changes = {}) => ({
 
 export const leader = (name, changes = {}) => node(name, { role: "leader", ...changes });
 
-export const frame = (now, ...nodes) => ({ now, node: "node1", nodes, said: [], events: [] });
+export const frame = (now, ...nodes) => ({ now, node: "node1", nodes, messages: [], events: [] });
 
-export const said = (what, from, to, at, changes = {}) => ({
-  what,
+export const message = (rpc, from, to, at, changes = {}) => ({
+  rpc,
   from,
   to,
   at,
-  heard_at: at + 0.4,
+  received_at: at + 0.4,
   reply: false,
   term: 6,
   lost: false,
@@ -32,18 +32,18 @@ export const said = (what, from, to, at, changes = {}) => ({
   ...changes,
 });
 
-/** An election of 3 ms: node2 asks both others, and only node3 is there to answer. */
+/** A 3 ms election: node2 contacts both other nodes, and only node3 replies. */
 export function election(at) {
-  const ask = (what, when) => [
-    said(what, "node2", "node1", when, { lost: true }),
-    said(what, "node2", "node3", when),
+  const requests = (rpc, when) => [
+    message(rpc, "node2", "node1", when, { lost: true }),
+    message(rpc, "node2", "node3", when),
   ];
-  const answer = (what, when) =>
-    said(what, "node3", "node2", when, { reply: true, fields: { term: 6, voteGranted: true } });
+  const grant = (rpc, when) =>
+    message(rpc, "node3", "node2", when, { reply: true, fields: { term: 6, voteGranted: true } });
   return [
-    ...ask("PreVote", at),
-    answer("PreVote", at + 0.6),
-    ...ask("RequestVote", at + 1.2),
-    answer("RequestVote", at + 2),
+    ...requests("PreVote", at),
+    grant("PreVote", at + 0.6),
+    ...requests("RequestVote", at + 1.2),
+    grant("RequestVote", at + 2),
   ];
 }

@@ -1,23 +1,16 @@
-/* In the place of "What happened": one node, or a list of lists.js. */
+/* The details pane, which replaces the event list. It shows one node, or the cluster's sessions,
+   leases or watches. */
 
-import { byId, make } from "../dom.js";
-import { bytes, count, milliseconds } from "../model/numbers.js";
-import { LISTS, readList } from "./lists.js";
-
-const MEMBERS = {
-  voter: "votes",
-  learner: "learns, does not vote yet",
-  joining: "is joining",
-  leaving: "is leaving",
-  removed: "was removed",
-  unknown: "unknown",
-};
+import { byId, el } from "../dom.js";
+import { decode, preview } from "../keys/values.js";
+import { bytes, count, pluralize, duration, joinNames, milliseconds } from "../model/format.js";
+import { getJson } from "../api.js";
 
 export class Details {
   #shown = null;
   #close;
 
-  /** `close()` shows the events again. */
+  /** `close()` is called to bring back the event list. */
   constructor(close) {
     this.#close = close;
   }
@@ -26,7 +19,7 @@ export class Details {
     return byId("side").dataset.shows === "details";
   }
 
-  /** Show a node or a list; the same name again closes it. */
+  /** Show a node or a list. Opening the same one again closes the pane. */
   async open(name, frame) {
     if (this.isOpen && this.#shown === name) return this.#close();
     this.#shown = name;
@@ -39,63 +32,121 @@ export class Details {
     if (innerWidth < 860) byId("side").scrollIntoView({ behavior: "smooth" });
   }
 
-  /** Keep the figures of an open node fresh. */
+  /** Refresh the open node's fields. */
   update(frame) {
-    const node = this.isOpen && frame.nodes.find((one) => one.name === this.#shown);
-    if (node) byId("side").querySelector("dl").replaceWith(factsOf(node));
+    const node = this.isOpen && frame.nodes.find((item) => item.name === this.#shown);
+    if (node) byId("side").querySelector("dl").replaceWith(nodeFields(node));
   }
 
   #show(title, ...content) {
-    const close = make(
+    const close = el(
       "button",
       { className: "plain", onclick: () => this.#close(), title: "Esc" },
       "Close",
     );
     byId("side").dataset.shows = "details";
     byId("side").replaceChildren(
-      make("div", { className: "title" }, make("h2", {}, title), close),
+      el("div", { className: "title" }, el("h2", {}, title), close),
       ...content,
     );
   }
 
   #showNode(node) {
-    const others = node.web
+    const links = node.web
       ? [
-          make(
+          el(
             "a",
             { className: "link", href: `http://${node.web}/` },
-            `See the cluster from ${node.name}`,
+            `Open the page on ${node.name}`,
           ),
         ]
       : [];
-    this.#show(node.name, factsOf(node), ...others);
+    this.#show(node.name, nodeFields(node), ...links);
   }
-
 }
 
-function factsOf(node) {
+function nodeFields(node) {
   const { log } = node;
-  const facts = [
+  const fields = [
     ["Address", node.address],
-    ["Process", node.pid],
+    ["PID", node.pid],
     ["Version", node.version],
-    ["Membership", MEMBERS[node.member] ?? node.member],
+    ["Membership", node.member],
     ["Term", node.term],
     ["Voted for", node.voted_for],
     ["Log", log && `${count(log.first)} to ${count(log.last)}`],
     ["Committed", log && count(log.commit)],
     ["Applied", log && count(log.applied)],
-    ["Behind", node.lag_ms == null ? null : milliseconds(node.lag_ms)],
+    ["Lag", node.lag_ms == null ? null : milliseconds(node.lag_ms)],
     ["Memory", node.memory && bytes(node.memory)],
     ["Disk", node.disk && bytes(node.disk)],
     ["Disk free", node.disk_free && bytes(node.disk_free)],
     ["Reason", node.reason],
   ];
-  return make(
+  return el(
     "dl",
     { className: "node" },
-    ...facts
+    ...fields
       .filter(([, value]) => value !== null && value !== undefined && value !== "")
-      .flatMap(([name, value]) => [make("dt", {}, name), make("dd", {}, String(value))]),
+      .flatMap(([name, value]) => [el("dt", {}, name), el("dd", {}, String(value))]),
   );
 }
+
+const LISTS = { sessions: "Sessions", leases: "Leases", watches: "Watches" };
+
+const DESCRIPTIONS = {
+  sessions: "Each client that writes has a session, which deduplicates its retries.",
+  leases: "Keys attached to a lease are deleted when the lease expires.",
+  watches: "Key ranges that clients are watching for changes.",
+};
+const FORMATTERS = {
+  sessions: ({ session, writes, idle_ms: idle }) => [
+    pluralize(writes, "write"),
+    `${idle < 1000 ? "active" : `idle for ${duration(idle)}`}, session …${session}`,
+  ],
+  leases: ({ lease, ttl_s: ttl, remaining_s: remaining, key_count: total, keys }) => [
+    total ? keyNames(total, keys) : "no keys",
+    `${duration(remaining * 1000)} of ${duration(ttl * 1000)} left, lease ${lease}`,
+  ],
+  watches: ({ node, space, start, end, clients }) => [
+    (space ? `${decodeName(space)}: ` : "") + describeRange(decode(start), decode(end)),
+    `${pluralize(clients, "client")} on ${node}`,
+  ],
+};
+
+/** Fetch and render a list. With authentication enabled, the server's error is shown instead. */
+async function readList(name) {
+  const description = el("p", { className: "quiet" }, DESCRIPTIONS[name]);
+  let items;
+  try {
+    ({ items } = await getJson(name));
+  } catch (error) {
+    return el("div", {}, description, el("p", {}, error.message));
+  }
+  const rows = items.map((item) => {
+    const [title, text] = FORMATTERS[name](item);
+    return el("li", {}, el("code", {}, title), el("p", {}, text));
+  });
+  return el("div", {}, description, el("ol", { className: "items", tabIndex: 0 }, ...rows));
+}
+
+const decodeName = (base64) => preview(decode(base64));
+
+function keyNames(total, keys) {
+  const names = keys.map(decodeName);
+  const more = total - names.length;
+  return joinNames(more ? [...names, `${count(more)} more`] : names);
+}
+
+/** Describe the key range [start, end) as a single key, a prefix or an interval. */
+function describeRange(start, end) {
+  if (!start.length && !end.length) return "all keys";
+  const isSingleKey = end.length === start.length + 1 && !end.at(-1) && startsWith(end, start);
+  if (isSingleKey) return preview(start);
+  const isPrefix = start.length && end.length === start.length && end.at(-1) === start.at(-1) + 1;
+  if (isPrefix && startsWith(end, start.subarray(0, -1))) return `${preview(start)}…`;
+  const from = start.length ? `from ${preview(start)}` : "all keys";
+  return end.length ? `${from} up to ${preview(end)}` : from;
+}
+
+const startsWith = (key, prefix) => prefix.every((byte, index) => key[index] === byte);

@@ -1,47 +1,45 @@
-/* What happened: the latest events, newest first; an election can be watched again. */
+/* The event list, newest first. Elections have a link that replays them. */
 
-import { byId, make } from "../dom.js";
-import { timeOfDay } from "../model/numbers.js";
+import { byId, el } from "../dom.js";
+import { timeOfDay } from "../model/format.js";
 
-const KEPT = 100;
-const SHOWN = 9;
-const FAILED_MS = 10_000; // so long before an election its reason may lie,
-const NOTICED_MS = 2000; // and so long after it the launcher may notice
+const EVENTS_MAX = 100;
+const VISIBLE_MAX = 9;
+const FAILED_MS = 10_000; // a failure this long before an election may be its cause
+const NOTICED_MS = 2000; // the supervisor may report the failure this much later
 const FAILURES = {
   killed: "killed",
-  died: "killed",
+  unreachable: "killed",
   stopped: "stopped",
   paused: "paused",
-  cut: "cut off",
+  partitioned: "partitioned",
 };
 
 export class Events {
   #events = [];
-  #watch;
+  #onReplay;
 
-  /** `watch(event)` replays it in slow motion. */
-  constructor(watch) {
-    this.#watch = watch;
+  /** `onReplay(event)` starts slow motion for an event. */
+  constructor(onReplay) {
+    this.#onReplay = onReplay;
   }
 
   add(events) {
     const known = new Set(this.#events.map((event) => event.id));
-    const fresh = events.filter((event) => !known.has(event.id));
-    if (!fresh.length) return;
-    this.#events = [...this.#events, ...fresh]
-      .sort((one, other) => other.at - one.at)
-      .slice(0, KEPT);
+    const added = events.filter((event) => !known.has(event.id));
+    if (!added.length) return;
+    this.#events = [...this.#events, ...added].sort((a, b) => b.at - a.at).slice(0, EVENTS_MAX);
     if (byId("side").dataset.shows === "events") this.show();
   }
 
-  /** The last event that can be watched, or null. */
+  /** The latest event that can be replayed, or null. */
   get latestReplay() {
     return this.#events.find((event) => event.replay) ?? null;
   }
 
-  /** How the leader before an election ended: the state that its node was in, if it is known. */
-  howLeaderFailed(election) {
-    const before = this.#events.find(
+  /** The state of the failed leader that caused an election, or null if unknown. */
+  leaderFailure(election) {
+    const failure = this.#events.find(
       (event) =>
         election &&
         event.kind in FAILURES &&
@@ -49,31 +47,31 @@ export class Events {
         event.at > election.at - FAILED_MS &&
         event.at < election.at + NOTICED_MS,
     );
-    return FAILURES[before?.kind] ?? null;
+    return FAILURES[failure?.kind] ?? null;
   }
 
   show() {
     const side = byId("side");
     side.dataset.shows = "events";
-    const items = this.#events.slice(0, SHOWN).map((event) => this.#item(event));
-    const none = items.length ? null : make("p", { className: "quiet" }, "Nothing yet.");
+    const items = this.#events.slice(0, VISIBLE_MAX).map((event) => this.#item(event));
+    const empty = items.length ? null : el("p", { className: "quiet" }, "No events yet.");
     side.replaceChildren(
-      make("h2", {}, "What happened"),
-      none ?? make("ol", { className: "events" }, ...items),
+      el("h2", {}, "Events"),
+      empty ?? el("ol", { className: "events" }, ...items),
     );
   }
 
   #item(event) {
-    const [, what, detail] = /^(.*?)(?:[:;] (.*))?$/s.exec(event.text);
-    const watch = event.replay
-      ? make("button", { className: "link", onclick: () => this.#watch(event) }, "watch")
+    const [, headline, detail] = /^(.*?)(?:[:;] (.*))?$/s.exec(event.text);
+    const link = event.replay
+      ? el("button", { className: "link", onclick: () => this.#onReplay(event) }, "replay")
       : null;
-    const text = make(event.kind === "leader" ? "strong" : "span", {}, what);
-    return make(
+    const text = el(event.kind === "leader" ? "strong" : "span", {}, headline);
+    return el(
       "li",
       {},
-      make("time", {}, timeOfDay(event.at)),
-      make("div", {}, text, watch, detail ? make("p", {}, detail) : null),
+      el("time", {}, timeOfDay(event.at)),
+      el("div", {}, text, link, detail ? el("p", {}, detail) : null),
     );
   }
 }

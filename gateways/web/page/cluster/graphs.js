@@ -1,86 +1,92 @@
-/* The last minutes: names and values at the left, drawings at the right, one pointer for all. */
+/* The metrics panel: labels and values on the left, graphs on the right, with one shared cursor. */
 
-import { byId, make, setText } from "../dom.js";
-import { bytes, count, milliseconds } from "../model/numbers.js";
-import { LANE, drawGraphs, graphHeight, heightOf } from "../picture/graphs.js";
+import { byId, el, setText } from "../dom.js";
+import { bytes, count, milliseconds } from "../model/format.js";
+import { LANE, drawGraphs, graphHeight, totalHeight } from "../canvas/graphs.js";
 
 const RANGES = [
   [30_000, "30 s", "30 seconds"],
   [300_000, "5 min", "5 minutes"],
   [600_000, "10 min", "10 minutes"],
 ];
-const worst = (field) => (point) => {
+const maxOverNodes = (field) => (point) => {
   const values = Object.values(point.nodes)
     .map((node) => node[field])
     .filter((value) => value != null);
   return values.length ? Math.max(...values) : null;
 };
-const each = (field, format) => (point) =>
+const perNode = (field, format) => (point) =>
   Object.entries(point.nodes)
     .filter(([, node]) => node[field] != null)
     .map(([name, node]) => `${name} ${format(node[field])}`)
     .join("   ");
-const FIGURES = [
-  { name: "writes/s", read: (point) => point.writes, format: count, least: 1, isArea: true },
-  { name: "reads/s", read: (point) => point.reads, format: count, least: 1, isArea: true },
-  { name: "write time", read: (point) => point.latency, format: milliseconds, least: 1 },
+const METRICS = [
+  { name: "writes/s", read: (point) => point.writes, format: count, minScale: 1, isArea: true },
+  { name: "reads/s", read: (point) => point.reads, format: count, minScale: 1, isArea: true },
+  { name: "write latency", read: (point) => point.latency, format: milliseconds, minScale: 1 },
   {
-    name: "lag, max",
-    read: worst("lag_ms"),
-    each: each("lag_ms", milliseconds),
+    name: "max lag",
+    read: maxOverNodes("lag_ms"),
+    perNode: perNode("lag_ms", milliseconds),
     format: milliseconds,
-    least: 10,
+    minScale: 10,
   },
   {
-    name: "memory, max",
-    read: worst("memory"),
-    each: each("memory", bytes),
+    name: "max memory",
+    read: maxOverNodes("memory"),
+    perNode: perNode("memory", bytes),
     format: bytes,
-    least: 1,
+    minScale: 1,
   },
-  { name: "disk, max", read: worst("disk"), each: each("disk", bytes), format: bytes, least: 1 },
+  {
+    name: "max disk",
+    read: maxOverNodes("disk"),
+    perNode: perNode("disk", bytes),
+    format: bytes,
+    minScale: 1,
+  },
 ];
 
 export class Graphs {
   #history;
   #range = 30_000;
-  #pointer = null; // a moment, or null
+  #pointer = null; // position from 0 to 1, or null
   #names = [];
-  #parts = {};
+  #elements = {};
   #drawnAt = 0;
 
   constructor(history) {
     this.#history = history;
-    const canvas = make("canvas", { tabIndex: 0, ariaLabel: "Figures; arrows read values" });
-    const title = make("h2");
+    const canvas = el("canvas", { tabIndex: 0, ariaLabel: "Metrics; arrow keys move the cursor" });
+    const title = el("h2");
     const ranges = RANGES.map(([range, label]) =>
-      make("button", { onclick: () => this.#choose(range) }, label),
+      el("button", { onclick: () => this.#setRange(range) }, label),
     );
-    this.#parts = {
+    this.#elements = {
       canvas,
       title,
       ranges,
-      labels: make("div", { className: "labels" }),
+      labels: el("div", { className: "labels" }),
       context: canvas.getContext("2d"),
     };
     byId("time").replaceChildren(
-      make("div", { className: "head" }, title, make("div", { className: "choice" }, ...ranges)),
-      make("div", { className: "plots" }, this.#parts.labels, canvas),
+      el("div", { className: "head" }, title, el("div", { className: "choice" }, ...ranges)),
+      el("div", { className: "plots" }, this.#elements.labels, canvas),
     );
-    canvas.onpointermove = (event) => this.#point(event.offsetX / canvas.clientWidth);
-    canvas.onpointerleave = canvas.onblur = () => this.#point(null);
+    canvas.onpointermove = (event) => this.#setPointer(event.offsetX / canvas.clientWidth);
+    canvas.onpointerleave = canvas.onblur = () => this.#setPointer(null);
     canvas.onkeydown = (event) => this.#onKey(event);
-    this.#choose(this.#range);
+    this.#setRange(this.#range);
   }
 
-  /** Draw for this moment of the node's clock, as often as something moves by half a pixel. */
+  /** Draw up to the server time `now`. Skips drawing until the graphs move by half a pixel. */
   draw(now, names) {
-    const { canvas, context } = this.#parts;
-    const width = canvas.parentElement.clientWidth - this.#parts.labels.offsetWidth;
-    if (names.join() !== this.#names.join()) this.#label(names);
+    const { canvas, context } = this.#elements;
+    const width = canvas.parentElement.clientWidth - this.#elements.labels.offsetWidth;
+    if (names.join() !== this.#names.join()) this.#addLabels(names);
     if (Math.abs(now - this.#drawnAt) < Math.max(40, this.#range / width / 2)) return;
     this.#drawnAt = now;
-    const height = heightOf(names.length, FIGURES.length);
+    const height = totalHeight(names.length, METRICS.length);
     const scale = Math.min(3, devicePixelRatio);
     if (
       canvas.width !== Math.round(width * scale) ||
@@ -95,7 +101,7 @@ export class Graphs {
     drawGraphs(context, {
       width,
       names,
-      figures: FIGURES,
+      metrics: METRICS,
       history: this.#history,
       now,
       range: this.#range,
@@ -104,36 +110,36 @@ export class Graphs {
     this.#showValues(pointer === null ? this.#history.points.at(-1) : this.#history.at(pointer));
   }
 
-  #label(names) {
+  #addLabels(names) {
     this.#names = names;
-    const lanes = names.map((name) => make("span", { className: "lane" }, name));
-    const values = FIGURES.map(({ name }) =>
-      make("span", { className: "figure" }, name, make("strong")),
+    const lanes = names.map((name) => el("span", { className: "lane" }, name));
+    const values = METRICS.map(({ name }) =>
+      el("span", { className: "figure" }, name, el("strong")),
     );
     for (const lane of lanes) lane.style.height = `${LANE}px`;
     for (const value of values) value.style.height = `${graphHeight()}px`;
-    this.#parts.labels.replaceChildren(...lanes, make("span", { className: "space" }), ...values);
-    this.#parts.values = values.map((value) => value.lastChild);
+    this.#elements.labels.replaceChildren(...lanes, el("span", { className: "space" }), ...values);
+    this.#elements.values = values.map((value) => value.lastChild);
   }
 
   #showValues(point) {
-    FIGURES.forEach((figure, place) => {
-      const value = point ? figure.read(point) : null;
-      setText(this.#parts.values[place], value === null ? "–" : figure.format(value));
+    METRICS.forEach((metric, index) => {
+      const value = point ? metric.read(point) : null;
+      setText(this.#elements.values[index], value === null ? "–" : metric.format(value));
     });
   }
 
-  #choose(range) {
+  #setRange(range) {
     this.#range = range;
     this.#drawnAt = 0;
-    RANGES.forEach(([one, , name], place) => {
-      this.#parts.ranges[place].ariaPressed = String(one === range);
-      if (one === range) setText(this.#parts.title, `The last ${name}`);
+    RANGES.forEach(([option, , name], index) => {
+      this.#elements.ranges[index].ariaPressed = String(option === range);
+      if (option === range) setText(this.#elements.title, `Last ${name}`);
     });
   }
 
-  #point(part) {
-    this.#pointer = part;
+  #setPointer(progress) {
+    this.#pointer = progress;
     this.#drawnAt = 0;
   }
 
@@ -142,6 +148,6 @@ export class Graphs {
     if (!step) return;
     event.preventDefault();
     event.stopPropagation();
-    this.#point(Math.max(0, Math.min(1, (this.#pointer ?? 1) + step)));
+    this.#setPointer(Math.max(0, Math.min(1, (this.#pointer ?? 1) + step)));
   }
 }

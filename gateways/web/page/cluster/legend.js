@@ -1,21 +1,21 @@
-/* Says what the marks of the picture are; in an election it explains votes instead. */
+/* The legend for the canvas. During an election it explains the vote symbols. */
 
-import { byId, drawing, make, setText } from "../dom.js";
-import { count } from "../model/numbers.js";
+import { byId, svg, el, setText } from "../dom.js";
+import { count } from "../model/format.js";
 
-const GREY = "var(--second)";
+const GREY = "var(--secondary)";
 const outline = { fill: "none", stroke: GREY, "stroke-width": 2 };
-const ORDINARY = [
+const NORMAL = [
   ["heartbeat", ["circle", { cx: 7, cy: 7, r: 4, fill: GREY }]],
   ["entries", ["rect", { x: 0, y: 1, width: 14, height: 12, rx: 2, fill: GREY }]],
-  ["answer", ["circle", { cx: 7, cy: 7, r: 3.5, ...outline }]],
+  ["reply", ["circle", { cx: 7, cy: 7, r: 3.5, ...outline }]],
   ["election timeout", ["path", { d: "M7 2a5 5 0 1 1-5 5", ...outline, "stroke-width": 3 }]],
 ];
 const ELECTION = [
   ["RequestVote", ["path", { d: "M7 0l7 7-7 7-7-7z", fill: GREY }]],
-  ["vote given", ["rect", { x: 1, y: 1, width: 12, height: 12, rx: 2, fill: GREY }]],
+  ["vote granted", ["rect", { x: 1, y: 1, width: 12, height: 12, rx: 2, fill: GREY }]],
   [
-    "vote asked for",
+    "vote pending",
     ["rect", { x: 2, y: 2, width: 10, height: 10, rx: 2, ...outline, "stroke-dasharray": "3 2" }],
   ],
 ];
@@ -28,36 +28,36 @@ const LOGS = [
   ["applied", ["path", { d: "M2.5 11h9L7 4z", ...outline, "stroke-width": 1.5 }]],
 ];
 
-let parts = null;
+let elements = null;
 
-/** Show the legend that belongs to a scene, below the columns that it explains. */
+/** Show the legend for a scene, aligned with the columns it explains. */
 export function showLegend(scene, at) {
-  parts ??= makeLegend();
-  const isLed = scene.rows.some((row) => row.role === "leader" && row.state === "answers");
+  elements ??= createLegend();
+  const hasLeader = scene.rows.some((row) => row.role === "leader" && row.state === "up");
   const isElection =
-    !isLed && scene.rows.some((row) => ["candidate", "pre-candidate"].includes(row.role));
-  parts.ordinary.hidden = isElection;
-  parts.election.hidden = !isElection;
-  parts.logs.style.left = `${at.log}px`;
-  const cell = scene.size === 1 ? "one entry" : `${count(scene.size)} entries`;
-  setText(parts.size, `one cell is ${cell}, a low one is a whole earlier term`);
+    !hasLeader && scene.rows.some((row) => ["candidate", "pre-candidate"].includes(row.role));
+  elements.normal.hidden = isElection;
+  elements.election.hidden = !isElection;
+  elements.logs.style.left = `${at.log}px`;
+  const cell = scene.size === 1 ? "1 entry" : `${count(scene.size)} entries`;
+  setText(elements.size, `cell: ${cell}; short cell: an earlier term`);
 }
 
-function makeLegend() {
+function createLegend() {
   const items = (list) =>
-    list.map(([text, shape]) => make("span", {}, drawing("0 0 14 14", shape), text));
-  const made = {
-    ordinary: make("div", {}, ...items(ORDINARY)),
-    election: make("div", {}, ...items(ELECTION)),
-    size: make("span"),
+    list.map(([text, shape]) => el("span", {}, svg("0 0 14 14", shape), text));
+  const legend = {
+    normal: el("div", {}, ...items(NORMAL)),
+    election: el("div", {}, ...items(ELECTION)),
+    size: el("span"),
   };
-  made.logs = make(
+  legend.logs = el(
     "div",
     { className: "of-logs" },
     ...items(LOGS),
-    make("span", {}, "number and colour: the term"),
-    made.size,
+    el("span", {}, "number and colour: term"),
+    legend.size,
   );
-  byId("legend").replaceChildren(made.ordinary, made.election, made.logs);
-  return made;
+  byId("legend").replaceChildren(legend.normal, legend.election, legend.logs);
+  return legend;
 }

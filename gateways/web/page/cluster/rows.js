@@ -1,139 +1,139 @@
-/* One row for each node, above the canvas: its name, what it is, its votes and its buttons. */
+/* The HTML row of each node, laid over the canvas: name, role, votes and fault buttons. */
 
-import { byId, make, setText } from "../dom.js";
-import { hue } from "../picture/palette.js";
+import { byId, el, setText } from "../dom.js";
+import { hue } from "../canvas/palette.js";
 
 const BUTTONS = [
   {
-    on: "kill",
+    action: "kill",
     label: "Kill",
-    off: "start",
-    back: "Start",
-    isOff: (node) => ["killed", "stopped"].includes(node.state),
+    undoAction: "start",
+    undoLabel: "Start",
+    isActive: (node) => ["killed", "stopped"].includes(node.state),
   },
   {
-    on: "pause",
+    action: "pause",
     label: "Pause",
-    off: "resume",
-    back: "Resume",
-    isOff: (node) => node.state === "paused",
+    undoAction: "resume",
+    undoLabel: "Resume",
+    isActive: (node) => node.state === "paused",
   },
   {
-    on: "cut",
-    label: "Cut off",
-    off: "heal",
-    back: "Heal",
-    isOff: (node) => node.state === "cut off",
+    action: "partition",
+    label: "Partition",
+    undoAction: "heal",
+    undoLabel: "Heal",
+    isActive: (node) => node.state === "partitioned",
   },
 ];
-const TROUBLE = {
+const STATE_LABELS = {
   killed: "killed",
   stopped: "stopped",
-  silent: "does not answer",
-  paused: "paused, says nothing",
-  "cut off": "cut off, hears nobody",
-  starting: "starts",
+  unreachable: "unreachable",
+  paused: "paused",
+  partitioned: "partitioned",
+  starting: "starting",
 };
 
 export class Rows {
   #rows = new Map();
   #open;
-  #press;
+  #runAction;
 
-  /** `open(name)` shows a node's details, `press(name, action)` disturbs or mends it. */
-  constructor(open, press) {
-    [this.#open, this.#press] = [open, press];
+  /** `open(name)` shows a node's details. `runAction(name, action)` injects or clears a fault. */
+  constructor(open, runAction) {
+    [this.#open, this.#runAction] = [open, runAction];
     document.addEventListener("click", (event) => this.#closeMenus(event.target));
   }
 
-  /** Show the scene's rows; `frame` has the newest state, for buttons and screen readers. */
-  show(scene, frame, at) {
+  /** Render the scene's rows. `frame` has the current state, for buttons and screen readers. */
+  show(scene, frame, layout) {
     const names = scene.rows.map((row) => row.name);
-    if (names.join() !== [...this.#rows.keys()].join()) this.#make(names);
-    scene.rows.forEach((row, place) => {
-      const parts = this.#rows.get(row.name);
-      const node = frame.nodes.find((one) => one.name === row.name);
-      stand(parts, at, place);
-      showRole(parts, row, node);
-      if (frame.cluster.controls && !row.remembers) showButtons(parts, node, frame);
-      parts.actions.hidden = !frame.cluster.controls || Boolean(row.remembers);
-      parts.more.hidden = parts.actions.hidden && !at.isPhone;
-      parts.remembers.hidden = !row.remembers;
-      if (row.remembers) setText(parts.remembers, row.remembers);
+    if (names.join() !== [...this.#rows.keys()].join()) this.#createRows(names);
+    scene.rows.forEach((row, index) => {
+      const elements = this.#rows.get(row.name);
+      const node = frame.nodes.find((other) => other.name === row.name);
+      positionRow(elements, layout, index);
+      showRole(elements, row, node);
+      if (frame.cluster.controls && !row.persistentState) showButtons(elements, node, frame);
+      elements.actions.hidden = !frame.cluster.controls || Boolean(row.persistentState);
+      elements.more.hidden = elements.actions.hidden && !layout.isPhone;
+      elements.persistentState.hidden = !row.persistentState;
+      if (row.persistentState) setText(elements.persistentState, row.persistentState);
     });
   }
 
   /** Move the focus to the row above or below. */
   step(by) {
-    const names = [...this.#rows.values()].map((parts) => parts.name);
-    const now = names.indexOf(document.activeElement);
-    names[Math.max(0, Math.min(names.length - 1, now < 0 ? 0 : now + by))]?.focus();
+    const names = [...this.#rows.values()].map((elements) => elements.name);
+    const current = names.indexOf(document.activeElement);
+    names[Math.max(0, Math.min(names.length - 1, current < 0 ? 0 : current + by))]?.focus();
   }
 
-  #make(names) {
-    this.#rows = new Map(names.map((name) => [name, this.#makeRow(name)]));
-    byId("rows").replaceChildren(...[...this.#rows.values()].map((parts) => parts.row));
+  #createRows(names) {
+    this.#rows = new Map(names.map((name) => [name, this.#createRow(name)]));
+    byId("rows").replaceChildren(...[...this.#rows.values()].map((elements) => elements.row));
   }
 
-  #makeRow(name) {
-    const parts = {
-      name: make("button", { className: "name", onclick: () => this.#open(name) }, name),
-      role: make("span", { className: "role" }),
-      state: make("span", { className: "unseen" }),
-      votes: make("span", { className: "votes", hidden: true }),
-      remembers: make("span", { className: "remembers", hidden: true }),
-      more: make("button", { className: "more", ariaLabel: `Buttons of ${name}` }, "•••"),
+  #createRow(name) {
+    const elements = {
+      name: el("button", { className: "name", onclick: () => this.#open(name) }, name),
+      role: el("span", { className: "role" }),
+      state: el("span", { className: "sr-only" }),
+      votes: el("span", { className: "votes", hidden: true }),
+      persistentState: el("span", { className: "persistent", hidden: true }),
+      more: el("button", { className: "more", ariaLabel: `Actions for ${name}` }, "•••"),
       shown: "",
     };
-    parts.who = make(
+    elements.identity = el(
       "div",
-      { className: "who" },
-      parts.name,
-      make("div", {}, parts.role),
-      parts.votes,
+      { className: "identity" },
+      elements.name,
+      el("div", {}, elements.role),
+      elements.votes,
     );
-    parts.buttons = BUTTONS.map((button) =>
-      make("button", { onclick: () => this.#ask(parts, name, button) }),
+    elements.buttons = BUTTONS.map((button) =>
+      el("button", { onclick: () => this.#onClick(elements, name, button) }),
     );
-    parts.actions = make("div", { className: "actions" }, ...parts.buttons);
-    parts.row = make(
+    elements.actions = el("div", { className: "actions" }, ...elements.buttons);
+    elements.row = el(
       "li",
       { className: "row" },
-      parts.who,
-      parts.state,
-      parts.remembers,
-      parts.actions,
-      parts.more,
+      elements.identity,
+      elements.state,
+      elements.persistentState,
+      elements.actions,
+      elements.more,
     );
-    parts.row.dataset.node = name;
-    parts.more.onclick = () => parts.row.classList.toggle("open");
-    return parts;
+    elements.row.dataset.node = name;
+    elements.more.onclick = () => elements.row.classList.toggle("open");
+    return elements;
   }
 
-  /** Act at once; only if writes would stop, ask first, in the same place. */
-  #ask(parts, name, button) {
-    const isBack = button.isOff(parts.node);
-    const action = isBack ? button.off : button.on;
-    if (isBack || !parts.isNeeded) return this.#do(parts, name, action);
-    const sure = make(
+  /** Run a button's action, but ask for confirmation if the cluster would lose its quorum. */
+  #onClick(elements, name, button) {
+    const isUndo = button.isActive(elements.node);
+    const action = isUndo ? button.undoAction : button.action;
+    if (isUndo || !elements.isNeededForQuorum) return this.#run(elements, name, action);
+    const confirm = el(
       "button",
-      { className: "filled", onclick: () => this.#do(parts, name, action) },
+      { className: "filled", onclick: () => this.#run(elements, name, action) },
       button.label,
     );
-    const no = make("button", { onclick: () => restore(parts) }, "No");
-    parts.actions.classList.add("asks");
-    parts.actions.replaceChildren(
-      make("span", { className: "ask" }, `Writes will stop. ${button.label} ${name}?`),
-      sure,
-      no,
+    const cancel = el("button", { onclick: () => resetActions(elements) }, "Cancel");
+    elements.actions.classList.add("confirming");
+    elements.actions.replaceChildren(
+      el("span", { className: "prompt" }, `Writes will stop. ${button.label} ${name}?`),
+      confirm,
+      cancel,
     );
-    sure.focus();
+    confirm.focus();
   }
 
-  #do(parts, name, action) {
-    restore(parts);
-    parts.row.classList.remove("open");
-    this.#press(name, action);
+  #run(elements, name, action) {
+    resetActions(elements);
+    elements.row.classList.remove("open");
+    this.#runAction(name, action);
   }
 
   #closeMenus(target) {
@@ -143,75 +143,79 @@ export class Rows {
   }
 }
 
-function restore(parts) {
-  const hadFocus = parts.actions.contains(document.activeElement);
-  parts.actions.classList.remove("asks");
-  parts.actions.replaceChildren(...parts.buttons);
-  if (hadFocus) parts.buttons[0].focus();
+function resetActions(elements) {
+  const hadFocus = elements.actions.contains(document.activeElement);
+  elements.actions.classList.remove("confirming");
+  elements.actions.replaceChildren(...elements.buttons);
+  if (hadFocus) elements.buttons[0].focus();
 }
 
-function stand(parts, at, place) {
-  const key = `${at.width} ${at.rowHeight} ${place}`;
-  if (parts.key === key) return;
-  parts.key = key;
-  parts.row.style.top = `${at.header + at.rowHeight * place}px`;
-  parts.row.style.height = `${at.rowHeight}px`;
-  parts.who.style.left = `${at.name}px`;
-  parts.more.style.top = `${at.isPhone ? -6 : at.rowHeight / 2 - 14}px`;
+function positionRow(elements, layout, index) {
+  const key = `${layout.width} ${layout.rowHeight} ${index}`;
+  if (elements.key === key) return;
+  elements.key = key;
+  elements.row.style.top = `${layout.header + layout.rowHeight * index}px`;
+  elements.row.style.height = `${layout.rowHeight}px`;
+  elements.identity.style.left = `${layout.name}px`;
+  elements.more.style.top = `${layout.isPhone ? -6 : layout.rowHeight / 2 - 14}px`;
 }
 
-function showRole(parts, row, node) {
-  const [text, kind] = roleOf(row);
-  parts.node = node;
+function showRole(elements, row, node) {
+  const [text, kind] = roleLabel(row);
+  elements.node = node;
   const key = `${text} ${kind} ${row.term} ${row.votes}`;
-  if (parts.shown !== key) {
-    parts.shown = key;
-    setText(parts.role, text);
-    parts.role.className = `role ${kind}`;
-    parts.row.dataset.term = hue(row.term);
-    showVotes(parts.votes, row.votes);
+  if (elements.shown !== key) {
+    elements.shown = key;
+    setText(elements.role, text);
+    elements.role.className = `role ${kind}`;
+    elements.row.dataset.term = hue(row.term);
+    showVotes(elements.votes, row.votes);
   }
-  const log = node.log ? `, log to ${node.log.last}, committed to ${node.log.commit}` : "";
-  setText(parts.state, `term ${node.term}${log}`);
+  const log = node.log ? `, last index ${node.log.last}, commit index ${node.log.commit}` : "";
+  setText(elements.state, `term ${node.term}${log}`);
 }
 
-function roleOf(row) {
-  if (row.says) return [row.says, row.kind ?? ""];
-  if (TROUBLE[row.state]) return [TROUBLE[row.state], row.state === "starting" ? "" : "trouble"];
-  if (row.member === "learner" || row.role === "learner") return ["learns, does not vote yet", ""];
-  if (row.member === "joining" || row.member === "leaving") return [`is ${row.member}`, ""];
-  if (row.role === "leader") return [`leads term ${row.term}`, "in-term"];
-  if (row.role === "candidate") return [`candidate of term ${row.term}`, "in-term"];
-  if (row.role === "pre-candidate") return ["asks whether it could win", "in-term"];
+function roleLabel(row) {
+  if (STATE_LABELS[row.state])
+    return [STATE_LABELS[row.state], row.state === "starting" ? "" : "danger"];
+  if (row.member === "learner" || row.role === "learner") return ["learner", ""];
+  if (row.member === "joining" || row.member === "leaving") return [row.member, ""];
+  if (row.role === "leader") return [`leader, term ${row.term}`, "in-term"];
+  if (row.role === "candidate") return [`candidate, term ${row.term}`, "in-term"];
+  if (row.role === "pre-candidate") return ["pre-candidate", "in-term"];
   if (row.role === null) return ["", ""];
-  return [row.leader ? `follows ${row.leader}` : "follower, hears no leader", ""];
+  return [row.leader ? `follower of ${row.leader}` : "follower, no leader", ""];
 }
 
-function showVotes(place, votes) {
-  place.hidden = !votes;
+function showVotes(container, votes) {
+  container.hidden = !votes;
   if (!votes) return;
-  const given = votes.filter((vote) => vote === "given").length;
-  while (place.querySelectorAll("i").length < votes.length) place.prepend(make("i"));
-  const boxes = [...place.querySelectorAll("i")];
+  const granted = votes.filter((vote) => vote === "granted").length;
+  while (container.querySelectorAll("i").length < votes.length) container.prepend(el("i"));
+  const boxes = [...container.querySelectorAll("i")];
   boxes.slice(votes.length).forEach((box) => box.remove());
   votes.forEach((vote, number) => {
     boxes[number].className = vote;
   });
-  if (!place.querySelector("span")) place.append(make("span"));
-  const needed = Math.floor(votes.length / 2) + 1;
-  setText(place.querySelector("span"), `${given} vote${given === 1 ? "" : "s"}, needs ${needed}`);
+  if (!container.querySelector("span")) container.append(el("span"));
+  const quorum = Math.floor(votes.length / 2) + 1;
+  setText(
+    container.querySelector("span"),
+    `${granted} vote${granted === 1 ? "" : "s"}, needs ${quorum}`,
+  );
 }
 
-function showButtons(parts, node, frame) {
-  const voters = frame.nodes.filter((one) => one.member === "voter");
-  const others = voters.filter((one) => one.state === "answers" && one.name !== node.name);
-  parts.isNeeded = node.state === "answers" && others.length < Math.floor(voters.length / 2) + 1;
-  const isDown = BUTTONS[0].isOff(node);
+function showButtons(elements, node, frame) {
+  const voters = frame.nodes.filter((other) => other.member === "voter");
+  const others = voters.filter((other) => other.state === "up" && other.name !== node.name);
+  elements.isNeededForQuorum =
+    node.state === "up" && others.length < Math.floor(voters.length / 2) + 1;
+  const isDown = BUTTONS[0].isActive(node);
   BUTTONS.forEach((button, number) => {
-    const isOff = button.isOff(node);
-    const element = parts.buttons[number];
-    setText(element, isOff ? button.back : button.label);
-    element.className = isOff ? "filled" : "";
+    const isActive = button.isActive(node);
+    const element = elements.buttons[number];
+    setText(element, isActive ? button.undoLabel : button.label);
+    element.className = isActive ? "filled" : "";
     element.disabled = number > 0 && isDown;
     element.ariaLabel = `${element.textContent} ${node.name}`;
   });

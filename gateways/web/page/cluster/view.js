@@ -1,85 +1,85 @@
-/* The view of the cluster: takes the node's frames, and draws while somebody can see it. */
+/* The cluster view. Receives frames from the server and redraws while the tab is visible. */
 
-import { byId, make, setText } from "../dom.js";
-import { complete } from "../model/frame.js";
+import { byId, el, setText } from "../dom.js";
+import { normalizeFrame } from "../model/frames.js";
 import { History } from "../model/history.js";
-import { duration } from "../model/numbers.js";
+import { duration } from "../model/format.js";
 import { LiveScene } from "../model/scene.js";
-import { leaderOf, summary } from "../model/sentence.js";
-import { Picture } from "../picture/picture.js";
+import { findLeader, summary } from "../model/health.js";
+import { Renderer } from "../canvas/renderer.js";
 import { SlowMotion } from "../replay/slowmotion.js";
-import { act, ask, listen } from "../server.js";
+import { postAction, getJson, subscribe } from "../api.js";
 import { Details } from "./details.js";
 import { Events } from "./events.js";
 import { Graphs } from "./graphs.js";
 import { showLegend } from "./legend.js";
 import { Rows } from "./rows.js";
-import { showFigures, showSentence, showSlow } from "./summary.js";
+import { showMetrics, showStatus, showReplayStep } from "./summary.js";
 
-const FIGURES_MS = 500; // numbers that change more often flicker
-const SILENCE_MS = 1500; // without a frame for so long, this page's node does not answer
+const METRICS_MS = 500; // numbers flicker if they update more often
+const SILENCE_MS = 1500; // without a frame for this long, the serving node is unreachable
 const WAITING_MS = 2000;
-const FORGOTTEN = { steps: [], states: [] };
-const WATCH = "#watch"; // in the address: replay the election that is going on
+const EMPTY_REPLAY = { messages: [], states: [] };
+const REPLAY_FRAGMENT = "#replay"; // URL fragment that replays the current election
 const FRESH_MS = 10_000;
 const COUNT_MS = 30_000;
-const UNSEEN_MS = 3000; // after so long without a frame, the nodes tell what has been
+const GAP_MS = 3000; // after a gap this long between frames, reload the history
 
 export class ClusterView {
   #live = new LiveScene();
-  #picture = new Picture(byId("canvas"));
+  #renderer = new Renderer(byId("canvas"));
   #rows = new Rows(
     (name) => this.#open(name),
-    (name, action) => this.#press(name, action),
+    (name, action) => this.#runAction(name, action),
   );
   #history = new History();
   #graphs = new Graphs(this.#history);
-  #events = new Events((event) => this.#watch(event));
+  #events = new Events((event) => this.#startReplay(event));
   #details = new Details(() => this.back());
   #buttons = document.querySelectorAll("button.slow"); // one for phones, one for larger screens
-  #slow = null; // while something is replayed
+  #replay = null; // the replay in progress, if any
   #stream = null;
-  #heardAt = performance.now();
-  #keys = null; // {count, counted_all}, or null: not known
+  #lastFrameAt = performance.now();
+  #keys = null; // {count, count_exact}, or null if unknown
   #countedAt = 0;
-  #firstAt = 0; // the first frames come before all nodes have answered
-  #asked = 0; // how often the nodes were asked for the past: at once, and when they have counted
-  #hasPast = false;
-  #ledAt = 0; // by the node's clock
-  #figuresAt = 0;
+  #firstAt = 0; // the first frames arrive before all nodes have responded
+  #historyRequests = 0; // one at once, and a second when rates are available
+  #hasHistory = false;
+  #leaderSeenAt = 0; // server time
+  #metricsAt = 0;
 
   start() {
     this.#events.show();
-    for (const button of this.#buttons) button.onclick = () => this.switchSlow();
-    document.addEventListener("visibilitychange", () => this.#listen());
-    this.#listen();
+    for (const button of this.#buttons) button.onclick = () => this.toggleReplay();
+    document.addEventListener("visibilitychange", () => this.#connect());
+    this.#connect();
     const draw = (now) => {
       requestAnimationFrame(draw);
       if (!byId("cluster").hidden) this.#draw(now);
     };
     requestAnimationFrame(draw);
-    setInterval(() => this.#checkSilence(), FIGURES_MS);
+    setInterval(() => this.#checkSilence(), METRICS_MS);
   }
 
   get term() {
-    return Math.max(0, ...(this.#live.record.latest?.nodes ?? []).map((node) => node.term ?? 0));
+    return Math.max(0, ...(this.#live.buffer.latest?.nodes ?? []).map((node) => node.term ?? 0));
   }
 
-  /** The slow motion that is shown, or null. */
-  get slow() {
-    return this.#slow;
+  /** The replay in progress, or null. */
+  get replay() {
+    return this.#replay;
   }
 
-  /** Leave slow motion, or begin it with the last election. */
-  switchSlow() {
-    if (this.#slow) this.back();
-    else this.#watch(this.#events.latestReplay);
+  /** Leave slow motion, or replay the last election. */
+  toggleReplay() {
+    if (this.#replay) this.back();
+    else this.#startReplay(this.#events.latestReplay);
   }
 
-  /** From slow motion and details back to what happens now. */
+  /** Close the replay or the details pane and return to the live view. */
   back() {
-    this.#slow = null;
-    this.#figuresAt = 0;
+    this.#replay = null;
+    this.#metricsAt = 0;
     this.#events.show();
     this.#showMode();
   }
@@ -89,151 +89,153 @@ export class ClusterView {
     this.#rows.step(by);
   }
 
-  /** A hidden tab asks for nothing; what it missed, it asks for when it is seen again. */
-  #listen() {
+  /** Stream frames only while the tab is visible. The history fills the gap afterwards. */
+  #connect() {
     this.#stream?.close();
     this.#stream = null;
     if (document.hidden) return;
-    this.#heardAt = performance.now();
-    this.#stream = listen("live", {}, (frame) => this.#hear(frame));
+    this.#lastFrameAt = performance.now();
+    this.#stream = subscribe("live", {}, (frame) => this.#onFrame(frame));
     this.#countKeys();
   }
 
-  /** Somebody looks for the first time, or again. */
-  #begin(now) {
+  #resetHistory(now) {
     this.#firstAt = now;
-    this.#asked = 0;
-    this.#hasPast = false;
+    this.#historyRequests = 0;
+    this.#hasHistory = false;
   }
 
-  /** The graphs go on from what the nodes remember. Rates are known after two seconds. */
-  async #remember(frame) {
-    if (this.#hasPast) return this.#history.add(frame);
+  /** Seed the graphs from the nodes' history. Rates become available after two seconds. */
+  async #updateHistory(frame) {
+    if (this.#hasHistory) return this.#history.add(frame);
     const hasRates = frame.nodes.some((node) => node.writes_per_s !== null);
-    const isLast = hasRates || frame.now > this.#firstAt + UNSEEN_MS;
+    const isLast = hasRates || frame.now > this.#firstAt + GAP_MS;
     const times = isLast ? 2 : 1;
-    if (this.#asked >= times) return;
-    this.#asked = times;
-    const { rows } = await ask("history").catch(() => ({ rows: [] }));
-    this.#history.begin(rows);
-    this.#hasPast = isLast;
+    if (this.#historyRequests >= times) return;
+    this.#historyRequests = times;
+    const { rows } = await getJson("history").catch(() => ({ rows: [] }));
+    this.#history.load(rows);
+    this.#hasHistory = isLast;
   }
 
-  /** Counting takes a node some time, so it is asked rarely. */
+  /** Counting keys is expensive for the node, so it is done rarely. */
   async #countKeys() {
-    this.#countedAt = this.#live.record.latest?.now ?? 0;
-    this.#keys = await ask("keys", { limit: 0 }).catch(() => null);
+    this.#countedAt = this.#live.buffer.latest?.now ?? 0;
+    this.#keys = await getJson("keys", { limit: 0 }).catch(() => null);
   }
 
-  #hear(heard) {
-    const frame = complete(heard);
-    this.#heardAt = performance.now();
-    if (frame.now > (this.#live.record.latest?.now ?? 0) + UNSEEN_MS) this.#begin(frame.now);
+  #onFrame(rawFrame) {
+    const frame = normalizeFrame(rawFrame);
+    this.#lastFrameAt = performance.now();
+    if (frame.now > (this.#live.buffer.latest?.now ?? 0) + GAP_MS) this.#resetHistory(frame.now);
     byId("picture").classList.remove("stale");
-    this.#live.add(frame, this.#heardAt);
+    this.#live.add(frame, this.#lastFrameAt);
     this.#events.add(frame.events);
-    this.#watchIfAsked(frame.now);
-    if (leaderOf(frame.nodes)) this.#ledAt = frame.now;
-    const silent = frame.nodes.filter((node) => node.heard_ms === null).length;
-    const isAsking = silent || frame.nodes.some((node) => node.member === "unknown");
-    if (isAsking && frame.now < this.#firstAt + WAITING_MS) return;
-    this.#remember(frame);
-    if (this.#slow || silent === frame.nodes.length) return;
-    const told = summary(frame, frame.now - this.#ledAt);
-    showSentence(told);
-    if (frame.now < this.#figuresAt + FIGURES_MS) return;
-    this.#figuresAt = frame.now;
-    setText(byId("seen"), `seen from ${frame.node}`);
+    this.#replayAfterRedirect(frame.now);
+    if (findLeader(frame.nodes)) this.#leaderSeenAt = frame.now;
+    const unseen = frame.nodes.filter((node) => node.last_seen_ms === null).length;
+    const isIncomplete = unseen || frame.nodes.some((node) => node.member === "unknown");
+    if (isIncomplete && frame.now < this.#firstAt + WAITING_MS) return;
+    this.#updateHistory(frame);
+    if (this.#replay || unseen === frame.nodes.length) return;
+    const status = summary(frame, frame.now - this.#leaderSeenAt);
+    showStatus(status);
+    if (frame.now < this.#metricsAt + METRICS_MS) return;
+    this.#metricsAt = frame.now;
+    setText(byId("source"), `served by ${frame.node}`);
     if (frame.now > this.#countedAt + COUNT_MS) this.#countKeys();
-    showFigures(frame, this.#keys, told.warning, (name) => this.#open(name));
+    showMetrics(frame, this.#keys, status.warning, (name) => this.#open(name));
     this.#details.update(frame);
   }
 
   #draw(now) {
-    const frame = this.#live.record.latest;
-    if (!frame || (!this.#slow && byId("picture").classList.contains("stale"))) return;
-    const at = this.#picture.arrange(frame.nodes.length, frame.cluster.controls);
-    const scene = this.#slow ? this.#slow.draw(now) : this.#live.at(now);
-    this.#picture.draw(scene, now);
-    this.#rows.show(scene, frame, at);
-    showLegend(scene, at);
-    if (this.#slow) showSlow(this.#slow);
+    const frame = this.#live.buffer.latest;
+    if (!frame || (!this.#replay && byId("picture").classList.contains("stale"))) return;
+    const layout = this.#renderer.arrange(frame.nodes.length, frame.cluster.controls);
+    const scene = this.#replay ? this.#replay.draw(now) : this.#live.at(now);
+    this.#renderer.draw(scene, now);
+    this.#rows.show(scene, frame, layout);
+    showLegend(scene, layout);
+    if (this.#replay) showReplayStep(this.#replay);
     else
       this.#graphs.draw(
-        this.#live.record.nodeClock(now),
+        this.#live.buffer.serverTime(now),
         frame.nodes.map((node) => node.name),
       );
   }
 
-  /** The picture stands still while this page's node says nothing; other nodes may know more. */
+  /** Freeze the view while the serving node is unreachable, and link to the other nodes. */
   #checkSilence() {
-    const silence = performance.now() - this.#heardAt;
-    if (document.hidden || this.#slow || silence < SILENCE_MS) return;
-    const frame = this.#live.record.latest;
+    const silence = performance.now() - this.#lastFrameAt;
+    if (document.hidden || this.#replay || silence < SILENCE_MS) return;
+    const frame = this.#live.buffer.latest;
     if (!frame) {
       if (silence > WAITING_MS)
-        showSentence({ sign: "starting", strong: "Waiting for the node.", rest: "" });
+        showStatus({ sign: "starting", headline: "Waiting for the node.", rest: "" });
       return;
     }
     byId("picture").classList.add("stale");
-    const rest = "The picture stands still until it does.";
-    showSentence({ sign: "weak", strong: `${frame.node} does not answer.`, rest });
+    const rest = "The view is frozen until it responds.";
+    showStatus({ sign: "degraded", headline: `${frame.node} is unreachable.`, rest });
     const others = frame.nodes.filter((node) => node.web && node.name !== frame.node);
     byId("figures").replaceChildren(
       `last seen ${duration(silence)} ago`,
       ...others.map((node) =>
-        make("a", { className: "link", href: `http://${node.web}/` }, `see it from ${node.name}`),
+        el("a", { className: "link", href: `http://${node.web}/` }, `switch to ${node.name}`),
       ),
     );
   }
 
   #open(name) {
-    if (this.#slow) this.back();
-    this.#details.open(name, this.#live.record.latest);
+    if (this.#replay) this.back();
+    this.#details.open(name, this.#live.buffer.latest);
   }
 
-  async #press(name, action) {
-    const frame = this.#live.record.latest;
-    const isOurs = name === frame.node && ["kill", "pause"].includes(action);
-    const next = frame.nodes.find((one) => one.state === "answers" && one.web && one.name !== name);
+  async #runAction(name, action) {
+    const frame = this.#live.buffer.latest;
+    const isServingNode = name === frame.node && ["kill", "pause"].includes(action);
+    const next = frame.nodes.find((node) => node.state === "up" && node.web && node.name !== name);
     try {
-      await act(name, action);
+      await postAction(name, action);
     } catch (error) {
-      if (!isOurs) return this.#refuse(error.message); // else it may have died before it answered
+      if (!isServingNode) return this.#showError(error.message); // our node may die before it responds
     }
-    if (isOurs && next) location.href = `http://${next.web}/${WATCH}`; // what follows is seen there
+    if (isServingNode && next) location.href = `http://${next.web}/${REPLAY_FRAGMENT}`; // continue on another node
   }
 
-  #refuse(sentence) {
-    setText(byId("figures"), sentence);
-    this.#figuresAt = this.#live.record.latest.now + 3000; // long enough to read it
+  #showError(message) {
+    setText(byId("figures"), message);
+    this.#metricsAt = this.#live.buffer.latest.now + 3000; // long enough to read it
   }
 
-  /** Somebody killed the node whose page they read, and came here to see what happens. */
-  #watchIfAsked(now) {
+  /** Replay the election after a redirect from the page of a node that the user killed. */
+  #replayAfterRedirect(now) {
     const election = this.#events.latestReplay;
-    if (location.hash !== WATCH || !election || now - election.at > FRESH_MS) return;
+    if (location.hash !== REPLAY_FRAGMENT || !election || now - election.at > FRESH_MS) return;
     location.hash = "#cluster";
-    this.#watch(election);
+    this.#startReplay(election);
   }
 
-  /** Replay an election; without one, or if it is too long ago, the last write. */
-  async #watch(event) {
-    const replay = await ask("replay", event ? { around: event.id } : {}).catch(() => FORGOTTEN);
-    const { nodes } = this.#live.record.latest;
-    const why = this.#events.howLeaderFailed(event);
-    const slow = new SlowMotion(replay, event, nodes, why);
-    if (!slow.steps.length && event) return this.#watch(null);
-    if (!slow.steps.length) return this.#refuse("The nodes have said nothing lately.");
-    this.#slow = slow;
-    slow.show();
+  /** Replay an election. If there is none, or it is no longer buffered, replay the last write. */
+  async #startReplay(event) {
+    const trace = await getJson("replay", event ? { event: event.id } : {}).catch(
+      () => EMPTY_REPLAY,
+    );
+    const { nodes } = this.#live.buffer.latest;
+    const failure = this.#events.leaderFailure(event);
+    const replay = new SlowMotion(trace, event, nodes, failure);
+    if (!replay.steps.length && event) return this.#startReplay(null);
+    if (!replay.steps.length) return this.#showError("No recent messages to replay.");
+    this.#replay = replay;
+    replay.show();
     this.#showMode();
   }
 
   #showMode() {
-    const isSlow = this.#slow !== null;
-    byId("said").hidden = !isSlow;
-    byId("time").hidden = isSlow;
-    for (const button of this.#buttons) setText(button, isSlow ? "Back to live" : "Slow motion");
+    const isReplaying = this.#replay !== null;
+    byId("sequence").hidden = !isReplaying;
+    byId("time").hidden = isReplaying;
+    for (const button of this.#buttons)
+      setText(button, isReplaying ? "Back to live" : "Slow motion");
   }
 }

@@ -1,62 +1,62 @@
-/* The list of keys with a prefix. Changes mark their row as they happen; the list itself changes
-   only when the reader asks for it, so no row moves away under the pointer. */
+/* The list of keys under a prefix. Changes highlight their row, but rows are added or removed only
+   on request, so that nothing moves under the pointer. */
 
-import { make, setText } from "../dom.js";
-import { count, counted } from "../model/numbers.js";
-import { ask, listen } from "../server.js";
-import { decode, encode, oneLine, textOf } from "./values.js";
+import { el, setText } from "../dom.js";
+import { count, pluralize } from "../model/format.js";
+import { getJson, subscribe } from "../api.js";
+import { decode, encode, preview, decodeText } from "./values.js";
 
-const PAGE = 100;
-const TYPING_MS = 150;
-const MARK_MS = 2000;
+const PAGE_SIZE = 100;
+const DEBOUNCE_MS = 150;
+const HIGHLIGHT_MS = 2000;
 const GROUPS = 6;
 const SLASH = 47;
 
 export class KeyList {
   element;
-  #choose;
-  #parts;
+  #onSelect;
+  #elements;
   #rows = new Map(); // base64 of a key -> its row
   #prefix = null;
-  #revision = 0; // of the state that the list shows
-  #fresh = new Set(); // keys that appeared since the list was read
+  #revision = 0; // revision at which the list was read
+  #newKeys = new Set(); // keys created since then
   #stream = null;
-  #typing = 0;
+  #debounce = 0;
 
-  /** `choose(key)` shows a key; `term` tells the current term, whose colour marks changes. */
-  constructor(choose, term) {
-    this.#choose = choose;
+  /** `onSelect(key)` opens a key. `term()` returns the current term, which colours highlights. */
+  constructor(onSelect, term) {
+    this.#onSelect = onSelect;
     this.term = term;
-    const input = make("input", {
+    const input = el("input", {
       type: "text",
-      ariaLabel: "Prefix of keys",
+      ariaLabel: "Key prefix",
       placeholder: "prefix",
       spellcheck: false,
       autocomplete: "off",
-      oninput: () => this.#type(),
+      oninput: () => this.#onInput(),
     });
-    this.#parts = {
+    this.#elements = {
       input,
-      count: make("span"),
-      groups: make("p", { className: "groups" }),
-      fresh: make("button", { className: "link fresh", hidden: true, onclick: () => this.read() }),
-      body: make("ol", { className: "keys" }),
-      none: make("p", { className: "none" }),
-      more: make("button", { onclick: () => this.#readOn(), hidden: true }, "More"),
+      count: el("span"),
+      groups: el("p", { className: "groups" }),
+      fresh: el("button", { className: "link fresh", hidden: true, onclick: () => this.load() }),
+      body: el("ol", { className: "keys" }),
+      none: el("p", { className: "none" }),
+      more: el("button", { onclick: () => this.#loadMore(), hidden: true }, "More"),
     };
-    this.#parts.body.onkeydown = (event) => this.#onKey(event);
-    const { count: total, groups, fresh, body, none, more } = this.#parts;
-    this.element = make(
+    this.#elements.body.onkeydown = (event) => this.#onKey(event);
+    const { count: total, groups, fresh, body, none, more } = this.#elements;
+    this.element = el(
       "section",
       { ariaLabel: "Keys" },
-      make("label", { className: "prefix" }, input, total),
+      el("label", { className: "prefix" }, input, total),
       groups,
-      make(
+      el(
         "div",
         { className: "columns" },
-        make("span", {}, "Key"),
-        make("span", {}, "Value"),
-        make("span", {}, "Revision"),
+        el("span", {}, "Key"),
+        el("span", {}, "Value"),
+        el("span", {}, "Revision"),
       ),
       fresh,
       body,
@@ -66,15 +66,15 @@ export class KeyList {
   }
 
   focus() {
-    this.#parts.input.focus();
-    this.#parts.input.select();
+    this.#elements.input.focus();
+    this.#elements.input.select();
   }
 
-  /** Begin to show and to hear; a prefix is a text. */
+  /** Load the list and start watching. A null prefix keeps the current filter. */
   async open(prefix) {
-    if (prefix !== null) this.#parts.input.value = prefix;
-    await this.read();
-    if (!this.#parts.groups.children.length) this.#readGroups();
+    if (prefix !== null) this.#elements.input.value = prefix;
+    await this.load();
+    if (!this.#elements.groups.children.length) this.#loadGroups();
   }
 
   close() {
@@ -82,64 +82,70 @@ export class KeyList {
     this.#stream = null;
   }
 
-  async read() {
-    const prefix = this.#parts.input.value;
-    const answer = await ask("keys", { prefix, limit: PAGE });
-    if (prefix !== this.#parts.input.value) return; // another letter was typed meanwhile
-    this.#revision = answer.revision;
-    this.#fresh.clear();
+  async load() {
+    const prefix = this.#elements.input.value;
+    const response = await getJson("keys", { prefix, limit: PAGE_SIZE });
+    if (prefix !== this.#elements.input.value) return; // the filter changed meanwhile
+    this.#revision = response.revision;
+    this.#newKeys.clear();
     this.#rows.clear();
-    this.#parts.body.replaceChildren();
-    this.#parts.fresh.hidden = true;
-    const over = answer.counted_all === false ? "over " : "";
-    setText(this.#parts.count, over + counted(answer.count, "key"));
-    setText(this.#parts.none, answer.count ? "" : noneText(prefix));
-    this.#add(answer);
+    this.#elements.body.replaceChildren();
+    this.#elements.fresh.hidden = true;
+    const over = response.count_exact === false ? "over " : "";
+    setText(this.#elements.count, over + pluralize(response.count, "key"));
+    setText(this.#elements.none, response.count ? "" : emptyText(prefix));
+    this.#add(response);
     if (prefix !== this.#prefix || !this.#stream) this.#watch(prefix);
   }
 
-  /** Mark the row of the key that is shown at the right. */
-  mark(key) {
-    for (const [one, row] of this.#rows) row.ariaCurrent = one === key ? "true" : "false";
+  /** Highlight the row of the selected key. */
+  select(key) {
+    for (const [rowKey, row] of this.#rows) row.ariaCurrent = rowKey === key ? "true" : "false";
   }
 
-  #type() {
-    clearTimeout(this.#typing);
-    this.#typing = setTimeout(() => this.read(), TYPING_MS);
+  #onInput() {
+    clearTimeout(this.#debounce);
+    this.#debounce = setTimeout(() => this.load(), DEBOUNCE_MS);
   }
 
-  async #readOn() {
+  async #loadMore() {
     const after = [...this.#rows.keys()].at(-1);
-    this.#add(await ask("keys", { prefix: this.#parts.input.value, after64: after, limit: PAGE }));
+    this.#add(
+      await getJson("keys", {
+        prefix: this.#elements.input.value,
+        after64: after,
+        limit: PAGE_SIZE,
+      }),
+    );
   }
 
   #add({ items, more }) {
     for (const item of items) this.#rows.set(item.key, this.#row(item));
-    this.#parts.body.append(...items.map((item) => this.#rows.get(item.key)));
-    this.#parts.more.hidden = !more;
+    this.#elements.body.append(...items.map((item) => this.#rows.get(item.key)));
+    this.#elements.more.hidden = !more;
   }
 
   #row(item) {
-    const key = oneLine(decode(item.key));
-    const value = oneLine(decode(item.value), item.size);
-    const button = make(
+    const key = preview(decode(item.key));
+    const value = preview(decode(item.value), item.size);
+    const button = el(
       "button",
-      { onclick: () => this.#choose(item.key), title: key },
-      make("span", {}, key),
-      make("span", { className: "value" }, value),
-      make("span", { className: "changed" }, count(item.modified)),
+      { onclick: () => this.#onSelect(item.key), title: key },
+      el("span", {}, key),
+      el("span", { className: "value" }, value),
+      el("span", { className: "changed" }, count(item.mod_revision)),
     );
-    return make("li", {}, button);
+    return el("li", {}, button);
   }
 
   #watch(prefix) {
     this.close();
     this.#prefix = prefix;
-    this.#stream = listen("watch", { prefix }, (change) => this.#onChange(change));
+    this.#stream = subscribe("watch", { prefix }, (change) => this.#onChange(change));
   }
 
   #onChange(change) {
-    if (change.revision <= this.#revision) return; // the list has it already
+    if (change.revision <= this.#revision) return; // already in the list
     const row = this.#rows.get(change.key);
     if (!row) return this.#onNew(change);
     const changed = row.querySelector(".changed");
@@ -149,43 +155,43 @@ export class KeyList {
     row.classList.toggle("deleted", change.deleted);
     setText(changed, change.deleted ? "deleted" : count(change.revision));
     if (!change.deleted)
-      setText(row.querySelector(".value"), oneLine(decode(change.value), change.size));
+      setText(row.querySelector(".value"), preview(decode(change.value), change.size));
     row.changedAt = now;
     setTimeout(() => {
       if (row.changedAt === now) row.classList.remove("fresh");
-    }, MARK_MS);
+    }, HIGHLIGHT_MS);
     this.onchange?.(change);
   }
 
   #onNew(change) {
-    if (change.deleted) this.#fresh.delete(change.key);
-    else if (change.created) this.#fresh.add(change.key); // others are further down
-    this.#parts.fresh.hidden = !this.#fresh.size;
-    setText(this.#parts.fresh, counted(this.#fresh.size, "new key"));
+    if (change.deleted) this.#newKeys.delete(change.key);
+    else if (change.created) this.#newKeys.add(change.key); // updates of keys on later pages are not new
+    this.#elements.fresh.hidden = !this.#newKeys.size;
+    setText(this.#elements.fresh, pluralize(this.#newKeys.size, "new key"));
   }
 
-  /** The first parts of all keys, as config/ or users/, each with its number of keys. */
-  async #readGroups() {
+  /** Load the top-level prefixes, such as config/ or users/, with their key counts. */
+  async #loadGroups() {
     const groups = [];
     let after = {};
-    for (let asked = 0; asked < 2 * GROUPS && groups.length < GROUPS; asked += 1) {
-      const { items } = await ask("keys", { prefix: "", ...after, limit: 1 });
+    for (let requests = 0; requests < 2 * GROUPS && groups.length < GROUPS; requests += 1) {
+      const { items } = await getJson("keys", { prefix: "", ...after, limit: 1 });
       if (!items.length) break;
       const key = decode(items[0].key);
       const end = key.indexOf(SLASH) + 1;
-      const group = end ? textOf(key.subarray(0, end)) : null;
+      const group = end ? decodeText(key.subarray(0, end)) : null;
       if (group) groups.push(group);
-      // The next key that does not begin like this one: "0" follows "/".
+      // Skip the rest of this prefix: "0" is the byte after "/".
       after = { after64: end ? encode([...key.subarray(0, end - 1), SLASH + 1]) : items[0].key };
     }
-    const counts = await Promise.all(groups.map((prefix) => ask("keys", { prefix, limit: 0 })));
-    this.#parts.groups.replaceChildren(
-      ...groups.map((prefix, place) =>
-        make(
+    const counts = await Promise.all(groups.map((prefix) => getJson("keys", { prefix, limit: 0 })));
+    this.#elements.groups.replaceChildren(
+      ...groups.map((prefix, index) =>
+        el(
           "button",
           { className: "plain", onclick: () => this.open(prefix) },
-          make("code", {}, prefix),
-          ` ${count(counts[place].count)}`,
+          el("code", {}, prefix),
+          ` ${count(counts[index].count)}`,
         ),
       ),
     );
@@ -193,13 +199,13 @@ export class KeyList {
 
   #onKey(event) {
     const step = { ArrowUp: -1, ArrowDown: 1 }[event.key];
-    const buttons = [...this.#parts.body.querySelectorAll("button")];
-    const place = buttons.indexOf(document.activeElement);
-    if (!step || place < 0) return;
+    const buttons = [...this.#elements.body.querySelectorAll("button")];
+    const index = buttons.indexOf(document.activeElement);
+    if (!step || index < 0) return;
     event.preventDefault();
-    buttons[Math.max(0, Math.min(buttons.length - 1, place + step))].focus();
+    buttons[Math.max(0, Math.min(buttons.length - 1, index + step))].focus();
   }
 }
 
-const noneText = (prefix) =>
-  prefix ? `No key begins with ${prefix}` : "Nothing written yet. Try: clerk put greeting hello";
+const emptyText = (prefix) =>
+  prefix ? `No keys start with ${prefix}` : "No keys yet. Try: clerk put greeting hello";

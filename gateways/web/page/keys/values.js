@@ -1,15 +1,15 @@
-/* Keys and values as a person reads them: JSON if it is that, else text, else bytes. Pure. */
+/* Formats keys and values for display as JSON, text or a hex dump. */
 
 const strict = new TextDecoder("utf-8", { fatal: true });
 const CONTROL = /[\u0000-\u0008\u000b\u000c\u000e-\u001f\u007f]/;
-const DIFF_LINES_MAX = 2000; // above it, changes are not marked: comparing costs their product
+const DIFF_LINES_MAX = 2000; // the diff is quadratic, so skip it for larger values
 
-export const decode = (base64) => Uint8Array.from(atob(base64), (letter) => letter.charCodeAt(0));
+export const decode = (base64) => Uint8Array.from(atob(base64), (char) => char.charCodeAt(0));
 export const encode = (bytes) =>
   btoa(Array.from(bytes, (byte) => String.fromCharCode(byte)).join(""));
 
-/** The text that these bytes are, or null if they are none. */
-export function textOf(bytes) {
+/** Decode bytes as printable UTF-8 text, or return null. */
+export function decodeText(bytes) {
   try {
     const text = strict.decode(bytes);
     return CONTROL.test(text) ? null : text;
@@ -18,72 +18,71 @@ export function textOf(bytes) {
   }
 }
 
-/** One line for a key or the beginning of a value; bytes that are no text are written in hex. */
-export function oneLine(bytes, size = bytes.length) {
+/** A one-line preview of a key or of the first bytes of a value. Binary data is shown in hex. */
+export function preview(bytes, size = bytes.length) {
   if (!size) return "(empty)";
-  const cut = size > bytes.length;
-  for (let end = bytes.length; end > bytes.length - (cut ? 4 : 1); end -= 1) {
-    const text = textOf(bytes.subarray(0, end)); // a letter may have been cut in two
-    if (text !== null) return text.replace(/\s+/g, " ") + (cut ? "…" : "");
+  const isTruncated = size > bytes.length;
+  for (let end = bytes.length; end > bytes.length - (isTruncated ? 4 : 1); end -= 1) {
+    const text = decodeText(bytes.subarray(0, end)); // truncation may have split a character
+    if (text !== null) return text.replace(/\s+/g, " ") + (isTruncated ? "…" : "");
   }
   return hex(bytes.subarray(0, 16)) + (size > 16 ? " …" : "");
 }
 
-/** In which ways a value can be read, the best first: json, text, bytes. */
-export function waysToRead(bytes) {
-  const text = textOf(bytes);
+/** The formats in which a value can be shown, best first: json, text, bytes. */
+export function availableFormats(bytes) {
+  const text = decodeText(bytes);
   if (text === null) return ["bytes"];
   return isObject(text) ? ["json", "text", "bytes"] : ["text", "bytes"];
 }
 
-/** A value as lines of text. */
-export function linesOf(bytes, way) {
-  if (way === "json") return JSON.stringify(JSON.parse(textOf(bytes)), null, 2).split("\n");
-  if (way === "text") return textOf(bytes).split("\n");
+/** Render a value in a format, as an array of lines. */
+export function formatLines(bytes, format) {
+  if (format === "json") return JSON.stringify(JSON.parse(decodeText(bytes)), null, 2).split("\n");
+  if (format === "text") return decodeText(bytes).split("\n");
   const lines = [];
-  for (let at = 0; at < bytes.length; at += 16) {
-    const row = bytes.subarray(at, at + 16);
-    const letters = Array.from(row, (byte) =>
+  for (let offset = 0; offset < bytes.length; offset += 16) {
+    const row = bytes.subarray(offset, offset + 16);
+    const chars = Array.from(row, (byte) =>
       byte > 31 && byte < 127 ? String.fromCharCode(byte) : "·",
     );
-    lines.push(`${at.toString(16).padStart(6, "0")}  ${hex(row).padEnd(47)}  ${letters.join("")}`);
+    lines.push(
+      `${offset.toString(16).padStart(6, "0")}  ${hex(row).padEnd(47)}  ${chars.join("")}`,
+    );
   }
   return lines;
 }
 
-/** What changed from one list of lines to the next: [sign, line] with "", "+" or "−". */
-export function changes(before, after) {
+/** Diff two arrays of lines. Returns [sign, line] pairs, where sign is "", "+" or "−". */
+export function diffLines(before, after) {
   if (before.length * after.length > DIFF_LINES_MAX ** 2) return after.map((line) => ["", line]);
-  const common = lengths(before, after);
+  const common = lcsTable(before, after);
   const result = [];
-  let [old, now] = [0, 0];
-  while (old < before.length || now < after.length) {
-    if (old < before.length && now < after.length && before[old] === after[now]) {
-      result.push(["", after[now]]);
-      [old, now] = [old + 1, now + 1];
-    } else if (
-      old < before.length &&
-      (now === after.length || common[old + 1][now] >= common[old][now + 1])
-    ) {
-      result.push(["−", before[old]]);
-      old += 1;
+  let [i, j] = [0, 0];
+  while (i < before.length || j < after.length) {
+    if (i < before.length && j < after.length && before[i] === after[j]) {
+      result.push(["", after[j]]);
+      [i, j] = [i + 1, j + 1];
+    } else if (i < before.length && (j === after.length || common[i + 1][j] >= common[i][j + 1])) {
+      result.push(["−", before[i]]);
+      i += 1;
     } else {
-      result.push(["+", after[now]]);
-      now += 1;
+      result.push(["+", after[j]]);
+      j += 1;
     }
   }
   return result;
 }
 
-/** How many lines the rests of both lists have in common, for every pair of places. */
-function lengths(before, after) {
+/** The longest common subsequence length for every pair of suffixes. */
+function lcsTable(before, after) {
   const table = Array.from({ length: before.length + 1 }, () => new Uint16Array(after.length + 1));
-  for (let old = before.length - 1; old >= 0; old -= 1) {
-    for (let now = after.length - 1; now >= 0; now -= 1) {
-      table[old][now] =
-        before[old] === after[now]
-          ? table[old + 1][now + 1] + 1
-          : Math.max(table[old + 1][now], table[old][now + 1]);
+  for (let i = before.length - 1; i >= 0; i -= 1) {
+    for (let j = after.length - 1; j >= 0; j -= 1) {
+      table[i][j] =
+        before[i] === after[j]
+          ? table[i + 1][j + 1] + 1
+          : Math.max(table[i + 1][j], table[i][j + 1]);
     }
   }
   return table;

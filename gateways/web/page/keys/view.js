@@ -1,16 +1,16 @@
-/* The view of the keys: the list at the left, one key at the right. */
+/* The keys view: the key list on the left, the selected key on the right. */
 
 import { byId } from "../dom.js";
 import { KeyList } from "./list.js";
-import { KeyValue } from "./value.js";
+import { KeyDetail } from "./detail.js";
 
 export class KeysView {
-  #value = new KeyValue();
+  #value = new KeyDetail();
   #list;
 
-  /** `term` tells the current term. */
+  /** `term()` returns the current term. */
   constructor(term) {
-    this.#list = new KeyList((key) => this.#choose(key), term);
+    this.#list = new KeyList((key) => this.#select(key), term);
     this.#list.onchange = (change) => {
       if (change.key === this.#value.key) this.#value.open(change.key);
     };
@@ -33,8 +33,8 @@ export class KeysView {
     this.#list.focus();
   }
 
-  async #choose(key) {
-    this.#list.mark(key);
+  async #select(key) {
+    this.#list.select(key);
     await this.#value.open(key);
     if (innerWidth < 860) this.#value.element.scrollIntoView({ block: "start" });
   }

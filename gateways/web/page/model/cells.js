@@ -1,25 +1,25 @@
-/* Turns a node's log into cells: each stands for 1, 10, 100 … entries, so that it can be seen
-   how they arrive whatever the load. Pure. */
+/* Groups log entries into cells of 1, 10, 100, ... entries, so that the log scrolls at a readable
+   speed under any load. */
 
-import { termAt } from "./record.js";
+import { termAt } from "./frames.js";
 
-const CHANGE_MS = 5000; // the size of a cell changes at most so often
+const RESIZE_INTERVAL_MS = 5000; // minimum interval between changes of the cell size
 
-/** Chooses how many entries a cell stands for, so that 1 to 8 cells a second arrive. */
+/** Chooses the number of entries per cell so that 1 to 8 cells are appended per second. */
 export class CellSize {
   entries = 1;
-  perSecond = 0; // entries that the log has gained lately
+  perSecond = 0; // recent append rate, in entries
   #changedAt = -Infinity;
-  #seen = []; // [time, last index]
+  #samples = []; // [time, last index]
 
   update(now, last) {
-    if (!last) return; // the nodes have not answered yet
-    this.#seen.push([now, last]);
-    while (this.#seen[0][0] < now - 3000) this.#seen.shift();
-    const [since, first] = this.#seen[0];
+    if (!last) return; // no node has responded yet
+    this.#samples.push([now, last]);
+    while (this.#samples[0][0] < now - 3000) this.#samples.shift();
+    const [since, first] = this.#samples[0];
     if (now - since < 500) return;
     this.perSecond = ((last - first) / (now - since)) * 1000;
-    if (now < this.#changedAt + CHANGE_MS) return;
+    if (now < this.#changedAt + RESIZE_INTERVAL_MS) return;
     const { perSecond } = this;
     let entries = this.entries;
     while (perSecond / entries > 8) entries *= 10;
@@ -29,11 +29,11 @@ export class CellSize {
   }
 }
 
-/** How many cells a log has, the last one perhaps not full yet. */
+/** The number of cells in a log, including a partial last cell. */
 export const cellCount = (last, size) => Math.ceil(Math.floor(last + 1e-6) / size);
 
-/** The cells from number `from` on; their state is appended, committed or applied. */
-export function cellsOf(log, size, from) {
+/** The cells from number `from` onwards. Each is appended, committed or applied. */
+export function logCells(log, size, from) {
   const cells = [];
   const last = Math.floor(log.last + 1e-6);
   const first = Math.max(from, Math.floor((log.first - 1) / size), 0);
@@ -46,25 +46,26 @@ export function cellsOf(log, size, from) {
   return cells;
 }
 
-/** The terms whose last entry lies before cell `from`, oldest first. */
+/** The terms that end before cell `from`, oldest first. */
 export function termsBefore(log, size, from) {
   return log.terms
-    .filter(([, first], place) => {
-      const next = log.terms[place + 1];
+    .filter(([, first], index) => {
+      const next = log.terms[index + 1];
       const last = next ? next[1] - 1 : Math.floor(log.last);
       return first <= log.last && last <= from * size;
     })
     .map(([term]) => term);
 }
 
-/** From which index on a log differs from the leader's: these entries will be replaced. */
+/** The first index at which a log conflicts with the leader's log, or null. */
 export function conflictFrom(log, leaderLog) {
   const [first, last] = [Math.floor(log.commit) + 1, Math.min(log.last, leaderLog.last)];
-  const changes = [...log.terms, ...leaderLog.terms].map(([, index]) => index); // terms differ from
+  // A conflict can only start at the first uncommitted entry or where a term starts.
+  const termStarts = [...log.terms, ...leaderLog.terms].map(([, index]) => index);
   return (
-    [first, ...changes] // one of these on
+    [first, ...termStarts]
       .filter((index) => index >= first && index <= last)
-      .sort((one, other) => one - other)
+      .sort((a, b) => a - b)
       .find((index) => termAt(log.terms, index) !== termAt(leaderLog.terms, index)) ?? null
   );
 }

@@ -1,44 +1,46 @@
-/* Tells elections slowly enough to be seen. An election takes some 5 ms; here each of its messages
-   travels for half a second, and none leaves before those have arrived that it answers. While it
-   is told, its nodes look as they were at that step, not as they are. Pure. */
+/* Animates elections slowly enough to follow. A real election takes about 5 ms. Here each message
+   travels for half a second and leaves only after the messages that caused it have arrived. During
+   the animation, nodes are shown in the state they had at that step. */
 
 const VOTE_TRAVEL_MS = 500;
-const PAUSE_MS = 150; // between a node's last word and how it is now
+const PAUSE_MS = 150; // between the last message and showing the current state
 const LOST_MS = 1000;
-const TOLD_MS_MAX = 5000; // then the story has lost its thread, and the frames go on alone
+const DELAY_MS_MAX = 5000; // messages that would be delayed longer than this are skipped
 
 export class Elections {
-  #campaigns = []; // of the last seconds, oldest first
-  #lost = new Map(); // "PreVote node1 node2" -> when one was drawn that got lost
-  #heard = new Map(); // node -> [{at, arrives}]: the node's clock and when we show it
+  #campaigns = []; // recent campaigns, oldest first
+  #lost = new Map(); // "PreVote node1 node2" -> when a lost message was last drawn
+  #received = new Map(); // node -> [{at, arrives}]: real and animated arrival times
 
-  /** Take one PreVote or RequestVote or its reply; returns its mark, or null if it is too late. */
+  /** Add a PreVote or RequestVote request or reply. Returns its marker, or null to skip it. */
   add(message, now, before) {
-    const heard = this.#heard.get(message.from) ?? [];
-    const known = heard.filter((one) => one.at <= message.at && one.arrives > now - TOLD_MS_MAX);
-    const start = Math.max(now, ...known.map((one) => one.arrives));
-    if (start > now + TOLD_MS_MAX) return null;
+    const received = this.#received.get(message.from) ?? [];
+    const causes = received.filter(
+      (item) => item.at <= message.at && item.arrives > now - DELAY_MS_MAX,
+    );
+    const start = Math.max(now, ...causes.map((item) => item.arrives));
+    if (start > now + DELAY_MS_MAX) return null;
     const arrives = start + VOTE_TRAVEL_MS;
-    if (!message.lost) this.#hear(message.to, { at: message.heard_at, arrives });
+    if (!message.lost) this.#receive(message.to, { at: message.received_at, arrives });
     if (message.reply) this.#onVote(message, arrives);
     else this.#onRequest(message, start, before);
     if (message.lost && this.#isRepeated(message, now)) return null;
     return {
       from: message.from,
       to: message.to,
-      kind: kindOf(message),
+      kind: markerKind(message),
       term: message.term,
       start,
       travel: VOTE_TRAVEL_MS,
       lost: message.lost,
-      answer: message.reply,
+      reply: message.reply,
     };
   }
 
-  /** How a node looks in the election that is being told: {role, term, campaign}, or null. */
-  look(name, now) {
+  /** A node's state in the election being animated ({role, term, ...}), or null. */
+  animatedState(name, now) {
     for (const campaign of this.#running(now)) {
-      if (campaign.node === name) return lookOfCandidate(campaign, now);
+      if (campaign.node === name) return candidateState(campaign, now);
       const arrives = campaign.reached.get(name);
       const before = campaign.before.get(name);
       if (arrives && before && now < arrives)
@@ -49,93 +51,93 @@ export class Elections {
     return null;
   }
 
-  /** Until when logs may be shown: nothing new is written before the election has been told. */
+  /** The time at which logs are frozen, so that new entries appear only after the election. */
   logsUntil(now) {
     return Math.min(Infinity, ...this.#running(now).map((campaign) => campaign.at));
   }
 
-  /** Whether a node's ordinary messages would come too early in the story. */
-  isTelling(now) {
+  /** Whether an election is being animated. Other messages are hidden meanwhile. */
+  isAnimating(now) {
     return this.#running(now).length > 0;
   }
 
-  /** Elections with a vote: a node that was cut off asks for ever, and that stops nobody. */
+  /** Ignores campaigns without a granted vote, because a partitioned node campaigns forever. */
   #running(now) {
-    this.#campaigns = this.#campaigns.filter((one) => one.ends > now - TOLD_MS_MAX);
-    return this.#campaigns.filter((one) => one.isAgreed && now >= one.begins && now < one.ends);
+    this.#campaigns = this.#campaigns.filter((item) => item.ends > now - DELAY_MS_MAX);
+    return this.#campaigns.filter((item) => item.hasVote && now >= item.starts && now < item.ends);
   }
 
-  /** A node that reaches nobody asks several times a second; one mark a second tells it. */
+  /** A partitioned node sends several requests per second. Draw at most one per second. */
   #isRepeated(message, now) {
-    const way = `${message.what} ${message.from} ${message.to}`;
-    const isRepeated = now < (this.#lost.get(way) ?? -Infinity) + LOST_MS;
-    if (!isRepeated) this.#lost.set(way, now);
+    const key = `${message.rpc} ${message.from} ${message.to}`;
+    const isRepeated = now < (this.#lost.get(key) ?? -Infinity) + LOST_MS;
+    if (!isRepeated) this.#lost.set(key, now);
     return isRepeated;
   }
 
-  #hear(node, words) {
-    const heard = this.#heard.get(node) ?? [];
-    this.#heard.set(node, [...heard.slice(-20), words]);
+  #receive(node, arrival) {
+    const received = this.#received.get(node) ?? [];
+    this.#received.set(node, [...received.slice(-20), arrival]);
   }
 
   #onRequest(message, start, before) {
-    const way = `${message.what} ${message.to}`;
-    let campaign = this.#campaigns.findLast((one) => one.node === message.from);
-    if (!campaign || campaign.sent.has(way)) {
-      campaign = newCampaign(message, start, before); // asked before: this is its next attempt
+    const key = `${message.rpc} ${message.to}`;
+    let campaign = this.#campaigns.findLast((item) => item.node === message.from);
+    if (!campaign || campaign.sent.has(key)) {
+      campaign = newCampaign(message, start, before); // a repeated request is a new attempt
       this.#campaigns.push(campaign);
     }
-    campaign.sent.add(way);
-    campaign.asked.add(message.to);
+    campaign.sent.add(key);
+    campaign.recipients.add(message.to);
     campaign.ends = Math.max(campaign.ends, start + 2 * VOTE_TRAVEL_MS + PAUSE_MS);
-    if (message.what !== "RequestVote") return;
+    if (message.rpc !== "RequestVote") return;
     campaign.term = message.term;
-    campaign.asks = Math.min(campaign.asks, start);
+    campaign.requestsAt = Math.min(campaign.requestsAt, start);
     if (!message.lost) campaign.reached.set(message.to, start + VOTE_TRAVEL_MS);
   }
 
   #onVote(message, arrives) {
-    const campaign = this.#campaigns.findLast((one) => one.node === message.to);
+    const campaign = this.#campaigns.findLast((item) => item.node === message.to);
     if (!campaign) return;
-    campaign.isAgreed ||= message.fields.voteGranted;
+    campaign.hasVote ||= message.fields.voteGranted;
     campaign.ends = Math.max(campaign.ends, arrives + PAUSE_MS);
-    if (message.what !== "RequestVote") return;
-    campaign.votes.set(message.from, { arrives, given: message.fields.voteGranted });
+    if (message.rpc !== "RequestVote") return;
+    campaign.votes.set(message.from, { arrives, granted: message.fields.voteGranted });
   }
 }
 
 const newCampaign = (message, start, before) => ({
   node: message.from,
   term: message.term,
-  at: message.at, // by the node's clock
-  begins: start, // and these by the picture's
-  asks: Infinity,
+  at: message.at, // real time
+  starts: start, // this and the next two are animation times
+  requestsAt: Infinity,
   ends: start,
-  before, // each node's state until then
+  before, // each node's state before the campaign
   sent: new Set(),
-  asked: new Set(),
+  recipients: new Set(),
   votes: new Map(),
   reached: new Map(), // when each node learns of the new term
-  isAgreed: false,
+  hasVote: false,
 });
 
-function lookOfCandidate(campaign, now) {
-  const asks = now >= campaign.asks;
-  const votes = [...campaign.asked].map((name) => {
+function candidateState(campaign, now) {
+  const isCandidate = now >= campaign.requestsAt;
+  const votes = [...campaign.recipients].map((name) => {
     const vote = campaign.votes.get(name);
-    if (!vote || now < vote.arrives) return "asked";
-    return vote.given ? "given" : "refused";
+    if (!vote || now < vote.arrives) return "pending";
+    return vote.granted ? "granted" : "rejected";
   });
   return {
-    role: asks ? "candidate" : "pre-candidate",
-    term: asks ? campaign.term : (campaign.before.get(campaign.node)?.term ?? campaign.term),
-    votes: asks ? ["given", ...votes] : null,
+    role: isCandidate ? "candidate" : "pre-candidate",
+    term: isCandidate ? campaign.term : (campaign.before.get(campaign.node)?.term ?? campaign.term),
+    votes: isCandidate ? ["granted", ...votes] : null,
   };
 }
 
-function kindOf(message) {
-  if (!message.reply) return message.what === "PreVote" ? "prevote" : "request";
-  const given = message.fields.voteGranted ? "vote" : "refusal";
-  if (message.what !== "PreVote") return given;
-  return given === "vote" ? "prevote_given" : "prevote_refused";
+function markerKind(message) {
+  if (!message.reply) return message.rpc === "PreVote" ? "prevote" : "request";
+  const granted = message.fields.voteGranted ? "vote" : "vote_rejected";
+  if (message.rpc !== "PreVote") return granted;
+  return granted === "vote" ? "prevote_granted" : "prevote_rejected";
 }

@@ -1,23 +1,23 @@
-/* The last minutes: which node led when, and the figures of each half second. Pure. */
+/* The last ten minutes: leaders, outages, and a metrics sample every half second. */
 
-import { leaderOf } from "./sentence.js";
+import { findLeader } from "./health.js";
 
 const STEP_MS = 500;
-const KEPT_MS = 600_000;
-const UNSEEN_MS = 2500; // without a point for so long, the leader is unknown
+const RETENTION_MS = 600_000;
+const GAP_MS = 2500; // after a gap this long between samples, the leader is unknown
 
 export class History {
   /** {at, term, leader, writes, reads, latency, nodes: {name: figures}}, oldest first. */
   points = [];
-  /** {node, term, from, to}: which node led from when to when. */
-  reigns = [];
-  /** {node, state, from, to}: when a node did not answer, and why. */
-  absences = [];
+  /** {node, term, from, to}: the periods in which each node was the leader. */
+  leaderships = [];
+  /** {node, state, from, to}: the periods in which a node was not up. */
+  outages = [];
   #seenAt = -Infinity;
 
-  /** Begin with what the nodes remember, a row a second; frames go on from there. */
-  begin(rows) {
-    [this.reigns, this.absences, this.#seenAt] = [[], [], -Infinity];
+  /** Replace the history with the nodes' own samples (one row per second). */
+  load(rows) {
+    [this.leaderships, this.outages, this.#seenAt] = [[], [], -Infinity];
     this.points = rows.map((row) => ({
       at: row.at,
       term: row.term,
@@ -28,11 +28,11 @@ export class History {
       nodes: row.nodes,
     }));
     for (const point of this.points) this.#onLeader(point.at, point.leader, point.term);
-    for (const reign of this.reigns) reign.isCoarse = true; // a row a second tells no short gap
+    for (const leadership of this.leaderships) leadership.isCoarse = true; // too coarse to show short gaps
   }
 
   add(frame) {
-    const leader = leaderOf(frame.nodes);
+    const leader = findLeader(frame.nodes);
     this.#onLeader(frame.now, leader?.name ?? null, leader?.term ?? 0);
     for (const node of frame.nodes) this.#onState(frame.now, node);
     if (frame.now - (this.points.at(-1)?.at ?? 0) < STEP_MS) return;
@@ -44,12 +44,12 @@ export class History {
       writes: leader ? sum("writes_per_s") : null,
       reads: leader ? sum("reads_per_s") : null,
       latency: leader?.write_ms ?? null,
-      nodes: Object.fromEntries(frame.nodes.map((node) => [node.name, figuresOf(node)])),
+      nodes: Object.fromEntries(frame.nodes.map((node) => [node.name, nodeMetrics(node)])),
     });
-    this.#forget(frame.now - KEPT_MS);
+    this.#prune(frame.now - RETENTION_MS);
   }
 
-  /** The point nearest to a moment, or null. */
+  /** The sample nearest to `time`, or null. */
   at(time) {
     const next = this.points.findIndex((point) => point.at >= time);
     if (next < 0) return this.points.at(-1) ?? null;
@@ -58,32 +58,33 @@ export class History {
   }
 
   #onLeader(at, node, term) {
-    const last = this.reigns.at(-1);
-    const isCoarse = at - this.#seenAt > UNSEEN_MS;
+    const last = this.leaderships.at(-1);
+    const isCoarse = at - this.#seenAt > GAP_MS;
     this.#seenAt = at;
-    if (node && last && !last.isOver && isSame(last, { node, term })) last.to = at;
-    else if (node) this.reigns.push({ node, term, from: at, to: at, isOver: false, isCoarse });
-    else if (last) last.isOver = true;
+    if (node && last && !last.hasEnded && isSame(last, { node, term })) last.to = at;
+    else if (node)
+      this.leaderships.push({ node, term, from: at, to: at, hasEnded: false, isCoarse });
+    else if (last) last.hasEnded = true;
   }
 
   #onState(at, { name, state }) {
-    const last = this.absences.findLast((one) => one.node === name);
-    const isAway = state !== "answers" && state !== "starting";
-    if (isAway && last && !last.isOver && last.state === state) last.to = at;
-    else if (isAway) this.absences.push({ node: name, state, from: at, to: at, isOver: false });
-    else if (last) last.isOver = true;
+    const last = this.outages.findLast((item) => item.node === name);
+    const isDown = state !== "up" && state !== "starting";
+    if (isDown && last && !last.hasEnded && last.state === state) last.to = at;
+    else if (isDown) this.outages.push({ node: name, state, from: at, to: at, hasEnded: false });
+    else if (last) last.hasEnded = true;
   }
 
-  #forget(before) {
+  #prune(before) {
     while (this.points[0]?.at < before) this.points.shift();
-    this.reigns = this.reigns.filter((reign) => reign.to > before);
-    this.absences = this.absences.filter((absence) => absence.to > before);
+    this.leaderships = this.leaderships.filter((leadership) => leadership.to > before);
+    this.outages = this.outages.filter((outage) => outage.to > before);
   }
 }
 
-/** The sum of a figure over the nodes that answer: what others said last is no longer true. */
+/** Sum a metric over the nodes that are up. The values of other nodes are stale. */
 export const total = (nodes, field) =>
-  nodes.reduce((sum, node) => sum + ((node.state === "answers" && node[field]) || 0), 0);
+  nodes.reduce((sum, node) => sum + ((node.state === "up" && node[field]) || 0), 0);
 
-const isSame = (one, other) => one.node === other.node && one.term === other.term;
-const figuresOf = (node) => ({ lag_ms: node.lag_ms, memory: node.memory, disk: node.disk });
+const isSame = (a, b) => a.node === b.node && a.term === b.term;
+const nodeMetrics = (node) => ({ lag_ms: node.lag_ms, memory: node.memory, disk: node.disk });

@@ -1,57 +1,60 @@
-/* What the living picture shows at a moment: rows, wires, marks and the window on the logs.
-   Frames go in, a plain object comes out; drawing it is another matter. Pure. */
+/* Computes what the live view shows at a given time: rows, links, message markers and the visible
+   part of the logs. The result is a plain object, which canvas/ draws. */
 
 import { CellSize, cellCount, conflictFrom } from "./cells.js";
-import { Record } from "./record.js";
-import { BEHIND_MS, TRAVEL_MS, Traffic } from "./traffic.js";
+import { FrameBuffer } from "./frames.js";
+import { DELAY_MS, TRAVEL_MS, Traffic } from "./traffic.js";
 
-const GONE = ["killed", "stopped", "silent", "starting"];
-const CATCH_UP = 4; // how much faster the logs move after an election has been told
+const DOWN_STATES = ["killed", "stopped", "unreachable", "starting"];
+const CATCH_UP = 4; // speed-up of the logs after an election animation
 
 export class LiveScene {
-  record = new Record();
+  buffer = new FrameBuffer();
   traffic = new Traffic();
   cellSize = new CellSize();
   #logTime = -Infinity;
   #drawnAt = 0;
 
   add(frame, arrivedAt) {
-    const before = new Map((this.record.latest ?? frame).nodes.map((node) => [node.name, node]));
-    this.record.add(frame, arrivedAt);
-    this.traffic.add(frame.said, this.record.nodeClock(arrivedAt), before);
+    const before = new Map((this.buffer.latest ?? frame).nodes.map((node) => [node.name, node]));
+    this.buffer.add(frame, arrivedAt);
+    this.traffic.add(frame.messages, this.buffer.serverTime(arrivedAt), before);
     this.cellSize.update(frame.now, Math.max(0, ...frame.nodes.map((node) => node.log?.last ?? 0)));
   }
 
-  /** The scene at a moment of this computer's clock. */
-  at(ours) {
-    const now = this.record.nodeClock(ours);
+  /** The scene at a local time. */
+  at(localTime) {
+    const now = this.buffer.serverTime(localTime);
     const logTime = this.#advanceLogs(now);
-    const nodes = this.record.latest.nodes;
-    const looks = new Map(nodes.map((node) => [node.name, this.#look(node, now)]));
-    const leader = nodes.find((node) => looks.get(node.name).role === "leader");
-    const leaderLog = leader && this.record.log(leader.name, logTime);
+    const nodes = this.buffer.latest.nodes;
+    const states = new Map(nodes.map((node) => [node.name, this.#displayState(node, now)]));
+    const leader = nodes.find((node) => states.get(node.name).role === "leader");
+    const leaderLog = leader && this.buffer.log(leader.name, logTime);
     const rows = nodes.map((node) => {
-      const look = looks.get(node.name);
-      const log = this.#log(node.name, look.role === "leader", logTime);
+      const displayed = states.get(node.name);
+      const log = this.#log(node.name, displayed.role === "leader", logTime);
       const conflict =
-        log && leaderLog && look.role !== "leader" ? conflictFrom(log, leaderLog) : null;
-      return { ...look, name: node.name, log, conflict, snapshot: node.snapshot };
+        log && leaderLog && displayed.role !== "leader" ? conflictFrom(log, leaderLog) : null;
+      return { ...displayed, name: node.name, log, conflict, snapshot: node.snapshot };
     });
     const size = this.cellSize.entries;
     const edge = Math.max(0, ...rows.map((row) => (row.log ? cellCount(row.log.last, size) : 0)));
     const bytes = this.cellSize.perSecond * this.traffic.entryBytes;
-    const wires = wiresOf(rows).map((wire) => ({ ...wire, bytes }));
-    const marks = this.traffic.at(now).filter((mark) => wires.some((wire) => isOn(wire, mark)));
-    return { rows, wires, marks, size, edge };
+    const links = buildLinks(rows).map((link) => ({ ...link, bytes }));
+    const markers = this.traffic
+      .at(now)
+      .filter((marker) => links.some((link) => carries(link, marker)));
+    return { rows, links, markers, size, edge };
   }
 
-  /** A node's ring: deaths do not wait, all else is as far as the picture has come. */
-  #look(node, now) {
+  /** A node's displayed state. Failures show at once; everything else follows the animation. */
+  #displayState(node, now) {
     const state = node.state;
-    const gone = GONE.includes(state);
-    const told = gone || state === "paused" ? null : this.traffic.elections.look(node.name, now);
-    const timeout = gone ? 0 : this.record.timeout(node.name, now - BEHIND_MS / 2, 500);
-    const role = gone ? null : node.role;
+    const isDown = DOWN_STATES.includes(state);
+    const animated =
+      isDown || state === "paused" ? null : this.traffic.elections.animatedState(node.name, now);
+    const timeout = isDown ? 0 : this.buffer.timeout(node.name, now - DELAY_MS / 2, 500);
+    const role = isDown ? null : node.role;
     return {
       state,
       member: node.member,
@@ -60,52 +63,53 @@ export class LiveScene {
       votes: null,
       leader: node.leader,
       timeout,
-      ...told,
+      ...animated,
     };
   }
 
-  /** A follower's entries come when the message arrives, the leader's commit with the answers. */
+  /** Delay the indexes to match the markers: entries appear with the request, commits with the
+      reply. */
   #log(name, isLeader, time) {
-    const log = this.record.log(name, isLeader ? time : time - TRAVEL_MS);
+    const log = this.buffer.log(name, isLeader ? time : time - TRAVEL_MS);
     if (!log) return null;
-    const known = this.record.log(name, time - (isLeader ? 2 : 3) * TRAVEL_MS) ?? log;
-    const commit = Math.min(known.commit, log.last);
-    return { ...log, commit, applied: Math.min(known.applied, commit) };
+    const delayed = this.buffer.log(name, time - (isLeader ? 2 : 3) * TRAVEL_MS) ?? log;
+    const commit = Math.min(delayed.commit, log.last);
+    return { ...log, commit, applied: Math.min(delayed.applied, commit) };
   }
 
   #advanceLogs(now) {
-    const wanted = Math.min(now - BEHIND_MS, this.traffic.elections.logsUntil(now));
-    const passed = Math.min(200, now - this.#drawnAt);
+    const target = Math.min(now - DELAY_MS, this.traffic.elections.logsUntil(now));
+    const elapsed = Math.min(200, now - this.#drawnAt);
     this.#drawnAt = now;
-    const isLost = Math.abs(wanted - this.#logTime) > 6000;
-    this.#logTime = isLost
-      ? wanted
-      : Math.max(this.#logTime, Math.min(wanted, this.#logTime + CATCH_UP * passed));
+    const isFarOff = Math.abs(target - this.#logTime) > 6000;
+    this.#logTime = isFarOff
+      ? target
+      : Math.max(this.#logTime, Math.min(target, this.#logTime + CATCH_UP * elapsed));
     return this.#logTime;
   }
 }
 
-/** Which nodes are connected: the leader with all; without one, each candidate with all. */
-function wiresOf(rows) {
-  const asking = rows.filter((row) => ["candidate", "pre-candidate"].includes(row.role));
-  const leaders = rows.filter((row) => row.role === "leader" && row.state === "answers");
-  const newest = leaders.sort((one, other) => other.term - one.term).slice(0, 1);
-  return (newest.length ? newest : asking).flatMap((from) =>
+/** Link the leader to every node or, if there is no leader, each candidate to every node. */
+function buildLinks(rows) {
+  const candidates = rows.filter((row) => ["candidate", "pre-candidate"].includes(row.role));
+  const leaders = rows.filter((row) => row.role === "leader" && row.state === "up");
+  const newest = leaders.sort((a, b) => b.term - a.term).slice(0, 1);
+  return (newest.length ? newest : candidates).flatMap((from) =>
     rows
       .filter((to) => to !== from)
       .map((to) => ({
         from: from.name,
         to: to.name,
-        state: stateOfWire(from, to),
+        state: linkState(from, to),
       })),
   );
 }
 
-const isOn = (wire, mark) =>
-  (wire.from === mark.from && wire.to === mark.to) ||
-  (wire.from === mark.to && wire.to === mark.from);
+const carries = (link, marker) =>
+  (link.from === marker.from && link.to === marker.to) ||
+  (link.from === marker.to && link.to === marker.from);
 
-function stateOfWire(from, to) {
-  if (from.state === "cut off" || to.state === "cut off") return "cut";
-  return GONE.includes(to.state) || to.state === "paused" ? "dead" : "open";
+function linkState(from, to) {
+  if (from.state === "partitioned" || to.state === "partitioned") return "partitioned";
+  return DOWN_STATES.includes(to.state) || to.state === "paused" ? "dead" : "open";
 }

@@ -1,50 +1,50 @@
-/* Decides which messages are drawn, and when each one leaves and arrives. A busy leader sends
-   thousands a second; one mark stands for all since the last one. Pure. */
+/* Decides which messages are drawn, and when each leaves and arrives. A busy leader sends thousands
+   per second, so one marker represents all messages since the previous marker. */
 
 import { Elections } from "./elections.js";
 
-export const BEHIND_MS = 500; // the picture runs so far behind the nodes, to move evenly
+export const DELAY_MS = 500; // the view lags real time by this much, to animate smoothly
 export const TRAVEL_MS = 450;
-const SPACING_MS = TRAVEL_MS / 2; // so at most two marks are on their way in one direction
-const MARKS_MAX = 200;
+const SPACING_MS = TRAVEL_MS / 2; // at most two markers in flight per direction
+const MARKERS_MAX = 200;
 
 export class Traffic {
   elections = new Elections();
-  entryBytes = 0; // of the last message with entries, on average
-  #marks = [];
-  #last = new Map(); // "node1>node2" -> the last request's mark
+  entryBytes = 0; // average entry size in the last AppendEntries
+  #markers = [];
+  #last = new Map(); // "node1>node2" -> marker of the last request
 
-  /** Take what was said since the last frame; `before` tells each node's state until then. */
+  /** Add the messages of a new frame. `before` has each node's state in the previous frame. */
   add(messages, now, before) {
-    for (const message of [...messages].sort((one, other) => one.at - other.at)) {
-      if (message.what === "PreVote" || message.what === "RequestVote") {
-        this.#keep(this.elections.add(message, now, before));
-      } else if (message.reply) this.#answer(message);
-      else this.#request(message);
+    for (const message of [...messages].sort((a, b) => a.at - b.at)) {
+      if (message.rpc === "PreVote" || message.rpc === "RequestVote") {
+        this.#push(this.elections.add(message, now, before));
+      } else if (message.reply) this.#addReply(message);
+      else this.#addRequest(message);
     }
   }
 
-  /** The marks on their way at a moment, each with the `part` of its way that lies behind it. */
+  /** The markers in flight at `now`, each with its `progress` from 0 to 1. */
   at(now) {
-    this.#marks = this.#marks.filter((mark) => now < mark.start + mark.travel);
-    return this.#marks
-      .filter((mark) => now >= mark.start)
-      .map((mark) => ({ ...mark, part: (now - mark.start) / mark.travel }));
+    this.#markers = this.#markers.filter((marker) => now < marker.start + marker.travel);
+    return this.#markers
+      .filter((marker) => now >= marker.start)
+      .map((marker) => ({ ...marker, progress: (now - marker.start) / marker.travel }));
   }
 
-  #request(message) {
+  #addRequest(message) {
     const { entries } = message.fields;
     if (entries && message.bytes) this.entryBytes = message.bytes / entries;
-    const way = `${message.from}>${message.to}`;
-    const last = this.#last.get(way);
-    const start = message.at + BEHIND_MS;
-    if (this.elections.isTelling(start)) return;
-    const kind = KINDS[message.what] ?? "heartbeat";
+    const key = `${message.from}>${message.to}`;
+    const last = this.#last.get(key);
+    const start = message.at + DELAY_MS;
+    if (this.elections.isAnimating(start)) return;
+    const kind = KINDS[message.rpc] ?? "heartbeat";
     if (last && start < last.start + SPACING_MS) {
-      if (kind === "entries" && last.kind === "heartbeat") last.kind = kind; // it stands for both
+      if (kind === "entries" && last.kind === "heartbeat") last.kind = kind; // represents both
       return;
     }
-    const mark = {
+    const marker = {
       from: message.from,
       to: message.to,
       kind,
@@ -52,32 +52,32 @@ export class Traffic {
       start,
       travel: TRAVEL_MS,
       lost: message.lost,
-      answer: false,
+      reply: false,
       at: message.at,
     };
-    this.#last.set(way, mark);
-    this.#keep(mark);
+    this.#last.set(key, marker);
+    this.#push(marker);
   }
 
-  /** An answer leaves when the mark arrives that it answers; others are not drawn. */
-  #answer(message) {
-    const asked = this.#last.get(`${message.to}>${message.from}`);
-    if (!asked || asked.isAnswered || asked.lost || message.at < asked.at) return;
-    asked.isAnswered = true;
-    this.#keep({
+  /** A reply leaves when its request's marker arrives. Replies to undrawn requests are skipped. */
+  #addReply(message) {
+    const request = this.#last.get(`${message.to}>${message.from}`);
+    if (!request || request.hasReply || request.lost || message.at < request.at) return;
+    request.hasReply = true;
+    this.#push({
       from: message.from,
       to: message.to,
-      kind: "answer",
+      kind: "reply",
       term: message.term,
-      start: asked.start + asked.travel,
+      start: request.start + request.travel,
       travel: TRAVEL_MS,
       lost: message.lost,
-      answer: true,
+      reply: true,
     });
   }
 
-  #keep(mark) {
-    if (mark && this.#marks.length < MARKS_MAX) this.#marks.push(mark);
+  #push(marker) {
+    if (marker && this.#markers.length < MARKERS_MAX) this.#markers.push(marker);
   }
 }
 

@@ -1,26 +1,27 @@
-/* The living picture at a step of a replay. A place is a number: 3.5 is the middle of the fourth
-   step; its messages leave at its beginning and arrive before the next one begins. Pure. */
+/* Computes the scene at a position in a replay. Position 3.5 is the middle of the fourth step. A
+   step's messages leave at its start and arrive before the next step starts. */
 
 import { cellCount } from "../model/cells.js";
 
-const ARRIVAL = { question: [0, 0.55], answer: [-0.2, 0.3] };
-const ANSWERS = ["prevote_given", "vote", "answer"];
+const ARRIVAL = { request: [0, 0.55], reply: [-0.2, 0.3] };
+const REPLIES = ["prevote_granted", "vote", "reply"];
 
-/** From where to where a step's messages are on their way. */
-export function wayOf(step, number) {
-  const [leaves, arrives] = ARRIVAL[ANSWERS.includes(step.kind) ? "answer" : "question"];
+/** The positions at which a step's messages leave and arrive. */
+export function flightSpan(step, number) {
+  const [leaves, arrives] = ARRIVAL[REPLIES.includes(step.kind) ? "reply" : "request"];
   return [number + leaves, number + arrives];
 }
 
-/** The nodes when the replay begins: as they were, or as the first messages tell. */
-export function beginning(steps, states, nodes) {
-  const begins = steps[0].at;
-  const others = states.find((state) => state.at > begins);
+/** The nodes' states at the start of the replay, as recorded or inferred from the first
+    messages. */
+export function initialStates(steps, states, nodes) {
+  const startsAt = steps[0].at;
+  const others = states.find((state) => state.at > startsAt);
   return nodes.map((node) => {
-    const known = states.filter((state) => state.node === node.name && state.at <= begins).at(-1);
+    const known = states.filter((state) => state.node === node.name && state.at <= startsAt).at(-1);
     const [first] = steps;
     const isLeader = first.kind !== "timeout" && first.node === node.name;
-    const next = states.find((state) => state.node === node.name && state.at > begins) ?? others;
+    const next = states.find((state) => state.node === node.name && state.at > startsAt) ?? others;
     const last = next?.last ?? node.log?.last ?? 0;
     const term = first.kind === "timeout" ? first.term - 1 : first.term;
     const voted = known ?? states.find((state) => state.node === node.name && state.term === term);
@@ -33,7 +34,7 @@ export function beginning(steps, states, nodes) {
       term,
       leader: first.kind === "timeout" ? null : first.node,
       votedFor: voted?.voted_for ?? null,
-      state: "answers",
+      state: "up",
       timeout: 1,
       votes: null,
       last,
@@ -42,34 +43,39 @@ export function beginning(steps, states, nodes) {
   });
 }
 
-/** The scene at a place; `why` is how the old leader failed: killed, paused, cut off or silent. */
-export function sceneAt(steps, start, place, why, size) {
+/** The scene at a position. `failure` is the old leader's state, such as killed or partitioned. */
+export function sceneAt(steps, start, position, failure, size) {
   const nodes = new Map(start.map((node) => [node.name, { ...node }]));
   steps.forEach((step, number) => {
-    if (number <= place || wayOf(step, number)[0] <= place) happen(nodes, step, number, place, why);
+    if (number <= position || flightSpan(step, number)[0] <= position)
+      applyStep(nodes, step, number, position, failure);
   });
-  const rows = [...nodes.values()].map(rowOf);
-  const marks = steps.flatMap((step, number) => marksOf(step, number, place));
+  const rows = [...nodes.values()].map(toRow);
+  const markers = steps.flatMap((step, number) => stepMarkers(step, number, position));
   const edge = Math.max(1, ...rows.map((row) => cellCount(row.log.last, size)));
-  return { rows, marks, wires: wiresOf(steps, rows, place), size, edge };
+  return { rows, markers, links: buildLinks(steps, rows, position), size, edge };
 }
 
-function happen(nodes, step, number, place, why) {
+function applyStep(nodes, step, number, position, failure) {
   const node = nodes.get(step.node);
-  const arrived = place >= wayOf(step, number)[1] ? step.messages.filter((one) => !one.lost) : [];
+  const arrived =
+    position >= flightSpan(step, number)[1] ? step.messages.filter((message) => !message.lost) : [];
   if (node)
-    HAPPENS[step.kind]?.(node, step, nodes, arrived, { why, part: Math.min(1, place - number) });
+    EFFECTS[step.kind]?.(node, step, nodes, arrived, {
+      failure,
+      progress: Math.min(1, position - number),
+    });
 }
 
-const HAPPENS = {
-  fails(node, step, nodes, arrived, { why }) {
-    node.state = why;
+const EFFECTS = {
+  fails(node, step, nodes, arrived, { failure }) {
+    node.state = failure;
   },
-  timeout(node, step, nodes, arrived, { part }) {
+  timeout(node, step, nodes, arrived, { progress }) {
     for (const other of nodes.values()) {
       if (other.role === "leader") continue;
       other.leader = null;
-      other.timeout = 1 - part * (other === node ? 1 : 0.75);
+      other.timeout = 1 - progress * (other === node ? 1 : 0.75);
     }
   },
   prevote(node) {
@@ -77,8 +83,8 @@ const HAPPENS = {
   },
   request(node, step, nodes, arrived) {
     Object.assign(node, { role: "candidate", term: step.term, votedFor: node.name });
-    node.votes = ["given", ...step.messages.map(() => "asked")];
-    node.asked = step.messages.map((message) => message.to);
+    node.votes = ["granted", ...step.messages.map(() => "pending")];
+    node.recipients = step.messages.map((message) => message.to);
     for (const message of arrived) {
       const voter = nodes.get(message.to);
       if (voter && voter.term < step.term)
@@ -97,8 +103,8 @@ const HAPPENS = {
         nodes.get(message.from).votedFor = node.name;
     }
     for (const message of arrived) {
-      const box = (node.asked ?? []).indexOf(message.from) + 1;
-      if (box) node.votes[box] = message.fields.voteGranted ? "given" : "refused";
+      const box = (node.recipients ?? []).indexOf(message.from) + 1;
+      if (box) node.votes[box] = message.fields.voteGranted ? "granted" : "rejected";
     }
   },
   leader(node, step) {
@@ -125,7 +131,7 @@ const HAPPENS = {
   },
 };
 
-function rowOf(node) {
+function toRow(node) {
   const log = {
     first: node.first,
     last: node.last,
@@ -133,41 +139,42 @@ function rowOf(node) {
     applied: node.commit,
     terms: node.terms,
   };
-  const remembers = `currentTerm ${node.term}\nvotedFor ${node.votedFor ?? "–"}`;
-  return { ...node, log, conflict: null, snapshot: null, remembers };
+  const persistentState = `currentTerm ${node.term}\nvotedFor ${node.votedFor ?? "–"}`;
+  return { ...node, log, conflict: null, snapshot: null, persistentState };
 }
 
-function marksOf(step, number, place) {
-  const [leaves, arrives] = wayOf(step, number);
-  if (place < leaves || place >= arrives) return [];
-  const part = (place - leaves) / (arrives - leaves);
+function stepMarkers(step, number, position) {
+  const [leaves, arrives] = flightSpan(step, number);
+  if (position < leaves || position >= arrives) return [];
+  const progress = (position - leaves) / (arrives - leaves);
   return step.messages.map((message) => ({
     from: message.from,
     to: message.to,
-    kind: markOf(step.kind, message),
+    kind: markerKind(step.kind, message),
     term: message.term,
     lost: message.lost,
-    answer: ANSWERS.includes(step.kind),
-    part,
+    reply: REPLIES.includes(step.kind),
+    progress,
   }));
 }
 
-export function markOf(kind, message) {
-  if (message.fields.voteGranted === false) return kind === "vote" ? "refusal" : "prevote_refused";
+export function markerKind(kind, message) {
+  if (message.fields.voteGranted === false)
+    return kind === "vote" ? "vote_rejected" : "prevote_rejected";
   return kind;
 }
 
-function wiresOf(steps, rows, place) {
-  const talking = steps.findLast(
-    (step, number) => step.messages.length && wayOf(step, number)[0] <= place,
+function buildLinks(steps, rows, position) {
+  const lastWithMessages = steps.findLast(
+    (step, number) => step.messages.length && flightSpan(step, number)[0] <= position,
   );
-  const from = talking?.node ?? steps[0].node;
-  const isOpen = rows.find((row) => row.name === from).state === "answers";
+  const from = lastWithMessages?.node ?? steps[0].node;
+  const isOpen = rows.find((row) => row.name === from).state === "up";
   return rows
     .filter((row) => row.name !== from)
     .map((row) => ({
       from,
       to: row.name,
-      state: isOpen && row.state === "answers" ? "open" : "dead",
+      state: isOpen && row.state === "up" ? "open" : "dead",
     }));
 }

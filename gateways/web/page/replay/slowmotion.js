@@ -1,66 +1,66 @@
-/* Slow motion: replays an election or a write step by step, in the living picture and in a
-   diagram of what was said, with each step named in the paper's words. */
+/* Slow motion: replays an election or a write step by step, on the canvas and in a sequence
+   diagram, using the Raft paper's terms. */
 
-import { byId, make, setText } from "../dom.js";
-import { count, milliseconds, offset, timeOfDay } from "../model/numbers.js";
-import { drawDiagram, sizes } from "../picture/diagram.js";
-import { beginning, sceneAt } from "./scene.js";
-import { stepsOf } from "./steps.js";
+import { byId, el, setText } from "../dom.js";
+import { count, milliseconds, offset, timeOfDay } from "../model/format.js";
+import { drawDiagram, diagramLayout } from "../canvas/diagram.js";
+import { initialStates, sceneAt } from "./scene.js";
+import { buildSteps } from "./steps.js";
 
 const STEP_MS = 1200;
-const REST = 0.28; // a paused step shows its messages on their way
-const WAYS = {
+const PAUSE_OFFSET = 0.28; // pause at this offset into a step, with its messages in flight
+const FAILURE_TEXT = {
   killed: "was killed",
   stopped: "was stopped",
   paused: "was paused",
-  "cut off": "was cut off",
-  silent: "fell silent",
+  partitioned: "was partitioned",
+  unreachable: "became unreachable",
 };
 
 export class SlowMotion {
   steps;
   #start;
-  #why;
+  #failure;
   #size;
-  #place = 0;
-  #until = 0; // it plays up to this place
+  #position = 0;
+  #until = 0; // playback stops at this position
   #drawnAt = 0;
-  #lives = new Map();
-  #parts;
+  #lifelines = new Map();
+  #elements;
 
-  /** `why` is how the old leader ended: killed, paused, cut off, or null if nobody knows. */
-  constructor(replay, event, nodes, why) {
+  /** `failure` is the old leader's state, such as killed or partitioned, or null if unknown. */
+  constructor(trace, event, nodes, failure) {
     const voters = nodes.filter((node) => node.member === "voter").length;
-    this.steps = stepsOf(replay.steps, event, voters);
+    this.steps = buildSteps(trace.messages, event, voters);
     const failed = this.steps.find((step) => step.kind === "fails")?.node;
-    const now = nodes.find((node) => node.name === failed)?.state ?? "answers";
-    this.#why = why ?? (now in WAYS ? now : "silent");
-    this.#size = sizeOf(this.steps);
+    const now = nodes.find((node) => node.name === failed)?.state ?? "up";
+    this.#failure = failure ?? (now in FAILURE_TEXT ? now : "unreachable");
+    this.#size = cellSize(this.steps);
     if (!this.steps.length) return;
-    this.#start = beginning(this.steps, replay.states, nodes);
-    for (const node of nodes) this.#lives.set(node.name, this.#lifeOf(node.name));
+    this.#start = initialStates(this.steps, trace.states, nodes);
+    for (const node of nodes) this.#lifelines.set(node.name, this.#buildLifeline(node.name));
     this.#until = this.steps.length - 1 + 0.8;
   }
 
-  /** Take the places of the figures and the events. */
+  /** Replace the metrics and events panels with the diagram and the list of steps. */
   show() {
-    const button = (label, onclick) => make("button", { onclick }, label);
-    const canvas = make("canvas");
+    const button = (label, onclick) => el("button", { onclick }, label);
+    const canvas = el("canvas");
     const play = button("Play", () => this.play());
-    const list = make("ol", { className: "steps" });
-    this.#parts = { canvas, play, list, context: canvas.getContext("2d"), shown: -1 };
-    byId("said").replaceChildren(
-      make(
+    const list = el("ol", { className: "steps" });
+    this.#elements = { canvas, play, list, context: canvas.getContext("2d"), shown: -1 };
+    byId("sequence").replaceChildren(
+      el(
         "div",
         { className: "head" },
-        make("h2", {}, "What was said"),
-        make("span", { className: "quiet" }, "time flows to the right, silence is squeezed"),
-        make(
+        el("h2", {}, "Messages"),
+        el("span", { className: "quiet" }, "time runs left to right; idle periods are compressed"),
+        el(
           "div",
           { className: "player" },
-          button("Step back", () => this.step(-1)),
+          button("Previous", () => this.step(-1)),
           play,
-          button("Step", () => this.step(1)),
+          button("Next", () => this.step(1)),
         ),
       ),
       canvas,
@@ -75,166 +75,175 @@ export class SlowMotion {
   }
 
   get isPlaying() {
-    return this.#place < this.#until;
+    return this.#position < this.#until;
   }
 
   play() {
     const end = this.steps.length - 0.2;
-    if (this.isPlaying) this.#until = this.#place;
+    if (this.isPlaying) this.#until = this.#position;
     else {
-      if (this.#place >= end - 0.05) this.#place = -0.4;
+      if (this.#position >= end - 0.05) this.#position = -0.4;
       this.#until = end;
     }
   }
 
   step(by) {
-    const now = Math.round(this.#place - REST);
+    const now = Math.round(this.#position - PAUSE_OFFSET);
     const next = Math.max(0, Math.min(this.steps.length - 1, now + by));
-    this.#until = next + REST;
-    if (by < 0 || this.#until < this.#place) this.#place = this.#until;
+    this.#until = next + PAUSE_OFFSET;
+    if (by < 0 || this.#until < this.#position) this.#position = this.#until;
   }
 
   goTo(number) {
-    this.#place = this.#until = number + REST;
+    this.#position = this.#until = number + PAUSE_OFFSET;
   }
 
-  /** Go on to this moment, and draw all but the living picture, whose scene is returned. */
+  /** Advance to `now`, draw the diagram and the steps, and return the scene for the canvas. */
   draw(now) {
-    const passed = Math.min(100, now - this.#drawnAt);
+    const elapsed = Math.min(100, now - this.#drawnAt);
     this.#drawnAt = now;
-    this.#place = Math.min(this.#until, this.#place + passed / STEP_MS);
-    setText(this.#parts.play, this.isPlaying ? "Pause" : "Play");
+    this.#position = Math.min(this.#until, this.#position + elapsed / STEP_MS);
+    setText(this.#elements.play, this.isPlaying ? "Pause" : "Play");
     this.#drawDiagram();
     this.#showSteps();
-    return this.#scene(this.#place);
+    return this.#scene(this.#position);
   }
 
-  /** The sentence at the top for the step that is shown. */
+  /** The status line for the current step. */
   get summary() {
     const step = this.steps[this.#number];
-    const [strong, sign] = ["Slow motion.", "slow"];
-    return { sign, strong, rest: `${this.#story(step)}.`, warning: "" };
+    const [headline, sign] = ["Slow motion.", "replay"];
+    return { sign, headline, rest: `${this.#caption(step)}.`, warning: "" };
   }
 
-  /** The line below it: which step this is, and how long writes stood still. */
+  /** The line below it: the step number and how long writes were unavailable. */
   get line() {
     const step = this.steps[this.#number];
-    const fails = this.steps.find((one) => one.kind === "fails");
-    const end = this.steps.findLast((one) => one.kind === "committed" || one.kind === "leader");
-    const stood =
-      fails && end ? ` Writes stood still for ${milliseconds(end.at - fails.at)} in all.` : "";
-    return `Step ${this.#number + 1} of ${this.steps.length}, ${timeOfDay(step.at, 3)}.${stood}`;
+    const fails = this.steps.find((item) => item.kind === "fails");
+    const end = this.steps.findLast((item) => item.kind === "committed" || item.kind === "leader");
+    const downtime =
+      fails && end ? ` Writes were unavailable for ${milliseconds(end.at - fails.at)}.` : "";
+    return `Step ${this.#number + 1} of ${this.steps.length}, ${timeOfDay(step.at, 3)}.${downtime}`;
   }
 
   get #number() {
-    return Math.max(0, Math.min(this.steps.length - 1, Math.floor(this.#place + 0.2)));
+    return Math.max(0, Math.min(this.steps.length - 1, Math.floor(this.#position + 0.2)));
   }
 
-  #story(step) {
-    const fails = this.steps.findIndex((one) => one.kind === "fails");
-    const place = this.steps.indexOf(step);
-    const failed = fails < 0 ? "" : `${this.steps[fails].node} ${WAYS[this.#why]}`;
-    if (place === fails) return failed;
-    return (place > fails && failed ? `${failed}, ` : "") + STORY[step.kind](step);
+  #caption(step) {
+    const fails = this.steps.findIndex((item) => item.kind === "fails");
+    const position = this.steps.indexOf(step);
+    const failed = fails < 0 ? "" : `${this.steps[fails].node} ${FAILURE_TEXT[this.#failure]}`;
+    if (position === fails) return failed;
+    return (position > fails && failed ? `${failed}; ` : "") + CAPTIONS[step.kind](step);
   }
 
-  #scene(place) {
-    return sceneAt(this.steps, this.#start, place, this.#why, this.#size);
+  #scene(position) {
+    return sceneAt(this.steps, this.#start, position, this.#failure, this.#size);
   }
 
-  #lifeOf(name) {
-    const parts = [];
-    for (let place = -0.5; place < this.steps.length; place += 0.05) {
-      const { role, term, state } = this.#scene(place).rows.find((row) => row.name === name);
-      const last = parts.at(-1);
+  #buildLifeline(name) {
+    const segments = [];
+    for (let position = -0.5; position < this.steps.length; position += 0.05) {
+      const { role, term, state } = this.#scene(position).rows.find((row) => row.name === name);
+      const last = segments.at(-1);
       const shown = role === "pre-candidate" ? "follower" : role;
       if (last && last.role === shown && last.term === term && last.state === state)
-        last.to = place + 0.05;
-      else parts.push({ role: shown, term, state, from: place, to: place + 0.05 });
+        last.to = position + 0.05;
+      else segments.push({ role: shown, term, state, from: position, to: position + 0.05 });
     }
-    return parts;
+    return segments;
   }
 
   #drag(x) {
-    const place = sizes(this.#width, this.steps.length, this.#lives.size).place(x);
-    this.#place = this.#until = Math.max(-0.4, Math.min(this.steps.length - 0.2, place));
+    const position = diagramLayout(this.#width, this.steps.length, this.#lifelines.size).position(
+      x,
+    );
+    this.#position = this.#until = Math.max(-0.4, Math.min(this.steps.length - 0.2, position));
   }
 
   get #width() {
-    return byId("said").clientWidth;
+    return byId("sequence").clientWidth;
   }
 
   #drawDiagram() {
-    const { canvas, context } = this.#parts;
-    const at = sizes(this.#width, this.steps.length, this.#lives.size);
+    const { canvas, context } = this.#elements;
+    const layout = diagramLayout(this.#width, this.steps.length, this.#lifelines.size);
     const scale = Math.min(3, devicePixelRatio);
-    const [wide, high] = [Math.round(at.width * scale), Math.round(at.height * scale)];
-    if (canvas.width !== wide || canvas.height !== high) {
-      [canvas.width, canvas.height] = [wide, high];
-      canvas.style.cssText = `width: ${at.width}px; height: ${at.height}px`;
+    const [pixelWidth, pixelHeight] = [
+      Math.round(layout.width * scale),
+      Math.round(layout.height * scale),
+    ];
+    if (canvas.width !== pixelWidth || canvas.height !== pixelHeight) {
+      [canvas.width, canvas.height] = [pixelWidth, pixelHeight];
+      canvas.style.cssText = `width: ${layout.width}px; height: ${layout.height}px`;
     }
     context.setTransform(scale, 0, 0, scale, 0, 0);
-    drawDiagram(context, at, this.steps, [...this.#lives.keys()], this.#place, (name) =>
-      this.#lives.get(name),
+    drawDiagram(context, layout, this.steps, [...this.#lifelines.keys()], this.#position, (name) =>
+      this.#lifelines.get(name),
     );
   }
 
   #showSteps() {
     const number = this.#number;
-    if (this.#parts.shown === number) return;
-    this.#parts.shown = number;
-    const zero = (this.steps.find((one) => one.kind === "fails") ?? this.steps[0]).at;
-    this.#parts.list.replaceChildren(
-      ...this.steps.map((step, place) => {
-        const time = step.at - zero;
-        const head = make(
+    if (this.#elements.shown === number) return;
+    this.#elements.shown = number;
+    const origin = (this.steps.find((item) => item.kind === "fails") ?? this.steps[0]).at;
+    this.#elements.list.replaceChildren(
+      ...this.steps.map((step, position) => {
+        const time = step.at - origin;
+        const head = el(
           "button",
-          { className: "step-name", onclick: () => this.goTo(place) },
-          make("span", {}, String(place + 1)),
-          make("b", {}, step.name),
-          make("time", {}, `${offset(time)} ms`),
+          { className: "step-name", onclick: () => this.goTo(position) },
+          el("span", {}, String(position + 1)),
+          el("b", {}, step.name),
+          el("time", {}, `${offset(time)} ms`),
         );
-        const item = make(
+        const item = el(
           "li",
-          { className: place === number ? "now" : place > number ? "later" : "" },
+          { className: position === number ? "now" : position > number ? "later" : "" },
           head,
         );
-        if (place === number)
-          item.append(make("p", {}, step.says), make("small", {}, step.where), fieldsOf(step));
+        if (position === number)
+          item.append(
+            el("p", {}, step.explanation),
+            el("small", {}, step.reference),
+            renderFields(step),
+          );
         return item;
       }),
     );
   }
 }
 
-/** How many entries a cell stands for, so that those of one message are at most nine cells. */
-function sizeOf(steps) {
-  const counts = steps.flatMap((step) => step.messages.map((one) => one.fields.entries ?? 1));
+/** The cell size at which one message's entries take at most nine cells. */
+function cellSize(steps) {
+  const counts = steps.flatMap((step) => step.messages.map((item) => item.fields.entries ?? 1));
   return 10 ** Math.floor(Math.log10(Math.max(1, ...counts)));
 }
 
-const STORY = {
-  heartbeat: (step) => `${step.node} leads term ${step.term}`,
+const CAPTIONS = {
+  heartbeat: (step) => `${step.node} is the leader in term ${step.term}`,
   fails: (step) => `${step.node} fails`,
-  timeout: (step) => `${step.node} waits no longer`,
-  prevote: (step) => `${step.node} asks whether it could win`,
-  prevote_given: (step) => `${step.node} could win`,
-  request: (step) => `${step.node} asks for votes`,
-  vote: (step) => `${step.node} gets votes`,
-  leader: (step) => `${step.node} leads term ${step.term}`,
-  entries: (step) => `${step.node} sends entries`,
-  answer: () => "the followers have written them",
-  committed: () => "a majority has them",
+  timeout: (step) => `${step.node}’s election timeout expires`,
+  prevote: (step) => `${step.node} requests pre-votes`,
+  prevote_granted: (step) => `${step.node} receives pre-votes`,
+  request: (step) => `${step.node} requests votes`,
+  vote: (step) => `${step.node} receives votes`,
+  leader: (step) => `${step.node} becomes the leader in term ${step.term}`,
+  entries: (step) => `${step.node} replicates entries`,
+  reply: () => "followers acknowledge the entries",
+  committed: () => "the entries are committed",
 };
 
-/** The first message's own fields, by their names in the paper. */
-function fieldsOf(step) {
+/** Render the fields of the step's first message, named as in the Raft paper. */
+function renderFields(step) {
   const fields = Object.entries(step.messages[0]?.fields ?? {});
-  return make(
+  return el(
     "small",
     { className: "fields" },
     ...fields.map(([name, value]) =>
-      make("span", {}, `${name} ${typeof value === "number" ? count(value) : value}`),
+      el("span", {}, `${name} ${typeof value === "number" ? count(value) : value}`),
     ),
   );
 }

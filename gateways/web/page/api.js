@@ -1,25 +1,25 @@
-/* Asks the node that served this page. Every request carries the page's token, so that no other
-   website can ask in the reader's name. A node that was started again has another token. */
+/* Client for the API of the node that served this page. Every request carries the page's CSRF
+   token. The token changes when the node restarts, and is then fetched again. */
 
 let token = document.querySelector('meta[name="kvorum-token"]').content;
 
 const RETRY_MS = 1000;
 
-/** The answer to a GET as an object; throws an Error with the node's sentence. */
-export const ask = (path, parameters = {}) =>
+/** GET a JSON resource. Throws an Error with the server's message if the request fails. */
+export const getJson = (path, parameters = {}) =>
   request("GET", `${path}?${new URLSearchParams(parameters)}`);
 
-/** Press a button of a node: kill, pause, cut, start, resume or heal; returns a sentence. */
-export const act = async (node, action) =>
+/** Kill, pause, partition, start, resume or heal a node. Returns the server's message. */
+export const postAction = async (node, action) =>
   (await request("POST", `nodes/${encodeURIComponent(node)}/${action}`)).text;
 
-/** Call `heard` with each message of a stream until it is closed; connects again by itself. */
-export function listen(path, parameters, heard) {
+/** Call `onMessage` for each server-sent event until the stream is closed. Reconnects on errors. */
+export function subscribe(path, parameters, onMessage) {
   let source = null;
   let retry = 0;
   const connect = () => {
     source = new EventSource(`api/${path}?${new URLSearchParams({ ...parameters, token })}`);
-    source.onmessage = (event) => heard(JSON.parse(event.data));
+    source.onmessage = (event) => onMessage(JSON.parse(event.data));
     source.onerror = () => {
       source.close();
       retry = setTimeout(() => renewToken().then(connect, source.onerror), RETRY_MS);
@@ -35,15 +35,15 @@ export function listen(path, parameters, heard) {
   };
 }
 
-async function request(method, path, isSecond = false) {
+async function request(method, path, isRetry = false) {
   const response = await fetch(`api/${path}`, { method, headers: { "X-Kvorum-Token": token } });
-  if (response.status === 403 && !isSecond) {
+  if (response.status === 403 && !isRetry) {
     await renewToken();
     return request(method, path, true);
   }
-  const answer = await response.json();
-  if (!response.ok) throw new Error(answer.text);
-  return answer;
+  const body = await response.json();
+  if (!response.ok) throw new Error(body.text);
+  return body;
 }
 
 async function renewToken() {

@@ -1,10 +1,10 @@
-/* Where everything stands in the living picture, for a width and a number of nodes. Pure. */
+/* Computes the canvas layout from the width and the number of nodes. */
 
 const HEADER = 30; // the indexes above the logs
 const ACTIONS = 176;
 
-/** All measures in pixels; `y(row)` is the middle of a row's circle. */
-export function places(width, rows, hasActions, isPhone) {
+/** All values are in pixels. `y(row)` is the centre of a row's circle. */
+export function computeLayout(width, rows, hasActions, isPhone) {
   const height = isPhone ? 84 : rowHeight(rows);
   const size = isPhone ? phone(width) : desktop(width, hasActions);
   const header = isPhone ? 0 : HEADER;
@@ -37,7 +37,7 @@ function desktop(width, hasActions) {
     log: name + 172,
     logEnd: width - (hasActions ? right : 24),
     cell: { width: 20, pitch: 23.5, height: 33, low: 21 },
-    lowMax: 3,
+    earlierTermsMax: 3,
   };
 }
 
@@ -48,5 +48,5 @@ const phone = (width) => ({
   log: 90,
   logEnd: width,
   cell: { width: 14.5, pitch: 17.5, height: 26, low: 15 },
-  lowMax: 1,
+  earlierTermsMax: 1,
 });

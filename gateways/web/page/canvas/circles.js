@@ -1,30 +1,31 @@
-/* A node's circle: full for the leader, a ring that empties towards the election timeout for a
-   follower, dashed for a candidate; a cross, bars or nothing inside for one that takes no part. */
+/* Draws each node as a circle: filled for the leader, dashed for a candidate, and for a follower a
+   ring that empties as its election timeout runs out. A cross marks a down node, bars a paused
+   one. */
 
 import { font, palette } from "./palette.js";
 
 const FILL_MS = 250;
 const TAU = 2 * Math.PI;
-const GONE = ["killed", "stopped", "silent"];
+const DOWN_STATES = ["killed", "stopped", "unreachable"];
 
 export class Circles {
-  #shown = new Map(); // node -> {fill, timeout}: what is drawn, on its way to what is
+  #shown = new Map(); // node -> {fill, timeout}: animated values
 
-  draw(context, at, rows, passed) {
-    rows.forEach((row, place) => {
-      const wanted = { fill: row.role === "leader" ? 1 : 0, timeout: row.timeout };
-      const shown = this.#shown.get(row.name) ?? wanted;
-      shown.fill += clamp(wanted.fill - shown.fill, passed / FILL_MS);
-      shown.timeout += (wanted.timeout - shown.timeout) * Math.min(1, passed / 120);
+  draw(context, layout, rows, elapsed) {
+    rows.forEach((row, index) => {
+      const target = { fill: row.role === "leader" ? 1 : 0, timeout: row.timeout };
+      const shown = this.#shown.get(row.name) ?? target;
+      shown.fill += clamp(target.fill - shown.fill, elapsed / FILL_MS);
+      shown.timeout += (target.timeout - shown.timeout) * Math.min(1, elapsed / 120);
       this.#shown.set(row.name, shown);
-      drawCircle(context, [at.circle, at.y(place)], at.radius, row, shown);
+      drawCircle(context, [layout.circle, layout.y(index)], layout.radius, row, shown);
     });
   }
 }
 
 function drawCircle(context, [x, y], radius, row, shown) {
   const colours = palette();
-  if (GONE.includes(row.state)) return drawGone(context, x, y, radius, row.state);
+  if (DOWN_STATES.includes(row.state)) return drawDown(context, x, y, radius, row.state);
   if (row.role === null) return ring(context, x, y, radius - 1.5, colours.rule, 3);
   const colour = colours.term(row.term);
   if (["candidate", "pre-candidate"].includes(row.role)) {
@@ -39,24 +40,24 @@ function drawCircle(context, [x, y], radius, row, shown) {
   }
   disc(context, x, y, radius * shown.fill, colour);
   if (row.state === "paused") return drawBars(context, x, y, radius, colour);
-  context.fillStyle = shown.fill > 0.5 ? colours.ground : colours.ink;
+  context.fillStyle = shown.fill > 0.5 ? colours.background : colours.ink;
   context.font = font(row.term > 999 ? 13 : Math.round(radius * 0.66), 600);
-  write(context, String(row.term), x, y);
+  drawCentredText(context, String(row.term), x, y);
 }
 
-function drawCandidate(context, x, y, radius, isAsking, colour) {
-  context.globalAlpha = isAsking ? 0.2 : 0.08;
+function drawCandidate(context, x, y, radius, isCandidate, colour) {
+  context.globalAlpha = isCandidate ? 0.2 : 0.08;
   disc(context, x, y, radius, colour);
   context.globalAlpha = 1;
   const dash = (TAU * (radius - 1.5)) / 16;
   context.setLineDash([dash * 0.6, dash * 0.4]);
-  ring(context, x, y, radius - 1.5, colour, isAsking ? 3.5 : 2);
+  ring(context, x, y, radius - 1.5, colour, isCandidate ? 3.5 : 2);
   context.setLineDash([]);
 }
 
-function drawGone(context, x, y, radius, state) {
-  const colour = palette().trouble;
-  if (state === "silent") context.setLineDash([3, 4]);
+function drawDown(context, x, y, radius, state) {
+  const colour = palette().danger;
+  if (state === "unreachable") context.setLineDash([3, 4]);
   ring(context, x, y, radius - 1, colour, 2);
   context.setLineDash([]);
   const arm = radius * 0.3;
@@ -77,13 +78,13 @@ function drawBars(context, x, y, radius, colour) {
   }
 }
 
-/** A ring, of which a part is drawn, clockwise from the top. */
-function ring(context, x, y, radius, colour, width, part = 1) {
-  if (part <= 0) return;
+/** Draw a fraction of a ring, clockwise from the top. */
+function ring(context, x, y, radius, colour, width, progress = 1) {
+  if (progress <= 0) return;
   context.strokeStyle = colour;
   context.lineWidth = width;
   context.beginPath();
-  context.arc(x, y, radius, -TAU / 4, -TAU / 4 + TAU * part);
+  context.arc(x, y, radius, -TAU / 4, -TAU / 4 + TAU * progress);
   context.stroke();
 }
 
@@ -95,21 +96,24 @@ function disc(context, x, y, radius, colour) {
   context.fill();
 }
 
-/** Text whose digits stand exactly in the middle. */
-export function write(context, text, x, y) {
+/** Draw text with its digits centred on (x, y). */
+export function drawCentredText(context, text, x, y) {
   context.textAlign = "center";
   context.textBaseline = "alphabetic";
   context.fillText(text, x, y + halfDigit(context));
 }
 
-/** Half the height of a digit; measured once for each font, as it is asked for each cell. */
+/** Half the height of a digit. Cached per font, because every cell needs it. */
 function halfDigit(context) {
-  if (!digits.has(context.font)) {
+  if (!digitHeights.has(context.font)) {
     const size = context.measureText("5");
-    digits.set(context.font, (size.actualBoundingBoxAscent - size.actualBoundingBoxDescent) / 2);
+    digitHeights.set(
+      context.font,
+      (size.actualBoundingBoxAscent - size.actualBoundingBoxDescent) / 2,
+    );
   }
-  return digits.get(context.font);
+  return digitHeights.get(context.font);
 }
 
-const digits = new Map();
-const clamp = (value, most) => Math.max(-most, Math.min(most, value));
+const digitHeights = new Map();
+const clamp = (value, limit) => Math.max(-limit, Math.min(limit, value));

@@ -1,13 +1,13 @@
-/* The page's colours for canvases, which cannot read CSS by themselves. */
+/* Exposes the page's CSS colours to canvas code. */
 
 const NAMES = [
-  "ground",
+  "background",
   "ink",
-  "second",
-  "third",
+  "secondary",
+  "tertiary",
   "rule",
   "selected",
-  "trouble",
+  "danger",
   "term-0",
   "term-1",
   "term-2",
@@ -18,30 +18,30 @@ let colours = null;
 
 /** All colours by name; `term(5)` is the colour of term 5. */
 export function palette() {
-  colours ??= read();
+  colours ??= readColours();
   return colours;
 }
 
-/** Read the colours again: the theme has changed. */
-export const forget = () => {
+/** Drop the cached colours after a theme change. */
+export const resetPalette = () => {
   colours = null;
 };
 
-/** The colour's number of a term, for data-term in HTML. */
+/** The colour number of a term, for the data-term attribute. */
 export const hue = (term) => (term ?? 0) % 4;
 
 export const font = (size, weight = 400) =>
   `${weight} ${size}px "IBM Plex Sans", system-ui, sans-serif`;
 
-function read() {
+function readColours() {
   const probe = document.createElement("i");
   document.body.append(probe);
-  const found = Object.fromEntries(
+  const byName = Object.fromEntries(
     NAMES.map((name) => {
       probe.style.color = `var(--${name})`;
       return [name, getComputedStyle(probe).color];
     }),
   );
   probe.remove();
-  return { ...found, term: (term) => found[`term-${hue(term)}`] };
+  return { ...byName, term: (term) => byName[`term-${hue(term)}`] };
 }

@@ -1,0 +1,158 @@
+/* The key detail pane: metadata, revisions, and the value with a diff against the previous one. */
+
+import { el } from "../dom.js";
+import { bytes as size, count } from "../model/format.js";
+import { getJson } from "../api.js";
+import { diffLines, decode, formatLines, preview, availableFormats } from "./values.js";
+
+const LONG_NAME = 60; // longer key names get a smaller font
+const LINES_MAX = 5000;
+const FORMAT_LABELS = { json: "JSON", text: "Text", bytes: "Bytes" };
+
+export class KeyDetail {
+  element = el("section", { className: "key", ariaLabel: "Value" });
+  #key = null;
+  #format = null; // the format the user chose; null means automatic
+
+  get key() {
+    return this.#key;
+  }
+
+  /** Show a key at `revision`, or at its latest revision. */
+  async open(key, revision = null, full = false) {
+    if (key !== this.#key) this.#format = null;
+    this.#key = key;
+    const at = revision === null ? {} : { revision };
+    let item;
+    try {
+      item = await getJson("key", { key, ...at, ...(full ? { full: 1 } : {}) });
+    } catch (error) {
+      return this.element.replaceChildren(
+        heading(key),
+        el("p", { className: "none" }, error.message),
+      );
+    }
+    if (key !== this.#key) return;
+    const selected = revision ?? item.mod_revision;
+    const before = item.revisions.filter(([number]) => number < selected).at(-1);
+    const old =
+      before && before[1] !== null && item.size <= 65536
+        ? await getJson("key", { key, revision: before[0] }).catch(() => null)
+        : null;
+    this.#show(item, selected, before, old);
+  }
+
+  #show(item, selected, before, old) {
+    const value = decode(item.value);
+    const formats = availableFormats(value);
+    const format = formats.includes(this.#format) ? this.#format : formats[0];
+    const choices = ["text", "json", "bytes"]
+      .filter((option) => formats.includes(option))
+      .map((option) =>
+        el(
+          "button",
+          {
+            ariaPressed: String(option === format),
+            onclick: () => this.#setFormat(option, item, selected, before, old),
+          },
+          FORMAT_LABELS[option],
+        ),
+      );
+    const since = old ? `changes since revision ${count(before[0])}` : "";
+    this.element.replaceChildren(
+      heading(item.key),
+      metadata(item),
+      this.#revisions(item, selected),
+      el(
+        "div",
+        { className: "head" },
+        el("h2", {}, "Value"),
+        el("span", { className: "quiet" }, since),
+        el("div", { className: "choice" }, ...choices),
+      ),
+      renderValue(value, format, old && decode(old.value)),
+      item.size > value.length
+        ? el(
+            "button",
+            { onclick: () => this.open(item.key, selected, true) },
+            `Show all ${size(item.size)}`,
+          )
+        : "",
+    );
+    const cells = this.element.querySelector(".cells");
+    const cell = cells.querySelector("[aria-pressed=true]");
+    if (cell) cells.scrollLeft = cell.offsetLeft - cells.offsetLeft - cells.clientWidth / 2;
+  }
+
+  #setFormat(format, ...rest) {
+    this.#format = format;
+    this.#show(...rest);
+  }
+
+  #revisions(item, selected) {
+    const cells = item.revisions.map(([revision, length]) =>
+      el(
+        "button",
+        {
+          ariaPressed: String(revision === selected),
+          disabled: length === null,
+          onclick: () => this.open(item.key, revision),
+        },
+        el("i", {}, length === null ? "deleted" : size(length)),
+        el("span", {}, count(revision)),
+      ),
+    );
+    const note = "oldest first; select one to see its changes";
+    return el(
+      "div",
+      { className: "revisions" },
+      el(
+        "div",
+        { className: "head" },
+        el("h2", {}, "Revisions"),
+        el("span", { className: "quiet" }, note),
+      ),
+      el("div", { className: "cells" }, ...cells),
+    );
+  }
+}
+
+function heading(key) {
+  const name = preview(decode(key));
+  return el("h1", { className: name.length > LONG_NAME ? "long" : "" }, name);
+}
+
+function metadata(item) {
+  const fields = [
+    ["Revision", count(item.mod_revision)],
+    ["Version", count(item.version)],
+    ["Created", count(item.create_revision)],
+    ["Lease", item.lease ? String(item.lease) : "none"],
+    ["Size", size(item.size)],
+  ];
+  return el(
+    "dl",
+    { className: "facts" },
+    ...fields.map(([name, text]) => el("div", {}, el("dt", {}, name), el("dd", {}, text))),
+  );
+}
+
+function renderValue(value, format, old) {
+  if (!value.length) return el("p", { className: "none" }, "(empty)");
+  const lines = formatLines(value, format);
+  const isComparable = old && availableFormats(old).includes(format);
+  const marked = isComparable
+    ? diffLines(formatLines(old, format), lines)
+    : lines.map((line) => ["", line]);
+  const shown = marked
+    .slice(0, LINES_MAX)
+    .map(([sign, line]) =>
+      el(
+        "div",
+        { className: { "+": "new", "−": "removed" }[sign] ?? "" },
+        el("i", {}, sign),
+        line || " ",
+      ),
+    );
+  return el("pre", { tabIndex: 0 }, ...shown);
+}

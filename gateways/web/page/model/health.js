@@ -1,0 +1,95 @@
+/* The status line: the cluster's health and how many more failures it tolerates. */
+
+import { pluralize, joinNames } from "./format.js";
+
+const ELECTION_MS = 1000; // a shorter period without a leader is a normal election
+const STATE_LABELS = {
+  unreachable: "unreachable",
+  stopped: "stopped",
+  killed: "down",
+  paused: "paused",
+  partitioned: "partitioned",
+  starting: "starting",
+};
+
+/** The leader, or null. If several nodes claim to lead, the one with the highest term. */
+export function findLeader(nodes) {
+  const leaders = nodes.filter((node) => node.role === "leader" && node.state === "up");
+  return leaders.sort((a, b) => b.term - a.term)[0] ?? null;
+}
+
+/** Returns {sign, strong, rest, warning}, where `sign` is healthy, degraded or down. */
+export function summary(frame, leaderlessMs) {
+  const voters = frame.nodes.filter((node) => node.member === "voter");
+  const up = voters.filter((node) => node.state === "up");
+  const quorum = Math.floor(voters.length / 2) + 1;
+  const leader = findLeader(frame.nodes);
+  if (up.length < quorum) return noQuorum(voters, up, quorum);
+  if (!leader) return noLeader(voters, up, leaderlessMs);
+
+  const full = frame.nodes.filter((node) => node.disk_full);
+  if (full.length) return diskFull(full, leader);
+  const missing = frame.nodes.filter((node) => isMissing(node));
+  const lagging = up.filter((node) => isBehind(node));
+  const spare = up.length - lagging.length - quorum;
+  return missing.length
+    ? degraded(missing, leader, spare, lagging)
+    : healthy(voters, leader, spare, lagging);
+}
+
+function healthy(voters, leader, spare, lagging) {
+  if (voters.length === 1) {
+    return status("healthy", "Healthy.", `${describeLeader(leader)}; the data is not replicated.`);
+  }
+  const rest = `${describeLeader(leader)}; ${voters.length} of ${voters.length} nodes are up.`;
+  if (spare < 1) return status("healthy", "Healthy.", rest, noTolerance(lagging));
+  return status("healthy", "Healthy.", `${rest} Tolerates ${pluralize(spare, "failure")}.`);
+}
+
+function degraded(missing, leader, spare, lagging) {
+  const warning =
+    spare < 1 ? noTolerance(lagging) : `Tolerates ${pluralize(spare, "more failure")}.`;
+  return status("degraded", describeMissing(missing), stillWritable(leader), warning);
+}
+
+function noTolerance(lagging) {
+  const verb = lagging.length === 1 ? "catches" : "catch";
+  const until = lagging.length ? ` until ${nodeNames(lagging)} ${verb} up` : "";
+  return `Cannot tolerate another failure${until}.`;
+}
+
+function noLeader(voters, up, leaderlessMs) {
+  const missing = voters.filter((node) => isMissing(node));
+  const rest = `Writes are blocked until ${nodeNames(up)} elect${up.length === 1 ? "s" : ""} a leader.`;
+  if (leaderlessMs >= ELECTION_MS) return status("down", "No leader.", rest);
+  return missing.length
+    ? status("degraded", describeMissing(missing), rest)
+    : status("healthy", "Election in progress.", rest);
+}
+
+function noQuorum(voters, up, quorum) {
+  const verb = up.length === 1 ? "is" : "are";
+  const rest = `${up.length} of ${voters.length} nodes ${verb} up; writes need ${quorum}.`;
+  return status("down", "No quorum.", rest);
+}
+
+function diskFull(full, leader) {
+  const headline = `Disk full on ${nodeNames(full)}.`;
+  return full.includes(leader)
+    ? status("down", headline, "Reads are available; writes are rejected.")
+    : status("degraded", headline, stillWritable(leader));
+}
+
+function describeMissing(missing) {
+  const [{ state }] = missing;
+  const label = missing.every((node) => node.state === state) && STATE_LABELS[state];
+  return `${nodeNames(missing)} ${missing.length === 1 ? "is" : "are"} ${label || "unavailable"}.`;
+}
+
+const describeLeader = (leader) => `${leader.name} is the leader in term ${leader.term}`;
+const stillWritable = (leader) => `Writes are available; ${describeLeader(leader)}.`;
+const nodeNames = (nodes) => joinNames(nodes.map((node) => node.name));
+
+const isMissing = (node) => node.state !== "up" && !["removed", "unknown"].includes(node.member);
+const isBehind = (node) => node.snapshot !== null || node.lag_ms > 5000;
+const status = (sign, headline, rest, warning = "") => ({ sign, headline, rest, warning });

@@ -1,0 +1,77 @@
+/* The status line describes each cluster state correctly. */
+
+import assert from "node:assert/strict";
+import test from "node:test";
+import { summary } from "../../../gateways/web/page/model/health.js";
+import { frame, leader, node } from "./frames.js";
+
+const CASES = [
+  [
+    "all nodes are up",
+    0,
+    [leader("node1"), node("node2"), node("node3")],
+    "healthy|Healthy. node1 is the leader in term 5; 3 of 3 nodes are up. Tolerates 1 failure.|",
+  ],
+  [
+    "a single node",
+    0,
+    [leader("node1")],
+    "healthy|Healthy. node1 is the leader in term 5; the data is not replicated.|",
+  ],
+  [
+    "one of three is down",
+    0,
+    [leader("node1"), node("node2", { state: "killed" }), node("node3")],
+    "degraded|node2 is down. Writes are available; node1 is the leader in term 5.|Cannot tolerate another failure.",
+  ],
+  [
+    "one of five is partitioned and another is catching up",
+    0,
+    [
+      leader("node1"),
+      node("node2", { state: "partitioned", role: "leader", term: 9 }),
+      node("node3"),
+      node("node4"),
+      node("node5", { snapshot: { to: "node5", sent: 1, total: 2 } }),
+    ],
+    "degraded|node2 is partitioned. Writes are available; node1 is the leader in term 5.|" +
+      "Cannot tolerate another failure until node5 catches up.",
+  ],
+  [
+    "an election just began",
+    300,
+    [node("node1", { state: "killed" }), node("node2"), node("node3")],
+    "degraded|node1 is down. Writes are blocked until node2 and node3 elect a leader.|",
+  ],
+  [
+    "an election takes too long",
+    3000,
+    [node("node1"), node("node2"), node("node3")],
+    "down|No leader. Writes are blocked until node1, node2 and node3 elect a leader.|",
+  ],
+  [
+    "no majority",
+    0,
+    [leader("node1"), node("node2", { state: "killed" }), node("node3", { state: "unreachable" })],
+    "down|No quorum. 1 of 3 nodes is up; writes need 2.|",
+  ],
+  [
+    "the leader's disk is full",
+    0,
+    [leader("node1", { disk_full: true }), node("node2"), node("node3")],
+    "down|Disk full on node1. Reads are available; writes are rejected.|",
+  ],
+  [
+    "a learner does not count towards the quorum",
+    0,
+    [leader("node1"), node("node2"), node("node3"), node("node4", { member: "learner" })],
+    "healthy|Healthy. node1 is the leader in term 5; 3 of 3 nodes are up. Tolerates 1 failure.|",
+  ],
+];
+
+for (const [name, leaderlessMs, nodes, expected] of CASES) {
+  test(name, () => {
+    const { sign, headline, rest, warning } = summary(frame(0, ...nodes), leaderlessMs);
+    assert.equal(`${sign}|${headline} ${rest}|${warning}`, expected);
+  });
+}
