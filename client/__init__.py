@@ -7,6 +7,7 @@ Gateways, recipes and backups import everything they need from here. `clerk.py`,
 from ..actors.clerk.connections import Target
 from ..actors.clerk.threaded import PendingCall
 from ..actors.net.curve import Encryption, NoPublicKey
+from ..actors.net.keys import read_key
 from ..kv.client import op
 from ..kv.client.login import Credentials
 from ..kv.client.op import (
@@ -165,5 +166,6 @@ __all__ = [
     "op",
     "operator_target",
     "poll_once",
+    "read_key",
     "resolve_target",
 ]

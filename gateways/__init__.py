@@ -1,4 +1,5 @@
-"""Other protocols in front of a cluster: each gateway is a client of the nodes, as a clerk is.
+"""Gateways that expose a cluster over other protocols: the etcd API, the web page and metrics.
 
-A gateway knows a node only by its client port, so that it can run beside the node or apart.
+A gateway is an ordinary client. It reaches nodes only through their client ports, so it can run
+inside a node's process or on its own.
 """

@@ -1,7 +1,4 @@
-"""The metrics of a node for Prometheus, made of what it tells at its client port.
-
-docs/metrics.md lists them all.
-"""
+"""Converts a node's status and counters to Prometheus metrics. docs/metrics.md lists them."""
 
 from collections.abc import Iterator, Mapping
 from typing import NamedTuple
@@ -16,150 +13,146 @@ from prometheus_client.exposition import choose_encoder
 from prometheus_client.registry import Collector
 
 from .. import __version__
-from ..messages.client import Status
+from ..client import Status
 from .readiness import why_not_ready
 
-Counts = Mapping[str, int]
-"""What a node tells, by the names in docs/wire.md and in counts_of_status."""
+Counters = Mapping[str, int]
+"""A node's counters by name: those in docs/wire.md, plus those derived from its status."""
 
 NS = 1_000_000_000
-"""Nanoseconds in a second: counts whose names end with _ns are shown in seconds."""
+"""Nanoseconds per second. Counters whose names end in _ns are exported in seconds."""
 
 BUCKETS = range(14, 35)
-"""The powers of two of nanoseconds at which a bucket of a histogram ends: 16 us to 17 s."""
+"""Histogram bucket bounds, as exponents of 2 nanoseconds: 16 us to 17 s."""
 
-ANY = "*"
-"""A wildcard at the end of a count's name; the part that it matches becomes the label."""
+WILDCARD = "*"
+"""A wildcard at the end of a counter name. The matched suffix becomes the label value."""
 
 
 class Definition(NamedTuple):
-    """A metric, and the counts that it shows: one, or one for each value of its label."""
+    """A Prometheus metric and the node counters it is computed from."""
 
     name: str
     help: str
-    counts: str | Mapping[str, str]
-    label: str = ""
+    source: str | Mapping[str, str]  # a counter name or pattern, or a name per label value
+    label: str = ""  # label names, separated by ", "
 
 
 NODE = Definition(
     "kvorum_node_info",
-    "Always 1. Its labels are the names of the cluster and of the node, and Kvorum's version.",
+    "Always 1. The labels give the cluster name, node name and Kvorum version.",
     "",
     "cluster, name, version",
 )
 
 COUNTERS = (
-    Definition("kvorum_writes_total", "Writes that the node has applied.", "operations"),
-    Definition("kvorum_reads_total", "Reads that the node has answered.", "reads"),
+    Definition("kvorum_writes_total", "Writes applied by this node.", "operations"),
+    Definition("kvorum_reads_total", "Reads served by this node.", "reads"),
     Definition(
         "kvorum_refused_total",
-        "Requests that the node has refused: their clients ask again, mostly another node.",
+        "Requests rejected by this node. Clients usually retry them on another node.",
         "refused_*",
         "reason",
     ),
-    Definition("kvorum_log_entries_total", "Entries that the node has written.", "entries"),
+    Definition("kvorum_log_entries_total", "Entries written to the Raft log.", "entries"),
     Definition(
         "kvorum_snapshot_received_bytes_total",
-        "What the node has received of the state of a leader: it was far behind, or is new.",
+        "Snapshot bytes received from a leader.",
         "snapshot_bytes",
     ),
     Definition(
         "kvorum_actor_busy_seconds_total",
-        "Time that an actor has worked. If it works nearly all the time, it is the bottleneck.",
+        "Time each actor spent working. A rate near 1 means that the actor is the bottleneck.",
         {"kvserver": "kvserver_busy_ns", "raft": "raft_busy_ns"},
         "actor",
     ),
-    Definition("process_cpu_seconds_total", "CPU time of the node's process.", "cpu_ns"),
+    Definition("process_cpu_seconds_total", "CPU time used by the process.", "cpu_ns"),
 )
 
 GAUGES = (
-    Definition("kvorum_ready", "1 if the node can serve clients, as /ready says.", "ready"),
-    Definition("kvorum_raft_is_leader", "1 if the node leads.", "is_leader"),
-    Definition("kvorum_raft_has_leader", "1 if the node knows a leader.", "has_leader"),
-    Definition("kvorum_raft_term", "The latest term that the node knows.", "term"),
-    Definition("kvorum_raft_voters", "Voters of the cluster, as the node knows it.", "voters"),
-    Definition("kvorum_raft_learners", "Learners, which follow and do not vote yet.", "learners"),
-    Definition("kvorum_raft_last_index", "Index of the last entry in the node's log.", "last"),
+    Definition("kvorum_ready", "1 if the node can serve clients, as reported by /ready.", "ready"),
+    Definition("kvorum_raft_is_leader", "1 if this node is the leader.", "is_leader"),
+    Definition("kvorum_raft_has_leader", "1 if this node knows of a leader.", "has_leader"),
+    Definition("kvorum_raft_term", "Current Raft term.", "term"),
+    Definition("kvorum_raft_voters", "Number of voting members.", "voters"),
+    Definition("kvorum_raft_learners", "Number of learners (non-voting members).", "learners"),
+    Definition("kvorum_raft_last_index", "Index of the last log entry.", "last"),
     Definition("kvorum_raft_commit_index", "Index of the last committed entry.", "committed"),
     Definition("kvorum_raft_applied_index", "Index of the last applied entry.", "applied"),
     Definition(
         "kvorum_raft_behind_entries",
-        "Entries that a node does not have yet, by its id; only the leader knows.",
+        "Entries not yet replicated to each follower, by node ID. Reported by the leader only.",
         "behind_*",
         "node",
     ),
-    Definition("kvorum_revision", "The revision of the store.", "revision"),
-    Definition("kvorum_sessions", "Open sessions; a client that writes has one.", "sessions"),
-    Definition("kvorum_leases", "Leases that have not ended.", "leases"),
-    Definition("kvorum_watches", "Watches that wait on the node for a change.", "watches"),
-    Definition("kvorum_spaces", "Spaces, with the one that is always there.", "spaces"),
+    Definition("kvorum_revision", "Current revision of the store.", "revision"),
+    Definition("kvorum_sessions", "Open sessions. Each client that writes has one.", "sessions"),
+    Definition("kvorum_leases", "Active leases.", "leases"),
+    Definition("kvorum_watches", "Watches waiting for a change on this node.", "watches"),
+    Definition("kvorum_spaces", "Number of spaces, including the default space.", "spaces"),
     Definition(
-        "kvorum_waiting_write_bytes",
-        "Size of the writes that wait for their answer.",
-        "waiting_write_bytes",
+        "kvorum_waiting_write_bytes", "Total size of the writes in progress.", "waiting_write_bytes"
     ),
     Definition(
         "kvorum_waiting_requests",
-        "Requests that wait: reads until the node may answer them, others until there is a leader.",
+        "Queued requests: reads waiting to be served, and requests waiting for a leader.",
         {"read": "waiting_reads", "leader": "waiting_for_leader"},
         "kind",
     ),
-    Definition("kvorum_disk_full", "1 if the node refuses writes: its disk is full.", "disk_full"),
-    Definition("kvorum_disk_used_bytes", "Size of the node's files on the disk.", "disk_bytes"),
-    Definition("kvorum_disk_free_bytes", "Free space of their file system.", "disk_free_bytes"),
-    Definition("kvorum_disk_size_bytes", "Size of their file system.", "disk_size_bytes"),
-    Definition("process_resident_memory_bytes", "Memory of the node's process.", "memory_bytes"),
-    Definition("process_open_fds", "Open files and sockets of the process.", "open_files"),
-    Definition(
-        "process_start_time_seconds",
-        "When the process started, in seconds since 1970.",
-        "started_s",
-    ),
+    Definition("kvorum_disk_full", "1 if writes are rejected for lack of disk space.", "disk_full"),
+    Definition("kvorum_disk_used_bytes", "Disk space used by the node's data.", "disk_bytes"),
+    Definition("kvorum_disk_free_bytes", "Free space on the data file system.", "disk_free_bytes"),
+    Definition("kvorum_disk_size_bytes", "Size of the data file system.", "disk_size_bytes"),
+    Definition("process_resident_memory_bytes", "Resident memory of the process.", "memory_bytes"),
+    Definition("process_open_fds", "Open file descriptors.", "open_files"),
+    Definition("process_start_time_seconds", "Process start time as a Unix time.", "started_s"),
 )
 
 HISTOGRAMS = (
     Definition(
         "kvorum_write_seconds",
-        "Time from the arrival of a write at the leader until it is answered.",
+        "Write latency on the leader, from request to response.",
         "batch_answers",
     ),
     Definition(
         "kvorum_write_stage_seconds",
-        "The parts of that time: wait for the batch before, commit, apply, answer.",
+        "Write latency by stage: wait (for the previous batch), commit, apply and respond.",
         {
             "wait": "batch_waits",
             "commit": "batches",
             "apply": "batch_applies",
-            "answer": "batch_replies",
+            "respond": "batch_replies",
         },
         "stage",
     ),
     Definition(
         "kvorum_raft_commit_seconds",
-        "Time from the moment when the leader appends an entry until a majority has written it.",
+        "Time from the leader appending an entry until a quorum has persisted it.",
         "commits",
     ),
     Definition(
         "kvorum_log_write_seconds",
-        "Time until an entry is durable in the node's own log.",
+        "Time to persist entries to the local log, including queueing.",
         "writes",
     ),
-    Definition("kvorum_log_sync_seconds", "The part of that time that the disk takes.", "syncs"),
+    Definition("kvorum_log_sync_seconds", "Time the disk takes for each log write.", "syncs"),
 )
 
 
-def exposition(status: Status, counts: Counts, accept: str) -> tuple[str, bytes]:
-    """The content type and the metrics, in the format that fits the header Accept.
+def exposition(status: Status, counters: Counters, accept: str) -> tuple[str, bytes]:
+    """Render a node's metrics, and return the content type and the body.
 
-    A node that does not take part yet has counted nothing.
+    Args:
+        status: The node's status.
+        counters: The node's counters. Empty while it is bootstrapping.
+        accept: The request's Accept header, which selects the exposition format.
     """
     encode, content_type = choose_encoder(accept)
     node = status.cluster, status.name, __version__
-    return content_type, encode(NodeMetrics(node, {**counts_of_status(status), **counts}))
+    return content_type, encode(NodeMetrics(node, {**_status_counters(status), **counters}))
 
 
-def counts_of_status(status: Status) -> Counts:
-    """What the metrics show of a status."""
+def _status_counters(status: Status) -> Counters:
     kinds = [kind for kind, _ in status.members]
     return {
         "ready": not why_not_ready(status),
@@ -175,14 +168,14 @@ def counts_of_status(status: Status) -> Counts:
 
 
 class NodeMetrics(Collector):
-    """All metrics of a node at one moment, as prometheus_client wants them."""
+    """A Prometheus collector for one reading of a node's counters."""
 
-    def __init__(self, node: tuple[str, str, str], counts: Counts) -> None:
+    def __init__(self, node: tuple[str, str, str], counters: Counters) -> None:
         self._node = node
-        self._counts = counts
+        self._counters = counters
 
     def collect(self) -> Iterator[Metric]:
-        """Every metric; some have no value yet."""
+        """Yield every metric. A metric has no samples if the node did not report its counter."""
         info = GaugeMetricFamily(*NODE[:2], labels=_labels(NODE))
         info.add_metric(self._node, 1)
         yield info
@@ -193,7 +186,7 @@ class NodeMetrics(Collector):
         for definition in HISTOGRAMS:
             histogram = HistogramMetricFamily(*definition[:2], labels=_labels(definition))
             for labels, name in self._series(definition):
-                total_s = self._counts[f"{name}_ns"] / NS
+                total_s = self._counters[f"{name}_ns"] / NS
                 histogram.add_metric(labels, self._buckets(name), total_s)
             yield histogram
 
@@ -203,29 +196,29 @@ class NodeMetrics(Collector):
         family = kind(*definition[:2], labels=_labels(definition))
         for labels, name in self._series(definition):
             unit = NS if name.endswith("_ns") else 1
-            family.add_metric(labels, self._counts[name] / unit)
+            family.add_metric(labels, self._counters[name] / unit)
         return family
 
     def _series(self, definition: Definition) -> Iterator[tuple[list[str], str]]:
-        """The values of the label, and the count for each."""
-        counts = definition.counts
-        if isinstance(counts, Mapping):
-            yield from (([value], name) for value, name in counts.items() if name in self._counts)
-        elif counts.endswith(ANY):
-            start = counts.removesuffix(ANY)
-            found = sorted(name for name in self._counts if name.startswith(start))
-            yield from (([name.removeprefix(start)], name) for name in found)
-        elif counts in self._counts:
-            yield [], counts
+        """Yield the label values and the counter name of each time series."""
+        source = definition.source
+        if isinstance(source, Mapping):
+            yield from (([value], name) for value, name in source.items() if name in self._counters)
+        elif source.endswith(WILDCARD):
+            prefix = source.removesuffix(WILDCARD)
+            names = sorted(name for name in self._counters if name.startswith(prefix))
+            yield from (([name.removeprefix(prefix)], name) for name in names)
+        elif source in self._counters:
+            yield [], source
 
     def _buckets(self, name: str) -> list[tuple[str, float]]:
-        """The buckets of a histogram: how many durations were at most so many seconds."""
-        so_far = sum(self._counts.get(f"{name}_ns_{n}", 0) for n in range(BUCKETS.start))
-        found: list[tuple[str, float]] = []
+        """Return the cumulative buckets as (upper bound in seconds, count)."""
+        cumulative = sum(self._counters.get(f"{name}_ns_{n}", 0) for n in range(BUCKETS.start))
+        buckets: list[tuple[str, float]] = []
         for n in BUCKETS:
-            so_far += self._counts.get(f"{name}_ns_{n}", 0)
-            found.append((str(2**n / NS), so_far))
-        return [*found, ("+Inf", self._counts[name])]
+            cumulative += self._counters.get(f"{name}_ns_{n}", 0)
+            buckets.append((str(2**n / NS), cumulative))
+        return [*buckets, ("+Inf", self._counters[name])]
 
 
 def _labels(definition: Definition) -> list[str]:

@@ -1,26 +1,27 @@
-"""Whether a node lives, and whether it can serve clients: for Kubernetes and load balancers."""
+"""Liveness and readiness checks for Kubernetes and load balancers."""
 
-from ..messages.client import Status
+from ..client import Status
 
 UNAPPLIED_MAX = 1_000
-"""A node with more committed entries left to apply is not ready: reads would have to wait."""
+"""A node with more unapplied committed entries is not ready, because reads would block."""
 
 
 def why_not_healthy(status: Status | None) -> str:
-    """Why the node should be restarted, or nothing; `status` is its answer, if there was one.
+    """Return why the node should be restarted, or an empty string if it is healthy.
 
-    The answer comes from the KVServer, which has asked Raft: so both actors are alive.
+    `status` is None if the node did not respond. Producing a status involves both the KVServer and
+    the Raft actor, so any response shows that both are running.
     """
-    return "" if status else "the node does not answer at its client port"
+    return "" if status else "the node does not respond on its client port"
 
 
 def why_not_ready(status: Status | None) -> str:
-    """Why clients should ask another node, or nothing."""
+    """Return why the node cannot serve clients now, or an empty string if it can."""
     if status is None or status.reason:
         return status.reason if status else why_not_healthy(status)
     if not status.leader:
-        return "it knows no leader: an election is on, or it reaches no majority"
+        return "no leader: an election is in progress, or the node cannot reach a quorum"
     unapplied = status.commit_index - status.applied_index
     if unapplied > UNAPPLIED_MAX:
-        return f"it has {unapplied:,} entries of its log to apply"
+        return f"catching up: {unapplied:,} committed entries are not applied yet"
     return ""

@@ -9,13 +9,13 @@ from functools import partial
 import click
 
 from ...actors.host.logging import EventLog
-from ...actors.host.sidecars import run_sidecars
+from ...actors.host.sidecars import Gateway, run_sidecars
 from ...cluster.control import send_request
 from ...cluster.data_directory import read_record
 from ...cluster.handle import ClusterHandle, Selector
 from ...cluster.parent import exit_with_parent, listen_to_parent
 from ...gateways.etcd.sidecar import etcd_gateway
-from ...gateways.web.settings import web_gateway
+from ...gateways.web.settings import PageSettings
 from ..commands import Group
 from ..output import ExitCode
 from .selection import (
@@ -54,16 +54,21 @@ def run(selector: Selector, name: str, supervisor_pid: int | None) -> None:
         exit_with_parent(supervisor_pid)
     cluster = select_to_start(selector)
     config = cluster.config
-    config.node(name)
+    address = config.node(name)
     log, partitioned = (
         EventLog(name, config.logging.level, config.logging.format),
         threading.Event(),
     )
     record = read_record(cluster.data) if supervisor_pid else None
-    gateways = [
-        *web_gateway(config, name, partial(send_request, record.endpoint) if record else None),
-        *etcd_gateway(config, name, [*subprocess_command(cluster, "etcd", "sidecar", name), "--"]),
-    ]
+    gateways = etcd_gateway(
+        config, name, [*subprocess_command(cluster, "etcd", "sidecar", name), "--"]
+    )
+    if web_port := config.web_port(address):
+        supervisor = partial(send_request, record.endpoint) if record else None
+        settings = PageSettings(config, address, supervisor)
+        gateways.insert(
+            0, Gateway("web", address.host, web_port, "kvorum.gateways.web.server", settings)
+        )
     if supervisor_pid:
         listen_to_parent(partitioned, log)
     else:

@@ -1,1 +1,1 @@
-"""The web page of a node: what it shows comes from all nodes, at their client ports."""
+"""The web gateway: the cluster page, its JSON API, and the monitoring endpoints."""

@@ -1,175 +1,225 @@
-"""Watches all nodes while somebody looks, and sends the picture of the cluster ten times a second.
-
-A page on any node asks every node, at its client port. When the last viewer leaves, nothing of it
-goes on.
-"""
+"""Polls every node while the page has viewers, and streams ten frames per second to each viewer."""
 
 import asyncio
 import json
 import time
 from asyncio import Queue, Task
-from collections.abc import AsyncGenerator, Callable, Coroutine
+from base64 import b64encode
+from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine
 from contextlib import suppress
 from functools import partial
-from typing import Any
+from typing import Any, TypeVar
 
 from ... import __version__
-from ...actors.net.curve import encryption_of
-from ...client import AsyncClerk, ErrorCode, NotApplied, RaftView, Target
+from ...client import AsyncAdmin, AsyncClerk, ErrorCode, NotApplied, RaftView, Target
 from ...config import NodeAddress
-from .picture.cluster import ClusterPicture
+from .model.cluster import LEADER, ClusterModel
+from .model.history import history
 from .settings import PageSettings, SupervisorRequest
 
-FRAME_S = 0.1
-REPORT_S = 0.25
-COUNTERS_S = 1.0
-UNANSWERED_S = 1.0
+FRAME_INTERVAL_S = 0.1
+SUPERVISOR_INTERVAL_S = 0.25
+COUNTERS_INTERVAL_S = 1.0
+TIMEOUT_S = 1.0
 
 FRAMES_MAX = 50
-"""The most frames that wait for a slow viewer; then its stream ends, and its page reconnects."""
+"""The most frames queued for a slow viewer. Beyond it, the stream ends and the page reconnects."""
+
+T = TypeVar("T")
 
 
 class LiveCluster:
-    """All viewers of this node's page share one picture."""
+    """Keeps one `ClusterModel` up to date for all viewers. Polling stops when the last one leaves.
 
-    def __init__(self, settings: PageSettings, cluster_id: str) -> None:
+    Args:
+        settings: The gateway's settings.
+        cluster_id: The cluster's ID, which is passed on to the page.
+        target: How to connect to the nodes.
+    """
+
+    def __init__(self, settings: PageSettings, cluster_id: str, target: Target) -> None:
         config, node, self._supervisor = settings
-        self._encryption = encryption_of(config)
-        self._cluster = {
+        self._target = target
+        self._cluster_info = {
             "name": config.cluster,
             "id": cluster_id,
             "controls": bool(self._supervisor),
             "version": __version__,
-            "keys": None,
         }
-        time_ms = (time.time_ns() - time.monotonic_ns()) / 1_000_000
-        self.picture = ClusterPicture(config, node, time_ms)
-        self._viewers: dict[Queue[bytes | None], int] = {}  # with the last event that each knows
+        epoch_ms = (time.time_ns() - time.monotonic_ns()) / 1_000_000
+        self._model = ClusterModel(config, node, epoch_ms)
+        self._viewers: dict[Queue[bytes | None], int] = {}  # to the ID of the last event sent
         self._tasks: list[Task[None]] = []
-        self._asked: dict[str, Task[None]] = {}  # the pending RaftView requests, by node
-        self._answers: list[tuple[str, RaftView | None, int, int]] = []  # asked and answered when
+        self._view_requests: dict[str, Task[None]] = {}  # by node
+        self._views: list[tuple[str, RaftView | None, int, int]] = []  # with request/response times
 
     async def frames(self) -> AsyncGenerator[bytes, None]:
-        """One viewer's stream of frames."""
-        frames: Queue[bytes | None] = Queue(FRAMES_MAX)
-        self._viewers[frames] = 0
+        """Stream frames to one viewer as server-sent events."""
+        queue: Queue[bytes | None] = Queue(FRAMES_MAX)
+        self._viewers[queue] = 0
         if not self._tasks:
             self._start()
         try:
-            while (frame := await frames.get()) is not None:
+            while (frame := await queue.get()) is not None:
                 yield frame
         finally:
-            self._viewers.pop(frames, None)
+            self._viewers.pop(queue, None)
             if not self._viewers:
                 self._stop()
 
+    def replay(self, event_id: int | None) -> dict[str, Any] | None:
+        """Return the messages around an event, or None if the event is no longer kept."""
+        return self._model.replay(event_id, _now_us())
+
+    async def history(self) -> dict[str, Any]:
+        """Return the metrics of the last ten minutes."""
+        samples = await self._request_all(AsyncAdmin.samples)
+        return {"rows": history(samples, self._model.names, self._model.unix_ms(_now_us()))}
+
+    async def sessions(self) -> dict[str, Any]:
+        """Return the most recently used sessions."""
+        clients = await self._request_all(AsyncAdmin.clients)
+        # Every node has all sessions, but only the leader's idle times are accurate.
+        source = max(clients, key=lambda name: self._model.role(name) == LEADER, default="")
+        return {
+            "items": [
+                {"session": f"{session_id:04x}", "idle_ms": idle_ms, "writes": writes}
+                for session_id, idle_ms, writes in (clients[source].sessions if source else ())
+            ]
+        }
+
+    async def watches(self) -> dict[str, Any]:
+        """Return the watched key ranges on each node, the most watched first."""
+        items = [
+            {
+                "node": name,
+                "space": to_base64(watched.space),
+                "start": to_base64(watched.start),
+                "end": to_base64(watched.end),
+                "clients": watched.clients,
+            }
+            for name, clients in (await self._request_all(AsyncAdmin.clients)).items()
+            for watched in clients.watches
+        ]
+        return {"items": sorted(items, key=lambda item: -int(item["clients"]))}
+
+    async def _request_all(
+        self, request: Callable[[AsyncAdmin, str], Awaitable[T]]
+    ) -> dict[str, T]:
+        """Send a request to every node. Nodes that fail or time out are left out."""
+        nodes = list(self._model.nodes)
+        responses: dict[str, T] = {}
+
+        async def send(admin: AsyncAdmin, node: NodeAddress) -> None:
+            with suppress(NotApplied):
+                responses[node.name] = await request(admin, node.client)
+
+        async with AsyncClerk(self._target) as clerk:
+            await asyncio.gather(*(send(clerk.admin, node) for node in nodes if node.client))
+        return {node.name: responses[node.name] for node in nodes if node.name in responses}
+
     def _start(self) -> None:
-        self.picture.resume(now_us())
-        endpoints = [node.client for node in self.picture.nodes]
-        self._clerk = AsyncClerk(Target(endpoints[:1], None, self._encryption))
-        self._asked.clear()
-        self._begin(_every(FRAME_S, self._turn))
+        self._model.resume(_now_us())
+        self._clerk = AsyncClerk(self._target)
+        self._view_requests.clear()
+        self._repeat(FRAME_INTERVAL_S, self._tick)
         if self._supervisor:
-            self._begin(self._poll_supervisor(self._supervisor))
-        for node in self.picture.nodes:
-            self._follow(node)
-
-    def _follow(self, node: NodeAddress) -> None:
-        """Ask this node, too."""
-        self._begin(_every(COUNTERS_S, partial(self._ask_counters, node)))
-
-    def _begin(self, loop: Coroutine[Any, Any, None]) -> None:
-        self._tasks.append(asyncio.create_task(loop))
-        self._tasks[-1].add_done_callback(self._on_end)
+            self._repeat(SUPERVISOR_INTERVAL_S, partial(self._poll_supervisor, self._supervisor))
+        for node in self._model.nodes:
+            self._repeat(COUNTERS_INTERVAL_S, partial(self._poll_counters, node))
 
     def _stop(self) -> None:
-        for task in (*self._tasks, *self._asked.values()):
+        for task in (*self._tasks, *self._view_requests.values()):
             task.cancel()
         self._tasks.clear()
         self._clerk.close()
 
-    def _on_end(self, task: Task[None]) -> None:
-        """A fault of ours ends all streams; the pages connect again, and all begins anew."""
+    def _repeat(self, interval_s: float, action: Callable[[], Coroutine[Any, Any, None]]) -> None:
+        async def loop() -> None:
+            while True:
+                due = time.monotonic() + interval_s
+                await action()
+                await asyncio.sleep(max(0, due - time.monotonic()))
+
+        self._tasks.append(asyncio.create_task(loop()))
+        self._tasks[-1].add_done_callback(self._on_task_done)
+
+    def _on_task_done(self, task: Task[None]) -> None:
+        """End all streams if a task crashed. The pages reconnect, which restarts polling."""
         if not task.cancelled():
-            told = {"message": "the picture of the cluster failed", "exception": task.exception()}
-            task.get_loop().call_exception_handler(told)
-            for frames in list(self._viewers):
-                self._end(frames)
+            context = {"message": "polling for the web page failed", "exception": task.exception()}
+            task.get_loop().call_exception_handler(context)
+            for queue in list(self._viewers):
+                _end_stream(queue)
 
-    def _end(self, frames: Queue[bytes | None]) -> None:
-        if frames.full():
-            frames.get_nowait()
-        frames.put_nowait(None)
+    async def _tick(self) -> None:
+        """Apply responses, send a frame and poll again, all in one step to minimize wake-ups."""
+        views, self._views = self._views, []
+        for name, view, requested_at, received_at in views:
+            if view is None:
+                self._model.on_bootstrapping(name, received_at)
+            else:
+                self._model.on_raft_view(name, view, requested_at, received_at)
+        self._broadcast()
+        for node in self._model.nodes:
+            if node.name not in self._view_requests or self._view_requests[node.name].done():
+                self._view_requests[node.name] = asyncio.create_task(self._poll_raft(node))
 
-    async def _turn(self) -> None:
-        """Take the answers, send a frame, and ask again: all at once, to wake up seldom."""
-        answers, self._answers = self._answers, []
-        for name, answer, asked_at, now in answers:
-            if isinstance(answer, RaftView):
-                self.picture.on_live(name, answer, asked_at, now)
-            else:  # it does not take part yet, and says so
-                self.picture.news[name].heard_at = now
-        self._draw()
-        for node in self.picture.nodes:
-            if node.name not in self._asked or self._asked[node.name].done():
-                self._asked[node.name] = asyncio.create_task(self._ask_live(node))
-
-    async def _ask_live(self, node: NodeAddress) -> None:
-        after, every, asked_at = self.picture.news[node.name].traced, self.picture.every, now_us()
-        view = None
+    async def _poll_raft(self, node: NodeAddress) -> None:
+        after, every = self._model.trace_cursor(node.name), self._model.sample_every
+        view, requested_at = None, _now_us()
         try:
             view = await self._clerk.admin.raft_view(
-                node.client, after=after, every=every, timeout=UNANSWERED_S
+                node.client, after=after, every=every, timeout=TIMEOUT_S
             )
         except NotApplied as error:
             if error.code is not ErrorCode.NOT_LEADER:  # the response of a bootstrapping node
                 return
-        self._answers.append((node.name, view, asked_at, now_us()))
+        self._views.append((node.name, view, requested_at, _now_us()))
 
-    async def _ask_counters(self, node: NodeAddress) -> None:
-        admin, name = self._clerk.admin, node.name
+    async def _poll_counters(self, node: NodeAddress) -> None:
+        admin, model = self._clerk.admin, self._model
         with suppress(NotApplied):
-            self.picture.on_status(name, await admin.status(node.client), now_us())
-            self.picture.on_counters(name, await admin.counters(node.client), now_us())
-            members = await admin.members(node.client, timeout=UNANSWERED_S)
-            for added in self.picture.on_members(name, tuple(members), now_us()):
-                self._follow(added)
+            model.on_status(node.name, await admin.status(node.client), _now_us())
+            model.on_counters(node.name, await admin.counters(node.client), _now_us())
+            members = await admin.members(node.client, timeout=TIMEOUT_S)
+            for added in model.on_members(node.name, members, _now_us()):
+                self._repeat(COUNTERS_INTERVAL_S, partial(self._poll_counters, added))
 
     async def _poll_supervisor(self, request: SupervisorRequest) -> None:
-        while True:
-            report = await asyncio.to_thread(request, "report", "", UNANSWERED_S)
-            self.picture.on_report(report["nodes"] if report else {})
-            await asyncio.sleep(REPORT_S)
+        report = await asyncio.to_thread(request, "report", "", TIMEOUT_S)
+        self._model.on_report(report["nodes"] if report else {})
 
-    def _draw(self) -> None:
-        """Make one frame; the viewers that know the same events get the same bytes."""
-        frame = self.picture.frame(now_us()) | {"cluster": self._cluster}
-        made: dict[int, bytes] = {}
-        events = self.picture.events
-        for frames, known in list(self._viewers.items()):
-            if known not in made:
-                news = [event._asdict() for event in events.after(known)]
-                made[known] = event_of(frame | {"events": news})
-            if frames.full():
-                self._end(frames)
+    def _broadcast(self) -> None:
+        frame = self._model.next_frame(_now_us()) | {"cluster": self._cluster_info}
+        events = self._model.events
+        encoded: dict[int, bytes] = {}  # viewers that need the same events share one encoding
+        for queue, last_event in list(self._viewers.items()):
+            if queue.full():
+                _end_stream(queue)
                 continue
-            frames.put_nowait(made[known])
-            self._viewers[frames] = events.number
+            if last_event not in encoded:
+                new_events = [event._asdict() for event in events.after(last_event)]
+                encoded[last_event] = server_sent_event(frame | {"events": new_events})
+            queue.put_nowait(encoded[last_event])
+            self._viewers[queue] = events.last_id
 
 
-async def _every(seconds: float, act: Callable[[], Coroutine[Any, Any, None]]) -> None:
-    """Act again and again, so often or as often as it can."""
-    while True:
-        due = time.monotonic() + seconds
-        await act()
-        await asyncio.sleep(max(0, due - time.monotonic()))
-
-
-def now_us() -> int:
-    """The gateway's clock."""
-    return time.monotonic_ns() // 1000
-
-
-def event_of(value: object) -> bytes:
-    """One event of a stream."""
+def server_sent_event(value: object) -> bytes:
+    """Encode a value as JSON in one server-sent event."""
     return b"data: " + json.dumps(value, separators=(",", ":")).encode() + b"\n\n"
+
+
+def to_base64(value: bytes) -> str:
+    """Encode a key or a value for a JSON response."""
+    return b64encode(value).decode()
+
+
+def _end_stream(queue: Queue[bytes | None]) -> None:
+    if queue.full():
+        queue.get_nowait()
+    queue.put_nowait(None)
+
+
+def _now_us() -> int:
+    return time.monotonic_ns() // 1000

@@ -1,49 +1,49 @@
-"""What monitoring asks of a node: /metrics, /health and /ready.
+"""The monitoring endpoints: /metrics, /health and /ready.
 
-Prometheus, Kubernetes and load balancers know no token, and call the port by any name.
+They require no token and accept any Host header, because Prometheus, Kubernetes and load balancers
+cannot supply either.
 """
 
 from contextlib import suppress
 
-from ...client import AsyncClerk, Encryption, NotApplied, Target
-from ...config import NodeAddress
+from ...client import AsyncClerk, NotApplied, Target
 from ..http import HttpRequest, HttpResponse
 from ..metrics import exposition
 from ..readiness import why_not_healthy, why_not_ready
 
-ANSWER_S = 0.8
-"""How long to wait for the node's answer: a probe of Kubernetes waits for a second."""
+TIMEOUT_S = 0.8
+"""The timeout for requests to the node. Kubernetes probes time out after one second by default."""
 
-PLAIN = "text/plain; charset=utf-8"
+PLAIN_TEXT = "text/plain; charset=utf-8"
 
 
 class Monitoring:
-    """Answers each request of monitoring by asking the gateway's own node."""
+    """Serves the monitoring endpoints by querying one node: the only endpoint in `target`."""
 
-    def __init__(self, node: NodeAddress, encryption: Encryption) -> None:
-        self._endpoint = node.client
-        self._clerk = AsyncClerk(Target([node.client], None, encryption))
+    def __init__(self, target: Target) -> None:
+        (self._endpoint,) = target.endpoints
+        self._clerk = AsyncClerk(target)
 
-    async def answer(self, request: HttpRequest) -> HttpResponse | None:
-        """None if the request is about something else."""
+    async def handle(self, request: HttpRequest) -> HttpResponse | None:
+        """Return the response, or None if the path is not a monitoring endpoint."""
         if request.path not in {"/metrics", "/health", "/ready"}:
             return None
         status = None
         with suppress(NotApplied):
-            status = await self._clerk.admin.status(self._endpoint, timeout=ANSWER_S)
+            status = await self._clerk.admin.status(self._endpoint, timeout=TIMEOUT_S)
         if request.path == "/health":
-            return _verdict(why_not_healthy(status))
+            return _probe_response(why_not_healthy(status))
         if request.path == "/ready" or status is None:
-            return _verdict(why_not_ready(status))
-        counts: dict[str, int] = {}
+            return _probe_response(why_not_ready(status))
+        counters: dict[str, int] = {}
         with suppress(NotApplied):
-            counts = await self._clerk.admin.counters(self._endpoint, timeout=ANSWER_S)
-        return HttpResponse(200, *exposition(status, counts, request.headers.get("accept", "")))
+            counters = await self._clerk.admin.counters(self._endpoint, timeout=TIMEOUT_S)
+        return HttpResponse(200, *exposition(status, counters, request.headers.get("accept", "")))
 
     def close(self) -> None:
-        """End the connection to the node."""
+        """Close the connection to the node."""
         self._clerk.close()
 
 
-def _verdict(fault: str) -> HttpResponse:
-    return HttpResponse(503 if fault else 200, PLAIN, f"{fault or 'ok'}\n".encode())
+def _probe_response(problem: str) -> HttpResponse:
+    return HttpResponse(503 if problem else 200, PLAIN_TEXT, f"{problem or 'ok'}\n".encode())

@@ -1,56 +1,69 @@
-"""Serves the page's files, and what it asks for; docs/web.md has all paths."""
+"""The web gateway's routes: static files and the JSON API. docs/web.md lists them."""
 
 import asyncio
 import json
 import socket
-from collections.abc import AsyncGenerator, Awaitable, Callable
+from collections.abc import Awaitable, Callable
 from functools import cache
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
-from ...actors.net.keys import read_key
-from ...client.errors import KvorumError, PermissionDenied
-from ...client.target import operator_target
+from ...client import KvorumError, PermissionDenied, operator_target, read_key
 from ..http import HttpRequest, HttpResponse, serve_until
-from .controls import HARMLESS, press
-from .guard import SECURITY_HEADERS, fault_of, has_token, hosts_of, token_of
-from .keys import KeyBrowser
-from .live import LiveCluster, now_us
+from .keys import KeyBrowser, Query
+from .live import LiveCluster
 from .monitoring import Monitoring
-from .node_lists import NodeLists
-from .picture.replay import replay
+from .security import SECURITY_HEADERS, allowed_hosts, check_origin, has_token, page_token
 from .settings import PageSettings
 
 BODY_BYTES_MAX = 65_536
+SUPERVISOR_TIMEOUT_S = 5.0
 
-PAGE = Path(__file__).with_name("page")
+PAGE_DIRECTORY = Path(__file__).with_name("page")
 INDEX = "index.html"
-TOKEN_PLACE = b"{{token}}"
-"""The placeholder for the token in index.html; the page's scripts read the token there."""
+TOKEN_PLACEHOLDER = b"{{token}}"
 
-KINDS = {
+CONTENT_TYPES = {
     ".html": "text/html; charset=utf-8",
     ".css": "text/css; charset=utf-8",
     ".js": "text/javascript; charset=utf-8",
     ".svg": "image/svg+xml",
 }
-"""The content types of files; reading the system's table would delay the first answer."""
+"""Listed here because loading `mimetypes` would delay the first response."""
 
-JSON, STREAM = "application/json", "text/event-stream"
-NOTHING_HERE = "there is nothing here"
-ONLY_USERS = "this cluster serves only known users: use the commands `clerk` and `kvorum`"
+JSON, EVENT_STREAM = "application/json", "text/event-stream"
+NOT_FOUND = "not found"
+AUTH_ENABLED = "authentication is enabled; use the `clerk` and `kvorum` commands instead"
 
-Route = Callable[[HttpRequest], Awaitable[Any]]
-"""Returns an object for JSON, an HttpResponse, or None where there is nothing."""
+Route = Callable[[Query], Awaitable[dict[str, Any] | None]]
+"""Returns the JSON body of a response, or None for 404."""
+
+
+class NodeAction(NamedTuple):
+    """What one of the page's buttons does to a node."""
+
+    command: str  # for the supervisor
+    confirmation: str
+    is_disruptive: bool = False  # refused unless a node confirms that authentication is disabled
+
+
+NODE_ACTIONS = {
+    "kill": NodeAction("crash", "{} was killed", is_disruptive=True),
+    "pause": NodeAction("pause", "{} was paused", is_disruptive=True),
+    "partition": NodeAction("partition", "{} was partitioned", is_disruptive=True),
+    "start": NodeAction("start", "{} is starting"),
+    "resume": NodeAction("resume", "{} was resumed"),
+    "heal": NodeAction("heal", "{} was reconnected"),
+}
 
 
 def serve(listener: socket.socket, stopping: socket.socket, settings: PageSettings) -> None:
-    """Serve the page until `stopping` becomes readable."""
+    """Run the web gateway on `listener` until `stopping` becomes readable."""
 
     async def run() -> None:
         server = PageServer(settings)
         try:
-            await serve_until(stopping, listener, server.answer, BODY_BYTES_MAX)
+            await serve_until(stopping, listener, server.handle, BODY_BYTES_MAX)
         finally:
             server.close()
 
@@ -58,119 +71,103 @@ def serve(listener: socket.socket, stopping: socket.socket, settings: PageSettin
 
 
 class PageServer:
-    """Answers the requests of one node's page."""
+    """Handles the HTTP requests on one node's web port."""
 
     def __init__(self, settings: PageSettings) -> None:
         config, node, self._supervisor = settings
         key = read_key(config.data_directory)
-        self._token = token_of(key.secret, node.name)
-        self._hosts = hosts_of(node.host, config.web_port(node) or 0)
-        self._live = LiveCluster(settings, key.cluster)
-        others = (other.client for other in config.nodes if other is not node)
-        cluster = operator_target(config)._replace(endpoints=[node.client, *others])
-        self._lists = NodeLists(self._live.picture, cluster.encryption)
-        self._browser = KeyBrowser(cluster)
-        self._monitoring = Monitoring(node, cluster.encryption)
+        self._token = page_token(key.secret, node.name)
+        self._hosts = allowed_hosts(node.host, config.web_port(node) or 0)
         self._has_page = config.has_page(node)
+        # The page has no login, so it must never act with the operator's credentials.
+        local = operator_target(config)._replace(endpoints=[node.client], credentials=None)
+        others = (other.client for other in config.nodes if other is not node)
+        self._live = LiveCluster(settings, key.cluster, local)
+        self._browser = KeyBrowser(local._replace(endpoints=[node.client, *others]))
+        self._monitoring = Monitoring(local)
         self._routes: dict[str, Route] = {
-            "live": self._stream_frames,
-            "history": lambda _: self._lists.history(),
+            "history": lambda _: self._live.history(),
             "replay": self._replay,
-            "keys": lambda request: self._browser.keys(request.query),
-            "key": lambda request: self._browser.key(request.query),
-            "watch": self._stream_changes,
+            "keys": self._browser.keys,
+            "key": self._browser.key,
             "leases": lambda _: self._browser.leases(),
-            "sessions": lambda _: self._lists.sessions(),
-            "watches": lambda _: self._lists.watches(),
+            "sessions": lambda _: self._live.sessions(),
+            "watches": lambda _: self._live.watches(),
         }
 
     def close(self) -> None:
-        """End the connections to nodes."""
+        """Close the connections to the nodes."""
         self._browser.close()
         self._monitoring.close()
 
-    async def answer(self, request: HttpRequest) -> HttpResponse:
-        """The answer to any request."""
-        found = await self._answer(request)
-        return found._replace(headers=(*found.headers, *SECURITY_HEADERS))
+    async def handle(self, request: HttpRequest) -> HttpResponse:
+        """Return the response to a request, with the security headers added."""
+        response = await self._monitoring.handle(request) or await self._handle_page(request)
+        return response._replace(headers=(*response.headers, *SECURITY_HEADERS))
 
-    async def _answer(self, request: HttpRequest) -> HttpResponse:
-        if found := await self._monitoring.answer(request):
-            return found
+    async def _handle_page(self, request: HttpRequest) -> HttpResponse:
         if not self._has_page:
-            return refusal(403, "this node has no page: see web.access in its config.yaml")
-        if fault := fault_of(request, self._hosts):
-            return refusal(403, fault)
-        path, is_read = request.path, request.method in ("GET", "HEAD")
-        if is_read and not path.startswith("/api/"):
-            return self._file(path.removeprefix("/") or INDEX)
+            return _message(403, "the page is disabled on this node; see web.access in config.yaml")
+        if problem := check_origin(request, self._hosts):
+            return _message(403, problem)
+        if request.method in ("GET", "HEAD") and not request.path.startswith("/api/"):
+            return self._static_file(request.path.removeprefix("/") or INDEX)
         if not has_token(request, self._token):
-            return refusal(403, "the token is missing or wrong: load the page again")
+            return _message(403, "missing or invalid token; reload the page")
         try:
-            return await self._route(request)
+            return await self._handle_api(request)
         except PermissionDenied:
-            return refusal(403, ONLY_USERS)
+            return _message(403, AUTH_ENABLED)
         except KvorumError as error:
-            return refusal(503, str(error))
+            return _message(503, str(error))
         except (ValueError, KeyError) as error:
-            return refusal(400, f"this request cannot be read: {error}")
+            return _message(400, f"invalid request: {error}")
 
-    async def _route(self, request: HttpRequest) -> HttpResponse:
+    async def _handle_api(self, request: HttpRequest) -> HttpResponse:
         match request.method, request.path.split("/")[2:]:
-            case "POST", ["nodes", node, action]:
-                if self._supervisor:
-                    await self._browser.check_open(needs_answer=action not in HARMLESS)
-                is_done, sentence = await press(self._supervisor, node, action)
-                return refusal(200 if is_done else 409, sentence)
+            case "POST", ["nodes", node, action] if action in NODE_ACTIONS:
+                return await self._run_action(node, NODE_ACTIONS[action])
+            case "GET" | "HEAD", ["live"]:
+                return HttpResponse(200, EVENT_STREAM, self._live.frames())
+            case "GET" | "HEAD", ["watch"]:
+                return HttpResponse(200, EVENT_STREAM, self._browser.watch(request.query))
             case "GET" | "HEAD", [name] if name in self._routes:
-                return _response(await self._routes[name](request))
-        return refusal(404, NOTHING_HERE)
+                if (body := await self._routes[name](request.query)) is not None:
+                    return HttpResponse(200, JSON, json.dumps(body).encode())
+        return _message(404, NOT_FOUND)
 
-    def _file(self, name: str) -> HttpResponse:
-        """A file of the page; only names that exist are opened."""
-        if name not in names_of_files():
-            return refusal(404, NOTHING_HERE)
-        content = (PAGE / name).read_bytes()
+    async def _run_action(self, node: str, action: NodeAction) -> HttpResponse:
+        if not self._supervisor:
+            return _message(409, "this node has no supervisor; start the cluster with `kvorum up`")
+        await self._browser.check_auth_disabled(fail_closed=action.is_disruptive)
+        report = await asyncio.to_thread(
+            self._supervisor, action.command, node, SUPERVISOR_TIMEOUT_S
+        )
+        if report is None:
+            return _message(409, "the supervisor did not respond")
+        if report["error"]:
+            return _message(409, report["error"])
+        return _message(200, action.confirmation.format(node))
+
+    async def _replay(self, query: Query) -> dict[str, Any] | None:
+        event_id = query.get("event")
+        return self._live.replay(int(event_id) if event_id else None)
+
+    def _static_file(self, name: str) -> HttpResponse:
+        if name not in _static_files():  # an allowlist, which rules out path traversal
+            return _message(404, NOT_FOUND)
+        content = (PAGE_DIRECTORY / name).read_bytes()
         if name == INDEX:
-            content = content.replace(TOKEN_PLACE, self._token.encode())
-        kind = KINDS.get(Path(name).suffix, "application/octet-stream")
-        return HttpResponse(200, kind, content)
-
-    async def _stream_frames(self, _: HttpRequest) -> HttpResponse:
-        return HttpResponse(200, STREAM, self._live.frames())
-
-    async def _stream_changes(self, request: HttpRequest) -> HttpResponse:
-        return HttpResponse(200, STREAM, _until_failure(self._browser.changes(request.query)))
-
-    async def _replay(self, request: HttpRequest) -> dict[str, Any] | None:
-        around = request.query.get("around")
-        return replay(self._live.picture, int(around) if around else None, now_us())
-
-
-async def _until_failure(stream: AsyncGenerator[bytes, None]) -> AsyncGenerator[bytes, None]:
-    """A stream that ends where it cannot go on: the page asks for another one."""
-    try:
-        async for event in stream:
-            yield event
-    except KvorumError:
-        return
-
-
-def _response(found: Any) -> HttpResponse:  # noqa: ANN401 - as a Route returns it
-    if isinstance(found, HttpResponse):
-        return found
-    if found is None:
-        return refusal(404, NOTHING_HERE)
-    return HttpResponse(200, JSON, json.dumps(found).encode())
+            content = content.replace(TOKEN_PLACEHOLDER, self._token.encode())
+        content_type = CONTENT_TYPES.get(Path(name).suffix, "application/octet-stream")
+        return HttpResponse(200, content_type, content)
 
 
 @cache
-def names_of_files() -> frozenset[str]:
-    """All files of the page. To look for them with each request would take a node's time."""
-    files = [file for file in PAGE.rglob("*") if file.is_file()]
-    return frozenset(file.relative_to(PAGE).as_posix() for file in files)
+def _static_files() -> frozenset[str]:
+    files = [file for file in PAGE_DIRECTORY.rglob("*") if file.is_file()]
+    return frozenset(file.relative_to(PAGE_DIRECTORY).as_posix() for file in files)
 
 
-def refusal(status: int, sentence: str) -> HttpResponse:
-    """An answer of one sentence."""
-    return HttpResponse(status, JSON, json.dumps({"text": sentence}).encode())
+def _message(status: int, text: str) -> HttpResponse:
+    return HttpResponse(status, JSON, json.dumps({"text": text}).encode())

@@ -1,9 +1,8 @@
-"""The settings that a node passes to its web gateway."""
+"""The web gateway's settings, kept apart so that a node can pass them without loading it."""
 
 from collections.abc import Callable
 from typing import Any, NamedTuple
 
-from ...actors.host.sidecars import Gateway
 from ...config import Config, NodeAddress
 
 Report = dict[str, Any]
@@ -19,11 +18,3 @@ class PageSettings(NamedTuple):
     config: Config
     node: NodeAddress
     supervisor: SupervisorRequest | None
-
-
-def web_gateway(config: Config, name: str, supervisor: SupervisorRequest | None) -> list[Gateway]:
-    """Return the node's web gateway, or an empty list if it is disabled."""
-    node = config.node(name)
-    port = config.web_port(node)
-    settings = PageSettings(config, node, supervisor)
-    return [Gateway("web", node.host, port, "kvorum.gateways.web.server", settings)] if port else []

@@ -1,4 +1,4 @@
-"""Chromium for tests and pictures of the page, where it is installed."""
+"""Launches Chromium for the page's tests and screenshots."""
 
 import os
 import shutil
@@ -9,18 +9,18 @@ from playwright.sync_api import Browser, sync_playwright
 
 NAMES = ("chromium", "chromium-browser", "google-chrome")
 CHROMIUM = os.environ.get("KVORUM_CHROMIUM") or next(filter(None, map(shutil.which, NAMES)), None)
-"""The browser's program: from the environment, or on PATH."""
+"""The path of the Chromium executable, or None if it is not installed."""
 
-QUIET = ("--disable-quic", "--disable-background-networking", "--disable-component-update")
-"""Chromium asks nobody but the page's node."""
+OFFLINE_FLAGS = ("--disable-quic", "--disable-background-networking", "--disable-component-update")
+"""Flags that stop Chromium from contacting external services."""
 
 
 @contextmanager
 def chromium() -> Iterator[Browser]:
-    """A browser without a window, which ends with the block."""
+    """Run a headless browser for the duration of the `with` block."""
     with sync_playwright() as playwright:
         browser = playwright.chromium.launch(
-            executable_path=CHROMIUM, args=[*QUIET, "--no-first-run", "--disable-sync"]
+            executable_path=CHROMIUM, args=[*OFFLINE_FLAGS, "--no-first-run", "--disable-sync"]
         )
         try:
             yield browser

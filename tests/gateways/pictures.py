@@ -1,8 +1,7 @@
-"""Makes the pictures at the top of the README: python -m tests.gateways.pictures.
+"""Regenerates docs/pictures: python -m tests.gateways.pictures.
 
-A real cluster runs, and its leader is killed by a click on the page. The moving picture shows the
-frames that the page received then. They are played again by a clock that waits for each
-screenshot, so it moves evenly on any machine.
+It starts a real cluster and kills the leader through the page. The animation replays the recorded
+frames on a fake clock that waits for each screenshot, so it is smooth on any machine.
 """
 
 import json
@@ -30,19 +29,19 @@ FILM_HEIGHT = 515
 FILM_SIZE = (992, 412)
 
 BEFORE_MS, AFTER_MS, REST_MS = 12_000, 6_000, 3_000
-"""How long to watch before the kill, until the node is started again, and then."""
+"""The waits before the kill, between the kill and the restart, and after the restart."""
 
 FILMED_MS = (-3_500, 5_000)
-"""Around the kill; the first second is not shown, as the page begins empty."""
+"""The animation's window around the kill. The first second is cut, because the page is empty."""
 
 STEP_MS = 100
 
-REMEMBER = """
-  window.heard = [];
+RECORD = """
+  window.recorded = [];
   window.EventSource = class extends EventSource {
     constructor(address) {
       super(address);
-      this.addEventListener("message", (event) => heard.push(JSON.parse(event.data)));
+      this.addEventListener("message", (event) => recorded.push(JSON.parse(event.data)));
     }
   };
 """
@@ -61,7 +60,7 @@ PLAY = """
 """
 
 LATEST = """() => {
-  const { node, nodes } = heard.at(-1);
+  const { node, nodes } = recorded.at(-1);
   return [nodes.find((one) => one.role === "leader").name, node];
 }"""
 
@@ -69,7 +68,7 @@ Frames = list[dict[str, Any]]
 
 
 def main() -> None:
-    """Write all pictures."""
+    """Write the screenshots and the animation."""
     PICTURES.mkdir(exist_ok=True)
     with running_cluster() as address, chromium() as browser:
         film(browser, address, take_stills(browser, address))
@@ -77,64 +76,64 @@ def main() -> None:
 
 @contextmanager
 def running_cluster() -> Iterator[str]:
-    """Three nodes with a client; gives the address of a follower's page."""
+    """Run three nodes under a light load, and yield the URL of a follower's page."""
     data, base_port = tempfile.mkdtemp(), free_base_port()
     ports = {f"node{number}": base_port + number for number in (1, 2, 3)}
     launcher.main(["up", "--detach", "--nodes=3", f"--base-port={base_port}", f"--data={data}"])
-    ended = threading.Event()
-    writer = threading.Thread(target=write, args=(list(ports.values()), ended))
+    stop = threading.Event()
+    writer = threading.Thread(target=write, args=(list(ports.values()), stop))
     writer.start()
     try:
-        answers = poll_once({name: f"127.0.0.1:{port}" for name, port in ports.items()}, 5.0)
-        leader = leadership(answer.status for answer in answers.values()).leader
+        reports = poll_once({name: f"127.0.0.1:{port}" for name, port in ports.items()}, 5.0)
+        leader = leadership(report.status for report in reports.values()).leader
         assert leader is not None
         follower = next(port for name, port in ports.items() if name != leader)
         yield f"http://127.0.0.1:{follower + 200}/"
     finally:
-        ended.set()
+        stop.set()
         writer.join()
         launcher.main(["down", f"--data={data}"])
 
 
-def write(ports: list[int], ended: threading.Event) -> None:
-    """Some changes a second, so that each entry of the log can be seen."""
+def write(ports: list[int], stop: threading.Event) -> None:
+    """Write slowly enough for the page to show each log entry."""
     with Clerk([f"127.0.0.1:{port}" for port in ports]) as clerk:
         count = 0
-        while not ended.wait(0.3):
+        while not stop.wait(0.3):
             count += 1
             clerk.put(f"users/{count % 50}", json.dumps({"visits": count}))
 
 
 def take_stills(browser: Browser, address: str) -> Frames:
-    """The whole page after a leader was killed and is back; returns the frames around the kill."""
+    """Kill and restart the leader, take screenshots, and return the frames around the kill."""
     page = browser.new_page(viewport={"width": WIDTH, "height": HEIGHT}, device_scale_factor=2)
-    page.add_init_script(REMEMBER)
+    page.add_init_script(RECORD)
     page.goto(address)
     page.get_by_role("button", name="30 s", exact=True).click()
     page.wait_for_timeout(BEFORE_MS)
-    leader, watched = page.evaluate(LATEST)
-    assert leader != watched, "another node leads since the page was opened: run this again"
+    leader, serving_node = page.evaluate(LATEST)
+    assert leader != serving_node, "the leader changed after the page was opened; try again"
     page.get_by_role("button", name=f"Kill {leader}").click()
     page.wait_for_timeout(AFTER_MS)
     page.get_by_role("button", name=f"Start {leader}").click()
-    expect(page.locator("#sentence")).to_contain_text("All is well.", timeout=30_000)
+    expect(page.locator("#status")).to_contain_text("Healthy.", timeout=30_000)
     page.wait_for_timeout(REST_MS)
     for theme in ("light", "dark"):
         page.emulate_media(color_scheme=theme)
         page.screenshot(path=PICTURES / f"cluster-{theme}.png")
-    heard: Frames = page.evaluate("heard.filter((frame) => frame.nodes)")
-    killed_at = next(frame["now"] for frame in heard if is_killed(frame, leader))
-    first, last = (killed_at + ms for ms in FILMED_MS)
-    return [frame for frame in heard if first < frame["now"] < last]
+    recorded: Frames = page.evaluate("recorded.filter((frame) => frame.nodes)")
+    killed_at = next(frame["now"] for frame in recorded if is_killed(frame, leader))
+    start, end = (killed_at + ms for ms in FILMED_MS)
+    return [frame for frame in recorded if start < frame["now"] < end]
 
 
 def is_killed(frame: dict[str, Any], name: str) -> bool:
-    """Whether a node is dead in a frame."""
+    """Return whether a frame shows the node as killed."""
     return any(node["name"] == name and node["state"] == "killed" for node in frame["nodes"])
 
 
 def film(browser: Browser, address: str, frames: Frames) -> None:
-    """The living picture while the leader dies and another one takes over."""
+    """Record the failover as an animated WebP."""
     page = browser.new_page(viewport={"width": WIDTH, "height": FILM_HEIGHT})
     page.add_init_script(PLAY.replace("FRAMES", json.dumps(frames)))
     page.clock.install(time=frames[0]["now"] / 1000 - 60)
@@ -146,12 +145,12 @@ def film(browser: Browser, address: str, frames: Frames) -> None:
 
 
 def screenshots(page: Page, until_ms: float) -> Iterator[Image.Image]:
-    """One for each step of the page's clock."""
-    place = Path(tempfile.mkdtemp())
+    """Advance the page's clock in steps, and yield a screenshot of each."""
+    directory = Path(tempfile.mkdtemp())
     for now in range(0, int(until_ms), STEP_MS):
         page.clock.run_for(STEP_MS)
         if now > 1000:
-            path = place / f"{now}.png"
+            path = directory / f"{now}.png"
             page.screenshot(path=path)
             yield Image.open(path).convert("RGB").resize(FILM_SIZE)
 

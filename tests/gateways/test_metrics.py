@@ -1,4 +1,4 @@
-"""gateways/metrics.py and deploy/: what Prometheus gets of a node, and what is made of it."""
+"""The Prometheus metrics, and the dashboard and alerts in deploy/."""
 
 import json
 import re
@@ -30,32 +30,31 @@ NAMES = {
     for definition in definitions
     for suffix in (("_bucket", "_sum", "_count") if kind == "histogram" else ("",))
 }
-"""Of all time series; `up` is Prometheus' own."""
+"""The names of all exported time series."""
 
 needs_promtool = pytest.mark.skipif(not shutil.which("promtool"), reason="needs promtool")
 
 
 def promtool(*words: str, stdin=""):
-    """Run a command of promtool; it must find nothing wrong."""
-    done = subprocess.run(
+    """Run promtool and assert that it succeeds without warnings."""
+    result = subprocess.run(
         ["promtool", *words], input=stdin, capture_output=True, text=True, check=False
     )
-    assert (done.returncode, done.stderr) == (0, ""), done.stdout
+    assert (result.returncode, result.stderr) == (0, ""), result.stdout
 
 
-def told(node, raft):
-    """The status and the counters of a node."""
+def status_and_counters(node, raft):
     node.server.on_frame(b"a", encode(StatusRequest(1)))
     node.server.on_frame(b"b", encode(CountersRequest(2)))
     node.turn()
-    node.server.on_local(LogStatus(SYSTEM_REGION, 0, 1, 0, raft.counted()))
+    node.server.on_raft(LogStatus(SYSTEM_REGION, 0, 1, 0, raft.counted()))
     (_, status), (_, counters) = node.turn()
-    return status, dict(counters.counted)
+    return status, dict(counters.counters)
 
 
 @pytest.fixture
-def shown(tmp_path):
-    """The metrics of a leader whose disk was written to twice, in 1 and in 100 ms."""
+def exported(tmp_path):
+    """The metrics of a leader after two log writes, of 1 ms and 100 ms."""
     for name in ("log", "state"):
         (tmp_path / name).mkdir()
     node, raft = Node(), RaftCounters()
@@ -63,40 +62,39 @@ def shown(tmp_path):
         raft.on_write(1, 0, 5)
         raft.on_written(1 + 100_000_000, 0, took_ms * 1_000_000)
     node.server.on_frame(b"c", b"no request")
-    status, counts = told(node, raft)
+    status, counts = status_and_counters(node, raft)
     counts |= dict(measure(tmp_path, 1_766_000_000)) | {"behind_2": 7}
     _, text = exposition(status, counts, "")
     return text.decode()
 
 
-def test_every_metric_has_a_value(shown):
-    """So the names on both sides are the same: of the counts, and of what is made of them."""
-    found = {re.split(r"[{ ]", line)[0] for line in shown.splitlines() if not line.startswith("#")}
+def test_every_metric_has_a_value(exported):
+    """Catches a counter that was renamed on only one side."""
+    names = {
+        re.split(r"[{ ]", line)[0] for line in exported.splitlines() if not line.startswith("#")
+    }
 
-    assert found == NAMES
+    assert names == NAMES
 
 
-def test_a_histogram_counts_in_seconds(shown):
-    """Each bucket has all that took no longer than its end."""
+def test_histogram_buckets_are_cumulative_and_in_seconds(exported):
     pattern = re.compile(r'^kvorum_log_sync_seconds_bucket{le="(.*)"} (.*)$', re.MULTILINE)
-    buckets = dict(pattern.findall(shown))
+    buckets = dict(pattern.findall(exported))
 
     assert buckets.pop("+Inf") == "2.0"
     assert [sum(float(end) >= took_s for end in buckets) for took_s in (0.001, 0.1)] == [
         sum(float(count) >= number for count in buckets.values()) for number in (1, 2)
     ]
-    assert "\nkvorum_log_sync_seconds_sum 0.101\n" in shown
+    assert "\nkvorum_log_sync_seconds_sum 0.101\n" in exported
 
 
-def test_counts_with_a_label_are_told_apart(shown):
-    """By the end of their names in what the node tells."""
-    assert '\nkvorum_refused_total{reason="bad_request"} 1.0\n' in shown
-    assert '\nkvorum_raft_behind_entries{node="2"} 7.0\n' in shown
+def test_wildcard_counters_become_labels(exported):
+    assert '\nkvorum_refused_total{reason="bad_request"} 1.0\n' in exported
+    assert '\nkvorum_raft_behind_entries{node="2"} 7.0\n' in exported
 
 
-def test_a_node_that_waits_has_metrics():
-    """It has counted nothing yet, but a person wants to know that it waits."""
-    status, _ = told(Node(), RaftCounters())
+def test_a_bootstrapping_node_exports_its_status():
+    status, _ = status_and_counters(Node(), RaftCounters())
     _, text = exposition(status._replace(role="waiting", reason="no node2"), {}, "")
 
     assert b"\nkvorum_ready 0.0\n" in text
@@ -104,17 +102,15 @@ def test_a_node_that_waits_has_metrics():
 
 
 @needs_promtool
-def test_the_metrics_follow_the_conventions(shown):
-    """Base units, _total, and a sentence for each."""
-    promtool("check", "metrics", stdin=shown)
+def test_metrics_follow_prometheus_conventions(exported):
+    promtool("check", "metrics", stdin=exported)
 
 
-def test_the_page_lists_all_metrics():
-    """With their kinds, labels and sentences."""
+def test_the_documentation_lists_every_metric():
     rows = [
-        f"| `{found.name}` | {kind} | {found.label} | {found.help} |"
+        f"| `{definition.name}` | {kind} | {definition.label} | {definition.help} |"
         for kind, definitions in KINDS.items()
-        for found in definitions
+        for definition in definitions
     ]
 
     assert (
@@ -125,8 +121,7 @@ def test_the_page_lists_all_metrics():
     )
 
 
-def test_the_dashboard_and_the_alerts_use_metrics_that_exist():
-    """A panel without data looks like a cluster without load."""
+def test_the_dashboard_and_alerts_use_existing_metrics():
     panels = json.loads((DEPLOY / "grafana.json").read_text())["panels"]
     queries = [target["expr"] for panel in panels for target in panel["targets"]]
     queries.append((DEPLOY / "alerts.yaml").read_text())
@@ -137,7 +132,6 @@ def test_the_dashboard_and_the_alerts_use_metrics_that_exist():
 
 
 @needs_promtool
-def test_the_alerts_fire_when_they_should():
-    """Three clusters: a healthy one, one that has lost a node, and one that has lost all."""
+def test_alerts_fire_for_degraded_and_down_clusters_only():
     promtool("check", "config", str(DEPLOY / "prometheus.yaml"))
     promtool("test", "rules", str(ROOT / "tests/gateways/alerts.yaml"))

@@ -1,4 +1,4 @@
-"""The page of a real cluster in a real browser: what it shows, and what its buttons do."""
+"""The page of a real cluster in a real browser."""
 
 import json
 import re
@@ -13,7 +13,7 @@ from kvorum.cli.kvorum import main as launcher
 from tests.cli.kvorum.sandbox import free_base_port
 from tests.gateways.browser import CHROMIUM, chromium
 
-pytestmark = pytest.mark.skipif(CHROMIUM is None, reason="there is no Chromium here")
+pytestmark = pytest.mark.skipif(CHROMIUM is None, reason="Chromium is not installed")
 
 WAIT_MS = 20_000
 HOSTILE = "users/<img src=x onerror=document.title='stolen'>"
@@ -22,107 +22,107 @@ PHONE = {"width": 390, "height": 844}
 expect.set_options(timeout=WAIT_MS)
 
 
-class Watched:
-    """A cluster that the launcher runs, and its page in a browser."""
+class BrowserCluster:
+    """A supervised cluster and a browser that opens its pages."""
 
     def __init__(self, data: Path, browser: Browser) -> None:
         self.data, self.base_port = data, free_base_port()
         self.browser = browser
-        self.faults: list[str] = []
+        self.errors: list[str] = []
 
     def run(self, *arguments: str) -> None:
-        """A verb of the command kvorum, for this cluster."""
+        """Run a `kvorum` command on this cluster."""
         assert launcher.main([*arguments, "--data", str(self.data)]) == 0
 
     def clerk(self) -> Clerk:
-        """A client of the cluster."""
+        """Return a new client."""
         return Clerk([f"127.0.0.1:{self.base_port + number}" for number in (1, 2, 3)])
 
-    def open(self, node: str = "node1", **options: Any) -> Page:  # noqa: ANN401 - of new_page
-        """The page of a node; what its console calls an error fails the test."""
+    def open(self, node: str = "node1", **options: Any) -> Page:  # noqa: ANN401 - for new_page
+        """Open a node's page and collect its console errors."""
         page = self.browser.new_page(**options)
-        page.on("pageerror", lambda error: self.faults.append(str(error)))
+        page.on("pageerror", lambda error: self.errors.append(str(error)))
         page.on("console", self._on_console)
         page.goto(f"http://127.0.0.1:{self.base_port + 200 + int(node[4:])}/")
         return page
 
     def _on_console(self, message: ConsoleMessage) -> None:
         if message.type == "error":
-            self.faults.append(message.text)
+            self.errors.append(message.text)
 
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
-    """Three nodes with some keys; one cluster for all tests here, as a start takes seconds."""
+    """Three nodes with a few keys, shared because starting takes seconds."""
     with chromium() as browser:
-        watched = Watched(tmp_path_factory.mktemp("page") / "data", browser)
-        watched.run("up", "--detach", "--nodes", "3", "--base-port", str(watched.base_port))
+        cluster = BrowserCluster(tmp_path_factory.mktemp("page") / "data", browser)
+        cluster.run("up", "--detach", "--nodes", "3", "--base-port", str(cluster.base_port))
         try:
-            with watched.clerk() as clerk:
+            with cluster.clerk() as clerk:
                 clerk.put("users/1", '{"name": "Ada", "plan": "solo"}')
                 clerk.put("users/1", '{"name": "Ada", "plan": "team"}')
                 clerk.put(HOSTILE, "<b>bold</b>")
-            yield watched
+            yield cluster
         finally:
-            watched.run("down")
+            cluster.run("down")
 
 
 @pytest.fixture(autouse=True)
-def quiet_console(cluster):
-    """Whatever a test does, the page's scripts fail nowhere."""
+def no_script_errors(cluster):
+    """Fail any test during which the page logged an error."""
     yield
-    faults, cluster.faults = cluster.faults, []
-    assert faults == []
+    errors, cluster.errors = cluster.errors, []
+    assert errors == []
 
 
-def status_of(cluster, capsys):
-    """What the command kvorum says."""
+def cli_status(cluster, capsys):
     capsys.readouterr()
     cluster.run("status", "--json")
     return json.loads(capsys.readouterr().out)
 
 
-def row_of(page, node):
-    """The row of a node."""
+def node_row(page, node):
     return page.locator(f'.row[data-node="{node}"]')
 
 
-def test_the_page_shows_what_status_says(cluster, capsys):
-    """The leader, its term, and how far each log goes."""
+def test_the_page_matches_kvorum_status(cluster, capsys):
     page = cluster.open()
-    expect(page.locator("#sentence")).to_contain_text("All is well.")
-    status = status_of(cluster, capsys)
+    expect(page.locator("#status")).to_contain_text("Healthy.")
+    status = cli_status(cluster, capsys)
     leader = status["leader"]
-    expect(page.locator("#sentence")).to_contain_text(f"{leader} leads term {status['term']}")
+    expect(page.locator("#status")).to_contain_text(
+        f"{leader} is the leader in term {status['term']}"
+    )
     for node in status["nodes"]:
-        row = row_of(page, node["name"])
-        role = "leads" if node["name"] == leader else f"follows {leader}"
+        row = node_row(page, node["name"])
+        role = "leader, term" if node["name"] == leader else f"follower of {leader}"
         expect(row.locator(".role")).to_contain_text(role)
-        expect(row).to_contain_text(f"committed to {node['commit']}")
+        expect(row).to_contain_text(f"commit index {node['commit']}")
     page.close()
 
 
-def test_a_killed_leader_is_seen_and_can_be_started_again(cluster, capsys):
-    """A click kills it, the page says so within a second, another one leads; a click mends it."""
-    leader = status_of(cluster, capsys)["leader"]
+def test_the_leader_can_be_killed_and_restarted(cluster, capsys):
+    """The page shows the failure within a second."""
+    leader = cli_status(cluster, capsys)["leader"]
     page = cluster.open("node1" if leader != "node1" else "node2")
-    expect(page.locator("#sentence")).to_contain_text("All is well.")
-    row = row_of(page, leader)
+    expect(page.locator("#status")).to_contain_text("Healthy.")
+    row = node_row(page, leader)
     row.get_by_role("button", name=f"Kill {leader}").click()
-    expect(page.locator("#sentence")).to_contain_text(f"{leader} is down.", timeout=1000)
-    expect(page.locator("#sentence")).to_contain_text(re.compile(r"Writes go on: node\d leads"))
+    expect(page.locator("#status")).to_contain_text(f"{leader} is down.", timeout=1000)
+    expect(page.locator("#status")).to_contain_text(
+        re.compile(r"Writes are available; node\d is the leader")
+    )
     expect(page.locator(".events")).to_contain_text(f"{leader} was killed")
     row.get_by_role("button", name=f"Start {leader}").click()
-    expect(page.locator("#sentence")).to_contain_text("All is well.")
+    expect(page.locator("#status")).to_contain_text("Healthy.")
     page.close()
 
 
-def test_an_election_can_be_watched_step_by_step_with_the_keyboard(cluster):
-    """S, arrows and Esc; each step has its name in the paper."""
+def test_an_election_can_be_replayed_with_the_keyboard(cluster):
     page = cluster.open()
     expect(page.locator(".events .link").first).to_be_visible()
     page.keyboard.press("s")
-    expect(page.locator("#sentence")).to_contain_text("Slow motion.")
+    expect(page.locator("#status")).to_contain_text("Slow motion.")
     names = page.locator(".steps b")
     expect(names.filter(has_text="RequestVote").first).to_be_visible()
     page.keyboard.press("Space")
@@ -130,12 +130,12 @@ def test_an_election_can_be_watched_step_by_step_with_the_keyboard(cluster):
     page.keyboard.press("ArrowRight")
     expect(page.locator(".steps .now b")).not_to_have_text(before)
     page.keyboard.press("Escape")
-    expect(page.locator("#sentence")).to_contain_text("All is well.")
+    expect(page.locator("#status")).to_contain_text("Healthy.")
     page.close()
 
 
-def test_a_hostile_key_is_a_name_like_any_other(cluster):
-    """Keys and values are text on the page, never HTML; a change is seen as it happens."""
+def test_html_in_keys_and_values_is_shown_as_text(cluster):
+    """Also checks the diff and live updates."""
     page = cluster.open()
     page.keyboard.press("/")
     page.keyboard.type("users/")
@@ -153,15 +153,14 @@ def test_a_hostile_key_is_a_name_like_any_other(cluster):
 
 
 @pytest.mark.parametrize("scheme", ["light", "dark"])
-def test_a_phone_has_all_of_it_in_its_width(cluster, scheme):
-    """Nothing stands outside, buttons are large enough for a finger, colours follow the system."""
+def test_the_page_fits_a_phone_and_follows_its_colour_scheme(cluster, scheme):
     page = cluster.open(viewport=PHONE, color_scheme=scheme)
-    expect(page.locator("#sentence")).to_contain_text("All is well.")
+    expect(page.locator("#status")).to_contain_text("Healthy.")
     assert page.evaluate("document.documentElement.scrollWidth") == PHONE["width"]
     more = page.locator(".row .more").first
     assert more.bounding_box()["height"] >= 44
     more.click()
     expect(page.get_by_role("button", name="Kill node1")).to_be_visible()
-    ground = page.evaluate("getComputedStyle(document.documentElement).backgroundColor")
-    assert ground == {"light": "rgb(255, 255, 255)", "dark": "rgb(15, 18, 21)"}[scheme]
+    background = page.evaluate("getComputedStyle(document.documentElement).backgroundColor")
+    assert background == {"light": "rgb(255, 255, 255)", "dark": "rgb(15, 18, 21)"}[scheme]
     page.close()

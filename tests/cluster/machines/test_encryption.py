@@ -17,7 +17,7 @@ import pytest
 
 from kvorum.actors.net.keys import read_key
 from kvorum.cluster.testing import LAUNCHER
-from kvorum.gateways.web.guard import token_of
+from kvorum.gateways.web.security import page_token
 from tests import ROOT
 
 VALUE = "a value that nobody else may read"
@@ -212,7 +212,7 @@ def test_gateways_serve_what_encrypted_nodes_have(tmp_path, machines):
         cluster.find(f"{etcd}/kv/range", '"Yg=="', '{"key": "YQ=="}')
         cluster.find(f"{etcd}/maintenance/status", "dbSize", "{}")
 
-        token = token_of(read_key(cluster.data).secret, "node3")
+        token = page_token(read_key(cluster.data).secret, "node3")
         page = f"http://{SERVERS}:7303/api"
         cluster.find(f"{page}/keys?token={token}", b64encode(b"a").decode())
         cluster.find(f"{page}/live?token={token}", '"role":"leader"')

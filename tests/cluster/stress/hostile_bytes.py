@@ -72,7 +72,7 @@ PATHS = (
         "/api/nodes//x",
     ),
     *("/version", "/v3/kv/range", "/v3/kv/put", "/v3/kv/txn", "/v3/watch", "/v3/lease/grant"),
-    *("/api/replay?around=x", "/api/keys?limit=-1", "/api/key?key=%%%", "/\\..\\member"),
+    *("/api/replay?event=x", "/api/keys?limit=-1", "/api/key?key=%%%", "/\\..\\member"),
 )
 
 

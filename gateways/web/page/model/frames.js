@@ -16,7 +16,7 @@ const NODE_DEFAULTS = {
 
 /** Fill in missing fields. During an upgrade, a node of another version may omit some. */
 export function normalizeFrame(frame) {
-  const cluster = { controls: false, keys: null, ...frame.cluster };
+  const cluster = { controls: false, ...frame.cluster };
   const nodes = frame.nodes.map((node) => ({
     ...NODE_DEFAULTS,
     ...node,

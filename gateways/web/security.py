@@ -1,7 +1,7 @@
-"""Only the page that this node has served may read keys and press buttons.
+"""Protects the page's API against CSRF and DNS rebinding.
 
-Any website can send requests to a port of its visitor's machine. It cannot read the answer of `/`,
-so it does not know the token. After DNS rebinding it could, but then the Host is another one.
+Any website can send requests to a port on its visitor's machine, but it cannot read the response to
+`/`, which contains the token. With DNS rebinding it could, but its Host header would be wrong.
 """
 
 import hmac
@@ -23,31 +23,31 @@ SECURITY_HEADERS = (
     ("Cross-Origin-Resource-Policy", "same-origin"),
     ("Cache-Control", "no-store"),
 )
-"""The headers of every answer."""
+"""Added to every response."""
 
 
-def token_of(secret: bytes, node: str) -> str:
-    """The token of a node's page: a page that is open survives a restart of its node."""
+def page_token(secret: bytes, node: str) -> str:
+    """Derive the page's CSRF token. It is stable, so an open page survives a node restart."""
     return hmac.new(secret, b"web page of " + node.encode(), sha256).hexdigest()
 
 
-def hosts_of(host: str, port: int) -> frozenset[str]:
-    """The values of the header Host that this port accepts."""
+def allowed_hosts(host: str, port: int) -> frozenset[str]:
+    """Return the Host header values that a gateway on this address accepts."""
     names = {host, "localhost", "127.0.0.1"}
     return frozenset(f"{name}:{port}" for name in names) | (names if port == 80 else frozenset())
 
 
-def fault_of(request: HttpRequest, hosts: Collection[str]) -> str:
-    """Why this request may have come from another website; empty if it has not."""
+def check_origin(request: HttpRequest, hosts: Collection[str]) -> str:
+    """Return why the request may come from another website, or an empty string if it cannot."""
     host = request.headers.get("host", "").lower()
     if host not in hosts:
-        return f"this port is not called {host}"
+        return f"unexpected Host header: {host}"
     if request.headers.get("origin", f"http://{host}").lower() != f"http://{host}":
-        return "another website has sent this"
+        return "cross-origin requests are not allowed"
     return ""
 
 
 def has_token(request: HttpRequest, token: str) -> bool:
-    """Whether the request has the page's token."""
+    """Return whether the request carries `token` in its header or its query string."""
     sent = request.headers.get("x-kvorum-token") or request.query.get("token", "")
     return hmac.compare_digest(sent.encode(), token.encode())

@@ -1,0 +1,55 @@
+"""Decodes the Raft trace in a `RaftView`, which `admin.raft_view()` returns."""
+
+from typing import NamedTuple
+
+from ..messages import peer
+from ..messages.client import RECEIVED, ROLE_CHANGED, ROLES, SENT, TraceRow
+from ..messages.codec import TAGS
+from ..messages.hello import node_of
+
+__all__ = ["RECEIVED", "ROLES", "ROLE_CHANGED", "RPCS", "SENT", "Rpc", "TraceRow", "node_of"]
+
+_BOOLEAN_FIELDS = {"voteGranted", "success", "done"}
+
+
+class Rpc(NamedTuple):
+    """A type of traced message, named as in the Raft paper."""
+
+    name: str
+    fields: tuple[str, ...]  # those after the term
+    is_reply: bool = False
+
+    @property
+    def is_vote(self) -> bool:
+        """Whether this is a request for a vote or a pre-vote, or the reply to one."""
+        return self.name in ("RequestVote", "PreVote")
+
+    def decode(self, values: TraceRow) -> dict[str, int]:
+        """Return a message's fields by name, given their values starting with the term."""
+        return {
+            name: bool(value) if name in _BOOLEAN_FIELDS else value
+            for name, value in zip(("term", *self.fields), values, strict=False)
+        }
+
+
+RPCS = {
+    TAGS[peer.RequestVote]: Rpc("RequestVote", ("lastLogIndex", "lastLogTerm")),
+    TAGS[peer.RequestVoteReply]: Rpc("RequestVote", ("voteGranted",), is_reply=True),
+    TAGS[peer.PreVote]: Rpc("PreVote", ("lastLogIndex", "lastLogTerm")),
+    TAGS[peer.PreVoteReply]: Rpc("PreVote", ("voteGranted",), is_reply=True),
+    TAGS[peer.AppendEntries]: Rpc(
+        "AppendEntries", ("prevLogIndex", "prevLogTerm", "leaderCommit", "entries")
+    ),
+    TAGS[peer.AppendEntriesReply]: Rpc("AppendEntries", ("success", "matchIndex"), is_reply=True),
+    TAGS[peer.Heartbeat]: Rpc("Heartbeat", ("leaderCommit",)),
+    TAGS[peer.HeartbeatReply]: Rpc("Heartbeat", (), is_reply=True),
+    TAGS[peer.InstallSnapshot]: Rpc(
+        "InstallSnapshot",
+        ("lastIncludedIndex", "lastIncludedTerm", "servers", "offset", "data", "done"),
+    ),
+    TAGS[peer.InstallSnapshotReply]: Rpc(
+        "InstallSnapshot", ("lastIncludedIndex", "nextOffset"), is_reply=True
+    ),
+    TAGS[peer.TimeoutNow]: Rpc("TimeoutNow", ()),
+}
+"""The traced message types, by the tag in a trace row."""

@@ -1,0 +1,350 @@
+"""Combines the responses of all nodes into the frames and replays that the page displays.
+
+Arguments such as `now` are microseconds on the gateway's monotonic clock. Times sent to the page
+are Unix times in milliseconds.
+"""
+
+from collections import deque
+from collections.abc import Collection
+from dataclasses import dataclass, field
+from typing import Any
+
+from ....client import ListedMember, RaftView, Status
+from ....client.trace import RECEIVED, ROLE_CHANGED, ROLES, RPCS, TraceRow, node_of
+from ....config import Config, NodeAddress, member_address
+from ..settings import Report
+from .events import ClusterEvents
+from .history import NO_RATES, LagTracker, Rates, rates_between
+from .messages import Message, MessageMatcher
+
+UNREACHABLE_US = 500_000
+"""A node that has not responded for this long is shown as unreachable."""
+
+VOTES_MAX, MESSAGES_MAX, ROLE_CHANGES_MAX = 4_000, 10_000, 2_000
+"""Replay buffer sizes. Votes have their own buffer, so that other traffic cannot evict them."""
+
+LATE_US = 2_000_000
+"""Messages reported later than this are kept for replays but not shown live."""
+
+SAMPLES_PER_S = 16
+"""The target rate of traced appends and read rounds."""
+
+RECENT_START_MS = 600_000
+"""Node starts older than this are not reported to a new viewer."""
+
+DRIFT_US = 10
+"""The assumed maximum drift between two clocks from one response to the next."""
+
+REPLAY_BEFORE_MS, REPLAY_AFTER_MS = 2_000, 1_000
+"""The window that a replay covers around an event."""
+
+REPLAY_LATEST_MS = 5_000
+"""The window that a replay covers if no event is given."""
+
+LEADER = "leader"
+
+NODE_STATES = {
+    "stopped": "stopped",
+    "stopping": "stopped",
+    "killed": "killed",
+    "waiting": "killed",
+    "refused": "stopped",
+    "paused": "paused",
+    "partitioned": "partitioned",
+}
+"""The displayed state for each process state that the supervisor reports, other than running."""
+
+
+@dataclass(slots=True)
+class _NodeState:
+    """The latest information about one node."""
+
+    status: Status | None = None
+    raft: dict[str, int] = field(default_factory=dict)
+    terms: tuple[TraceRow, ...] = ()
+    snapshots: tuple[TraceRow, ...] = ()
+    seen_at: int | None = None
+    trace_cursor: int = 0  # time of the last trace row, on the node's clock
+    clock_offset: int | None = None  # converts the node's clock to the gateway's
+    clock_error: int = 0
+    counters: dict[str, int] = field(default_factory=dict)
+    counters_at: int = 0
+    rates: Rates = NO_RATES
+    process: Report | None = None  # the supervisor's report
+    votes: dict[int, set[int]] = field(default_factory=dict)  # who voted for it, by term
+
+    @property
+    def role(self) -> str | None:
+        if self.raft:
+            return ROLES[self.raft["role"]]
+        return self.status.role if self.status else None
+
+    @property
+    def reason(self) -> str:
+        """Why the node is not running or not participating, or an empty string."""
+        if self.process and self.process["state"] in ("waiting", "refused"):
+            return str(self.process["reason"])
+        return self.status.reason if self.status else ""
+
+    def estimate_offset(self, node_clock: int, requested_at: int, now: int) -> int:
+        """Update and return the clock offset.
+
+        The node read its clock between request and response, so the fastest round trip gives the
+        best estimate. An offset within the error is taken as zero, which is exact on one machine.
+        """
+        offset, error = (requested_at + now) // 2 - node_clock, (now - requested_at) // 2 + 1
+        self.clock_error += DRIFT_US
+        if self.clock_offset is None or error < self.clock_error:
+            self.clock_offset, self.clock_error = (0 if abs(offset) <= error else offset), error
+        return self.clock_offset
+
+
+class ClusterModel:
+    """The state of the cluster as the page shows it.
+
+    Args:
+        config: The cluster's configuration.
+        node: The node that serves the page.
+        epoch_ms: The Unix time at which the gateway's clock was zero.
+    """
+
+    def __init__(self, config: Config, node: NodeAddress, epoch_ms: float) -> None:
+        self.nodes = list(config.nodes)
+        self.names = {other.node_id: other.name for other in config.nodes}
+        self.events = ClusterEvents()
+        self.sample_every = 1  # nodes trace one in this many entries or read rounds
+        self._config = config
+        self._serving_node = node
+        self._epoch_ms = epoch_ms
+        self._states = {other.name: _NodeState() for other in config.nodes}
+        self._member_kinds: dict[int, str] = {}
+        self._matcher = MessageMatcher()
+        self._votes: deque[Message] = deque(maxlen=VOTES_MAX)
+        self._other_messages: deque[Message] = deque(maxlen=MESSAGES_MAX)
+        self._role_changes: deque[dict[str, Any]] = deque(maxlen=ROLE_CHANGES_MAX)
+        self._lag = LagTracker()
+        self._last_progress = (0, 0)  # when `sample_every` was chosen, and the progress then
+        self._resumed_at = 0
+
+    def resume(self, now: int) -> None:
+        """Note that polling has resumed. Nodes get time to respond before they count as down."""
+        self._resumed_at = now
+
+    def on_raft_view(self, name: str, view: RaftView, requested_at: int, now: int) -> None:
+        """Record a node's Raft state and trace."""
+        state = self._states[name]
+        offset = state.estimate_offset(view.clock_us, requested_at, now)
+        state.raft, state.seen_at = dict(view.state), now
+        state.terms, state.snapshots = view.terms, view.snapshots
+        self._check_snapshot(name, self.unix_ms(now))
+        node_id = next(node.node_id for node in self.nodes if node.name == name)
+        for row in view.trace:
+            if row[1] == ROLE_CHANGED:
+                self._on_role_change(name, row, offset)
+                continue
+            _, direction, peer, tag, _, term, *_ = row
+            rpc = RPCS[tag]
+            if direction == RECEIVED and rpc.name == "RequestVote" and rpc.is_reply and row[-1]:
+                state.votes.setdefault(term, set()).add(node_of(peer))
+            self._matcher.add(node_id, row, now, offset)
+        if view.trace:
+            state.trace_cursor = max(state.trace_cursor, view.trace[-1][0])
+        if state.role == LEADER:
+            self._lag.on_commit(now, state.raft["commit"])
+            self._adjust_sampling(now, state.raft["last"] + state.raft["rounds"])
+
+    def on_bootstrapping(self, name: str, now: int) -> None:
+        """Record that a node responded but has no Raft state yet."""
+        self._states[name].seen_at = now
+
+    def on_status(self, name: str, status: Status, now: int) -> None:
+        """Record a node's status, which is available even during bootstrap."""
+        state = self._states[name]
+        state.status, state.seen_at = status, now
+
+    def on_counters(self, name: str, counters: dict[str, int], now: int) -> None:
+        """Record a node's counters and update its rates."""
+        state, at = self._states[name], self.unix_ms(now)
+        state.rates = rates_between(state.counters, counters, (now - state.counters_at) / 1e6)
+        started_s = counters.get("started_s", 0)
+        # A start after polling resumed is reported as a change of state instead.
+        is_unreported = at - RECENT_START_MS < started_s * 1000 < self.unix_ms(self._resumed_at)
+        if started_s != state.counters.get("started_s") and is_unreported:
+            self.events.on_started(started_s * 1000, name)
+        state.counters, state.counters_at = counters, now
+        is_full = counters.get("disk_full", 0)
+        text = f"{name}'s disk is full" if is_full else f"{name}'s disk has free space again"
+        self.events.on_condition(at, name, "disk", is_full, text)
+
+    def on_members(
+        self, name: str, members: Collection[ListedMember], now: int
+    ) -> list[NodeAddress]:
+        """Record a node's member list, and return the new nodes that must be polled too.
+
+        Once a list is known, only the leader's is accepted.
+        """
+        if self._member_kinds and self.role(name) != LEADER:
+            return []
+        previous = self._member_kinds
+        self._member_kinds = {member.node: member.kind for member in members}
+        added = []
+        for member in members:
+            if member.node not in self.names and (address := member_address(member)):
+                added.append(address)
+                self.names[member.node] = address.name
+                self._states[address.name] = _NodeState()
+            if previous and member.node in self.names and previous.get(member.node) != member.kind:
+                self.events.on_member(self.unix_ms(now), self.names[member.node], member.kind)
+        self.nodes += added
+        return added
+
+    def on_report(self, processes: Report) -> None:
+        """Record the supervisor's report on the local node processes, keyed by node name."""
+        for name, state in self._states.items():
+            state.process = processes.get(name)
+
+    def unix_ms(self, at: int) -> float:
+        """Convert a time on the gateway's clock to Unix milliseconds."""
+        return round(at / 1000 + self._epoch_ms, 3)
+
+    def role(self, name: str) -> str | None:
+        """Return a node's Raft role, or None if it is unknown."""
+        return self._states[name].role
+
+    def trace_cursor(self, name: str) -> int:
+        """Return the `after` argument for the next `raft_view` request to a node."""
+        return self._states[name].trace_cursor
+
+    def next_frame(self, now: int) -> dict[str, Any]:
+        """Return a frame, without its events, holding the messages since the previous frame."""
+        messages = self._matcher.take(now)
+        for message in messages:
+            (self._votes if message.is_vote else self._other_messages).append(message)
+        committed = max(state.raft.get("commit", 0) for state in self._states.values())
+        for name, state in self._states.items():
+            behind = max(0, committed - state.raft.get("applied", 0))
+            self.events.on_state(self.unix_ms(now), name, self._liveness(name, now), behind)
+        shown = (node for node in self.nodes if not self._has_left(node, now))
+        return {
+            "now": self.unix_ms(now),
+            "node": self._serving_node.name,
+            "nodes": [self._node_json(node, now) for node in shown],
+            "messages": [
+                message.to_json(self.names, self._epoch_ms)
+                for message in messages
+                if message.sent_at > now - LATE_US
+            ],
+        }
+
+    def replay(self, event_id: int | None, now: int) -> dict[str, Any] | None:
+        """Return the messages and role changes around an event, or in the last few seconds.
+
+        Returns None if the event is no longer kept.
+        """
+        if event_id is None:
+            start, end = self.unix_ms(now) - REPLAY_LATEST_MS, self.unix_ms(now)
+        elif event := self.events.get(event_id):
+            start, end = event.at - REPLAY_BEFORE_MS, event.at + REPLAY_AFTER_MS
+        else:
+            return None
+        # A new leader may report its votes before the voters do.
+        unmatched_votes = [message for message in self._matcher.unmatched() if message.is_vote]
+        messages = [
+            message.to_json(self.names, self._epoch_ms)
+            for message in (*self._votes, *unmatched_votes, *self._other_messages)
+            if start <= self.unix_ms(message.sent_at) <= end
+        ]
+        changes = [change for change in self._role_changes if start <= change["at"] <= end]
+        return {
+            "messages": sorted(messages, key=lambda message: (message["at"], message["reply"])),
+            "states": sorted(changes, key=lambda change: float(change["at"])),
+        }
+
+    def _liveness(self, name: str, now: int) -> str:
+        """Return "up", or the reason why a node does not respond."""
+        state = self._states[name]
+        if state.process and state.process["state"] in NODE_STATES:
+            return NODE_STATES[state.process["state"]]
+        if state.seen_at is not None and now - state.seen_at < UNREACHABLE_US:
+            return "up"
+        has_restarted = state.process and state.status and state.process["pid"] != state.status.pid
+        is_starting = has_restarted or now - self._resumed_at < UNREACHABLE_US
+        return "starting" if is_starting else "unreachable"
+
+    def _has_left(self, node: NodeAddress, now: int) -> bool:
+        is_removed = self._member_kinds.get(node.node_id) == "removed"
+        return is_removed and self._liveness(node.name, now) != "up"
+
+    def _node_json(self, node: NodeAddress, now: int) -> dict[str, Any]:
+        """Return an element of a frame's `nodes`. docs/web.md describes the fields."""
+        state = self._states[node.name]
+        status, raft, counters = state.status, state.raft, state.counters
+        lag_us = self._lag.lag(state.seen_at or now, raft["applied"]) if raft else None
+        indexes = {name: raft.get(name) for name in ("first", "last", "commit", "applied")}
+        writes, reads, write_ms = state.rates
+        is_leader = state.role == LEADER  # every node applies each write, so count it only once
+        return {
+            "name": node.name,
+            "address": node.client,
+            "web": self._config.page_address(node),
+            "member": self._member_kinds.get(node.node_id, "unknown"),
+            "state": self._liveness(node.name, now),
+            "last_seen_ms": None if state.seen_at is None else (now - state.seen_at) // 1000,
+            "pid": state.process["pid"] if state.process else status.pid if status else None,
+            "reason": state.reason,
+            "role": state.role,
+            "term": raft.get("term"),
+            "leader": self.names.get(node_of(raft.get("leader", 0))),
+            "voted_for": self.names.get(node_of(raft.get("voted_for", 0))),
+            "timeout": raft["timeout_permille"] / 1000 if raft else None,
+            "log": {**indexes, "terms": state.terms} if raft else None,
+            "snapshot": self._snapshot_json(state),
+            "writes_per_s": writes if is_leader or writes is None else 0,
+            "reads_per_s": reads,
+            "write_ms": write_ms if is_leader else None,
+            "lag_ms": None if lag_us is None else lag_us // 1000,
+            "memory": counters.get("memory_bytes"),
+            "disk": counters.get("disk_bytes"),
+            "disk_free": counters.get("disk_free_bytes"),
+            "disk_full": bool(counters.get("disk_full")),
+            "sessions": counters.get("sessions"),
+            "leases": counters.get("leases"),
+            "watches": counters.get("watches"),
+        }
+
+    def _snapshot_json(self, state: _NodeState) -> dict[str, Any] | None:
+        if not state.snapshots:
+            return None
+        peer, sent, total = state.snapshots[0]
+        return {"to": self.names.get(node_of(peer)), "sent": sent, "total": total or None}
+
+    def _check_snapshot(self, name: str, at: float) -> None:
+        target = (self._snapshot_json(self._states[name]) or {}).get("to")
+        text = f"{target} is receiving a snapshot; {name} has compacted the entries it needs"
+        self.events.on_condition(at, name, "snapshot", target, text if target else "")
+
+    def _on_role_change(self, name: str, row: TraceRow, offset: int) -> None:
+        node_time, _, role, term, _, voted_for, commit, last = row
+        at, votes = self.unix_ms(node_time + offset), self._states[name].votes
+        voters = {self.names.get(voter, "") for voter in votes.get(term, ())}
+        votes.clear()
+        self.events.on_role(at, name, is_leader=ROLES[role] == LEADER, term=term, voters=voters)
+        self._role_changes.append(
+            {
+                "at": at,
+                "node": name,
+                "role": ROLES[role],
+                "term": term,
+                "voted_for": self.names.get(node_of(voted_for)),
+                "commit": commit,
+                "last": last,
+            }
+        )
+
+    def _adjust_sampling(self, now: int, progress: int) -> None:
+        """Use a power of two, so that the pages of different nodes usually choose the same rate."""
+        since, previous = self._last_progress
+        if now - since >= 1_000_000:
+            per_s = max(0, progress - previous) * 1_000_000 // (now - since) if since else 0
+            self.sample_every = 1 << (per_s // SAMPLES_PER_S).bit_length()
+            self._last_progress = now, progress

@@ -1,0 +1,109 @@
+"""The page's event list: elections, failures, recoveries and membership changes."""
+
+from collections import deque
+from collections.abc import Collection
+from typing import Any, NamedTuple
+
+EVENTS_MAX = 200
+
+FAILURE_TEXTS = {
+    "unreachable": "{} is unreachable",
+    "stopped": "{} was stopped",
+    "killed": "{} was killed",
+    "paused": "{} was paused",
+    "partitioned": "{} was partitioned",
+}
+"""The text for a node that enters each state. The state is also the event's kind."""
+
+RECOVERY_TEXTS = {"paused": "{} was resumed", "partitioned": "{} reconnected"}
+"""The text for a node that is up again, by its previous state. The default is "is back up"."""
+
+MEMBER_TEXTS = {
+    "voter": "{} became a voter",
+    "joining": "{} is joining; it becomes a voter once it has caught up",
+    "learner": "{} became a learner",
+    "removed": "{} was removed",
+}
+
+
+class ClusterEvent(NamedTuple):
+    """An entry in the event list."""
+
+    id: int
+    at: float  # Unix time in milliseconds
+    node: str
+    kind: str
+    text: str  # a headline, optionally followed by a semicolon and details
+    replay: bool  # whether slow motion can replay it
+
+
+class ClusterEvents:
+    """Derives events from changes in the nodes' states, and keeps the most recent ones."""
+
+    def __init__(self) -> None:
+        self.last_id = 0
+        self._recent: deque[ClusterEvent] = deque(maxlen=EVENTS_MAX)
+        self._states: dict[str, str] = {}
+        self._conditions: dict[tuple[str, str], Any] = {}
+        self._leader_terms: dict[str, int] = {}
+
+    def after(self, event_id: int) -> list[ClusterEvent]:
+        """Return the events with a higher ID, oldest first."""
+        return [event for event in self._recent if event.id > event_id]
+
+    def get(self, event_id: int) -> ClusterEvent | None:
+        """Return the event with this ID, or None if it is no longer kept."""
+        return next((event for event in self._recent if event.id == event_id), None)
+
+    def on_role(
+        self, at: float, node: str, *, is_leader: bool, term: int, voters: Collection[str]
+    ) -> None:
+        """Record a change of a node's role or term. `voters` are the nodes that voted for it."""
+        led_term = self._leader_terms.pop(node, None)
+        if is_leader:
+            self._leader_terms[node] = term
+            details = f"votes from {', '.join(sorted({*voters, node}))}" if voters else ""
+            headline = f"{node} became leader in term {term}"
+            self._add(at, node, "leader", headline, details, replay=True)
+        elif led_term is not None:
+            details = f"term {term} has started" if term > led_term else "it lost its quorum"
+            self._add(at, node, "follower", f"{node} stepped down", details)
+
+    def on_started(self, at: float, node: str) -> None:
+        """Record that a node started while the page had no viewers."""
+        self._add(at, node, "started", f"{node} was started")
+
+    def on_state(self, at: float, node: str, state: str, behind: int) -> None:
+        """Record a node's current state. `behind` counts committed entries it has not applied."""
+        previous = self._states.get(node, state)
+        if state == "starting":
+            return  # reported when the node is up
+        self._states[node] = state
+        if state == previous:
+            return
+        if state != "up":
+            if state in ("unreachable", "stopped", "killed"):
+                self._leader_terms.pop(node, None)  # restarting as a follower is not a step-down
+            self._add(at, node, state, FAILURE_TEXTS[state].format(node))
+        else:
+            headline = RECOVERY_TEXTS.get(previous, "{} is back up").format(node)
+            details = f"{behind:,} {'entry' if behind == 1 else 'entries'} behind" if behind else ""
+            self._add(at, node, "recovered", headline, details)
+
+    def on_member(self, at: float, node: str, kind: str) -> None:
+        """Record that a node is now a voter, joining, a learner or removed."""
+        self._add(at, node, "member", MEMBER_TEXTS[kind].format(node))
+
+    def on_condition(self, at: float, node: str, kind: str, value: object, text: str) -> None:
+        """Add an event if `value` changed for this node and kind, unless `text` is empty."""
+        previous = self._conditions.get((node, kind), value)
+        self._conditions[node, kind] = value
+        if value != previous and text:
+            self._add(at, node, kind, text)
+
+    def _add(
+        self, at: float, node: str, kind: str, text: str, details: str = "", *, replay: bool = False
+    ) -> None:
+        self.last_id += 1
+        text = f"{text}; {details}" if details else text
+        self._recent.append(ClusterEvent(self.last_id, at, node, kind, text, replay))

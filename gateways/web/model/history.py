@@ -1,0 +1,139 @@
+"""Rates and replication lag for the page's graphs, both live and for the last ten minutes."""
+
+from bisect import bisect_right
+from collections import defaultdict, deque
+from collections.abc import Mapping, Sequence
+from itertools import pairwise
+from operator import itemgetter
+from typing import Any, NamedTuple
+
+from ....client.trace import TraceRow
+
+SAMPLE_INTERVAL_MS = 1000
+
+COMMITS_MAX = 600
+"""Commit index samples kept. At ten per second, this caps the reported lag at one minute."""
+
+
+class Rates(NamedTuple):
+    """A node's throughput and write latency. None means unknown."""
+
+    writes_per_s: float | None = None
+    reads_per_s: float | None = None
+    write_ms: float | None = None  # only the leader measures this
+
+
+NO_RATES = Rates()
+
+
+def rates_between(before: dict[str, int], after: dict[str, int], seconds: float) -> Rates:
+    """Return the rates between two readings of a node's counters, unless it restarted."""
+
+    def delta(name: str) -> int:
+        return after.get(name, 0) - before.get(name, 0)
+
+    if not before or delta("operations") < 0 or delta("kvserver_turns") < 0:
+        return NO_RATES
+    batches = delta("batch_answers")
+    write_ms = delta("batch_answers_ns") / batches / 1e6 if batches > 0 else None
+    return Rates(delta("operations") / seconds, delta("reads") / seconds, write_ms)
+
+
+class LagTracker:
+    """Converts a node's applied index into the time by which it trails the leader."""
+
+    def __init__(self) -> None:
+        self._commits: deque[tuple[int, int]] = deque(maxlen=COMMITS_MAX)
+
+    def on_commit(self, now: int, index: int) -> None:
+        """Record the leader's current commit index."""
+        if not self._commits or index > self._commits[-1][1]:
+            self._commits.append((now, index))
+
+    def lag(self, now: int, applied: int) -> int:
+        """Return how long ago the first entry after `applied` was committed, in `now`'s unit."""
+        missed = bisect_right(self._commits, applied, key=itemgetter(1))
+        return max(0, now - self._commits[missed][0]) if missed < len(self._commits) else 0
+
+
+class Sample(NamedTuple):
+    """A row from `admin.samples()`. The counters start at 0 when the node starts."""
+
+    ago_ms: int
+    term: int
+    leader: int
+    applied: int
+    writes: int
+    reads: int
+    batches: int  # completed write batches
+    batches_ns: int  # their total latency
+    memory: int
+    disk: int
+
+
+class _NodeMetrics(NamedTuple):
+    name: str
+    sample: Sample
+    writes_per_s: float
+    reads_per_s: float
+    write_ms: float | None
+    lag_ms: int
+
+
+def history(
+    samples: Mapping[str, Sequence[TraceRow]], names: Mapping[int, str], now_ms: float
+) -> list[dict[str, Any]]:
+    """Merge the nodes' samples into one row per second, oldest first.
+
+    Args:
+        samples: Each node's samples, by node name.
+        names: Node names by node ID.
+        now_ms: The Unix time at which the samples were read.
+    """
+    intervals = sorted(
+        (-row[0], name, Sample(*previous), Sample(*row))
+        for name, rows in samples.items()
+        for previous, row in pairwise(rows)
+    )
+    tracker, newest = LagTracker(), intervals[-1][0] if intervals else 0
+    by_second: dict[int, list[_NodeMetrics]] = defaultdict(list)
+    for at, name, before, after in intervals:
+        tracker.on_commit(at, after.applied)
+        metrics = _node_metrics(name, before, after, tracker.lag(at, after.applied))
+        by_second[round((at - newest) / SAMPLE_INTERVAL_MS)].append(metrics)
+    return [
+        _cluster_row(now_ms + newest + second * SAMPLE_INTERVAL_MS, nodes, names)
+        for second, nodes in by_second.items()
+    ]
+
+
+def _node_metrics(name: str, before: Sample, after: Sample, lag_ms: int) -> _NodeMetrics:
+    seconds = (before.ago_ms - after.ago_ms) / 1000
+    batches = after.batches - before.batches
+    write_ms = (after.batches_ns - before.batches_ns) / batches / 1e6 if batches else None
+    writes = max(0, after.writes - before.writes)  # installing a snapshot can lower the counter
+    reads = after.reads - before.reads
+    return _NodeMetrics(name, after, writes / seconds, reads / seconds, write_ms, lag_ms)
+
+
+def _cluster_row(at: float, nodes: list[_NodeMetrics], names: Mapping[int, str]) -> dict[str, Any]:
+    latest = max(nodes, key=lambda node: (node.sample.term, node.sample.leader))
+    leader = names.get(latest.sample.leader)
+    # Every node applies every write, so a follower can stand in for a dead leader.
+    source = max(nodes, key=lambda node: (node.name == leader, node.sample.applied))
+    return {
+        "at": at,
+        "term": latest.sample.term,
+        "leader": leader,
+        "writes_per_s": source.writes_per_s if leader else None,
+        "reads_per_s": sum(node.reads_per_s for node in nodes) if leader else None,
+        "write_ms": source.write_ms if source.name == leader else None,
+        "nodes": {
+            node.name: {
+                "lag_ms": node.lag_ms,
+                "memory": node.sample.memory,
+                "disk": node.sample.disk,
+            }
+            for node in nodes
+        },
+    }
