@@ -63,7 +63,7 @@ class ClusterEvents:
         if is_leader:
             self._leader_terms[node] = term
             details = f"votes from {', '.join(sorted({*voters, node}))}" if voters else ""
-            headline = f"{node} became leader in term {term}"
+            headline = f"{node} elected in term {term}"
             self._add(at, node, "leader", headline, details, replay=True)
         elif led_term is not None:
             details = f"term {term} has started" if term > led_term else "it lost its quorum"

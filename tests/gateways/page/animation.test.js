@@ -144,3 +144,12 @@ test("a replayed election lists its steps in causal order", () => {
     ],
   );
 });
+
+test("a replay omits campaigns that start after the election was won", () => {
+  const late = message("PreVote", "node1", "node3", 1500, { lost: true });
+  const steps = buildSteps([...election(1000), late], { id: 1 }, 3);
+  assert.deepEqual(
+    steps.slice(-2).map((step) => step.kind),
+    ["vote", "leader"],
+  );
+});

@@ -10,7 +10,7 @@ const CASES = [
     "all nodes are up",
     0,
     [leader("node1"), node("node2"), node("node3")],
-    "healthy|Healthy. node1 is the leader in term 5; 3 of 3 nodes are up. Tolerates 1 failure.|",
+    "healthy|Healthy. node1 is the leader in term 5; 3 of 3 nodes are up.|Tolerates 1 failure.",
   ],
   [
     "a single node",
@@ -22,7 +22,7 @@ const CASES = [
     "one of three is down",
     0,
     [leader("node1"), node("node2", { state: "killed" }), node("node3")],
-    "degraded|node2 is down. Writes are available; node1 is the leader in term 5.|Cannot tolerate another failure.",
+    "degraded|node2 is down. Writes are available; node1 is the leader.|Cannot tolerate another failure.",
   ],
   [
     "one of five is partitioned and another is catching up",
@@ -34,20 +34,20 @@ const CASES = [
       node("node4"),
       node("node5", { snapshot: { to: "node5", sent: 1, total: 2 } }),
     ],
-    "degraded|node2 is partitioned. Writes are available; node1 is the leader in term 5.|" +
+    "degraded|node2 is partitioned. Writes are available; node1 is the leader.|" +
       "Cannot tolerate another failure until node5 catches up.",
   ],
   [
     "an election just began",
     300,
     [node("node1", { state: "killed" }), node("node2"), node("node3")],
-    "degraded|node1 is down. Writes are blocked until node2 and node3 elect a leader.|",
+    "degraded|node1 is down. Writes are blocked until a leader is elected.|",
   ],
   [
     "an election takes too long",
     3000,
     [node("node1"), node("node2"), node("node3")],
-    "down|No leader. Writes are blocked until node1, node2 and node3 elect a leader.|",
+    "down|No leader. Writes are blocked until a leader is elected.|",
   ],
   [
     "no majority",
@@ -65,7 +65,7 @@ const CASES = [
     "a learner does not count towards the quorum",
     0,
     [leader("node1"), node("node2"), node("node3"), node("node4", { member: "learner" })],
-    "healthy|Healthy. node1 is the leader in term 5; 3 of 3 nodes are up. Tolerates 1 failure.|",
+    "healthy|Healthy. node1 is the leader in term 5; 3 of 3 nodes are up.|Tolerates 1 failure.",
   ],
 ];
 

@@ -88,7 +88,7 @@ def test_an_election_is_reported_with_its_votes_and_can_be_replayed(model):
     )
 
     (event,) = model.events.after(0)
-    assert event.text == "node2 became leader in term 2; votes from node2, node3"
+    assert event.text == "node2 elected in term 2; votes from node2, node3"
     assert event.at == pytest.approx(5000, abs=2)
     (message,) = model.next_frame(now)["messages"]
     assert (message["from"], message["to"], message["rpc"]) == ("node2", "node3", "RequestVote")
@@ -150,7 +150,7 @@ def test_a_restarted_leader_is_not_reported_as_stepping_down(model):
     model.on_raft_view("node2", view(trace=follows, clock=SECOND), SECOND, SECOND)
 
     assert event_texts(model) == [
-        "node2 became leader in term 1",
+        "node2 elected in term 1",
         "node2 was killed",
         "node2 is back up",
     ]

@@ -25,7 +25,7 @@ export function summary(frame, leaderlessMs) {
   const quorum = Math.floor(voters.length / 2) + 1;
   const leader = findLeader(frame.nodes);
   if (up.length < quorum) return noQuorum(voters, up, quorum);
-  if (!leader) return noLeader(voters, up, leaderlessMs);
+  if (!leader) return noLeader(voters, leaderlessMs);
 
   const full = frame.nodes.filter((node) => node.disk_full);
   if (full.length) return diskFull(full, leader);
@@ -43,7 +43,7 @@ function healthy(voters, leader, spare, lagging) {
   }
   const rest = `${describeLeader(leader)}; ${voters.length} of ${voters.length} nodes are up.`;
   if (spare < 1) return status("healthy", "Healthy.", rest, noTolerance(lagging));
-  return status("healthy", "Healthy.", `${rest} Tolerates ${pluralize(spare, "failure")}.`);
+  return status("healthy", "Healthy.", rest, `Tolerates ${pluralize(spare, "failure")}.`);
 }
 
 function degraded(missing, leader, spare, lagging) {
@@ -58,9 +58,9 @@ function noTolerance(lagging) {
   return `Cannot tolerate another failure${until}.`;
 }
 
-function noLeader(voters, up, leaderlessMs) {
+function noLeader(voters, leaderlessMs) {
   const missing = voters.filter((node) => isMissing(node));
-  const rest = `Writes are blocked until ${nodeNames(up)} elect${up.length === 1 ? "s" : ""} a leader.`;
+  const rest = "Writes are blocked until a leader is elected.";
   if (leaderlessMs >= ELECTION_MS) return status("down", "No leader.", rest);
   return missing.length
     ? status("degraded", describeMissing(missing), rest)
@@ -87,7 +87,7 @@ function describeMissing(missing) {
 }
 
 const describeLeader = (leader) => `${leader.name} is the leader in term ${leader.term}`;
-const stillWritable = (leader) => `Writes are available; ${describeLeader(leader)}.`;
+const stillWritable = (leader) => `Writes are available; ${leader.name} is the leader.`;
 const nodeNames = (nodes) => joinNames(nodes.map((node) => node.name));
 
 const isMissing = (node) => node.state !== "up" && !["removed", "unknown"].includes(node.member);

@@ -121,7 +121,7 @@ function electionSteps(messages, votes, voters) {
     (message) => isReplication(message) && message.from === won.node && message.at >= won.at - 1,
   );
   return [
-    ...sortCausally(steps),
+    ...sortCausally(steps.filter((item) => item.node === won.node || item.at <= won.at)),
     step("leader", won.at, won.node, won.term, []),
     ...replicationSteps(messages, entries, voters),
   ];
