@@ -24,8 +24,8 @@ class Network:
         self._timeline = timeline
         self._receive = receive
         self._random = timeline.random.random
-        self._cuts: list[frozenset[Link]] = []
-        self._cut: frozenset[Link] = frozenset()
+        self._partitions: list[frozenset[Link]] = []
+        self._down_links: frozenset[Link] = frozenset()
         self._last_arrival: dict[Link, int] = {}
 
     def send(self, messages: Iterable[PeerMessage]) -> None:
@@ -34,7 +34,9 @@ class Network:
         loss, duplicate = swarm.loss, swarm.duplicate
         for message in messages:
             stats["messages"] += 1
-            if (self._cut and _link(message) in self._cut) or (loss and random() < loss):
+            if (self._down_links and _link(message) in self._down_links) or (
+                loss and random() < loss
+            ):
                 stats["lost messages"] += 1
                 self._timeline.note(message.source, "lost:", message)
                 continue
@@ -46,23 +48,23 @@ class Network:
                 self._dispatch(message)
                 stats["duplicated messages"] += 1
 
-    def cut(self, links: Iterable[Link]) -> frozenset[Link]:
-        """Drop all messages on these links, until the returned value is passed to `mend`."""
+    def partition(self, links: Iterable[Link]) -> frozenset[Link]:
+        """Drop all messages on these links, until the returned value is passed to `heal`."""
         links = frozenset(links)
-        self._cuts.append(links)
-        self._cut |= links
+        self._partitions.append(links)
+        self._down_links |= links
         return links
 
-    def mend(self, links: frozenset[Link]) -> None:
-        """Undo one `cut`. Its links stay down if another cut also covers them."""
-        if links in self._cuts:  # mend_all() may have ended it
-            self._cuts.remove(links)
-        self._cut = frozenset[Link]().union(*self._cuts)
+    def heal(self, links: frozenset[Link]) -> None:
+        """Undo one `partition`. Its links stay down if another partition also covers them."""
+        if links in self._partitions:  # heal_all() may have ended it
+            self._partitions.remove(links)
+        self._down_links = frozenset[Link]().union(*self._partitions)
 
-    def mend_all(self) -> None:
-        """End all cuts."""
-        self._cuts.clear()
-        self._cut = frozenset()
+    def heal_all(self) -> None:
+        """End all partitions."""
+        self._partitions.clear()
+        self._down_links = frozenset()
 
     def _dispatch(self, message: PeerMessage) -> None:
         swarm, random = self._timeline.swarm, self._random

@@ -54,8 +54,8 @@ FAULTS = {
     "crash": (15, 40, 120),
     "crash_all": (150, 300),
     "pause": (20, 60, 150),
-    "cut_link": (10, 40, 100),
-    "cut_one_way": (10, 40, 100),
+    "partition_link": (10, 40, 100),
+    "partition_one_way": (10, 40, 100),
     "partition": (40, 100),
     "isolate_leader": (20, 60),
     "depose": (30, 60),
@@ -103,8 +103,8 @@ def draw(random: Random) -> Swarm:
         chunk_bytes=random.choice((20, 60, 1000)),
         snapshot_padding=random.choice((0, 100, 300)),
         payload_bytes=random.choice((0, 0, 30, 200)),
-        faults=_some(random, FAULTS, 0.45),
-        requests=_some(random, REQUESTS, 0.75) | {"propose": random.choice((1, 1, 2, 5))},
+        faults=choose_kinds(random, FAULTS, 0.45),
+        requests=choose_kinds(random, REQUESTS, 0.75) | {"propose": random.choice((1, 1, 2, 5))},
     )
     return _for_leases(random, swarm) if config.lease_reads else swarm
 
@@ -158,7 +158,9 @@ def _sometimes(random: Random, chance: float, strengths: tuple[float, ...]) -> f
     return random.choice(strengths) if random.random() < chance else 0.0
 
 
-def _some(random: Random, kinds: dict[str, tuple[int, ...]], chance: float) -> dict[str, int]:
+def choose_kinds(
+    random: Random, kinds: dict[str, tuple[int, ...]], chance: float
+) -> dict[str, int]:
     """Choose a random subset of the kinds, each with a mean interval."""
     return {kind: random.choice(ticks) for kind, ticks in kinds.items() if random.random() < chance}
 

@@ -60,7 +60,11 @@ def describe(detail: object) -> str:
     fields = getattr(detail, "_fields", None)
     if fields is not None:
         named = zip(fields, detail, strict=True)  # type: ignore[call-overload] # it is a NamedTuple
-        shown = [f"{name}={describe(value)}" for name, value in named if name != "group"]
+        shown = [
+            f"{name}={describe(value)}"
+            for name, value in named
+            if value or name not in ("group", "region")  # the system region is implied
+        ]
         return f"{type(detail).__name__}({' '.join(shown)})"
     if isinstance(detail, tuple | list):
         return "[" + " ".join(map(describe, detail)) + "]"

@@ -72,7 +72,7 @@ class SimulatedCluster:
         """End all faults, and restart every server that is not retired."""
         self.timeline.swarm = without_faults(self.timeline.swarm)
         self.timeline.note(0, "all faults end")
-        self.network.mend_all()
+        self.network.heal_all()
         for server in list(self.servers.values()):
             self.set_clock(server, self.draw_clock())
             server.heal()

@@ -23,8 +23,8 @@ class Nemesis:
             "crash": self._crash,
             "crash_all": self._crash_all,
             "pause": self._pause,
-            "cut_link": self._cut_link,
-            "cut_one_way": self._cut_one_way,
+            "partition_link": self._partition_link,
+            "partition_one_way": self._partition_one_way,
             "partition": self._partition,
             "isolate_leader": self._isolate_leader,
             "depose": self._depose,
@@ -63,7 +63,7 @@ class Nemesis:
         if self._random.random() < 0.4:
             victim.crash()
         else:
-            victim.fuse = self._random.randint(1, 12)
+            victim.crash_after(self._random.randint(1, 12))
 
     def _crash_all(self) -> None:
         for server in self._cluster.running():
@@ -74,12 +74,12 @@ class Nemesis:
         victim.pause(in_turn=self._random.random() < 0.5)
         self._timeline.after(self._fault_duration(), lambda _: victim.resume())
 
-    def _cut_link(self) -> None:
+    def _partition_link(self) -> None:
         one, other = self._pair()
-        self._cut([(one, other), (other, one)], self._fault_duration())
+        self._drop_links([(one, other), (other, one)], self._fault_duration())
 
-    def _cut_one_way(self) -> None:
-        self._cut([self._pair()], self._fault_duration())
+    def _partition_one_way(self) -> None:
+        self._drop_links([self._pair()], self._fault_duration())
 
     def _partition(self) -> None:
         ids = list(self._cluster.disks)
@@ -128,14 +128,14 @@ class Nemesis:
         victim = self._cluster.pick(leader=True)
         others = [other for other in self._cluster.disks if other != victim.server_id]
         links = [(victim.server_id, other) for other in others]
-        cut = self._cluster.network.cut(links + [(other, one) for one, other in links])
+        dropped = self._cluster.network.partition(links + [(other, one) for one, other in links])
         self._timeline.note(victim.server_id, "is isolated")
         ticks = self._timeline.swarm.config.election_ticks_max * self._random.randint(1, 3)
-        self._timeline.after(ticks * TICK, self._rejoin, (cut, victim))
+        self._timeline.after(ticks * TICK, self._rejoin, (dropped, victim))
 
     def _rejoin(self, isolated: tuple[frozenset[Link], SimulatedServer]) -> None:
-        cut, victim = isolated
-        self._heal(cut)
+        dropped, victim = isolated
+        self._heal(dropped)
         leaders = [server for server in self._cluster.running() if server.is_leader]
         for server in leaders if not self._stopped else ():
             if server is not victim:
@@ -144,16 +144,16 @@ class Nemesis:
     def _separate(self, side: list[int], other_side: list[int], units: int) -> None:
         links = [(one, other) for one in side for other in other_side]
         back = [(other, one) for one, other in links]
-        self._cut(self._random.choice((links + back, links + back, links, back)), units)
+        self._drop_links(self._random.choice((links + back, links + back, links, back)), units)
 
-    def _cut(self, links: list[Link], units: int) -> None:
+    def _drop_links(self, links: list[Link], units: int) -> None:
         self._timeline.note(0, "partitioned:", links)
-        cut = self._cluster.network.cut(links)
-        self._timeline.after(units, self._heal, cut)
+        dropped = self._cluster.network.partition(links)
+        self._timeline.after(units, self._heal, dropped)
 
-    def _heal(self, cut: frozenset[Link]) -> None:
-        self._timeline.note(0, "healed:", sorted(cut))
-        self._cluster.network.mend(cut)
+    def _heal(self, dropped: frozenset[Link]) -> None:
+        self._timeline.note(0, "healed:", sorted(dropped))
+        self._cluster.network.heal(dropped)
 
     def _stall_disk(self) -> None:
         victim = self._cluster.pick(leader=self._random.random() < 0.4)

@@ -22,7 +22,7 @@ from . import partial_ready
 from .disk import SimulatedDisk
 from .machine import SimulatedState
 from .service import Service
-from .snapshots import ReceivedSnapshot, SentSnapshots, StagedChunk
+from .snapshots import SnapshotTransfers, StagedChunk
 from .writer import SimulatedWriter
 
 P = ParamSpec("P")
@@ -53,7 +53,7 @@ class SimulatedServer:
         self.disk = disk
         self.is_alive = True
         self.is_paused = False
-        self.fuse = 0  # crash countdown: if n > 0, crash instead of the n-th next step
+        self._crash_countdown = 0  # if n > 0, crash instead of the n-th next step
         self.tick_units = tick_units
         self._timeline = timeline
         self._network = network
@@ -65,8 +65,7 @@ class SimulatedServer:
         self._pauses_in_turn = False
         self._ticks_due = 0
         self._backlog: list[tuple[Callable[[Any], None], Any]] = []  # I/O completed during a pause
-        self._incoming = ReceivedSnapshot()
-        self._outgoing = SentSnapshots()
+        self._snapshots = SnapshotTransfers()
         random = Random(timeline.random.getrandbits(32))
         self.raft = core.start(0, server_id, timeline.swarm.config, random, disk.load())
         self.service = Service(timeline, invariants, disk.state)
@@ -129,7 +128,7 @@ class SimulatedServer:
 
     def abort_snapshots(self) -> None:
         """Discard all outgoing and incoming snapshots."""
-        self._outgoing.clear()
+        self._snapshots.unpin_all()
         receiving = self.raft.receiving
         if receiving is not None:
             index = receiving.snapshot.last_included_index
@@ -159,9 +158,13 @@ class SimulatedServer:
             self._when_running(action, argument)
         self._wake()
 
+    def crash_after(self, steps: int) -> None:
+        """Schedule a crash in place of the n-th next step."""
+        self._crash_countdown = steps
+
     def heal(self) -> None:
         """Cancel any scheduled crash, pause or disk stall."""
-        self.fuse = 0
+        self._crash_countdown = 0
         self.writer.heal()
         self.resume()
 
@@ -224,7 +227,7 @@ class SimulatedServer:
             observe(raft)
         self._taken.clear()
         ready = core.ready(raft)
-        if self.fuse:
+        if self._crash_countdown:
             self._perform_until_crash(ready)
         else:
             self._perform(ready)
@@ -256,19 +259,19 @@ class SimulatedServer:
     def _perform_until_crash(self, ready: Ready) -> None:
         """Process a `Ready`, stopping at the scheduled crash if it falls within it."""
         count = partial_ready.count_steps(ready)
-        if self.fuse > count:
-            self.fuse -= count
+        if self._crash_countdown > count:
+            self._crash_countdown -= count
             self._perform(ready)
         else:
-            self._perform(partial_ready.first_steps(ready, self.fuse - 1))
+            self._perform(partial_ready.first_steps(ready, self._crash_countdown - 1))
             self.crash()
 
     def _crashes_instead(self) -> bool:
         """Count one step. If the scheduled crash is due, crash and return True."""
-        if self.fuse == 1:
+        if self._crash_countdown == 1:
             self.crash()
             return True
-        self.fuse = max(0, self.fuse - 1)
+        self._crash_countdown = max(0, self._crash_countdown - 1)
         return False
 
     def _send(self, messages: tuple[Message, ...]) -> None:
@@ -295,8 +298,8 @@ class SimulatedServer:
 
     def _finish_write(self, write: Write) -> None:
         messages = write.messages
-        if 0 < self.fuse <= len(messages) + 1:
-            self._send(messages[: self.fuse - 1])
+        if 0 < self._crash_countdown <= len(messages) + 1:
+            self._send(messages[: self._crash_countdown - 1])
             self.crash()
             return
         self._timeline.note(self.server_id, "finished write", write.number)
@@ -349,8 +352,8 @@ class SimulatedServer:
     def _send_chunk(self, request: InstallSnapshot) -> None:
         swarm = self._timeline.swarm
         if request.offset == 0 and self.disk.state.last_applied == request.last_included_index:
-            self._outgoing.pin(self.disk.state, swarm.snapshot_padding)
-        chunk = self._outgoing.read_chunk(request, swarm.chunk_bytes)
+            self._snapshots.pin(self.disk.state, swarm.snapshot_padding)
+        chunk = self._snapshots.read_chunk(request, swarm.chunk_bytes)
         if chunk is None:
             self._timeline.stats["snapshots abandoned"] += 1
             self.call(core.snapshot_failed, request.target)
@@ -360,7 +363,7 @@ class SimulatedServer:
         self.call(core.snapshot_sent, chunk)
 
     def _stage(self, chunk: InstallSnapshot) -> None:
-        staged = self._incoming.stage(chunk)
+        staged = self._snapshots.stage(chunk)
         self._after(self._timeline.swarm.stage_units, self._finish_staging, staged)
 
     def _finish_staging(self, staged: StagedChunk) -> None:

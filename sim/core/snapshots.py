@@ -9,11 +9,20 @@ PINNED_MAX = 4
 """The most snapshots kept for sending. A follower that needs an evicted one gets a newer one."""
 
 
-class SentSnapshots:
-    """The snapshots that a server is sending, keyed by last included index."""
+class StagedChunk(NamedTuple):
+    """A staged chunk. `state` is set for the last chunk of a valid snapshot."""
+
+    chunk: InstallSnapshot
+    next_offset: int
+    state: SimulatedState | None
+
+
+class SnapshotTransfers:
+    """The snapshots that a server is sending, and the one that it is receiving."""
 
     def __init__(self) -> None:
-        self._pinned: dict[int, bytes] = {}
+        self._pinned: dict[int, bytes] = {}  # by last included index
+        self._staged = bytearray()
 
     def pin(self, state: SimulatedState, padding: int) -> None:
         """Keep a copy of this state for sending, unaffected by later entries."""
@@ -29,27 +38,12 @@ class SentSnapshots:
         end = min(request.offset + chunk_bytes, len(data))
         return request._replace(data=data[request.offset : end], done=end == len(data))
 
-    def clear(self) -> None:
-        """Drop all snapshots."""
+    def unpin_all(self) -> None:
+        """Drop all snapshots that are being sent."""
         self._pinned.clear()
 
-
-class StagedChunk(NamedTuple):
-    """A staged chunk. `state` is set for the last chunk of a valid snapshot."""
-
-    chunk: InstallSnapshot
-    next_offset: int
-    state: SimulatedState | None
-
-
-class ReceivedSnapshot:
-    """The bytes of the incoming snapshot. A chunk at offset 0 starts a new one."""
-
-    def __init__(self) -> None:
-        self._staged = bytearray()
-
     def stage(self, chunk: InstallSnapshot) -> StagedChunk:
-        """Store the next chunk."""
+        """Store the next incoming chunk. Offset 0 starts a new snapshot."""
         if chunk.offset == 0:
             self._staged.clear()
         assert len(self._staged) == chunk.offset, "chunks out of order"

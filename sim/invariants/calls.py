@@ -1,8 +1,8 @@
-"""What clerks asked, what was executed of it, and what they were told.
+"""Checks each client call against what the log executed and what the client was told.
 
-A write is known in the log by its session and its number there. That makes laws of what no history
-of answers could show: a call that failed is never executed, none is executed twice, those of one
-clerk are executed in the order it made them, and each is told what its one execution led to.
+The log identifies a write by its session and sequence number. That allows stronger checks than a
+history of responses does: a failed call is never executed, no call is executed twice, a clerk's
+calls are executed in order, and each response matches its one execution.
 """
 
 from collections import Counter
@@ -25,26 +25,26 @@ from .linearizable import NEVER, Verdict
 from .model import Model, State
 
 STATES_MAX = 100_000
-"""A search that has the log's order to begin with never needs as many, unless that one is wrong."""
+"""The search starts with the log's order, so it needs this many states only if that is wrong."""
 
 
 @dataclass(slots=True, eq=False)
 class ClientCall:
-    """One call of one clerk; times are places in the order of all that clerks did and heard."""
+    """One call by one clerk. `called` and `returned` are logical times."""
 
     clerk: str
     number: int
     command: Any
-    operation: Operation  # the command as it travels; this very object is in what the clerk sends
+    operation: Operation  # the encoded command; the clerk's requests contain this very object
     called: int
-    is_stale: bool = False  # a read that promises no more than some state that was
+    is_stale: bool = False  # a read that may return any past state
     returned: float = NEVER
     outcome: Outcome | None = None
     executed: Result | None = None
 
     @property
     def is_read(self) -> bool:
-        """Whether it changes nothing."""
+        """Whether the command is read-only."""
         return not is_write(self.operation)
 
     def __str__(self) -> str:
@@ -52,119 +52,134 @@ class ClientCall:
 
 
 class ClientCalls:
-    """All calls of a world, and the values that executing them must have led to."""
+    """The call history of one region, and the model that its writes are replayed on.
 
-    def __init__(self, stats: Counter[str], *, repeats: bool) -> None:
+    Args:
+        stats: The simulation's event counts.
+        has_duplicates: Whether the network may duplicate client frames.
+    """
+
+    def __init__(self, stats: Counter[str], *, has_duplicates: bool) -> None:
         self.model = Model()
         self.pending: set[ClientCall] = set()
-        self.told_revision = 0  # some clerk was told of a write in that one
+        self.acknowledged_revision = 0  # the highest revision in any write response
         self._stats = stats
-        self._repeats = repeats
+        self._has_duplicates = has_duplicates
         self._calls: list[ClientCall] = []
         self._by_operation: dict[int, ClientCall] = {}  # by the identity of the object
-        self._numbered: dict[tuple[int, int], ClientCall] = {}  # by session and sequence
-        self._effects: list[tuple[ClientCall, Any, Any]] = []  # on one key each, and the result
-        self._latest: dict[str, int] = {}  # the number that was last executed, by clerk
-        self._moment = 0
+        self._by_sequence: dict[tuple[int, int], ClientCall] = {}  # by session and sequence
+        self._effects: list[tuple[ClientCall, Any, Any]] = []  # (call, single-key command, result)
+        self._latest: dict[str, int] = {}  # each clerk's most recently executed call number
+        self._time = 0
 
     def begin(self, clerk: str, command: Any, *, stale: bool = False) -> ClientCall:  # noqa: ANN401
-        """A clerk asks for something."""
+        """Record a new call."""
         operation = encode(command)
-        call = ClientCall(clerk, len(self._calls) + 1, command, operation, self._next(), stale)
+        call = ClientCall(clerk, len(self._calls) + 1, command, operation, self._next_time(), stale)
         self._calls.append(call)
         self.pending.add(call)
         self._by_operation[id(operation)] = call
         return call
 
-    def on_writes(self, request: WriteRequest) -> None:
-        """A clerk sends these: from now on their session and number name them."""
+    def on_write_request(self, request: WriteRequest) -> None:
+        """Record the session and sequence number under which each call is sent."""
         for sequence, operation in enumerate(request.operations, request.first_sequence):
             call = self._by_operation.get(id(operation))
             if call is not None:
-                known = self._numbered.setdefault((request.session, sequence), call)
-                assert known is call, f"order: {known} and {call} have one number"
+                existing = self._by_sequence.setdefault((request.session, sequence), call)
+                assert existing is call, f"order: {existing} and {call} share a sequence number"
 
-    def on_wrote(self, reply: WriteResponse) -> None:
-        """A server says what operations led to: the same as when they were executed."""
+    def on_write_response(self, reply: WriteResponse) -> None:
+        """Check that a response reports the results of the original execution."""
+        self.acknowledged_revision = max(self.acknowledged_revision, reply.revision)
         for last_sequence, revision, results in reply.batches:
-            call = self._numbered.get((reply.session, last_sequence))
-            told = results[-1] if results else Result(revision, ErrorCode.OK, None)
+            call = self._by_sequence.get((reply.session, last_sequence))
+            result = results[-1] if results else Result(revision, ErrorCode.OK, None)
             if call is not None and call.executed is not None:
-                assert told == call.executed, f"result: {told}, not that of {call}"
+                assert result == call.executed, (
+                    f"result: {result} differs from the execution of {call}"
+                )
 
-    def settle(self, call: ClientCall, outcome: Outcome) -> None:
-        """The clerk is told how it ended, once."""
-        assert call.outcome is None, f"outcome: told twice: {call}"
+    def complete(self, call: ClientCall, outcome: Outcome) -> None:
+        """Record a call's outcome, and check it against the log."""
+        assert call.outcome is None, f"outcome: completed twice: {call}"
         self.pending.discard(call)
         self._stats[f"calls: {type(outcome).__name__.lower()}"] += 1
-        if isinstance(outcome, Failed) and self._repeats and not call.is_read:
-            # What a network repeats may be refused once and taken up once. TCP repeats nothing.
+        if isinstance(outcome, Failed) and self._has_duplicates and not call.is_read:
+            # One copy of a duplicated request may be refused and the other accepted. That cannot
+            # happen over TCP.
             outcome = Unknown(outcome.code)
         call.outcome = outcome
         if isinstance(outcome, Ok):
-            call.returned = self._next()
+            call.returned = self._next_time()
             self._on_ok(call, outcome)
         elif isinstance(outcome, Failed):
             changed = call.executed is not None and call.executed.code == ErrorCode.OK
             assert not changed, f"outcome: failed, but it was executed: {call}"
 
     def abandon(self, clerk: str) -> None:
-        """That clerk is gone, and hears no answer."""
+        """Stop waiting for the calls of a clerk that has exited."""
         self.pending = {call for call in self.pending if call.clerk != clerk}
 
-    def on_executed(self, session: int, sequence: int, operation: Operation, told: Result) -> None:
-        """The log's next operation takes effect: once, in its clerk's order, unless it failed."""
-        call = self._numbered.get((session, sequence))
-        if operation == NOTHING:
+    def on_executed(
+        self, session: int, sequence: int, operation: Operation, result: Result
+    ) -> None:
+        """Check that an operation is executed once, in order, and with the model's result."""
+        call = self._by_sequence.get((session, sequence))
+        if operation == NOOP:
             return
-        assert call is not None, f"order: nobody sent operation {sequence} of {session}"
-        assert call.operation == operation, f"another operation than {call}"
+        assert call is not None, f"order: no clerk sent operation {sequence} of session {session}"
+        assert call.operation == operation, f"order: the log has a different operation than {call}"
         assert call.executed is None, f"exactly once: executed again: {call}"
         assert not isinstance(call.outcome, Failed), f"outcome: executed, but it failed: {call}"
         latest = self._latest.get(call.clerk, 0)
-        assert call.number > latest, f"order: executed after #{latest} of its clerk: {call}"
-        call.executed = told
+        assert call.number > latest, f"order: executed after its clerk's call #{latest}: {call}"
+        call.executed = result
         self._latest[call.clerk] = call.number
-        before = self.model.state  # of home; other spaces are checked against the model only
+        before = self.model.state  # the default space; others are checked only against the model
         expected = self.model.do(operation)
-        assert told == expected, f"result: {told}, where {expected} is right: {call}"
-        if told.code == ErrorCode.OK:
+        assert result == expected, f"result: expected {expected}, got {result}: {call}"
+        self._stats["writes rejected by an alarm"] += result.code == ErrorCode.QUOTA_EXCEEDED
+        if result.code == ErrorCode.OK:
             self._effects += _effects(call, before, self.model.state)
 
-    def pass_time(self, elapsed_ms: int) -> None:
-        """Leases may end, and nobody has called for that: it is done from now on, or never seen."""
+    def advance_clock(self, elapsed_ms: int) -> None:
+        """Advance the model's clock, and record each expired key as a delete that never returns."""
         before = self.model.state
         self.model.advance_clock(elapsed_ms)
         for key in before.keys() - self.model.state.keys():
+            self._stats["keys expired by " + ("lease" if before[key].lease else "TTL")] += 1
             command = Delete(Key(key))
-            call = ClientCall("leases", 0, command, encode(command), self._next())
+            call = ClientCall("expiry", 0, command, encode(command), self._next_time())
             self._effects.append((call, command, True))
 
     def check_read(self, operation: Operation, revision: int, value: Any) -> None:  # noqa: ANN401
-        """Assert that this is what the store held at that revision."""
+        """Check a read's result against the model at the revision that served it."""
         past = self.model.at(revision)
         command: Any = decode(operation)
         is_watch = type(command) is Changes
         past.enforces_retention = not is_watch  # a waiting poll skips revisions without events
         if type(value) is tuple:
-            reason, *rest = value
-            if reason == ErrorCode.SPACE_NOT_FOUND:
-                assert command.space not in past.spaces, f"no space: {operation} at {revision}"
+            code, *rest = value
+            if code == ErrorCode.SPACE_NOT_FOUND:
+                assert command.space not in past.spaces, (
+                    f"read: the space of {operation} exists at {revision}"
+                )
                 return
-            if reason == ErrorCode.COMPACTED:
-                wanted = command.after + 1 if is_watch else command.revision
+            if code == ErrorCode.COMPACTED:
+                requested = command.after + 1 if is_watch else command.revision
                 oldest = max(self.model.compacted, revision) + is_watch
-                assert wanted < rest[0] <= oldest, f"compacted: {operation}"
+                assert requested < rest[0] <= oldest, f"read: wrong COMPACTED error for {operation}"
                 return
-            if reason == ErrorCode.FUTURE_REVISION:
-                assert rest[0] == revision, f"future: {operation} at {revision}"
+            if code == ErrorCode.FUTURE_REVISION:
+                assert rest[0] == revision, f"read: wrong FUTURE_REVISION for {operation}"
                 return
             value = tuple(rest)
         expected = past.read(operation)
-        assert value == expected, f"read: {value} at {revision}, where {expected} is right"
+        assert value == expected, f"read: expected {expected} at revision {revision}, got {value}"
 
-    def check(self) -> None:
-        """Assert that what clerks were told could have happened one after the other."""
+    def check_linearizable(self) -> None:
+        """Check that the outcomes that clerks observed are linearizable."""
         finding = linearizable.check(self._history(), STATES_MAX)
         stuck = "".join(f"\n  {operation}" for operation in finding.stuck)
         assert finding.verdict is Verdict.LINEARIZABLE, (
@@ -172,7 +187,7 @@ class ClientCalls:
         )
 
     def _history(self) -> Iterator[linearizable.ObservedOperation]:
-        """What answers tell; the order in which it was executed is only where the search begins."""
+        """Yield the observed operations, with the writes in log order as a hint for the search."""
         for call, command, result in self._effects:
             if not isinstance(call.outcome, Failed):
                 yield linearizable.ObservedOperation(call.called, call.returned, command, result)
@@ -186,20 +201,20 @@ class ClientCalls:
     def _on_ok(self, call: ClientCall, outcome: Ok) -> None:
         if call.is_read:
             return
-        told = call.executed
-        assert told is not None, f"outcome: done, but nobody executed it: {call}"
-        result = told.revision if told.value is None else told.value
-        assert outcome.value == result, f"result: {call} led to {result}, not {outcome.value}"
+        executed = call.executed
+        assert executed is not None, f"outcome: succeeded, but was never executed: {call}"
+        result = executed.revision if executed.value is None else executed.value
+        assert outcome.value == result, f"result: expected {result}, got {outcome.value}: {call}"
 
-    def _next(self) -> int:
-        self._moment += 1
-        return self._moment
+    def _next_time(self) -> int:
+        self._time += 1
+        return self._time
 
 
 def _effects(
     call: ClientCall, before: State, after: State
 ) -> Iterator[tuple[ClientCall, Any, Any]]:
-    """The same as operations on one key each, which the search for an order understands."""
+    """Express a write as single-key operations, which the linearizability checker requires."""
     if type(call.command) in (Put, Append, Delete, Increment) and not call.command.space:
         command = (
             call.command._replace(ttl_ms=0) if type(call.command) is Increment else call.command
@@ -213,5 +228,5 @@ def _effects(
             yield call, Put(Key(key), Value(after[key].value)), None
 
 
-NOTHING: Operation = (0,)
-"""In the place of an operation that its clerk has given up."""
+NOOP: Operation = (0,)
+"""The no-op that replaces an operation which its clerk has abandoned."""

@@ -1,14 +1,13 @@
-"""Whether a history of operations could have happened one after the other.
+"""A linearizability checker: Wing and Gong's search, with Lowe's memoization.
 
-Wing and Gong's search with Lowe's memory: try the operations that nothing precedes, remember every
-(set of done operations, value) that was reached, go back when stuck. What an operation does is its
-own definition (kv/commands), applied to one key: keys do not touch each other, so each is checked
-alone. An operation whose end nobody knows may take effect at any time after its call, or never; a
-read that failed says nothing and is left out.
+The search tries each operation that no pending one precedes, caches every (operation set, value)
+pair that it reaches, and backtracks when it is stuck. Keys are independent, so each is checked
+separately, using the commands' own `apply` methods. A write with an unknown outcome may take effect
+at any time after its call, or never. Failed reads are ignored.
 
-Three things keep the search short where many writes overlap: a read that fits is taken at once, as
-it changes nothing; a value from which a coming read cannot come about is a dead end; and the order
-in which a history is listed is tried first.
+Three heuristics keep the search short when many writes overlap: a matching read is taken
+immediately, a value that cannot lead to an upcoming read is pruned, and the order in which the
+history is listed is tried first.
 """
 
 from collections.abc import Iterable, Sequence
@@ -21,43 +20,43 @@ from ...kv.commands.command import Rejected
 from ...kv.commands.increment import Increment
 
 NEVER = float("inf")
-"""The return time of an operation that was never answered."""
+"""The return time of an operation that got no response."""
 
 STATES_MAX = 2_000_000
-"""A key whose search has seen so many states is given up: neither good nor bad."""
+"""The search gives up on a key after this many states."""
 
 
-LOOKED_AHEAD = 8
-"""So many reads that are still to come must be possible."""
+LOOKAHEAD_READS = 8
+"""How many upcoming reads are used for pruning."""
 
 PROBE = b"\0probe"
-"""A value that nobody writes, to see whether an operation keeps the one before."""
+"""A value that no client writes. It reveals whether an operation keeps the previous value."""
 
 READ_TYPES = frozenset(spec.command for spec in COMMANDS.values() if spec.kind is not Kind.WRITE)
 
 
 class ObservedOperation(NamedTuple):
-    """One call, as its client saw it; result: what it returned, where it returns more than None."""
+    """One call as its client observed it. `result` is its return value, if it has one."""
 
     called: float
     returned: float
-    command: Any  # with one key, which is its first field
+    command: Any  # a single-key command whose first field is the key
     result: Any = None
 
     @property
     def key(self) -> bytes:
-        """The key that it is about."""
-        found: bytes = self.command[0]
-        return found
+        """The key that the command accesses."""
+        key: bytes = self.command[0]
+        return key
 
     @property
     def is_read(self) -> bool:
-        """Whether it changes nothing."""
+        """Whether the command is read-only."""
         return type(self.command) in READ_TYPES
 
 
 class Verdict(Enum):
-    """What the search found."""
+    """The result of a search."""
 
     LINEARIZABLE = "linearizable"
     NOT_LINEARIZABLE = "not linearizable"
@@ -65,7 +64,7 @@ class Verdict(Enum):
 
 
 class Finding(NamedTuple):
-    """The verdict, and for a bad one the key and the operations that no order explains."""
+    """A verdict. For a violation, also the key and the operations at which the search got stuck."""
 
     verdict: Verdict
     key: bytes = b""
@@ -73,29 +72,29 @@ class Finding(NamedTuple):
 
 
 def check(history: Iterable[ObservedOperation], states_max: int = STATES_MAX) -> Finding:
-    """The worst finding of all keys."""
+    """Check each key's history, and return the worst finding."""
     by_key: dict[bytes, list[ObservedOperation]] = {}
     for operation in history:
         if not operation.is_read or operation.returned != NEVER:
             by_key.setdefault(operation.key, []).append(operation)
     finding = Finding(Verdict.LINEARIZABLE)
     for key, operations in by_key.items():
-        found = check_key(operations, states_max)
-        if found.verdict is Verdict.NOT_LINEARIZABLE:
-            return found._replace(key=key)
-        if found.verdict is Verdict.UNDECIDED:
-            finding = found._replace(key=key)
+        key_finding = check_key(operations, states_max)
+        if key_finding.verdict is Verdict.NOT_LINEARIZABLE:
+            return key_finding._replace(key=key)
+        if key_finding.verdict is Verdict.UNDECIDED:
+            finding = key_finding._replace(key=key)
     return finding
 
 
 def check_key(operations: list[ObservedOperation], states_max: int) -> Finding:
-    """Search for an order of one key's operations, first for the one in which they are listed."""
+    """Search for a linearization of one key's operations, trying the listed order first."""
     order = sorted(range(len(operations)), key=lambda listed: operations[listed].called)
     operations = [operations[listed] for listed in order]
     search = _Search(operations, order)
     while not search.is_done:
-        if not search.advance() and not search.go_back():
-            stuck = tuple(operations[place] for place in search.furthest)
+        if not search.advance() and not search.backtrack():
+            stuck = tuple(operations[index] for index in search.furthest)
             return Finding(Verdict.NOT_LINEARIZABLE, stuck=stuck)
         if search.states_seen > states_max:
             return Finding(Verdict.UNDECIDED)
@@ -103,9 +102,9 @@ def check_key(operations: list[ObservedOperation], states_max: int) -> Finding:
 
 
 class _Step(NamedTuple):
-    """One operation of the order so far, and where the search stood before it."""
+    """One linearized operation, and the state of the search before it."""
 
-    place: int
+    position: int
     done: int
     value: bytes | None
     first: int
@@ -113,104 +112,108 @@ class _Step(NamedTuple):
 
 
 class _Read(NamedTuple):
-    """One read, and the writes that what it returned may have begun with."""
+    """A read, and the overwriting writes from which its result could derive."""
 
-    place: int
+    position: int
     value: bytes | None
-    beginnings: tuple[int, ...]
+    origins: tuple[int, ...]
 
     @classmethod
-    def of(cls, place: int, operations: Sequence[ObservedOperation]) -> "_Read":
-        """The read at that place."""
-        read = operations[place]
-        beginnings = [
-            at
-            for at, operation in enumerate(operations)
-            if operation.called <= read.returned and _may_begin(operation, read.result)
+    def at_index(cls, index: int, operations: Sequence[ObservedOperation]) -> "_Read":
+        """Create the entry for the read at this index."""
+        read = operations[index]
+        origins = [
+            position
+            for position, operation in enumerate(operations)
+            if operation.called <= read.returned and _may_originate(operation, read.result)
         ]
-        return cls(place, read.result, tuple(beginnings))
+        return cls(index, read.result, tuple(origins))
 
     def is_possible(self, value: bytes | None, done: int) -> bool:
-        """Whether it can still come about: from this value, or after a write that is to come."""
-        return _can_become(value, self.value) or not all(done >> at & 1 for at in self.beginnings)
+        """Return whether the result can derive from `value`, or from a write that is not done."""
+        return _can_become(value, self.value) or not all(
+            done >> position & 1 for position in self.origins
+        )
 
 
 class _Search:
-    """Depth first over orders; `done` is the set of operations in the order, one bit each.
+    """A depth-first search. `done` is a bitset of the linearized operations.
 
-    All before `first` are done. The next operation was called before every operation that is
-    not done returned: that window is short, however long the history.
+    All operations before `first` are done. The next one must have been called before any pending
+    operation returned, so the window of candidates is short however long the history is.
     """
 
     def __init__(self, operations: list[ObservedOperation], ranks: list[int]) -> None:
-        self._operations = operations  # by their calls
-        self._ranks = ranks  # in which they are tried
-        self._needed = sum(1 for found in operations if found.returned != NEVER)
-        self._answered = 0
+        self._operations = operations  # sorted by call time
+        self._ranks = ranks  # the order in which candidates are tried
+        self._needed = sum(1 for operation in operations if operation.returned != NEVER)
+        self._returned = 0
         self._done = 0
         self._value: bytes | None = None
         self._first = 0
         self._next = 0  # the first rank to try from here
         self._steps: list[_Step] = []
         self._seen: set[tuple[int, int, bytes | None]] = set()
-        self._reads = [_Read.of(place, operations) for place in _reads_among(operations)]
+        self._reads = [_Read.at_index(index, operations) for index in _read_indexes(operations)]
         self._first_read = 0  # all reads before it are done
         self._deepest = -1
         self.furthest: list[int] = []
 
     @property
     def is_done(self) -> bool:
-        """Whether all that was answered has its place; the others need none."""
-        return self._answered == self._needed
+        """Whether every operation that returned is linearized. The others are optional."""
+        return self._returned == self._needed
 
     @property
     def states_seen(self) -> int:
-        """What the search has cost so far."""
+        """The number of states visited so far."""
         return len(self._seen)
 
     def advance(self) -> bool:
-        """Let one more operation take effect, one that leads to a state not seen before."""
+        """Linearize one more operation. Return False if none leads to a new state."""
         window = self._window()
-        if self._answered > self._deepest:
-            self._deepest, self.furthest = self._answered, window
-        fitting = [place for place in window if self._fits(place)] if not self._next else []
-        for place in fitting[:1] or sorted(window, key=self._ranks.__getitem__):
-            if self._ranks[place] < self._next:
+        if self._returned > self._deepest:
+            self._deepest, self.furthest = self._returned, window
+        matching = (
+            [index for index in window if self._is_matching_read(index)] if not self._next else []
+        )
+        for index in matching[:1] or sorted(window, key=self._ranks.__getitem__):
+            if self._ranks[index] < self._next:
                 continue
-            fits, value = _effect(self._operations[place], self._value)
-            if fits and self._enter(place, value):
+            is_possible, value = _effect(self._operations[index], self._value)
+            if is_possible and self._enter(index, value):
                 return True
         return False
 
-    def go_back(self) -> bool:
-        """Take back the last write and go on with the next candidate; False at the start.
+    def backtrack(self) -> bool:
+        """Undo the last write and move on to the next candidate. Return False if there is none.
 
-        A read that fitted is taken back as well: without it the search would be stuck just so.
+        Reads are undone too, but not retried, because postponing a matching read never helps.
         """
         while self._steps:
-            place, self._done, self._value, self._first, self._first_read = self._steps.pop()
-            operation = self._operations[place]
-            self._answered -= operation.returned != NEVER
-            self._next = self._ranks[place] + 1
+            index, self._done, self._value, self._first, self._first_read = self._steps.pop()
+            operation = self._operations[index]
+            self._returned -= operation.returned != NEVER
+            self._next = self._ranks[index] + 1
             if not operation.is_read:
                 return True
         return False
 
     def _window(self) -> list[int]:
-        """The operations that may be next: none that is not done had returned before their call."""
-        found = []
+        """Return the candidates: pending operations called before any pending one returned."""
+        candidates = []
         earliest_return = NEVER
-        for place in range(self._first, len(self._operations)):
-            operation = self._operations[place]
+        for index in range(self._first, len(self._operations)):
+            operation = self._operations[index]
             if operation.called > earliest_return:
                 break
-            if not self._is_done_at(place):
-                found.append(place)
+            if not self._is_done_at(index):
+                candidates.append(index)
                 earliest_return = min(earliest_return, operation.returned)
-        return found
+        return candidates
 
-    def _enter(self, place: int, value: bytes | None) -> bool:
-        done, first = self._done | 1 << place, self._first
+    def _enter(self, index: int, value: bytes | None) -> bool:
+        done, first = self._done | 1 << index, self._first
         while first < len(self._operations) and done >> first & 1:
             first += 1
         state = (first, done >> first, value)
@@ -218,52 +221,51 @@ class _Search:
             return False
         self._seen.add(state)
         first_read = self._first_read
-        while first_read < len(self._reads) and done >> self._reads[first_read].place & 1:
+        while first_read < len(self._reads) and done >> self._reads[first_read].position & 1:
             first_read += 1
-        coming = self._reads[first_read : first_read + LOOKED_AHEAD]
-        if not all(done >> read.place & 1 or read.is_possible(value, done) for read in coming):
+        upcoming = self._reads[first_read : first_read + LOOKAHEAD_READS]
+        if not all(done >> read.position & 1 or read.is_possible(value, done) for read in upcoming):
             return False
-        self._steps.append(_Step(place, self._done, self._value, self._first, self._first_read))
+        self._steps.append(_Step(index, self._done, self._value, self._first, self._first_read))
         self._first_read = first_read
-        self._answered += self._operations[place].returned != NEVER
+        self._returned += self._operations[index].returned != NEVER
         self._done, self._value, self._first, self._next = done, value, first, 0
         return True
 
-    def _fits(self, place: int) -> bool:
-        """Whether that is a read of the value as it is now."""
-        operation = self._operations[place]
+    def _is_matching_read(self, index: int) -> bool:
+        """Return whether the operation is a read that matches the current value."""
+        operation = self._operations[index]
         return operation.is_read and _effect(operation, self._value)[0]
 
-    def _is_done_at(self, place: int) -> bool:
-        return bool(self._done >> place & 1)
+    def _is_done_at(self, index: int) -> bool:
+        return bool(self._done >> index & 1)
 
 
-def _reads_among(operations: Sequence[ObservedOperation]) -> Iterable[int]:
-    """The places of those that were answered with a value."""
-    return (place for place, found in enumerate(operations) if found.is_read)
+def _read_indexes(operations: Sequence[ObservedOperation]) -> Iterable[int]:
+    return (index for index, operation in enumerate(operations) if operation.is_read)
 
 
-def _may_begin(operation: ObservedOperation, later: bytes | None) -> bool:
-    """Whether `later` may begin with it: after this write nothing is left of the value before."""
+def _may_originate(operation: ObservedOperation, later: bytes | None) -> bool:
+    """Return whether this write sets a value that appends can turn into `later`."""
     if operation.is_read:
         return False
     if type(operation.command) is Increment:
-        return True  # what it leads to depends on the value before
-    is_left = (_effect(operation, PROBE)[1] or b"").startswith(PROBE)
-    return not is_left and _can_become(_effect(operation, None)[1], later)
+        return True  # its result depends on the previous value
+    keeps_value = (_effect(operation, PROBE)[1] or b"").startswith(PROBE)
+    return not keeps_value and _can_become(_effect(operation, None)[1], later)
 
 
 def _can_become(value: bytes | None, later: bytes | None) -> bool:
-    """Whether operations that only add to a value can lead from one to the other."""
+    """Return whether appends alone can turn `value` into `later`."""
     return value == later if later is None else later.startswith(value or b"")
 
 
 def _effect(operation: ObservedOperation, value: bytes | None) -> tuple[bool, bytes | None]:
-    """Whether it may have returned what it did, and the value after it."""
+    """Return whether the observed result is possible from `value`, and the value afterwards."""
     key: Any = OneKey(value)
     try:
         returned = operation.command.apply(key)
     except Rejected:
         return False, value
-    is_told = operation.returned != NEVER and (operation.is_read or returned is not None)
-    return not is_told or returned == operation.result, key.value
+    has_result = operation.returned != NEVER and (operation.is_read or returned is not None)
+    return not has_result or returned == operation.result, key.value

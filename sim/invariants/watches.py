@@ -1,7 +1,6 @@
-"""The nine laws of a watch, under the names that etcd's robustness tests give them.
+"""Checks the nine watch guarantees, named as in etcd's robustness tests.
 
-They compare all that a program has heard with all that was written. The simulated world and the
-tests of real clusters use the same laws.
+The simulation and the tests of real clusters both use this checker.
 """
 
 from collections.abc import Iterable, Sequence
@@ -13,59 +12,69 @@ from ...kv.client.op import Event
 
 @dataclass
 class WatchReport:
-    """What one watch has asked for, and what it has heard."""
+    """The options of one watch, and the events that it received."""
 
-    first: bytes
-    last: bytes
+    start: bytes
+    end: bytes
     after: int
     previous: bool = True
     puts: bool = True
     deletes: bool = True
-    answers: list[list[Event]] = field(default_factory=list)  # progress marks are among the events
+    responses: list[list[Event]] = field(default_factory=list)  # including progress marks
 
-    def wants(self, event: Event) -> bool:
-        """Whether the event passes the range and the filters."""
-        is_inside = self.first <= event.key and (not self.last or event.key < self.last)
+    def matches(self, event: Event) -> bool:
+        """Return whether an event matches the range and the filters."""
+        is_inside = self.start <= event.key and (not self.end or event.key < self.end)
         return is_inside and (self.deletes if event.is_delete else self.puts)
 
 
 def check_watch(report: WatchReport, written: Iterable[Event], revision: int) -> None:
-    """Assert all laws of a watch that claims to have heard everything up to a revision.
+    """Check a watch that claims to have received every event up to `revision`.
 
-    `written` has all changes by revision and key, each with its previous value.
+    `written` holds all changes, ordered by revision and key, each with its previous value.
     """
-    stream = [event for answer in report.answers for event in answer]
-    heard = [event for event in stream if not event.is_progress]
-    for event in heard:
-        assert report.wants(event), f"watch filter: nobody asked for {event}"
-    _check_order(heard, stream)
-    _check_atomic(report.answers)
+    stream = [event for response in report.responses for event in response]
+    received = [event for event in stream if not event.is_progress]
+    for event in received:
+        assert report.matches(event), f"watch filter: unexpected {event}"
+    _check_order(received, stream)
+    _check_atomic(report.responses)
     revision = max([revision, *(event.revision for event in stream)])
-    due = [e for e in written if report.after < e.revision <= revision and report.wants(e)]
-    _check_complete(report, heard, due)
+    expected = [e for e in written if report.after < e.revision <= revision and report.matches(e)]
+    _check_complete(report, received, expected)
 
 
-def _check_order(heard: Sequence[Event], stream: Sequence[Event]) -> None:
-    for before, event in pairwise(heard):
+def _check_order(received: Sequence[Event], stream: Sequence[Event]) -> None:
+    for before, event in pairwise(received):
         assert before.revision <= event.revision, f"watch ordered: {event} follows {before}"
-    places = {(event.revision, event.key) for event in heard}
-    assert len(places) == len(heard), "watch unique: an event came twice"
+    identities = {(event.revision, event.key) for event in received}
+    assert len(identities) == len(received), "watch unique: an event was delivered twice"
     for before, event in pairwise(stream):
         lowest = before.revision + (before.is_progress and not event.is_progress)
         assert event.revision >= lowest, f"watch bookmarkable: {event} follows {before}"
 
 
-def _check_atomic(answers: Iterable[Sequence[Event]]) -> None:
-    revisions = [[e.revision for e in answer if not e.is_progress] for answer in answers]
-    for before, answer in pairwise(filter(None, revisions)):
-        assert before[-1] != answer[0], f"watch atomic: revision {answer[0]} came in two answers"
+def _check_atomic(responses: Iterable[Sequence[Event]]) -> None:
+    revisions = [[e.revision for e in response if not e.is_progress] for response in responses]
+    for before, response in pairwise(filter(None, revisions)):
+        assert before[-1] != response[0], (
+            f"watch atomic: revision {response[0]} was split across responses"
+        )
 
 
-def _check_complete(report: WatchReport, heard: Sequence[Event], due: Sequence[Event]) -> None:
-    told, made = ([(e.revision, e.key, e.value) for e in events] for events in (heard, due))
-    assert told[:1] == made[:1], f"watch resumable: it began with {told[:1]}, not {made[:1]}"
-    assert told == made, f"watch reliable: missed or invented {set(told) ^ set(made)}"
-    for event, right in zip(heard, due, strict=True):
-        assert event.version == right.version, f"watch is-create: {event}, not {right}"
-        previous = right.previous if report.previous else None
-        assert event.previous == previous, f"watch previous value: {event}, not {right}"
+def _check_complete(
+    report: WatchReport, received: Sequence[Event], expected: Sequence[Event]
+) -> None:
+    actual, expected_changes = (
+        [(e.revision, e.key, e.value) for e in events] for events in (received, expected)
+    )
+    assert actual[:1] == expected_changes[:1], (
+        f"watch resumable: started with {actual[:1]}, not {expected_changes[:1]}"
+    )
+    assert actual == expected_changes, (
+        f"watch reliable: missing or unexpected events {set(actual) ^ set(expected_changes)}"
+    )
+    for event, original in zip(received, expected, strict=True):
+        assert event.version == original.version, f"watch is-create: {event}, not {original}"
+        previous = original.previous if report.previous else None
+        assert event.previous == previous, f"watch previous value: {event}, not {original}"

@@ -1,1 +1,1 @@
-"""A simulated world of whole nodes and their clerks."""
+"""Simulates whole nodes and their clerks."""

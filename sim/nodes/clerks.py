@@ -1,6 +1,6 @@
-"""Simulated clerks: the real brain of a clerk (kv/client/router.py), which gets random calls.
+"""Simulated clerks, which make random calls through the production `Router`.
 
-A clerk that restarts forgets everything, as a user's process does; its calls may still take effect.
+A restarted clerk has lost all its state, but its earlier calls may still take effect.
 """
 
 from collections import deque
@@ -17,16 +17,7 @@ from ...kv.client.router import Router
 from ...kv.commands import COMMANDS, Kind
 from ...kv.commands import encode as encode_operation
 from ...kv.commands.alarms import ListAlarms, SetAlarm
-from ...kv.commands.command import (
-    Bound,
-    Command,
-    Key,
-    Name,
-    Noop,
-    Signed,
-    SpaceName,
-    Value,
-)
+from ...kv.commands.command import Bound, Command, Key, Name, Noop, Signed, SpaceName, Value
 from ...kv.commands.delete import Delete
 from ...kv.commands.increment import Increment
 from ...kv.commands.leases import LeaseIds, ListLeases, TimeToLive
@@ -41,6 +32,7 @@ from ...messages.client import (
     LINEARIZABLE,
     STALE,
     WAIT,
+    CancelRead,
     ClientReply,
     OpenSession,
     Operation,
@@ -52,214 +44,238 @@ from ...messages.client import (
 from ...messages.client_codec import decode_reply, encode
 from ..invariants.calls import ClientCall, ClientCalls
 from ..swarm import units_until
-from .node import SharedParts, endpoints
+from .node import Environment, endpoints
+from .writers import UNITS_PER_S
 
-UNITS_PER_S = 100_000
+OPERATOR_COMMANDS = (SetMember, SetLearner, RemoveMember, MoveLeader, SetAlarm)
 
-OF_OPERATORS = (SetMember, SetLearner, RemoveMember, MoveLeader, SetAlarm)
-WRITE_TYPES = [
+UNVERSIONED_READS = (TimeToLive, ListLeases, ListAlarms, Ttl, Clock)
+"""A revision does not determine these results, so they can be checked only inside transactions."""
+
+WRITE_COMMANDS = [
     spec.command
     for spec in COMMANDS.values()
-    if spec.kind is Kind.WRITE and spec.command not in (Noop, *OF_OPERATORS)
+    if spec.kind is Kind.WRITE and spec.command not in (Noop, *OPERATOR_COMMANDS)
 ]
-OF_NO_REVISION = (TimeToLive, ListLeases, ListAlarms, Ttl, Clock)
-READ_TYPES = [
+READ_COMMANDS = [
     spec.command
     for spec in COMMANDS.values()
-    if spec.kind is not Kind.WRITE and spec.command not in OF_NO_REVISION
+    if spec.kind is not Kind.WRITE and spec.command not in UNVERSIONED_READS
 ]
-"""Clerks use every command. Leases, alarms and the clock are read only in transactions, because a
-revision does not determine their state."""
-
-IN_TRANSACTIONS = [
+TRANSACTION_COMMANDS = [
     spec.command
     for spec in COMMANDS.values()
-    if spec.command not in (Noop, Transaction, Changes, *OF_OPERATORS)
+    if spec.command not in (Noop, Transaction, Changes, *OPERATOR_COMMANDS)
 ]
-
-OF_ONE_KEY = [spec.command for spec in COMMANDS.values() if spec.single_key]
-"""A transaction of these alone is light, and shares its request with others."""
+SINGLE_KEY_COMMANDS = [spec.command for spec in COMMANDS.values() if spec.single_key]
+"""A transaction with only these commands is cheap, so the clerk batches it with other writes."""
 
 SPACES = (b"one", b"two")
-"""The names of those that come and go."""
+"""The spaces that clerks create and drop."""
 
-IN_SPACES = 0.15
-"""The chance that an operation is about the keys of one of them."""
+SPACE_CHANCE = 0.15
+"""The chance that a command addresses one of SPACES instead of the default space."""
+
+NESTING_CHANCE = 0.2
+"""The chance that an operation in a transaction is itself a transaction."""
+
+TTL_MS_MAX = 1_000
+"""Long enough for a TTL to outlast a leader, and short enough to expire within a run."""
+
+CLERKS_PER_REGION_MAX = 10
+"""Clerks are numbered so that the tens digit is their region."""
 
 
 @cache
-def _fields(command_type: type[Command]) -> tuple[Any, ...]:
-    return tuple(get_type_hints(command_type).values())
+def _fields(command_type: type[Command]) -> tuple[tuple[str, Any], ...]:
+    return tuple(get_type_hints(command_type).items())
 
 
-class SimulatedClerk:
-    """One clerk; each restart begins a new life, with a new name."""
+class CommandGenerator:
+    """Draws random commands for one region. It never uses the same value twice."""
 
-    def __init__(
-        self, shared: SharedParts, calls: ClientCalls, keys: list[bytes], number: int
-    ) -> None:
-        self.number = number
+    def __init__(self, env: Environment, calls: ClientCalls, keys: list[bytes]) -> None:
+        self._env = env
+        self._random = env.timeline.random
+        self._model = calls.model
         self._keys = keys
-        self.is_paused = False
-        self.is_reader = shared.timeline.random.random() < shared.plan.readers
-        self._shared = shared
-        self._calls = calls
-        self._timeline = shared.timeline
-        self._nodes = endpoints(range(1, shared.timeline.swarm.voters + 1))
-        self._numbers = {endpoint: node for node, endpoint in self._nodes.items()}
-        self._life = 0
-        self._turn_due = False
-        self._timer_number = 0
-        self._written = 0
-        # By request: the revision that its answer must have reached, and what it asks.
-        self._asked: dict[int, tuple[int, tuple[Operation, ...]]] = {}
-        # When it last asked for sessions; a broken connection clears it.
-        self._opened_at = deque[int](maxlen=2)
-        self._begin()
+        self._values = 0
 
-    def __str__(self) -> str:
-        waiting = "waits" if self._router.has_work else "rests"
-        return f"{self.name} {waiting}, paused" if self.is_paused else f"{self.name} {waiting}"
-
-    @property
-    def session(self) -> int:
-        """The session of its writes; 0: none yet."""
-        return self._router.session().id
-
-    @property
-    def has_work(self) -> bool:
-        """Whether any of its calls waits for an answer."""
-        return self._router.has_work
-
-    def restart(self, *, in_order: bool) -> None:
-        """End its process, in order or by a kill, and start another one."""
-        if in_order:
-            self._settle(self._router.close())
-        self._calls.abandon(self.name)
-        self._begin()
-
-    def pause(self) -> None:
-        """Stand still; the clock does not."""
-        self.is_paused = True
-
-    def resume(self) -> None:
-        """Go on."""
-        self.is_paused = False
-        self._wake()
-
-    def ask(self, command_type: type[Command], key: bytes, level: int = LINEARIZABLE) -> ClientCall:
-        """Make a new call."""
+    def draw(self, command_type: type[Command], key: bytes) -> Command:
+        """Return a command of this type for this key, with random other fields."""
         is_transaction = command_type is Transaction
-        command = self._transaction(key) if is_transaction else self._drawn(command_type, key)
-        if self._timeline.random.random() < IN_SPACES:
-            command = self._in_space(command)
-        return self.call(command, level)
+        command = self._transaction(key) if is_transaction else self._simple(command_type, key)
+        if self._random.random() < SPACE_CHANCE:
+            return in_space(self._random.choice(SPACES), Request(command)).command
+        return command
 
-    def call(self, command: Command, level: int = LINEARIZABLE) -> ClientCall:
-        """Call this one."""
-        call = self._calls.begin(self.name, command, stale=level in (STALE, WAIT))
-        self._timeline.note(0, "asks:", call)
-        deadline = self._now() + self._timeline.random.choice(self._shared.plan.deadlines_s)
-        if call.is_read:
-            self._router.read(level, ReadCall(call, call.operation, deadline))
-        else:
-            self._router.write(call, call.operation, deadline)
-        self._wake()
-        return call
+    def _simple(self, command_type: type[Command], key: bytes) -> Command:
+        return command_type(*[self._field(name, kind, key) for name, kind in _fields(command_type)])
 
-    def read(self, request: Request[Any], tell: Callable[[Outcome], None]) -> None:
-        """Ask a question of a watch, which has no deadline."""
-        level = WAIT if request.consistency == WAIT else LINEARIZABLE
-        self._router.read(level, ReadCall(tell, encode_operation(request.command), NEVER))
-        self._wake()
-
-    def _drawn(self, command_type: type[Command], key: bytes) -> Command:
-        """With that key, and with values that are written once in a world."""
-        return command_type(*[self._field(kind, key) for kind in _fields(command_type)])
-
-    def _field(self, kind: Any, key: bytes) -> Any:  # noqa: ANN401 - of any kind
-        random = self._timeline.random
+    def _field(self, name: str, kind: Any, key: bytes) -> Any:  # noqa: ANN401 - any field type
+        random = self._random
         if kind is Key:
             return key
         if kind is Value:
-            self._written += 1
-            padding = b"." * random.randint(0, self._shared.plan.padding)
-            return b"%s:%d%s " % (self.name.encode(), self._written, padding)
+            self._values += 1
+            return b"v%d%s " % (self._values, b"." * random.randint(0, self._env.plan.padding))
         if kind is Bound:
             return random.choice((b"", key, key + b"\0"))
         if kind is Signed:
             return random.randint(-9, 9)
         if kind is Name:
             return random.choice(SPACES)
+        if name == "lease" and self._model.contents.leases and random.random() < 0.7:
+            return random.choice(list(self._model.lease_ids()))
+        if name == "ttl_ms":
+            return random.choice((0, 0, random.randint(1, 9), random.randint(10, TTL_MS_MAX)))
         if kind is int:
-            recent = self._calls.model.revision - random.randint(0, 5)
-            return random.choice((0, 0, random.randint(0, 9), max(0, recent)))
+            return random.choice((0, 0, random.randint(0, 9), self._recent_revision()))
         if kind == SpaceName:
             return None
         assert kind == LeaseIds
         return (random.randint(1, 9),)
 
-    def _in_space(self, command: Command) -> Command:
-        return in_space(self._timeline.random.choice(SPACES), Request(command)).command
+    def _recent_revision(self) -> int:
+        return max(0, self._model.revision - self._random.randint(0, 5))
 
     def _transaction(self, key: bytes) -> Transaction:
-        """Some compares and operations of any kind, or a write that returns the item before it."""
-        random = self._timeline.random
+        """Draw random compares and branches, or a write that returns the previous item."""
+        random = self._random
         if random.random() < 0.25:
-            write = self._drawn(random.choice((Put, Append, Increment, Delete)), key)
+            write = self._simple(random.choice((Put, Append, Increment, Delete)), key)
             command = previous(Request(write)).command
             assert isinstance(command, Transaction)
             return command
-        recent = max(0, self._calls.model.revision - random.randint(0, 5))
+        recent = self._recent_revision()
         compares = (
             Compare(UNCHANGED, 0, random.choice((b"", key)), b"", recent),
             Compare(VERSION, random.randrange(4), key, key + b"\0", random.randint(0, 3)),
             Compare(MOD_REVISION, random.randrange(4), b"", b"", recent),
-            Compare(VALUE, random.randrange(4), key, key + b"\0", b"C"),
+            Compare(VALUE, random.randrange(4), key, key + b"\0", b"v"),
             Compare(VERSION, 0, key, key + b"\0", 1, random.choice(SPACES)),
         )
-        kinds = random.choice((IN_TRANSACTIONS, OF_ONE_KEY))
-        parts = [tuple(self._part(kinds) for _ in range(random.randint(0, 3))) for _ in range(2)]
-        chosen = tuple(random.sample(compares, random.randint(0, 2)))
-        return Transaction(chosen, *parts)
+        types = random.choice((TRANSACTION_COMMANDS, SINGLE_KEY_COMMANDS))
+        branches = [self._branch(types) for _ in range(2)]
+        return Transaction(tuple(random.sample(compares, random.randint(0, 2))), *branches)
 
-    def _part(self, kinds: list[type[Command]]) -> Command:
-        """An operation of a transaction."""
-        random = self._timeline.random
-        key = random.choice(self._keys)
-        is_nested = kinds is IN_TRANSACTIONS and random.random() < 0.1
-        command = self._transaction(key) if is_nested else self._drawn(random.choice(kinds), key)
-        return self._in_space(command) if random.random() < IN_SPACES else command
+    def _branch(self, types: list[type[Command]]) -> tuple[Command, ...]:
+        random, operations = self._random, []
+        for _ in range(random.randint(0, 3)):
+            is_nested = types is TRANSACTION_COMMANDS and random.random() < NESTING_CHANCE
+            self._env.timeline.stats["nested transactions"] += is_nested
+            command_type = Transaction if is_nested else random.choice(types)
+            operations.append(self.draw(command_type, random.choice(self._keys)))
+        return tuple(operations)
+
+
+class SimulatedClerk:
+    """A client process that uses one region. It gets a new name each time it restarts."""
+
+    def __init__(
+        self, env: Environment, region: int, commands: CommandGenerator, number: int
+    ) -> None:
+        self.number = number
+        self.is_reader = env.timeline.random.random() < env.plan.readers
+        self._env = env
+        self._region = region
+        self._commands = commands
+        self._calls = env.invariants[region].calls
+        self._timeline = env.timeline
+        self._endpoints = endpoints(env.timeline.swarm.voters)
+        self._nodes = {endpoint: node for node, endpoint in self._endpoints.items()}
+        self._runs = 0
+        self._is_paused = False
+        self._is_turn_due = False
+        self._timer_number = 0
+        # By request ID: the lowest revision that the response may have, and the operations.
+        self._reads: dict[int, tuple[int, tuple[Operation, ...]]] = {}
+        self._open_session_times = deque[int](maxlen=2)  # since the last broken connection
+        self._start()
+        env.client_network.attach(number, self)
+
+    @property
+    def session(self) -> int:
+        """The clerk's session ID, or 0 if it has none."""
+        return self._router.session(self._region).id
+
+    def restart(self, *, gracefully: bool) -> None:
+        """Close or kill the process, and start a new one."""
+        if gracefully:
+            self._complete(self._router.close())
+        self._calls.abandon(self.name)
+        self._start()
+
+    def pause(self) -> None:
+        """Stop taking turns. Timeouts keep running."""
+        self._is_paused = True
+
+    def resume(self) -> None:
+        """Undo `pause`."""
+        self._is_paused = False
+        self._wake()
+
+    def call_random(
+        self, command_type: type[Command], key: bytes, consistency: int = LINEARIZABLE
+    ) -> ClientCall:
+        """Submit a random command of this type."""
+        return self.call(self._commands.draw(command_type, key), consistency)
+
+    def call(self, command: Command, consistency: int = LINEARIZABLE) -> ClientCall:
+        """Submit a command, and return the record that will hold its outcome."""
+        call = self._calls.begin(self.name, command, stale=consistency in (STALE, WAIT))
+        self._timeline.note(0, "calls:", call)
+        deadline = self._now() + self._timeline.random.choice(self._env.plan.timeouts_s)
+        if call.is_read:
+            self._router.read(consistency, ReadCall(call, call.operation, deadline), self._region)
+        else:
+            self._router.write(call, call.operation, deadline, self._region)
+        self._wake()
+        return call
+
+    def poll(self, request: Request[Any], on_outcome: Callable[[Outcome], None]) -> ReadCall:
+        """Submit a watch's read, which has no timeout."""
+        consistency = WAIT if request.consistency == WAIT else LINEARIZABLE
+        call = ReadCall(on_outcome, encode_operation(request.command), NEVER)
+        self._router.read(consistency, call, self._region)
+        self._wake()
+        return call
+
+    def cancel(self, call: ReadCall) -> None:
+        """Cancel a waiting read that `poll` returned."""
+        self._router.cancel(call, self._region)
+        self._wake()
 
     def on_frame(self, name: str, node: int, frame: bytes) -> None:
-        """A node's frame has arrived; only the clerk's present life takes it."""
+        """Handle a frame from a node, unless it is for an earlier run of this clerk."""
         if name == self.name:
             reply = decode_reply(frame)
             self._timeline.note(0, f"{name} <- S{node}", reply)
-            self._check_age(reply)
-            self._router.on_reply(self._nodes[node], reply, self._now())
+            self._check_reply(reply)
+            self._router.on_reply(self._endpoints[node], reply, self._now())
             self._wake()
 
-    def on_absent(self, name: str, node: int) -> None:
-        """There is no connection to that node now."""
+    def on_unreachable(self, name: str, node: int) -> None:
+        """Handle a failed connection to a node."""
         if name == self.name:
-            self._opened_at.clear()
-            self._router.on_unreachable(self._nodes[node], self._now())
+            self._open_session_times.clear()
+            self._router.on_unreachable(self._endpoints[node], self._now())
             self._wake()
 
-    def _begin(self) -> None:
-        self._life += 1
-        self.name = f"C{self.number}.{self._life}"
+    def _start(self) -> None:
+        self._runs += 1
+        self.name = f"C{self.number}.{self._runs}"
         random = Random(self._timeline.random.getrandbits(32))
-        self._router = Router(self._nodes.values(), random, self._now(), watch_lost_s=1.0)
-        self._opened_at.clear()
+        # The default watch_lost_s is longer than a whole simulation.
+        self._router = Router(self._endpoints.values(), random, self._now(), watch_lost_s=1.0)
+        self._open_session_times.clear()
 
     def _now(self) -> float:
         return self._timeline.now / UNITS_PER_S
 
     def _wake(self) -> None:
-        if not self._turn_due:
-            self._turn_due = True
+        if not self._is_turn_due:
+            self._is_turn_due = True
             self._timeline.after(self._timeline.swarm.turn_units, self._turn)
 
     def _on_timer(self, number: object) -> None:
@@ -267,138 +283,153 @@ class SimulatedClerk:
             self._turn(None)
 
     def _turn(self, _: object) -> None:
-        """Send what the brain returns, and set a timer for its next turn."""
-        self._turn_due = False
-        if self.is_paused:
+        """Send the router's requests, and set a timer for its next turn."""
+        self._is_turn_due = False
+        if self._is_paused:
             return
-        requests, settled = self._router.turn(self._now())
+        requests, completions = self._router.turn(self._now())
         for endpoint, request in requests:
-            node = self._numbers[endpoint]
+            node = self._nodes[endpoint]
             self._timeline.note(0, f"{self.name} -> S{node}", request)
-            if isinstance(request, WriteRequest):
-                self._calls.on_writes(request)
-            elif isinstance(request, ReadRequest):
-                is_stale = request.consistency in (STALE, WAIT)
-                floor = 0 if is_stale else self._calls.told_revision
-                self._asked[request.request_id] = floor, request.operations
-            elif isinstance(request, OpenSession):
-                self._check_session_rate()
-            self._shared.client_network.to_node(self.name, node, encode(request))
-        self._settle(settled)
+            self._record_request(request)
+            self._env.client_network.to_node(self.name, node, encode(request))
+        self._complete(completions)
         self._timer_number += 1
         due = self._router.due(self._now())
         if due != NEVER:
             units = max(1, ceil((due - self._now()) * UNITS_PER_S))
             self._timeline.after(units, self._on_timer, self._timer_number)
 
-    def _check_age(self, reply: ClientReply) -> None:
-        """R4: a read sees every write that any clerk knew to be done when the read began."""
-        calls = self._calls
+    def _record_request(self, request: object) -> None:
+        if isinstance(request, WriteRequest):
+            self._calls.on_write_request(request)
+        elif isinstance(request, ReadRequest):
+            is_stale = request.consistency in (STALE, WAIT)
+            floor = 0 if is_stale else self._calls.acknowledged_revision
+            self._reads[request.request_id] = floor, request.operations
+        elif isinstance(request, OpenSession):
+            self._check_session_rate()
+        elif isinstance(request, CancelRead):
+            self._timeline.stats["reads cancelled"] += 1
+
+    def _check_reply(self, reply: ClientReply) -> None:
+        """Check the results. A read must see every write acknowledged before it was sent."""
         if isinstance(reply, WriteResponse):
-            calls.on_wrote(reply)
-            calls.told_revision = max(calls.told_revision, reply.revision)
+            self._calls.on_write_response(reply)
         elif isinstance(reply, ReadResponse):
-            floor, operations = self._asked[reply.request_id]
-            old = f"read: answered from revision {reply.revision}, though {floor} was acknowledged"
-            assert reply.revision >= floor, old
+            floor, operations = self._reads[reply.request_id]
+            message = f"stale read: served at revision {reply.revision}; {floor} was acknowledged"
+            assert reply.revision >= floor, message
             for operation, value in zip(operations[reply.offset :], reply.values, strict=False):
-                calls.check_read(operation, reply.revision, value)
+                self._calls.check_read(operation, reply.revision, value)
 
     def _check_session_rate(self) -> None:
-        """Of any three requests for a session, the first and the last are a round trip apart.
+        """Check that any three OpenSession requests span at least one round trip.
 
-        Two may follow each other at once: a late one, and the one after an earlier refusal.
+        Two may be sent back to back: a retry, and the reaction to an earlier refusal.
         """
         now, round_trip = self._timeline.now, 2 * self._timeline.swarm.delay_units
-        self._timeline.stats["sessions asked for"] += 1
-        asked = self._opened_at
-        is_patient = len(asked) < 2 or now - asked[0] >= round_trip
-        assert is_patient, (
-            f"sessions: {self.name} asks for a third one before the first can be open"
+        self._timeline.stats["sessions requested"] += 1
+        times = self._open_session_times
+        is_spaced = len(times) < 2 or now - times[0] >= round_trip
+        assert is_spaced, f"sessions: {self.name} requested three within one round trip"
+        times.append(now)
+
+    def _complete(self, completions: list[Completion]) -> None:
+        for token, outcome in completions:
+            if isinstance(token, ClientCall):
+                self._calls.complete(token, outcome)
+                self._timeline.note(0, f"{token} ends:", outcome)
+            else:
+                token(outcome)
+
+
+class Workload:
+    """The clerks of one region, and the random calls that they make.
+
+    Attributes:
+        calls: The region's call history and model.
+        watch_clerk: A separate clerk for the watchers. The nemesis does not target it.
+    """
+
+    def __init__(self, env: Environment, region: int, keys: list[bytes]) -> None:
+        self.calls = env.invariants[region].calls
+        commands, base = CommandGenerator(env, self.calls, keys), region * CLERKS_PER_REGION_MAX
+        *self.clerks, self.watch_clerk = (
+            SimulatedClerk(env, region, commands, base + number)
+            for number in range(1, env.plan.clerks + 2)
         )
-        asked.append(now)
-
-    def _settle(self, settled: list[Completion]) -> None:
-        for call, outcome in settled:
-            if not isinstance(call, ClientCall):
-                call(outcome)
-                continue
-            self._calls.settle(call, outcome)
-            self._timeline.note(0, f"{call} ends:", outcome)
-
-
-class SimulatedClerks:
-    """All clerks of a world, and the calls that they make."""
-
-    def __init__(self, shared: SharedParts, calls: ClientCalls, keys: list[bytes]) -> None:
-        self.all = [
-            SimulatedClerk(shared, calls, keys, number + 1) for number in range(shared.plan.clerks)
-        ]
-        self._shared = shared
+        self._env = env
         self._keys = keys
-        self._timeline = shared.timeline
-        self._random = shared.timeline.random
-        self._left = shared.plan.calls_max
-        self._stopped = False
-        self.of_watchers = SimulatedClerk(shared, calls, keys, len(self.all) + 1)
-        for clerk in (*self.all, self.of_watchers):
-            shared.client_network.clerks[clerk.number] = clerk
+        self._timeline = env.timeline
+        self._random = env.timeline.random
+        self._calls_left = env.plan.calls_max // len(env.plan.regions)
 
     def start(self) -> None:
-        """Begin to make calls."""
-        for clerk in self.all:
-            self._timeline.after(self._until_next(), self._make_calls, clerk)
+        """Start making random calls."""
+        for clerk in self.clerks:
+            self._timeline.after(self._until_next_burst(), self._burst, clerk)
 
     def stop(self) -> None:
-        """Make no further random calls."""
-        self._stopped = True
+        """Stop making random calls."""
+        self._calls_left = 0
+
+    def resume(self) -> None:
+        """Resume all paused clerks."""
+        for clerk in self.clerks:
+            clerk.resume()
 
     def pick(self) -> SimulatedClerk:
-        """A random clerk."""
-        return self._random.choice(self.all)
+        """Return a random clerk."""
+        return self._random.choice(self.clerks)
 
-    def begin_anew(self) -> None:
-        """Restart all clerks if their sessions may have expired.
+    def renew_sessions(self) -> None:
+        """Restart the clerks if this seed has short sessions.
 
-        Real sessions last for an hour, so a clerk knows which ones have expired; these are shorter.
+        A clerk assumes the production timeout, so it cannot tell when a short session has expired.
         """
-        if self._shared.plan.session_idle_ms < SESSION_IDLE_MS:
-            for clerk in self.all:
-                clerk.restart(in_order=True)
+        if self._env.plan.session_idle_ms < SESSION_IDLE_MS:
+            for clerk in self.clerks:
+                clerk.restart(gracefully=True)
 
-    def ask_everything(self) -> list[ClientCall]:
-        """Have each clerk call every operation with every key."""
-        kinds = (*WRITE_TYPES, Append, *READ_TYPES)
-        return [clerk.ask(kind, key) for clerk in self.all for key in self._keys for kind in kinds]
+    def call_everything(self) -> list[ClientCall]:
+        """Have each clerk call every command on every key."""
+        return [
+            clerk.call_random(command_type, key)
+            for clerk in self.clerks
+            for key in self._keys
+            for command_type in (*WRITE_COMMANDS, Append, *READ_COMMANDS)
+        ]
 
-    def _make_calls(self, clerk: object) -> None:
-        assert isinstance(clerk, SimulatedClerk)
-        if self._stopped or not self._left:
+    def _burst(self, clerk: SimulatedClerk) -> None:
+        if not self._calls_left:
             return
-        count = min(self._left, self._random.randint(1, self._shared.plan.burst_max))
-        self._left -= count
+        count = min(self._calls_left, self._random.randint(1, self._env.plan.burst_max))
+        self._calls_left -= count
         for _ in range(count):
-            kind = self._random.choice(READ_TYPES) if clerk.is_reader else self._kind()
-            level = self._level(kind) if kind in READ_TYPES else LINEARIZABLE
-            clerk.ask(kind, self._random.choice(self._keys), level)
-        self._timeline.after(self._until_next(), self._make_calls, clerk)
+            command_type = self._draw_command_type(clerk)
+            key = self._random.choice(self._keys)
+            clerk.call_random(command_type, key, self._draw_consistency(command_type))
+        self._timeline.after(self._until_next_burst(), self._burst, clerk)
 
-    def _kind(self) -> type[Command]:
-        plan, random = self._shared.plan, self._random
-        if random.random() < plan.reads:
-            return random.choice(READ_TYPES)
-        return Append if random.random() < plan.appends else random.choice(WRITE_TYPES)
+    def _draw_command_type(self, clerk: SimulatedClerk) -> type[Command]:
+        plan, random = self._env.plan, self._random
+        if clerk.is_reader or random.random() < plan.reads:
+            return random.choice(READ_COMMANDS)
+        return Append if random.random() < plan.appends else random.choice(WRITE_COMMANDS)
 
-    def _level(self, kind: type[Command]) -> int:
-        last = WAIT if kind is Changes else LINEARIZABLE
-        return self._random.choice((LINEARIZABLE, LINEARIZABLE, LEASE, STALE, last))
+    def _draw_consistency(self, command_type: type[Command]) -> int:
+        if command_type not in READ_COMMANDS:
+            return LINEARIZABLE
+        extra = WAIT if command_type is Changes else LINEARIZABLE
+        return self._random.choice((LINEARIZABLE, LINEARIZABLE, LEASE, STALE, extra))
 
-    def _until_next(self) -> int:
-        return units_until(self._random, self._shared.plan.burst_ticks)
+    def _until_next_burst(self) -> int:
+        return units_until(self._random, self._env.plan.burst_ticks)
 
 
-def is_done(call: ClientCall) -> bool:
-    """Whether what was asked was done, or the state did not allow it."""
+def was_executed(call: ClientCall) -> bool:
+    """Return whether a completed call succeeded or was rejected by the state machine."""
     outcome = call.outcome
     assert outcome is not None
     return isinstance(outcome, Ok) or outcome.code in REJECTED

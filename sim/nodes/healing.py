@@ -1,239 +1,300 @@
-"""After all faults have ended: every call ends, nodes serve and agree, and no request is left."""
+"""Checks liveness: once the faults end, every call completes and every region converges."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
+from itertools import count
 
 from ...kv.commands import encode as encode_operation
 from ...kv.commands.command import Key
 from ...kv.commands.get import Get
 from ...kv.commands.put import Put
-from ...kv.state.machine import INITIAL_FEATURE_LEVEL
 from ...messages.client import LINEARIZABLE, ReadRequest, ReadResponse
 from ...messages.client_codec import decode_reply, encode
 from ...messages.meta import DEFAULT_SPACE
+from ...messages.peer import SYSTEM_REGION
 from ...storage.mvcc.rows import RECORD
+from ..core.simulation import settling_time
 from ..invariants.calls import ClientCall
-from ..members import Operator
 from ..transcript import TICK
-from ..watchers import SimulatedWatcher
-from .clerks import SimulatedClerks, is_done
+from .clerks import Workload, was_executed
+from .cluster import UPGRADED_LEVEL, NodeCluster
+from .nemesis import REGION_DELAY_TICKS_MAX
+from .network import ClientNetwork, RegionFault
 from .node import SimulatedNode
-from .nodes import Nodes
+from .operator import Operator
+from .watchers import SimulatedWatcher
 
 TICKS_MAX = 4_000
-"""40 s: a clerk doubles its wait after each refusal, so it may take long to ask again."""
+"""The timeout of each wait, 40 s. It is long because clerks back off exponentially."""
 
-ANOTHER_KEY = b"another"
-"""Written while a stored value is wrong; a write to the same key would mend it."""
+UNRELATED_KEY = b"unrelated"
+"""Written while a stored value is corrupt. Writing the corrupt key itself would repair it."""
 
 WRITE_TICKS = 20
-"""Between two such writes. Each also waits until all nodes have applied the last one: a node that
-needs one snapshot after the other cannot compare its hash."""
+"""The interval between writes to UNRELATED_KEY."""
 
-PROBER = 0
-"""The number of the clerk that asks each node itself."""
+PROBE_CLERK, PROBE_RETRY_TICKS = 0, 20
+
+AMPLE_BUDGET_BYTES = 1_000_000
 
 
-class Prober:
-    """Reads every key at one node, again and again until it is answered."""
+class Probe:
+    """Reads every key directly from a chosen node, without following redirects.
 
-    def __init__(self, nodes: Nodes, keys: list[bytes]) -> None:
-        self.values: dict[bytes, bytes] | None = None
-        self.revision = 0  # that they are of
-        self._nodes = nodes
-        self._keys = keys
-        self._number = 0
-        nodes.client_network.clerks[PROBER] = self
+    Attributes:
+        response: The response to the latest request, if it has arrived.
+    """
 
-    def ask(self, node: int) -> None:
-        """Send a new request to this node."""
-        self.values = None
-        self._number += 1
-        gets = tuple([encode_operation(Get(Key(key))) for key in self._keys])
-        question = ReadRequest(self._number, LINEARIZABLE, gets)
-        self._nodes.client_network.to_node(f"C{PROBER}.1", node, encode(question))
+    def __init__(self, network: ClientNetwork, keys: list[bytes]) -> None:
+        self.response: ReadResponse | None = None
+        self._network = network
+        self._gets = tuple(encode_operation(Get(Key(key))) for key in keys)
+        self._request_id = 0
+        network.attach(PROBE_CLERK, self)
 
-    def on_frame(self, _: str, __: int, frame: bytes) -> None:
-        """A node has answered, perhaps an earlier request."""
+    def send(self, node: int, region: int) -> None:
+        """Send a new request, and ignore the responses to earlier ones."""
+        self.response = None
+        self._request_id += 1
+        request = ReadRequest(self._request_id, LINEARIZABLE, self._gets, region=region)
+        self._network.to_node(f"C{PROBE_CLERK}.1", node, encode(request))
+
+    def on_frame(self, _name: str, _node: int, frame: bytes) -> None:
+        """Keep the response if it belongs to the latest request."""
         reply = decode_reply(frame)
-        if isinstance(reply, ReadResponse) and reply.request_id == self._number:
-            found = zip(self._keys, reply.values, strict=True)
-            self.values = {key: value for key, value in found if value is not None}
-            self.revision = reply.revision
+        if isinstance(reply, ReadResponse) and reply.request_id == self._request_id:
+            self.response = reply
 
-    def on_absent(self, _: str, __: int) -> None:
-        """It is asked again anyway."""
+    def on_unreachable(self, _name: str, _node: int) -> None:
+        """Do nothing: the caller retries."""
 
 
 class NodeHealing:
-    """The last phase of a world; what does not happen in time is a broken law."""
+    """The final phase of a simulation. A wait that times out is an invariant violation."""
 
     def __init__(
         self,
-        nodes: Nodes,
-        clerks: SimulatedClerks,
+        cluster: NodeCluster,
+        workloads: Mapping[int, Workload],
         watchers: list[SimulatedWatcher],
+        operator: Operator,
         keys: list[bytes],
-        settling_units: int,
     ) -> None:
-        self._settling = settling_units
-        self._nodes = nodes
-        self._clerks = clerks
+        self._cluster = cluster
+        self._roster = cluster.roster
+        self._timeline = cluster.timeline
+        self._workloads = workloads
         self._watchers = watchers
+        self._operator = operator
         self._keys = keys
-        self._timeline = nodes.timeline
+        self._probe = Probe(cluster.client_network, keys)
+        self._settling_units = settling_time(cluster.timeline.swarm)
+        if len(workloads) > 1:
+            self._settling_units += REGION_DELAY_TICKS_MAX * TICK
 
-    def run(self, operator: Operator | None = None) -> None:
-        """Check everything that nodes promise; an operator changes the members first."""
-        for clerk in self._clerks.all:
-            clerk.resume()
-        self._timeline.run(self._settling)
-        self._wait("end of the founding", self._nodes.waiting.is_settled)
-        self._wait("end of all calls", lambda: not self._nodes.calls.pending)
-        self._give_up_unnoticed_copies()
-        self._wait("return of every node", self._are_all_there)
-        if operator is not None:
-            operator.replace_and_wipe(self._wait)
-        self._wait("room on every disk", self._have_room)
-        self._clerks.begin_anew()
-        asked = self._clerks.ask_everything()
-        self._wait("end of the last calls", lambda: not self._nodes.calls.pending)
-        self._check_done(asked)
-        self._wait("return of one that was removed late", self._are_all_there)
-        self._wait("rise of the feature level", self._have_new_level)
-        self._wait("equal logs and states", self._are_equal)
-        self._read_everywhere()
-        self._end_watches()
-        self._wait("answer to all requests that wait", self._no_request_waits)
-        self._wait("end of all results that are kept", self._keep_no_results)
-        self._nodes.calls.check()
-        self._change_a_value()
+    def run(self, *, change_members: bool = True) -> None:
+        """Check that the cluster recovers, then that it serves, converges and drains.
 
-    def _wait(self, what: str, happened: Callable[[], object]) -> None:
+        With `change_members`, one node is also replaced and one is wiped.
+        """
+        workloads, random = self._workloads.values(), self._timeline.random
+        for workload in workloads:
+            workload.resume()
+        self._timeline.run(self._settling_units)
+        self.wait("end of the bootstrap", self._roster.is_bootstrapped)
+        self.wait("completion of all calls", self._are_calls_complete)
+        self._reset_stale_disks()
+        self.wait("return of every node", self._roster.is_complete)
+        if change_members:
+            self._remove_and_wipe()
+        self.wait("free space on every node", self._have_space)
+        self.wait("disarming of all alarms", lambda: not self._has_alarms())
+        if len(self._workloads) > 1:
+            self.check_isolation(random.choice(list(self._workloads)))
+        self._renew_sessions()
+        self._expect_execution([call for each in workloads for call in each.call_everything()])
+        self.wait("return of a node that was removed late", self._roster.is_complete)
+        self.wait("feature level upgrade", self._are_upgraded)
+        self.wait("convergence", self.has_converged)
+        for region in self._workloads:
+            for number in list(self._cluster.servers):
+                self._check_node_has_all_writes(number, region)
+        self._finish_watches()
+        self.wait("response to every waiting request", self._are_backlogs_empty)
+        self.wait("release of all cached results", self._are_results_released)
+        for workload in workloads:
+            workload.calls.check_linearizable()
+        # This comes last, because clients can read the corrupt value until it is detected.
+        self.check_corruption_is_detected(
+            self._cluster.pick(), random.choice(list(self._workloads))
+        )
+
+    def wait(self, what: str, condition: Callable[[], object]) -> None:
+        """Run until the condition holds, or fail after TICKS_MAX."""
         for _ in range(TICKS_MAX):
-            if happened():
+            if condition():
                 return
             self._timeline.run(TICK)
         raise AssertionError(f"liveness: no {what} within {TICKS_MAX} ticks")
 
-    def _end_watches(self) -> None:
-        for watcher in self._watchers:
-            watcher.end()
-        self._wait("last mark of a watch", lambda: all(each.is_done for each in self._watchers))
-        self._clerks.of_watchers.restart(in_order=True)
-
-    def _give_up_unnoticed_copies(self) -> None:
-        """A node on an older copy must notice it, or catch up with the others.
-
-        After it has caught up, it may still lack a term or entries that no other node has.
-        """
-        disks, servers = self._nodes.disks, self._nodes.servers
-
-        def copies() -> set[int]:
-            return {number for number, disk in disks.items() if disk.is_forgetful}
-
-        def is_over() -> bool:
-            return not copies() or (copies() <= servers.keys() and self._are_equal())
-
-        self._wait("catching up of older copies", is_over)
-        for number in sorted(copies()):
-            servers[number].give_up_unnoticed_copy()
-
-    def _are_all_there(self) -> bool:
-        return not any(map(self._nodes.waiting.is_absent, self._nodes.disks))
-
-    def _have_room(self) -> bool:
-        """A node whose flush found the disk full refuses writes until the next one succeeds."""
-        return all(node.server.disk.has_space for node in self._nodes.servers.values())
-
-    def _check_done(self, asked: list[ClientCall]) -> None:
-        for call in asked:
-            assert is_done(call), f"liveness: {call} ended as {call.outcome}, though all was well"
-
-    def _are_equal(self) -> bool:
-        """Whether all indexes are equal; the laws compare the states at each index."""
-        last = self._nodes.invariants.last_index
-        nodes = self._nodes.servers.values()
+    def has_converged(self) -> bool:
+        """Return whether every peer has a leader and has applied its region's whole log."""
         return all(
-            node.server.system.machine.applied_index == node.raft.log.last_index == last
-            and node.raft.leader_id
-            for node in nodes
+            node.machine(region).applied_index == invariants.last_index
+            and node.raft(region).log.last_index == invariants.last_index
+            and node.raft(region).leader_id
+            for region, invariants in self._cluster.invariants.items()
+            for node in self._cluster.servers.values()
         )
 
-    def _have_new_level(self) -> bool:
-        """Whether the level is what all programs know by now."""
-        nodes = self._nodes.servers.values()
-        return all(
-            node.server.system.machine.feature_level > INITIAL_FEATURE_LEVEL for node in nodes
+    def check_isolation(self, stalled: int) -> None:
+        """Drop all peer messages of one region, and check that the others keep serving."""
+        config, network = self._timeline.swarm.config, self._cluster.network
+        fault, key = RegionFault(stalled, None), self._keys[0]
+        self._renew_sessions()
+        self._expect_execution(
+            [each.pick().call_random(Put, key) for each in self._workloads.values()]
         )
-
-    def _no_request_waits(self) -> bool:
-        """Whether no request waits at any node."""
-        return not any(any(node.server.backlog) for node in self._nodes.servers.values())
-
-    def _keep_no_results(self) -> bool:
-        """Idle clerks acknowledge results that take room; a clerk that was killed cannot."""
-        alive = {clerk.session for clerk in self._clerks.all}
-        return not any(
-            session in alive and any(together.results for together in executed)
-            for node in self._nodes.servers.values()
-            for session, _, _, executed in node.server.system.machine.sessions.dump()[-1]
-        )
-
-    def _change_a_value(self) -> None:
-        """S6: a disk returns another value after a restart, and its node alone stops.
-
-        Until then clients may read that value, so this comes last, and clerks only write.
-        """
-        nodes, servers = self._nodes, self._nodes.servers
-        victim = nodes.pick()
-        disk = nodes.disks[victim.number].state
-        victim.crash()
-        stored = [
-            key
-            for key in self._keys
-            if RECORD + key in disk.durable.rows.get(DEFAULT_SPACE.database, {})
+        network.start_region_fault(fault)
+        # The regions share a write budget. Without check-quorum, a leader that cannot commit never
+        # steps down and never refunds its proposals, so one write could exhaust a tiny budget.
+        if config.check_quorum or self._cluster.env.plan.pending_bytes_max >= AMPLE_BUDGET_BYTES:
+            self._workloads[stalled].pick().call_random(Put, key)
+        self._timeline.run(2 * config.election_ticks_max * TICK)
+        calls = [
+            clerk.call_random(command, key)
+            for region, workload in self._workloads.items()
+            if region != stalled
+            for clerk in workload.clerks
+            for command in (Put, Get)
         ]
-        if 2 * len(servers) <= len(nodes.disks) or not stored:
-            return  # no majority is left to find it out
-        nodes.invariants.wrong = victim.number
-        disk.change_value(stored[0])
+        self._expect_execution(calls, f"service while region {stalled} is stalled")
+        if self._workloads[stalled].calls.pending:
+            self._timeline.stats["calls served while another region was stalled"] += len(calls)
+        network.end_region_fault(fault)
+        self.wait("recovery of the stalled region", self._are_calls_complete)
 
-        def is_over() -> bool:
-            is_time = self._timeline.now // TICK % WRITE_TICKS == 0
-            applied = {node.server.system.machine.applied_index for node in servers.values()}
-            if is_time and len(applied) == 1 and not nodes.calls.pending:
-                self._clerks.pick().ask(Put, ANOTHER_KEY)
-            found = servers.get(victim.number)
-            return nodes.disks[victim.number].is_given_up or (
-                found is not None and self._is_right(found)
-            )
+    def check_corruption_is_detected(self, victim: SimulatedNode, region: int) -> None:
+        """Restart a node with a corrupt value and a valid checksum. Only that node must stop."""
+        servers, disk, workload = self._cluster.servers, victim.disk, self._workloads[region]
+        victim.crash()
+        rows = disk.states[region].durable.rows.get(DEFAULT_SPACE.database, {})
+        stored_keys = [key for key in self._keys if RECORD + key in rows]
+        if 2 * len(servers) <= len(self._cluster.disks) or not stored_keys:
+            return  # detection needs a majority of correct nodes, and something to corrupt
+        self._cluster.invariants[region].expect_corruption(victim.number)
+        disk.states[region].corrupt_value(stored_keys[0])
 
-        self._wait(f"end of S{victim.number}, whose state is wrong", is_over)
-        self._wait("end of all writes without it", lambda: not nodes.calls.pending)
+        def is_resolved() -> bool:
+            # Writes advance the clock, which triggers scrubbing. Each waits for all nodes, because
+            # a node that installs one snapshot after another never gets to compare hashes.
+            is_due = self._timeline.now // TICK % WRITE_TICKS == 0
+            if is_due and self._have_applied_the_same(region) and not workload.calls.pending:
+                workload.pick().call_random(Put, UNRELATED_KEY)
+            node = servers.get(victim.number)
+            return disk.is_corrupt or (node is not None and self._is_repaired(node, region))
 
-    def _is_right(self, node: SimulatedNode) -> bool:
-        """Whether its state is as it must be: a snapshot or a later write may have mended it."""
-        state = self._nodes.calls.model.state
+        self.wait(f"detection of the corruption on S{victim.number}", is_resolved)
+        self.wait("completion of all calls without the corrupt node", self._are_calls_complete)
+
+    def _have_applied_the_same(self, region: int) -> bool:
+        nodes = self._cluster.servers.values()
+        return len({node.machine(region).applied_index for node in nodes}) == 1
+
+    def _is_repaired(self, node: SimulatedNode, region: int) -> bool:
+        """Return whether a snapshot or a later write has replaced the corrupt value."""
+        expected = self._workloads[region].calls.model.state
+        keyspace = node.machine(region).keyspaces[DEFAULT_SPACE.database]
+        return all(keyspace.record(key) == expected.get(key) for key in self._keys)
+
+    def _expect_execution(
+        self, calls: list[ClientCall], what: str = "response to new calls"
+    ) -> None:
+        self.wait(what, lambda: all(call.outcome is not None for call in calls))
+        for call in calls:
+            assert was_executed(call), f"liveness: {call} ended as {call.outcome} without a fault"
+
+    def _renew_sessions(self) -> None:
+        for workload in self._workloads.values():
+            workload.renew_sessions()
+
+    def _remove_and_wipe(self) -> None:
+        """Replace one node and wipe one, unless the fault phase has already done so."""
+        actions = {"nodes removed": self._operator.remove, "nodes wiped": self._operator.wipe}
+        for counter, action in actions.items():
+            if len(self._cluster.disks) > 1 and not self._timeline.stats[counter]:
+                self._renew_sessions()
+                action(self._cluster.pick().number)
+                self.wait("return of a replaced node", self._roster.is_complete)
+
+    def _reset_stale_disks(self) -> None:
+        """Wait until each restored node has detected its data loss or caught up.
+
+        One that has caught up may still lack a term or entries that no other node ever had. Nothing
+        can detect that, so the operator resets it.
+        """
+        disks, servers = self._cluster.disks, self._cluster.servers
+
+        def stale() -> set[int]:
+            return {number for number, disk in disks.items() if disk.is_stale}
+
+        def is_settled() -> bool:
+            return not stale() or (stale() <= servers.keys() and self.has_converged())
+
+        self.wait("catch-up of restored nodes", is_settled)
+        for number in sorted(stale()):
+            servers[number].reset_undetected_stale_disk()
+
+    def _finish_watches(self) -> None:
+        for watcher in self._watchers:
+            watcher.finish()
+        self.wait("final progress mark", lambda: all(each.is_done for each in self._watchers))
+        for workload in self._workloads.values():
+            workload.watch_clerk.restart(gracefully=True)
+
+    def _check_node_has_all_writes(self, number: int, region: int) -> None:
+        probe, ticks = self._probe, count(1)
+        probe.send(number, region)
+
+        def has_response() -> bool:
+            if probe.response is None and next(ticks) % PROBE_RETRY_TICKS == 0:
+                probe.send(number, region)
+            return probe.response is not None
+
+        self.wait(f"response from S{number} in region {region}", has_response)
+        assert probe.response is not None
+        values = zip(self._keys, probe.response.values, strict=True)
+        actual = {key: value for key, value in values if value is not None}
+        # Compare at the response's revision, because keys may have expired since.
+        model = self._workloads[region].calls.model.at(probe.response.revision)
+        expected = {key: record.value for key, record in model.state.items()}
+        assert actual == expected, f"state: S{number} has lost a write in region {region}"
+
+    def _are_calls_complete(self) -> bool:
+        return not any(workload.calls.pending for workload in self._workloads.values())
+
+    def _has_alarms(self) -> bool:
+        return bool(self._workloads[SYSTEM_REGION].calls.model.alarms)
+
+    def _have_space(self) -> bool:
+        """After a flush fails on a full disk, a node refuses writes until one succeeds."""
+        return all(node.server.disk.has_space for node in self._cluster.servers.values())
+
+    def _are_upgraded(self) -> bool:
         return all(
-            node.server.system.machine.keyspaces[0].record(key) == state.get(key)
-            for key in self._keys
+            node.machine(region).feature_level == UPGRADED_LEVEL
+            for node in self._cluster.servers.values()
+            for region in self._workloads
         )
 
-    def _read_everywhere(self) -> None:
-        """No node has lost an acknowledged write."""
-        prober = Prober(self._nodes, self._keys)
-        for node in self._nodes.servers:
-            ticks = 0
+    def _are_backlogs_empty(self) -> bool:
+        return not any(any(node.server.backlog) for node in self._cluster.servers.values())
 
-            def happened(node: int = node) -> bool:
-                nonlocal ticks
-                ticks += 1
-                if prober.values is None and ticks % 20 == 1:
-                    prober.ask(node)
-                return prober.values is not None
-
-            prober.values = None
-            self._wait(f"answer of S{node}", happened)
-            past = self._nodes.calls.model.at(prober.revision)  # a lease may have ended since
-            expected = {key: record.value for key, record in past.state.items()}
-            assert prober.values == expected, f"state: S{node} lost something"
+    def _are_results_released(self) -> bool:
+        """Idle clerks must acknowledge their results. Only a killed clerk's may remain."""
+        for region, workload in self._workloads.items():
+            live = {clerk.session for clerk in workload.clerks}
+            for node in self._cluster.servers.values():
+                for session, _, _, batches in node.machine(region).sessions.dump()[-1]:
+                    if session in live and any(batch.results for batch in batches):
+                        return False
+        return True

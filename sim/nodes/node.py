@@ -1,10 +1,9 @@
-"""One life of a whole node: KVServer, Raft and their two writers, connected as in actors/.
+"""One run of a node's process: the KVServer, Raft and their two writers, wired as in actors/.
 
-The brains are those of a real node (kv/server/, kv/state/, raftstore/); this file is the shell
-around them, with simulated disks and networks.
+The cores are the production classes. This module replaces only the threads, sockets and disks.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from functools import partial
 from random import Random
 from typing import Any, NamedTuple, cast
@@ -16,21 +15,15 @@ from ...kv.server.admin import NodeInfo
 from ...kv.server.admission import OPERATION_OVERHEAD_BYTES
 from ...kv.server.flush import FlushLimits
 from ...kv.server.server import Server
+from ...kv.state.machine import StateMachine
 from ...messages import local_codec
-from ...messages.client import ClientReply, ReadResponse, WriteRequest
+from ...messages.client import ClientReply, ReadRequest, ReadResponse, WriteRequest
 from ...messages.client_codec import decode_request, encode
 from ...messages.codec import CodecError
 from ...messages.envelope import pack_messages, unpack_envelope, unpack_messages
 from ...messages.hello import incarnation_of, node_of, server_of
 from ...messages.local import RoleChanged, TransferLeadership
-from ...messages.peer import (
-    SYSTEM_REGION,
-    PeerMessage,
-    PreVote,
-    PreVoteReply,
-    RequestVote,
-    RequestVoteReply,
-)
+from ...messages.peer import PeerMessage, PreVote, PreVoteReply, RequestVote, RequestVoteReply
 from ...raft import core
 from ...raft.replication import LogRegressionError
 from ...raft.state.record import PersistentState, Raft, Role
@@ -38,131 +31,153 @@ from ...raftstore.store import Store
 from ...storage.boot import load_region
 from ...storage.log import LogStore
 from ...storage.state import StateStore
-from ..invariants.nodes import NodeInvariants, Witnessed
-from ..network import Network
+from ..invariants.region import CheckedMachine, RegionInvariants
 from ..timeline import Timeline
 from ..transcript import TICK
-from .client_network import ClientNetwork
+from .disk import NodeDisk
+from .network import ClientNetwork, PeerNetwork
 from .process import Handler, Process, SimulatedActor
 from .store import SimulatedStore
 from .swarm import NodePlan
-from .writers import UNITS_PER_S, LogWriterThread, NodeDisk, StateWriterThread
+from .writers import UNITS_PER_S, LogWriterThread, StateWriterThread
 
 CLUSTER = "simulated"
 KEY_BYTES_MAX, VALUE_BYTES_MAX = 100, 100_000
-FLUSH_BYTES = HISTORY_BYTES = 1 << 30  # so large that flush_keys and ages decide
+FLUSH_BYTES = HISTORY_BYTES = 1 << 30  # never reached, so key counts and ages decide
 UNITS_PER_MS = UNITS_PER_S // 1000
-VOTES = (PreVote, PreVoteReply, RequestVote, RequestVoteReply)
+VOTE_MESSAGES = (PreVote, PreVoteReply, RequestVote, RequestVoteReply)
 
 
-class SharedParts(NamedTuple):
-    """What all nodes and clerks of a world share."""
+class Environment(NamedTuple):
+    """What the nodes and clerks of a simulation share."""
 
     timeline: Timeline
-    network: Network
+    network: PeerNetwork
     client_network: ClientNetwork
-    invariants: NodeInvariants
+    invariants: Mapping[int, RegionInvariants]  # by region
     is_up: Callable[[int], bool]
 
     @property
     def plan(self) -> NodePlan:
-        """The present plan: it changes when all faults end."""
+        """The current plan, which changes when the faults end."""
         return self.client_network.plan
 
 
+class _Actors(NamedTuple):
+    log_writer: SimulatedActor
+    state_writer: SimulatedActor
+    raft: SimulatedActor
+    server: SimulatedActor
+
+
 class SimulatedNode(Process):
-    """A crash loses everything here; only the disk remains."""
+    """The volatile state of a node. Only its disk survives a crash."""
 
     def __init__(
         self,
-        shared: SharedParts,
-        node_id: int,
+        env: Environment,
+        number: int,
         disk: NodeDisk,
         tick_units: int,
+        feature_level: int,
         on_crash: Callable[["SimulatedNode"], None],
     ) -> None:
-        super().__init__(shared.timeline, node_id, lambda: self._end(on_crash))
+        super().__init__(env.timeline, number, lambda: self._end(on_crash))
         self.disk = disk
         self.tick_units = tick_units
-        self._shared = shared
-        self._store = SimulatedStore(disk.state)
-        self._committed_before = disk.log.hard_state.commit_index
-        self._clock_began = shared.timeline.random.getrandbits(40)
-        self._request_bytes_max = shared.plan.pending_bytes_max
-        self._batch_timer_is_set = False
-        self.raft_store = self._start_raft()
-        self.server = self._start_server()
+        self._env = env
+        self._checks = _ServerChecks(env, disk)
+        self._clock_offset = env.timeline.random.getrandbits(40)
+        self._is_batch_timer_set = False
+        stores = {region: SimulatedStore(state) for region, state in disk.states.items()}
+        rafts = [self._start_raft(region, store) for region, store in stores.items()]
+        self.raft_store = Store(rafts, TICK // UNITS_PER_MS, lambda: 0)
+        self.server = self._start_server(stores, feature_level)
         self._log_writer = LogWriterThread(self, disk, self._on_log_done)
-        self._state_writer = StateWriterThread(self, disk, self._store, self._on_state_done)
-        self._log_actor = SimulatedActor(self, self._log_writer.tick, _nothing)
-        self._state_actor = SimulatedActor(self, self._state_writer.tick, _nothing)
-        self._raft_actor = SimulatedActor(
-            self, self.raft_store.tick, self._flush_raft, self.raft_store.idle_ticks
+        self._state_writer = StateWriterThread(self, disk, stores, self._on_state_done)
+        self._actor = _Actors(
+            SimulatedActor(self, self._log_writer.tick),
+            SimulatedActor(self, self._state_writer.tick),
+            SimulatedActor(
+                self, self.raft_store.tick, self._flush_raft, self.raft_store.idle_ticks
+            ),
+            SimulatedActor(self, self._tick_server, self._flush_server),
         )
-        self._server_actor = SimulatedActor(self, self._tick_server, self._flush_server)
-        shared.timeline.after(shared.timeline.random.randrange(tick_units), self._on_tick)
-        shared.timeline.note(node_id, "starts", disk.log.hard_state)
+        env.timeline.after(env.timeline.random.randrange(tick_units), self._on_tick)
+        env.timeline.note(number, "starts", [log.hard_state for log in disk.logs.values()])
 
     def __str__(self) -> str:
-        raft, log = self.raft, self.raft.log
-        role = f"paused {raft.role.value}" if self.is_paused else raft.role.value
-        marks = f"log {log.truncated_index}..{log.stable_index}..{log.last_index}"
-        applied = f"commit {raft.commit_index}, applied {self.server.system.machine.applied_index}"
-        return (
-            f"S{self.number} {role} in term {raft.current_term}, leader S{raft.leader_id}, "
-            f"{marks}, {applied}, durable {self._store.applied_index}, {self.server.backlog}"
-        )
+        status = f"S{self.number}{' paused' * self.is_paused}: {self.server.backlog}"
+        return "\n".join([status, *map(self._describe_region, self.server.regions)])
 
-    @property
-    def raft(self) -> Raft:
-        """The system region's Raft core."""
-        return self.raft_store.system.raft
+    def raft(self, region: int) -> Raft:
+        """Return a region's Raft core."""
+        return self.raft_store.peers[region].raft
+
+    def machine(self, region: int) -> StateMachine:
+        """Return a region's state machine."""
+        return self.server.regions[region].machine
 
     @property
     def server_id(self) -> int:
-        """What the nemesis knows it by."""
+        """The node's number, by which the nemesis identifies it."""
         return self.number
 
     @property
     def raft_id(self) -> int:
-        """Its id in Raft: another one, if it has lost its disk."""
+        """The node's server ID in Raft, which changes when it loses its disk."""
         return server_of(self.number, self.disk.member_state)
 
     @property
     def is_leader(self) -> bool:
-        """Whether it runs and believes that it leads."""
-        return self.is_running and self.raft.role is Role.LEADER
+        """Whether the node is running and believes that it leads any region."""
+        return self.is_running and bool(self._led_regions())
 
-    # What happens to it
+    # External events
 
     def receive(self, message: PeerMessage) -> None:
-        """A peer's message has arrived."""
-        self._raft_actor.put(self._on_peer, message)
+        """Deliver a message from a peer."""
+        self._actor.raft.put(self._on_peer, message)
 
     def on_join_request(self, server: int) -> None:
-        """A server has asked to join."""
-        self._raft_actor.put(lambda _: self.raft_store.on_join_request(server), None)
+        """Deliver another server's request to join."""
+        self._actor.raft.put(self.raft_store.on_join_request, server)
 
     def on_client(self, client: bytes, frame: bytes) -> None:
-        """A clerk's frame has arrived."""
-        request = decode_request(frame)
-        operations = len(request.operations) if isinstance(request, WriteRequest) else 0
-        size = len(frame) + OPERATION_OVERHEAD_BYTES * operations
-        self._request_bytes_max = max(self._request_bytes_max, size)
-        self._server_actor.put(self._on_client, (client, frame))
+        """Deliver a frame from a clerk."""
+        self._checks.on_request(client, frame)
+        self._actor.server.put(self._on_client, (client, frame))
 
-    def hand_over(self, target: int) -> None:
-        """An operator asks for another leader."""
-        self._raft_actor.put(self._on_local, [TransferLeadership(SYSTEM_REGION, target)])
+    def transfer_leadership(self, target: int) -> None:
+        """Ask the node to hand over the regions that it leads, or all if it leads none."""
+        regions = self._led_regions() or self.server.regions
+        self._actor.raft.put(self._on_local, [TransferLeadership(each, target) for each in regions])
 
     def abort_snapshots(self) -> None:
-        """The states it sends can no longer be read, and what it stages is lost."""
+        """Lose all snapshots that are being sent or received."""
         self._state_writer.abort()
 
     def lose_connection(self, peer: int) -> None:
-        """The connection to a peer broke."""
+        """Report a broken connection to a peer."""
         self.raft_store.on_unreachable(peer)
-        self._raft_actor.wake()
+        self._actor.raft.wake()
+
+    def set_clock(self, tick_units: int) -> None:
+        """Change the length of a tick, from the next one on."""
+        self.tick_units = tick_units
+
+    def reset_undetected_stale_disk(self) -> None:
+        """Act as an operator who discovers that the node runs on a restored backup.
+
+        Kvorum guarantees nothing if such a node votes before a leader has detected the data loss,
+        so the simulation intervenes first.
+        """
+        self.timeline.stats["stale disks reset by the operator"] += 1
+        self._reset_disk()
+
+    def _reset_disk(self) -> None:
+        self.disk.mark_for_reset()
+        self.crash()
 
     def _end(self, on_crash: Callable[["SimulatedNode"], None]) -> None:
         self._log_writer.crash()
@@ -172,84 +187,96 @@ class SimulatedNode(Process):
     def _on_tick(self, _: object) -> None:
         if self.is_alive:
             self.timeline.after(self.tick_units, self._on_tick)
-            for actor in self.actors:
+            for actor in self._actor:
                 actor.on_tick()
 
-    # Its start
+    def _led_regions(self) -> list[int]:
+        return [region for region in self.server.regions if self.raft(region).role is Role.LEADER]
 
-    def _start_raft(self) -> Store:
-        """As actors/node.py does: log and state are checked against each other (D10)."""
-        log, state = cast("LogStore", self.disk.log), cast("StateStore", self._store)
-        saved = PersistentState(*load_region(log, state, SYSTEM_REGION))
-        random = Random(self.timeline.random.getrandbits(32))
-        config = self.timeline.swarm.config
-        return Store(
-            [core.start(SYSTEM_REGION, self.raft_id, config, random, saved)],
-            TICK // UNITS_PER_MS,
-            lambda: 0,
+    def _describe_region(self, region: int) -> str:
+        raft, log = self.raft(region), self.raft(region).log
+        return (
+            f"  region {region}: {raft.role.value} in term {raft.current_term}, "
+            f"leader S{raft.leader_id}, "
+            f"log {log.truncated_index}..{log.stable_index}..{log.last_index}, "
+            f"commit {raft.commit_index}, applied {self.machine(region).applied_index}, "
+            f"durable {self.server.regions[region].state.applied_index}"
         )
 
-    def _start_server(self) -> Server:
-        plan, nodes = self._shared.plan, range(1, self.timeline.swarm.voters + 1)
+    # Startup, as in actors/node.py
+
+    def _start_raft(self, region: int, store: SimulatedStore) -> Raft:
+        log, state = cast("LogStore", self.disk.logs[region]), cast("StateStore", store)
+        persistent = PersistentState(*load_region(log, state, region))
+        random = Random(self.timeline.random.getrandbits(32))
+        return core.start(region, self.raft_id, self.timeline.swarm.config, random, persistent)
+
+    def _start_server(self, stores: Mapping[int, SimulatedStore], feature_level: int) -> Server:
+        plan, addresses = self._env.plan, endpoints(self.timeline.swarm.voters)
         name = f"node{self.number}"
-        about = NodeInfo(CLUSTER, self.number, name, 1, endpoints(nodes), server_id=self.raft_id)
+        info = NodeInfo(CLUSTER, self.number, name, 1, addresses, server_id=self.raft_id)
         limits = Limits(
             KEY_BYTES_MAX,
             VALUE_BYTES_MAX,
             plan.pending_bytes_max,
-            plan.client_frames_max,
+            plan.client_requests_max,
             plan.reads_max,
             plan.history_ms,
             HISTORY_BYTES,
         )
-        idle_ms, scrub_interval_ms = plan.session_idle_ms, plan.scrub_interval_ms
-        level = self._shared.invariants.levels[self.number]
-        make = partial(
-            Witnessed, self._shared.invariants, self.number, level, idle_ms, scrub_interval_ms
-        )
-        base, committed = self.disk.log.base, self._committed_before
-        system = RegionSetup(
-            SYSTEM_REGION, self.raft_id, self._store, base, committed, make, plan.check_ms
-        )
-        flush_at = FlushLimits(FLUSH_BYTES, plan.flush_keys, plan.flush_ticks * TICK / UNITS_PER_S)
-        return Server(about, limits, flush_at, [system], self._now_s)
+        machine_args = (self.number, feature_level, plan.session_idle_ms, plan.scrub_interval_ms)
+        regions = [
+            RegionSetup(
+                region,
+                self.raft_id,
+                store,
+                self.disk.logs[region].base,
+                self._checks.commit_at_start[region],
+                partial(CheckedMachine, self._env.invariants[region], *machine_args),
+                plan.hash_check_ms,
+            )
+            for region, store in stores.items()
+        ]
+        flush = FlushLimits(FLUSH_BYTES, plan.flush_keys, plan.flush_ticks * TICK / UNITS_PER_S)
+        return Server(info, limits, flush, regions, self._now_s)
 
     @property
     def _now_s(self) -> float:
         return self.timeline.now / UNITS_PER_S
 
-    # Between its actors
+    # Local messages
 
-    def _tell(self, actor: SimulatedActor, handle: Handler, messages: list[Any]) -> None:
-        """Send messages to another actor: they arrive in order, and only a crash loses them."""
+    def _send_local(self, actor: SimulatedActor, handle: Handler, messages: list[Any]) -> None:
+        """Send messages to another actor. They arrive in order, unless the node crashes."""
         if self.crashes_now():
             return
-        plan = self._shared.plan
+        plan = self._env.plan
         if plan.local_codec:
             copies = local_codec.decode(local_codec.encode(messages))
             assert copies == messages, f"codec: {messages} became {copies}"
             messages = copies
-        actor.tell(handle, messages, self.timeline.random.randrange(plan.hop_units) + 1)
+        actor.send(handle, messages, self.timeline.random.randrange(plan.hop_units) + 1)
 
     def _on_log_done(self, responses: list[Any]) -> None:
-        self._tell(self._raft_actor, self._on_log_writer, responses)
+        self._send_local(self._actor.raft, self._on_log_writer, responses)
 
     def _on_state_done(self, responses: list[Any]) -> None:
-        self._tell(self._server_actor, self._on_state_writer, responses)
+        self._send_local(self._actor.server, self._on_state_writer, responses)
 
-    # Raft, as actors/raft.py has it
+    # The Raft actor, as in actors/raft.py
 
     def _on_peer(self, message: PeerMessage) -> None:
         self.timeline.note(self.number, "<-", message)
         try:
             self.raft_store.on_remote([message])
-        except LogRegressionError as found:
-            self._shared.invariants.on_older(
-                self.number, str(found), is_right=self.disk.is_forgetful
-            )
-            self._give_up_copy()
+        except LogRegressionError as error:
+            is_stale = self.disk.is_region_stale(message.group)
+            invariants = self._env.invariants[message.group]
+            invariants.on_log_regression(self.number, str(error), is_stale=is_stale)
+            self._reset_disk()
 
     def _on_log_writer(self, messages: list[Any]) -> None:
+        """A separate handler, so that these are not ordered with the KVServer's messages."""
         self._on_local(messages)
 
     def _on_local(self, messages: list[Any]) -> None:
@@ -259,86 +286,70 @@ class SimulatedNode(Process):
 
     def _flush_raft(self) -> None:
         to_peers, to_server, to_writer, *_ = self.raft_store.turn()
-        self._send(to_peers)
+        self._send_to_peers(to_peers)
         if to_writer:
-            self._tell(self._log_actor, self._log_writer.handle, list(to_writer))
+            self._send_local(self._actor.log_writer, self._log_writer.handle, list(to_writer))
         if to_server:
-            self._tell(self._server_actor, self._on_raft, list(to_server))
+            self._send_local(self._actor.server, self._on_raft, list(to_server))
 
-    def _send(self, messages: list[PeerMessage]) -> None:
-        """Send to peers; a crash may come before each message, and a dead peer may be noticed."""
-        shared = self._shared
-        if shared.plan.envelopes:
-            messages = self._through_frames(messages)
+    def _send_to_peers(self, messages: list[PeerMessage]) -> None:
+        env = self._env
+        if env.plan.envelopes:
+            messages = self._through_envelopes(messages)
         for message in messages:
-            if isinstance(message, VOTES) and self.disk.is_forgetful:
-                self.give_up_unnoticed_copy()
+            if isinstance(message, VOTE_MESSAGES) and self.disk.is_stale:
+                self.reset_undetected_stale_disk()
             if self.crashes_now():
                 return
-            shared.invariants.on_send(self.disk.log, [message])
-            shared.network.send([message])
-            if not shared.is_up(node_of(message.target)) and self.timeline.random.random() < 0.3:
+            env.invariants[message.group].on_send(self.disk.logs[message.group], message)
+            env.network.send([message])
+            if not env.is_up(node_of(message.target)) and self.timeline.random.random() < 0.3:
                 self.raft_store.on_unreachable(message.target)
 
-    def give_up_unnoticed_copy(self) -> None:
-        """The simulated operator finds that this node runs on an older copy of its data.
-
-        Kvorum promises nothing if the node votes before it hears from a leader that knows what it
-        has forgotten. So the operator steps in first.
-        """
-        self.timeline.stats["old copies that nobody could notice"] += 1
-        self._give_up_copy()
-
-    def _give_up_copy(self) -> None:
-        """The node will join as a new one."""
-        self.disk.is_older = True
-        self.crash()
-
-    def _through_frames(self, messages: list[PeerMessage]) -> list[PeerMessage]:
-        """The messages that peers get from our frames; a damaged frame is lost as a whole."""
-        heard: list[PeerMessage] = []
+    def _through_envelopes(self, messages: list[PeerMessage]) -> list[PeerMessage]:
+        """Pack and unpack the messages, and drop all those in a corrupted envelope."""
+        delivered: list[PeerMessage] = []
         for target in sorted({message.target for message in messages}):
-            theirs = [message for message in messages if message.target == target]
-            known = incarnation_of(target, self.disk.member_state.initial_members)
-            assert known is not None, f"S{target} is from a different bootstrap"
-            incarnations = (self.disk.member_state.incarnation, known)
-            frames = list(pack_messages(CLUSTER, self.raft_id, target, incarnations, theirs))
-            copies = [
-                message for frame in frames for message in unpack_messages(unpack_envelope(frame))
-            ]
-            assert copies == theirs, f"codec: {theirs} became {copies}"
-            for frame in frames:
-                if self.timeline.random.random() < self._shared.plan.torn:
-                    self._check_refused(frame)
+            batch = [message for message in messages if message.target == target]
+            incarnation = incarnation_of(target, self.disk.member_state.initial_members)
+            assert incarnation is not None, f"S{target} is from a different bootstrap"
+            incarnations = (self.disk.member_state.incarnation, incarnation)
+            frames = list(pack_messages(CLUSTER, self.raft_id, target, incarnations, batch))
+            unpacked = [unpack_messages(unpack_envelope(frame)) for frame in frames]
+            copies = [message for contents in unpacked for message in contents]
+            assert copies == batch, f"codec: {batch} became {copies}"
+            for frame, contents in zip(frames, unpacked, strict=True):
+                if self.timeline.random.random() < self._env.plan.corrupt_envelope:
+                    self._check_corruption_is_detected(frame)
                 else:
-                    heard += unpack_messages(unpack_envelope(frame))
-        return heard
+                    delivered += contents
+        return delivered
 
-    def _check_refused(self, frame: bytes) -> None:
-        place = self.timeline.random.randrange(len(frame))
-        damaged = frame[:place] + bytes([frame[place] ^ 1]) + frame[place + 1 :]
+    def _check_corruption_is_detected(self, frame: bytes) -> None:
+        offset = self.timeline.random.randrange(len(frame))
+        corrupted = frame[:offset] + bytes([frame[offset] ^ 1]) + frame[offset + 1 :]
         try:
-            unpack_messages(unpack_envelope(damaged))
+            unpack_messages(unpack_envelope(corrupted))
         except CodecError:
-            self.timeline.stats["damaged frames"] += 1
+            self.timeline.stats["corrupted envelopes"] += 1
         else:
-            raise AssertionError("codec: a damaged frame was accepted")
+            raise AssertionError("codec: a corrupted envelope was accepted")
 
-    # KVServer, as actors/kvserver.py has it
+    # The KVServer actor, as in actors/kvserver.py
 
-    def _on_client(self, arrived: tuple[bytes, bytes]) -> None:
-        self.server.on_frame(*arrived)
+    def _on_client(self, delivery: tuple[bytes, bytes]) -> None:
+        self.server.on_frame(*delivery)
 
     def _on_raft(self, messages: list[Any]) -> None:
         for message in messages:
             if isinstance(message, RoleChanged) and message.role == Role.LEADER.value:
-                self._shared.invariants.on_leader(self.number, message.term)
+                self._env.invariants[message.region].on_leader(self.number, message.term)
             self.timeline.note(self.number, "server <-", message)
             try:
                 self.server.on_raft(message)
-            except StateMismatch as found:
-                self._shared.invariants.on_state_differs(self.number, str(found))
-                self.disk.is_given_up = True
+            except StateMismatch as error:
+                self._env.invariants[message.group].on_state_mismatch(self.number, str(error))
+                self.disk.mark_corrupt()
                 self.crash()
                 return
 
@@ -350,52 +361,67 @@ class SimulatedNode(Process):
         self.server.tick(self._now_s)
 
     def _flush_server(self) -> None:
-        self._check_bounds()
-        now_ms = (self._clock_began + self.timeline.now) // UNITS_PER_MS
+        self._checks.check_bounds(self.server)
+        now_ms = (self._clock_offset + self.timeline.now) // UNITS_PER_MS
         to_raft, to_state_writer, replies = self.server.turn(now_ms)
         if to_raft:
-            self._tell(self._raft_actor, self._on_local, list(to_raft))
+            self._send_local(self._actor.raft, self._on_local, list(to_raft))
         if to_state_writer:
-            self._tell(self._state_actor, self._state_writer.handle, list(to_state_writer))
+            handle = self._state_writer.handle
+            self._send_local(self._actor.state_writer, handle, list(to_state_writer))
         for client, reply in replies:
             if self.crashes_now():
                 return
-            self._check_reply(reply)
+            self._checks.check_reply(client, reply)
             self.timeline.note(self.number, f"-> {client.decode()}", reply)
-            self._shared.client_network.to_clerk(self.number, client, encode(reply))
-        if self.server.needs_turn and not self._batch_timer_is_set:
-            self._batch_timer_is_set = True
+            self._env.client_network.to_clerk(self.number, client, encode(reply))
+        if self.server.needs_turn and not self._is_batch_timer_set:
+            self._is_batch_timer_set = True
             self.after(UNITS_PER_MS, self._on_batch_timer)
 
     def _on_batch_timer(self, _: object) -> None:
-        """A batch is delayed for more requests, but not until the next tick."""
-        self._batch_timer_is_set = False
+        """Give the server a turn, so that a delayed batch does not wait for the next tick."""
+        self._is_batch_timer_set = False
         self.timeline.stats["batch delays"] += 1
-        self._server_actor.put(_only_a_turn, None)
+        self._actor.server.put(lambda _: None, None)
 
-    def _check_reply(self, reply: ClientReply) -> None:
-        """After a restart, no answer is older than what the node knew to be committed (R3)."""
+
+class _ServerChecks:
+    """The invariants of one run of a KVServer."""
+
+    def __init__(self, env: Environment, disk: NodeDisk) -> None:
+        self.commit_at_start = {
+            region: log.hard_state.commit_index for region, log in disk.logs.items()
+        }
+        self._env = env
+        self._write_bytes_max = env.plan.pending_bytes_max
+        self._read_regions: dict[tuple[bytes, int], int] = {}  # by client and request ID
+
+    def on_request(self, client: bytes, frame: bytes) -> None:
+        """Record a request. A single write may exceed the budget, so it raises the bound."""
+        request = decode_request(frame)
+        if isinstance(request, ReadRequest):
+            self._read_regions[client, request.request_id] = request.region
+        operations = len(request.operations) if isinstance(request, WriteRequest) else 0
+        size = len(frame) + OPERATION_OVERHEAD_BYTES * operations
+        self._write_bytes_max = max(self._write_bytes_max, size)
+
+    def check_reply(self, client: bytes, reply: ClientReply) -> None:
+        """Check that no read is older than what the node knew to be committed at startup."""
         if isinstance(reply, ReadResponse):
-            known = self._shared.invariants.revisions.get(self._committed_before)
-            is_whole = known is not None and reply.revision >= known
-            assert is_whole, f"R3: answers as of revision {reply.revision}, not {known}: {reply}"
+            region = self._read_regions[client, reply.request_id]
+            revision = self._env.invariants[region].revisions.get(self.commit_at_start[region])
+            is_current = revision is not None and reply.revision >= revision
+            assert is_current, f"stale read: revision {revision} was committed at startup: {reply}"
 
-    def _check_bounds(self) -> None:
-        """All queues are bounded; only a single request may be larger than the bound."""
-        request_bytes, reads, parked, _ = self.server.backlog
-        assert request_bytes <= self._request_bytes_max, "bounds: requests that wait"
-        assert reads <= self._shared.plan.reads_max, "bounds: reads that wait"
-        assert parked <= PARKED_MAX, "bounds: clerks that wait for a leader"
-
-
-def endpoints(nodes: range) -> dict[int, str]:
-    """The client endpoint of each node."""
-    return {node: f"node{node}:1" for node in nodes}
+    def check_bounds(self, server: Server) -> None:
+        """Check the store's write budget and each region's queues."""
+        assert server.backlog.write_bytes <= self._write_bytes_max, "bounds: pending writes"
+        for region in server.regions.values():
+            assert region.reads.waiting <= self._env.plan.reads_max, "bounds: waiting reads"
+            assert region.parked <= PARKED_MAX, "bounds: requests waiting for a leader"
 
 
-def _nothing() -> None:
-    """Writers answer when something is done, not when a turn ends."""
-
-
-def _only_a_turn(_: object) -> None:
-    """This mail only causes a turn."""
+def endpoints(nodes: int) -> dict[int, str]:
+    """Return the client endpoints of nodes 1 to `nodes`."""
+    return {node: f"node{node}:1" for node in range(1, nodes + 1)}

@@ -1,8 +1,7 @@
-"""One life of a process of several actors, each with a mailbox and turns, as actors/loop.py does.
+"""A simulated process whose actors each have a mailbox and take turns, as in actors/loop.py.
 
-A crash may come between any two effects of the process, such as a message or a write; the fuse
-counts effects until the crash. While the process is paused nothing happens in it; what was due
-meanwhile happens when it resumes.
+The process may crash between any two effects, such as sending a message or writing to disk. While
+it is paused nothing runs, and everything that fell due runs when it resumes.
 """
 
 from collections.abc import Callable
@@ -14,38 +13,59 @@ Handler = Callable[[Any], None]
 
 
 class Process:
-    """What the actors of one process share: they crash, pause and resume together."""
+    """One run of a process. Its actors crash, pause and resume together."""
 
     def __init__(self, timeline: Timeline, number: int, on_crash: Callable[[], None]) -> None:
         self.timeline = timeline
         self.number = number
         self.is_alive = True
         self.is_paused = False
-        self.pauses_in_turn = False
-        self.fuse = 0  # 1: it crashes before its next effect; 0: it does not crash
-        self.actors: list[SimulatedActor] = []
+        self._pauses_in_turn = False
+        self._crash_countdown = 0  # if n > 0, crash instead of the n-th next effect
+        self._actors: list[SimulatedActor] = []
         self._on_crash = on_crash
         self._deferred: list[tuple[Handler, Any]] = []
 
     @property
     def is_running(self) -> bool:
-        """Whether it could do something now."""
+        """Whether the process is alive and not paused."""
         return self.is_alive and not self.is_paused
 
+    def add_actor(self, actor: "SimulatedActor") -> None:
+        """Register an actor, so that it is woken when the process resumes."""
+        self._actors.append(actor)
+
+    def crash_after(self, effects: int) -> None:
+        """Schedule a crash in place of the n-th next effect."""
+        self._crash_countdown = effects
+
+    def heal(self) -> None:
+        """Cancel any scheduled crash or pause."""
+        self._crash_countdown = 0
+        self.resume()
+
+    def pauses_now(self) -> bool:
+        """Pause and return True if a mid-turn pause is scheduled. Actors call this in each turn."""
+        if not self._pauses_in_turn:
+            return False
+        self._pauses_in_turn = False
+        self.pause()
+        return True
+
     def crashes_now(self) -> bool:
-        """Call it before each effect: counts the fuse down; whether the process is dead."""
-        if self.fuse:
-            self.fuse -= 1
-            if self.fuse == 0:
+        """Count one effect towards a scheduled crash, and return whether the process is dead."""
+        if self._crash_countdown:
+            self._crash_countdown -= 1
+            if self._crash_countdown == 0:
                 self.crash()
         return not self.is_alive
 
     def after(self, units: int, action: Handler, argument: object = None) -> None:
-        """Call action after this time, or when the process resumes; never after a crash."""
+        """Schedule an action. A pause postpones it, and a crash cancels it."""
         self.timeline.after(units, self._on_time, (action, argument))
 
     def crash(self) -> None:
-        """End this life of the process."""
+        """Kill the process."""
         if self.is_alive:
             self.is_alive = False
             self.timeline.note(self.number, "crashes")
@@ -54,14 +74,14 @@ class Process:
     def pause(self, *, in_turn: bool = False) -> None:
         """Pause now, or in the middle of the next turn."""
         if in_turn:
-            self.pauses_in_turn = True
+            self._pauses_in_turn = True
         else:
             self.is_paused = True
             self.timeline.note(self.number, "pauses")
 
     def resume(self) -> None:
-        """Continue where it paused."""
-        self.pauses_in_turn = False
+        """Continue after a pause."""
+        self._pauses_in_turn = False
         if not self.is_alive or not self.is_paused:
             return
         self.timeline.note(self.number, "resumes")
@@ -69,7 +89,7 @@ class Process:
         deferred, self._deferred = self._deferred, []
         for action, argument in deferred:
             self._on_time((action, argument))
-        for actor in self.actors:
+        for actor in self._actors:
             actor.wake()
 
     def _on_time(self, due: tuple[Handler, Any]) -> None:
@@ -83,13 +103,13 @@ class Process:
 
 
 class SimulatedActor:
-    """A thread with one mailbox: it takes all that waits, then handles it, then sends."""
+    """A thread with a mailbox. In each turn it takes all messages, handles them, and flushes."""
 
     def __init__(
         self,
         process: Process,
         tick: Callable[[], None],
-        flush: Callable[[], None],
+        flush: Callable[[], None] = lambda: None,
         idle_ticks: Callable[[], int] = lambda: 0,
     ) -> None:
         self._process = process
@@ -101,21 +121,21 @@ class SimulatedActor:
         self._ticks_due = 0
         self._turn_due = False
         self._last_arrival: dict[Handler, int] = {}
-        process.actors.append(self)
+        process.add_actor(self)
 
-    def tell(self, handle: Handler, mail: object, units: int) -> None:
-        """Send it mail that arrives after this time; mail for the same handler keeps its order."""
+    def send(self, handle: Handler, message: object, units: int) -> None:
+        """Deliver a message after a delay. Messages for the same handler keep their order."""
         now = self._process.timeline.now
         arrival = max(now + units, self._last_arrival.get(handle, 0))
         self._last_arrival[handle] = arrival
-        self._process.timeline.after(arrival - now, self._on_arrival, (handle, mail))
+        self._process.timeline.after(arrival - now, self._on_arrival, (handle, message))
 
-    def put(self, handle: Handler, mail: object) -> None:
-        """Deliver mail at once, also while the process is paused; the next turn handles it."""
-        self._on_arrival((handle, mail))
+    def put(self, handle: Handler, message: object) -> None:
+        """Add a message to the mailbox immediately, even while the process is paused."""
+        self._on_arrival((handle, message))
 
     def on_tick(self) -> None:
-        """A tick has passed; an idle actor may sleep through it."""
+        """Count a tick. An idle actor may sleep through several."""
         self._ticks_due += 1
         if self._process.is_running and self._ticks_due > self._idle_ticks():
             self._turn(None)
@@ -126,19 +146,17 @@ class SimulatedActor:
             self._turn_due = True
             self._process.after(self._process.timeline.swarm.turn_units, self._turn)
 
-    def _on_arrival(self, arrived: tuple[Handler, Any]) -> None:
+    def _on_arrival(self, delivery: tuple[Handler, Any]) -> None:
         if self._process.is_alive:
-            self._inbox.append(arrived)
+            self._inbox.append(delivery)
             self.wake()
 
     def _turn(self, _: object) -> None:
-        """Take the mail before the ticks: it may be older than they are (R2)."""
+        """Take the messages before counting ticks, so that none is treated as newer than it is."""
         self._turn_due = False
         self._taken += self._inbox
         self._inbox.clear()
-        if self._process.pauses_in_turn:
-            self._process.pauses_in_turn = False
-            self._process.pause()
+        if self._process.pauses_now():
             self._process.after(0, self._finish_turn)
         else:
             self._finish_turn(None)
@@ -148,8 +166,8 @@ class SimulatedActor:
             self._tick()
         self._ticks_due = 0
         taken, self._taken = self._taken, []
-        for handle, mail in taken:
+        for handle, message in taken:
             if self._process.is_alive:
-                handle(mail)
+                handle(message)
         if self._process.is_alive:
             self._flush()

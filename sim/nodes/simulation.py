@@ -1,25 +1,27 @@
-"""One simulated world of whole nodes and their clerks, drawn from one seed and nothing else."""
+"""One simulation of whole nodes and their clerks, determined entirely by its seed."""
 
 from collections import Counter
 from random import Random
 
-from ..core.simulation import settling_time
-from ..members import Operator
+from ...messages.peer import SYSTEM_REGION
 from ..timeline import Timeline
 from ..transcript import TICK, Transcript
-from ..watchers import SimulatedWatcher
-from .clerks import SimulatedClerks
+from .clerks import Workload
+from .cluster import NodeCluster
 from .healing import NodeHealing
 from .nemesis import NodeNemesis
-from .nodes import Nodes
+from .operator import Operator
 from .swarm import draw_nodes
+from .watchers import SimulatedWatcher
 
-FOUNDING_TICKS_MAX = 300
-"""The usual time of faults starts when the founding has ended, or after this many ticks."""
+BOOTSTRAP_TICKS_MAX = 300
+"""The fault phase is timed from the end of the bootstrap, or from this tick if that is earlier."""
+
+WATCHERS_PER_REGION = 2
 
 
 class NodeSimulation:
-    """The nodes, their clerks, and the nemesis that causes faults."""
+    """Wires together the nodes, each region's clerks and watchers, an operator and a nemesis."""
 
     def __init__(self, seed: int, transcript: Transcript) -> None:
         random = Random(seed)
@@ -27,29 +29,40 @@ class NodeSimulation:
         self.swarm, self.plan = draw_nodes(random)
         self.timeline = Timeline(random, self.swarm, transcript)
         self.timeline.note(0, "configuration", self.swarm)
-        self.timeline.note(0, "its nodes and clerks are", self.plan)
+        self.timeline.note(0, "node configuration", self.plan)
         keys = [b"key%d" % number for number in range(self.plan.keys)]
-        self.cluster = Nodes(self.timeline, self.plan, keys)
-        self.clerks = SimulatedClerks(self.cluster.shared, self.cluster.calls, keys)
-        self.operator = Operator(self.cluster, self.clerks)
-        self.nemesis = NodeNemesis(self.cluster, self.clerks, self.operator)
-        settling_units = settling_time(self.swarm)
-        watchers = [SimulatedWatcher(self.cluster, self.clerks.of_watchers, keys) for _ in range(2)]
-        self.healing = NodeHealing(self.cluster, self.clerks, watchers, keys, settling_units)
+        self.cluster = NodeCluster(self.timeline, self.plan, keys)
+        env = self.cluster.env
+        self.workloads = {region: Workload(env, region, keys) for region in self.plan.regions}
+        self.operator = Operator(self.cluster, self.workloads[SYSTEM_REGION])
+        self.nemesis = NodeNemesis(self.cluster, list(self.workloads.values()), self.operator)
+        watchers = [
+            SimulatedWatcher(self.timeline, workload, keys)
+            for workload in self.workloads.values()
+            for _ in range(WATCHERS_PER_REGION)
+        ]
+        self.healing = NodeHealing(self.cluster, self.workloads, watchers, self.operator, keys)
 
     def run(self) -> Counter[str]:
-        """Run with faults, then without, and count what happened; a broken law raises."""
-        self.clerks.start()
+        """Run with faults and then without, and return the event counts.
+
+        Raises:
+            AssertionError: An invariant was violated.
+        """
+        self.timeline.stats["seeds with two regions"] += len(self.plan.regions) > 1
+        for workload in self.workloads.values():
+            workload.start()
         self.nemesis.start()
-        for _ in range(FOUNDING_TICKS_MAX):
-            if self.cluster.waiting.is_settled():
+        for _ in range(BOOTSTRAP_TICKS_MAX):
+            if self.cluster.roster.is_bootstrapped():
                 break
             self.timeline.run(TICK)
         self.timeline.run(self.swarm.fault_ticks * TICK)
         self.nemesis.stop()
         self.operator.stop()
-        self.clerks.stop()
+        for workload in self.workloads.values():
+            workload.stop()
         self.cluster.heal()
-        self.healing.run(self.operator)
+        self.healing.run()
         self.timeline.stats["ticks"] += self.timeline.now // TICK
         return self.timeline.stats

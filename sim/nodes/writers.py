@@ -5,10 +5,9 @@ interrupted by a crash has either happened completely or not at all.
 """
 
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
-from ...messages.hello import MemberState
 from ...messages.local import (
     ChunkRead,
     FlushFailed,
@@ -23,21 +22,21 @@ from ...messages.local import (
     ToStateWriter,
     WriteLog,
 )
-from ...messages.peer import COMMAND, SYSTEM_REGION, HardState, Membership, Snapshot
+from ...messages.peer import COMMAND, HardState, Snapshot
 from ...storage.errors import OutOfSpace
 from ...storage.log import LogWrite
 from ...storage.log_writer import LogResponse, LogWriter
 from ...storage.snapshot import SnapshotCorrupt, UnknownOffset
 from ...storage.state_writer import StateWriter
-from .log import LogDisk
+from .disk import NodeDisk
 from .process import Process
-from .store import Durable, SimulatedStore, StateDisk, as_bytes, from_bytes
+from .store import Durable, SimulatedStore, as_bytes, from_bytes
 
 Respond = Callable[[list[Any]], None]
 
 UNITS_PER_S = 100_000
 
-FACTS = {
+RESPONSE_STATS = {
     StateFlushed: "flushes",
     FlushFailed: "flushes that found the disk full",
     ChunkRead: "chunks sent",
@@ -46,34 +45,6 @@ FACTS = {
     StateInstalled: "snapshots installed",
 }
 """The statistic that each response of the StateWriter increments."""
-
-
-class NodeDisk:
-    """What a crash keeps of a node."""
-
-    def __init__(self, member_state: MemberState) -> None:
-        self.member_state = member_state  # in the file `member`
-        self.log = LogDisk(Snapshot(0, 0, Membership()))
-        self.state = StateDisk()
-        self.is_full = False  # else only the reserve is left, if the state has no room
-        self.stalled_until = 0
-        self.is_given_up = False  # its node has found its own state to be wrong (S6)
-        self.forgotten: HardState | None = None  # what was there before an old copy was put back
-        self.is_older = False  # the node has noticed it
-
-    @property
-    def is_forgetful(self) -> bool:
-        """Whether its node lacks anything that it has acknowledged, or a term that it has seen."""
-        forgotten, log = self.forgotten, self.log
-        return forgotten is not None and (
-            log.hard_state.current_term < forgotten.current_term
-            or log.last_index < forgotten.commit_index
-        )
-
-    def put_back(self, older: "NodeDisk") -> None:
-        """Reset the disk to that copy."""
-        self.forgotten = self.log.hard_state._replace(commit_index=self.log.last_index)
-        self.log, self.state = older.log, older.state
 
 
 class SimulatedLog:
@@ -91,16 +62,17 @@ class SimulatedLog:
             raise OutOfSpace
         for write in writes:
             if write.base is not None:
-                durable = self._disk.state.durable.snapshot.last_included_index
+                durable = self._disk.states[write.region].durable.snapshot.last_included_index
                 base = write.base.last_included_index
                 assert base <= durable, f"compaction: log base {base}, durable state at {durable}"
                 self._stats["log compactions"] += 1
-            self._disk.log.write(write)
+            self._disk.logs[write.region].write(write)
         self._stats["writes"] += 1
+        self._stats["writes shared by two regions"] += len(writes) > 1
 
     def reset(self, region: int, hard_state: HardState, snapshot: Snapshot) -> None:
         """Restart the log after an installed snapshot."""
-        self._disk.log.reset(region, hard_state, snapshot)
+        self._disk.logs[region].reset(region, hard_state, snapshot)
         self._stats["writes"] += 1
 
     def delete_compacted(self) -> None:
@@ -122,7 +94,7 @@ class SimulatedReserve:
 
     def has_space(self, _unused: int) -> bool:
         """Return whether the disk has space beyond the reserve."""
-        return self._disk.state.has_space
+        return self._disk.has_space
 
     def has_space_for_deletions(self, _unused: int) -> bool:
         """Return whether any of the reserve is left."""
@@ -199,8 +171,9 @@ class LogWriterThread:
 class SimulatedState:
     """Stands in for `StateStore` on the StateWriter's side."""
 
-    def __init__(self, disk: NodeDisk, store: SimulatedStore) -> None:
+    def __init__(self, disk: NodeDisk, region: int, store: SimulatedStore) -> None:
         self.disk = disk
+        self.region = region
         self._store = store
 
     def flush(self) -> None:
@@ -214,7 +187,7 @@ class SimulatedReader:
     """Stands in for `SnapshotReader`."""
 
     def __init__(self, state: SimulatedState, chunk_bytes: int) -> None:
-        durable = state.disk.state.durable
+        durable = state.disk.states[state.region].durable
         self.index = durable.snapshot.last_included_index
         self._data = as_bytes(durable)
         self._chunk_bytes = chunk_bytes
@@ -240,6 +213,7 @@ class SimulatedStager:
     def __init__(self, state: SimulatedState, snapshot: Snapshot) -> None:
         self.snapshot = snapshot
         self._disk = state.disk
+        self._region = state.region
         self._data = bytearray()
         self._verified: Durable | None = None
 
@@ -261,7 +235,7 @@ class SimulatedStager:
     def install(self) -> None:
         """Make the verified state the durable one."""
         assert self._verified is not None, "installs a snapshot that is not verified"
-        self._disk.state.install(self._verified)
+        self._disk.states[self._region].install(self._verified)
 
     def lose_chunks(self) -> None:
         """Lose the chunks of an incomplete transfer."""
@@ -272,14 +246,18 @@ class StateWriterThread:
     """Runs a `StateWriter`, one request at a time."""
 
     def __init__(
-        self, process: Process, disk: NodeDisk, store: SimulatedStore, respond: Respond
+        self,
+        process: Process,
+        disk: NodeDisk,
+        stores: Mapping[int, SimulatedStore],
+        respond: Respond,
     ) -> None:
         self._process = process
         self._disk = disk
         self._respond = respond
         timeline = process.timeline
         self._writer = StateWriter(
-            {SYSTEM_REGION: SimulatedState(disk, store)},
+            {region: SimulatedState(disk, region, store) for region, store in stores.items()},
             lambda state: SimulatedReader(state, timeline.swarm.chunk_bytes),
             self._open_stager,
             lambda: timeline.now / UNITS_PER_S,
@@ -338,8 +316,8 @@ class StateWriterThread:
     def _deliver(self, responses: Sequence[Any]) -> None:
         timeline = self._process.timeline
         for response in responses:
-            if fact := FACTS.get(type(response)):
-                timeline.stats[fact] += 1
+            if counter := RESPONSE_STATS.get(type(response)):
+                timeline.stats[counter] += 1
             is_install = isinstance(response, StateInstalled)
             if is_install and timeline.random.random() < timeline.swarm.crash_installing:
                 timeline.stats["installs interrupted"] += 1
@@ -352,7 +330,7 @@ def _ignore_event(*_args: object, **_fields: object) -> None:
 
 
 def write_units(process: Process, disk: NodeDisk) -> int:
-    """How long a synced transaction takes."""
+    """Draw the duration of a synced transaction."""
     swarm, timeline = process.timeline.swarm, process.timeline
     units = swarm.write_units + int(timeline.random.random() * swarm.write_spread_units)
     return units + max(0, disk.stalled_until - timeline.now)

@@ -32,7 +32,7 @@ from kvorum.sim.core import machine, partial_ready
 from kvorum.sim.core.disk import SimulatedDisk
 from kvorum.sim.core.machine import SimulatedState
 from kvorum.sim.core.simulation import Simulation
-from kvorum.sim.core.snapshots import SentSnapshots
+from kvorum.sim.core.snapshots import SnapshotTransfers
 from kvorum.sim.swarm import draw, without_faults
 from kvorum.sim.transcript import Transcript, describe
 from tests import ROOT
@@ -126,7 +126,7 @@ EXPECTED_EVENTS = [
     *("refused: the learner has not caught up yet", "refused: not the leader"),
     *("refused: another membership change is not committed yet",),
     *(f"faults: {kind}" for kind in ("crash", "crash_all", "pause", "partition", "clock")),
-    *(f"faults: {kind}" for kind in ("cut_link", "cut_one_way", "isolate_leader")),
+    *(f"faults: {kind}" for kind in ("partition_link", "partition_one_way", "isolate_leader")),
     *(f"faults: {kind}" for kind in ("stall_disk", "abort_snapshot", "unreachable")),
 ]
 
@@ -170,7 +170,7 @@ def test_corrupt_snapshot_is_detected():
 
 
 def test_pinned_snapshots_are_chunked_and_evicted():
-    outgoing = SentSnapshots()
+    outgoing = SnapshotTransfers()
     request = InstallSnapshot(0, 1, 2, 1, 7, 1, TRIO, 0, b"", done=False)
     outgoing.pin(SimulatedState(7, 70), 0)
     size = len(machine.as_bytes(SimulatedState(7, 70), 0))

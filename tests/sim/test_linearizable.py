@@ -1,4 +1,4 @@
-"""The checker of histories: it finds what cannot have happened, and accepts what can."""
+"""Tests the linearizability checker on valid and invalid histories."""
 
 from itertools import permutations
 from random import Random
@@ -15,67 +15,62 @@ KEY = Key(b"k")
 
 
 def put(called, returned, value):
-    """One put of KEY."""
     return ObservedOperation(called, returned, Put(KEY, Value(value)))
 
 
 def append(called, returned, value):
-    """One append of KEY."""
     return ObservedOperation(called, returned, Append(KEY, Value(value)))
 
 
 class Remove(NamedTuple):
-    """A write that has something to return: whether there was a value."""
+    """A write with a result: whether the key existed."""
 
     key: Key
 
     def apply(self, keys: Keys) -> bool:
-        """Let there be none."""
-        was_there = keys.get(self.key) is not None
+        existed = keys.get(self.key) is not None
         keys.delete(self.key)
-        return was_there
+        return existed
 
 
 def remove(called, returned, result):
-    """One removal of KEY."""
     return ObservedOperation(called, returned, Remove(KEY), result)
 
 
 def get(called, returned, value):
-    """One get of KEY; None: it had no value."""
     return ObservedOperation(called, returned, Get(KEY), value)
 
 
-GOOD = {
-    "nothing happened": [],
-    "one after the other": [put(0, 1, b"a"), get(2, 3, b"a"), append(4, 5, b"b"), get(6, 7, b"ab")],
-    "a read beside a write sees the old": [put(0, 9, b"a"), get(1, 2, None)],
-    "a read beside a write sees the new": [put(0, 9, b"a"), get(1, 2, b"a")],
-    "an unanswered write happened late": [put(0, NEVER, b"a"), get(1, 2, None), get(3, 4, b"a")],
-    "an unanswered write never happened": [put(0, NEVER, b"a"), get(5, 6, None)],
-    "appends beside each other in any order": [
+LINEARIZABLE = {
+    "empty history": [],
+    "sequential": [put(0, 1, b"a"), get(2, 3, b"a"), append(4, 5, b"b"), get(6, 7, b"ab")],
+    "concurrent read sees the old value": [put(0, 9, b"a"), get(1, 2, None)],
+    "concurrent read sees the new value": [put(0, 9, b"a"), get(1, 2, b"a")],
+    "unknown write took effect late": [put(0, NEVER, b"a"), get(1, 2, None), get(3, 4, b"a")],
+    "unknown write never took effect": [put(0, NEVER, b"a"), get(5, 6, None)],
+    "concurrent appends in either order": [
         append(0, 5, b"x"),
         append(0, 5, b"y"),
         get(6, 7, b"yx"),
     ],
-    "of two removals beside each other one finds it": [
+    "one of two concurrent removals succeeds": [
         put(0, 1, b"a"),
         remove(2, 5, False),
         remove(2, 5, True),
         get(6, 7, None),
     ],
-    "an unanswered read says nothing": [put(0, 1, b"a"), get(2, NEVER, b"what")],
+    "failed read is ignored": [put(0, 1, b"a"), get(2, NEVER, b"what")],
 }
 
-BAD = {
-    "a read of what nobody wrote": [get(0, 1, b"a")],
+NOT_LINEARIZABLE = {
+    "a read of a value never written": [get(0, 1, b"a")],
     "a stale read": [put(0, 1, b"a"), put(2, 3, b"b"), get(4, 5, b"a")],
     "a missing value read as the empty one": [get(0, 1, b"")],
     "an empty value read as a missing one": [put(0, 1, b""), get(2, 3, None)],
     "a lost write": [put(0, 1, b"a"), get(2, 3, None)],
-    "a write that came and went": [put(0, 9, b"a"), get(1, 2, b"a"), get(3, 4, None)],
+    "a write seen and then unseen": [put(0, 9, b"a"), get(1, 2, b"a"), get(3, 4, None)],
     "an append executed twice": [append(0, 1, b"x"), get(2, 3, b"xx")],
-    "an unanswered append executed twice": [append(0, NEVER, b"x"), get(2, 3, b"xx")],
+    "an unknown append executed twice": [append(0, NEVER, b"x"), get(2, 3, b"xx")],
     "two readers disagree about the order": [
         append(0, 9, b"x"),
         append(0, 9, b"y"),
@@ -88,51 +83,47 @@ BAD = {
 }
 
 
-@pytest.mark.parametrize("name", GOOD)
-def test_what_can_have_happened_is_accepted(name):
-    """An order exists in which each operation lies between its call and its return."""
-    assert check(GOOD[name]).verdict is Verdict.LINEARIZABLE
+@pytest.mark.parametrize("name", LINEARIZABLE)
+def test_linearizable_history_is_accepted(name):
+    assert check(LINEARIZABLE[name]).verdict is Verdict.LINEARIZABLE
 
 
-@pytest.mark.parametrize("name", BAD)
-def test_what_cannot_have_happened_is_found(name):
-    """No order exists, and the finding names the key and what it is stuck at."""
-    finding = check(BAD[name])
+@pytest.mark.parametrize("name", NOT_LINEARIZABLE)
+def test_violation_names_the_key_and_the_stuck_operations(name):
+    finding = check(NOT_LINEARIZABLE[name])
 
     assert finding.verdict is Verdict.NOT_LINEARIZABLE
     assert finding.key == KEY
     assert finding.stuck
 
 
-def test_keys_do_not_touch_each_other():
-    """A bad key is found among good ones."""
+def test_keys_are_checked_independently():
     other = [
-        found._replace(command=found.command._replace(key=b"other"))
-        for found in BAD["a stale read"]
+        operation._replace(command=operation.command._replace(key=b"other"))
+        for operation in NOT_LINEARIZABLE["a stale read"]
     ]
 
-    finding = check([*GOOD["one after the other"], *other])
+    finding = check([*LINEARIZABLE["sequential"], *other])
 
     assert finding.key == b"other"
 
 
-def test_a_search_without_end_is_given_up():
-    """Beside each other, thirty appends of one value have more orders than anybody can try."""
+def test_search_gives_up_at_the_state_limit():
+    """Thirty concurrent, identical appends have too many orders to try."""
     history = [append(0, 99, b"a")] * 30 + [get(100, 101, b"a" * 30 + b"b")]
 
     assert check(history, states_max=1_000).verdict is Verdict.UNDECIDED
 
 
 @pytest.mark.parametrize("seed", range(300))
-def test_the_search_agrees_with_trying_every_order(seed):
-    """Against brute force, on small histories of all kinds."""
-    history = drawn(Random(seed))
+def test_search_agrees_with_brute_force(seed):
+    history = random_history(Random(seed))
 
-    assert (check(history).verdict is Verdict.LINEARIZABLE) == has_an_order(history)
+    assert (check(history).verdict is Verdict.LINEARIZABLE) == brute_force(history)
 
 
-def test_a_long_history_is_checked_quickly():
-    """Two thousand operations of a real register, some ten beside each other at any time."""
+def test_long_history_is_checked_quickly():
+    """Check 2,000 operations on a register, with about ten overlapping at any time."""
     random = Random(4)
     value, history = None, []
     for now in range(2_000):
@@ -150,11 +141,11 @@ RESULTS = {
     remove: [True, False],
     get: [None, b"", b"a", b"b", b"ab"],
 }
-"""What may be drawn for each kind: a value to write, or what was returned."""
+"""The values to write, or the results to return, for each kind of operation."""
 
 
-def drawn(random):
-    """Up to six operations that overlap at random, some of them without an answer."""
+def random_history(random):
+    """Return up to six randomly overlapping operations, some with unknown outcomes."""
     history = []
     for _ in range(random.randint(1, 6)):
         called = random.uniform(0, 6)
@@ -166,22 +157,22 @@ def drawn(random):
     return history
 
 
-def has_an_order(history):
-    """Try every order of every choice of the unanswered."""
-    open_ended = [found for found in history if found.returned == NEVER]
-    answered = [found for found in history if found.returned != NEVER]
-    for choice in range(1 << len(open_ended)):
-        chosen = [found for at, found in enumerate(open_ended) if choice >> at & 1]
-        if any(explains(order) for order in permutations(answered + chosen)):
+def brute_force(history):
+    """Try every permutation, with every subset of the unknown operations."""
+    unknown = [operation for operation in history if operation.returned == NEVER]
+    completed = [operation for operation in history if operation.returned != NEVER]
+    for choice in range(1 << len(unknown)):
+        chosen = [operation for bit, operation in enumerate(unknown) if choice >> bit & 1]
+        if any(is_valid_order(order) for order in permutations(completed + chosen)):
             return True
     return False
 
 
-def explains(order):
-    """Whether this order keeps to the times, and everything returned what it must."""
+def is_valid_order(order):
+    """Return whether this order respects real time and reproduces every result."""
     value: bytes | None = None
-    for place, operation in enumerate(order):
-        if any(later.returned < operation.called for later in order[place + 1 :]):
+    for index, operation in enumerate(order):
+        if any(later.returned < operation.called for later in order[index + 1 :]):
             return False
         command = operation.command
         if isinstance(command, Get) and operation.result != value:

@@ -10,12 +10,12 @@ import pytest
 
 from kvorum.kv.commands.command import Command
 from kvorum.kv.commands.members import MoveLeader, RemoveMember, SetMember
-from kvorum.kv.state.machine import INITIAL_FEATURE_LEVEL
 from kvorum.messages.hello import server_of
-from kvorum.sim.members import Operator, place_of
+from kvorum.messages.peer import SYSTEM_REGION
 from kvorum.sim.nodes import simulation
+from kvorum.sim.nodes.operator import Operator, member_fields
 from kvorum.sim.nodes.simulation import NodeSimulation
-from kvorum.sim.nodes.swarm import calmed_plan, draw_nodes
+from kvorum.sim.nodes.swarm import draw_nodes
 from kvorum.sim.swarm import without_faults
 from kvorum.sim.transcript import TICK, Transcript
 
@@ -27,23 +27,24 @@ RETRY_TICKS = 100
 class Changes:
     """Changes the membership of a cluster that is under constant write load."""
 
-    def __init__(self, voters: int) -> None:
-        self.simulation = NodeSimulation(voters, Transcript())
+    def __init__(self, seed: int) -> None:
+        self.simulation = NodeSimulation(seed, Transcript())
         self.nodes = self.simulation.cluster
-        self.simulation.clerks.start()
+        self.workload = self.simulation.workloads[SYSTEM_REGION]
+        self.workload.start()
         self.until(lambda: self.leader != 0 and len(self.members) == VOTERS)
 
     @property
     def leader(self) -> int:
         """The current leader's node number, or 0 if there is none."""
         leaders = [node for node in self.nodes.running() if node.is_leader]
-        latest = max(leaders, key=lambda node: node.raft.current_term, default=None)
+        latest = max(leaders, key=lambda node: node.raft(SYSTEM_REGION).current_term, default=None)
         return latest.number if latest else 0
 
     @property
     def members(self) -> set[int]:
         """The nodes whose current incarnation is a voter."""
-        return {node for node in self.nodes.disks if self.nodes.waiting.is_member(node)}
+        return {node for node in self.nodes.disks if self.nodes.roster.is_voter(node)}
 
     def until(self, condition: Callable[[], bool], *commands: Command) -> None:
         """Run until the condition holds, resending the commands periodically."""
@@ -52,7 +53,7 @@ class Changes:
                 return
             if tick % RETRY_TICKS == 0:
                 for command in commands:
-                    self.simulation.clerks.pick().call(command)
+                    self.workload.pick().call(command)
             self.simulation.timeline.run(TICK)
         pytest.fail("\n".join(self.nodes.lines()))
 
@@ -69,15 +70,15 @@ class Changes:
         """Add a node with an empty disk, on the latest version in case the cluster needs it."""
         if node in self.nodes.servers:
             self.nodes.servers[node].crash()
-        self.nodes.waiting.lose_disk(node)
-        self.nodes.invariants.levels[node] = INITIAL_FEATURE_LEVEL + 1
-        self.until(lambda: node in self.members, SetMember(*place_of(node)))
+        self.nodes.roster.lose_disk(node)
+        self.nodes.upgrade(node)
+        self.until(lambda: node in self.members, SetMember(*member_fields(node)))
 
     def end(self) -> None:
         """Check that all nodes are members, have converged, and ran each request exactly once."""
-        self.simulation.clerks.stop()
+        self.workload.stop()
         self.nodes.heal()
-        self.simulation.healing.run()
+        self.simulation.healing.run(change_members=False)
 
 
 @pytest.fixture(autouse=True)
@@ -86,11 +87,13 @@ def _no_faults(monkeypatch):
 
     def quiet(random):
         swarm, plan = draw_nodes(random)
-        plan = calmed_plan(plan)._replace(founding_ticks=0, deadlines_s=(5.0,))
+        plan = plan.without_faults()._replace(
+            regions=(SYSTEM_REGION,), bootstrap_fault_ticks=0, timeouts_s=(5.0,)
+        )
         return without_faults(swarm)._replace(voters=VOTERS, faults={}), plan
 
     monkeypatch.setattr(simulation, "draw_nodes", quiet)
-    monkeypatch.setattr(Operator, "_turn", lambda *_: None)
+    monkeypatch.setattr(Operator, "_reconcile", lambda *_: None)
 
 
 VOTERS = 5
@@ -148,7 +151,7 @@ def test_remove_member_and_wal_replay():
     changes = Changes(5)
     changes.remove(2)
     changes.until(lambda: changes.leader != 0)
-    term = changes.nodes.servers[changes.leader].raft.current_term
+    term = changes.nodes.servers[changes.leader].raft(SYSTEM_REGION).current_term
     changes.nodes.servers[2].crash()
     changes.until(lambda: 2 in changes.nodes.servers)
 
@@ -157,8 +160,8 @@ def test_remove_member_and_wal_replay():
 
     assert (
         server_of(2, changes.nodes.disks[2].member_state)
-        in changes.nodes.invariants.membership.removed
+        in changes.nodes.invariants[SYSTEM_REGION].membership.removed
     )
-    assert changes.nodes.servers[changes.leader].raft.current_term == term
+    assert changes.nodes.servers[changes.leader].raft(SYSTEM_REGION).current_term == term
     changes.add(2)
     changes.end()

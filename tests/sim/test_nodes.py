@@ -1,273 +1,386 @@
-"""The simulated world of whole nodes: it sees broken brains and disks, and a seed replays."""
+"""The node simulation detects injected bugs, survives known hard cases, and is reproducible."""
 
 import os
+import re
 import subprocess
 import sys
-from collections import Counter
+from random import Random
+from typing import Any
 
 import pytest
 
-from kvorum.kv.client.outcomes import Failed, Ok
 from kvorum.kv.client.watch import WatchLoop
 from kvorum.kv.commands.command import Key, Value
-from kvorum.kv.commands.put import Append, Put
+from kvorum.kv.commands.members import SetMember
+from kvorum.kv.commands.put import Put
 from kvorum.kv.region.reads import ReadQueue
+from kvorum.kv.region.region import Region
+from kvorum.kv.server import server as server_module
+from kvorum.kv.server.flush import FlushPolicy
+from kvorum.kv.server.server import Server
 from kvorum.kv.state.hash import HashChain
 from kvorum.kv.state.machine import StateMachine
-from kvorum.messages.client import Result, WriteRequest, WriteResponse
-from kvorum.messages.errors import ErrorCode
+from kvorum.messages.client import ReadRequest, WriteResponse
 from kvorum.messages.hello import MemberStage
+from kvorum.messages.peer import SYSTEM_REGION, AppendEntries
+from kvorum.raft.core import Action, Change, propose_membership
+from kvorum.raft.state.record import RaftConfig
 from kvorum.raftstore.bootstrap import Bootstrap
 from kvorum.raftstore.peer import Peer
+from kvorum.raftstore.store import Store
 from kvorum.sim import runner
-from kvorum.sim.invariants.calls import ClientCalls
-from kvorum.sim.nodes import simulation as world
-from kvorum.sim.nodes import swarm
+from kvorum.sim.nodes import simulation as simulation_module
+from kvorum.sim.nodes.operator import member_fields
 from kvorum.sim.nodes.simulation import NodeSimulation
 from kvorum.sim.nodes.store import SimulatedStore, StateDisk
+from kvorum.sim.nodes.swarm import SECOND_REGION, draw_nodes
+from kvorum.sim.swarm import without_faults
 from kvorum.sim.transcript import TICK, Transcript
+from kvorum.storage.log_writer import LogWriter
 from tests import ROOT
 
 SEEDS_MAX = 100
-PUT = Put(Key(b"key"), Value(b"one"))
+BOTH_REGIONS = (SYSTEM_REGION, SECOND_REGION)
 
 
-def test_a_world_sees_a_session_that_forgets(monkeypatch):
-    """Whatever is sent again would be executed again."""
+def override(monkeypatch, swarm_fields=(), **plan_fields: Any):  # noqa: ANN401
+    """Fix some settings for every seed."""
 
+    def draw(random):
+        swarm, plan = draw_nodes(random)
+        return swarm._replace(**dict(swarm_fields)), plan._replace(**plan_fields)
+
+    monkeypatch.setattr(simulation_module, "draw_nodes", draw)
+
+
+def assert_detected(pattern):
+    """Assert that some seed reports a violation whose message starts with this regex.
+
+    Only the message is matched, so a patch that merely raises an exception does not pass.
+    """
+    violations = []
+    for seed in range(SEEDS_MAX):
+        failure = runner.run_seed(seed, Transcript(), NodeSimulation).failure
+        if failure:
+            violations.append(failure.partition(f"seed {seed} failed: ")[2].splitlines()[0])
+            if re.match(pattern, violations[-1]):
+                return
+    pytest.fail(f"no violation matches {pattern!r}; the first ones were {violations[:3]}")
+
+
+def healthy_cluster(monkeypatch, config=None, **plan_fields: Any):  # noqa: ANN401
+    """Return a simulation of three converged nodes, with no faults and no random calls."""
+
+    def draw(random):
+        swarm, plan = draw_nodes(random)
+        swarm = without_faults(swarm)._replace(voters=3, config=config or RaftConfig())
+        defaults: dict[str, Any] = {"regions": (SYSTEM_REGION,), "bootstrap_fault_ticks": 0}
+        return swarm, plan.without_faults()._replace(**defaults | plan_fields)
+
+    monkeypatch.setattr(simulation_module, "draw_nodes", draw)
+    simulation = NodeSimulation(0, Transcript())
+    simulation.cluster.heal()
+    simulation.healing.wait("start", lambda: len(simulation.cluster.servers) == 3)
+    put(simulation)
+    simulation.healing.wait("convergence", simulation.healing.has_converged)
+    return simulation
+
+
+def call(simulation, command):
+    """Run a command in the system region until it completes."""
+    pending = simulation.workloads[SYSTEM_REGION].pick().call(command)
+    simulation.healing.wait("outcome", lambda: pending.outcome is not None)
+
+
+def put(simulation, key=b"key0", value=b"value"):
+    call(simulation, Put(Key(key), Value(value)))
+
+
+def followers(simulation):
+    return [node for node in simulation.cluster.servers.values() if not node.is_leader]
+
+
+# Injected bugs
+
+
+def test_detects_a_session_that_does_not_deduplicate(monkeypatch):
     def write_again(machine, request, budget):
         session = machine.sessions.use(request.session)
-        if session is None or not request.operations:  # it only acknowledges
-            return write(machine, request, budget)
-        session.last_sequence = min(session.last_sequence, request.first_sequence - 1)
+        if session is not None and request.operations:
+            session.last_sequence = min(session.last_sequence, request.first_sequence - 1)
         return write(machine, request, budget)
 
     write = StateMachine._write
     monkeypatch.setattr(StateMachine, "_write", write_again)
 
-    # It also refuses a clerk that goes on after a restart, which only a later law may notice.
-    assert "exactly once" in first_failure(law="exactly once")
+    assert_detected("exactly once")
 
 
-def test_a_world_sees_a_result_of_another_time(monkeypatch):
-    """A write that is sent again must return what its one execution led to."""
-
+def test_detects_a_retry_that_returns_the_current_revision(monkeypatch):
     def write_as_of_now(machine, request, budget):
-        answer = write(machine, request, budget)
-        if isinstance(answer, WriteResponse) and answer.batches:
-            *earlier, last = answer.batches
-            last = last._replace(revision=machine.revision)
-            return answer._replace(batches=(*earlier, last))
-        return answer
+        response = write(machine, request, budget)
+        if isinstance(response, WriteResponse) and response.batches:
+            *earlier, last = response.batches
+            return response._replace(batches=(*earlier, last._replace(revision=machine.revision)))
+        return response
 
     write = StateMachine._write
     monkeypatch.setattr(StateMachine, "_write", write_as_of_now)
-    monkeypatch.setattr(world, "draw_nodes", many_repeated_writes)
+    override(monkeypatch, clerks=4, reads=0.2, readers=0.0, duplicate=0.3)
 
-    assert "result:" in first_failure()
-
-
-def test_a_world_heals_if_a_node_forgets_a_term_that_it_alone_had():
-    """A node campaigned alone, and then got an older copy of its data: no leader can notice it."""
-    worlds = (NodeSimulation(seed, Transcript()) for seed in range(SEEDS_MAX))
-    calm = next(each for each in worlds if each.swarm.voters == 3)
-    calm.cluster.heal()
-    calm.timeline.run(300 * TICK)
-    disk = calm.cluster.disks[3]
-    disk.forgotten = disk.log.hard_state._replace(current_term=1000)
-
-    calm.healing.run()
-
-    assert calm.cluster.disks[3].member_state.stage is MemberStage.NEW
+    assert_detected("result:")
 
 
-def test_a_world_sees_reads_that_do_not_wait(monkeypatch):
-    """R4: a read answered before the state has come to its index may be an old one.
+def test_detects_reads_that_do_not_wait_for_their_index(monkeypatch):
+    """This shows mainly on followers, so the seeds need many read-only clerks."""
+    serve = ReadQueue.serve
+    monkeypatch.setattr(ReadQueue, "serve", lambda reads, _, execute: serve(reads, 2**63, execute))
+    override(
+        monkeypatch,
+        {"voters": 3},
+        clerks=4,
+        readers=0.5,
+        burst_ticks=1,
+        burst_max=1,
+        timeouts_s=(5.0,),
+        calls_max=300,
+        hop_units=1,
+        pending_bytes_max=10**6,
+    )
 
-    Clerks that only read stay with followers; where there are few of them this is hardly ever seen.
-    """
-    monkeypatch.setattr(world, "draw_nodes", many_readers)
-    answer = ReadQueue.serve
-    monkeypatch.setattr(ReadQueue, "serve", lambda reads, _, find: answer(reads, 2**63, find))
-
-    failure = first_failure()
-    assert any(law in failure for law in ("was acknowledged", "linearizab", "R3: answers as of"))
+    assert_detected("stale read|linearizability")
 
 
-def test_a_world_sees_what_is_told_too_early(monkeypatch):
-    """D1, D2: messages that wait for the disk must not leave before it has written."""
-
+def test_detects_messages_sent_before_their_write_is_durable(monkeypatch):
     def turn_too_early(peer):
-        done = turn(peer)
+        output = turn(peer)
         if peer.raft.writing is not None:
-            done.to_peers.extend(peer.raft.writing.messages)
-        return done
+            output.to_peers.extend(peer.raft.writing.messages)
+        return output
 
     turn = Peer.turn
     monkeypatch.setattr(Peer, "turn", turn_too_early)
 
-    failure = first_failure()
-    assert "D1" in failure or "D2" in failure
+    assert_detected("durability")
 
 
-def test_a_world_sees_an_empty_node_that_votes(monkeypatch):
-    """K1: as it was before nodes asked each other whether their cluster exists."""
-
-    def begin_at_once(bootstrap):
+def test_detects_a_wiped_node_that_votes(monkeypatch):
+    def skip_handshake(bootstrap):
         if not bootstrap.decision:
-            founders = sorted({bootstrap._node, *bootstrap._others})
-            bootstrap._decide(MemberStage.INITIAL, tuple((node, 1) for node in founders))
+            nodes = sorted({bootstrap._node, *bootstrap._others})
+            bootstrap._decide(MemberStage.INITIAL, tuple((node, 1) for node in nodes))
 
-    monkeypatch.setattr(Bootstrap, "_end_rounds", begin_at_once)
-    monkeypatch.setattr(world, "draw_nodes", many_lost_disks)
+    monkeypatch.setattr(Bootstrap, "_end_rounds", skip_handshake)
+    override(monkeypatch, {"voters": 3, "faults": {"lose_disk": 20, "crash": 20}})
 
-    assert "safety" in first_failure(law="safety")
+    assert_detected("(election|state machine) safety")
 
 
-def test_a_world_sees_a_lost_flush(monkeypatch):
-    """A state that says it is durable, and is not, is another state after a restart."""
-
-    def forget(store):
-        durable, frozen = store._disk.durable, store._frozen
+def test_detects_a_lost_flush(monkeypatch):
+    def flush_without_rows(store):
+        durable = store._disk.durable
         flush(store)
-        if frozen is not None and store._disk.durable is not durable:
+        if store._disk.durable is not durable:
             store._disk.durable = store._disk.durable._replace(rows=durable.rows)
 
     flush = SimulatedStore.flush
-    monkeypatch.setattr(SimulatedStore, "flush", forget)
+    monkeypatch.setattr(SimulatedStore, "flush", flush_without_rows)
 
-    assert "state:" in first_failure()
+    assert_detected("state:")
 
 
-def test_a_world_sees_a_wrong_state_that_nobody_finds(monkeypatch):
-    """S6: a hash of changes alone does not notice what a disk makes of a value."""
+def test_detects_corruption_that_is_never_scrubbed(monkeypatch):
     monkeypatch.setattr(HashChain, "scrub", lambda *_: None)
 
-    assert "whose state is wrong" in first_failure()
+    assert_detected("liveness: no detection of the corruption")
 
 
-def test_a_world_sees_a_right_node_that_gives_up(monkeypatch):
-    """S6: here a node that has restarted has another hash than the others."""
-    hash_at = StateMachine.hash_at
+def test_detects_a_healthy_node_that_fails_the_hash_check(monkeypatch):
+    """Make the hash depend on the index at which the node last loaded its state."""
 
     def hash_since_start(machine, index):
-        found = hash_at(machine, index)
-        return None if found is None else found + machine.hashes._first
+        value = hash_at(machine, index)
+        return None if value is None else value ^ machine.hashes._first_index
 
+    hash_at = StateMachine.hash_at
     monkeypatch.setattr(StateMachine, "hash_at", hash_since_start)
 
-    assert first_failure("though its state is right")
+    assert_detected(r"hash check: S\d stopped needlessly")
 
 
-def test_a_world_sees_a_watch_that_repeats_events(monkeypatch):
-    """W1: the answer for a progress mark may hold the same events as that of the waiting read."""
+def test_detects_a_watch_that_repeats_events(monkeypatch):
+    """The read for a progress mark may return the same events as the waiting read."""
     take = WatchLoop.take
-    monkeypatch.setattr(WatchLoop, "take", lambda self, news: take(self, news) or news.events)
+    monkeypatch.setattr(WatchLoop, "take", lambda loop, reply: take(loop, reply) or reply.events)
 
-    assert "failed: watch" in first_failure()
-
-
-def test_the_world_holds_as_it_is(capsys):
-    """The command, and its words when all is well."""
-    code = runner.main(["--nodes", "--seeds", "2", "--jobs", "1"])
-
-    words = capsys.readouterr().out
-    assert code == 0
-    assert "2 seeds passed" in words
-    for fact in "calls: ok", "watch marks", "nodes removed", "nodes wiped":
-        assert fact in words
+    assert_detected("watch")
 
 
-def test_a_seed_is_one_world_of_nodes():
-    """The same transcript, whatever Python's hash seed is."""
-    assert len({replayed(seed=5, hash_seed=each) for each in "017"}) == 1
+def test_detects_keys_that_never_expire(monkeypatch):
+    monkeypatch.setattr(StateMachine, "_expire_keys", lambda *_: None)
+
+    assert_detected("state:|result:")
 
 
-class OneClerk:
-    """The calls of one clerk, whose session is 7, and what the log makes of them."""
-
-    def __init__(self) -> None:
-        self.calls = ClientCalls(Counter(), repeats=False)
-        self._sent = 0
-
-    def send(self, command):
-        """It asks for this, under the next number of its session."""
-        call = self.calls.begin("C1.1", command)
-        self._sent += 1
-        self.calls.on_writes(WriteRequest(7, self._sent, 1, (call.operation,)))
-        return call
-
-    def execute(self, sequence, call):
-        """The log has it under that number, and it makes the next revision."""
-        told = Result(self.calls.model.revision + 1, ErrorCode.OK, None)
-        self.calls.on_executed(7, sequence, call.operation, told)
+# Injected bugs that only two regions can reveal
 
 
 @pytest.fixture
-def clerk():
-    """One that has asked for nothing."""
-    return OneClerk()
+def two_regions(monkeypatch):
+    override(monkeypatch, {"voters": 3}, regions=BOTH_REGIONS)
 
 
-def test_a_failed_write_must_never_be_executed(clerk):
-    """C1: not then and not later."""
-    call = clerk.send(PUT)
-    clerk.calls.settle(call, Failed(ErrorCode.UNAVAILABLE))
+@pytest.mark.usefixtures("two_regions")
+def test_detects_an_append_routed_to_the_wrong_region(monkeypatch):
+    def misroute(store, messages):
+        copies = [
+            message._replace(group=SYSTEM_REGION)
+            for message in messages
+            if type(message) is AppendEntries and message.group == SECOND_REGION
+        ]
+        on_remote(store, [*messages, *copies])
 
-    with pytest.raises(AssertionError, match="it failed"):
-        clerk.execute(1, call)
+    on_remote = Store.on_remote
+    monkeypatch.setattr(Store, "on_remote", misroute)
 
-
-def test_a_clerks_writes_are_executed_in_its_order(clerk):
-    """Whatever the keys are."""
-    first, second = clerk.send(PUT), clerk.send(Append(Key(b"other"), Value(b"2")))
-    clerk.execute(2, second)
-
-    with pytest.raises(AssertionError, match="order"):
-        clerk.execute(1, first)
+    assert_detected("state machine safety")
 
 
-def test_a_write_is_executed_once(clerk):
-    """C2: however often it is sent."""
-    call = clerk.send(PUT)
-    clerk.execute(1, call)
+@pytest.mark.usefixtures("two_regions")
+def test_detects_a_write_applied_in_the_wrong_region(monkeypatch):
+    def submit_to_system(region, pending, request):
+        submit(servers[region].system, pending, request)
 
-    with pytest.raises(AssertionError, match="exactly once"):
-        clerk.execute(1, call)
+    def record_server(server, client, frame):
+        servers.update(dict.fromkeys(server.regions.values(), server))
+        on_frame(server, client, frame)
 
+    servers: dict[Region, Server] = {}
+    submit, on_frame = Region.submit, Server.on_frame
+    monkeypatch.setattr(Server, "on_frame", record_server)
+    monkeypatch.setattr(Region, "submit", submit_to_system)
 
-def test_nothing_is_executed_that_nobody_sent(clerk):
-    """K3: in the name of another client."""
-    call = clerk.send(PUT)
-
-    with pytest.raises(AssertionError, match="nobody sent operation 2 of 7"):
-        clerk.execute(2, call)
-
-
-def test_a_write_that_is_done_was_executed(clerk):
-    """Ok means that the log has it."""
-    with pytest.raises(AssertionError, match="nobody executed it"):
-        clerk.calls.settle(clerk.send(PUT), Ok(1, 1))
+    assert_detected("order: no clerk sent|outcome: succeeded, but was never executed")
 
 
-def test_a_write_is_told_the_result_of_its_one_execution(clerk):
-    """Not that of another write, nor what it would lead to now."""
-    first, second = clerk.send(PUT), clerk.send(PUT)
-    clerk.execute(1, first)
-    clerk.execute(2, second)
-    clerk.calls.settle(first, Ok(2, 2))
+@pytest.mark.usefixtures("two_regions")
+def test_detects_a_read_served_by_the_wrong_region(monkeypatch):
+    def decode_without_region(frame):
+        request = decode(frame)
+        return request._replace(region=SYSTEM_REGION) if type(request) is ReadRequest else request
 
-    with pytest.raises(AssertionError, match="led to 3, not 2"):
-        clerk.calls.settle(second, Ok(2, 2))
+    decode = vars(server_module)["decode_request"]
+    monkeypatch.setattr(server_module, "decode_request", decode_without_region)
+
+    assert_detected("read:|stale read")
 
 
-def test_a_crash_between_flush_and_release_loses_nothing():
-    """What was flushed is found by the next life, whether or not this one noticed."""
+@pytest.mark.usefixtures("two_regions")
+def test_detects_a_log_batch_that_loses_one_regions_entries(monkeypatch):
+    def drop_entries(writer, writes):
+        first, *others = writes
+        execute(writer, [first, *(write._replace(entries=()) for write in others)])
+
+    execute = LogWriter._execute
+    monkeypatch.setattr(LogWriter, "_execute", drop_entries)
+
+    assert_detected("durability: entries|log: a write would leave a gap")
+
+
+def test_detects_a_stalled_region_that_blocks_the_other(monkeypatch):
+    def waits_for_every_leader(policy):
+        return not all(region.role.leader_id for region in policy._regions.values())
+
+    simulation = healthy_cluster(monkeypatch, regions=BOTH_REGIONS)
+    monkeypatch.setattr(FlushPolicy, "is_behind", waits_for_every_leader)
+
+    with pytest.raises(AssertionError, match="no service while region 1 is stalled"):
+        simulation.healing.check_isolation(SECOND_REGION)
+
+
+# Directed scenarios
+
+
+@pytest.mark.parametrize("stalled", BOTH_REGIONS)
+def test_region_serves_while_the_other_is_stalled(monkeypatch, stalled):
+    simulation = healthy_cluster(monkeypatch, regions=BOTH_REGIONS)
+
+    simulation.healing.check_isolation(stalled)
+
+    assert simulation.timeline.stats["calls served while another region was stalled"]
+
+
+def test_heals_when_a_restored_node_loses_a_term_that_only_it_had(monkeypatch):
+    """No leader can detect this data loss, so the operator must reset the node."""
+    simulation = healthy_cluster(monkeypatch)
+    disk = simulation.cluster.disks[3]
+    disk._before_restore[SYSTEM_REGION] = (1_000, 0)
+
+    simulation.healing.run()
+
+    assert simulation.timeline.stats["stale disks reset by the operator"] == 1
+    assert simulation.cluster.disks[3].member_state.stage is MemberStage.NEW
+
+
+def test_writes_resume_when_the_last_flush_before_healing_failed(monkeypatch):
+    simulation = healthy_cluster(monkeypatch, flush_keys=1_000, flush_ticks=50)
+    leader, stats = simulation.cluster.pick(leader=True), simulation.timeline.stats
+    put(simulation)
+    leader.disk.fill(including_reserve=True)
+    simulation.healing.wait("failed flush", lambda: stats["flushes that found the disk full"])
+
+    simulation.cluster.heal()
+    simulation.timeline.run(5 * TICK)
+
+    assert leader.disk.has_space and not leader.server.disk.has_space
+    simulation.healing.run()
+
+
+def test_corruption_is_detected_despite_slow_snapshots(monkeypatch):
+    """The third node's hash is needed for a majority, but it first has to install a snapshot."""
+    config = RaftConfig(log_trailing_entries=0, log_behind_bytes_max=1, snapshot_window_bytes=1)
+    simulation = healthy_cluster(
+        monkeypatch, config, flush_keys=1, scrub_interval_ms=10, hash_check_ms=100
+    )
+    victim, lagging = followers(simulation)
+    link = simulation.cluster.network.partition([(node, lagging.number) for node in (1, 2, 3)])
+    for _ in range(5):
+        put(simulation, value=bytes(1_000))
+        simulation.timeline.run(10 * TICK)
+    simulation.cluster.network.heal(link)
+    timeline = simulation.timeline
+    timeline.swarm = timeline.swarm._replace(chunk_bytes=500, stage_units=5 * TICK)
+    assert not timeline.stats["snapshots installed"]
+
+    simulation.healing.check_corruption_is_detected(victim, SYSTEM_REGION)
+
+    assert timeline.stats["snapshots installed"]
+    assert timeline.stats["corrupt states detected"] == 1
+
+
+def test_no_disk_needed_by_an_uncommitted_membership_is_wiped(monkeypatch):
+    """Regression: a delayed removal left two voters, and one of them then lost its disk."""
+    simulation = healthy_cluster(monkeypatch)
+    removed, needed = followers(simulation)
+    call(simulation, SetMember(*member_fields(removed.number)))
+    assert simulation.cluster.roster.may_lose(needed.number)
+    raft = simulation.cluster.pick(leader=True).raft(SYSTEM_REGION)
+    propose_membership(raft, [Change(Action.REMOVE, removed.raft_id)])
+    assert removed.raft_id in raft.membership.removed
+    assert not simulation.cluster.invariants[SYSTEM_REGION].membership.removed
+
+    simulation.operator.wipe(needed.number)
+
+    assert needed.is_alive
+    simulation.healing.run()
+
+
+def test_crash_between_flush_and_release_loses_nothing():
     disk = StateDisk()
     store = SimulatedStore(disk)
     store.keyspaces[0].put(2, b"key", b"value")
-    later = disk.durable.snapshot._replace(last_included_index=7)
-    store.freeze(b"meta", later, revision=2, compacted={0: 0})
+    position = disk.durable.snapshot._replace(last_included_index=7)
+    store.freeze(b"meta", position, revision=2, compacted={0: 0})
     store.flush()
 
     assert store.applied_index == 0
@@ -275,40 +388,57 @@ def test_a_crash_between_flush_and_release_loses_nothing():
     assert SimulatedStore(disk).applied_index == 7
 
 
-def many_repeated_writes(random):
-    """Worlds whose network sends many frames twice."""
-    drawn, plan = swarm.draw_nodes(random)
-    return drawn, plan._replace(clerks=4, reads=0.2, readers=0.0, duplicate=0.3)
+# The simulation itself
 
 
-def many_lost_disks(random):
-    """Worlds in which little else happens."""
-    drawn, plan = swarm.draw_nodes(random)
-    return drawn._replace(voters=3, faults={"lose_disk": 20, "crash": 20}), plan
-
-
-def many_readers(random):
-    """Worlds with much to read, and what was written before it."""
-    drawn, plan = swarm.draw_nodes(random)
-    plan = plan._replace(clerks=4, readers=0.5, burst_ticks=1, burst_max=1, deadlines_s=(5.0,))
-    plan = plan._replace(calls_max=300, hop_units=1, pending_bytes_max=10**6)
-    return drawn._replace(voters=3), plan
-
-
-def first_failure(law=""):
-    """What the first world that fails says, or the first one that breaks this law."""
-    for seed in range(SEEDS_MAX):
+def test_a_few_seeds_exercise_every_feature():
+    missing = {
+        "calls served while another region was stalled",
+        "messages delayed by region",
+        "messages dropped by region",
+        "writes shared by two regions",
+        "keys expired by TTL",
+        "nested transactions",
+        "writes rejected by an alarm",
+        "reads cancelled",
+        "corrupt states detected",
+        "snapshots installed",
+    }
+    for seed in range(30):
         outcome = runner.run_seed(seed, Transcript(), NodeSimulation)
-        if outcome.failure and law in outcome.failure:
-            return outcome.failure
-    return ""
+        assert not outcome.failure
+        missing = {name for name in missing if not outcome.stats[name]}
+        if not missing:
+            break
+    assert not missing
 
 
-def replayed(seed, hash_seed):
-    """The digest of one seed's transcript, in a process with this hash seed."""
+def test_at_least_a_third_of_the_seeds_have_two_regions():
+    plans = [draw_nodes(Random(seed))[1] for seed in range(600)]
+
+    assert 200 <= sum(plan.regions == BOTH_REGIONS for plan in plans) <= 300
+
+
+def test_command_reports_passing_seeds(capsys):
+    code = runner.main(["--nodes", "--seeds", "2", "--jobs", "1"])
+
+    output = capsys.readouterr().out
+    assert code == 0
+    assert "2 seeds passed" in output
+    for counter in "calls: ok", "watch marks", "nodes removed", "nodes wiped":
+        assert counter in output
+
+
+def test_transcript_does_not_depend_on_the_hash_seed():
+    seed = next(seed for seed in range(SEEDS_MAX) if len(draw_nodes(Random(seed))[1].regions) > 1)
+
+    assert len({transcript_digest(seed, hash_seed) for hash_seed in "017"}) == 1
+
+
+def transcript_digest(seed, hash_seed):
     command = [sys.executable, "-m", "kvorum.sim", "--nodes", f"--seed={seed}"]
     environment = os.environ | {"PYTHONHASHSEED": hash_seed}
-    done = subprocess.run(
+    process = subprocess.run(
         command, cwd=ROOT, env=environment, capture_output=True, text=True, check=True
     )
-    return done.stdout.split()[-1]
+    return process.stdout.split()[-1]

@@ -1,4 +1,4 @@
-"""Each of the nine laws of a watch sees its mistake."""
+"""Each of the nine watch guarantees detects a violation."""
 
 import pytest
 
@@ -8,7 +8,7 @@ from kvorum.sim.invariants.watches import WatchReport, check_watch
 A, B = Event(b"a", b"1", 2, 1, None), Event(b"b", b"1", 2, 1, None)
 LATER, OUTSIDE = Event(b"a", b"2", 3, 2, A.item), Event(b"z", b"1", 4, 1, None)
 
-MISTAKES = {
+VIOLATIONS = {
     "filter": [[A, B, LATER, OUTSIDE]],
     "ordered": [[LATER, A, B]],
     "unique": [[A, B, B, LATER]],
@@ -21,10 +21,9 @@ MISTAKES = {
 }
 
 
-@pytest.mark.parametrize("law", MISTAKES)
-def test_a_law_sees_its_mistake(law):
-    """And names itself."""
-    report = WatchReport(b"a", b"c", 1, answers=MISTAKES[law])
+@pytest.mark.parametrize("guarantee", VIOLATIONS)
+def test_a_law_sees_its_mistake(guarantee):
+    report = WatchReport(b"a", b"c", 1, responses=VIOLATIONS[guarantee])
 
-    with pytest.raises(AssertionError, match=f"watch {law}:"):
+    with pytest.raises(AssertionError, match=f"watch {guarantee}:"):
         check_watch(report, [A, B, LATER, OUTSIDE], 4)

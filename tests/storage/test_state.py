@@ -126,7 +126,8 @@ def test_the_flush_size_counts_an_appended_value_once(state):
 
     changes = 2 * (CHANGE_OVERHEAD_BYTES + len(b"log"))
     assert state.keyspaces[0].memtable.bytes == changes + 100_005 + 5
-    state.keyspaces[0].undo(2)
+    state.keyspaces[0].undo()
+    state.keyspaces[0].undo()
     assert state.keyspaces[0].memtable.bytes == 0
 
 

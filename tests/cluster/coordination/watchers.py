@@ -76,7 +76,7 @@ class Watcher(Repeated):
             self._begin(answer)
         elif answer is not None:
             mark = Event(b"", None, answer.revision, 0, None)
-            self.reports[-1].answers.append([*answer.events, mark])
+            self.reports[-1].responses.append([*answer.events, mark])
             self._watching.take(answer)
             self.revision = answer.revision
 

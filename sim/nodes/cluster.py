@@ -1,0 +1,129 @@
+"""The nodes of one simulation, whether running, bootstrapping or down."""
+
+from ...kv.state.machine import INITIAL_FEATURE_LEVEL
+from ...messages.hello import PeerHello, node_of
+from ...messages.peer import PeerMessage
+from ..invariants.calls import ClientCalls
+from ..invariants.region import RegionInvariants
+from ..swarm import units_until, without_faults
+from ..timeline import Timeline
+from ..transcript import TICK
+from .bootstrap import HELLO_TICKS, Roster
+from .network import ClientNetwork, PeerNetwork
+from .node import Environment, SimulatedNode
+from .swarm import NodePlan
+
+UPGRADED_LEVEL = INITIAL_FEATURE_LEVEL + 1
+
+
+class NodeCluster:
+    """Starts the nodes, and restarts them after they crash.
+
+    Attributes:
+        invariants: The checker of each region.
+        servers: The nodes that run Raft, including paused ones.
+    """
+
+    def __init__(self, timeline: Timeline, plan: NodePlan, keys: list[bytes]) -> None:
+        self.timeline = timeline
+        stats, has_duplicates = timeline.stats, plan.duplicate > 0
+        self.invariants = {
+            region: RegionInvariants(keys, ClientCalls(stats, has_duplicates=has_duplicates), stats)
+            for region in plan.regions
+        }
+        self.servers: dict[int, SimulatedNode] = {}
+        self.network = PeerNetwork(timeline, self._receive)
+        self.client_network = ClientNetwork(timeline, plan, self.servers.get)
+        self.env = Environment(
+            timeline, self.network, self.client_network, self.invariants, self.servers.__contains__
+        )
+        self.roster = Roster(self.env, self.servers, self._start)
+        self.disks = self.roster.disks
+        self._is_healed = False
+        self._clocks = {number: self.draw_clock() for number in self.disks}
+        self._feature_levels = dict.fromkeys(self.disks, INITIAL_FEATURE_LEVEL)
+        for number in self.disks:
+            self._start(number)
+
+    def running(self) -> list[SimulatedNode]:
+        """Return the nodes that are neither down nor paused."""
+        return [node for node in self.servers.values() if not node.is_paused]
+
+    def pick(self, *, leader: bool = False) -> SimulatedNode:
+        """Return a random running node. With `leader`, prefer one that thinks it leads a region."""
+        running = self.running()
+        leaders = [node for node in running if node.is_leader] if leader else []
+        return self.timeline.random.choice(leaders or running)
+
+    def draw_clock(self) -> int:
+        """Return a random tick length within the allowed clock drift."""
+        percent = self.timeline.swarm.clock_percent
+        return TICK * (100 + self.timeline.random.randint(-percent, percent)) // 100
+
+    def set_clock(self, node: SimulatedNode, tick_units: int) -> None:
+        """Change the rate of a node's clock, from its next tick on."""
+        self._clocks[node.number] = tick_units
+        node.set_clock(tick_units)
+
+    def report_unreachable(self) -> None:
+        """Report a lost connection to a random node."""
+        self.pick(leader=True).lose_connection(self.timeline.random.choice(sorted(self.disks)))
+
+    def upgrade(self, number: int) -> None:
+        """Have a node support the next feature level from its next start on."""
+        self.timeline.stats["nodes upgraded"] += self._feature_levels[number] != UPGRADED_LEVEL
+        self._feature_levels[number] = UPGRADED_LEVEL
+
+    def heal(self) -> None:
+        """End all faults, upgrade the remaining nodes, and start every node."""
+        self.timeline.swarm = without_faults(self.timeline.swarm)
+        self.timeline.note(0, "all faults end")
+        self.network.heal_all()
+        self.client_network.heal_all()
+        for disk in self.disks.values():
+            disk.free_space()
+            disk.stall(until=0)
+        for node in list(self.servers.values()):
+            self.set_clock(node, self.draw_clock())
+            node.heal()
+            if self._feature_levels[node.number] != UPGRADED_LEVEL:
+                node.crash()
+        self._is_healed = True
+        self.roster.heal()
+        for number in self.disks:
+            self._start(number)
+
+    def lines(self) -> list[str]:
+        """Describe each node's state."""
+        alive = self.servers | self.roster.bootstrapping
+        return [str(alive.get(number, f"S{number} is down")) for number in self.disks]
+
+    def _start(self, number: int) -> None:
+        disk = self.disks[number]
+        if disk.is_corrupt or number in self.servers or not self.roster.prepare_start(number):
+            return
+        if self._is_healed or self.timeline.random.random() < 0.3:
+            self.upgrade(number)
+        clock, level = self._clocks[number], self._feature_levels[number]
+        self.servers[number] = SimulatedNode(self.env, number, disk, clock, level, self._on_crash)
+        self._request_join(self.servers[number])
+
+    def _request_join(self, node: SimulatedNode) -> None:
+        if node.is_alive and not self.roster.is_voter(node.number):
+            self.roster.request_join(node)
+            self.timeline.after(HELLO_TICKS * TICK, self._request_join, node)
+
+    def _on_crash(self, node: SimulatedNode) -> None:
+        del self.servers[node.number]
+        self.timeline.stats["crashes"] += 1
+        if node.disk.needs_reset:
+            self.roster.reset_disk(node.number)
+        units = units_until(self.timeline.random, self.timeline.random.choice((1, 5, 15, 40)))
+        self.timeline.after(units, self._start, node.number)
+
+    def _receive(self, message: PeerMessage) -> None:
+        node = self.servers.get(node_of(message.target))
+        if isinstance(message, PeerHello):
+            self.roster.receive(message, node)
+        elif node is not None and node.raft_id == message.target:
+            node.receive(message)

@@ -1,0 +1,135 @@
+"""A node's simulated disk, which survives crashes. It has a log and a state for each region."""
+
+from collections.abc import Iterable
+
+from ...messages.hello import MemberState
+from ...messages.peer import NOBODY, Entry, HardState, Membership, Snapshot
+from ...storage.log import LoadedLog, LogWrite
+from .store import StateDisk
+
+EMPTY_BASE = Snapshot(0, 0, Membership())
+EMPTY_HARD_STATE = HardState(0, NOBODY, 0)
+
+
+class LogDisk:
+    """One region's rows in the log store. Each write is atomic."""
+
+    def __init__(self) -> None:
+        self.hard_state = EMPTY_HARD_STATE
+        self.base = EMPTY_BASE
+        self.entries: list[Entry] = []
+
+    @property
+    def last_index(self) -> int:
+        """The index of the last durable entry."""
+        return self.base.last_included_index + len(self.entries)
+
+    @property
+    def last_term(self) -> int:
+        """The term of the last durable entry."""
+        return self.entries[-1].term if self.entries else self.base.last_included_term
+
+    def load(self, _region: int) -> LoadedLog:
+        """Return the durable log."""
+        return LoadedLog(self.hard_state, self.base, tuple(self.entries))
+
+    def reset(self, _region: int, hard_state: HardState, snapshot: Snapshot) -> None:
+        """Restart the log after an installed snapshot (Figure 13, step 7)."""
+        self.hard_state, self.base, self.entries = hard_state, snapshot, []
+
+    def write(self, write: LogWrite) -> None:
+        """Apply this region's part of a transaction."""
+        _, hard_state, base, first_index, entries = write
+        self.hard_state = hard_state
+        assert first_index <= self.last_index + 1, "log: a write would leave a gap"
+        del self.entries[first_index - self.base.last_included_index - 1 :]
+        self.entries += entries
+        if base is not None:
+            del self.entries[: base.last_included_index - self.base.last_included_index]
+            self.base = base
+
+
+class NodeDisk:
+    """A node's data directory.
+
+    Attributes:
+        logs: The log of each region.
+        states: The state of each region.
+        is_full: Whether even the reserve is used up.
+        stalled_until: No write completes before this time.
+        is_corrupt: Whether the node has detected a corrupt state, and so must not restart.
+        needs_reset: Whether the data is known to be stale, and will be discarded.
+    """
+
+    def __init__(self, member_state: MemberState, regions: Iterable[int]) -> None:
+        self.member_state = member_state
+        self.logs = {region: LogDisk() for region in regions}
+        self.states = {region: StateDisk() for region in self.logs}
+        self.is_full = False
+        self.stalled_until = 0
+        self.is_corrupt = False
+        self.needs_reset = False
+        self._before_restore: dict[int, tuple[int, int]] = {}  # (term, last index) by region
+
+    @property
+    def has_space(self) -> bool:
+        """Whether there is free space beyond the reserve."""
+        return all(state.has_space for state in self.states.values())
+
+    @property
+    def is_stale(self) -> bool:
+        """Whether any region is stale. See `is_region_stale`."""
+        return any(map(self.is_region_stale, self._before_restore))
+
+    def is_region_stale(self, region: int) -> bool:
+        """Return whether a region still lacks a term or an entry that it had before `restore`."""
+        term, last_index = self._before_restore.get(region, (0, 0))
+        log = self.logs[region]
+        return log.hard_state.current_term < term or log.last_index < last_index
+
+    def restore(self, backup: "NodeDisk") -> None:
+        """Replace the logs and states with those of an older copy."""
+        self._before_restore = {
+            region: (log.hard_state.current_term, log.last_index)
+            for region, log in self.logs.items()
+        }
+        has_space = self.has_space
+        self.logs, self.states = backup.logs, backup.states
+        self._set_space(has_space=has_space)
+
+    def bootstrap(self) -> None:
+        """Start each empty log with the initial members as voters, as a real node does."""
+        voters = tuple(node for node, _ in self.member_state.initial_members)
+        for region, log in self.logs.items():
+            if log.base == EMPTY_BASE and log.hard_state == EMPTY_HARD_STATE:
+                log.reset(region, log.hard_state, Snapshot(0, 0, Membership(voters)))
+
+    def save_member_state(self, member_state: MemberState) -> None:
+        """Store the outcome of the bootstrap handshake."""
+        self.member_state = member_state
+
+    def fill(self, *, including_reserve: bool) -> None:
+        """Use up the free space."""
+        self.is_full = including_reserve
+        self._set_space(has_space=False)
+
+    def free_space(self) -> None:
+        """Undo `fill`."""
+        self.is_full = False
+        self._set_space(has_space=True)
+
+    def stall(self, until: int) -> None:
+        """Delay all writes until the given time."""
+        self.stalled_until = until
+
+    def mark_corrupt(self) -> None:
+        """Keep the node from restarting."""
+        self.is_corrupt = True
+
+    def mark_for_reset(self) -> None:
+        """Have the data discarded when the node next stops."""
+        self.needs_reset = True
+
+    def _set_space(self, *, has_space: bool) -> None:
+        for state in self.states.values():
+            state.has_space = has_space

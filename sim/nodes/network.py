@@ -1,0 +1,157 @@
+"""The networks of a node simulation: one between peers, and one between clerks and nodes."""
+
+from collections.abc import Callable
+from typing import Any, NamedTuple, Protocol
+
+from ...messages.hello import PeerHello
+from ..network import Network
+from ..timeline import Timeline
+from .swarm import NodePlan
+
+ClerkLink = tuple[int, int]
+"""A two-way link, as `(clerk, node)`."""
+
+
+class RegionFault(NamedTuple):
+    """Affects all peer messages of one region, and no others."""
+
+    region: int
+    delay_units: int | None  # None drops the messages
+
+
+class PeerNetwork(Network):
+    """Carries the messages of all regions, and can disrupt a single region."""
+
+    def __init__(self, timeline: Timeline, receive: Callable[[Any], None]) -> None:
+        super().__init__(timeline, receive)
+        self._region_faults: list[RegionFault] = []
+
+    def start_region_fault(self, fault: RegionFault) -> None:
+        """Delay or drop a region's messages until `end_region_fault` is called."""
+        self._timeline.note(0, "region fault starts:", fault)
+        self._region_faults.append(fault)
+
+    def end_region_fault(self, fault: RegionFault) -> None:
+        """Undo one `start_region_fault`."""
+        if fault in self._region_faults:  # heal_all() may have ended it
+            self._timeline.note(0, "region fault ends:", fault)
+            self._region_faults.remove(fault)
+
+    def heal_all(self) -> None:
+        """End all partitions and region faults."""
+        super().heal_all()
+        self._region_faults.clear()
+
+    def _dispatch(self, message: Any) -> None:  # noqa: ANN401 - PeerMessage or PeerHello
+        for region, delay_units in self._region_faults:
+            if isinstance(message, PeerHello) or message.group != region:
+                continue
+            if delay_units is None:
+                self._timeline.stats["messages dropped by region"] += 1
+            else:  # delay before dispatching, so that other regions do not queue behind it
+                self._timeline.stats["messages delayed by region"] += 1
+                self._timeline.after(delay_units, super()._dispatch, message)
+            return
+        super()._dispatch(message)
+
+
+class ReceivingClerk(Protocol):
+    """The network's view of a clerk. `name` identifies one run of the clerk's process."""
+
+    def on_frame(self, name: str, node: int, frame: bytes, /) -> None:
+        """Handle a frame from a node."""
+
+    def on_unreachable(self, name: str, node: int, /) -> None:
+        """Handle a failed connection to a node."""
+
+
+class ReceivingNode(Protocol):
+    """The network's view of a node."""
+
+    def on_client(self, client: bytes, frame: bytes) -> None:
+        """Handle a frame from a clerk."""
+
+
+class ClientNetwork:
+    """Carries frames between clerks and nodes, and delays, drops and duplicates them.
+
+    Clerks are addressed by name: C3.7 is the seventh run of clerk 3. A frame for a crashed node
+    is lost, and the clerk may be told that the connection failed.
+    """
+
+    def __init__(
+        self, timeline: Timeline, plan: NodePlan, find_node: Callable[[int], ReceivingNode | None]
+    ) -> None:
+        self.plan = plan
+        self._clerks: dict[int, ReceivingClerk] = {}
+        self._find_node = find_node
+        self._timeline = timeline
+        self._random = timeline.random.random
+        self._partitions: list[ClerkLink] = []
+        self._last_arrival: dict[tuple[str, int, bool], int] = {}
+
+    def attach(self, number: int, clerk: ReceivingClerk) -> None:
+        """Deliver the frames for this clerk number to `clerk`."""
+        self._clerks[number] = clerk
+
+    def to_node(self, name: str, node: int, frame: bytes) -> None:
+        """Send a request."""
+        self._send(name, node, frame, is_request=True)
+
+    def to_clerk(self, node: int, client: bytes, frame: bytes) -> None:
+        """Send a response."""
+        self._send(client.decode(), node, frame, is_request=False)
+
+    def partition(self, link: ClerkLink) -> None:
+        """Drop all frames between a clerk and a node."""
+        self._partitions.append(link)
+
+    def heal(self, link: ClerkLink) -> None:
+        """Undo one `partition`."""
+        if link in self._partitions:
+            self._partitions.remove(link)
+
+    def heal_all(self) -> None:
+        """End all partitions, and switch to the fault-free plan."""
+        self._partitions.clear()
+        self.plan = self.plan.without_faults()
+
+    def _send(self, name: str, node: int, frame: bytes, *, is_request: bool) -> None:
+        swarm, stats, random = self._timeline.swarm, self._timeline.stats, self._random
+        stats["frames"] += 1
+        is_partitioned = bool(self._partitions) and (_clerk_number(name), node) in self._partitions
+        if is_partitioned or (swarm.loss and random() < swarm.loss):
+            stats["lost frames"] += 1
+            return
+        self._dispatch(name, node, frame, is_request=is_request)
+        if self.plan.duplicate and random() < self.plan.duplicate:
+            stats["duplicated frames"] += 1
+            self._dispatch(name, node, frame, is_request=is_request)
+
+    def _dispatch(self, name: str, node: int, frame: bytes, *, is_request: bool) -> None:
+        swarm, random, now = self._timeline.swarm, self._random, self._timeline.now
+        delay = swarm.delay_units + int(random() * swarm.delay_spread_units)
+        if swarm.straggler and random() < swarm.straggler:
+            delay *= 10
+        link = (name, node, is_request)
+        if swarm.in_order:
+            arrival = max(now + delay, self._last_arrival.get(link, 0))
+            self._last_arrival[link] = arrival
+            delay = arrival - now
+        self._timeline.after(delay, self._arrive, (*link, frame))
+
+    def _arrive(self, delivery: tuple[str, int, bool, bytes]) -> None:
+        name, number, is_request, frame = delivery
+        clerk = self._clerks[_clerk_number(name)]
+        if not is_request:
+            clerk.on_frame(name, number, frame)
+            return
+        node = self._find_node(number)
+        if node is not None:
+            node.on_client(name.encode(), frame)
+        elif self._random() < self.plan.connection_refused:
+            clerk.on_unreachable(name, number)
+
+
+def _clerk_number(name: str) -> int:
+    return int(name[1:].partition(".")[0])

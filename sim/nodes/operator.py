@@ -1,0 +1,96 @@
+"""A simulated operator, who removes, re-adds and wipes nodes, and raises and disarms alarms."""
+
+from ...kv.commands.alarms import SetAlarm
+from ...kv.commands.command import Signed, Value
+from ...kv.commands.members import RemoveMember, SetLearner, SetMember
+from ...messages.hello import MemberStage, server_of
+from ...messages.meta import CORRUPT, NOSPACE
+from ...messages.peer import SYSTEM_REGION
+from ..transcript import TICK
+from .clerks import Workload
+from .cluster import NodeCluster
+from .node import endpoints
+
+RECONCILE_TICKS = 40
+
+LEARNER_CHANCE = 0.3
+"""The chance that a node is added as a learner and promoted later."""
+
+
+class Operator:
+    """Periodically compares the cluster with its goal, because requests may be lost or late.
+
+    Args:
+        cluster: The nodes.
+        workload: The clerks of the system region, which send the operator's requests.
+    """
+
+    def __init__(self, cluster: NodeCluster, workload: Workload) -> None:
+        self._cluster = cluster
+        self._roster = cluster.roster
+        self._timeline = cluster.timeline
+        self._system = cluster.invariants[SYSTEM_REGION]
+        self._workload = workload
+        self._timeline.after(RECONCILE_TICKS * TICK, self._reconcile)
+
+    def remove(self, number: int) -> None:
+        """Start removing a node, unless that would endanger the quorum. It is re-added later."""
+        if self._roster.may_lose(number):
+            self._roster.set_leaving(number, is_leaving=True)
+            self._timeline.note(number, "will be removed")
+
+    def wipe(self, number: int) -> None:
+        """Crash a node and erase its disk, unless that would endanger the quorum."""
+        if self._roster.may_lose(number):
+            self._cluster.servers[number].crash()
+            self._roster.lose_disk(number)
+            self._timeline.stats["nodes wiped"] += 1
+
+    def raise_alarm(self) -> None:
+        """Raise an alarm, which the next reconciliation disarms."""
+        random = self._timeline.random
+        kind, member = random.choice((NOSPACE, CORRUPT)), random.choice(list(self._roster.disks))
+        self._workload.pick().call(SetAlarm(kind, Signed(member), active=1))
+
+    def stop(self) -> None:
+        """Abandon all removals, so that every node ends up in the cluster."""
+        for number in self._roster.disks:
+            self._roster.set_leaving(number, is_leaving=False)
+
+    def _reconcile(self, _: object) -> None:
+        for number in self._roster.disks:
+            self._reconcile_node(number)
+        for kind, member in self._system.calls.model.alarms:
+            self._workload.pick().call(SetAlarm(kind, Signed(member), active=0))
+        self._timeline.after(RECONCILE_TICKS * TICK, self._reconcile)
+
+    def _reconcile_node(self, number: int) -> None:
+        desired = self._system.calls.model.contents.members
+        member_state = self._roster.disks[number].member_state
+        is_desired = desired.get(number, number) is not None
+        is_leaving = self._roster.is_leaving(number)
+        has_server_id = member_state.stage is not MemberStage.WAITING
+        if has_server_id and server_of(number, member_state) in self._system.membership.removed:
+            self._replace(number)
+        elif is_desired and is_leaving:
+            self._workload.pick().call(RemoveMember(number))
+        elif not (is_desired or is_leaving):
+            command = SetLearner if self._timeline.random.random() < LEARNER_CHANCE else SetMember
+            self._workload.pick().call(command(*member_fields(number)))
+        elif (address := desired.get(number)) and not address.votes:
+            self._workload.pick().call(SetMember(*member_fields(number)))
+
+    def _replace(self, number: int) -> None:
+        """Reinstall a removed node with an empty disk and the latest version."""
+        if number in self._cluster.servers:
+            self._cluster.servers[number].crash()
+        self._roster.lose_disk(number)
+        self._cluster.upgrade(number)
+        self._roster.set_leaving(number, is_leaving=False)
+        self._timeline.stats["nodes removed"] += 1
+
+
+def member_fields(number: int) -> tuple[int, Value, Value, Value]:
+    """Return the arguments of `SetMember` for a node."""
+    client = endpoints(number)[number].encode()
+    return number, Value(b"node%d" % number), Value(client), Value(b"peer")

@@ -1,0 +1,109 @@
+"""Simulated applications that watch keys through the production `WatchLoop`."""
+
+from functools import partial
+
+from ...kv.client.op import Event, Request, WatchResponse, make_event
+from ...kv.client.outcomes import Failed, Ok, Outcome
+from ...kv.client.reads import ReadCall
+from ...kv.client.watch import WatchLoop
+from ...messages.client import WAIT
+from ...messages.errors import ErrorCode
+from ..invariants.watches import WatchReport, check_watch
+from ..swarm import units_until
+from ..timeline import Timeline
+from .clerks import Workload
+
+MARK_CHANCE = 0.2
+"""The chance per turn that a watcher requests a progress mark."""
+
+CANCEL_CHANCE = 0.03
+"""The chance per turn that a watcher cancels its watch and resumes with a new one."""
+
+
+class SimulatedWatcher:
+    """Runs one watch after another. Each ends when it is cancelled or falls behind compaction."""
+
+    def __init__(self, timeline: Timeline, workload: Workload, keys: list[bytes]) -> None:
+        self.is_done = False
+        self._calls = workload.calls
+        self._clerk = workload.watch_clerk
+        self._timeline = timeline
+        self._keys = keys
+        self._turn_ticks = timeline.random.choice((3, 10, 40))
+        self._is_finishing = False
+        self._waiting_read: ReadCall | None = None
+        self._start_watch(1)
+        self._turn(None)
+
+    def finish(self) -> None:
+        """Request a final progress mark. When it arrives, check the events and set `is_done`."""
+        self._is_finishing = True
+
+    def _start_watch(self, after: int) -> None:
+        random = self._timeline.random
+        key = random.choice(self._keys)
+        start, end = random.choice(((b"", b""), (key, b""), (key, key + b"\0")))
+        previous, puts, deletes = (random.random() < 0.8 for _ in range(3))
+        self._report = WatchReport(start, end, after, previous, puts, deletes)
+        self._loop = WatchLoop(
+            start=start, end=end, after=after, previous=previous, puts=puts, deletes=deletes
+        )
+        self._mark_floor: int | None = None  # the acknowledged revision when a mark was requested
+        self._is_final_mark = False
+
+    def _turn(self, _: object) -> None:
+        if self.is_done:
+            return
+        random = self._timeline.random
+        # After a compaction, a watch may start at a revision that does not exist yet.
+        can_check = self._loop.revision <= self._calls.model.revision and not self._is_finishing
+        if self._waiting_read and can_check and random.random() < CANCEL_CHANCE:
+            self._clerk.cancel(self._waiting_read)
+            self._waiting_read = None
+            self._check()
+            self._start_watch(self._loop.revision)
+        if self._mark_floor is None and (self._is_finishing or random.random() < MARK_CHANCE):
+            self._mark_floor = self._calls.acknowledged_revision
+            self._is_final_mark = self._is_finishing
+            self._loop.want_mark()
+        for request in self._loop.requests(0.0):
+            call = self._clerk.poll(request, partial(self._on_outcome, self._loop, request))
+            if request.consistency == WAIT:
+                self._waiting_read = call
+        ticks = 1 if self._is_finishing else self._turn_ticks
+        self._timeline.after(units_until(random, ticks), self._turn)
+
+    def _on_outcome(
+        self, loop: WatchLoop, request: Request[WatchResponse], outcome: Outcome
+    ) -> None:
+        if loop is not self._loop or self.is_done:
+            return
+        if request.consistency == WAIT:
+            self._waiting_read = None
+        if isinstance(outcome, Ok):
+            loop.on_response(request, request.returns(*outcome))
+            self._on_events([loop.events.popleft() for _ in range(len(loop.events))])
+            return
+        is_compacted = isinstance(outcome, Failed) and outcome.code is ErrorCode.COMPACTED
+        assert isinstance(outcome, Failed) and is_compacted, f"watch: unexpected {outcome}"
+        if not loop.on_compacted(request, outcome.limit):
+            self._timeline.stats["watches ended by compaction"] += 1
+            self._check()
+            self._start_watch(outcome.limit)
+
+    def _on_events(self, events: list[Event]) -> None:
+        self._report.responses.append(events)
+        for event in events:
+            self._timeline.stats["watch marks" if event.is_progress else "watch events"] += 1
+            if event.is_progress:
+                is_fresh = self._mark_floor is not None and event.revision >= self._mark_floor
+                assert is_fresh, f"watch mark: {event}, but {self._mark_floor} was acknowledged"
+                self._mark_floor, self.is_done = None, self._is_final_mark
+        if self.is_done:
+            self._check()
+
+    def _check(self) -> None:
+        model = self._calls.model.at(self._loop.revision)
+        transitions = model.keys().transitions(b"", b"", self._report.after)
+        written = [make_event(*transition) for transition in transitions]
+        check_watch(self._report, written, self._loop.revision)
