@@ -1,4 +1,4 @@
-"""One small cluster for all tests that leave it intact."""
+"""A one-node cluster, shared by all tests that leave it intact."""
 
 import os
 import signal
@@ -7,37 +7,38 @@ from collections.abc import Callable
 
 import pytest
 
-from kvorum import AsyncClerk, Clerk, Cluster, op
+from kvorum import AsyncClerk, Clerk, Cluster, Credentials, op
 from kvorum.actors.clerk.aio import AsyncRunner
 from kvorum.actors.clerk.threaded import Runner
+from kvorum.actors.net.keys import read_key
 from kvorum.kv.client.router import Router
+from kvorum.messages.access import operator_secret
 from kvorum.messages.client import BatchResult, WriteRequest, WriteResponse
 from tests.cluster.harness.raw_clerk import RawClerk
 
 
 @pytest.fixture(scope="package")
 def cluster():
-    """A cluster of one node, which starts quickly."""
-    with Cluster(nodes=1) as made:
-        yield made
+    with Cluster(nodes=1) as instance:
+        yield instance
 
 
 @pytest.fixture
 def clerk(cluster: Cluster):
-    """A clerk of that cluster; its timeout is long, since the machine may be busy."""
-    with Clerk(cluster.endpoints, timeout=30) as made:
-        yield made
+    """A clerk with a long timeout, because the machine may be busy."""
+    with Clerk(cluster.endpoints, timeout=30) as instance:
+        yield instance
 
 
 def results_kept(router: Router) -> tuple[BatchResult, ...]:
-    """The results that the node keeps in the session of this clerk."""
+    """Return the unacknowledged results that the node keeps for this client."""
     session = router.session().id
     with RawClerk(router.endpoints[0]) as raw:
-        answer = raw.ask(
+        response = raw.ask(
             WriteRequest(session, first_sequence=1, acknowledged_below=1, operations=())
         )
-    assert isinstance(answer, WriteResponse) and answer.through > 0
-    return answer.batches
+    assert isinstance(response, WriteResponse) and response.through > 0
+    return response.batches
 
 
 def runner_of(clerk: Clerk) -> Runner:
@@ -63,3 +64,9 @@ def run_in_fork(function: Callable[[], object]) -> int:
             traceback.print_exc()
             os._exit(1)
     return os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])
+
+
+def operator_clerk(cluster: Cluster) -> Clerk:
+    """Return a clerk that logs in with the cluster's key."""
+    secret = operator_secret(read_key(cluster.directory).secret)
+    return Clerk(cluster.endpoints, timeout=30, login=Credentials(secret=secret))

@@ -1,7 +1,9 @@
-"""The Clerk for asyncio on a real node."""
+"""AsyncClerk against a real node."""
 
 import asyncio
 import gc
+import threading
+from concurrent.futures import ThreadPoolExecutor
 from typing import assert_type
 
 import pytest
@@ -10,15 +12,14 @@ from kvorum import AsyncClerk, BatchFailed, ClerkClosed, TooLarge, Unavailable, 
 from kvorum.actors.clerk.aio import Batcher
 from kvorum.actors.clerk.connections import Connections
 from kvorum.kv.client.op import Consistency, Item, TxnResult
-from tests.client.conftest import async_runner_of, results_kept
+from tests.client.conftest import async_runner_of, results_kept, run_in_fork
 from tests.cluster.harness.cluster import until
 
 NO_SERVER = "127.0.0.1:1"
 LEVELS: tuple[Consistency, ...] = ("linearizable", "stale")
 
 
-def test_calls_of_many_tasks_are_done(cluster):
-    """Each append is there once, in the order of its task."""
+def test_appends_from_many_tasks_are_applied_once_and_in_order(cluster):
 
     async def work(clerk: AsyncClerk, name: int) -> None:
         for number in range(10):
@@ -29,48 +30,46 @@ def test_calls_of_many_tasks_are_done(cluster):
             await asyncio.gather(*(work(clerk, name) for name in range(50)))
             return await clerk.get("tasks")
 
-    found = asyncio.run(main())
+    result = asyncio.run(main())
 
-    assert found.count(b"<") == 500
+    assert result.count(b"<") == 500
     for name in range(50):
-        places = [found.index(b"<%d.%d>" % (name, number)) for number in range(10)]
-        assert places == sorted(places)
+        positions = [result.index(b"<%d.%d>" % (name, number)) for number in range(10)]
+        assert positions == sorted(positions)
 
 
-def test_every_verb_works(cluster):
-    """As in the blocking clerk."""
+def test_basic_methods_work(cluster):
 
     async def main() -> None:
         async with AsyncClerk(cluster.endpoints, timeout=30) as clerk:
-            revision = await clerk.put("verbs", "a")
-            assert await clerk.append("verbs", b"b") == revision + 1 == clerk.revision
+            revision = await clerk.put("basic", "a")
+            assert await clerk.append("basic", b"b") == revision + 1 == clerk.revision
             assert (
-                await clerk.get("verbs") == await clerk.get("verbs", consistency="stale") == b"ab"
+                await clerk.get("basic") == await clerk.get("basic", consistency="stale") == b"ab"
             )
-            assert await clerk.get("no-verb") == b""
-            assert await clerk.get("no-verb", None) is None
-            assert await clerk.lookup("no-verb") is None
-            item = Item(b"verbs", b"ab", 2, revision, revision + 1)
-            assert await clerk.lookup("verbs") == item
-            with_revision = await clerk.call(op.with_revision(op.delete("no-verb")))
+            assert await clerk.get("no-key") == b""
+            assert await clerk.get("no-key", None) is None
+            assert await clerk.lookup("no-key") is None
+            item = Item(b"basic", b"ab", 2, revision, revision + 1)
+            assert await clerk.lookup("basic") == item
+            with_revision = await clerk.call(op.with_revision(op.delete("no-key")))
             assert with_revision == (revision + 1, False)
             status = await clerk.admin.statuses()
-            assert [found.name for found in status.values() if found] == ["node1"]
+            assert [result.name for result in status.values() if result] == ["node1"]
             with pytest.raises(TooLarge):
-                await clerk.put("verbs", bytes(1_600_000))
+                await clerk.put("basic", bytes(1_600_000))
 
     asyncio.run(main())
 
 
-def test_transactions_batches_and_what_was_there_before(cluster):
-    """As in the blocking clerk."""
+def test_transactions_batches_and_previous_items_work(cluster):
 
     async def main() -> None:
         async with AsyncClerk(cluster.endpoints, timeout=30) as clerk:
             before = assert_type(await clerk.put("more", "1", previous=True), Item | None)
             assert before is None
-            done = await clerk.txn(when=[op.value("more") == "1"], then=[op.increment("more")])
-            assert done == TxnResult(succeeded=True, results=[2])
+            outcome = await clerk.txn(when=[op.value("more") == "1"], then=[op.increment("more")])
+            assert outcome == TxnResult(succeeded=True, results=[2])
             assert [item.key for item in await clerk.sort("mor", by="mod_revision")] == [b"more"]
             assert await clerk.batch([op.increment("more"), op.append("more", "0")]) == [
                 3,
@@ -84,7 +83,6 @@ def test_transactions_batches_and_what_was_there_before(cluster):
 
 
 def test_simultaneous_calls_are_sent_in_one_frame(cluster, monkeypatch):
-    """Tasks that run in the same pass of the event loop share it."""
     frames: list[int] = []
 
     async def main() -> None:
@@ -104,41 +102,41 @@ def test_simultaneous_calls_are_sent_in_one_frame(cluster, monkeypatch):
     assert len(frames) == 1
 
 
-def test_clerks_of_one_loop_send_together(cluster, monkeypatch):
-    """So that libzmq's thread wakes only once for all of their frames."""
+def test_clerks_on_one_loop_send_together(cluster, monkeypatch):
+    """That way libzmq's thread wakes only once for all of their frames."""
     steps: list[str] = []
 
-    def note(connections: Connections, step: str) -> None:
-        done = getattr(connections, step)
+    def record(connections: Connections, step: str) -> None:
+        outcome = getattr(connections, step)
 
-        def noted() -> object:
+        def recorded() -> object:
             steps.append(step)
-            return done()
+            return outcome()
 
-        monkeypatch.setattr(connections, step, noted)
+        monkeypatch.setattr(connections, step, recorded)
 
     async def main() -> None:
         clerks = [AsyncClerk(cluster.endpoints, timeout=30) for _ in range(5)]
         await asyncio.gather(*(clerk.put("k", "v") for clerk in clerks))
         for clerk in clerks:
-            note(async_runner_of(clerk).connections, "step")
-            note(async_runner_of(clerk).connections, "flush")
+            record(async_runner_of(clerk).connections, "step")
+            record(async_runner_of(clerk).connections, "flush")
         await asyncio.gather(*(clerk.put("k", "v") for clerk in clerks for _ in range(3)))
         for clerk in clerks:
             clerk.close()
 
     asyncio.run(main())
 
-    assert steps[:10] == ["step"] * 5 + ["flush"] * 5  # later batches only listen
+    assert steps[:10] == ["step"] * 5 + ["flush"] * 5  # later batches only receive
 
 
-def test_every_answer_is_received_without_a_timer(cluster, monkeypatch):
-    """ZeroMQ signals only once for several frames, so a clerk must look for others."""
+def test_every_response_is_received_without_the_timer(cluster, monkeypatch):
+    """ZeroMQ signals only once for several frames, so the clerk has to look for more."""
 
     async def client(clerk: AsyncClerk, number: int) -> None:
         for _ in range(50):
-            await clerk.put(f"heard/{number}", "v")
-            assert await clerk.get(f"heard/{number}", consistency=LEVELS[number % 2]) == b"v"
+            await clerk.put(f"received/{number}", "v")
+            assert await clerk.get(f"received/{number}", consistency=LEVELS[number % 2]) == b"v"
 
     async def main() -> None:
         clerks = [AsyncClerk(cluster.endpoints, timeout=30) for _ in range(10)]
@@ -152,30 +150,28 @@ def test_every_answer_is_received_without_a_timer(cluster, monkeypatch):
     asyncio.run(main())
 
 
-def test_deadlines_of_many_clerks_are_kept():
-    """They share one timer."""
+def test_clerks_that_share_a_timer_keep_their_own_deadlines():
 
     async def main() -> list[float]:
         clerks = [AsyncClerk(NO_SERVER) for _ in range(3)]
         loop = asyncio.get_running_loop()
-        began = loop.time()
+        started_at = loop.time()
 
-        async def ask(clerk: AsyncClerk, timeout_s: float) -> float:
+        async def read(clerk: AsyncClerk, timeout_s: float) -> float:
             with pytest.raises(Unavailable):
                 await clerk.get("k", timeout=timeout_s)
-            return loop.time() - began
+            return loop.time() - started_at
 
         times = (0.4, 0.1, 0.25)
-        took = await asyncio.gather(*map(ask, clerks, times))
+        durations = await asyncio.gather(*map(read, clerks, times))
         for clerk in clerks:
             clerk.close()
-        return [ended - asked for ended, asked in zip(took, times, strict=True)]
+        return [duration - timeout for duration, timeout in zip(durations, times, strict=True)]
 
     assert all(0 <= late < 5 for late in asyncio.run(main()))
 
 
 def test_a_cancelled_call_does_not_disturb_others(cluster):
-    """It may still be executed."""
 
     async def main() -> None:
         async with AsyncClerk(cluster.endpoints, timeout=30) as clerk:
@@ -189,7 +185,6 @@ def test_a_cancelled_call_does_not_disturb_others(cluster):
 
 
 def test_without_a_server_a_call_is_not_applied():
-    """It ends at its deadline, although nothing was received."""
 
     async def main() -> None:
         async with AsyncClerk(NO_SERVER, timeout=0.2) as clerk:
@@ -200,7 +195,6 @@ def test_without_a_server_a_call_is_not_applied():
 
 
 def test_a_closed_clerk_refuses_calls():
-    """Waiting calls end with ClerkClosed too."""
 
     async def main() -> None:
         clerk = AsyncClerk(NO_SERVER)
@@ -216,37 +210,35 @@ def test_a_closed_clerk_refuses_calls():
 
 
 def test_a_clerk_may_be_closed_after_its_event_loop():
-    """A program that ends does so in any order."""
     clerk = AsyncClerk(NO_SERVER)
 
-    async def ask() -> None:
+    async def read() -> None:
         clerk.submit(op.get("key"))
 
-    asyncio.run(ask())
+    asyncio.run(read())
     clerk.close()
 
 
 def test_a_clerk_closed_before_its_batch_sends_nothing(cluster):
-    """The batch is sent without it."""
 
     async def main() -> None:
         clerk, other = (AsyncClerk(cluster.endpoints, timeout=30) for _ in range(2))
         await asyncio.gather(clerk.put("k", "v"), other.put("k", "v"))
-        waiting, going_on = clerk.submit(op.put("closed", "v")), other.submit(op.put("k", "w"))
+        waiting, unaffected = clerk.submit(op.put("closed", "v")), other.submit(op.put("k", "w"))
         runner = async_runner_of(clerk)
         clerk.close()
-        await going_on
+        await unaffected
         with pytest.raises(ClerkClosed):
             await waiting
         assert await other.get("closed") == b""
-        assert not runner.connections._by_endpoint, "it has opened a new connection"
+        assert not runner.connections._by_endpoint, "it opened a new connection"
         other.close()
 
     asyncio.run(main())
 
 
 def test_a_closed_clerk_opens_no_connection(cluster):
-    """Else the last clerk that is closed would wait for that connection for ever."""
+    """An open socket would block the termination of the shared context forever."""
 
     async def main() -> None:
         clerk, other = (AsyncClerk(cluster.endpoints, timeout=30) for _ in range(2))
@@ -256,17 +248,16 @@ def test_a_closed_clerk_opens_no_connection(cluster):
         runner._batcher.schedule(runner)
         clerk.close()
         await other.get("k")
-        left = dict(runner.connections._by_endpoint)
-        for connection in left.values():
+        leftover = dict(runner.connections._by_endpoint)
+        for connection in leftover.values():
             connection.socket.close()
         other.close()
-        assert not left
+        assert not leftover
 
     asyncio.run(main())
 
 
 def test_an_idle_clerk_acknowledges_its_results(cluster):
-    """Within about a second the node can delete them; then no timer is set."""
 
     async def main() -> None:
         async with AsyncClerk(cluster.endpoints, timeout=30) as clerk:
@@ -279,8 +270,7 @@ def test_an_idle_clerk_acknowledges_its_results(cluster):
     asyncio.run(main())
 
 
-def test_the_end_of_a_lease_tells_whether_it_had_lived_until_then(cluster):
-    """As with a Clerk."""
+def test_revoking_a_lease_reports_whether_it_was_still_alive(cluster):
 
     async def main() -> None:
         async with AsyncClerk(cluster.endpoints, timeout=30) as clerk:
@@ -304,3 +294,49 @@ def test_one_clerk_and_its_session_serve_successive_event_loops(cluster):
     gc.collect()
 
     assert (counts, len(set(sessions))) == ((1, 2, 3), 1)
+
+
+def test_one_clerk_serves_several_event_loops_at_once(cluster):
+    clerk, barrier = AsyncClerk(cluster.endpoints, timeout=30), threading.Barrier(3, timeout=30)
+
+    async def increment() -> int:
+        await clerk.get("concurrent loops")
+        barrier.wait()
+        return await clerk.increment("concurrent loops")
+
+    with ThreadPoolExecutor(3) as pool:
+        assert sorted(pool.map(lambda _: asyncio.run(increment()), range(3))) == [1, 2, 3]
+    clerk.close()
+
+
+def test_a_forked_child_gets_its_own_session(cluster):
+    clerk = AsyncClerk(cluster.endpoints, timeout=30)
+
+    async def write() -> int:
+        await clerk.increment("async fork")
+        return async_runner_of(clerk).router.session().id
+
+    session = asyncio.run(write())
+
+    def child() -> None:
+        assert asyncio.run(write()) != session
+        clerk.close()
+
+    assert run_in_fork(child) == 0
+    assert asyncio.run(write()) == session and asyncio.run(clerk.get("async fork")) == b"3"
+    clerk.close()
+
+
+def test_a_pipeline_and_a_transaction_work(cluster):
+    async def copy_value(transaction) -> None:
+        transaction.put("piped/copy", await transaction.get("piped"))
+
+    async def main() -> None:
+        async with AsyncClerk(cluster.endpoints, timeout=30) as clerk:
+            async with clerk.pipeline() as pipeline:
+                calls = [await pipeline.submit(op.increment("piped")) for _ in range(3)]
+            assert [call.result() for call in calls] == [1, 2, 3]
+            await clerk.transact(copy_value)
+            assert await clerk.get_many(["piped/copy", "piped"]) == [b"3", b"3"]
+
+    asyncio.run(main())

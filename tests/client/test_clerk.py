@@ -1,4 +1,4 @@
-"""The blocking Clerk on a real node."""
+"""The blocking Clerk against a real node."""
 
 import gc
 import sys
@@ -7,6 +7,7 @@ import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future, wait
 from contextlib import contextmanager, suppress
+from datetime import timedelta
 from types import CodeType, FrameType
 from typing import Any, assert_type
 
@@ -17,10 +18,13 @@ from kvorum import (
     Clerk,
     ClerkClosed,
     Cluster,
+    Conflict,
+    LeaseExpired,
     NotANumber,
     NotApplied,
     OutcomeUnknown,
     TooLarge,
+    TransactionClosed,
     Unavailable,
     op,
 )
@@ -35,8 +39,7 @@ NO_SERVER = ["127.0.0.1:1"]
 Trace = Callable[[FrameType, str, Any], Any]
 
 
-def test_a_value_is_read_as_it_was_written(clerk):
-    """Text is stored as UTF-8, bytes are stored unchanged."""
+def test_text_is_stored_as_utf8_and_bytes_unchanged(clerk):
     clerk.put("colour", "grün")
     clerk.append(b"colour", b"\x00\xff")
 
@@ -44,8 +47,7 @@ def test_a_value_is_read_as_it_was_written(clerk):
     assert clerk.get(bytearray(b"colour")) == clerk.get("colour", consistency="lease")
 
 
-def test_a_default_tells_missing_from_empty(clerk):
-    """A missing key reads as the empty value, unless the caller wants to know."""
+def test_a_default_distinguishes_a_missing_key_from_an_empty_one(clerk):
     clerk.put("empty", b"")
 
     assert clerk.get("empty") == clerk.get("missing") == b""
@@ -53,8 +55,7 @@ def test_a_default_tells_missing_from_empty(clerk):
     assert clerk.get("missing", None) is None
 
 
-def test_lookup_tells_when_a_key_changed(clerk):
-    """As revisions of the store; of a missing key there is nothing to tell."""
+def test_lookup_returns_the_revisions_of_a_key(clerk):
     create_revision = clerk.put("looked-up", "a")
     mod_revision = clerk.put("looked-up", "b")
 
@@ -62,8 +63,7 @@ def test_lookup_tells_when_a_key_changed(clerk):
     assert clerk.lookup("never-there") is None
 
 
-def test_a_write_returns_what_was_there_before(clerk: Clerk):
-    """If the caller asks for it; type checkers know."""
+def test_a_write_can_return_the_previous_item(clerk: Clerk):
     create_revision = assert_type(clerk.put("replaced", "1"), int)
     before = assert_type(clerk.increment("replaced", 2, previous=True), Item | None)
     after = clerk.submit(op.previous(op.delete("replaced")))
@@ -73,8 +73,7 @@ def test_a_write_returns_what_was_there_before(clerk: Clerk):
     assert clerk.put("replaced", "4", previous=True) is None
 
 
-def test_a_batch_returns_all_results_in_order(clerk, monkeypatch):
-    """Also where it has more calls than may be on their way."""
+def test_a_batch_larger_than_the_window_returns_all_results_in_order(clerk, monkeypatch):
     monkeypatch.setattr("kvorum.client.clerk.IN_FLIGHT_MAX", 3)
     clerk.put("read", "by a batch")
     additions = [op.increment("batched") for _ in range(7)]
@@ -83,8 +82,7 @@ def test_a_batch_returns_all_results_in_order(clerk, monkeypatch):
     assert clerk.batch([]) == []
 
 
-def test_an_error_in_a_batch_stops_no_other_operation(clerk):
-    """What is raised has all results and errors; after a wrong argument, nothing was sent."""
+def test_a_failed_request_does_not_stop_the_rest_of_a_batch(clerk):
     clerk.put("text", "x")
     with pytest.raises(
         BatchFailed, match="2 of 4 requests failed; the first: the value is not"
@@ -100,14 +98,13 @@ def test_an_error_in_a_batch_stops_no_other_operation(clerk):
     with pytest.raises(ValueError, match="'linearizable', 'lease' or 'stale'"):
         clerk.batch([op.increment("b3"), op.get("b1", consistency="quick")])  # type: ignore[arg-type]
 
-    revision, no_number, too_large, total = failed.value.results
-    assert (type(no_number), type(too_large)) == (NotANumber, TooLarge)
+    revision, not_a_number, too_large, total = failed.value.results
+    assert (type(not_a_number), type(too_large)) == (NotANumber, TooLarge)
     assert (revision, total) == (clerk.lookup("b1").create_revision, 1)
     assert clerk.get("b3") == b"1"
 
 
-def test_a_batch_of_a_closed_clerk_fails_as_a_whole(cluster):
-    """Each of its operations has an error."""
+def test_every_request_of_a_batch_fails_on_a_closed_clerk(cluster):
     clerk = Clerk(cluster.endpoints)
     clerk.close()
     with pytest.raises(BatchFailed) as failed:
@@ -116,8 +113,7 @@ def test_a_batch_of_a_closed_clerk_fails_as_a_whole(cluster):
     assert [type(error) for error in failed.value.results] == [ClerkClosed, ClerkClosed]
 
 
-def test_an_argument_that_makes_no_sense_ends_its_own_call_only(clerk):
-    """The clerk serves other threads too."""
+def test_an_invalid_argument_fails_only_its_own_call(clerk):
     for call in (
         lambda: clerk.get("k", revision=-1),
         lambda: clerk.increment("k", "5"),
@@ -129,8 +125,7 @@ def test_an_argument_that_makes_no_sense_ends_its_own_call_only(clerk):
     clerk.put("after all", "v")
 
 
-def test_futures_are_done_when_their_calls_are(clerk):
-    """Writes of one thread take effect in order, however many are unanswered."""
+def test_submitted_writes_are_applied_in_order(clerk):
     writes = [clerk.submit(op.append("futures", f"{number},")) for number in range(200)]
     revisions = [write.result() for write in writes]
     assert revisions == list(range(revisions[0], revisions[0] + 200))
@@ -140,25 +135,23 @@ def test_futures_are_done_when_their_calls_are(clerk):
     assert not writes[0].cancel()
 
 
-def test_a_pipeline_waits_at_its_end(clerk):
-    """Its calls do not wait for each other, and each has its own result."""
+def test_leaving_a_pipeline_waits_for_all_requests(clerk):
     with clerk.pipeline() as pipeline:
         for number in range(100):
             pipeline.submit(op.append("pipeline", f"{number},"))
-        found = pipeline.submit(op.get("empty-in-pipeline"))
+        result = pipeline.submit(op.get("empty-in-pipeline"))
         missing = pipeline.submit(op.lookup("missing-in-pipeline"))
 
     assert clerk.get("pipeline") == b"".join(b"%d," % n for n in range(100))
-    assert (found.result(), missing.result()) == (b"", None)
+    assert (result.result(), missing.result()) == (b"", None)
 
 
 def test_several_threads_may_wait_for_one_call(clerk):
-    """Such as the end of a pipeline's block, and a thread that wants one of its results."""
-    found = []
+    result = []
     with clerk.pipeline() as pipeline:
         calls = [pipeline.submit(op.put(f"waited/{number}", "v")) for number in range(200)]
         waiting = [
-            threading.Thread(target=lambda: found.append(calls[-1].result()), daemon=True)
+            threading.Thread(target=lambda: result.append(calls[-1].result()), daemon=True)
             for _ in range(3)
         ]
         for thread in waiting:
@@ -166,11 +159,10 @@ def test_several_threads_may_wait_for_one_call(clerk):
     for thread in waiting:
         thread.join(30)
 
-    assert found == [calls[-1].result()] * 3
+    assert result == [calls[-1].result()] * 3
 
 
-def test_a_pipeline_has_a_limit_on_unanswered_calls(clerk, monkeypatch):
-    """At the limit a new call waits for the oldest one."""
+def test_a_pipeline_limits_its_unfinished_requests(clerk, monkeypatch):
     monkeypatch.setattr("kvorum.client.clerk.IN_FLIGHT_MAX", 3)
     with clerk.pipeline() as pipeline:
         for number in range(20):
@@ -180,8 +172,7 @@ def test_a_pipeline_has_a_limit_on_unanswered_calls(clerk, monkeypatch):
     assert clerk.get("bounded") == b"".join(b"%d," % n for n in range(20))
 
 
-def test_a_pipeline_raises_the_first_error_and_does_the_rest(clerk):
-    """An error of one call ends no other."""
+def test_a_pipeline_raises_the_first_error_after_executing_the_rest(clerk):
     pipeline = clerk.pipeline()
     pipeline.submit(op.put("fits", "1"))
     pipeline.submit(op.put("too long", bytes(1_572_865)))
@@ -193,8 +184,7 @@ def test_a_pipeline_raises_the_first_error_and_does_the_rest(clerk):
     pipeline.wait()  # the error was raised already
 
 
-def test_an_error_in_the_block_of_a_pipeline_is_raised_at_once(clerk):
-    """The pipeline does not wait for its calls then."""
+def test_an_exception_in_a_pipeline_block_propagates_at_once(clerk):
 
     def body() -> None:
         with clerk.pipeline() as pipeline:
@@ -205,7 +195,6 @@ def test_an_error_in_the_block_of_a_pipeline_is_raised_at_once(clerk):
 
 
 def test_many_threads_share_a_clerk(clerk):
-    """Each append is there once."""
 
     def work(name: int) -> None:
         for number in range(20):
@@ -217,34 +206,33 @@ def test_many_threads_share_a_clerk(clerk):
     for thread in threads:
         thread.join()
 
-    found = clerk.get("shared")
+    result = clerk.get("shared")
     for name in range(16):
-        places = [found.index(b"<%d.%d>" % (name, number)) for number in range(20)]
-        assert places == sorted(places)
-    assert found.count(b"<") == 320
+        positions = [result.index(b"<%d.%d>" % (name, number)) for number in range(20)]
+        assert positions == sorted(positions)
+    assert result.count(b"<") == 320
 
 
-def test_a_lone_caller_runs_the_turns_itself(clerk, monkeypatch):
-    """The clerk's own thread is not woken, which saves two context switches."""
+def test_a_single_caller_runs_the_turns_itself(clerk, monkeypatch):
+    """The background thread stays asleep, which saves two context switches."""
     clerk.put("k", "v")
-    loop = runner_of(clerk)
-    turn, ran = loop._turn, []
+    runner = runner_of(clerk)
+    turn, threads = runner._turn, []
 
     def count() -> None:
-        ran.append(threading.get_ident())
+        threads.append(threading.get_ident())
         turn()
 
-    monkeypatch.setattr(loop, "_turn", count)
+    monkeypatch.setattr(runner, "_turn", count)
     for number in range(20):
         clerk.put("k", f"{number}")
         assert clerk.get("k") == f"{number}".encode()
 
-    assert set(ran) == {threading.get_ident()}
-    assert loop._background_wakeups.empty() and loop._running_thread == threaded.NO_THREAD
+    assert set(threads) == {threading.get_ident()}
+    assert runner._background_wakeups.empty() and runner._running_thread == threaded.NO_THREAD
 
 
-def test_unanswered_calls_end_after_the_running_thread_has_left(clerk):
-    """Many threads mix blocking calls, futures and pipelines."""
+def test_pending_calls_complete_after_the_running_thread_returns(clerk):
 
     def work(name: int) -> None:
         for number in range(30):
@@ -273,25 +261,24 @@ def test_unanswered_calls_end_after_the_running_thread_has_left(clerk):
     ] * 8
 
 
-def test_an_interrupt_while_waiting_ends_only_that_call(monkeypatch):
-    """Calls of other threads, and later calls, still work."""
+def test_ctrl_c_while_waiting_ends_only_that_call(monkeypatch):
     with Clerk(NO_SERVER, timeout=0.3) as clerk:
-        loop = runner_of(clerk)
-        sleep = loop._sleep
+        runner = runner_of(clerk)
+        sleep = runner._sleep
 
         def interrupt() -> None:
-            monkeypatch.setattr(loop, "_sleep", sleep)
+            monkeypatch.setattr(runner, "_sleep", sleep)
             raise KeyboardInterrupt
 
-        monkeypatch.setattr(loop, "_sleep", interrupt)
+        monkeypatch.setattr(runner, "_sleep", interrupt)
         with pytest.raises(KeyboardInterrupt):
             clerk.get("k")
         with pytest.raises(Unavailable):
             clerk.get("k")
 
 
-def test_an_interrupt_within_a_turn_closes_the_clerk(monkeypatch):
-    """The state may be inconsistent: waiting calls end, and later calls are refused."""
+def test_ctrl_c_within_a_turn_closes_the_clerk(monkeypatch):
+    """The router may be inconsistent, so pending and later calls have to fail."""
     with Clerk(NO_SERVER) as clerk:
         connections = runner_of(clerk)._connections
         decide = connections.step
@@ -309,29 +296,28 @@ def test_an_interrupt_within_a_turn_closes_the_clerk(monkeypatch):
         assert not runner_of(clerk)._thread.is_alive()
 
 
-@pytest.mark.parametrize("place", range(1, 25))
-def test_an_interrupt_at_any_line_leaves_no_call_waiting_for_ever(place):
-    """Ctrl-C may come between any two lines; another thread runs the turns of later calls."""
+@pytest.mark.parametrize("line", range(1, 25))
+def test_ctrl_c_at_any_line_leaves_no_call_hanging(line):
     functions = (Runner.wait, Runner._run_turns, Runner._stop_running)
     codes = {function.__code__ for function in functions}
     with Clerk(NO_SERVER, timeout=0.02) as clerk:
-        with suppress(KeyboardInterrupt, Unavailable), _interrupted(codes, place):
+        with suppress(KeyboardInterrupt, Unavailable), _interrupted(codes, line):
             clerk.get("k")
-        assert isinstance(_ended_elsewhere(clerk), Unavailable | ClerkClosed)
+        assert isinstance(_error_of_background_call(clerk), Unavailable | ClerkClosed)
         with pytest.raises((Unavailable, ClerkClosed)):
             clerk.get("k")
 
 
 @contextmanager
-def _interrupted(functions: set[CodeType], place: int) -> Iterator[None]:
-    """Interrupts this thread before the line of that number in these functions."""
-    left = place
+def _interrupted(functions: set[CodeType], line: int) -> Iterator[None]:
+    """Raise KeyboardInterrupt before the n-th line that runs in these functions."""
+    remaining = line
 
     def trace(frame: FrameType, event: str, _: object) -> Trace | None:
-        nonlocal left
+        nonlocal remaining
         if event == "line":
-            left -= 1
-            if left == 0:
+            remaining -= 1
+            if remaining == 0:
                 raise KeyboardInterrupt
         return trace if frame.f_code in functions else None
 
@@ -342,8 +328,7 @@ def _interrupted(functions: set[CodeType], place: int) -> Iterator[None]:
         sys.settrace(None)
 
 
-def _ended_elsewhere(clerk: Clerk) -> BaseException | None:
-    """The error of a call for which another thread runs the turns."""
+def _error_of_background_call(clerk: Clerk) -> BaseException | None:
     try:
         return clerk.submit(op.get("k")).exception(10)
     except ClerkClosed as closed:
@@ -353,7 +338,7 @@ def _ended_elsewhere(clerk: Clerk) -> BaseException | None:
 
 
 def test_errors_name_the_limit_that_was_exceeded(clerk):
-    """Before and after the clerk has received the limits from a server."""
+    """Both before and after the clerk has learned the cluster's limits."""
     for _ in range(2):
         with pytest.raises(TooLarge, match=r"value is too large; the limit is 1572864 bytes"):
             clerk.put("k", bytes(1_700_000))
@@ -378,7 +363,6 @@ def test_errors_name_the_limit_that_was_exceeded(clerk):
 
 
 def test_an_append_past_the_limit_changes_nothing(clerk):
-    """The value is unchanged, and the clerk still works."""
     part = bytes(1_000_000)
     clerk.put("long", part)
     with pytest.raises(TooLarge):
@@ -389,7 +373,6 @@ def test_an_append_past_the_limit_changes_nothing(clerk):
 
 
 def test_without_a_server_a_call_is_not_applied():
-    """Nothing was sent, so the outcome is certain."""
     with Clerk(NO_SERVER, timeout=0.2) as clerk:
         with pytest.raises(Unavailable, match=r"tried 127.0.0.1:1 .* \(key b'k'\)") as caught:
             clerk.put("k", "v")
@@ -400,7 +383,6 @@ def test_without_a_server_a_call_is_not_applied():
 
 
 def test_one_working_endpoint_is_enough(cluster):
-    """The clerk tries one after the other."""
     endpoints = [*NO_SERVER, "no.such.host.invalid:7101", *cluster.endpoints]
     with Clerk(endpoints, timeout=30, public_key="none") as clerk:
         clerk.put("found", "yes")
@@ -408,7 +390,6 @@ def test_one_working_endpoint_is_enough(cluster):
 
 
 def test_a_closed_clerk_refuses_calls(cluster):
-    """Waiting calls end with ClerkClosed too; closing twice does nothing."""
     clerk = Clerk(NO_SERVER)
     waiting: list[Future[int]] = [clerk.submit(op.put("k", "v")) for _ in range(3)]
     clerk.close()
@@ -420,8 +401,7 @@ def test_a_closed_clerk_refuses_calls(cluster):
     assert cluster.endpoints
 
 
-def test_a_callback_may_start_a_call_but_not_wait_for_it(clerk):
-    """It runs on the clerk's thread, which would wait for itself for ever."""
+def test_a_callback_may_submit_a_call_but_not_wait_for_one(clerk):
     errors: list[object] = []
     done = threading.Event()
 
@@ -458,8 +438,7 @@ def test_a_forked_child_gets_its_own_session_and_leaves_the_parents_leases_alone
     watch.close()
 
 
-def test_the_thread_of_a_deleted_clerk_ends(cluster):
-    """Even if close() was never called."""
+def test_the_thread_stops_when_an_unclosed_clerk_is_garbage_collected(cluster):
     clerk = Clerk(cluster.endpoints)
     thread = runner_of(clerk)._thread
     clerk.get("k")
@@ -470,8 +449,7 @@ def test_the_thread_of_a_deleted_clerk_ends(cluster):
     assert not thread.is_alive()
 
 
-def test_a_write_returns_the_revision_that_it_has_made(clerk):
-    """Each write adds one; `revision` is the latest that the clerk knows."""
+def test_a_write_returns_its_revision(clerk):
     first = clerk.put("revisions", "a")
 
     assert clerk.append("revisions", "b") == first + 1
@@ -481,18 +459,16 @@ def test_a_write_returns_the_revision_that_it_has_made(clerk):
 
 
 def test_an_idle_clerk_acknowledges_its_results(clerk):
-    """Within about a second the node can delete them; then the clerk sleeps."""
     clerk.put("idle", "v")
-    loop = runner_of(clerk)
+    runner = runner_of(clerk)
 
-    until(lambda: results_kept(loop.router) == ())
+    until(lambda: results_kept(runner.router) == ())
 
-    until(lambda: loop._running_thread == threaded.NO_THREAD and not loop._has_timer)
-    assert loop._connections.due() == float("inf")
+    until(lambda: runner._running_thread == threaded.NO_THREAD and not runner._has_timer)
+    assert runner._connections.due() == float("inf")
 
 
-def test_a_write_that_was_sent_and_not_answered_is_unknown():
-    """C1: a node that hangs may have executed it; once it continues, later calls work."""
+def test_a_write_to_a_hung_node_has_an_unknown_outcome():
     with Cluster(nodes=1) as cluster, cluster.clerk(timeout=30) as clerk:
         clerk.put("k", "1")
         cluster.pause("node1")
@@ -506,14 +482,13 @@ def test_a_write_that_was_sent_and_not_answered_is_unknown():
         assert clerk.get("k") in (b"13", b"123")
 
 
-def test_a_clerk_finds_the_next_leader():
-    """No write is lost when the leader is killed or hangs."""
+def test_no_write_is_lost_when_the_leader_is_killed_or_hangs():
     with Cluster(nodes=3) as cluster, cluster.clerk(timeout=30) as clerk:
         written = b""
-        for hurt, heal in ((cluster.kill, cluster.start), (cluster.pause, cluster.resume)):
+        for break_node, heal in ((cluster.kill, cluster.start), (cluster.pause, cluster.resume)):
             leader = cluster.leader()
             futures = [clerk.submit(op.append("k", f"<{leader}{n}>")) for n in range(50)]
-            hurt(leader)
+            break_node(leader)
             futures += [clerk.submit(op.append("k", f"<{leader}{n}>")) for n in range(50, 100)]
             wait(futures, timeout=30)
             assert [future.exception(0) for future in futures] == [None] * 100
@@ -522,24 +497,21 @@ def test_a_clerk_finds_the_next_leader():
             assert clerk.get("k") == written
 
 
-def test_the_end_of_a_lease_tells_whether_it_had_lived_until_then(clerk):
-    """Whoever relied on it learns whether that was right."""
+def test_revoking_a_lease_reports_whether_it_was_still_alive(clerk):
     lease, lost = clerk.lease(30), clerk.lease(30)
     clerk.revoke(lost)
     assert [lease.revoke(), lease.revoke(), lost.revoke()] == [True, False, False]
 
 
-def test_deadlines_are_kept():
-    """C4: a call ends neither before its timeout nor long after it."""
+def test_a_call_ends_neither_before_its_timeout_nor_long_after():
     with Clerk(NO_SERVER) as clerk:
-        began = time.monotonic()
+        started_at = time.monotonic()
         with pytest.raises(Unavailable):
             clerk.get("k", timeout=0.5)
-        assert 0.5 <= time.monotonic() - began < 5
+        assert 0.5 <= time.monotonic() - started_at < 5
 
 
-def test_a_watch_from_the_past_begins_with_what_was_there(clerk):
-    """And one from now on with the first change after the call."""
+def test_a_watch_starts_after_the_given_revision_or_else_now(clerk):
     before = clerk.put("watched", "1")
     clerk.put("watched", "2")
     now = clerk.watch("watched")
@@ -550,14 +522,12 @@ def test_a_watch_from_the_past_begins_with_what_was_there(clerk):
     assert [next(past).value, next(past).value, next(now).value] == [b"2", b"3", b"3"]
 
 
-def test_too_many_renewals_name_their_limit(clerk):
-    """Not that of a value."""
+def test_renewing_too_many_leases_names_the_right_limit(clerk):
     with pytest.raises(TooLarge, match=r"list of leases .* the limit is 1024"):
         clerk.keep_alive(*range(1, 1_026))
 
 
-def test_an_error_names_what_is_too_large(clerk):
-    """Also a number, and the key of a compare."""
+def test_too_large_names_an_oversized_number_or_compare_key(clerk):
     with pytest.raises(TooLarge, match=f"the number is .* the limit is {2**63 - 1}"):
         clerk.increment("k", 2**63)
     for request in (op.create("k" * 501, ""), op.txn([op.exists("k" * 501)])):
@@ -565,8 +535,7 @@ def test_an_error_names_what_is_too_large(clerk):
             clerk.call(request)
 
 
-def test_a_transaction_sees_its_writes_under_the_name_of_its_own_space(clerk):
-    """And the end of its block does not repeat what it has committed."""
+def test_a_transaction_sees_its_writes_through_its_own_space_name_and_commits_once(clerk):
     clerk.create_space("own")
     for name, own in (("", clerk), ("own", clerk.space("own"))):
         with own.transaction() as transaction:
@@ -575,3 +544,90 @@ def test_a_transaction_sees_its_writes_under_the_name_of_its_own_space(clerk):
             assert transaction.commit()
         assert own.get("named") == b"1"
     clerk.drop_space("own")
+
+
+def test_a_space_of_a_space_is_the_second_space_for_reads_and_watches(clerk):
+    clerk.create_space("outer")
+    clerk.create_space("inner")
+    nested = clerk.space("outer").space("inner")
+    with nested.watch() as watch:
+        clerk.space("inner").put("k", "v")
+        assert next(watch).value == nested.get("k") == b"v"
+    nested.close()  # it shares the clerk's connections, so this does nothing
+    assert clerk.drop_space("outer") and clerk.drop_space("inner")
+
+
+def test_ttls_can_be_set_read_replaced_and_removed(clerk):
+    leases = clerk.leases()
+    clerk.put("ttl", "1", ttl=timedelta(minutes=30))
+    assert 1_700 < clerk.ttl("ttl") <= 1_810
+    assert clerk.lookup("ttl").lease == 0 < clerk.lookup("ttl").deadline_ms
+    assert clerk.expire("ttl", 60) and clerk.ttl("ttl") < 100
+    assert clerk.persist("ttl") and not clerk.persist("ttl") and clerk.ttl("ttl") is None
+    assert not clerk.expire("no-ttl", 60) and clerk.ttl("no-ttl") is None
+
+    assert clerk.create("job", "claimed", ttl=60) and not clerk.create("job", "again", ttl=999)
+    assert clerk.ttl("job") < 100
+    clerk.put("job", "done")
+    assert clerk.ttl("job") is None
+
+    assert [clerk.increment("hits", ttl=ttl) for ttl in (60, 999)] == [1, 2]
+    assert clerk.ttl("hits") < 100
+    assert set(clerk.leases()) <= set(leases)
+    with pytest.raises(ValueError, match="ttl must be more than 0"):
+        clerk.put("ttl", "1", ttl=0)
+
+
+def test_an_expired_key_appears_as_a_deletion_in_a_watch(clerk):
+    with clerk.watch(key="expiring", puts=False) as watch:
+        clerk.put("expiring", "1", ttl=0.05)
+        assert next(watch).is_delete and not clerk.exists("expiring")
+
+
+def test_get_many_and_put_many_are_atomic_under_concurrent_writes(clerk):
+    keys = [f"atomic/{number}" for number in range(300)]
+    clerk.put_many(dict.fromkeys(keys, "start"))
+    writes = [clerk.submit(op.put_many(dict.fromkeys(keys, str(n)))) for n in range(60)]
+
+    while not writes[-1].done():
+        with clerk.as_user(None) as reader:  # its small first window splits the reads
+            assert len(set(reader.get_many(keys, timeout=30))) == 1
+    assert clerk.get_many([keys[0], "missing"], None) == [b"59", None]
+    assert clerk.get_many([]) == [] and clerk.delete_prefix("atomic/") == 300
+
+
+def test_a_finished_transaction_cannot_be_used(clerk):
+    with clerk.transaction() as committed:
+        committed.put("finished", "1")
+    with suppress(ZeroDivisionError), clerk.transaction() as discarded:
+        discarded.put("finished", str(1 / 0))
+
+    for transaction in (committed, discarded.space("other")):
+        for method, args in (("put", ("k", "v")), ("get", ("k",)), ("commit", ())):
+            with pytest.raises(TransactionClosed, match="start a new one"):
+                getattr(transaction, method)(*args)
+
+
+def test_a_conflict_fails_a_transaction_and_is_retried_by_transact(clerk):
+    attempts = []
+
+    def double(transaction) -> None:
+        attempts.append(transaction.get("doubled"))
+        if len(attempts) < 3:
+            clerk.increment("doubled")
+        transaction.put("doubled", attempts[-1] * 2)
+
+    with pytest.raises(Conflict), clerk.transaction() as transaction:
+        double(transaction)
+    clerk.transact(double)
+
+    assert (attempts, clerk.get("doubled")) == ([b"", b"1", b"2"], b"22")
+
+
+def test_a_lost_lease_is_logged(clerk, caplog):
+    lease = clerk.lease(0.9)
+    clerk.revoke(lease)
+
+    until(lambda: f"lease {lease.id} is lost" in caplog.text)
+    with pytest.raises(LeaseExpired):
+        lease.check()

@@ -1,4 +1,4 @@
-"""actors/clerk/connections.py: the number of connections in one process."""
+"""Limits on the number of connections in one process."""
 
 import resource
 import subprocess
@@ -20,26 +20,26 @@ from tests.cluster.harness.cluster import DEADLINE_S
 
 NO_SERVER = "127.0.0.1:1"
 CLERKS = 1_100
-"""More than libzmq has sockets by default."""
+"""More than libzmq's default socket limit."""
 
 DESCRIPTORS = 4 * CLERKS
 
 
 @pytest.fixture
 def many_descriptors() -> Iterator[None]:
-    """Allow this process as many file descriptors as they need, if possible."""
-    before, most = resource.getrlimit(resource.RLIMIT_NOFILE)
+    """Raise the descriptor limit, or skip the test if that is not allowed."""
+    soft_limit, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
     try:
-        resource.setrlimit(resource.RLIMIT_NOFILE, (DESCRIPTORS, most))
+        resource.setrlimit(resource.RLIMIT_NOFILE, (DESCRIPTORS, hard_limit))
     except ValueError:
-        pytest.skip(f"no more than {most} file descriptors are allowed here")
+        pytest.skip(f"no more than {hard_limit} file descriptors are allowed here")
     yield
-    resource.setrlimit(resource.RLIMIT_NOFILE, (before, most))
+    resource.setrlimit(resource.RLIMIT_NOFILE, (soft_limit, hard_limit))
 
 
 @pytest.mark.usefixtures("many_descriptors")
 def test_a_process_may_have_a_thousand_clerks():
-    """With libzmq's default limit, the last ones could never connect."""
+    """With libzmq's default socket limit, the last ones could never connect."""
     get = encode(Get(Key(b"key")))
     connected: list[int] = []
     clerks = [Connections(Target([NO_SERVER], None), connected.append, id) for _ in range(CLERKS)]
@@ -64,32 +64,31 @@ def use_up():
         while True:
             os.dup(0)
 
-async def ask(clerks, call):
-    for clerk in clerks:
+async def report(candidates, call):
+    for clerk in candidates:
         use_up()
         try:
             await call(clerk)
         except Unavailable:
-            continue  # a descriptor was free just then
+            continue  # a descriptor happened to be free
         except NotApplied as error:
             return print(error.message)
 
 async def main():
-    of_loop = [AsyncClerk("127.0.0.1:1", timeout=0.2) for _ in range(9)]
-    of_threads = [Clerk("127.0.0.1:1", timeout=0.2) for _ in range(18)]
+    async_clerks = [AsyncClerk("127.0.0.1:1", timeout=0.2) for _ in range(9)]
+    clerks = [Clerk("127.0.0.1:1", timeout=0.2) for _ in range(18)]
     with suppress(Unavailable):
-        of_threads[0].get("k")  # libzmq ends a process that cannot start its threads
-    await ask(of_loop, lambda clerk: clerk.get("k"))
-    await ask(of_threads[1:9], lambda clerk: clerk.put("k", "v"))
-    await ask(of_threads[9:], lambda clerk: asyncio.wrap_future(clerk.submit(op.put("k", "v"))))
+        clerks[0].get("k")  # libzmq aborts if it cannot start its threads
+    await report(async_clerks, lambda clerk: clerk.get("k"))
+    await report(clerks[1:9], lambda clerk: clerk.put("k", "v"))
+    await report(clerks[9:], lambda clerk: asyncio.wrap_future(clerk.submit(op.put("k", "v"))))
 
 asyncio.run(main())
 """
 
 
-def test_a_lack_of_file_descriptors_is_reported_at_once():
-    """Not after the timeout, as if there were no leader."""
-    found = subprocess.run(
+def test_running_out_of_file_descriptors_is_reported_at_once():
+    process = subprocess.run(
         [sys.executable, "-c", WITHOUT_DESCRIPTORS],
         cwd=ROOT,
         capture_output=True,
@@ -97,4 +96,4 @@ def test_a_lack_of_file_descriptors_is_reported_at_once():
         timeout=DEADLINE_S,
         check=False,
     )
-    assert found.stdout.splitlines() == 3 * [ErrorCode.NO_DESCRIPTOR.message], found.stderr
+    assert process.stdout.splitlines() == 3 * [ErrorCode.NO_DESCRIPTOR.message], process.stderr

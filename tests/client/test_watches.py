@@ -1,4 +1,4 @@
-"""Watches of both clerks: progress marks, callbacks, and how they end."""
+"""Watches of both clerks: progress marks, callbacks, sharing and closing."""
 
 import asyncio
 import pickle
@@ -7,12 +7,12 @@ from queue import SimpleQueue
 import pytest
 
 from kvorum import ClerkClosed, Compacted, Event
+from tests.cluster.harness.cluster import until
 
 DEADLINE_S = 30.0
 
 
-def test_a_slow_watcher_is_told_how_far_it_came(clerk):
-    """Also through a callback."""
+def test_a_watch_that_falls_behind_reports_the_last_delivered_revision(clerk):
     clerk.create_space("slow", history=2)
     space, errors = clerk.space("slow"), SimpleQueue[Exception]()
     watch = space.watch()
@@ -27,43 +27,44 @@ def test_a_slow_watcher_is_told_how_far_it_came(clerk):
     error = errors.get(timeout=DEADLINE_S)
     clerk.drop_space("slow")
     assert isinstance(error, Compacted) and error.revision == revision < error.limit
-    sent = pickle.loads(pickle.dumps(error))  # as from a worker of a process pool
-    assert (type(sent), str(sent), vars(sent)) == (Compacted, str(error), vars(error))
+    unpickled = pickle.loads(pickle.dumps(error))  # as from a worker of a process pool
+    assert (type(unpickled), str(unpickled), vars(unpickled)) == (
+        Compacted,
+        str(error),
+        vars(error),
+    )
 
 
-def test_a_closed_watch_ends_its_loop(clerk):
-    """Until then it gives one mark after the other."""
+def test_closing_a_watch_ends_its_iteration(clerk):
     with clerk.watch(key="quiet", progress=0.01) as watch:
         assert all(next(watch).is_progress for _ in range(3))
     assert list(watch) == []
 
 
-def test_marks_and_callbacks_in_asyncio(cluster):
-    """A request for a mark, and close(), reach a task that waits."""
+def test_request_progress_and_close_wake_a_waiting_task(cluster):
 
-    async def program():
+    async def main():
         async with asyncio.timeout(DEADLINE_S), cluster.async_clerk(DEADLINE_S) as clerk:
-            heard = asyncio.Queue[Event]()
-            async with clerk.watch(key="marked").each(heard.put) as watch:
+            received = asyncio.Queue[Event]()
+            async with clerk.watch(key="marked").each(received.put) as watch:
                 await clerk.put("marked", "1")
-                assert (await heard.get()).value == b"1"
+                assert (await received.get()).value == b"1"
                 revision = await clerk.put("marked too", "")
                 watch.request_progress()
-                mark = await heard.get()
+                mark = await received.get()
                 assert mark.is_progress and not mark.is_delete and mark.revision >= revision
                 await clerk.delete("marked")
-                assert (await heard.get()).is_delete
+                assert (await received.get()).is_delete
             await watch._task
             timed = clerk.watch(key="marked", progress=0.01)
             assert (await anext(timed)).is_progress and (await anext(timed)).is_progress
 
-    asyncio.run(program())
+    asyncio.run(main())
 
 
-def test_equal_watches_do_not_end_each_other(cluster):
-    """They share a call: one is cancelled, one is closed, and the third hears the event."""
+def test_cancelling_or_closing_a_watch_does_not_affect_identical_ones(cluster):
 
-    async def program():
+    async def main():
         async with asyncio.timeout(DEADLINE_S), cluster.async_clerk(DEADLINE_S) as clerk:
             after = await clerk.put("shared", "0")
             watches = [clerk.watch(key="shared", after=after - 1) for _ in range(3)]
@@ -73,33 +74,100 @@ def test_equal_watches_do_not_end_each_other(cluster):
             tasks[0].cancel()
             watches[1].close()
             await clerk.put("shared", "1")
-            heard = await anext(watches[0])
-            assert heard.value == b"1" and await asyncio.gather(*tasks[1:]) == [None, heard]
+            received = await anext(watches[0])
+            assert received.value == b"1" and await asyncio.gather(*tasks[1:]) == [None, received]
 
-    asyncio.run(program())
+    asyncio.run(main())
 
 
-def test_a_watch_does_not_share_the_call_of_a_loop_that_has_ended(cluster, clerk):
-    """It would wait for ever."""
+def test_a_watch_does_not_join_a_call_from_a_closed_event_loop(cluster, clerk):
     after, other = clerk.put("left", ""), cluster.async_clerk(DEADLINE_S)
 
-    async def program():
+    async def main():
         other.watch(key="left", after=after)
 
-    asyncio.run(program())
+    asyncio.run(main())
     other.close()
     with pytest.raises(ClerkClosed):
-        asyncio.run(program())
+        asyncio.run(main())
 
 
 def test_one_clerk_watches_thousands_of_keys(cluster):
-    """Their questions leave in one turn, and are more than a socket's usual queue takes."""
+    """All requests are sent in one turn, and exceed a socket's default queue."""
 
-    async def program():
+    async def main():
         async with asyncio.timeout(DEADLINE_S), cluster.async_clerk(DEADLINE_S) as clerk:
             after = await clerk.put("many", "")
             watches = [clerk.watch(key=f"many{number}", after=after) for number in range(7_000)]
             await clerk.put("many6999", "last")
             assert (await anext(watches[-1])).value == b"last"
 
-    asyncio.run(program())
+    asyncio.run(main())
+
+
+def test_an_exception_in_a_callback_is_logged_and_the_watch_continues(cluster, clerk, caplog):
+    results = SimpleQueue[float]()
+
+    def invert(event: Event) -> None:
+        results.put(1 / int(event.value or b""))
+
+    async def main():
+        async with cluster.async_clerk(DEADLINE_S) as other, other.watch("invert").each(invert):
+            for value in "02":
+                await other.put("invert", value)
+            return [await asyncio.to_thread(results.get, timeout=DEADLINE_S) for _ in range(2)]
+
+    with clerk.watch("invert").each(invert):
+        assert asyncio.run(main()) == [0.5, 0.5]
+    errors = [record.exc_info[0] for record in caplog.records if record.name == "kvorum"]
+    assert errors == [ZeroDivisionError] * 2
+
+
+def test_an_event_has_the_full_item_before_and_after(clerk):
+    with clerk.lease(DEADLINE_S) as lease, clerk.watch(key="full", previous=True) as watch:
+        items = []
+        for options in ({"lease": lease}, {"ttl": 60}):
+            clerk.put("full", "v", **options)
+            items.append(clerk.lookup("full"))
+        clerk.delete("full")
+        events = [next(watch) for _ in range(3)]
+
+    assert [event.item for event in events] == [*items, None]
+    assert [event.previous for event in events] == [None, *items]
+
+
+def test_closing_a_watch_cancels_its_read_on_the_server(cluster, clerk):
+    def is_watched() -> bool:
+        watches = clerk.admin.clients(cluster.endpoints[0], timeout=DEADLINE_S).watches
+        return b"cancelled" in [watched.start for watched in watches]
+
+    async def main():
+        async with cluster.async_clerk(DEADLINE_S) as other:
+            first, second = [await other.watch(key="cancelled") for _ in range(2)]
+            waiting = asyncio.ensure_future(anext(first, None))
+            assert await second.poll(0.01) is None
+            await asyncio.to_thread(until, is_watched)
+            first.close()
+            assert await waiting is None and is_watched()
+            second.close()
+            await asyncio.to_thread(until, lambda: not is_watched())
+
+    with clerk.watch(key="cancelled") as watch:
+        assert watch.poll(0) is None
+        until(is_watched)
+    until(lambda: not is_watched())
+    asyncio.run(main())
+
+
+def test_an_async_watch_continues_on_the_next_event_loop_in_whole_revisions(cluster, clerk):
+    other = cluster.async_clerk(DEADLINE_S)
+
+    async def start():
+        return await other.watch("batch/")
+
+    watch = asyncio.run(start())
+    clerk.put_many({"batch/a": "1", "batch/b": "2"})
+    events = asyncio.run(watch.poll_batch(DEADLINE_S))
+    other.close()
+
+    assert [event.key for event in events] == [b"batch/a", b"batch/b"]

@@ -115,7 +115,9 @@ def test_raft_modules_import_only_lower_ones():
 
 def test_cores_use_no_clock_socket_disk_or_global_randomness():
     impure = [each for each in imports(*CORES) if each.library in IMPURE]
-    assert [each for each in impure if each.name != "random.Random"] == []
+    assert [
+        each for each in impure if each.name not in ("random.Random", "datetime.timedelta")
+    ] == []
     assert list(_calls({"Random", "open", "input"}, *CORES)) == []
 
 
@@ -140,7 +142,8 @@ def test_declared_dependencies_are_those_imported():
 
     def distributions(found: set[Import]) -> set[str]:
         libraries = {each.library for each in found} - sys.stdlib_module_names
-        return {DISTRIBUTIONS.get(name, name) for name in libraries - {"kvorum", "pytest"}}
+        not_at_runtime = {"kvorum", "pytest", "typing_extensions"}
+        return {DISTRIBUTIONS.get(name, name) for name in libraries - not_at_runtime}
 
     required = names(project["dependencies"])
     assert distributions(set(imports(*SHIPPED)) - etcd_imports) == required

@@ -1,7 +1,7 @@
-"""A small world for the clerk's brain: real servers and state machines, a Raft that is a list.
+"""A small simulation for the router: real servers and state machines, with a list in place of Raft.
 
-Messages are lost, late and out of order, leaders change and leave it open what becomes of their
-proposals, servers refuse. Nothing is doubled on the way, as TCP does not; clerks do send again.
+Messages are lost, delayed and reordered but, as with TCP, never duplicated. Leaders change and
+leave their proposals in doubt, and servers refuse requests.
 """
 
 from collections import defaultdict
@@ -39,6 +39,7 @@ from kvorum.messages.local import (
     ReadIndexResponse,
     RoleChanged,
 )
+from kvorum.messages.meta import EXPIRATIONS_DATABASE
 from kvorum.messages.payload import Payload, encode_payload
 from kvorum.messages.peer import COMMAND, NOOP, SYSTEM_REGION, Entry, Membership, Snapshot
 from kvorum.sim.nodes.store import DictRows, SimulatedStore, StateDisk
@@ -60,34 +61,35 @@ LIMITS = Limits(
 
 
 class OneSpace(dict[int, Keyspace]):
-    """The stores of a node that never forgets its history."""
+    """The keyspaces of a node that never compacts its history."""
 
     stored_bytes = 0
 
 
-class AppendedTexts(Keyspace):
-    """Keys in memory, and what was appended to any of them, in this order."""
+class RecordingKeyspace(Keyspace):
+    """An in-memory keyspace that records all appended values in order."""
 
     def __init__(self) -> None:
         super().__init__(DictRows({}), 0)
         self.texts: list[bytes] = []
 
     def append(self, revision: int, key: bytes, value: bytes) -> None:
-        """Add to the end of the value."""
         self.texts.append(value)
         super().append(revision, key, value)
 
 
 class Proposal(NamedTuple):
-    """What a leader has put into its log and its followers have not."""
+    """An entry that only the leader has."""
 
     node: int
     number: int
     payload: bytes
 
 
-def _system_region(node: int, store: AppendedTexts) -> RegionSetup:
-    keyspaces = cast("Keyspaces", OneSpace({0: store}))
+def _system_region(node: int, store: RecordingKeyspace) -> RegionSetup:
+    keyspaces = cast(
+        "Keyspaces", OneSpace({0: store, EXPIRATIONS_DATABASE: Keyspace(DictRows({}), 0)})
+    )
 
     def create_machine(_: Keyspaces, applied: Snapshot, meta: bytes) -> StateMachine:
         return StateMachine(keyspaces, applied, meta)
@@ -97,14 +99,14 @@ def _system_region(node: int, store: AppendedTexts) -> RegionSetup:
 
 
 class Group:
-    """The servers, and what a Raft would agree on among them: a list, to which the leader adds."""
+    """Three servers and the log that they agree on."""
 
     def __init__(self, random: Random) -> None:
         endpoints = {node: endpoint_of(node) for node in NODES}
-        self.stores = {node: AppendedTexts() for node in NODES}
+        self.stores = {node: RecordingKeyspace() for node in NODES}
         self.servers = {
             node: Server(
-                NodeInfo("world", node, f"node{node}", node, endpoints, server_id=node),
+                NodeInfo("simulation", node, f"node{node}", node, endpoints, server_id=node),
                 LIMITS,
                 FLUSH_LIMITS,
                 [_system_region(node, store)],
@@ -121,7 +123,7 @@ class Group:
         self._reads: list[tuple[int, int, int]] = []  # node, context, index
 
     def change_leader(self, leader: int) -> None:
-        """Some of what the old leader has proposed survives; 0: nobody leads."""
+        """Elect a leader, or none with 0. Some of the old leader's proposals survive."""
         self.commit(self._random.randint(0, len(self._proposals)))
         self._proposals.clear()
         self.leader = leader
@@ -130,23 +132,21 @@ class Group:
             self.log.append(Entry(self.term, NOOP, b""))
         for node, server in self.servers.items():
             role = "leader" if node == leader else "follower"
-            known = leader if node == leader or self._random.random() < 0.7 else 0
-            server.on_raft(RoleChanged(SYSTEM_REGION, role, known, self.term))
+            known_leader = leader if node == leader or self._random.random() < 0.7 else 0
+            server.on_raft(RoleChanged(SYSTEM_REGION, role, known_leader, self.term))
 
     def commit(self, count: int) -> None:
-        """The first proposals are on a majority now."""
         for proposal in self._proposals[:count]:
             self.log.append(Entry(self.term, COMMAND, proposal.payload))
         del self._proposals[:count]
 
-    def let_sessions_expire(self) -> None:
-        """An idle hour passes in the log."""
+    def expire_sessions(self) -> None:
+        """Advance the replicated clock past the session timeout."""
         if self.leader and not self._proposals:
             payload = encode_payload(Payload(FEATURE_LEVEL, 2 * SESSION_IDLE_MS, 0, ()))
             self.log.append(Entry(self.term, COMMAND, payload))
 
     def turn(self, node: int, now_ms: int) -> list[tuple[bytes, ClientReply]]:
-        """One turn of a server and of its Raft."""
         server = self.servers[node]
         to_raft, _, replies = server.turn(now_ms)
         for message in to_raft:
@@ -160,7 +160,6 @@ class Group:
         return replies
 
     def apply(self, node: int, count: int) -> None:
-        """The server hears of so many more entries."""
         first = self._applied[node] + 1
         entries = tuple(self.log[first - 1 : first - 1 + count])
         if entries:
@@ -180,17 +179,17 @@ class Group:
 
 
 class Token(NamedTuple):
-    """One call, and what must be true of its answer."""
+    """One call, and what its result has to satisfy."""
 
     clerk: int
     number: int
     key: bytes
-    value: bytes  # nothing: it is a read
-    floor: bytes  # of a read: every append that was acknowledged when it was asked
+    value: bytes  # empty for a read
+    floor: bytes  # for a read: the appends that were acknowledged before it began
 
 
-class World:
-    """Clerks, their network, and what became of each call."""
+class Simulation:
+    """Clients, their network, and the outcome of every call."""
 
     def __init__(self, seed: int, clerks: int = 2) -> None:
         self.random = Random(seed)
@@ -201,15 +200,15 @@ class World:
         self.outcomes: dict[Token, Outcome] = {}
         self.tokens: list[Token] = []
         self.loss = self.random.choice((0.0, 0.02, 0.2))
-        self.late_s = self.random.choice((0.0, 0.01, 0.5))
-        self._on_way: list[tuple[float, Callable[[], None]]] = []
+        self.delay_s = self.random.choice((0.0, 0.01, 0.5))
+        self._in_flight: list[tuple[float, Callable[[], None]]] = []
         self._acknowledged: dict[bytes, list[bytes]] = defaultdict(list)
 
     def write(self, clerk: int, timeout_s: float) -> None:
-        """Append something that nobody else appends, at times as a transaction."""
+        """Append a unique value, sometimes inside a transaction."""
         number = len(self.tokens)
-        long = b"." * self.random.choice((0, 0, 0, 50, 150, 300))
-        value = b"<%d.%d%s>" % (clerk, number, long)
+        padding = b"." * self.random.choice((0, 0, 0, 50, 150, 300))
+        value = b"<%d.%d%s>" % (clerk, number, padding)
         token = Token(clerk, number, self.random.choice(KEYS), value, b"")
         self.tokens.append(token)
         append = Append(Key(token.key), Value(value))
@@ -221,7 +220,6 @@ class World:
         self.clerks[clerk].write(token, operation, self.now + timeout_s)
 
     def read(self, clerk: int, timeout_s: float) -> None:
-        """Read, and remember what the answer must hold at least."""
         key = self.random.choice(KEYS)
         floor = b"".join(self._acknowledged[key])
         token = Token(clerk, len(self.tokens), key, b"", floor)
@@ -233,10 +231,10 @@ class World:
         self.clerks[clerk].read(LINEARIZABLE, call)
 
     def step(self) -> None:
-        """A moment passes: messages arrive, servers and clerks have their turns."""
+        """Advance the clock, deliver messages, and give every server and client a turn."""
         self.now += STEP_S
-        arrived = [item for item in self._on_way if item[0] <= self.now]
-        self._on_way = [item for item in self._on_way if item[0] > self.now]
+        arrived = [item for item in self._in_flight if item[0] <= self.now]
+        self._in_flight = [item for item in self._in_flight if item[0] > self.now]
         for _, arrive in sorted(arrived, key=lambda item: item[0]):
             arrive()
         for node in NODES:
@@ -244,13 +242,13 @@ class World:
             for client, reply in self.group.turn(node, int(self.now * 1000)):
                 self._reply(node, int(client), encode(reply))
         for clerk, router in enumerate(self.clerks):
-            requests, settled = router.turn(self.now)
-            self.settle(settled)
+            requests, completed = router.turn(self.now)
+            self.record(completed)
             for endpoint, request in requests:
                 self._request(clerk, endpoint, encode(request))
 
-    def chance(self) -> None:
-        """Whatever may go wrong, now and then."""
+    def inject_fault(self) -> None:
+        """Occasionally change the leader, fill a disk, break a connection or expire sessions."""
         roll = self.random.random()
         if roll < 0.02:
             self.group.change_leader(self.random.choice((0, *NODES)))
@@ -261,28 +259,26 @@ class World:
             clerk = self.random.choice(self.clerks)
             clerk.on_unreachable(endpoint_of(self.random.choice(NODES)), self.now)
         elif roll < 0.052:
-            self.group.let_sessions_expire()
+            self.group.expire_sessions()
         elif roll < 0.6:
             self.group.commit(1)
 
     def heal(self) -> None:
-        """From now on everything works, at its pace."""
-        self.loss, self.late_s = 0.0, 0.01
+        self.loss, self.delay_s = 0.0, 0.01
         for server in self.group.servers.values():
             server.on_raft(DiskSpace(has_space=True))
         self.group.change_leader(self.random.choice(NODES))
 
-    def settle(self, settled: list[Completion]) -> None:
-        """Note what became of calls."""
-        for token, outcome in settled:
+    def record(self, completed: list[Completion]) -> None:
+        for token, outcome in completed:
             assert isinstance(token, Token)
             assert token not in self.outcomes
             self.outcomes[token] = outcome
             if token.value and isinstance(outcome, Ok):
                 self._acknowledged[token.key].append(token.value)
 
-    def final(self, key: bytes) -> bytes:
-        """The value after the whole log."""
+    def final_value(self, key: bytes) -> bytes:
+        """Return a key's value after the whole log has been applied."""
         for node in NODES:
             self.group.apply(node, len(self.group.log))
         values = {
@@ -294,69 +290,67 @@ class World:
     def _request(self, clerk: int, endpoint: str, frame: bytes) -> None:
         node = NODES[[endpoint_of(node) for node in NODES].index(endpoint)]
         server = self.group.servers[node]
-        self._travel(lambda: server.on_frame(b"%d" % clerk, frame))
+        self._send(lambda: server.on_frame(b"%d" % clerk, frame))
 
     def _reply(self, node: int, clerk: int, frame: bytes) -> None:
         router = self.clerks[clerk]
         reply = decode_reply(frame)
-        self._travel(lambda: router.on_reply(endpoint_of(node), reply, self.now))
+        self._send(lambda: router.on_reply(endpoint_of(node), reply, self.now))
 
-    def _travel(self, arrive: Callable[[], None]) -> None:
+    def _send(self, arrive: Callable[[], None]) -> None:
         if self.random.random() >= self.loss:
-            late_s = self.random.uniform(0, self.late_s) if self.random.random() < 0.3 else 0.0
-            self._on_way.append((self.now + late_s, arrive))
+            delay_s = self.random.uniform(0, self.delay_s) if self.random.random() < 0.3 else 0.0
+            self._in_flight.append((self.now + delay_s, arrive))
 
 
 def endpoint_of(node: int) -> str:
-    """Where a node is found."""
     return f"node{node}:7100"
 
 
-def check(world: World) -> None:
-    """Every acknowledged append is there once, in its clerk's order, and no failed one is (C1, C2).
-
-    It returned the revision that its one execution has made. A read gives what was there at some
-    moment between its question and its answer.
-    """
-    finals = {key: world.final(key) for key in KEYS}
-    (texts, *others) = [store.texts for store in world.group.stores.values()]
-    assert others == [texts] * 2, "the servers took different ways"
-    for token, outcome in world.outcomes.items():
-        final = finals[token.key]
+def check(simulation: Simulation) -> None:
+    """Check that acknowledged appends ran once and in order, and that reads were linearizable."""
+    finals = {key: simulation.final_value(key) for key in KEYS}
+    (texts, *others) = [store.texts for store in simulation.group.stores.values()]
+    assert others == [texts] * 2, "the replicas have diverged"
+    for token, outcome in simulation.outcomes.items():
+        final_value = finals[token.key]
         if not token.value:
             if isinstance(outcome, Ok):
-                found = _found(outcome.value)
-                assert final.startswith(found)
+                value = _value_read(outcome.value)
+                assert final_value.startswith(value)
                 for part in _parts(token.floor):
-                    assert part in _parts(found), "a read missed an acknowledged write"
+                    assert part in _parts(value), "a read missed an acknowledged write"
             else:
                 assert isinstance(outcome, Failed), "a read is never unknown"
             continue
-        count = final.count(token.value)
+        count = final_value.count(token.value)
         if isinstance(outcome, Ok):
             assert count == 1, f"{token} was acknowledged and executed {count} times"
             revision = texts.index(token.value) + 2  # an empty store is at revision 1
-            told = outcome.value
-            assert told in (revision, (True, (revision,))), f"{token} made {revision}, not {told}"
+            result = outcome.value
+            assert result in (revision, (True, (revision,))), (
+                f"{token} made {revision}, not {result}"
+            )
         elif isinstance(outcome, Failed):
-            assert count == 0, f"{token} is said to have failed and was executed"
+            assert count == 0, f"{token} was reported as failed but was executed"
         else:
             assert count <= 1, f"{token} was executed {count} times"
     for key in KEYS:
-        for clerk in range(len(world.clerks)):
+        for clerk in range(len(simulation.clerks)):
             numbers = [
                 int(part.split(b".")[1])
                 for part in _parts(finals[key])
                 if part.startswith(b"%d." % clerk)
             ]
-            assert numbers == sorted(numbers), "a clerk's writes changed places"
+            assert numbers == sorted(numbers), "a client's writes were reordered"
 
 
-def _found(told: Any) -> bytes:  # noqa: ANN401 - a value, or a page with one item or none
-    if type(told) is tuple:
-        _, _, rows = told
+def _value_read(result: Any) -> bytes:  # noqa: ANN401 - a value, or a page with one item or none
+    """Extract the value from the result of a get or a scan."""
+    if type(result) is tuple:
+        _, _, rows = result
         return rows[0][4] if rows else b""
-    return told or b""
+    return result or b""
 
 
 def _parts(value: bytes) -> list[bytes]:

@@ -1,4 +1,4 @@
-"""A clerk that is asked who it is (kv/client/login.py)."""
+"""Logging in when a server demands authentication."""
 
 from random import Random
 
@@ -15,53 +15,50 @@ from kvorum.messages.client import (
     ReadResponse,
 )
 from kvorum.messages.errors import ErrorCode
-from tests.kv.client.test_router import Talk
+from tests.kv.client.test_router import Harness
 
 
-def talk(credentials: Credentials | None) -> tuple[Talk, str, ReadRequest]:
-    """A clerk whose first question was refused: it is to log in."""
-    made = Talk()
-    made.router = Router(("a", "b"), Random(1), made.now, credentials)
-    endpoint, question = made.question()
-    made.hears(endpoint, ErrorResponse(0, question.request_id, ErrorCode.UNAUTHENTICATED, ""))
-    return made, endpoint, question
+def unauthenticated_client(credentials: Credentials | None) -> tuple[Harness, str, ReadRequest]:
+    """Return a client whose first read was refused for lack of a login."""
+    client = Harness()
+    client.router = Router(("a", "b"), Random(1), client.now, credentials)
+    endpoint, read = client.send_read()
+    client.receive(endpoint, ErrorResponse(0, read.request_id, ErrorCode.UNAUTHENTICATED, ""))
+    return client, endpoint, read
 
 
-def test_a_password_goes_nowhere():
-    """What is sent is made of it and the salt, and the question follows when that is right."""
-    made, endpoint, _ = talk(Credentials("ann", "password"))
+def test_only_the_salted_secret_is_sent_never_the_password():
+    client, endpoint, _ = unauthenticated_client(Credentials("ann", "password"))
 
-    ((_, hello), (_, asked)) = made.asks()
-    assert isinstance(hello, Hello) and isinstance(asked, Login) and not asked.secret
-    made.hears(endpoint, LoginResponse(asked.request_id, "", "salt"))
-    ((_, hello), (at, login)) = made.asks()
+    ((_, hello), (_, salt_request)) = client.turn()
+    assert isinstance(hello, Hello) and isinstance(salt_request, Login) and not salt_request.secret
+    client.receive(endpoint, LoginResponse(salt_request.request_id, "", "salt"))
+    ((_, hello), (at, login)) = client.turn()
 
     assert isinstance(hello, Hello) and isinstance(login, Login)
     assert (at, login.secret) == (endpoint, password_secret("password", "salt").hex())
-    made.hears(endpoint, LoginResponse(login.request_id, "ann", ""))
-    ((_, question),) = made.asks()
-    assert isinstance(question, ReadRequest)
-    made.hears(endpoint, ReadResponse(question.request_id, 1, 0, (b"v",)))
-    made.asks()
-    assert made.settled == [("k", Ok(b"v", 1))]
+    client.receive(endpoint, LoginResponse(login.request_id, "ann", ""))
+    ((_, read),) = client.turn()
+    assert isinstance(read, ReadRequest)
+    client.receive(endpoint, ReadResponse(read.request_id, 1, 0, (b"v",)))
+    client.turn()
+    assert client.completed == [("k", Ok(b"v", 1))]
 
 
-def test_without_a_user_the_calls_end():
-    """And the error says what is missing."""
-    made, _, _ = talk(None)
-    made.asks()
+def test_calls_fail_without_credentials():
+    client, _, _ = unauthenticated_client(None)
+    client.turn()
 
-    assert made.settled == [("k", Failed(ErrorCode.UNAUTHENTICATED))]
+    assert client.completed == [("k", Failed(ErrorCode.UNAUTHENTICATED))]
 
 
-def test_a_wrong_password_ends_the_calls():
-    """No other server will take it."""
-    made, endpoint, _ = talk(Credentials("ann", secret=b"wrong"))
-    ((_, _), (_, login)) = made.asks()
+def test_a_wrong_password_fails_the_pending_calls():
+    client, endpoint, _ = unauthenticated_client(Credentials("ann", secret=b"wrong"))
+    ((_, _), (_, login)) = client.turn()
     assert isinstance(login, Login)
-    made.hears(endpoint, ErrorResponse(0, login.request_id, ErrorCode.INVALID_CREDENTIALS, ""))
-    made.asks()
+    client.receive(endpoint, ErrorResponse(0, login.request_id, ErrorCode.INVALID_CREDENTIALS, ""))
+    client.turn()
 
-    assert made.settled == [("k", Failed(ErrorCode.INVALID_CREDENTIALS))]
+    assert client.completed == [("k", Failed(ErrorCode.INVALID_CREDENTIALS))]
 
-    made.question()  # without a login: by now the cluster may serve everybody
+    client.send_read()  # sent without a login, in case authentication is disabled by now

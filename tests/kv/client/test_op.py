@@ -1,4 +1,4 @@
-"""kv/client/op.py: operations and compares, as programs write them."""
+"""The request and compare builders."""
 
 from typing import Any
 
@@ -23,14 +23,12 @@ COMPARES = [
 ]
 
 
-@pytest.mark.parametrize(("written", "meant"), COMPARES)
-def test_a_compare_reads_as_what_it_means(written, meant):
-    """With bytes or text, about a key or a range."""
-    assert written == meant
+@pytest.mark.parametrize(("built", "expected"), COMPARES)
+def test_operators_build_the_expected_compares(built, expected):
+    assert built == expected
 
 
-def test_a_compare_of_different_things_is_refused():
-    """Before it is sent."""
+def test_a_compare_with_the_wrong_operand_type_is_rejected_before_sending():
     with pytest.raises(TypeError, match="expected bytes or str"):
         op.bind(op.txn([op.value("a") == 1]), b"", op.BYTES)
     with pytest.raises(TypeError, match="with an int"):
@@ -39,43 +37,39 @@ def test_a_compare_of_different_things_is_refused():
         op.exists("")
 
 
-def test_a_write_may_return_what_was_there_before(model):
-    """Each that is about one key; the write is done as without it."""
+def test_every_single_key_write_can_return_the_previous_item(model):
     fill(model, {"a": "1"})
     writes = (op.put("a", "2"), op.append("a", "3"), op.increment("a"), op.delete("a"))
 
-    found = [do(model, op.previous(write)) for write in writes]
+    items = [do(model, op.previous(write)) for write in writes]
 
-    assert found == [
-        Item(b"a", value, place, 2, 1 + place)
-        for place, value in enumerate((b"1", b"2", b"23", b"24"), 1)
+    assert items == [
+        Item(b"a", value, version, 2, 1 + version)
+        for version, value in enumerate((b"1", b"2", b"23", b"24"), 1)
     ]
     assert do(model, op.previous(op.delete("a"))) is None
     assert values_of(model) == {}
 
 
 def test_every_operation_can_be_a_part_of_a_transaction():
-    """Also those that are read page by page, and transactions."""
     parts: list[Request[Any]] = [
         *(op.put("a", "1"), op.append("a", "1"), op.increment("a"), op.delete("a")),
         *(op.delete_prefix("a"), op.create("a", "1"), op.compare_and_set("a", None, "1")),
         *(op.get("a"), op.lookup("a"), op.page(), op.sort(), op.compact(1), op.txn()),
     ]
-    inspector = Validator(SizeLimits())
+    validator = Validator(SizeLimits())
 
-    assert inspector.first_too_large((encode(op.txn(then=parts).command),)) is None
+    assert validator.first_too_large((encode(op.txn(then=parts).command),)) is None
 
 
-def test_no_part_of_a_condition_is_dropped_silently():
-    """Python would keep only the second half of a chain, or of `and`."""
+def test_a_chained_compare_is_an_error_instead_of_dropping_a_condition():
     with pytest.raises(TypeError, match="pass each compare"):
         _ = 0 < op.version("a") < 5
     with pytest.raises(ValueError, match="a key or a range"):
         op.exists("a", prefix="b")
 
 
-def test_a_transaction_keeps_its_own_list_of_operations(model):
-    """The caller may pass a generator, or use its list again before the answer comes."""
+def test_a_transaction_copies_its_list_of_requests(model):
     parts = [op.increment("a")]
     requests = op.txn(then=parts), op.txn(then=iter(parts))
     parts.clear()
@@ -83,18 +77,17 @@ def test_a_transaction_keeps_its_own_list_of_operations(model):
     assert [do(model, request).results for request in requests] == [[1], [2]]
 
 
-def test_a_part_of_a_transaction_cannot_be_dated():
-    """It would get the revision 0, which a watch takes for the present."""
+def test_with_revision_is_rejected_inside_a_transaction():
+    """It would yield revision 0, which means the current revision."""
     with pytest.raises(ValueError, match="the whole transaction"):
         op.txn(then=[op.with_revision(op.get("a"))])
 
 
-def test_compares_and_previous_values_reach_into_a_space(model):
-    """A transaction spans spaces with its conditions too."""
+def test_compares_and_previous_work_in_another_space(model):
     do(model, op.create_space("s"))
     do(model, op.in_space("s", op.put("a", "1")))
     when = [op.missing("a"), op.in_space("s", op.value("a") == "1")]
 
-    done = do(model, op.txn(when, [op.previous(op.in_space("s", op.delete("a")))]))
+    result = do(model, op.txn(when, [op.previous(op.in_space("s", op.delete("a")))]))
 
-    assert done == (True, [Item(b"a", b"1", 1, 3, 3)])
+    assert result == (True, [Item(b"a", b"1", 1, 3, 3)])

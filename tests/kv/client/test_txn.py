@@ -1,4 +1,4 @@
-"""kv/client/txn.py: a transaction reads one state, sees its own writes, may be overtaken."""
+"""The buffer of an interactive transaction: snapshot reads, own writes and conflicts."""
 
 from typing import Any, TypeVar
 
@@ -18,39 +18,36 @@ T = TypeVar("T")
 
 
 @pytest.fixture
-def draft() -> TxnBuffer:
-    """One that has read and written nothing."""
+def buffer() -> TxnBuffer:
     return TxnBuffer(timeout=None)
 
 
-def ask(model: Model, dialogue: Steps[T], questions: int | None = None) -> T:
-    """Answer all that it asks the cluster, which must be so many questions, if that is told."""
-    asked = 0
+def run(model: Model, steps: Steps[T], requests: int | None = None) -> T:
+    """Execute the requests of `steps`, optionally checking how many there are."""
+    sent = 0
     try:
-        request = next(dialogue)
+        request = next(steps)
         while True:
-            asked += 1
-            request = dialogue.send(do(model, request))
+            sent += 1
+            request = steps.send(do(model, request))
     except StopIteration as end:
-        assert questions in (None, asked)
-        found: T = end.value
-        return found
+        assert requests in (None, sent)
+        result: T = end.value
+        return result
 
 
-def test_a_transaction_reads_one_state(model, draft):
-    """That of its first read, whatever others write meanwhile."""
+def test_all_reads_see_the_revision_of_the_first(model, buffer):
     fill(model, {"a": "1", "b": "1"})
-    assert ask(model, draft.get(b"a")) == b"1"
+    assert run(model, buffer.get(b"a")) == b"1"
     fill(model, {"a": "2", "b": "2", "c": "2"})
 
-    assert ask(model, draft.get(b"a"), questions=0) == b"1"
-    assert ask(model, draft.get(b"b")) == b"1"
-    assert ask(model, draft.get(b"c")) is None
-    assert ask(model, draft.scan("", "", "")) == [(b"a", b"1"), (b"b", b"1")]
+    assert run(model, buffer.get(b"a"), requests=0) == b"1"
+    assert run(model, buffer.get(b"b")) == b"1"
+    assert run(model, buffer.get(b"c")) is None
+    assert run(model, buffer.scan("", "", "")) == [(b"a", b"1"), (b"b", b"1")]
 
 
-def test_a_transaction_sees_its_own_writes(model, draft):
-    """Each kind of them, in their order, for a key and in a range; nobody else sees any."""
+def test_a_transaction_sees_its_own_writes_and_nobody_else_does(model, buffer):
     fill(model, {"a": "1", "b": "1", "n": "5", "x": "1"})
     before = values_of(model)
     for command in (
@@ -61,36 +58,34 @@ def test_a_transaction_sees_its_own_writes(model, draft):
         Append(Key(b"new"), Value(b"4")),
         Put(Key(b"y"), Value(b"outside of the range")),
     ):
-        draft.write(command)
+        buffer.write(command)
 
-    found = {key: ask(model, draft.get(key.encode())) for key in ("a", "b", "n", "new", "x")}
-    assert found == {"a": b"23", "b": None, "n": b"7", "new": b"4", "x": b"1"}
+    result = {key: run(model, buffer.get(key.encode())) for key in ("a", "b", "n", "new", "x")}
+    assert result == {"a": b"23", "b": None, "n": b"7", "new": b"4", "x": b"1"}
     everything = [(b"a", b"23"), (b"n", b"7"), (b"new", b"4"), (b"x", b"1")]
-    assert ask(model, draft.scan(None, "a", "y")) == everything
+    assert run(model, buffer.scan(None, "a", "y")) == everything
     assert values_of(model) == before
 
-    assert ask(model, draft.commit(), questions=1)
+    assert run(model, buffer.commit(), requests=1)
     assert values_of(model) == dict([*everything, (b"y", b"outside of the range")])
 
 
-def test_a_write_that_is_impossible_is_found_by_reading(model, draft):
-    """The program hears of it before it relies on it."""
+def test_reading_a_key_reveals_an_impossible_buffered_write(model, buffer):
     fill(model, {"a": "text"})
-    draft.write(Increment(Key(b"a"), Signed(1)))
+    buffer.write(Increment(Key(b"a"), Signed(1)))
 
     with pytest.raises(Rejected) as rejected:
-        ask(model, draft.get(b"a"))
+        run(model, buffer.get(b"a"))
 
     assert rejected.value.code == ErrorCode.NOT_A_NUMBER
 
 
-def test_without_writes_nothing_is_sent_at_the_end(model, draft):
-    """What was read was true at one moment, so it cannot be overtaken."""
+def test_a_read_only_transaction_commits_without_a_request(model, buffer):
     fill(model, {"a": "1"})
-    ask(model, draft.get(b"a"))
+    run(model, buffer.get(b"a"))
     fill(model, {"a": "2"})
 
-    assert ask(model, draft.commit(), questions=0)
+    assert run(model, buffer.commit(), requests=0)
 
 
 CONFLICTS: dict[str, list[Request[Any]]] = {
@@ -100,68 +95,64 @@ CONFLICTS: dict[str, list[Request[Any]]] = {
     "a key of a range is set": [put("r/1", "2")],
     "a range gets another key": [put("r/0", "1")],
     "a key of a range is deleted": [delete("r/1")],
-    "a key of a range comes and goes": [put("r/0", "1"), delete("r/0")],
+    "a key of a range is created and deleted": [put("r/0", "1"), delete("r/0")],
 }
 
 
 @pytest.mark.parametrize("name", CONFLICTS)
-def test_a_transaction_whose_reads_have_changed_writes_nothing(model, draft, name):
-    """It would be based on what is not true any more."""
+def test_a_conflict_writes_nothing(model, buffer, name):
     fill(model, {"a": "1", "r/1": "1"})
     for key in ("a", "missing"):
-        ask(model, draft.get(key.encode()))
-    ask(model, draft.scan("r/", "", ""))
-    draft.write(Put(Key(b"result"), Value(b"1")))
+        run(model, buffer.get(key.encode()))
+    run(model, buffer.scan("r/", "", ""))
+    buffer.write(Put(Key(b"result"), Value(b"1")))
     for request in CONFLICTS[name]:
         do(model, request)
 
-    assert not ask(model, draft.commit(), questions=1)
+    assert not run(model, buffer.commit(), requests=1)
     assert b"result" not in values_of(model)
 
 
-def test_what_was_not_read_may_change(model, draft):
-    """Also a key that is only written; one that is missing again is as it was read."""
+def test_changes_outside_the_read_set_are_not_conflicts(model, buffer):
     fill(model, {"a": "1", "only written": "1"})
     for key in ("a", "missing"):
-        ask(model, draft.get(key.encode()))
-    ask(model, draft.scan("r/", "", ""))
-    draft.write(Append(Key(b"only written"), Value(b"3")))
+        run(model, buffer.get(key.encode()))
+    run(model, buffer.scan("r/", "", ""))
+    buffer.write(Append(Key(b"only written"), Value(b"3")))
     fill(model, {"only written": "2", "other": "2", "r": "2", "missing": "2"})
     do(model, delete("missing"))
 
-    assert ask(model, draft.commit())
+    assert run(model, buffer.commit())
     assert values_of(model)[b"only written"] == b"23"
 
 
-def test_a_transaction_that_takes_too_long_hears_that_its_state_is_forgotten(model, draft):
-    """At its next read, or at its end if it has read a range."""
+def test_compaction_fails_the_next_read_or_a_commit_with_a_range(model, buffer):
     fill(model, {"a": "1", "b": "1"})
-    ask(model, draft.scan("a", "", ""))
-    draft.write(Put(Key(b"result"), Value(b"1")))
+    run(model, buffer.scan("a", "", ""))
+    buffer.write(Put(Key(b"result"), Value(b"1")))
     fill(model, {"c": "1", "d": "1"})
     do(model, compact(5))
 
-    for dialogue in (draft.get(b"b"), draft.commit()):
+    for steps in (buffer.get(b"b"), buffer.commit()):
         with pytest.raises(Rejected) as rejected:
-            ask(model, dialogue)
+            run(model, steps)
         assert rejected.value.code == ErrorCode.COMPACTED
 
 
-def test_a_transaction_reaches_into_spaces(model, draft):
-    """It is overtaken there as anywhere else."""
+def test_conflicts_are_detected_across_spaces(model, buffer):
     do(model, create_space("jobs"))
     do(model, in_space(b"jobs", put("a", "1")))
     other = TxnBuffer(timeout=None)
-    for each in (draft, other):
-        assert ask(model, each.get(b"a", b"jobs")) == b"1"
-        assert ask(model, each.get(b"a")) is None
-        assert ask(model, each.scan("", "", "", b"jobs")) == [(b"a", b"1")]
+    for each in (buffer, other):
+        assert run(model, each.get(b"a", b"jobs")) == b"1"
+        assert run(model, each.get(b"a")) is None
+        assert run(model, each.scan("", "", "", b"jobs")) == [(b"a", b"1")]
         each.write(Put(Key(b"a"), Value(b"2")), b"jobs")
-        each.write(Put(Key(b"a"), Value(b"home")))
-        assert ask(model, each.get(b"a", b"jobs")) == b"2"
+        each.write(Put(Key(b"a"), Value(b"default")))
+        assert run(model, each.get(b"a", b"jobs")) == b"2"
 
-    assert ask(model, draft.commit())
-    assert not ask(model, other.commit())
+    assert run(model, buffer.commit())
+    assert not run(model, other.commit())
 
     assert do(model, in_space(b"jobs", get("a"))) == b"2"
-    assert do(model, get("a")) == b"home"
+    assert do(model, get("a")) == b"default"

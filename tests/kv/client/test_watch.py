@@ -1,37 +1,48 @@
-"""Progress marks beside the read that waits."""
+"""Progress marks in the watch loop."""
 
 from kvorum.kv.client.op import Event, WatchResponse
 from kvorum.kv.client.watch import WatchLoop
 from kvorum.messages.client import LINEARIZABLE
 
 
-def test_a_mark_follows_all_pages_and_leaves_no_waiting_read_behind():
-    """The waiting read's late answer adds nothing that was heard."""
+def test_a_mark_follows_all_pages_and_the_late_waiting_read_adds_no_duplicates():
     second, third = Event(b"a", b"", 2, 1, None), Event(b"a", b"", 3, 2, None)
-    watching = WatchLoop(after=1, progress=10)
-    (waiting,) = watching.requests(0)
-    assert watching.requests(9) == []
+    loop = WatchLoop(after=1, progress=10)
+    (waiting,) = loop.requests(0)
+    assert loop.requests(9) == []
 
-    for news in WatchResponse(5, []), WatchResponse(2, [second]), WatchResponse(5, [third]):
-        (question,) = watching.requests(10)
-        assert question.consistency == LINEARIZABLE
-        watching.on_response(question, news)
-    watching.on_response(waiting, WatchResponse(2, [second]))
+    for response in WatchResponse(5, []), WatchResponse(2, [second]), WatchResponse(5, [third]):
+        (request,) = loop.requests(10)
+        assert request.consistency == LINEARIZABLE
+        loop.on_response(request, response)
+    loop.on_response(waiting, WatchResponse(2, [second]))
 
-    assert list(watching.events) == [second, third, Event(b"", None, 5, 0, None)]
-    assert (watching.revision, watching.after) == (1, 5)
+    assert list(loop.events) == [second, third, Event(b"", None, 5, 0, None)]
+    assert (loop.revision, loop.after) == (1, 5)
 
 
-def test_a_mark_does_not_end_a_quiet_watch_whose_revision_is_forgotten():
-    """The node that holds the waiting read knows that nothing was missed."""
-    watching = WatchLoop(after=1)
-    watching.want_mark()
-    waiting, question = watching.requests(0)
-    watching.on_response(question, WatchResponse(9, []))
+def test_compaction_during_a_mark_does_not_end_a_quiet_watch():
+    """The server that holds the waiting read knows that no event was missed."""
+    loop = WatchLoop(after=1)
+    loop.want_mark()
+    waiting, request = loop.requests(0)
+    loop.on_response(request, WatchResponse(9, []))
 
-    assert watching.on_compacted(watching.requests(0)[0], first_available=8)
-    assert watching.requests(0) == []
-    watching.on_response(waiting, WatchResponse(9, []))
-    watching.on_response(watching.requests(0)[1], WatchResponse(9, []))
+    assert loop.on_compacted(loop.requests(0)[0], first_available=8)
+    assert loop.requests(0) == []
+    loop.on_response(waiting, WatchResponse(9, []))
+    loop.on_response(loop.requests(0)[1], WatchResponse(9, []))
 
-    assert list(watching.events) == [Event(b"", None, 9, 0, None)]
+    assert list(loop.events) == [Event(b"", None, 9, 0, None)]
+
+
+def test_a_mark_for_a_known_revision_needs_only_the_reads_to_catch_up():
+    loop = WatchLoop(after=5)
+    loop.want_mark(4)
+    assert len(loop.requests(0)) == 1  # only the waiting read
+    assert loop.events.popleft() == Event(b"", None, 5, 0)
+
+    loop.want_mark(9)
+    (request,) = loop.requests(0)
+    loop.on_response(request, WatchResponse(9, []))
+    assert list(loop.events) == [Event(b"", None, 9, 0)]

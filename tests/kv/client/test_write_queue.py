@@ -1,4 +1,4 @@
-"""A clerk's writes: numbers without a gap, windows, results, and which calls have failed."""
+"""The write queue: sequence numbers, windows, results, and which writes are in doubt."""
 
 import pytest
 
@@ -24,17 +24,16 @@ LIGHT = encode(create("k", "v").command)
 
 
 def append(value: bytes = b"v") -> Operation:
-    """A write with a value of that length."""
     return encode(Append(Key(b"k"), Value(value)))
 
 
 def executed(last: int, revision: int | None = None) -> tuple[BatchResult, ...]:
-    """All up to this number, each of which made a revision, its own number if none is named."""
+    """Return the results of plain writes up to `last`, each of which created one revision."""
     return (BatchResult(last, last if revision is None else revision, ()),)
 
 
-def queue_of(count: int, value: bytes = b"v", **bounds: int) -> WriteQueue:
-    """Calls named 1, 2, ... that wait, each until the time of its name; the session is open."""
+def queue_with(count: int, value: bytes = b"v", **bounds: int) -> WriteQueue:
+    """Queue writes in an open session. Each one's token and deadline is its number."""
     limits = Bounds(calls_max=10_000, bytes_max=10**9, window_bytes=4_194_304)
     queue = WriteQueue(limits._replace(**bounds))
     queue.restart(7, ErrorCode.SESSION_EXPIRED)
@@ -44,15 +43,15 @@ def queue_of(count: int, value: bytes = b"v", **bounds: int) -> WriteQueue:
 
 
 def sizes(queue: WriteQueue, endpoint: str = "a", window: int = WINDOW) -> list[tuple[int, int]]:
-    """The first number and the count of operations of each frame that may be sent."""
+    """Send what is due, and return each request's first sequence number and length."""
     return [
-        (frame.first_sequence, len(frame.operations)) for frame in queue.requests(endpoint, window)
+        (request.first_sequence, len(request.operations))
+        for request in queue.requests(endpoint, window)
     ]
 
 
-def test_all_that_waits_leaves_in_one_frame():
-    """And only once, until it is to be sent again."""
-    queue = queue_of(3)
+def test_queued_writes_are_sent_once_in_one_request():
+    queue = queue_with(3)
 
     assert sizes(queue) == [(1, 3)]
     assert sizes(queue) == []
@@ -60,18 +59,16 @@ def test_all_that_waits_leaves_in_one_frame():
     assert sizes(queue) == [(1, 3)]
 
 
-def test_frames_are_bounded():
-    """By operations, by bytes, and by the window; one large operation has a frame of its own."""
-    assert sizes(queue_of(OPERATIONS_MAX + 1)) == [(1, OPERATIONS_MAX), (OPERATIONS_MAX + 1, 1)]
-    assert sizes(queue_of(3, bytes(REQUEST_BYTES))) == [(1, 1), (2, 1), (3, 1)]
-    assert sizes(queue_of(3, bytes(1000), window_bytes=2500)) == [(1, 2)]
-    assert sizes(queue_of(3, bytes(1000), window_bytes=10)) == [(1, 1)]
-    assert sizes(queue_of(9), window=4) == [(1, 4)]
+def test_requests_are_bounded_by_count_bytes_and_window():
+    assert sizes(queue_with(OPERATIONS_MAX + 1)) == [(1, OPERATIONS_MAX), (OPERATIONS_MAX + 1, 1)]
+    assert sizes(queue_with(3, bytes(REQUEST_BYTES))) == [(1, 1), (2, 1), (3, 1)]
+    assert sizes(queue_with(3, bytes(1000), window_bytes=2500)) == [(1, 2)]
+    assert sizes(queue_with(3, bytes(1000), window_bytes=10)) == [(1, 1)]
+    assert sizes(queue_with(9), window=4) == [(1, 4)]
 
 
-def test_one_answer_settles_all_before_it():
-    """What was executed is done, in order; the window opens again."""
-    queue = queue_of(5)
+def test_one_response_completes_all_earlier_writes():
+    queue = queue_with(5)
     sizes(queue, window=3)
 
     assert queue.on_executed(2, executed(2)) == [(1, Ok(1, 1)), (2, Ok(2, 2))]
@@ -81,18 +78,17 @@ def test_one_answer_settles_all_before_it():
     assert (queue.pending, queue.in_flight) == (0, 0)
 
 
-def test_each_call_gets_the_result_of_its_own_operation():
-    """However servers grouped them, and though some of what they tell is known already."""
-    queue = queue_of(6)
+def test_each_write_gets_its_own_result_however_they_were_batched():
+    queue = queue_with(6)
     sizes(queue)
-    told = (
+    batches = (
         BatchResult(2, 12, ()),
         BatchResult(4, 13, (Result(12, ErrorCode.TOO_LARGE, 99), Result(13, ErrorCode.OK, None))),
         BatchResult(6, 14, (Result(14, ErrorCode.OK, True), Result(14, ErrorCode.OK, False))),
     )
 
-    assert queue.on_executed(1, told[:1]) == [(1, Ok(11, 11))]
-    assert queue.on_executed(6, told) == [
+    assert queue.on_executed(1, batches[:1]) == [(1, Ok(11, 11))]
+    assert queue.on_executed(6, batches) == [
         (2, Ok(12, 12)),
         (3, Failed(ErrorCode.TOO_LARGE, 99)),
         (4, Ok(13, 13)),
@@ -101,9 +97,8 @@ def test_each_call_gets_the_result_of_its_own_operation():
     ]
 
 
-def test_without_its_result_no_call_ends():
-    """A late answer to an earlier request may tell of more than it has results for."""
-    queue = queue_of(3)
+def test_a_write_does_not_complete_without_its_result():
+    queue = queue_with(3)
     sizes(queue)
 
     assert queue.on_executed(3, executed(2)) == []
@@ -112,12 +107,11 @@ def test_without_its_result_no_call_ends():
     assert queue.pending == 3
 
 
-def test_results_that_have_arrived_are_acknowledged():
-    """With the next writes, or by itself where none are waited for."""
-    queue = queue_of(3)
+def test_results_are_acknowledged_by_the_next_write_or_on_their_own():
+    queue = queue_with(3)
     sizes(queue, window=2)
     queue.on_executed(2, executed(2))
-    assert not queue.has_unacknowledged, "the next writes will tell"
+    assert not queue.has_unacknowledged, "the next write will acknowledge them"
 
     (writes,) = queue.requests("a", WINDOW)
     assert (writes.first_sequence, writes.acknowledged_below) == (3, 3)
@@ -130,18 +124,17 @@ def test_results_that_have_arrived_are_acknowledged():
     assert not queue.has_unacknowledged
 
 
-def test_results_that_take_no_room_need_no_acknowledgement():
-    """Else each lone put would cost a second entry in the log."""
-    queue = queue_of(1)
+def test_plain_results_need_no_acknowledgement():
+    """Otherwise every isolated put would cost a second log entry."""
+    queue = queue_with(1)
     sizes(queue)
     queue.on_executed(1, executed(1))
 
     assert not queue.has_unacknowledged
 
 
-def test_a_refused_acknowledgement_is_no_refusal_of_the_next_write():
-    """C1: that one may be executed already, and its caller would be told that it is not."""
-    queue = queue_of(1)
+def test_a_refused_acknowledgement_proves_nothing_about_the_next_write():
+    queue = queue_with(1)
     sizes(queue)
     queue.on_executed(1, with_results(1))
     acknowledgement = queue.acknowledgement()
@@ -155,22 +148,20 @@ def test_a_refused_acknowledgement_is_no_refusal_of_the_next_write():
 
 
 def with_results(through):
-    """What a server says of operations that have something to tell."""
+    """Return a batch whose result the server has to keep."""
     return (BatchResult(through, through, (Result(through, ErrorCode.OK, True),)),)
 
 
-def test_an_answer_to_what_was_never_sent_is_no_answer():
-    """C3: a server cannot have executed it, whatever it says."""
-    queue = queue_of(3)
+def test_a_response_for_a_write_that_was_never_sent_is_ignored():
+    queue = queue_with(3)
     sizes(queue, window=1)
 
     assert queue.on_executed(3, executed(3)) == [(1, Ok(1, 1))]
     assert sizes(queue) == [(2, 2)]
 
 
-def test_what_was_never_sent_is_not_done():
-    """At its deadline it failed, and its number is not used."""
-    queue = queue_of(2)
+def test_an_unsent_write_fails_at_its_deadline_and_frees_its_number():
+    queue = queue_with(2)
 
     assert queue.due == 1.0
     assert queue.expire(0.9, ErrorCode.UNAVAILABLE) == []
@@ -182,22 +173,20 @@ def test_what_was_never_sent_is_not_done():
     assert queue.due == NEVER
 
 
-def test_what_was_sent_is_unknown_and_does_nothing_later():
-    """C1: its number is sent on, with nothing in it."""
-    queue = queue_of(2)
+def test_a_sent_write_is_unknown_at_its_deadline_and_becomes_a_noop():
+    queue = queue_with(2)
     sizes(queue)
 
     assert queue.expire(1.0, ErrorCode.UNAVAILABLE) == [(1, Unknown(ErrorCode.UNAVAILABLE))]
     queue.resend()
-    (frame,) = queue.requests("b", WINDOW)
-    assert frame.first_sequence == 1
-    assert frame.operations[0] == NOOP != frame.operations[1]
+    (request,) = queue.requests("b", WINDOW)
+    assert request.first_sequence == 1
+    assert request.operations[0] == NOOP != request.operations[1]
     assert queue.on_executed(2, executed(2)) == [(2, Ok(2, 2))]
 
 
-def test_a_refusal_of_the_only_transmission_clears_it():
-    """Nobody executed it, so it is not done when it is given up."""
-    queue = queue_of(2)
+def test_refusing_the_only_transmission_removes_all_doubt():
+    queue = queue_with(2)
     sizes(queue)
 
     assert [call.token for call in queue.on_refused("a", 1, is_certain=True).cleared] == [1, 2]
@@ -208,9 +197,8 @@ def test_a_refusal_of_the_only_transmission_clears_it():
 
 
 @pytest.mark.parametrize("endpoint", ["a", "b"])
-def test_a_refusal_of_one_of_two_transmissions_clears_nothing(endpoint):
-    """The other may be executed, on the same server or on another."""
-    queue = queue_of(1)
+def test_refusing_one_of_two_transmissions_leaves_the_write_in_doubt(endpoint):
+    queue = queue_with(1)
     sizes(queue)
     queue.resend()
     sizes(queue, endpoint)
@@ -219,9 +207,8 @@ def test_a_refusal_of_one_of_two_transmissions_clears_nothing(endpoint):
     assert queue.abandon_all(ErrorCode.OVERLOADED) == [(1, Unknown(ErrorCode.OVERLOADED))]
 
 
-def test_a_refusal_of_a_transmission_that_is_answered_in_part_clears_nothing():
-    """It may belong to one that is not remembered any more."""
-    queue = queue_of(1)
+def test_refusing_a_partly_executed_transmission_leaves_the_rest_in_doubt():
+    queue = queue_with(1)
     sizes(queue)
     queue.submit(2, append(), 2.0)
     queue.resend()
@@ -232,14 +219,13 @@ def test_a_refusal_of_a_transmission_that_is_answered_in_part_clears_nothing():
     assert queue.abandon_all(ErrorCode.OVERLOADED) == [(2, Unknown(ErrorCode.OVERLOADED))]
 
 
-def test_a_refusal_is_latest_only_of_what_was_sent_last():
-    """Each transmission is refused once, and the oldest first; what is lost is not waited for."""
-    queue = queue_of(1)
+def test_errors_are_attributed_to_the_oldest_unanswered_transmission():
+    queue = queue_with(1)
     sizes(queue)
     queue.resend_all()
     sizes(queue)
-    news = [queue.on_refused("a", 1, is_certain=False).is_latest for _ in range(3)]
-    assert news == [False, True, False]
+    is_latest = [queue.on_refused("a", 1, is_certain=False).is_latest for _ in range(3)]
+    assert is_latest == [False, True, False]
 
     for _ in range(2):
         queue.resend_all()
@@ -249,9 +235,8 @@ def test_a_refusal_is_latest_only_of_what_was_sent_last():
     assert not queue.on_refused("b", 1, is_certain=False).is_latest
 
 
-def test_transmissions_remembered_are_bounded():
-    """Where nobody answers for long; a refusal that may be of a forgotten one clears nothing."""
-    queue = queue_of(1)
+def test_the_number_of_remembered_transmissions_is_bounded():
+    queue = queue_with(1)
     for _ in range(TRANSMISSIONS_MAX + 5):
         queue.resend()
         sizes(queue)
@@ -260,35 +245,31 @@ def test_transmissions_remembered_are_bounded():
     assert queue.on_refused("a", 1, is_certain=True) == Refusal([], is_latest=True)
 
 
-def test_another_session_begins_anew():
-    """What may have been executed in the old one is unknown, the rest is numbered again."""
-    queue = queue_of(3)
+def test_a_new_session_renumbers_unsent_writes_and_reports_sent_ones_as_unknown():
+    queue = queue_with(3)
     sizes(queue, window=1)
 
     assert queue.restart(8, ErrorCode.SESSION_EXPIRED) == [(1, Unknown(ErrorCode.SESSION_EXPIRED))]
-    (frame,) = queue.requests("a", WINDOW)
-    assert (frame.session, frame.first_sequence, frame.acknowledged_below) == (8, 1, 1)
-    assert len(frame.operations) == 2
+    (request,) = queue.requests("a", WINDOW)
+    assert (request.session, request.first_sequence, request.acknowledged_below) == (8, 1, 1)
+    assert len(request.operations) == 2
 
 
-def test_at_the_bounds_no_more_is_taken():
-    """Of calls, and of bytes; what is settled makes room."""
-    queue = queue_of(2, bytes(10), calls_max=2)
+def test_a_full_queue_refuses_writes_until_one_completes():
+    queue = queue_with(2, bytes(10), calls_max=2)
     assert not queue.submit(3, append(b""), 3.0)
-    queue = queue_of(2, bytes(9), bytes_max=100)
+    queue = queue_with(2, bytes(9), bytes_max=100)
     assert not queue.submit(3, append(bytes(9)), 3.0)
     sizes(queue)
     queue.on_executed(1, executed(1))
     assert queue.submit(3, append(bytes(9)), 3.0)
     queue.abandon_all(ErrorCode.CLOSED)
-    assert queue._bytes == approximate_size(
-        append(bytes(9))
-    )  # number 2 was sent and keeps its place
+    # Write 2 was sent, so it keeps its position.
+    assert queue._bytes == approximate_size(append(bytes(9)))
 
 
-def test_from_a_number_on_is_sent_again():
-    """What lies before it is on its way."""
-    queue = queue_of(5)
+def test_resend_starts_at_the_given_sequence_number():
+    queue = queue_with(5)
     sizes(queue)
     queue.resend(3)
     assert sizes(queue) == [(3, 3)]
@@ -296,9 +277,8 @@ def test_from_a_number_on_is_sent_again():
     assert sizes(queue) == []
 
 
-def test_a_heavy_operation_travels_alone():
-    """K6: servers refuse it beside others; the order of all stays as it was."""
-    queue = queue_of(0)
+def test_a_heavy_write_is_sent_alone_and_in_order():
+    queue = queue_with(0)
     heavy = encode(delete_prefix("k").command)
     for number, operation in enumerate([append(), append(), heavy, heavy, append()]):
         queue.submit(number, operation, 1.0)
@@ -306,9 +286,8 @@ def test_a_heavy_operation_travels_alone():
     assert sizes(queue) == [(1, 2), (3, 1), (4, 1), (5, 1)]
 
 
-def test_transactions_that_return_values_share_a_request_with_few():
-    """The session keeps their results; those that return none are as light as a put."""
-    queue = queue_of(0)
+def test_only_a_few_transactions_with_large_results_share_a_request():
+    queue = queue_with(0)
     reading = encode(previous(put("k", "v")).command)
     for number, operation in enumerate([reading] * (LARGE_RESULTS_MAX + 1) + [LIGHT] * 100):
         queue.submit(number, operation, 1.0)
@@ -316,9 +295,8 @@ def test_transactions_that_return_values_share_a_request_with_few():
     assert sizes(queue) == [(1, LARGE_RESULTS_MAX), (LARGE_RESULTS_MAX + 1, 101)]
 
 
-def test_all_bytes_of_a_transaction_count():
-    """Also those of its parts."""
-    queue = queue_of(0, bytes_max=1_000)
+def test_the_size_of_a_transaction_includes_its_nested_commands():
+    queue = queue_with(0, bytes_max=1_000)
 
     assert not queue.submit(1, encode(create("k", bytes(1_000)).command), 1.0)
     assert queue.submit(1, encode(create("k", bytes(500)).command), 1.0)

@@ -1,7 +1,7 @@
-"""etcd's v3_grpc_test.go: its tests of keys, ranges and transactions, by name.
+"""The key, range and transaction tests of etcd's v3_grpc_test.go, under the same names.
 
-What etcd's RangeStream sends in chunks, a scan reads in pages. Left out are leases, hashes, TLS,
-and a put that keeps the value.
+etcd's RangeStream chunks correspond to the pages of a scan. Leases, hashes, TLS and ignore_value
+are not covered here.
 """
 
 from random import Random
@@ -15,18 +15,18 @@ from kvorum.kv.commands.validate import LIST_LENGTH_MAX
 
 
 def names(items) -> str:
-    """Their keys, which have one letter each."""
+    """Join the items' one-letter keys."""
     return b"".join(item.key for item in items).decode()
 
 
 def fill(clerk: Clerk, keys: str) -> None:
-    """A revision for each of these letters."""
+    """Put each letter as a key, one revision at a time."""
     for key in keys:
         clerk.put(key, f"value of {key}")
 
 
 def test_v3_put_overwrite(clerk):
-    """A second put keeps what created the key, and changes its revision, version and value."""
+    """A second put keeps create_revision and changes the value, version and mod_revision."""
     first = clerk.put("foo", "bar")
     second = clerk.put("foo", "baz")
 
@@ -41,7 +41,7 @@ def test_v3_put_overwrite(clerk):
 
 
 def test_v3_put_restart():
-    """A put succeeds after another node was stopped and started again."""
+    """A put succeeds after a follower restarts."""
     with Cluster(nodes=3) as cluster, cluster.clerk() as clerk:
         clerk.put("foo", "bar")
         other = next(name for name in ("node1", "node2") if name != cluster.leader())
@@ -53,7 +53,7 @@ def test_v3_put_restart():
 
 
 def test_v3_compact_current_rev(clerk):
-    """The latest revision can be read after everything before it was compacted."""
+    """The current revision stays readable after compacting up to it."""
     fill(clerk, "aab")
     clerk.admin.compact(clerk.revision)
 
@@ -64,7 +64,7 @@ def test_v3_compact_current_rev(clerk):
 
 @pytest.mark.parametrize("where", ["when", "then", "otherwise", "nested"])
 def test_v3_txn_too_many_ops(clerk, where):
-    """A transaction has a limit on its compares and on its operations, in each branch and depth."""
+    """The limit applies to compares, to both branches and to nested transactions."""
     many = [op.put("foo", "bar")] * (LIST_LENGTH_MAX + 1)
     parts: dict[str, dict[str, Any]] = {
         "when": {"when": [op.exists("foo")] * (LIST_LENGTH_MAX + 1)},
@@ -75,43 +75,43 @@ def test_v3_txn_too_many_ops(clerk, where):
 
     with pytest.raises(TooLarge, match=f"the limit is .* {LIST_LENGTH_MAX} operations"):
         clerk.txn(**parts[where])
-    assert clerk.revision == 0  # no server was asked
+    assert clerk.revision == 0  # nothing was sent
 
 
 def test_v3_txn_duplicate_keys(clerk):
-    """Unlike etcd's, a transaction may write a key twice: in order, and in one revision."""
+    """Unlike in etcd, a transaction may write a key twice; the writes share one revision."""
     clerk.txn(then=[op.put("foo", "1"), op.put("foo", "2"), op.append("foo", "3")])
     item = clerk.lookup("foo")
     assert (item.value, item.version) == (b"23", 1)
 
-    done = clerk.txn(then=[op.put("foo", "4"), op.delete_prefix("f"), op.get("foo", None)])
-    assert done.results[1:] == [1, None]
+    result = clerk.txn(then=[op.put("foo", "4"), op.delete_prefix("f"), op.get("foo", None)])
+    assert result.results[1:] == [1, None]
 
 
 def test_v3_txn_revision(clerk):
-    """A transaction makes a revision if it changes something, however much, and else none."""
-    made = clerk.put("foo", "bar")
+    """A transaction creates exactly one revision if it changes anything, and none otherwise."""
+    revision = clerk.put("foo", "bar")
 
     for nothing in (op.get("foo"), op.delete("none"), op.delete_prefix("none")):
         clerk.txn(then=[nothing])
-        assert clerk.revision == made
+        assert clerk.revision == revision
     clerk.txn(then=[op.put("a", "1"), op.put("b", "2")])
-    assert clerk.revision == made + 1
+    assert clerk.revision == revision + 1
 
 
 def test_v3_txn_cmp_header_rev(clerk):
-    """Whether a compare holds agrees with the revision that the transaction tells of."""
+    """The outcome of a compare is consistent with the revision in the response."""
     is_missing = [op.create_revision("foo") == 0]
 
     assert clerk.txn(when=is_missing).succeeded
     before = clerk.revision
-    made = clerk.put("foo", "bar")
+    revision = clerk.put("foo", "bar")
     assert not clerk.txn(when=is_missing).succeeded
-    assert before < made <= clerk.revision
+    assert before < revision <= clerk.revision
 
 
 def test_v3_txn_range_compare(clerk):
-    """A compare of a range must hold for each key, and for an empty range as for a missing key."""
+    """A range compare must hold for every key. An empty range acts like a missing key."""
     clerk.put("/a/1", "x")
     clerk.put("/a/2", "x")
     clerk.put("/b", "y")
@@ -137,40 +137,40 @@ def test_v3_txn_range_compare(clerk):
 
 @pytest.mark.parametrize("seed", range(10))
 def test_v3_txn_nested_path(clerk, seed):
-    """Each transaction within another one takes its own branch; only those of the path write."""
+    """Each nested transaction picks its own branch, and only the chosen path writes."""
     random = Random(seed)
     path = [random.choice((True, False)) for _ in range(8)]
     request: Request[Any] = op.put("end", "reached")
-    for place, holds in reversed(list(enumerate(path))):
-        wrong = op.put(f"wrong{place}", "x")
+    for depth, holds in reversed(list(enumerate(path))):
+        wrong = op.put(f"wrong{depth}", "x")
         compare = op.version("foo") == (0 if holds else 1)
         branches = ([request], [wrong]) if holds else ([wrong], [request])
         request = op.txn([compare], *branches)
 
-    done = clerk.call(request)
+    result = clerk.call(request)
     for holds in path:
-        assert done.succeeded == holds
-        (done,) = done.results
+        assert result.succeeded == holds
+        (result,) = result.results
 
     assert [item.key for item in clerk.scan()] == [b"end"]
 
 
 @pytest.mark.parametrize(
-    ("first", "last", "deleted"),
+    ("start", "end", "deleted"),
     [("a", "c", "ab"), ("a", "", "abc"), ("b", "b\0", "b"), ("d", "", ""), ("c", "a", "")],
 )
-def test_v3_delete_range(clerk, first, last, deleted):
-    """A range ends before its last key; its deletion tells how many there were."""
+def test_v3_delete_range(clerk, start, end, deleted):
+    """The end is exclusive, and the result is the number of deleted keys."""
     fill(clerk, "abc")
     before = clerk.revision
 
-    assert clerk.delete_range(start=first, end=last) == len(deleted)
+    assert clerk.delete_range(start, end) == len(deleted)
     assert names(clerk.scan()) == "".join(key for key in "abc" if key not in deleted)
     assert clerk.revision == before + bool(deleted)
 
 
 def test_v3_txn_invalid_range(clerk):
-    """If a range asks for a revision that cannot be read, nothing of its transaction is done."""
+    """Reading an unavailable revision aborts the whole transaction."""
     fill(clerk, "aaa")
     clerk.admin.compact(clerk.revision - 1)
 
@@ -181,27 +181,27 @@ def test_v3_txn_invalid_range(clerk):
 
 
 def test_v3_too_large_request(clerk):
-    """A value beyond the limit is refused, and the error names the limit."""
+    """An oversized value is refused with an error that names the limit."""
     with pytest.raises(TooLarge, match="the limit is 1048576 bytes"):
         clerk.put("foo", bytes(1_048_577))
 
 
-@pytest.mark.parametrize("beyond", [0, 1])
-def test_v3_large_requests(clerk, beyond):
-    """The longest value is written and read; a byte more is too much, also in a transaction."""
-    value = bytes(1_048_576 + beyond)
+@pytest.mark.parametrize("excess", [0, 1])
+def test_v3_large_requests(clerk, excess):
+    """The largest allowed value works and one more byte does not, also in a transaction."""
+    value = bytes(1_048_576 + excess)
 
     for write in (lambda: clerk.put("a", value), lambda: clerk.txn(then=[op.put("b", value)])):
-        if beyond:
+        if excess:
             with pytest.raises(TooLarge, match="the value is too large"):
                 write()
         else:
             write()
-    assert names(clerk.scan()) == ("" if beyond else "ab")
+    assert names(clerk.scan()) == ("" if excess else "ab")
 
 
 def test_v3_range_request(clerk):
-    """Ranges with bounds, limits, filters, and in each order: filtered, then sorted, then cut."""
+    """Ranges are filtered, then sorted, then limited."""
     for key in "cabdcab":
         clerk.put(key, f"{key}{clerk.revision}")
     versions = {item.key.decode(): item.version for item in clerk.scan()}
@@ -221,7 +221,7 @@ def test_v3_range_request(clerk):
 
 
 def test_v3_range_stream_count(clerk, monkeypatch):
-    """A scan in several pages has as many keys as are counted."""
+    """A scan over several pages returns as many keys as count."""
     monkeypatch.setattr("kvorum.kv.client.op.PAGE_KEYS", 3)
     fill(clerk, "abcdefgh")
 
@@ -230,7 +230,7 @@ def test_v3_range_stream_count(clerk, monkeypatch):
 
 
 def test_v3_range_stream_partial_then_compacted(clerk, monkeypatch):
-    """A scan whose revision is compacted between two pages ends with that error."""
+    """A scan fails if its revision is compacted between two pages."""
     monkeypatch.setattr("kvorum.kv.client.op.PAGE_KEYS", 1)
     fill(clerk, "abc")
     items = clerk.scan()
@@ -239,26 +239,26 @@ def test_v3_range_stream_partial_then_compacted(clerk, monkeypatch):
     clerk.admin.compact(clerk.revision)
 
     with pytest.raises(Compacted):
-        list(items)  # b may be there already: a clerk asks for one page ahead
+        list(items)
 
 
 def test_v3_range_stream_write_between_chunks(clerk, monkeypatch):
-    """A scan has nothing that was written after its first page."""
+    """A scan does not see writes made after its first page."""
     monkeypatch.setattr("kvorum.kv.client.op.PAGE_KEYS", 1)
     fill(clerk, "ac")
     items = clerk.scan()
-    found = [next(items)]
+    seen = [next(items)]
     clerk.put("b", "new")
     clerk.put("c", "new")
 
-    assert [(item.key, item.value) for item in [*found, *items]] == [
+    assert [(item.key, item.value) for item in [*seen, *items]] == [
         (b"a", b"value of a"),
         (b"c", b"value of c"),
     ]
 
 
 def test_v3_range_stream_large_values(clerk):
-    """Values that are longer together than an answer may be come in several pages."""
+    """Values that exceed one response together arrive in several pages."""
     for key in "abcde":
         clerk.put(key, key * 1_000_000)
 

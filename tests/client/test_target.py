@@ -1,0 +1,163 @@
+"""Where a clerk connects to, and what it reports when it cannot."""
+
+import logging
+import pickle
+import socket
+import traceback
+
+import pytest
+
+from kvorum import (
+    Clerk,
+    Cluster,
+    ConfigError,
+    Credentials,
+    ErrorCode,
+    KvorumError,
+    OutcomeUnknown,
+    PermissionDenied,
+    Unavailable,
+)
+from kvorum.client.errors import EXCEPTIONS
+from kvorum.kv.client.outcomes import REJECTED
+from tests.client.conftest import operator_clerk
+from tests.cluster.harness.cluster import until
+
+KEY = 64 * "7"
+
+
+@pytest.fixture(autouse=True)
+def clean_environment(monkeypatch):
+    for name in ("ENDPOINTS", "USER", "PASSWORD", "PUBLIC_KEY"):
+        monkeypatch.delenv(f"KVORUM_{name}", raising=False)
+
+
+def test_the_default_is_the_local_cluster_whatever_config_is_nearby(tmp_path, monkeypatch):
+    (tmp_path / "config.yaml").write_text("unrelated: true")
+    monkeypatch.chdir(tmp_path)
+    assert Clerk().target.endpoints == [f"127.0.0.1:710{node}" for node in (1, 2, 3)]
+
+
+def test_a_url_carries_the_login_the_space_and_the_public_key():
+    target = Clerk(f"kvorum://app:p%2Fw@d@h1:7102,h2/orders?public_key={KEY}").target
+
+    assert target.endpoints == ["h1:7102", "h2:7101"]
+    assert (target.credentials, target.space) == (Credentials("app", "p/w@d"), b"orders")
+    assert target.encryption.public_key.hex() == KEY
+
+
+def test_arguments_override_the_url_and_the_url_overrides_the_environment(monkeypatch):
+    monkeypatch.setenv("KVORUM_ENDPOINTS", "localhost:1, localhost:2")
+    monkeypatch.setenv("KVORUM_USER", "env")
+    monkeypatch.setenv("KVORUM_PASSWORD", "from-env")
+
+    assert Clerk().target[:2] == (["localhost:1", "localhost:2"], Credentials("env", "from-env"))
+    assert Clerk("kvorum://url@localhost").credentials == Credentials("url", "from-env")
+    assert Clerk("kvorum://a:b@localhost", login=("c", "d")).credentials == Credentials("c", "d")
+    assert Clerk().as_user(None).credentials is None
+
+
+def test_a_remote_url_without_a_public_key_does_not_fall_back_to_plaintext():
+    with pytest.raises(ConfigError, match="public key"):
+        Clerk("kvorum://192.0.2.1:7101")
+
+
+@pytest.mark.parametrize(
+    "endpoints",
+    [
+        "http://app:sesame@localhost:7101",
+        "kvorum://app:sesame@localhost:port",
+        "kvorum://app:sesame",
+        "kvorum://localhost?password=sesame",
+        "kvorum://app:sesame@192.0.2.1",
+        "app:sesame@localhost:7101",
+        ["kvorum://app:sesame@localhost:7101"],
+    ],
+)
+def test_errors_about_a_url_hide_its_password(endpoints):
+    with pytest.raises((ValueError, ConfigError)) as caught:
+        Clerk(endpoints)
+    assert "sesame" not in "".join(traceback.format_exception(caught.value))
+
+
+def test_reprs_logs_and_connection_errors_hide_the_password(caplog):
+    caplog.set_level(logging.DEBUG, "kvorum")
+    with Clerk("kvorum://app:sesame@127.0.0.1:1") as clerk:
+        with pytest.raises(Unavailable) as caught:
+            clerk.get("k", timeout=0.3)
+        texts = map(repr, (clerk, clerk.target, clerk.credentials, clerk.admin, caught.value))
+        assert "retrying the requests sent to 127.0.0.1:1: unreachable" in caplog.text
+        assert "sesame" not in "".join([*texts, caplog.text])
+
+
+def wait_for_error(clerk: Clerk, code: ErrorCode) -> Unavailable:
+    errors: list[Unavailable] = []
+
+    def has_code() -> bool:
+        try:
+            clerk.get("k", timeout=0.5)
+        except Unavailable as error:
+            errors.append(error)
+        return bool(errors) and errors[-1].code is code
+
+    until(has_code)
+    return errors[-1]
+
+
+def test_a_closed_port_is_reported_as_connection_refused():
+    with Clerk("127.0.0.1:1") as clerk:
+        error = wait_for_error(clerk, ErrorCode.CONNECTION_REFUSED)
+    assert "tried 127.0.0.1:1 (connection refused)" in str(error)
+
+
+def test_an_unknown_host_is_reported_as_such():
+    expected = "cannot be resolved; check its spelling; tried no-such-host.invalid:7101"
+    with pytest.raises(Unavailable, match=expected):
+        Clerk("no-such-host.invalid")
+    with Clerk("no-such-host.invalid", public_key=KEY) as clerk:
+        assert expected in str(wait_for_error(clerk, ErrorCode.UNKNOWN_HOST))
+
+
+def test_a_wrong_scheme_suggests_the_right_url():
+    with pytest.raises(ValueError, match="scheme redis://; use kvorum://localhost:6379"):
+        Clerk("redis://localhost:6379")
+
+
+def test_a_port_of_another_program_is_not_reported_as_a_missing_quorum():
+    with socket.create_server(("127.0.0.1", 0)) as other:
+        endpoint = "{}:{}".format(*other.getsockname())
+        with Clerk(endpoint) as clerk:
+            assert endpoint in str(wait_for_error(clerk, ErrorCode.UNREACHABLE))
+
+
+def test_a_missing_login_and_a_missing_quorum_name_the_addresses(caplog):
+    caplog.set_level(logging.INFO, "kvorum")
+    with Cluster(nodes=3) as cluster, operator_clerk(cluster) as operator:
+        operator.admin.enable_auth()
+        expected = r"authentication is enabled; .*; tried 127\.0\.0\.1:\d+"
+        with operator.as_user(None) as anonymous, pytest.raises(PermissionError, match=expected):
+            anonymous.get("k")
+
+        first = cluster.leader()
+        cluster.kill(first)
+        operator.put("k", "v")
+        assert "leader or server changed from" in caplog.text
+        cluster.kill(cluster.leader())
+        error = wait_for_error(operator, ErrorCode.UNAVAILABLE)
+
+    assert "may have no quorum" in str(error) and "(reachable)" in str(error)
+
+
+def test_exceptions_derive_from_the_matching_builtins_and_survive_pickling():
+    assert issubclass(Unavailable, ConnectionError) and issubclass(Unavailable, TimeoutError)
+    assert issubclass(OutcomeUnknown, TimeoutError)
+    assert issubclass(PermissionDenied, PermissionError)
+    classes: list[type[KvorumError]] = [OutcomeUnknown, *EXCEPTIONS.values()]
+    for cls in classes:
+        error = cls("text", key=b"k", code=ErrorCode.CLOSED)
+        copy = pickle.loads(pickle.dumps(error))
+        assert (type(copy), str(copy), vars(copy)) == (cls, "text (key b'k')", vars(error))
+
+
+def test_every_rejection_has_a_specific_exception():
+    assert EXCEPTIONS.keys() >= REJECTED
