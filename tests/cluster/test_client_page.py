@@ -23,6 +23,7 @@ def names(tmp_path, monkeypatch):
             nodes.append(node | {"client_port": int(port), "peer_port": place})
         (tmp_path / "config.yaml").write_text(yaml.safe_dump({"nodes": nodes}))
         monkeypatch.chdir(tmp_path)
+        monkeypatch.setenv("KVORUM_ENDPOINTS", ",".join(cluster.endpoints))
         yield {"clerk": clerk, "Clerk": Clerk, "AsyncClerk": AsyncClerk, "asyncio": asyncio}
 
 
