@@ -17,7 +17,9 @@ from ..kv.client.login import Credentials
 from ..kv.client.op import UNSET, Codec, Consistency, Duration, Item, Request, Text, V
 from ..kv.client.txn import TxnBuffer
 from ..kv.client.watch import WatchLoop
+from ..kv.commands.command import Name
 from ..kv.commands.leases import PAGE_LEASES
+from ..kv.commands.put import Put
 from ..kv.commands.scan import PAGE_KEYS, SortOrder
 from ..kv.commands.transaction import Compare
 from ..messages.client import VALUE_BYTES_LIMIT
@@ -278,6 +280,11 @@ class Clerk(Generic[V]):
             TooLarge: The key or the value exceeds the cluster's limit.
             LeaseExpired: The lease does not exist.
         """
+        if ttl is None and not (lease or keep_lease or must_exist or previous):
+            # The hot path skips the deferred encoding of `op.put`, which costs a fifth of its time.
+            encode: Callable[[Any], Any] = self._codec.encode
+            command = Put(op.encode_key(key), encode(value), Name(self._space) or None)
+            return self._transport.call(Request(command, timeout))
         request: Request[Any] = op.put(
             key,
             value,
