@@ -1,1 +1,1 @@
-"""Benchmarks: each file measures one part, and its first lines say what exactly."""
+"""Benchmarks. Run them with `python -m kvorum.bench.NAME`; docs/benchmarks lists them."""

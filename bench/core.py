@@ -1,10 +1,10 @@
-"""Measures Raft's core and the codec alone, without disk or network.
+"""Benchmarks the Raft core and the codec, without disk or network.
 
     python -m kvorum.bench.core [--quick]
 
-In each round the leader of three servers in this process gets a batch, and messages are passed
-until all three have applied it. Writes count as durable at once, so only the code of raft/ is
-measured. The figures are medians of alternating samples.
+In each round, the leader of three in-process servers proposes a batch, and messages are delivered
+until all three have applied it. Writes complete instantly, so only raft/ is measured. Results are
+medians of interleaved samples.
 """
 
 import argparse
@@ -34,19 +34,19 @@ from ..raft.state.record import PersistentState, ProposedAt, Raft, RaftConfig
 PAYLOAD = bytes(256)
 BATCHES = (1, 64, 1000)
 SERVERS = (1, 2, 3)
-CALLS_PER_LOOK = 8  # reading the clock takes as long as encoding a heartbeat
+CALLS_PER_CLOCK_READ = 8  # reading the clock takes as long as encoding a heartbeat
 
 Name = TypeVar("Name")
 
-HEAD = (0, 1, 2, 7)
+HEADER = (0, 1, 2, 7)
 MESSAGES: Mapping[str, Message] = {
-    "Heartbeat": Heartbeat(*HEAD, 1_000_000, 70_000),
+    "Heartbeat": Heartbeat(*HEADER, 1_000_000, 70_000),
     "AppendEntriesReply": AppendEntriesReply(
-        *HEAD, success=True, match_index=1_000_000, prev_log_index=1_000_000, hint_term=0
+        *HEADER, success=True, match_index=1_000_000, prev_log_index=1_000_000, hint_term=0
     ),
     **{
         f"AppendEntries of {batch:,}": AppendEntries(
-            *HEAD, 999_999, 7, 999_990, (Entry(7, COMMAND, PAYLOAD),) * batch
+            *HEADER, 999_999, 7, 999_990, (Entry(7, COMMAND, PAYLOAD),) * batch
         )
         for batch in BATCHES
     },
@@ -54,7 +54,7 @@ MESSAGES: Mapping[str, Message] = {
 
 
 class InProcessCluster:
-    """Three servers without delays; the first one is the leader."""
+    """Three Raft servers with instant delivery. Server 1 is the leader."""
 
     def __init__(self) -> None:
         initial = Snapshot(0, 0, Membership(voters=SERVERS))
@@ -76,7 +76,7 @@ class InProcessCluster:
             core.state_saved(raft, raft.last_applied)
 
     def settle(self) -> None:
-        """Handle what all servers have to do until nothing is left."""
+        """Process every server's pending work until none is left."""
         busy = True
         while busy:
             busy = False
@@ -84,14 +84,14 @@ class InProcessCluster:
                 busy |= self._work(raft)
 
     def _work(self, raft: Raft) -> bool:
-        duties = core.ready(raft)
-        self._deliver(duties.messages)
-        if duties.write:
-            self._deliver(duties.write.messages)
-            core.persisted(raft, duties.write)
-        if duties.committed:
-            core.applied(raft, duties.committed.last_index)
-        return bool(duties.messages or duties.write or duties.committed)
+        ready = core.ready(raft)
+        self._deliver(ready.messages)
+        if ready.write:
+            self._deliver(ready.write.messages)
+            core.persisted(raft, ready.write)
+        if ready.committed:
+            core.applied(raft, ready.committed.last_index)
+        return bool(ready.messages or ready.write or ready.committed)
 
     def _deliver(self, messages: Sequence[Message]) -> None:
         for message in messages:
@@ -99,51 +99,51 @@ class InProcessCluster:
 
 
 def main() -> None:
-    """Measure and print two tables."""
+    """Run the benchmark and print its two tables."""
     parser = argparse.ArgumentParser(prog="python -m kvorum.bench.core", description=__doc__)
-    parser.add_argument("--quick", action="store_true", help="only check that it runs")
+    parser.add_argument("--quick", action="store_true", help="run a short smoke test")
     quick = parser.parse_args().quick
     samples, seconds = (1, 0.01) if quick else (9, 0.2)
 
     print(f"core: three servers, entries of {len(PAYLOAD)} bytes, until applied on all")
-    print(f"{'batch':>24}{'entries/s':>14}{'µs a round':>14}")
+    print(f"{'batch':>24}{'entries/s':>14}{'µs per round':>14}")
     clusters = {batch: InProcessCluster() for batch in BATCHES}
     rounds = {
         batch: partial(cluster.round, [PAYLOAD] * batch) for batch, cluster in clusters.items()
     }
-    for batch, seconds_each in _measured(rounds, samples, seconds).items():
+    for batch, seconds_each in _measure(rounds, samples, seconds).items():
         print(f"{batch:>24,}{batch / seconds_each:>14,.0f}{seconds_each * 1e6:>14,.1f}")
 
     print(f"\ncodec\n{'message':>24}{'bytes':>14}{'µs to encode':>14}{'µs to decode':>14}")
     frames = {name: encode(message) for name, message in MESSAGES.items()}
     encoding = {name: partial(encode, message) for name, message in MESSAGES.items()}
     decoding = {name: partial(decode, frame) for name, frame in frames.items()}
-    encoded = _measured(encoding, samples, seconds / 4)
-    decoded = _measured(decoding, samples, seconds / 4)
+    encoded = _measure(encoding, samples, seconds / 4)
+    decoded = _measure(decoding, samples, seconds / 4)
     for name, frame in frames.items():
         times = f"{encoded[name] * 1e6:>14,.2f}{decoded[name] * 1e6:>14,.2f}"
         print(f"{name:>24}{len(frame):>14,}{times}")
 
 
-def _measured(
+def _measure(
     actions: Mapping[Name, Callable[[], object]], samples: int, seconds: float
 ) -> dict[Name, float]:
-    """The median time of one call of each action, in seconds."""
-    taken: dict[Name, list[float]] = {name: [] for name in actions}
+    """Return the median seconds per call of each action."""
+    timings: dict[Name, list[float]] = {name: [] for name in actions}
     for _ in range(samples):
         for name, action in actions.items():
-            taken[name].append(_sample(action, seconds))
-    return {name: median(times) for name, times in taken.items()}
+            timings[name].append(_sample(action, seconds))
+    return {name: median(times) for name, times in timings.items()}
 
 
 def _sample(action: Callable[[], object], seconds: float) -> float:
-    """The mean time of one call during these seconds."""
+    """Call `action` repeatedly for `seconds`, and return the mean time per call."""
     calls = 0
     started = now = perf_counter()
     while now - started < seconds:
-        for _ in range(CALLS_PER_LOOK):
+        for _ in range(CALLS_PER_CLOCK_READ):
             action()
-        calls += CALLS_PER_LOOK
+        calls += CALLS_PER_CLOCK_READ
         now = perf_counter()
     return (now - started) / calls
 

@@ -1,10 +1,10 @@
-"""Measures the pause in writes when the leader is killed, and checks that no write is lost.
+"""Measures write downtime when the leader is killed, and checks that no write is lost.
 
     python -m kvorum.bench.failover [--kills 20] [--clerks 4] [--nodes 3]
 
-Every clerk appends to a key of its own. After each SIGKILL of the leader the longest time between
-two acknowledged writes of all clerks is measured, and the node is started again. In the end every
-acknowledged append must be in the cluster exactly once.
+Each clerk appends to its own key. After each SIGKILL of the leader, the script measures the longest
+interval between acknowledged writes and restarts the node. At the end, every acknowledged append
+must be stored exactly once.
 """
 
 import argparse
@@ -16,14 +16,14 @@ from statistics import median
 
 from .. import Clerk, Cluster, NotApplied, OutcomeUnknown
 from ..client.status import poll_once
-from .peers.systems import until
+from .systems.base import until
 
 TIMEOUT_S = 30.0
 WRITES_BETWEEN = 50
 
 
 class SteadyWriter:
-    """Appends numbers to a key of its own, and records the outcome of each."""
+    """Appends increasing numbers to its own key on a thread, and records each outcome."""
 
     def __init__(self, number: int, endpoints: list[str]) -> None:
         self.key = f"failover/{number}"
@@ -41,16 +41,16 @@ class SteadyWriter:
         self._thread.join()
         self._clerk.close()
 
-    def faults(self, value: bytes) -> list[str]:
-        """The appends that are missing in this value, doubled, or out of order."""
-        found = [int(word) for word in value.split()]
-        missing = set(self.acknowledged) - set(found)
-        unexpected = set(found) - set(self.acknowledged) - set(self.unknown)
-        faults = [f"{self.key}: {number} is lost" for number in sorted(missing)]
-        faults += [f"{self.key}: {number} was never written" for number in sorted(unexpected)]
-        if found != sorted(set(found)):
-            faults.append(f"{self.key}: doubled, or out of order")
-        return faults
+    def violations(self, value: bytes) -> list[str]:
+        """Return a message for each lost, unexpected, duplicated or reordered append in `value`."""
+        stored = [int(word) for word in value.split()]
+        missing = set(self.acknowledged) - set(stored)
+        unexpected = set(stored) - set(self.acknowledged) - set(self.unknown)
+        violations = [f"{self.key}: {number} is lost" for number in sorted(missing)]
+        violations += [f"{self.key}: {number} was never written" for number in sorted(unexpected)]
+        if stored != sorted(set(stored)):
+            violations.append(f"{self.key}: duplicated or reordered")
+        return violations
 
     def _run(self) -> None:
         number = 0
@@ -68,7 +68,7 @@ class SteadyWriter:
 
 
 def main() -> int:
-    """Measure and print; the exit code is 1 if a write was lost or doubled."""
+    """Run the benchmark. Returns 1 if a write was lost or duplicated."""
     parser = argparse.ArgumentParser(prog="python -m kvorum.bench.failover", description=__doc__)
     parser.add_argument("--kills", type=int, default=20)
     parser.add_argument("--clerks", type=int, default=4)
@@ -81,37 +81,41 @@ def main() -> int:
         gaps = []
         for kill in range(1, arguments.kills + 1):
             gaps.append(_kill_leader(cluster, writers))
-            print(f"kill {kill:>3}: no write for {gaps[-1] * 1000:,.0f} ms", flush=True)
+            print(f"kill {kill:>3}: no writes for {gaps[-1] * 1000:,.0f} ms", flush=True)
         for writer in writers:
             writer.stop()
         with cluster.clerk(TIMEOUT_S) as clerk:
-            faults = [fault for writer in writers for fault in writer.faults(clerk.get(writer.key))]
+            violations = [
+                violation
+                for writer in writers
+                for violation in writer.violations(clerk.get(writer.key))
+            ]
     acknowledged = sum(len(writer.acknowledged) for writer in writers)
     unknown = sum(len(writer.unknown) for writer in writers)
-    print(f"{acknowledged:,} writes acknowledged, {unknown} unknown; {len(faults)} lost or doubled")
+    print(f"{acknowledged:,} writes acknowledged, {unknown} unknown; {len(violations)} violations")
     print(f"gap: median {median(gaps) * 1000:,.0f} ms, longest {max(gaps) * 1000:,.0f} ms")
-    print("\n".join(faults[:20]))
-    return 1 if faults else 0
+    print("\n".join(violations[:20]))
+    return 1 if violations else 0
 
 
 def _kill_leader(cluster: Cluster, writers: list[SteadyWriter]) -> float:
-    """The longest time without a write, from the kill until the node is back."""
+    """Kill and restart the leader, and return the longest interval without a write."""
     leader = cluster.leader()
     killed_at = time.monotonic()
     cluster.kill(leader)
     _wait_for_writes(writers)
     cluster.start(leader)
-    until(lambda: _all_follow(cluster), "all nodes are back", TIMEOUT_S)
+    until(lambda: _is_healthy(cluster), "all nodes are back", TIMEOUT_S)
     _wait_for_writes(writers)
     times = [at for writer in writers for at in list(writer.acknowledged_at) if at > killed_at]
     return max(late - early for early, late in pairwise([killed_at, *sorted(times)]))
 
 
-def _all_follow(cluster: Cluster) -> bool:
-    """Whether every node answers and knows a leader: the next kill must leave a majority."""
-    answers = poll_once(dict(zip(cluster.names, cluster.endpoints, strict=True)), 1.0)
-    return len(answers) == len(cluster.names) and all(
-        answer.status.leader for answer in answers.values()
+def _is_healthy(cluster: Cluster) -> bool:
+    """Return whether every node is up and knows a leader, so that the next kill leaves a quorum."""
+    reports = poll_once(dict(zip(cluster.names, cluster.endpoints, strict=True)), 1.0)
+    return len(reports) == len(cluster.names) and all(
+        report.status.leader for report in reports.values()
     )
 
 
@@ -120,7 +124,7 @@ def _wait_for_writes(writers: list[SteadyWriter]) -> None:
         return sum(len(writer.acknowledged_at) for writer in writers)
 
     goal = count() + WRITES_BETWEEN
-    until(lambda: count() >= goal, f"{WRITES_BETWEEN} more writes", TIMEOUT_S)
+    until(lambda: count() >= goal, f"{WRITES_BETWEEN} more writes succeed", TIMEOUT_S)
 
 
 if __name__ == "__main__":

@@ -1,12 +1,11 @@
-"""Runs closed-loop clients and measures throughput and latency.
+"""A closed-loop load generator that measures throughput and latency.
 
     python -m kvorum.bench.load --op put --clients 1000 --conns 100 --seconds 10
 
-Each client has one operation outstanding; clients share connections, and each connection is an
-AsyncClerk that was used once before the clock starts. Ctrl-C ends the run early.
-With `--op watch` all clients watch one prefix, and an operation is one event that one of them hears
-of: its latency begins with the put.
-Without --endpoints a cluster of three nodes is started.
+Each client has one operation in flight. Clients share connections, each an AsyncClerk that is
+warmed up before the clock starts. Ctrl-C ends the run early. With `--op watch`, all clients watch
+one prefix; an operation is one event delivered to one client, timed from the start of the put.
+Without --endpoints, it starts a three-node cluster.
 """
 
 import argparse
@@ -35,28 +34,28 @@ from rich.progress import BarColumn, Progress, TextColumn, TimeRemainingColumn
 from .. import AsyncClerk, Cluster, KvorumError
 from ..client import op
 from ..client.target import resolve_target
-from .tally import LoadResult, Measurement, Tally, merge, result_of
+from .measurements import LoadResult, Measurement, Recorder, merge, summarize
 
 OPS = ("put", "get", "append", "mixed", "keepalive", "watch")
-LEVELS = ("linearizable", "lease", "stale")
+CONSISTENCY_LEVELS = ("linearizable", "lease", "stale")
 PROGRESS_S = 0.25
 MINUTE_S = 60.0
 
 LEASE_S = 3_600.0
-"""Each connection has a lease, which its clients keep alive."""
+"""The TTL of the lease that each connection holds for `--op keepalive`."""
 
 WATCHED = b"watched/"
 """The prefix that clients watch."""
 
 ROUND_PUTS_MAX, ROUND_EVENTS = 16, 10_000
-"""The puts of a round, fewer if they cause more events; a round ends when all clients have them."""
+"""A watch round has up to 16 puts, and fewer if they would cause over 10,000 events."""
 
 STAMP = Struct(">Id")
-"""At the start of a watched value: the process that has put it, and when."""
+"""The header of a watched value: the writer's PID and the time of the put."""
 
 Call = Callable[[bytes], Awaitable[object]]
 OnProgress = Callable[[int], object]
-"""Is called four times a second with the number of operations that are done."""
+"""Called four times per second with the number of completed operations."""
 
 
 class LoadPlan(NamedTuple):
@@ -72,9 +71,9 @@ class LoadPlan(NamedTuple):
     read_level: str
     timeout_s: float
     endpoints: list[str]
-    round_puts: int = 0  # of watched keys
-    public_key: str | None = None  # of a cluster that encrypts
-    login: str | None = None  # the file of a user's key
+    round_puts: int = 0  # puts per watch round
+    public_key: str | None = None  # set if the cluster requires encryption
+    login: str | None = None  # path to a user's key file
 
 
 def main() -> int:
@@ -96,24 +95,24 @@ def main() -> int:
 
 def _arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="python -m kvorum.bench.load", description=__doc__)
-    about = "mixed: puts and gets in turn; watch: needs --seconds"
-    parser.add_argument("--op", choices=OPS, default="put", help=about)
-    parser.add_argument("--clients", type=int, default=64, help="operations outstanding")
-    parser.add_argument("--conns", type=int, default=0, help="default: as clients, at most 100")
-    parser.add_argument("--processes", type=int, default=1, help="that share the clients and conns")
+    help_text = "`mixed` alternates puts and gets; `watch` requires --seconds"
+    parser.add_argument("--op", choices=OPS, default="put", help=help_text)
+    parser.add_argument("--clients", type=int, default=64, help="concurrent operations")
+    parser.add_argument("--conns", type=int, default=0, help="default: one per client, up to 100")
+    parser.add_argument(
+        "--processes", type=int, default=1, help="processes to spread the clients over"
+    )
     length = parser.add_mutually_exclusive_group()
-    length.add_argument("--total", type=int, default=0, help="operations")
+    length.add_argument("--total", type=int, default=0, help="number of operations")
     length.add_argument("--seconds", type=float, default=0.0, help="default: 10")
     parser.add_argument("--value-bytes", type=int, default=256)
-    parser.add_argument(
-        "--keys", type=int, default=100_000, help="all are used before one is repeated"
-    )
-    parser.add_argument("--read-level", choices=LEVELS, default=LEVELS[0])
-    parser.add_argument("--timeout", type=float, default=30.0, help="seconds, for one operation")
+    parser.add_argument("--keys", type=int, default=100_000, help="number of distinct keys")
+    parser.add_argument("--read-level", choices=CONSISTENCY_LEVELS, default=CONSISTENCY_LEVELS[0])
+    parser.add_argument("--timeout", type=float, default=30.0, help="seconds per operation")
     parser.add_argument("--endpoints", type=lambda text: text.split(","), metavar="HOST:PORT,...")
-    about = "of the cluster: all connections are encrypted"
-    parser.add_argument("--public-key", metavar="HEX", help=about)
-    parser.add_argument("--login", metavar="FILE", help="the key of a user")
+    help_text = "the cluster's public key; enables encryption"
+    parser.add_argument("--public-key", metavar="HEX", help=help_text)
+    parser.add_argument("--login", metavar="FILE", help="a user's key file")
     parser.add_argument("--json", action="store_true", help="print the result as JSON")
     parser.add_argument(
         "--announce", action="store_true", help="print a line when the clock starts"
@@ -122,22 +121,22 @@ def _arguments() -> argparse.Namespace:
     arguments.conns = arguments.conns or min(arguments.clients, 100)
     arguments.seconds = arguments.seconds or (0.0 if arguments.total else 10.0)
     if not 1 <= arguments.processes <= arguments.conns <= arguments.clients:
-        parser.error("needed: 1 <= processes <= conns <= clients")
+        parser.error("expected 1 <= processes <= conns <= clients")
     if arguments.op == "watch" and arguments.total:
-        parser.error("--op watch runs for a time: use --seconds")
+        parser.error("--op watch does not support --total; use --seconds")
     return arguments
 
 
 def _run(arguments: argparse.Namespace) -> LoadResult:
-    plans = [_plan(arguments, place) for place in range(arguments.processes)]
+    plans = [_plan(arguments, index) for index in range(arguments.processes)]
     columns = (BarColumn(), TextColumn("{task.fields[ops]:,} done"), TimeRemainingColumn())
     with Progress(*columns, auto_refresh=False, disable=not sys.stderr.isatty()) as progress:
         goal = arguments.total or arguments.seconds
         task = progress.add_task("", total=goal, ops=0)
-        began = time.monotonic()
+        started = time.monotonic()
 
         def on_progress(ops: int) -> None:
-            done = ops if arguments.total else time.monotonic() - began
+            done = ops if arguments.total else time.monotonic() - started
             progress.update(task, completed=min(done, goal), ops=ops, refresh=True)
 
         def on_start() -> None:
@@ -149,14 +148,14 @@ def _run(arguments: argparse.Namespace) -> LoadResult:
         else:
             measured = _run_processes(plans, on_progress, on_start)
     names = ("op", "conns", "clients", "processes", "value_bytes", "keys", "read_level")
-    return {name: getattr(arguments, name) for name in names} | result_of(measured)
+    return {name: getattr(arguments, name) for name in names} | summarize(measured)
 
 
-def _plan(arguments: argparse.Namespace, place: int) -> LoadPlan:
-    """The part of one process; no two processes use the same key."""
+def _plan(arguments: argparse.Namespace, index: int) -> LoadPlan:
+    """Return one process's share of the load. No two processes use the same key."""
 
-    def share(whole: int) -> int:
-        return len(range(place, whole, arguments.processes))
+    def share(total: int) -> int:
+        return len(range(index, total, arguments.processes))
 
     return LoadPlan(
         op=arguments.op,
@@ -165,7 +164,7 @@ def _plan(arguments: argparse.Namespace, place: int) -> LoadPlan:
         total=share(arguments.total),
         seconds=arguments.seconds,
         value=b"v" * arguments.value_bytes,
-        keys=range(place, arguments.keys, arguments.processes),
+        keys=range(index, arguments.keys, arguments.processes),
         read_level=arguments.read_level,
         timeout_s=arguments.timeout,
         endpoints=arguments.endpoints,
@@ -178,27 +177,27 @@ def _plan(arguments: argparse.Namespace, place: int) -> LoadPlan:
 def _run_processes(
     plans: list[LoadPlan], on_progress: OnProgress, on_start: Callable[[], object]
 ) -> Measurement:
-    """One process for each plan; their clocks start together."""
+    """Run each plan in its own process, with a synchronized start."""
     spawning = multiprocessing.get_context("spawn")
     barrier = spawning.Barrier(len(plans) + 1)
     done: dict[Connection, int] = {}
     results: list[Measurement] = []
     workers = []
     for plan in plans:
-        ours, theirs = spawning.Pipe(duplex=False)
+        receiver, sender = spawning.Pipe(duplex=False)
         workers.append(
-            spawning.Process(target=_run_worker, args=(plan, theirs, barrier), daemon=True)
+            spawning.Process(target=_run_worker, args=(plan, sender, barrier), daemon=True)
         )
         workers[-1].start()
-        theirs.close()
-        done[ours] = 0
-    signal.signal(signal.SIGINT, signal.SIG_IGN)  # the processes receive it too, and end
+        sender.close()
+        done[receiver] = 0
+    signal.signal(signal.SIGINT, signal.SIG_IGN)  # the workers receive it too, and stop
     try:
         barrier.wait()
     except BrokenBarrierError:
         for worker in workers:
             worker.join()  # the one that failed prints the reason
-        sys.exit("kvorum.bench.load: one of its processes failed")
+        sys.exit("kvorum.bench.load: a worker process failed")
     on_start()
     waiting = set(done)
     while waiting:
@@ -220,7 +219,7 @@ def _run_worker(plan: LoadPlan, parent: Connection, barrier: Barrier) -> None:
     except BrokenBarrierError:
         return  # another process failed
     except BaseException:
-        barrier.abort()  # otherwise the others would wait for ever
+        barrier.abort()  # otherwise the others would wait forever
         raise
 
 
@@ -239,38 +238,41 @@ async def _load(
     cluster = resolve_target(plan.endpoints, plan.login, plan.public_key)
     clerks = [AsyncClerk(cluster, timeout=plan.timeout_s) for _ in range(plan.conns)]
     calls = [_operation(plan, clerk) for clerk in clerks]
-    tally = Tally()
-    watches = WatchRounds(plan, clerks, tally)
+    recorder = Recorder()
+    watches = WatchRounds(plan, clerks, recorder)
     try:
         await asyncio.gather(
             *(call(keys[0]) for call in calls for _ in range(2))
-        )  # 2: mixed has two operations
+        )  # twice, because `mixed` has two operations
         if plan.op == "watch":
-            await watches.begin()
+            await watches.warm_up()
     except KvorumError as error:
         sys.exit(f"kvorum.bench.load: {', '.join(plan.endpoints)}: {error}")
     gc.collect()
     gc.freeze()  # collections need not visit the keys
-    asyncio.get_running_loop().add_signal_handler(signal.SIGINT, tally.end)
+    asyncio.get_running_loop().add_signal_handler(signal.SIGINT, recorder.end)
     on_start()
-    tally.start(time.perf_counter(), plan.seconds or math.inf)
+    recorder.start(time.perf_counter(), plan.seconds or math.inf)
     cpu_before = time.process_time()
-    remaining = _until_deadline(tally, islice(cycle(keys), plan.total or None))
-    progress = asyncio.create_task(_report_progress(tally, on_progress))
+    remaining = _until_deadline(recorder, islice(cycle(keys), plan.total or None))
+    progress = asyncio.create_task(_report_progress(recorder, on_progress))
     if plan.op == "watch":
         await watches.run()
     else:
         await asyncio.gather(
-            *(_client(calls[at % plan.conns], remaining, tally) for at in range(plan.clients))
+            *(
+                _client(calls[client % plan.conns], remaining, recorder)
+                for client in range(plan.clients)
+            )
         )
     progress.cancel()
-    tally.finish(time.perf_counter())
+    recorder.finish(time.perf_counter())
     cpu_s = time.process_time() - cpu_before
     for clerk in clerks:
         clerk.close()
-    minutes = [*tally.minutes, tally.minute]
+    minutes = [*recorder.minutes, recorder.minute]
     return Measurement(
-        tally.began, tally.ended, tally.longest_pause_s, tally.failed, minutes, cpu_s
+        recorder.started, recorder.ended, recorder.longest_pause_s, recorder.failed, minutes, cpu_s
     )
 
 
@@ -291,24 +293,24 @@ def _renewals(clerk: AsyncClerk) -> Call:
 
     async def renew(_: bytes) -> None:
         (is_alive,) = await clerk.keep_alive(await granted)
-        assert is_alive, "the lease has an hour"
+        assert is_alive, "the lease expired during the run"
 
     return renew
 
 
 class WatchRounds:
-    """Puts under one prefix; the next ones come when every client has heard of all."""
+    """Runs rounds of puts under one prefix. A round ends when all clients have its events."""
 
-    def __init__(self, plan: LoadPlan, clerks: Sequence[AsyncClerk], tally: Tally) -> None:
+    def __init__(self, plan: LoadPlan, clerks: Sequence[AsyncClerk], recorder: Recorder) -> None:
         self._plan = plan
         self._clerks = clerks
-        self._tally = tally
-        self._missing = 0  # events that clients of this process have to hear
-        self._all_heard = asyncio.Event()
+        self._recorder = recorder
+        self._missing = 0  # events not yet delivered to this process's clients
+        self._all_delivered = asyncio.Event()
         self._clients: list[asyncio.Task[None]] = []
 
-    async def begin(self) -> None:
-        """Return when all clients have heard of a first round."""
+    async def warm_up(self) -> None:
+        """Start the watches and complete a warm-up round."""
         after = await self._clerks[0].put("watch", b"")
         for number in range(self._plan.clients):
             clerk = self._clerks[number % self._plan.conns]
@@ -316,8 +318,8 @@ class WatchRounds:
         await self._round(1)
 
     async def run(self) -> None:
-        """Until the time is over; a process without puts of its own only listens."""
-        while (left_s := self._tally.deadline - time.perf_counter()) > 0:
+        """Run rounds until the deadline. A process with no puts of its own only watches."""
+        while (left_s := self._recorder.deadline - time.perf_counter()) > 0:
             if self._plan.round_puts:
                 await self._round(self._plan.round_puts)
             else:
@@ -327,9 +329,9 @@ class WatchRounds:
 
     async def _round(self, puts: int) -> None:
         self._missing = puts * self._plan.clients
-        self._all_heard.clear()
+        self._all_delivered.clear()
         await asyncio.gather(*map(self._put, range(puts)))
-        await self._all_heard.wait()
+        await self._all_delivered.wait()
 
     async def _put(self, number: int) -> None:
         clerk = self._clerks[number % self._plan.conns]
@@ -337,54 +339,54 @@ class WatchRounds:
         await clerk.put(b"%s%d/%d" % (WATCHED, os.getpid(), number), stamp + self._plan.value)
 
     async def _listen(self, clerk: AsyncClerk, after: int) -> None:
-        own = os.getpid()
+        own_pid = os.getpid()
         async for event in clerk.watch(WATCHED, after=after):
-            assert event.value, "nobody deletes"
-            process, began = STAMP.unpack_from(event.value)
-            if began >= self._tally.began > 0:  # else the event belongs to the first round
-                _count(self._tally, began)
-            if process == own:
+            assert event.value, "unexpected delete event"
+            process, started = STAMP.unpack_from(event.value)
+            if started >= self._recorder.started > 0:  # skip the warm-up round
+                _count(self._recorder, started)
+            if process == own_pid:
                 self._missing -= 1
                 if not self._missing:
-                    self._all_heard.set()
+                    self._all_delivered.set()
 
 
-def _count(tally: Tally, began: float) -> None:
-    """Count a successful operation that ends now."""
+def _count(recorder: Recorder, started: float) -> None:
+    """Record a successful operation that has just completed."""
     now = time.perf_counter()
-    tally.minute[int((now - began) * 1e6)] += 1
-    if now - tally.ended > tally.longest_pause_s:
-        tally.longest_pause_s = now - tally.ended
-    tally.ended = now
+    recorder.minute[int((now - started) * 1e6)] += 1
+    if now - recorder.ended > recorder.longest_pause_s:
+        recorder.longest_pause_s = now - recorder.ended
+    recorder.ended = now
 
 
-async def _client(call: Call, keys: Iterator[bytes], tally: Tally) -> None:
-    """One operation after the other until the shared keys end."""
+async def _client(call: Call, keys: Iterator[bytes], recorder: Recorder) -> None:
+    """Run operations one at a time until the shared key iterator is exhausted."""
     clock = time.perf_counter
     for key in keys:
-        began = clock()
+        started = clock()
         try:
             await call(key)
         except KvorumError:
-            tally.failed += 1
+            recorder.failed += 1
             continue
-        _count(tally, began)
+        _count(recorder, started)
 
 
-def _until_deadline(tally: Tally, keys: Iterator[bytes]) -> Iterator[bytes]:
+def _until_deadline(recorder: Recorder, keys: Iterator[bytes]) -> Iterator[bytes]:
     clock = time.perf_counter
     for key in keys:
-        if clock() >= tally.deadline:
+        if clock() >= recorder.deadline:
             return
         yield key
 
 
-async def _report_progress(tally: Tally, on_progress: OnProgress) -> None:
+async def _report_progress(recorder: Recorder, on_progress: OnProgress) -> None:
     while True:
         await asyncio.sleep(PROGRESS_S)
-        if time.perf_counter() - tally.began >= MINUTE_S * (len(tally.minutes) + 1):
-            tally.end_minute()
-        on_progress(tally.ops)
+        if time.perf_counter() - recorder.started >= MINUTE_S * (len(recorder.minutes) + 1):
+            recorder.end_minute()
+        on_progress(recorder.ops)
 
 
 def _formatted(value: object) -> str:

@@ -1,4 +1,4 @@
-"""The machine of a benchmark, for the notes beside its figures."""
+"""Describes the machine that a benchmark runs on."""
 
 import datetime as dt
 import os
@@ -6,8 +6,8 @@ import platform
 from pathlib import Path
 
 
-def facts() -> list[str]:
-    """Date and hardware, then system and Python."""
+def describe_machine() -> list[str]:
+    """Return two lines: the date and the hardware, then the OS and Python versions."""
     today = dt.datetime.now(tz=dt.UTC).date()
     memory = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") / 1e9
     return [

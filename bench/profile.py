@@ -1,9 +1,9 @@
-"""Shows how long a put spends in each stage, from the counters of the nodes.
+"""Breaks the latency of a put down into stages, using the nodes' counters.
 
     python -m kvorum.bench.profile [--clients 1,64,1000] [--seconds 5] [--svg FILE]
 
-It runs the same puts as bench.load, and reads the counters before and after. Without --endpoints a
-cluster of three nodes is started.
+It runs the same puts as bench.load, and reads the counters before and after. Without --endpoints,
+it starts a three-node cluster.
 """
 
 import argparse
@@ -23,11 +23,11 @@ from rich.table import Table
 from .. import Cluster
 from ..client import Clerk, NotApplied
 from ..client.status import leadership, poll_once
-from .figures.stages import Profile, share_of, stages_of
 from .load import LoadPlan, run_load
-from .machine import facts
-from .peers.ours import HERE, commit_of
-from .tally import Latencies, Measurement
+from .machine import describe_machine
+from .measurements import Latencies, Measurement
+from .systems.kvorum import CHECKOUT, git_commit
+from .values.stages import Profile, compute_stages, node_cost
 
 CLIENTS = "1,64,1000"
 CONNS_MAX = 100
@@ -37,14 +37,14 @@ BAR_COLUMNS = 36
 
 
 class CounterSnapshot(NamedTuple):
-    """The leader, and the counters of each node that answers, by its name."""
+    """The leader's name, and the counters of each responding node by name."""
 
     leader: str
     counters: dict[str, Counter[str]]
 
 
 def main() -> int:
-    """Measure, and print a chart for each number of clients."""
+    """Run the benchmark and print a chart for each number of clients."""
     arguments = _arguments()
     console = Console(highlight=False)
     profiles = []
@@ -52,11 +52,11 @@ def main() -> int:
         if cluster:
             arguments.endpoints = cluster.endpoints
         for clients in arguments.clients:
-            profiles.append(_measured(_plan(arguments, clients)))
+            profiles.append(_measure(_plan(arguments, clients)))
             _show(console, profiles[-1])
     if arguments.svg:
         command = " ".join(["python -m kvorum.bench.profile", *sys.argv[1:]])
-        notes = "\n".join([*facts(), f"kvorum {commit_of(HERE)}", command])
+        notes = "\n".join([*describe_machine(), f"kvorum {git_commit(CHECKOUT)}", command])
         importlib.import_module("kvorum.bench.figures.stage_plot").draw(
             profiles, notes, arguments.svg
         )
@@ -67,13 +67,11 @@ def main() -> int:
 def _arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="python -m kvorum.bench.profile", description=__doc__)
     parser.add_argument("--clients", type=_numbers, default=CLIENTS, help=f"default: {CLIENTS}")
-    parser.add_argument("--seconds", type=float, default=5.0, help="for each load; default: 5")
+    parser.add_argument("--seconds", type=float, default=5.0, help="per load; default: 5")
     parser.add_argument("--value-bytes", type=int, default=256)
-    parser.add_argument(
-        "--keys", type=int, default=100_000, help="all are used before one is repeated"
-    )
+    parser.add_argument("--keys", type=int, default=100_000, help="number of distinct keys")
     parser.add_argument("--endpoints", type=lambda text: text.split(","), metavar="HOST:PORT,...")
-    parser.add_argument("--svg", type=Path, metavar="FILE", help="also save the charts there")
+    parser.add_argument("--svg", type=Path, metavar="FILE", help="also save the charts as SVG")
     arguments = parser.parse_args()
     if arguments.svg and importlib.util.find_spec("matplotlib") is None:
         parser.error("--svg needs matplotlib: pip install 'kvorum[bench]'")
@@ -102,23 +100,23 @@ def _plan(arguments: argparse.Namespace, clients: int) -> LoadPlan:
     )
 
 
-def _measured(plan: LoadPlan) -> Profile:
+def _measure(plan: LoadPlan) -> Profile:
     snapshots: list[CounterSnapshot] = []
     measured = run_load(plan, lambda _: None, lambda: snapshots.append(_snapshot(plan.endpoints)))
     snapshots.append(_snapshot(plan.endpoints))
     before, after = snapshots
     if after.leader != before.leader:
         sys.exit("kvorum.bench.profile: the leader changed during the load: try again")
-    grown = {
+    deltas = {
         name: counters - before.counters[name]
         for name, counters in after.counters.items()
         if name in before.counters
     }
-    return _profile(plan.clients, measured, after.leader, grown)
+    return _profile(plan.clients, measured, after.leader, deltas)
 
 
 def _profile(
-    clients: int, measured: Measurement, leader: str, grown: dict[str, Counter[str]]
+    clients: int, measured: Measurement, leader: str, deltas: dict[str, Counter[str]]
 ) -> Profile:
     latencies: Latencies = sum(measured.minutes, Counter())
     puts = latencies.total()
@@ -127,11 +125,11 @@ def _profile(
     mean_us = sum(microseconds * count for microseconds, count in latencies.items()) / puts
     return Profile(
         clients,
-        puts / (measured.ended - measured.began),
+        puts / (measured.ended - measured.started),
         mean_us,
-        stages_of(grown[leader], measured.cpu_s / puts * 1e6, mean_us),
+        compute_stages(deltas[leader], measured.cpu_s / puts * 1e6, mean_us),
         leader,
-        [share_of(name, counts, puts) for name, counts in sorted(grown.items())],
+        [node_cost(name, counts, puts) for name, counts in sorted(deltas.items())],
     )
 
 
@@ -143,31 +141,32 @@ def read_counters(endpoint: str, timeout_s: float) -> dict[str, int] | None:
 
 
 def _snapshot(endpoints: list[str]) -> CounterSnapshot:
-    """Without nodes that do not answer."""
-    answers = poll_once({endpoint: endpoint for endpoint in endpoints}, STATUS_S)
-    found = {
-        answer.status.name: Counter(read_counters(endpoint, STATUS_S))
-        for endpoint, answer in answers.items()
+    reports = poll_once({endpoint: endpoint for endpoint in endpoints}, STATUS_S)
+    by_node = {
+        report.status.name: Counter(read_counters(endpoint, STATUS_S))
+        for endpoint, report in reports.items()
     }
-    leader = leadership(answer.status for answer in answers.values()).leader
-    if leader is None or not found[leader]:
-        sys.exit("kvorum.bench.profile: no leader answers with its counters")
-    return CounterSnapshot(leader, {name: counters for name, counters in found.items() if counters})
+    leader = leadership(report.status for report in reports.values()).leader
+    if leader is None or not by_node[leader]:
+        sys.exit("kvorum.bench.profile: could not read the leader's counters")
+    return CounterSnapshot(
+        leader, {name: counters for name, counters in by_node.items() if counters}
+    )
 
 
 def _show(console: Console, profile: Profile) -> None:
     mean_us = profile.mean_us
     title = f"clients: {profile.clients:,}; {profile.per_s:,.0f} puts/s, mean {mean_us:,.0f} µs"
     stages = _table("stage", "µs", "%")
-    stages.add_column("one after the other", width=BAR_COLUMNS)
+    stages.add_column("timeline", width=BAR_COLUMNS)
     start_us = 0.0
     for name, us in profile.stages:
         bar = Bar(mean_us, start_us, start_us + us, width=BAR_COLUMNS, color="cyan")
         stages.add_row(name, f"{us:,.0f}", f"{100 * us / mean_us:.0f}", bar)
         start_us += us
     nodes = _table("node", "KVServer µs/put", "Raft µs/put", "puts/write", "write ms", "sync ms")
-    for name, *figures in profile.nodes:
-        cells = [f"{figure:,.2f}" for figure in figures]
+    for name, *values in profile.nodes:
+        cells = [f"{value:,.2f}" for value in values]
         nodes.add_row(f"{name} (leader)" if name == profile.leader else name, *cells)
     console.print("", title, stages, nodes, sep="\n")
 

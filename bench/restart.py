@@ -1,10 +1,10 @@
-"""Measures how soon a node with many keys answers again after SIGKILL.
+"""Measures how quickly a node with many keys serves reads again after SIGKILL.
 
     python -m kvorum.bench.restart [--keys 1000000] [--times 3]
 
-One node after the other is killed right after writes that it has not flushed, and is started again.
-The time counts from the start of its process to its first stale read, which needs only its data,
-and to its first linearizable read, which also needs a leader and the replay of its log.
+Each node in turn is killed right after a burst of unflushed writes, then restarted. The script
+times its first stale read, which needs only local data, and its first linearizable read, which also
+needs a leader and log replay.
 """
 
 import argparse
@@ -16,31 +16,31 @@ from ..client import Consistency, op
 
 VALUE_BYTES = 100
 BURST_KEYS = 50_000
-TRY_S = 0.25
+ATTEMPT_TIMEOUT_S = 0.25
 TIMEOUT_S = 60.0
 
 
 def main() -> int:
-    """Measure, and print one line for each restart."""
+    """Run the benchmark and print one line per restart."""
     parser = argparse.ArgumentParser(prog="python -m kvorum.bench.restart", description=__doc__)
     parser.add_argument("--keys", type=int, default=1_000_000)
     parser.add_argument("--times", type=int, default=3)
     arguments = parser.parse_args()
 
     with Cluster(3) as cluster, cluster.clerk(TIMEOUT_S) as clerk:
-        began = time.monotonic()
+        started = time.monotonic()
         _fill(clerk, arguments.keys)
-        print(f"{arguments.keys:,} keys put in {time.monotonic() - began:.1f} s", flush=True)
+        print(f"{arguments.keys:,} keys put in {time.monotonic() - started:.1f} s", flush=True)
         for turn in range(arguments.times):
             _fill(clerk, min(BURST_KEYS, arguments.keys))
             name = cluster.names[turn % len(cluster.names)]
             endpoint = cluster.endpoints[turn % len(cluster.names)]
             cluster.kill(name)
-            began = time.monotonic()
+            started = time.monotonic()
             cluster.start(name)
-            stale_s = _answered_at(endpoint, "stale") - began
-            read_s = _answered_at(endpoint, "linearizable") - began
-            print(f"{name}: a stale read after {stale_s:.2f} s, a linearizable one {read_s:.2f} s")
+            stale_s = _wait_for_read(endpoint, "stale") - started
+            read_s = _wait_for_read(endpoint, "linearizable") - started
+            print(f"{name}: first stale read {stale_s:.2f} s, linearizable {read_s:.2f} s")
     return 0
 
 
@@ -51,19 +51,19 @@ def _fill(clerk: Clerk, keys: int) -> None:
             pipeline.submit(op.put(b"key/%09d" % number, value))
 
 
-def _answered_at(endpoint: str, level: Consistency) -> float:
-    """The time of the first successful read at this node."""
+def _wait_for_read(endpoint: str, consistency: Consistency) -> float:
+    """Retry a read on one node until it succeeds, and return the time."""
     deadline = time.monotonic() + TIMEOUT_S
-    while not _answers(endpoint, level):
+    while not _try_read(endpoint, consistency):
         if time.monotonic() > deadline:
-            sys.exit(f"no answer within {TIMEOUT_S:g} s")
+            sys.exit(f"{endpoint} served no read within {TIMEOUT_S:g} s")
     return time.monotonic()
 
 
-def _answers(endpoint: str, level: Consistency) -> bool:
-    with Clerk([endpoint], timeout=TRY_S) as clerk:
+def _try_read(endpoint: str, consistency: Consistency) -> bool:
+    with Clerk([endpoint], timeout=ATTEMPT_TIMEOUT_S) as clerk:
         try:
-            return clerk.lookup(b"key/%09d" % 0, consistency=level) is not None
+            return clerk.lookup(b"key/%09d" % 0, consistency=consistency) is not None
         except KvorumError:
             return False
 

@@ -1,10 +1,10 @@
-"""Measures how throughput, p99 latency and memory depend on size and load.
+"""Measures how throughput, p99 latency and memory scale with data size and load.
 
     python -m kvorum.bench.scale [--quick] [--sweeps keys,nodes,uptime] [--hours 1] [--into DIR]
 
-Each sweep varies one parameter: keys, value size, nodes, clients, connections or uptime. All sweeps
-take hours. Each one is drawn as SVG and PNG; its figures replace its earlier ones in scale.json and
-scale.md.
+Each sweep varies one parameter: keys, value size, nodes, clients, connections or uptime. Running
+all sweeps takes hours. Each is plotted as SVG and PNG, and replaces its previous results in
+scale.json and scale.md.
 """
 
 import argparse
@@ -16,10 +16,10 @@ from pathlib import Path
 from typing import Any
 
 from .figures.sweeps import FULL, OPS, QUICK, SWEEPS, Point
-from .goals import markdown
-from .machine import facts
-from .peers.ours import HERE, commit_of
-from .peers.systems import SystemFailed
+from .machine import describe_machine
+from .report import markdown
+from .systems.base import SystemFailed
+from .systems.kvorum import CHECKOUT, git_commit
 
 try:
     from .figures.plot import draw
@@ -28,32 +28,32 @@ except ModuleNotFoundError as missing:
         raise
     sys.exit("kvorum.bench.scale needs matplotlib: pip install 'kvorum[bench]'")
 
-INTO = HERE / "docs/benchmarks"
-FIGURES = "scale.json"
+OUTPUT_DIRECTORY = CHECKOUT / "docs/benchmarks"
+RESULTS_FILE = "scale.json"
 
-Found = dict[str, list[Point]]
-PersistentState = dict[str, dict[str, Any]]
-"""By the name of the sweep: its notes and its points."""
+Results = dict[str, list[Point]]
+SavedSweeps = dict[str, dict[str, Any]]
+"""The notes and data points of each sweep, by name."""
 
 
 def main() -> int:
-    """Measure and draw; the exit code is 1 if something was not measured."""
+    """Run the sweeps and plot them. Returns 1 if a sweep produced no results."""
     arguments = _arguments()
     signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that the cluster is stopped
-    given = {name: getattr(arguments, name) for name in ("seconds", "hours")}
+    overrides = {name: getattr(arguments, name) for name in ("seconds", "hours")}
     ranges = QUICK if arguments.quick else FULL
-    ranges = ranges._replace(**{name: value for name, value in given.items() if value})
+    ranges = ranges._replace(**{name: value for name, value in overrides.items() if value})
     saved = _read_saved(arguments.into)
-    found: Found = {}
+    results: Results = {}
     try:
         for name in arguments.sweeps:
-            found[name] = []
+            results[name] = []
             for point in SWEEPS[name].points(ranges):
-                found[name].append(point)
+                results[name].append(point)
                 print(_summary(SWEEPS[name].label, point), flush=True)
-    except (KeyboardInterrupt, SystemFailed) as ended:
-        print(f"{ended or 'stopped'}; earlier figures are saved")
-    measured = {name: points for name, points in found.items() if points}
+    except (KeyboardInterrupt, SystemFailed) as error:
+        print(f"{error or 'stopped'}; saving partial results")
+    measured = {name: points for name, points in results.items() if points}
     _save(saved, measured, arguments.into)
     return 0 if list(measured) == arguments.sweeps else 1
 
@@ -62,16 +62,16 @@ def _arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="python -m kvorum.bench.scale", description=__doc__)
     parser.add_argument("--quick", action="store_true", help="two short points for each sweep")
     parser.add_argument("--sweeps", type=_sweeps, default=list(SWEEPS), help=",".join(SWEEPS))
-    parser.add_argument("--seconds", type=float, help="for each load")
-    parser.add_argument("--hours", type=float, help="for the sweep uptime")
-    parser.add_argument("--into", type=Path, default=INTO, help="a directory")
+    parser.add_argument("--seconds", type=float, help="duration of each load")
+    parser.add_argument("--hours", type=float, help="duration of the uptime sweep")
+    parser.add_argument("--into", type=Path, default=OUTPUT_DIRECTORY, help="output directory")
     return parser.parse_args()
 
 
 def _sweeps(text: str) -> list[str]:
     names = text.split(",")
     if unknown := set(names) - set(SWEEPS):
-        raise argparse.ArgumentTypeError(f"no such sweep: {', '.join(sorted(unknown))}")
+        raise argparse.ArgumentTypeError(f"unknown sweep: {', '.join(sorted(unknown))}")
     return names
 
 
@@ -80,35 +80,35 @@ def _summary(label: str, point: Point) -> str:
     return f"{point.x:,.10g} {label}: {figures}, {point.memory_mb:,.0f} MB of memory"
 
 
-def _read_saved(into: Path) -> PersistentState:
-    """The figures of earlier runs; a damaged file is refused before anything is measured."""
-    figures = into / FIGURES
+def _read_saved(into: Path) -> SavedSweeps:
+    """Load earlier results. Exits on a damaged file, before any time is spent measuring."""
+    figures = into / RESULTS_FILE
     if not figures.exists():
         return {}
     try:
-        saved: PersistentState = json.loads(figures.read_text())
+        saved: SavedSweeps = json.loads(figures.read_text())
         _page(saved)
     except (ValueError, TypeError, KeyError, AttributeError):
-        sys.exit(f"{figures} was not saved by bench.scale: move it away, or use another --into")
+        sys.exit(f"{figures} is not a valid results file; remove it or change --into")
     return saved
 
 
-def _save(saved: PersistentState, found: Mapping[str, Sequence[Point]], into: Path) -> None:
-    """Save these sweeps with their notes; other sweeps keep their earlier figures."""
+def _save(saved: SavedSweeps, results: Mapping[str, Sequence[Point]], into: Path) -> None:
+    """Save these sweeps, and keep the earlier results of the others."""
     into.mkdir(parents=True, exist_ok=True)
     command = " ".join(["python -m kvorum.bench.scale", *sys.argv[1:]])
-    notes = [*facts(), f"kvorum {commit_of(HERE)}", command]
-    for name, points in found.items():
+    notes = [*describe_machine(), f"kvorum {git_commit(CHECKOUT)}", command]
+    for name, points in results.items():
         draw(SWEEPS[name], points, "\n".join(notes), into / f"scale-{name}")
         saved[name] = {"notes": notes, "points": [point._asdict() for point in points]}
-    (into / FIGURES).write_text(json.dumps(saved, indent=1) + "\n")
+    (into / RESULTS_FILE).write_text(json.dumps(saved, indent=1) + "\n")
     (into / "scale.md").write_text(_page(saved))
     print(f"saved in {into}")
 
 
-def _page(saved: PersistentState) -> str:
+def _page(saved: SavedSweeps) -> str:
     page = ["# How Kvorum scales"]
-    for name in [known for known in SWEEPS if known in saved]:
+    for name in [sweep for sweep in SWEEPS if sweep in saved]:
         label = SWEEPS[name].label
         notes = "\n".join(f"- {note}" for note in saved[name]["notes"])
         points = [Point(**point) for point in saved[name]["points"]]
@@ -118,7 +118,7 @@ def _page(saved: PersistentState) -> str:
 
 def _table(label: str, points: Sequence[Point]) -> str:
     columns = [f"{op}s/s" for op in OPS] + [f"{op} p99 ms" for op in OPS]
-    rows = [[label, *columns, "memory of a node, MB", "disk of all nodes, MB"]]
+    rows = [[label, *columns, "memory per node, MB", "total disk, MB"]]
     for point in points:
         x = f"{point.x:,.4g}" if point.x < 1 else f"{point.x:,.10g}"
         throughputs = [f"{getattr(point, op)['per_s']:,.0f}" for op in OPS]

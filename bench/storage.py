@@ -1,11 +1,10 @@
-"""Measures log writes, flushes and snapshots on this disk.
+"""Benchmarks log writes, flushes and snapshots on the local disk.
 
     python -m kvorum.bench.storage [--quick] [--directory D]
 
-Each log write is durable, and the log is truncated like a node's. The flush writes random keys into
-a state with ten times as many keys. The snapshot, history and all, is read, staged in another state
-and installed there. Disks differ, also from hour to hour: compare with the first line, a plain
-fdatasync.
+Log writes are durable, and the log is truncated as on a node. The flush writes random keys into a
+state with ten times as many. A snapshot, including history, is then read, staged in another state
+and installed. Disk speed varies, so compare the results with the plain fdatasync in the first line.
 """
 
 import argparse
@@ -32,33 +31,33 @@ LOG_ENTRIES_KEPT = 10_000
 
 
 def main() -> None:
-    """Measure and print one table."""
+    """Run the benchmark and print one table."""
     parser = argparse.ArgumentParser(prog="python -m kvorum.bench.storage", description=__doc__)
-    parser.add_argument("--quick", action="store_true", help="only check that it runs")
-    parser.add_argument("--directory", help="on the disk to measure; the default may be in memory")
+    parser.add_argument("--quick", action="store_true", help="run a short smoke test")
+    parser.add_argument("--directory", help="where to write; the default may be a tmpfs")
     arguments = parser.parse_args()
     writes, keys = (5, 1_000) if arguments.quick else (500, 1_000_000)
 
     with TemporaryDirectory(dir=arguments.directory) as directory:
         _print_times("fdatasync of 4 KiB", _syncs(Path(directory) / "file", writes))
         for batch in BATCHES:
-            spent = _log_writes(Path(directory) / f"log-{batch}", batch, writes)
-            _print_times(f"log write of {batch:,}", spent)
+            elapsed = _log_writes(Path(directory) / f"log-{batch}", batch, writes)
+            _print_times(f"log write of {batch:,}", elapsed)
         _state(Path(directory) / "state", keys)
         _open(Path(directory) / "state")
         _snapshot(Path(directory))
 
 
 def _syncs(file: Path, writes: int) -> list[float]:
-    """The times of the smallest durable writes."""
-    spent = []
+    """Time plain 4 KiB writes with fdatasync."""
+    elapsed = []
     with file.open("wb", buffering=0) as stream:
         for _ in range(writes):
             started = perf_counter()
             stream.write(bytes(4096))
             os.fdatasync(stream.fileno())
-            spent.append(perf_counter() - started)
-    return spent
+            elapsed.append(perf_counter() - started)
+    return elapsed
 
 
 def _log_writes(directory: Path, batch: int, writes: int) -> list[float]:
@@ -66,30 +65,30 @@ def _log_writes(directory: Path, batch: int, writes: int) -> list[float]:
     log = LogStore(node.log)
     random = Random(1)
     entries = [Entry(1, COMMAND, random.randbytes(VALUE_BYTES)) for _ in range(batch)]
-    spent = []
+    elapsed = []
     for first in range(1, 1 + batch * writes, batch):
-        cut = first - 1 - LOG_ENTRIES_KEPT
-        base = Snapshot(cut, 1, MEMBERS) if cut > 0 else None
+        truncate_to = first - 1 - LOG_ENTRIES_KEPT
+        base = Snapshot(truncate_to, 1, MEMBERS) if truncate_to > 0 else None
         started = perf_counter()
         log.write(0, HardState(1, 1, first - 1), base, first, entries)
-        spent.append(perf_counter() - started)
+        elapsed.append(perf_counter() - started)
     node.close()
-    return spent
+    return elapsed
 
 
 def _state(directory: Path, keys: int) -> None:
-    """Fill a state, then flush a tenth as many random keys over it."""
+    """Fill a state, then overwrite a random tenth of its keys and flush again."""
     node = open_node(directory, Identity("bench", 1))
     state = StateStore(node.state)
     random = Random(2)
     released = 0.0
-    for round_, some in enumerate((keys, keys // 10), 1):
-        for number in range(some) if round_ == 1 else random.sample(range(keys), some):
+    for round_, count in enumerate((keys, keys // 10), 1):
+        for number in range(count) if round_ == 1 else random.sample(range(keys), count):
             state.keyspaces[0].put(round_, b"key/%09d" % number, random.randbytes(VALUE_BYTES))
         state.freeze(b"meta", Snapshot(round_, 1, MEMBERS), round_, {0: 0})
-        spent = _seconds(state.flush)
+        elapsed = _seconds(state.flush)
         released = _seconds(state.release)
-        _print(f"flush of {some:,} keys", f"{spent:.2f} s")
+        _print(f"flush of {count:,} keys", f"{elapsed:.2f} s")
     _print("release of the memtable", f"{released * 1e3:.1f} ms")
     state.close()
     node.close()
@@ -122,7 +121,7 @@ def _snapshot(directory: Path) -> None:
         reading += read - started
         staging += perf_counter() - read
         offset += len(data)
-    rows = sending.keyspaces[0].rows.between(ORDER, RECORD_END)  # all there are
+    rows = sending.keyspaces[0].rows.between(ORDER, RECORD_END)  # every row
     raw = sum(len(key) + len(value) for key, value in rows) / 1e6
     _print(f"read a snapshot of {raw:,.0f} MB", f"{raw / reading:,.0f} MB/s")
     _print("stage it", f"{raw / staging:,.0f} MB/s")
@@ -143,13 +142,13 @@ def _seconds(action: Callable[[], object]) -> float:
     return perf_counter() - started
 
 
-def _print_times(what: str, spent: list[float]) -> None:
-    p50, p99 = median(spent) * 1e6, quantiles(spent, n=100)[-1] * 1e6
-    _print(what, f"p50 {p50:,.0f} µs, p99 {p99:,.0f} µs")
+def _print_times(label: str, elapsed: list[float]) -> None:
+    p50, p99 = median(elapsed) * 1e6, quantiles(elapsed, n=100)[-1] * 1e6
+    _print(label, f"p50 {p50:,.0f} µs, p99 {p99:,.0f} µs")
 
 
-def _print(what: str, result: str) -> None:
-    print(f"{what:>34}  {result}", flush=True)
+def _print(label: str, result: str) -> None:
+    print(f"{label:>34}  {result}", flush=True)
 
 
 if __name__ == "__main__":

@@ -1,1 +1,1 @@
-"""The series and figures of docs/benchmarks."""
+"""Data series and plots for docs/benchmarks."""

@@ -1,4 +1,4 @@
-"""Draws throughput, latency and memory of a sweep."""
+"""Plots the throughput, latency and memory of a sweep."""
 
 from collections.abc import Sequence
 from pathlib import Path
@@ -9,7 +9,7 @@ from matplotlib.figure import Figure
 from .sweeps import OPS, Point, Sweep
 
 PANELS: tuple[tuple[str, str], ...] = (
-    ("operations a second", "per_s"),
+    ("operations per second", "per_s"),
     ("p99 in ms", "p99_ms"),
 )
 INCHES = (7.0, 8.0)
@@ -28,7 +28,7 @@ def draw(sweep: Sweep, points: Sequence[Point], notes: str, file: Path) -> None:
         axes.set_ylabel(label)
         axes.legend()
     memory.plot(xs, [point.memory_mb for point in points], marker="o", color="tab:green")
-    memory.set_ylabel("memory of a node in MB")
+    memory.set_ylabel("memory per node in MB")
     memory.set_xlabel(sweep.label)
     for axes in (throughput, latency, memory):
         axes.set_ylim(bottom=0)

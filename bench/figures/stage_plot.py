@@ -1,4 +1,4 @@
-"""Draws the stages of a put, with one panel for each load."""
+"""Plots the stages of a put, with one panel per load."""
 
 from collections.abc import Sequence
 from itertools import accumulate
@@ -27,7 +27,7 @@ def draw(profiles: Sequence[Profile], notes: str, file: Path) -> None:
 
 
 def _panel(axes: Axes, profile: Profile) -> None:
-    """Stages from top to bottom; each starts where the previous one ends."""
+    """Draw the stages as a waterfall chart."""
     names = [stage.name for stage in profile.stages]
     widths = [stage.us for stage in profile.stages]
     starts = [0.0, *accumulate(widths[:-1])]
@@ -35,7 +35,7 @@ def _panel(axes: Axes, profile: Profile) -> None:
     bars = axes.barh(names, widths, left=starts, color=colours)
     axes.bar_label(bars, [f"{us:,.0f} µs, {us / profile.mean_us:.0%}" for us in widths], padding=3)
     axes.invert_yaxis()
-    axes.set_xlim(0, profile.mean_us * 1.25)  # room for the last label
+    axes.set_xlim(0, profile.mean_us * 1.25)  # space for the last label
     axes.grid(visible=True, axis="x", alpha=0.3)
     axes.set_title(f"clients: {profile.clients:,}; {profile.per_s:,.0f} puts/s", fontsize=9)
-    axes.set_xlabel("µs, one stage after the other")
+    axes.set_xlabel("µs since the start of the put")

@@ -1,41 +1,41 @@
-"""Computes the stages of a put from the counters of the nodes; they add up to its mean time."""
+"""Splits the mean latency of a put into stages, using the nodes' counters."""
 
 from collections.abc import Mapping
 from typing import NamedTuple
 
 STAGES = {
-    "clerk": "CPU time of the clients' process",
-    "decode": "the leader decodes its frame and the others of the same turn",
-    "previous batch": "it waits for the batch before, and for the clients of that batch",
-    "propose": "from the KVServer to Raft, and back with the commit",
+    "clerk": "client CPU time",
+    "decode": "the leader decodes the frames received in the same turn",
+    "previous batch": "waiting for the previous batch and for its clients' next requests",
+    "propose": "passing the batch to Raft and the commit back to the KVServer",
     "log write": "the leader's own log write",
-    "replicate": "the time that a majority takes longer than that",
-    "apply": "the batch is applied",
-    "reply": "until the last reply of the batch is sent",
-    "network and waiting": "the rest: sockets, waiting for a core, other calls of the clerk",
+    "replicate": "additional time until a quorum has the entry",
+    "apply": "applying the batch",
+    "reply": "sending the batch's responses",
+    "network and waiting": "the remainder: sockets, waiting for a CPU, the clerk's other calls",
 }
-"""The stages in their order, with an explanation."""
+"""The stages in order, each with a description."""
 
 Counts = Mapping[str, int]
 """The increase of a node's counters during the load."""
 
 
 class Stage(NamedTuple):
-    """One of STAGES, and its part of a put."""
+    """One of `STAGES`, and its mean duration per put in microseconds."""
 
     name: str
     us: float
 
 
-class NodeShare(NamedTuple):
-    """What a node did for each put; the time of a turn includes waiting for a core."""
+class NodeCost(NamedTuple):
+    """One node's cost per put. Actor times include waiting for a CPU."""
 
     name: str
     kvserver_us: float
     raft_us: float
     puts_per_write: float
-    write_ms: float  # as Raft waits for it
-    sync_ms: float  # the disk's part of it
+    write_ms: float  # as seen by Raft
+    sync_ms: float  # the part spent in the disk
 
 
 class Profile(NamedTuple):
@@ -46,20 +46,20 @@ class Profile(NamedTuple):
     mean_us: float
     stages: list[Stage]
     leader: str
-    nodes: list[NodeShare]
+    nodes: list[NodeCost]
 
 
-def stages_of(leader: Counts, clerk_us: float, mean_us: float) -> list[Stage]:
-    """The stages by the counters of the leader; the last one is the rest of the mean.
+def compute_stages(leader: Counts, clerk_us: float, mean_us: float) -> list[Stage]:
+    """Compute the stages from the leader's counters. The last stage is the remainder.
 
-    The KVServer counts a batch once for each of its frames, Raft counts it once. So Raft's share of
-    a put's batch is taken from the mean batch.
+    The KVServer counts a batch once per frame in it, while Raft counts it once. Raft's fraction of
+    a put's batch is therefore estimated from the mean batch.
     """
     batch_us = _us(leader, "frames_batch_ns", "frames_batched")
     mean_batch_us = _us(leader, "batches_ns", "batches")
     commit = batch_us * min(1.0, _ratio(_us(leader, "commits_ns", "commits"), mean_batch_us))
     write = batch_us * min(1.0, _ratio(_us(leader, "writes_ns", "writes"), mean_batch_us))
-    found = {
+    durations = {
         "clerk": clerk_us,
         "decode": _us(leader, "frames_decode_ns", "frames"),
         "previous batch": _us(leader, "frames_gather_ns", "frames"),
@@ -69,13 +69,13 @@ def stages_of(leader: Counts, clerk_us: float, mean_us: float) -> list[Stage]:
         "apply": _us(leader, "frames_apply_ns", "frames_batched"),
         "reply": _us(leader, "frames_reply_ns", "frames_batched"),
     }
-    found["network and waiting"] = mean_us - sum(found.values())
-    return [Stage(name, found[name]) for name in STAGES]
+    durations["network and waiting"] = mean_us - sum(durations.values())
+    return [Stage(name, durations[name]) for name in STAGES]
 
 
-def share_of(name: str, counts: Counts, puts: int) -> NodeShare:
-    """The work of a node for each put, by its counters."""
-    return NodeShare(
+def node_cost(name: str, counts: Counts, puts: int) -> NodeCost:
+    """Compute a node's cost per put from its counters."""
+    return NodeCost(
         name,
         kvserver_us=_ratio(counts["kvserver_busy_ns"], puts) / 1e3,
         raft_us=_ratio(counts["raft_busy_ns"], puts) / 1e3,

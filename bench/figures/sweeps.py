@@ -3,13 +3,13 @@
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
-from ..peers.ours import Kvorum
-from ..peers.systems import Load, System
-from ..tally import LoadResult
-from ..trials import fill_of
+from ..measurements import LoadResult
+from ..systems.base import Load, System
+from ..systems.kvorum import Kvorum
+from ..workloads import fill_load
 
 CLIENTS, CONNS, VALUE_BYTES, KEYS, NODES = 256, 100, 256, 100_000, 3
-"""The parameters while another one is varied."""
+"""The default values, used while another parameter varies."""
 
 OPS = ("put", "get")
 PAYLOAD_BYTES_MAX = 200_000_000  # large values get fewer keys, so that the disk does not fill up
@@ -59,15 +59,15 @@ QUICK = Range(
 
 
 def by_keys(ranges: Range) -> Iterator[Point]:
-    """The number of keys in the cluster."""
+    """Vary the number of keys."""
     with Kvorum(NODES) as system:
         for keys in ranges.keys:
-            system.run(fill_of(keys))
+            system.run(fill_load(keys))
             yield _point(keys, system, _load(ranges, keys=keys))
 
 
 def by_value_bytes(ranges: Range) -> Iterator[Point]:
-    """The size of values."""
+    """Vary the value size."""
     with Kvorum(NODES) as system:
         for value_bytes in ranges.values:
             keys = max(1, min(KEYS, PAYLOAD_BYTES_MAX // value_bytes))
@@ -76,14 +76,14 @@ def by_value_bytes(ranges: Range) -> Iterator[Point]:
 
 
 def by_nodes(ranges: Range) -> Iterator[Point]:
-    """The number of nodes."""
+    """Vary the number of nodes."""
     for nodes in ranges.nodes:
         with Kvorum(nodes) as system:
             yield _point(nodes, system, _load(ranges))
 
 
 def by_clients(ranges: Range) -> Iterator[Point]:
-    """The number of clients."""
+    """Vary the number of clients."""
     with Kvorum(NODES) as system:
         for clients in ranges.clients:
             load = _load(ranges, clients=clients, conns=min(clients, CONNS))
@@ -91,7 +91,7 @@ def by_clients(ranges: Range) -> Iterator[Point]:
 
 
 def by_conns(ranges: Range) -> Iterator[Point]:
-    """The number of connections, for the same number of clients."""
+    """Vary the number of connections, with a fixed number of clients."""
     clients = max(CLIENTS, *ranges.conns)
     with Kvorum(NODES) as system:
         for conns in ranges.conns:
@@ -99,7 +99,7 @@ def by_conns(ranges: Range) -> Iterator[Point]:
 
 
 def by_hours(ranges: Range) -> Iterator[Point]:
-    """The time that the cluster has been under load."""
+    """Keep one cluster under load and measure it every minute."""
     count = max(1, round(ranges.hours * 3600 / MINUTE_S))
     seconds = ranges.hours * 3600 / count / len(OPS)
     with Kvorum(NODES) as system:
@@ -109,7 +109,7 @@ def by_hours(ranges: Range) -> Iterator[Point]:
 
 
 class Sweep(NamedTuple):
-    """One varied parameter."""
+    """A function that measures the points of a plot, and the plot's x axis."""
 
     points: Callable[[Range], Iterator[Point]]
     label: str
@@ -118,7 +118,7 @@ class Sweep(NamedTuple):
 
 SWEEPS: Mapping[str, Sweep] = {
     "keys": Sweep(by_keys, "keys", is_logarithmic=True),
-    "values": Sweep(by_value_bytes, "bytes of a value", is_logarithmic=True),
+    "values": Sweep(by_value_bytes, "value size in bytes", is_logarithmic=True),
     "nodes": Sweep(by_nodes, "nodes", is_logarithmic=False),
     "clients": Sweep(by_clients, "clients", is_logarithmic=True),
     "conns": Sweep(by_conns, "connections", is_logarithmic=True),

@@ -1,4 +1,4 @@
-"""Fixtures for the benchmarks' tests: a small cluster, and a way to run a script."""
+"""Fixtures for the benchmark tests."""
 
 import os
 import subprocess
@@ -13,18 +13,18 @@ TIMEOUT_S = 120.0  # ten seconds are enough on an idle machine
 
 @pytest.fixture(scope="package")
 def cluster():
-    """One node is enough for these tests."""
-    with Cluster(nodes=1) as made:
-        yield made
+    """A single-node cluster."""
+    with Cluster(nodes=1) as cluster:
+        yield cluster
 
 
 @pytest.fixture
 def run():
     """Run `python -m ...`: returns its exit code, standard output and standard error."""
 
-    def run(*words: str, **environment: str):
-        command = [sys.executable, "-m", *words]
-        done = subprocess.run(
+    def run(*options: str, **environment: str):
+        command = [sys.executable, "-m", *options]
+        process = subprocess.run(
             command,
             env=os.environ | environment,
             capture_output=True,
@@ -32,6 +32,6 @@ def run():
             timeout=TIMEOUT_S,
             check=False,
         )
-        return done.returncode, done.stdout, done.stderr
+        return process.returncode, process.stdout, process.stderr
 
     return run

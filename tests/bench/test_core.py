@@ -1,8 +1,7 @@
-"""`python -m kvorum.bench.core` runs; its figures depend on the machine."""
+"""Smoke test for `bench.core`."""
 
 
 def test_core_prints_both_tables(run):
-    """One for a cluster in this process, one for the codec."""
     code, output, errors = run("kvorum.bench.core", "--quick")
 
     assert (code, errors) == (0, "")

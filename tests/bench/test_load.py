@@ -1,4 +1,4 @@
-"""`python -m kvorum.bench.load`: its operations, its result, and how it ends."""
+"""The load generator, `bench.load`."""
 
 import json
 import os
@@ -10,8 +10,8 @@ import sys
 import pytest
 
 from kvorum import Clerk
-from kvorum.bench.peers.ours import Kvorum
-from kvorum.bench.peers.systems import Load
+from kvorum.bench.systems.base import Load
+from kvorum.bench.systems.kvorum import Kvorum
 
 FIGURES = {
     *("op", "conns", "clients", "ops", "failed"),
@@ -23,9 +23,9 @@ FIGURES = {
 def load(cluster, run):
     """Run a load on the cluster, and return its result."""
 
-    def load(*words: str):
-        options = ("--json", "--endpoints", ",".join(cluster.endpoints))
-        code, output, errors = run("kvorum.bench.load", *options, *words)
+    def load(*options: str):
+        common = ("--json", "--endpoints", ",".join(cluster.endpoints))
+        code, output, errors = run("kvorum.bench.load", *common, *options)
         assert (code, errors) == (0, "")
         return json.loads(output)
 
@@ -34,7 +34,6 @@ def load(cluster, run):
 
 @pytest.mark.parametrize("op", ["put", "get", "append", "mixed"])
 def test_every_operation_is_counted(load, op):
-    """With its latency."""
     result = load("--op", op, "--clients", "8", "--conns", "2", "--total", "400", "--keys", "50")
 
     assert result.keys() >= FIGURES
@@ -44,34 +43,30 @@ def test_every_operation_is_counted(load, op):
 
 
 def test_keep_alives_are_counted(load):
-    """Each connection has a lease."""
     result = load("--op", "keepalive", "--clients", "8", "--conns", "2", "--total", "100")
 
     assert (result["ops"], result["failed"]) == (100, 0)
 
 
-def test_each_event_of_each_watcher_is_counted(load):
-    """Also those of puts by another process."""
-    words = ("--op", "watch", "--clients", "6", "--conns", "2", "--processes", "2")
-    result = load(*words, "--seconds", "0.3")
+def test_every_event_is_counted_for_every_watcher(load):
+    options = ("--op", "watch", "--clients", "6", "--conns", "2", "--processes", "2")
+    result = load(*options, "--seconds", "0.3")
 
     assert result["ops"] >= 6
     assert 0 < result["p50_ms"] <= result["max_ms"] < 60_000
 
 
-def test_all_keys_are_put_before_one_is_repeated(cluster, load):
-    """Also when several processes share them."""
+def test_every_key_is_written_before_any_repeats(cluster, load):
     load(
         "--total", "90", "--keys", "90", "--value-bytes", "7", "--clients", "6", "--processes", "3"
     )
 
     with Clerk(cluster.endpoints, timeout=30) as clerk:
-        found = {clerk.get(f"key/{number:09}") for number in range(90)}
-    assert found == {b"vvvvvvv"}
+        values = {clerk.get(f"key/{number:09}") for number in range(90)}
+    assert values == {b"vvvvvvv"}
 
 
-def test_a_run_may_have_a_duration(load):
-    """No operation starts after it."""
+def test_seconds_limits_the_run(load):
     result = load("--seconds", "0.5", "--clients", "4", "--read-level", "stale", "--op", "get")
 
     assert result["ops"] > 0
@@ -79,7 +74,6 @@ def test_a_run_may_have_a_duration(load):
 
 
 def test_an_interrupted_run_prints_its_result(cluster):
-    """Ctrl-C ends a long run early."""
     command = [sys.executable, "-m", "kvorum.bench.load", "--json", "--announce"]
     command += ["--seconds", "600", "--endpoints", ",".join(cluster.endpoints)]
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
@@ -93,21 +87,19 @@ def test_an_interrupted_run_prints_its_result(cluster):
 
 
 @pytest.mark.parametrize("processes", ["1", "2"])
-def test_a_cluster_that_does_not_answer_is_an_error(run, processes):
-    """One sentence, with one process or several."""
+def test_an_unreachable_cluster_is_reported_without_a_traceback(run, processes):
     with socket.socket() as closed:
         closed.bind(("127.0.0.1", 0))  # without listening
         endpoint = f"127.0.0.1:{closed.getsockname()[1]}"
-        words = ("--endpoints", endpoint, "--timeout", "0.3", "--processes", processes)
-        code, output, errors = run("kvorum.bench.load", *words)
+        options = ("--endpoints", endpoint, "--timeout", "0.3", "--processes", processes)
+        code, output, errors = run("kvorum.bench.load", *options)
 
     assert (code, output) == (1, "")
     assert f"kvorum.bench.load: {endpoint}: " in errors
     assert "Traceback" not in errors
 
 
-def test_without_endpoints_it_starts_a_cluster(run):
-    """One command is enough for a figure."""
+def test_a_cluster_is_started_when_no_endpoints_are_given(run):
     code, output, _ = run("kvorum.bench.load", "--total", "100", "--clients", "4")
 
     assert code == 0
@@ -115,8 +107,7 @@ def test_without_endpoints_it_starts_a_cluster(run):
 
 
 @pytest.mark.parametrize(("clients", "cores", "processes"), [(1, 2, 1), (64, 2, 2), (64, 1, 1)])
-def test_many_clients_use_one_process_for_each_core(monkeypatch, clients, cores, processes):
-    """A Python process runs on one core at a time; a lone client needs only one."""
+def test_load_processes_scale_with_clients_and_cores(monkeypatch, clients, cores, processes):
     monkeypatch.setattr(os, "cpu_count", lambda: cores)
     kvorum = Kvorum()
     command = kvorum.load_command(Load("put", clients, clients, 256, 1000, seconds=1.0))

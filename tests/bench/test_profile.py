@@ -1,10 +1,10 @@
-"""`python -m kvorum.bench.profile`: the stages of a put."""
+"""The latency breakdown of `bench.profile`."""
 
 import socket
 
 import pytest
 
-from kvorum.bench.figures.stages import STAGES, share_of, stages_of
+from kvorum.bench.figures.stages import STAGES, compute_stages, node_cost
 from kvorum.bench.profile import read_counters
 
 COUNTERS = {
@@ -31,9 +31,8 @@ COUNTERS = {
 }
 
 
-def test_the_stages_add_up_to_what_clients_see():
-    """A put's batch takes longer than the mean batch; Raft's share of both is the same."""
-    stages = stages_of(COUNTERS, clerk_us=50.0, mean_us=3_000.0)
+def test_stages_add_up_to_the_client_latency():
+    stages = compute_stages(COUNTERS, clerk_us=50.0, mean_us=3_000.0)
 
     assert {stage.name: round(stage.us) for stage in stages} == {
         "clerk": 50,
@@ -50,27 +49,26 @@ def test_the_stages_add_up_to_what_clients_see():
 
 
 def test_replication_counts_only_beyond_the_leaders_own_write():
-    """A put waits for the slower of the two."""
     quick = COUNTERS | {"commits_ns": 10 * 450_000}
-    found = {stage.name: stage.us for stage in stages_of(quick, clerk_us=0.0, mean_us=3_000.0)}
+    values = {
+        stage.name: stage.us for stage in compute_stages(quick, clerk_us=0.0, mean_us=3_000.0)
+    }
 
-    assert (found["log write"], found["replicate"]) == (1_000, 0)
+    assert (values["log write"], values["replicate"]) == (1_000, 0)
 
 
-def test_a_node_without_work_has_no_times():
-    """A node that has just started, for example."""
+def test_an_idle_node_has_zero_costs():
     nothing = dict.fromkeys(COUNTERS, 0)
 
-    assert share_of("node1", nothing, 5) == ("node1", 0, 0, 0, 0, 0)
-    assert [us for _, us in stages_of(nothing, 1.0, 3.0)] == [1, *[0] * 7, 2]
+    assert node_cost("node1", nothing, 5) == ("node1", 0, 0, 0, 0, 0)
+    assert [us for _, us in compute_stages(nothing, 1.0, 3.0)] == [1, *[0] * 7, 2]
 
 
-def test_profile_draws(cluster, run, tmp_path):
-    """A chart for each load in the terminal, and as SVG."""
+def test_profile_prints_charts_and_saves_an_svg(cluster, run, tmp_path):
     file = tmp_path / "put.svg"
-    words = ("--clients", "1,8", "--seconds", "0.4", "--keys", "50", "--svg", str(file))
+    options = ("--clients", "1,8", "--seconds", "0.4", "--keys", "50", "--svg", str(file))
     code, output, errors = run(
-        "kvorum.bench.profile", *words, "--endpoints", ",".join(cluster.endpoints)
+        "kvorum.bench.profile", *options, "--endpoints", ",".join(cluster.endpoints)
     )
 
     assert (code, errors) == (0, "")
@@ -81,7 +79,7 @@ def test_profile_draws(cluster, run, tmp_path):
 
 
 def test_nodes_count_the_stages_of_each_put(cluster):
-    """Each put of a lone client is a batch, a write and a commit of its own."""
+    """With a single client, each put is its own batch, log write and commit."""
     before = read_counters(cluster.endpoints[0], 5.0)
     with cluster.clerk(30.0) as clerk:
         for number in range(20):
@@ -89,14 +87,13 @@ def test_nodes_count_the_stages_of_each_put(cluster):
     after = read_counters(cluster.endpoints[0], 5.0)
 
     assert before and after
-    grown = {name: after[name] - before.get(name, 0) for name in after}
-    assert grown["operations"] == 20
-    assert grown["batches"] >= 20 and grown["writes"] >= 20 and grown["commits"] >= 20
-    assert grown["syncs_ns"] > 0 and grown["writes_ns"] > 0
-    assert grown["batches_ns"] > 0
+    deltas = {name: after[name] - before.get(name, 0) for name in after}
+    assert deltas["operations"] == 20
+    assert deltas["batches"] >= 20 and deltas["writes"] >= 20 and deltas["commits"] >= 20
+    assert deltas["syncs_ns"] > 0 and deltas["writes_ns"] > 0
+    assert deltas["batches_ns"] > 0
 
 
-def test_a_silent_port_has_no_counters():
-    """The question is given up in time."""
+def test_reading_counters_from_a_silent_port_times_out():
     with socket.create_server(("127.0.0.1", 0)) as silent:
         assert read_counters("{}:{}".format(*silent.getsockname()), 0.2) is None

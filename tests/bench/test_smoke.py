@@ -1,58 +1,54 @@
-"""Every benchmark runs in a small size; its figures depend on the machine."""
+"""Runs each benchmark at a tiny size."""
 
 import json
 
 import pytest
 
-from kvorum.bench.peers.etcd import Etcd
+from kvorum.bench.systems.etcd import Etcd
 
 
 @pytest.mark.parametrize(
     ("rows", "titles"),
     [
-        ("put-16,gap", ("| put-16", "| no write after SIGKILL of the leader")),
-        ("keys", ("| memory of a node", "| disk of all nodes", "| back after SIGKILL of all")),
+        ("put-16,gap", ("| put-16", "| downtime after leader kill")),
+        ("keys", ("| memory per node", "| total disk", "| downtime after killing all nodes")),
     ],
 )
-def test_versus_runs_without_peers(run, rows, titles):
-    """For each store that is not installed there is a hint."""
+def test_versus_runs_without_other_systems_installed(run, rows, titles):
     sizes = ("--seconds", "0.3", "--keys", "200", "--many-keys", "500", "--watch-s", "0.5")
     code, output, errors = run("kvorum.bench.versus", "--quick", "--rows", rows, *sizes, PATH="")
 
     assert (code, errors) == (0, "")
-    assert "etcd is left out: apt-get install etcd-server" in output
-    assert "redis is left out: apt-get install redis-server" in output
+    assert "etcd is not installed; run: apt-get install etcd-server" in output
+    assert "redis is not installed; run: apt-get install redis-server" in output
     assert all(title in output for title in titles)
-    assert "No goal can be judged without etcd." in output
+    assert "Goals cannot be checked without etcd results." in output
 
 
 @pytest.mark.skipif(bool(Etcd.install_hint()), reason=Etcd.install_hint())
-def test_versus_runs_etcd_too(run):
-    """With the same load in Go for etcd and for Kvorum's gateway, and a verdict."""
-    words = ("--quick", "--rows", "put-64", "--seconds", "0.3", "--keys", "200", "--only", "etcd")
-    code, output, errors = run("kvorum.bench.versus", *words, "--only", "gateway")
+def test_versus_runs_etcd_and_the_gateway(run):
+    options = ("--quick", "--rows", "put-64", "--seconds", "0.3", "--keys", "200", "--only", "etcd")
+    code, output, errors = run("kvorum.bench.versus", *options, "--only", "gateway")
 
     assert (code, errors) == (0, "")
-    assert "| puts/s, 64 clients of etcd" in output
+    assert "| puts/s, 64 clients, etcd API" in output
 
 
 def test_versus_refuses_an_unknown_row(run):
-    """Before anything starts."""
     code, _, errors = run("kvorum.bench.versus", "--rows", "put-2")
 
     assert code == 2
-    assert "no such row: put-2" in errors
+    assert "unknown row: put-2" in errors
 
 
 @pytest.mark.parametrize(("sweep", "xs"), [("clients", [1, 64]), ("uptime", [0.0001])])
-def test_scale_draws(run, tmp_path, sweep, xs):
-    """Figures, a page with all of them, and other sweeps stay as they were."""
+def test_scale_plots_a_sweep_and_keeps_other_results(run, tmp_path, sweep, xs):
     load = {"per_s": 1.0, "p99_ms": 2.0}
     point = {"x": 3, "put": load, "get": load, "memory_mb": 4, "disk_mb": 5}
     before = {"notes": ["an earlier day"], "points": [point]}
     (tmp_path / "scale.json").write_text(json.dumps({"nodes": before}))
-    words = ("--quick", "--sweeps", sweep, "--seconds", "0.3", "--hours", "0.0001")
-    code, output, errors = run("kvorum.bench.scale", *words, "--into", str(tmp_path))
+    options = ("--quick", "--sweeps", sweep, "--seconds", "0.3", "--hours", "0.0001")
+    code, output, errors = run("kvorum.bench.scale", *options, "--into", str(tmp_path))
 
     assert (code, errors) == (0, "")
     assert f"saved in {tmp_path}" in output
@@ -67,25 +63,22 @@ def test_scale_draws(run, tmp_path, sweep, xs):
 
 
 def test_scale_refuses_a_damaged_file_before_it_measures(run, tmp_path):
-    """The refusal would otherwise come after hours."""
     (tmp_path / "scale.json").write_text('{"nodes": ["of another form"]}')
     code, output, errors = run("kvorum.bench.scale", "--quick", "--into", str(tmp_path))
 
     assert (code, output) == (1, "")
-    assert "was not saved by bench.scale" in errors
+    assert "is not a valid results file" in errors
 
 
-def test_failover_runs(run):
-    """One kill loses no acknowledged write."""
+def test_failover_loses_no_acknowledged_write(run):
     code, output, errors = run("kvorum.bench.failover", "--kills", "1", "--clerks", "2")
 
     assert (code, errors) == (0, "")
-    assert "0 lost or doubled" in output
+    assert "; 0 violations" in output
 
 
 def test_restart_runs(run):
-    """The node answers again."""
     code, output, errors = run("kvorum.bench.restart", "--keys", "1000", "--times", "1")
 
     assert (code, errors) == (0, "")
-    assert "a linearizable one" in output
+    assert ", linearizable " in output

@@ -1,8 +1,7 @@
-"""`python -m kvorum.bench.storage` runs; its figures depend on the disk."""
+"""Smoke test for `bench.storage`."""
 
 
 def test_storage_prints_its_table(run, tmp_path):
-    """Log, flush, opening and snapshots."""
     code, output, errors = run("kvorum.bench.storage", "--quick", "--directory", str(tmp_path))
 
     assert (code, errors) == (0, "")

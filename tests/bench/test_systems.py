@@ -1,13 +1,16 @@
-"""bench/peers: how stores and their loads are started."""
+"""The commands that start a system and its load generator."""
 
 import json
+from pathlib import Path
 
-from kvorum.bench.peers.ours import Kvorum
-from kvorum.bench.peers.systems import Load
+import pytest
+
+from kvorum.bench.systems.base import Load
+from kvorum.bench.systems.kvorum import Kvorum
+from kvorum.config import load
 
 
-def test_another_tree_is_loaded_by_its_own_clerk(tmp_path):
-    """`bench.versus --tree` compares all of it, not only its nodes."""
+def test_another_checkout_uses_its_own_load_generator(tmp_path):
     bench = tmp_path / "bench"
     bench.mkdir(parents=True)
     for package in (bench.parent, bench):
@@ -19,3 +22,12 @@ def test_another_tree_is_loaded_by_its_own_clerk(tmp_path):
 
     tree.close()
     assert result["ops"] == 7
+
+
+@pytest.mark.parametrize("tuning", [True, False])
+def test_tuning_controls_cpu_affinity(tuning):
+    system = Kvorum(tuning=tuning)
+    command = system.command(system.nodes[0])
+    config = load(Path(command[command.index("--config") + 1]))
+    system.close()
+    assert config.host.cpu_affinity is tuning

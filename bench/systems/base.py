@@ -1,4 +1,4 @@
-"""A store of some nodes on this machine: started, loaded, measured and removed by a benchmark."""
+"""The base class for a benchmarked system, which runs as local processes."""
 
 import json
 import os
@@ -14,7 +14,7 @@ from typing import NamedTuple, Self, TypeVar
 
 from ...cluster.testing import free_base_port
 from ...config import NodeAddress, local_nodes
-from ..tally import LoadResult
+from ..measurements import LoadResult
 
 STOP_S = 10.0
 START_S = 30.0
@@ -23,33 +23,33 @@ POLL_S = 0.02
 TICK_S = 1 / os.sysconf("SC_CLK_TCK")
 
 END_WITH_PARENT = ["setpriv", "--pdeathsig", "KILL", "--"] if shutil.which("setpriv") else []
-"""Before a command: its process is killed when this one ends, for whatever reason."""
+"""A command prefix that kills the child when this process exits for any reason."""
 
 ENVIRONMENT = {name: os.environ[name] for name in os.environ if name != "PYTHONDONTWRITEBYTECODE"}
-"""Python may keep compiled modules, as it does for users."""
+"""The children's environment. Bytecode caching is enabled, as it is for users."""
 
 ALL_OPS = ("put", "get", "watch", "keepalive")
-"""What the loads of Kvorum and etcd have in common."""
+"""The operations that both Kvorum's and etcd's load generators support."""
 
 Command = list[str]
-Found = TypeVar("Found")
+T = TypeVar("T")
 
 
 class Load(NamedTuple):
-    """The operations that a store is asked for."""
+    """The parameters of one run of a load generator."""
 
     op: str
     clients: int
     conns: int
     value_bytes: int
     keys: int
-    total: int = 0  # or, if 0:
+    total: int = 0  # the number of operations, or 0 to run for `seconds`
     seconds: float = 0.0
     timeout_s: float = 30.0
     read_level: str = "linearizable"
 
     def arguments(self, endpoints: Iterable[str]) -> Command:
-        """The options that bench.load and etcdload have in common."""
+        """Return the command-line options, which `bench.load` and etcdload both accept."""
         length = ["--total", self.total] if self.total else ["--seconds", self.seconds]
         options = [
             *("--json", "--op", self.op, *length),
@@ -62,18 +62,18 @@ class Load(NamedTuple):
 
 
 class SystemFailed(SystemExit):
-    """A store or its load failed; if nobody catches it, the benchmark ends with its sentence."""
+    """A system or its load generator failed. If uncaught, exits with the message."""
 
 
 class System(ABC):
-    """One store; its data is removed when it is closed."""
+    """A local cluster. As a context manager, it starts the nodes and later deletes their data."""
 
     name = ""
-    ops: tuple[str, ...] = ("put", "get")  # that it can be compared with
+    ops: tuple[str, ...] = ("put", "get")  # the operations that are comparable
     needs_retries = False
-    """Whether its clients need a short timeout to leave a node that does not answer."""
+    """Whether clients need a short timeout to fail over from an unresponsive node."""
     background_s = 0.0
-    """After its last write, the time in which background work may still disturb other stores."""
+    """How long background work after the last write may disturb other systems' results."""
 
     def __init__(self, count: int = 3) -> None:
         self.nodes = local_nodes(free_base_port(count), count)
@@ -87,40 +87,40 @@ class System(ABC):
 
     @abstractmethod
     def command(self, node: NodeAddress) -> Command:
-        """Starts a node, with its data in data_directory()."""
+        """Return the command that runs a node, with its data in `data_directory()`."""
 
     @abstractmethod
     def load_command(self, load: Load, *, nodes_fail: bool = False) -> Command:
-        """Runs a load; if nodes will fail, its clients must use all nodes."""
+        """Return the load generator's command. With `nodes_fail`, it must use all nodes."""
 
     @abstractmethod
     def leader(self) -> str:
-        """The name of the leader, once there is one."""
+        """Wait for a leader and return its name."""
 
     @property
     def environment(self) -> Mapping[str, str]:
-        """The environment variables of its nodes and loads."""
+        """The environment of the nodes and the load generator."""
         return ENVIRONMENT
 
     def data_directory(self, node: NodeAddress) -> Path:
-        """The directory for the data of a node."""
+        """Return a node's data directory."""
         return self.directory / node.name
 
     def parse_result(self, output: str, load: Load) -> LoadResult:  # noqa: ARG002 - Redis needs it
-        """The result that a load printed."""
+        """Parse the load generator's output."""
         try:
             result: LoadResult = json.loads(output)
         except ValueError:
-            raise SystemFailed(f"the load of {self.name} failed; {self.last_log_line()}") from None
+            raise SystemFailed(f"the {self.name} load failed; {self.last_log_line()}") from None
         return result
 
     def start_all(self) -> None:
         """Start every node."""
         for node in self.nodes:
             with (self.directory / f"{node.name}.log").open("ab") as log:
-                self._processes[node.name] = subprocess.Popen(  # noqa: S603 - ours, or Debian's
+                self._processes[node.name] = subprocess.Popen(  # noqa: S603 - a trusted command
                     END_WITH_PARENT + self.command(node),
-                    cwd=self.directory,  # where no config.yaml is that another version wrote
+                    cwd=self.directory,  # avoids picking up a stray ./config.yaml
                     env=self.environment,
                     stdin=subprocess.DEVNULL,
                     stdout=log,
@@ -128,18 +128,18 @@ class System(ABC):
                 )
 
     def wait_until_ready(self) -> None:
-        """Return when a write succeeds."""
+        """Wait until a write succeeds."""
         self.run(Load("put", 1, 1, 16, 1, total=1, timeout_s=START_S))
 
     def run(self, load: Load) -> LoadResult:
-        """Run a load; the result includes the CPU time of the nodes."""
+        """Run a load and return its result, with the nodes' CPU time added."""
         cpu_s, timeout_s = self.cpu_s(), load.seconds + load.total / 100 + EXTRA_S
         with self.running_load(load) as process:
             try:
                 output, _ = process.communicate(timeout=timeout_s)
             except subprocess.TimeoutExpired:
                 raise SystemFailed(
-                    f"the load of {self.name} did not end in {timeout_s:g} s"
+                    f"the {self.name} load did not finish within {timeout_s:g} s"
                 ) from None
         if load.op not in ("get", "keepalive"):
             self._written_at = time.monotonic()
@@ -154,7 +154,7 @@ class System(ABC):
     def running_load(
         self, load: Load, *, nodes_fail: bool = False
     ) -> Iterator[subprocess.Popen[str]]:
-        """The process of a load; SIGINT ends it early, and it still prints its result."""
+        """Run a load in the background. SIGINT makes it stop early and print its result."""
         command = self.load_command(load, nodes_fail=nodes_fail) + ["--announce"] * nodes_fail
         process = subprocess.Popen(  # noqa: S603 - our own command
             END_WITH_PARENT + command,
@@ -170,7 +170,7 @@ class System(ABC):
                 process.kill()
 
     def wait_until_idle(self) -> None:
-        """Return when the background work after its last write is done."""
+        """Wait until `background_s` has passed since the last write."""
         time.sleep(max(0.0, self._written_at + self.background_s - time.monotonic()))
 
     def kill(self, *names: str) -> None:
@@ -181,21 +181,21 @@ class System(ABC):
             self._processes[name].wait(STOP_S)
 
     def cpu_s(self) -> float:
-        """The CPU time of all running nodes so far."""
+        """Return the total CPU time of the running nodes."""
         return sum(cpu_seconds(process.pid) for process in self._processes.values())
 
     def resident_bytes(self) -> int:
-        """The memory of the largest node."""
+        """Return the resident memory of the largest node."""
         return max(resident_bytes(process.pid) for process in self._processes.values())
 
     def disk_bytes(self) -> int:
-        """The disk space of all nodes, with preallocated space."""
+        """Return the disk space used by all nodes, including preallocated space."""
         return sum(disk_bytes(self.data_directory(node)) for node in self.nodes)
 
     def last_log_line(self) -> str:
-        """The last line that the first node printed."""
+        """Return the last line of the first node's log."""
         lines = (self.directory / f"{self.names[0]}.log").read_text(errors="replace").splitlines()
-        return lines[-1] if lines else "it printed nothing"
+        return lines[-1] if lines else "the node's log is empty"
 
     def close(self) -> None:
         """Kill all nodes and remove their data."""
@@ -215,14 +215,14 @@ class System(ABC):
         self.close()
 
 
-def output_of(*command: str) -> str:
-    """What a short command prints."""
-    done = subprocess.run(command, capture_output=True, text=True, check=True)  # noqa: S603 - ours
-    return done.stdout.strip()
+def run_command(*command: str) -> str:
+    """Run a command and return its standard output."""
+    process = subprocess.run(command, capture_output=True, text=True, check=True)  # noqa: S603
+    return process.stdout.strip()
 
 
 def cpu_seconds(pid: int) -> float:
-    """The CPU time of a process without its children; 0 if it has ended."""
+    """Return a process's CPU time, excluding its children, or 0 if it has exited."""
     try:
         stat = Path(f"/proc/{pid}/stat").read_text()
     except OSError:
@@ -232,7 +232,7 @@ def cpu_seconds(pid: int) -> float:
 
 
 def resident_bytes(pid: int) -> int:
-    """The resident memory of a process, mapped files included; 0 if it has ended."""
+    """Return a process's resident memory, including mapped files, or 0 if it has exited."""
     try:
         pages = int(Path(f"/proc/{pid}/statm").read_text().split()[1])
     except OSError:
@@ -241,7 +241,7 @@ def resident_bytes(pid: int) -> int:
 
 
 def disk_bytes(directory: Path) -> int:
-    """The disk space of all files in a directory, without holes."""
+    """Return the space allocated to the files under a directory."""
     blocks = 0
     for path in directory.rglob("*"):
         with suppress(FileNotFoundError):  # it was removed meanwhile
@@ -249,11 +249,15 @@ def disk_bytes(directory: Path) -> int:
     return blocks * 512
 
 
-def until(look: Callable[[], Found | None], what: str, timeout_s: float = START_S) -> Found:
-    """Call `look` until it finds something; SystemFailed if that takes too long."""
+def until(poll: Callable[[], T | None], what: str, timeout_s: float = START_S) -> T:
+    """Call `poll` until it returns a true value, and return that value.
+
+    Raises:
+        SystemFailed: The timeout expired. `what` describes the awaited condition.
+    """
     deadline = time.monotonic() + timeout_s
-    while not (found := look()):
+    while not (result := poll()):
         if time.monotonic() > deadline:
-            raise SystemFailed(f"not within {timeout_s:g} s: {what}")
+            raise SystemFailed(f"timed out after {timeout_s:g} s waiting until {what}")
         time.sleep(POLL_S)
-    return found
+    return result

@@ -1,21 +1,19 @@
-"""bench/tally.py: percentiles and results."""
+"""Percentiles, summaries and merging of measurements."""
 
 from collections import Counter
 
-from kvorum.bench.tally import Measurement, merge, percentile_ms, result_of
+from kvorum.bench.measurements import Measurement, merge, percentile_ms, summarize
 
 
-def test_percentiles_are_those_of_the_sorted_times():
-    """A share of 1 gives the largest one."""
+def test_percentiles_index_the_sorted_latencies():
     latencies = Counter({microseconds * 1000: 1 for microseconds in range(1, 101)})
 
     assert [percentile_ms(latencies, share) for share in (0.0, 0.5, 0.99, 1.0)] == [1, 50, 99, 100]
     assert percentile_ms(Counter(), 0.5) == 0
 
 
-def test_throughput_counts_until_the_last_success():
-    """Its time begins with the first operation."""
-    result = result_of(Measurement(10.0, 12.0, 0.5, 3, [Counter({2000: 10})], 0.25))
+def test_throughput_is_measured_up_to_the_last_success():
+    result = summarize(Measurement(10.0, 12.0, 0.5, 3, [Counter({2000: 10})], 0.25))
 
     assert (result["ops"], result["failed"], result["seconds"], result["per_s"]) == (
         10,
@@ -28,17 +26,15 @@ def test_throughput_counts_until_the_last_success():
 
 
 def test_a_long_run_reports_each_complete_minute():
-    """So that the last minute can be compared with the first."""
     minutes = [Counter({1000: 600}), Counter({2000: 300}), Counter({9000: 1})]
 
-    result = result_of(Measurement(0.0, 121.0, 0.0, 0, minutes, 0.0))
+    result = summarize(Measurement(0.0, 121.0, 0.0, 0, minutes, 0.0))
 
     assert result["ops"] == 901
     assert result["minutes"] == [{"per_s": 10.0, "p99_ms": 1.0}, {"per_s": 5.0, "p99_ms": 2.0}]
 
 
 def test_measurements_of_processes_are_merged():
-    """From the first start to the last end, minute by minute."""
     one = Measurement(1.0, 5.0, 0.1, 1, [Counter({1000: 2}), Counter({1000: 1})], 1.0)
     other = Measurement(1.5, 6.0, 0.3, 2, [Counter({1000: 1, 3000: 1})], 2.0)
 

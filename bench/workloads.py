@@ -1,32 +1,32 @@
-"""What `bench.versus` tries with each store: loads, many keys, and killed nodes."""
+"""The rows of `bench.versus`: steady loads, a large data set, and node failures."""
 
 import signal
 import time
 from collections.abc import Callable, Mapping
 from typing import NamedTuple
 
-from .peers.systems import Load, System
-from .tally import LoadResult
+from .measurements import LoadResult
+from .systems.base import Load, System
 
 CLIENTS = (1, 16, 64, 256, 1000)
 CONNS_MAX = 100
 VALUE_BYTES = 256
-OTHER_VALUES = {"64B": 64, "1KiB": 1024, "16KiB": 16 * 1024}
-GAP_CLIENTS = 3  # one for each node, because each of etcd's clients keeps to one node
+OTHER_VALUE_SIZES = {"64B": 64, "1KiB": 1024, "16KiB": 16 * 1024}
+GAP_CLIENTS = 3  # one per node, because each etcd client sticks to one node
 BEFORE_KILL_S = 1.0
-GAP_TIMEOUT_S = 0.2  # a node whose leader is dead does not answer in time
-RESTART_TIMEOUT_S = 1.0  # longer, because a node that is starting may answer soon
-RECONNECT_S = 1.0  # until every client has found a node again
+GAP_TIMEOUT_S = 0.2  # short, because a node whose leader died blocks requests
+RESTART_TIMEOUT_S = 1.0  # longer, because a node that is starting may respond soon
+RECONNECT_S = 1.0  # time for every client to reconnect
 RECOVERY_S = 120.0
 
 
 class Size(NamedTuple):
-    """How much is measured."""
+    """The length of a benchmark run and the size of its data set."""
 
     rounds: int
     seconds: float  # for each load
-    keys: int  # that the loads use
-    many_keys: int  # for the row "keys"
+    keys: int  # in the steady loads
+    many_keys: int  # in the `keys` row
     watch_s: float  # how long writes are measured after nodes were killed
 
 
@@ -39,49 +39,55 @@ LOADS = {
         for op in ("put", "get")
         for clients in CLIENTS
     },
-    **{f"put-64-{name}": ("put", 64, value_bytes) for name, value_bytes in OTHER_VALUES.items()},
+    **{
+        f"put-64-{name}": ("put", 64, value_bytes)
+        for name, value_bytes in OTHER_VALUE_SIZES.items()
+    },
     **{f"watch-{clients}": ("watch", clients, VALUE_BYTES) for clients in (1, 100, 10_000)},
     "keepalive-1000": ("keepalive", 1_000, VALUE_BYTES),
 }
-"""Operation, clients and value size of each load by its row; the store has all keys before.
+"""The operation, number of clients and value size of each row. Keys are written beforehand.
 
-An operation of the rows for watches is one event that one client hears of.
+In the watch rows, one operation is one event delivered to one client.
 """
 
 
-def load_of(row: str, size: Size) -> Load:
-    """The load of a row."""
+def row_load(row: str, size: Size) -> Load:
+    """Return the load for a row of `LOADS`."""
     op, clients, value_bytes = LOADS[row]
     conns = min(clients, CONNS_MAX)
     return Load(op, clients, conns, value_bytes, size.keys, seconds=size.seconds)
 
 
-def fill_of(keys: int) -> Load:
-    """The load that puts each key once."""
+def fill_load(keys: int) -> Load:
+    """Return a load that writes each key once."""
     clients = min(256, keys)
     return Load("put", clients, min(clients, CONNS_MAX), VALUE_BYTES, keys, total=keys)
 
 
 def many_keys(system: System, size: Size) -> LoadResult:
-    """Memory and disk that many keys take, and the pause when all nodes are killed."""
-    result = system.run(fill_of(size.many_keys))
+    """Measure memory and disk use with many keys, then the downtime when all nodes are killed."""
+    result = system.run(fill_load(size.many_keys))
     result |= {"memory_mb": system.resident_bytes() / 1e6, "disk_mb": system.disk_bytes() / 1e6}
     return result | {"restart_ms": _pause_ms(system, size, RESTART_TIMEOUT_S, _restart_all)}
 
 
 def leader_gap(system: System, size: Size) -> LoadResult:
-    """The pause when the leader is killed."""
+    """Measure the downtime when the leader is killed."""
     return {"gap_ms": _pause_ms(system, size, GAP_TIMEOUT_S, _kill_leader)}
 
 
-FRESH: Mapping[str, Callable[[System, Size], LoadResult]] = {"keys": many_keys, "gap": leader_gap}
-"""Trials that need a new store each time, by their row."""
+FAULT_ROWS: Mapping[str, Callable[[System, Size], LoadResult]] = {
+    "keys": many_keys,
+    "gap": leader_gap,
+}
+"""The rows that need a fresh cluster for each measurement."""
 
 
 def _pause_ms(
     system: System, size: Size, timeout_s: float, kill: Callable[[System], None]
 ) -> float:
-    """The longest time without a write, from before the kill until writes succeed again."""
+    """Call `kill` under load, and return the longest interval without a successful write."""
     load = Load(
         "put",
         *(GAP_CLIENTS, GAP_CLIENTS, VALUE_BYTES, size.keys),
@@ -90,11 +96,11 @@ def _pause_ms(
     )
     with system.running_load(load, nodes_fail=True) as process:
         assert process.stdout
-        process.stdout.readline()  # its clock starts
+        process.stdout.readline()  # printed when its clock starts
         time.sleep(BEFORE_KILL_S)
         kill(system)
         time.sleep(size.watch_s)
-        system.wait_until_ready()  # if it takes longer than that
+        system.wait_until_ready()  # in case recovery takes longer
         time.sleep(RECONNECT_S)
         process.send_signal(signal.SIGINT)
         output, _ = process.communicate(timeout=RECOVERY_S)

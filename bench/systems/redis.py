@@ -1,4 +1,4 @@
-"""Redis: one node that syncs every write, with its own benchmark as the load."""
+"""Runs a single Redis node that syncs every write, with redis-benchmark as the load generator."""
 
 import csv
 import shutil
@@ -6,18 +6,18 @@ import socket
 from functools import partial
 
 from ...config import NodeAddress
-from ..tally import LoadResult
-from .systems import Command, Load, System, SystemFailed, output_of, until
+from ..measurements import LoadResult
+from .base import Command, Load, System, SystemFailed, run_command, until
 
-INSTALL = "redis is left out: apt-get install redis-server"
+INSTALL = "redis is not installed; run: apt-get install redis-server"
 PROGRAMS = ("redis-server", "redis-benchmark")
 FASTEST_PER_S = 50_000
 PER_CLIENT_PER_S = 5_000
-"""A guess of its speed: redis-benchmark takes a number of operations, not a duration."""
+"""Estimated throughput. redis-benchmark takes an operation count, not a duration."""
 
 
 class Redis(System):
-    """The upper limit: one durable node without replication."""
+    """A baseline for durability without replication."""
 
     name = "redis"
 
@@ -26,17 +26,17 @@ class Redis(System):
 
     @staticmethod
     def install_hint() -> str:
-        """How to install it; empty if it is installed."""
+        """Return how to install Redis, or an empty string if it is installed."""
         return "" if all(map(shutil.which, PROGRAMS)) else INSTALL
 
     @staticmethod
     def version() -> str:
-        """Name and version."""
-        version = output_of("redis-server", "--version").partition("v=")[2].split()[0]
+        """Return the name and version for the benchmark's notes."""
+        version = run_command("redis-server", "--version").partition("v=")[2].split()[0]
         return f"redis {version}, one node, not replicated"
 
     def command(self, node: NodeAddress) -> Command:
-        """Only its append-only file is on disk."""
+        """Return the server's command, with the append-only file on and RDB snapshots off."""
         options = {
             "port": node.client_port,
             "dir": self.data_directory(node),
@@ -48,7 +48,7 @@ class Redis(System):
         return ["redis-server", *words]
 
     def load_command(self, load: Load, *, nodes_fail: bool = False) -> Command:
-        """Each client has a connection of its own; redis-benchmark offers nothing else."""
+        """Return the redis-benchmark command. It always uses one connection per client."""
         if nodes_fail or load.op not in {"put", "get"}:
             raise SystemFailed(f"redis cannot run {load}")
         options = {
@@ -63,21 +63,21 @@ class Redis(System):
         return ["redis-benchmark", "--csv", "--precision", "3", *words]
 
     def parse_result(self, output: str, load: Load) -> LoadResult:
-        """The single row of its table."""
+        """Parse redis-benchmark's CSV output."""
         row = next(csv.DictReader(output.splitlines()), None)
         if row is None:
-            raise SystemFailed(f"the load of redis failed; {self.last_log_line()}")
+            raise SystemFailed(f"the redis load failed; {self.last_log_line()}")
         result = {
             f"{which}_ms": float(row[f"{which}_latency_ms"]) for which in ("p50", "p99", "max")
         }
         return result | {"ops": _operations(load), "per_s": float(row["rps"]), "failed": 0}
 
     def leader(self) -> str:
-        """The only node."""
+        """Return the name of the only node."""
         return self.names[0]
 
     def wait_until_ready(self) -> None:
-        """Return when it accepts connections."""
+        """Wait until the server accepts connections."""
         until(partial(_listens, self.nodes[0]), "redis accepts connections")
 
 

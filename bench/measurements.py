@@ -1,4 +1,4 @@
-"""What a load measures: latencies, counted by the microsecond, and the result that it prints."""
+"""Records a load's latencies, merges them across processes, and summarizes them."""
 
 import math
 from collections import Counter
@@ -6,28 +6,28 @@ from collections.abc import Iterable
 from typing import Any, NamedTuple
 
 Latencies = Counter[int]
-"""How many operations took so many microseconds."""
+"""A histogram: the number of operations for each latency in microseconds."""
 
 LoadResult = dict[str, Any]
-"""The figures of one run of a load, as they are printed in JSON."""
+"""The summary of one run, as printed by `bench.load --json`."""
 
 
-class Tally:
-    """The measurements of one process while its load runs."""
+class Recorder:
+    """Accumulates one process's measurements while its load runs."""
 
-    __slots__ = ("began", "deadline", "ended", "failed", "longest_pause_s", "minute", "minutes")
+    __slots__ = ("deadline", "ended", "failed", "longest_pause_s", "minute", "minutes", "started")
 
     def __init__(self) -> None:
-        self.began = self.ended = 0.0  # ended: at the latest success
+        self.started = self.ended = 0.0  # `ended` is the time of the last success
         self.deadline = math.inf  # no operation starts after it
         self.longest_pause_s = 0.0  # without a success
         self.failed = 0
-        self.minutes: list[Latencies] = []  # the complete ones
+        self.minutes: list[Latencies] = []  # completed minutes
         self.minute: Latencies = Counter()
 
     def start(self, now: float, seconds: float) -> None:
-        """Start the clock; if end() was called before, that still holds."""
-        self.began = self.ended = now
+        """Start the clock. An earlier call to `end()` stays in effect."""
+        self.started = self.ended = now
         self.deadline = min(self.deadline, now + seconds)
 
     @property
@@ -36,23 +36,23 @@ class Tally:
         return sum(latencies.total() for latencies in (*self.minutes, self.minute))
 
     def end(self) -> None:
-        """Start no more operations."""
+        """Stop starting new operations."""
         self.deadline = -math.inf
 
     def finish(self, now: float) -> None:
-        """Stop the clock; a pause that lasts until now counts."""
+        """Stop the clock. The time since the last success counts as a pause."""
         self.longest_pause_s = max(self.longest_pause_s, now - self.ended)
 
     def end_minute(self) -> None:
-        """Begin to count another minute."""
+        """Close the current minute's histogram and start a new one."""
         self.minutes.append(self.minute)
         self.minute = Counter()
 
 
 class Measurement(NamedTuple):
-    """The measurements of one process, as it sends them to its parent."""
+    """One process's final measurements, as sent to the parent process."""
 
-    began: float
+    started: float
     ended: float
     longest_pause_s: float
     failed: int
@@ -61,14 +61,14 @@ class Measurement(NamedTuple):
 
 
 def merge(parts: Iterable[Measurement]) -> Measurement:
-    """The measurements of all processes as one."""
+    """Combine the measurements of several processes."""
     parts = list(parts)
     minutes: list[Latencies] = [Counter() for _ in range(max(len(part.minutes) for part in parts))]
     for part in parts:
-        for whole, latencies in zip(minutes, part.minutes, strict=False):
-            whole.update(latencies)
+        for merged, latencies in zip(minutes, part.minutes, strict=False):
+            merged.update(latencies)
     return Measurement(
-        min(part.began for part in parts),
+        min(part.started for part in parts),
         max(part.ended for part in parts),
         max(part.longest_pause_s for part in parts),
         sum(part.failed for part in parts),
@@ -77,10 +77,10 @@ def merge(parts: Iterable[Measurement]) -> Measurement:
     )
 
 
-def result_of(measured: Measurement) -> LoadResult:
-    """Throughput and latencies; for more than a minute also those of each complete minute."""
+def summarize(measured: Measurement) -> LoadResult:
+    """Compute throughput and latency percentiles, also per minute for longer runs."""
     latencies: Latencies = sum(measured.minutes, Counter())
-    seconds = measured.ended - measured.began
+    seconds = measured.ended - measured.started
     result: LoadResult = {
         "ops": latencies.total(),
         "failed": measured.failed,
@@ -101,11 +101,11 @@ def result_of(measured: Measurement) -> LoadResult:
     return result
 
 
-def percentile_ms(latencies: Latencies, share: float) -> float:
-    """The latency that this share of all operations did not exceed; 0 without operations."""
-    before = share * (latencies.total() - 1)
+def percentile_ms(latencies: Latencies, quantile: float) -> float:
+    """Return the latency at a quantile between 0 and 1, or 0 if there were no operations."""
+    rank = quantile * (latencies.total() - 1)
     for microseconds, count in sorted(latencies.items()):
-        before -= count
-        if before < 0:
+        rank -= count
+        if rank < 0:
             return microseconds / 1000
     return 0.0

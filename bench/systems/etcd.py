@@ -1,4 +1,4 @@
-"""etcd: Debian's server in its default configuration, and a load in Go."""
+"""Runs Debian's etcd in its default configuration, with a load generator written in Go."""
 
 import json
 import os
@@ -8,17 +8,17 @@ from http.client import HTTPConnection, HTTPException
 from pathlib import Path
 
 from ...config import NodeAddress
-from .systems import ALL_OPS, Command, Load, System, output_of, until
+from .base import ALL_OPS, Command, Load, System, run_command, until
 
 SOURCE = Path(__file__).parent / "etcdload"
 LIBRARIES = Path("/usr/share/gocode")
 CLIENT = LIBRARIES / "src/go.etcd.io/etcd/clientv3"
-INSTALL = "etcd is left out: apt-get install etcd-server golang-etcd-server-dev golang-go"
+INSTALL = "etcd is not installed; run: apt-get install etcd-server golang-etcd-server-dev golang-go"
 QUOTA_BYTES = 8 * 1024**3
 
 
 class Etcd(System):
-    """Every write is synced, as by default; all requests go to the leader, which saves a hop."""
+    """An etcd cluster. Writes are synced, and requests go straight to the leader to save a hop."""
 
     name = "etcd"
     ops = ALL_OPS
@@ -31,17 +31,17 @@ class Etcd(System):
 
     @staticmethod
     def install_hint() -> str:
-        """How to install it; empty if it is installed."""
+        """Return how to install etcd and Go, or an empty string if they are installed."""
         is_installed = all(map(shutil.which, ("etcd", "go"))) and CLIENT.is_dir()
         return "" if is_installed and SOURCE.is_dir() else INSTALL
 
     @staticmethod
     def version() -> str:
-        """Name and version."""
-        return output_of("etcd", "--version").splitlines()[0].replace("etcd Version: ", "etcd ")
+        """Return the name and version for the benchmark's notes."""
+        return run_command("etcd", "--version").splitlines()[0].replace("etcd Version: ", "etcd ")
 
     def command(self, node: NodeAddress) -> Command:
-        """A member of a new cluster, or of the one in its data directory."""
+        """Return the command that bootstraps or restarts a member."""
         members = (f"{each.name}=http://{each.peer}" for each in self.nodes)
         options = {
             "name": node.name,
@@ -57,12 +57,12 @@ class Etcd(System):
         return ["etcd", *(f"--{name}={value}" for name, value in options.items())]
 
     def load_command(self, load: Load, *, nodes_fail: bool = False) -> Command:
-        """If nodes fail, each connection keeps to one node and retries."""
+        """Return the etcdload command. With `nodes_fail`, connections are spread over all nodes."""
         leader = [node for node in self.nodes if not nodes_fail and node.name == self.leader()]
         return [str(self._load), *load.arguments(node.client for node in leader or self.nodes)]
 
     def leader(self) -> str:
-        """The node that reports itself as leader."""
+        """Wait until a node reports that it is the leader, and return its name."""
         return until(
             lambda: next((node.name for node in self.nodes if _is_leader(node)), ""),
             "etcd elects a leader",
@@ -70,7 +70,7 @@ class Etcd(System):
 
 
 def build_load(program: Path) -> None:
-    """Build the load in Go from Debian's libraries, without the network."""
+    """Compile etcdload to `program`, offline, against Debian's Go libraries."""
     environment = os.environ | {"GO111MODULE": "off", "GOPATH": str(LIBRARIES), "GOFLAGS": ""}
     subprocess.run(  # noqa: S603 - the installed go builds our own source
         ["go", "build", "-o", str(program), "."],  # noqa: S607

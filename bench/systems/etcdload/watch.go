@@ -10,15 +10,15 @@ import (
 	"go.etcd.io/etcd/clientv3"
 )
 
-// All clients watch this prefix. So many keys are put together, fewer where that makes more events;
-// again when all have heard.
+// All clients watch this prefix. Each round puts a batch of keys, limited by the events it causes.
+// The next round starts when every client has received them.
 const (
 	watched      = "watched/"
 	roundPutsMax = 16
 	roundEvents  = 10000
 )
 
-// watch measures the events that all clients hear of, each from the beginning of its put.
+// watch measures the delivery of events to all clients, timed from the start of each put.
 func watch(connections []*clientv3.Client, value string) {
 	ctx := context.Background()
 	first, err := connections[0].Put(ctx, "watch", "")
@@ -65,7 +65,7 @@ func watch(connections []*clientv3.Client, value string) {
 		missing.Wait()
 	}
 
-	round() // so all of them listen before the clock starts
+	round() // warm up, so that every watch is active before the clock starts
 	for _, watcher := range watchers {
 		watcher.latencies = nil
 	}

@@ -1,6 +1,6 @@
 // Runs closed-loop clients against etcd, with the same flags and the same result as bench/load.py.
 //
-// bench/peers/etcd.py builds it with Debian's golang-etcd-server-dev.
+// bench/systems/etcd.py builds it with Debian's golang-etcd-server-dev.
 package main
 
 import (
@@ -24,26 +24,26 @@ import (
 	"google.golang.org/grpc/backoff"
 )
 
-// Clients reconnect at this interval; gRPC's own pauses grow to two minutes.
+// Clients reconnect at this interval; gRPC's default backoff grows to two minutes.
 const reconnectMax = 100 * time.Millisecond
 
 var (
 	op         = flag.String("op", "put", "put, get, mixed, keepalive or watch")
-	clients    = flag.Int("clients", 1, "requests outstanding")
+	clients    = flag.Int("clients", 1, "concurrent requests")
 	conns      = flag.Int("conns", 1, "connections that the clients share")
-	total      = flag.Int64("total", 0, "operations; or -seconds")
-	seconds    = flag.Float64("seconds", 0, "duration; or -total")
-	valueBytes = flag.Int("value-bytes", 256, "of each value")
-	keyCount   = flag.Int("keys", 100000, "how many keys")
+	total      = flag.Int64("total", 0, "number of operations (alternative to -seconds)")
+	seconds    = flag.Float64("seconds", 0, "duration (alternative to -total)")
+	valueBytes = flag.Int("value-bytes", 256, "size of each value")
+	keyCount   = flag.Int("keys", 100000, "number of distinct keys")
 	readLevel  = flag.String("read-level", "linearizable", "linearizable or stale")
-	timeout    = flag.Float64("timeout", 30, "of one operation, in seconds")
+	timeout    = flag.Float64("timeout", 30, "seconds per operation")
 	announce   = flag.Bool("announce", false, "print a line when the clock starts")
-	endpoints  = flag.String("endpoints", "127.0.0.1:2379", "host:port,... one after the other for each connection")
+	endpoints  = flag.String("endpoints", "127.0.0.1:2379", "host:port,...; assigned to connections round-robin")
 )
 
 type client struct {
 	connection *clientv3.Client
-	renew      func() error // if that is the operation
+	renew      func() error // set for -op keepalive
 	latencies  []int64      // microseconds
 	failed     int64
 }
@@ -52,7 +52,7 @@ func main() {
 	flag.Bool("json", true, "accepted because bench/load.py has it; the output is always JSON")
 	flag.Parse()
 	if (*total > 0) == (*seconds > 0) {
-		fail("needed: either -total or -seconds")
+		fail("specify exactly one of -total and -seconds")
 	}
 	value := strings.Repeat("v", *valueBytes)
 	keys := shuffledKeys(*keyCount)

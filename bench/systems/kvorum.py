@@ -1,4 +1,4 @@
-"""Kvorum, from this source tree or from another one."""
+"""Runs Kvorum from this checkout or from another one."""
 
 import os
 import sys
@@ -10,77 +10,97 @@ from ...actors.net.curve import WITHOUT_KEY, Encryption
 from ...actors.net.keys import client_port_keys, make_key, read_key
 from ...client.status import leadership, poll_once
 from ...config import NodeAddress
-from ..tally import LoadResult
-from .systems import ALL_OPS, ENVIRONMENT, Command, Load, System, output_of, until
+from ..measurements import LoadResult
+from .base import ALL_OPS, ENVIRONMENT, Command, Load, System, run_command, until
 
-HERE = Path(__file__).parents[2]
+CHECKOUT = Path(__file__).parents[2]
 
 PROCESS_CLIENTS = 32
-"""The load uses one process for so many clients, and at most one a core: a Python process runs on
-one core at a time, while etcd's load in Go uses all."""
+"""Clients per load process, with at most one process per core.
+
+A Python process uses only one core, while etcd's Go load generator uses all of them.
+"""
 
 
 class Kvorum(System):
-    """Nodes in their default configuration."""
+    """A Kvorum cluster in its default configuration.
+
+    Args:
+        count: The number of nodes.
+        tree: The checkout that provides the nodes and the load generator.
+        name: The system's name in the tables.
+        tuning: If false, nodes run without CPU affinity.
+    """
 
     name = "kvorum"
     ops = ALL_OPS
     encryption = WITHOUT_KEY
-    background_s = 6.0  # the state is flushed after 5 s (flush_ms) at the latest
+    background_s = 6.0  # by default, the state is flushed within 5 s
 
-    def __init__(self, count: int = 3, tree: Path = HERE, name: str = "kvorum") -> None:
+    def __init__(
+        self, count: int = 3, tree: Path = CHECKOUT, name: str = "kvorum", *, tuning: bool = True
+    ) -> None:
         self.name = name
         self._tree = tree
         super().__init__(count)
         make_key(self.directory)
+        self._config = self.directory / "bench.yaml"
+        self._config.write_text(f"host: {{cpu_affinity: {str(tuning).lower()}}}\n")
         self._import_path = self.directory / "import"  # a checkout need not be named kvorum
         self._import_path.mkdir()
         (self._import_path / "kvorum").symlink_to(tree.resolve())
 
     @property
     def environment(self) -> Mapping[str, str]:
-        """Nodes and clients import the tree's own modules."""
+        """The environment, with `kvorum` resolving to the chosen checkout."""
         return ENVIRONMENT | {"PYTHONPATH": str(self._import_path)}
 
     def command(self, node: NodeAddress) -> Command:
-        """A node that ends with this process."""
+        """Return the command for a node that exits together with this process."""
         return [*self._launcher("node", "run", node.name), "--supervisor", str(os.getpid())]
 
     def _launcher(self, *words: str) -> Command:
         command = [sys.executable, str(self._tree / "launcher.py"), *words]
         command += ["--nodes", str(len(self.nodes)), "--data", str(self.directory)]
-        return [*command, "--base-port", str(self.nodes[0].client_port - 1)]
+        return [
+            *command,
+            "--config",
+            str(self._config),
+            "--base-port",
+            str(self.nodes[0].client_port - 1),
+        ]
 
     def load_command(self, load: Load, *, nodes_fail: bool = False) -> Command:  # noqa: ARG002
-        """Clerks find the leader by themselves, also after a failure."""
+        """Return the `bench.load` command. Clerks handle failover on their own."""
         endpoints = (node.client for node in self.nodes)
         processes = max(1, min(load.clients // PROCESS_CLIENTS, load.conns, os.cpu_count() or 1))
         command = [sys.executable, "-m", "kvorum.bench.load", "--processes", str(processes)]
         return [*command, *load.arguments(endpoints)]
 
     def leader(self) -> str:
-        """The node that the others name."""
+        """Wait until the nodes agree on a leader, and return its name."""
         endpoints = {node.name: node.client for node in self.nodes}
 
-        def look() -> str | None:
-            answers = poll_once(endpoints, 0.5, self.encryption)
-            return leadership(answer.status for answer in answers.values()).leader
+        def poll() -> str | None:
+            reports = poll_once(endpoints, 0.5, self.encryption)
+            return leadership(report.status for report in reports.values()).leader
 
-        return until(look, "Kvorum elects a leader")
+        return until(poll, "Kvorum elects a leader")
 
 
 class SecuredKvorum(Kvorum):
-    """Kvorum whose clients encrypt, as between machines, and log in as a user with a role."""
+    """Kvorum with client encryption and authentication enabled."""
 
-    def __init__(self) -> None:
-        super().__init__(name="secured")
-        self._config = self.directory / "secured.yaml"
+    def __init__(self, *, tuning: bool = True) -> None:
+        super().__init__(name="secured", tuning=tuning)
         self._login = self.directory / "load.key"
-        self._config.write_text("security: {client_encryption: always}\n")
+        self._config.write_text(
+            self._config.read_text() + "security: {client_encryption: always}\n"
+        )
         self.encryption = Encryption("always", client_port_keys(read_key(self.directory)).public)
 
     def run(self, load: Load) -> LoadResult:
-        """Before the first load, add its user and limit access."""
+        """Run a load, after creating its user and enabling authentication the first time."""
         if not self._login.exists():
             for words in (
                 ("role", "grant-permission", "load", "read"),
@@ -88,22 +108,18 @@ class SecuredKvorum(Kvorum):
                 ("user", "add", "load", "--role", "load", "--key", str(self._login)),
                 ("auth", "enable"),
             ):
-                output_of(*self._launcher(*words), "--config", str(self._config))
+                run_command(*self._launcher(*words))
         return super().run(load)
 
-    def command(self, node: NodeAddress) -> Command:
-        """A node that serves only clients that encrypt."""
-        return [*super().command(node), "--config", str(self._config)]
-
     def load_command(self, load: Load, *, nodes_fail: bool = False) -> Command:
-        """The command of a load whose clients encrypt and log in."""
+        """Return the `bench.load` command with the user's key."""
         command = super().load_command(load, nodes_fail=nodes_fail)
         return [*command, "--login", str(self._login)]
 
 
-def commit_of(tree: Path) -> str:
-    """The git commit of a tree, marked if files were changed."""
+def git_commit(tree: Path) -> str:
+    """Return a checkout's commit hash, with "-dirty" if it has uncommitted changes."""
     try:
-        return output_of("git", "-C", str(tree), "describe", "--always", "--dirty", "--abbrev=12")
+        return run_command("git", "-C", str(tree), "describe", "--always", "--dirty", "--abbrev=12")
     except (OSError, CalledProcessError):
-        return "of unknown commit"
+        return "(unknown commit)"

@@ -9,9 +9,9 @@ import (
 
 const leaseSeconds = 3600
 
-// keepAlive returns for each client what renews the lease of its connection and waits for the answer.
+// keepAlive returns one function per client, which renews its connection's lease and waits for the response.
 //
-// Each client has a stream of its own: KeepAliveOnce would open one for each renewal.
+// Each client keeps one stream open, because KeepAliveOnce would open one per renewal.
 func keepAlive(connections []*clientv3.Client) []func() error {
 	leases := make([]clientv3.LeaseID, len(connections))
 	for number, connection := range connections {

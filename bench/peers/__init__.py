@@ -1,1 +1,0 @@
-"""Kvorum and the stores that it is compared with: how each is started and loaded."""

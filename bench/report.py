@@ -1,0 +1,170 @@
+"""The tables of `bench.versus`, and Kvorum's performance goals relative to etcd."""
+
+from collections.abc import Iterable, Mapping, Sequence
+from statistics import median
+from typing import NamedTuple
+
+from .measurements import LoadResult
+from .workloads import LOADS
+
+Results = dict[str, dict[str, list[LoadResult]]]
+"""The result of each round, by row and then by system."""
+
+Metrics = Mapping[str, float]
+"""One system's median values, by metric name."""
+
+
+class Goal(NamedTuple):
+    """A target for the ratio of Kvorum's result to etcd's.
+
+    `required` and `stretch` are minimums for throughput and
+    maximums for every other metric.
+    """
+
+    row: str
+    metric: str
+    title: str
+    required: float
+    stretch: float
+    stretch_ms: float | None = None  # an absolute stretch goal, used instead of the ratio
+    system: str = "kvorum"
+
+    def verdict(self, actual: float, baseline: float) -> str:
+        """Return whether the requirement and the stretch goal are met, as text for the table."""
+        ratio = actual / baseline
+        higher_is_better = self.metric == "per_s"
+        is_met = ratio >= self.required if higher_is_better else ratio <= self.required
+        is_stretch_met = ratio >= self.stretch if higher_is_better else ratio <= self.stretch
+        if self.stretch_ms is not None:
+            is_stretch_met = actual <= self.stretch_ms
+        return "NOT MET" if not is_met else "stretch met" if is_stretch_met else "met"
+
+    def limits(self) -> list[str]:
+        """Return the requirement and the stretch goal as table cells."""
+        stretch = (
+            f"{self.stretch:.2g} x" if self.stretch_ms is None else f"{self.stretch_ms:,.0f} ms"
+        )
+        return [f"{self.required:.2g} x", stretch]
+
+
+GOALS = (
+    Goal("put-1000", "per_s", "puts/s, 1000 clients", 3.0, 5.0),
+    Goal("put-64", "per_s", "puts/s, 64 clients", 2.0, 3.0),
+    Goal("put-1", "p50_ms", "put p50, 1 client", 1.0, 0.8),
+    Goal("put-64", "p99_ms", "put p99, 64 clients", 1.0, 0.5),
+    Goal("get-1000", "per_s", "linearizable gets/s, 1000 clients", 3.0, 5.0),
+    Goal("get-1", "p50_ms", "linearizable get p50, 1 client", 1.0, 0.8),
+    Goal("put-1000", "cpu_s_per_10k", "server CPU per put, 1000 clients", 0.5, 1 / 3),
+    Goal("watch-1", "per_s", "events/s, 1 watcher", 1.0, 3.0),
+    Goal("watch-100", "per_s", "events/s, 100 watchers", 1.0, 3.0),
+    Goal("watch-10000", "per_s", "events/s, 10,000 watchers", 1.0, 1.0),
+    Goal("watch-10000", "p99_ms", "event p99, 10,000 watchers", 1.0, 1.0),
+    Goal("keepalive-1000", "per_s", "keep-alives/s, 1000 clients", 1.0, 3.0),
+    Goal("keys", "memory_mb", "memory per node, many keys", 1.0, 0.5),
+    Goal("gap", "gap_ms", "downtime after leader kill", 1 / 3, 0.0, stretch_ms=400.0),
+    Goal("keys", "restart_ms", "downtime after killing all nodes", 1.0, 0.0, stretch_ms=1000.0),
+    Goal("put-1000", "per_s", "puts/s, 1000 clients, etcd API", 3.0, 5.0, system="gateway"),
+    Goal(
+        "get-1000",
+        "per_s",
+        "linearizable gets/s, 1000 clients, etcd API",
+        3.0,
+        5.0,
+        system="gateway",
+    ),
+    Goal("put-64", "per_s", "puts/s, 64 clients, etcd API", 1.5, 3.0, system="gateway"),
+    Goal("put-1", "p50_ms", "put p50, 1 client, etcd API", 1.5, 1.0, system="gateway"),
+    Goal(
+        "put-1000",
+        "cpu_s_per_10k",
+        "server CPU per put, 1000 clients, etcd API",
+        0.5,
+        1 / 3,
+        system="gateway",
+    ),
+)
+"""All goals assume 256-byte values."""
+
+METRICS = {
+    "per_s": ("ops/s", "{:,.0f}"),
+    "p50_ms": ("p50 ms", "{:,.2f}"),
+    "p99_ms": ("p99 ms", "{:,.2f}"),
+    "cpu_s_per_10k": ("server CPU s per 10,000", "{:,.2f}"),
+    "client_cpu_s_per_10k": ("client CPU s per 10,000", "{:,.2f}"),
+    "failed": ("failed", "{:,.0f}"),
+    "memory_mb": ("memory per node, MB", "{:,.0f}"),
+    "disk_mb": ("total disk, MB", "{:,.0f}"),
+    "restart_ms": ("downtime after killing all nodes, ms", "{:,.0f}"),
+    "gap_ms": ("downtime after leader kill, ms", "{:,.0f}"),
+}
+"""The title and the number format of each reported metric."""
+
+LOAD_METRICS = ("per_s", "p50_ms", "p99_ms", "cpu_s_per_10k", "client_cpu_s_per_10k", "failed")
+"""The columns of the first table. Other metrics get a row in the second table."""
+
+
+def medians(results: Sequence[LoadResult]) -> dict[str, float]:
+    """Return the median over the rounds of each reported metric."""
+    present = (metric for metric in METRICS if results and metric in results[0])
+    return {metric: median(result[metric] for result in results) for metric in present}
+
+
+def results_table(results: Results) -> str:
+    """Format all results, with ratios to etcd or, without etcd, to the last system."""
+    systems = list(dict.fromkeys(system for row in results.values() for system in row))
+    reference = "etcd" if "etcd" in systems else systems[-1]
+    titles = [METRICS[metric][0] for metric in LOAD_METRICS]
+    loads = [["row", "system", *titles, f"vs {reference}"]]
+    others = [["metric", "system", "median", f"vs {reference}"]]
+    for row, by_system in results.items():
+        present = {system: medians(rounds) for system, rounds in by_system.items()}
+        baseline = present.get(reference, {})
+        for system, actual in present.items():
+            if row in LOADS:
+                cells = [_cell(actual, metric) for metric in LOAD_METRICS]
+                loads.append([row, system, *cells, _ratio(actual, baseline, "per_s")])
+            else:
+                others += [
+                    [
+                        METRICS[metric][0],
+                        system,
+                        _cell(actual, metric),
+                        _ratio(actual, baseline, metric),
+                    ]
+                    for metric in actual
+                    if metric not in LOAD_METRICS
+                ]
+    return "\n\n".join(markdown(table) for table in (loads, others) if len(table) > 1)
+
+
+def goals_table(results: Results) -> str:
+    """Format the verdict for each goal that was measured on both Kvorum and etcd."""
+    rows = [["goal", "required", "stretch", "kvorum", "etcd", "ratio", ""]]
+    for goal in GOALS:
+        systems = results.get(goal.row, {})
+        actual, baseline = (medians(systems.get(name, [])) for name in (goal.system, "etcd"))
+        if actual.get(goal.metric) and baseline.get(goal.metric):
+            cells = [_cell(metrics, goal.metric) for metrics in (actual, baseline)]
+            verdict = goal.verdict(actual[goal.metric], baseline[goal.metric])
+            ratio = f"{_ratio(actual, baseline, goal.metric)} x"
+            rows.append([goal.title, *goal.limits(), *cells, ratio, verdict])
+    return markdown(rows) if len(rows) > 1 else "Goals cannot be checked without etcd results."
+
+
+def markdown(rows: Iterable[Sequence[str]]) -> str:
+    """Format rows as an aligned Markdown table. The first row is the header."""
+    head, *body = rows
+    widths = [max(len(cell) for cell in column) for column in zip(head, *body, strict=True)]
+    rule = ["-" * width for width in widths]
+    return "\n".join(
+        "| " + " | ".join(cell.ljust(width) for cell, width in zip(row, widths, strict=True)) + " |"
+        for row in (head, rule, *body)
+    )
+
+
+def _cell(metrics: Metrics, metric: str) -> str:
+    return METRICS[metric][1].format(metrics[metric]) if metric in metrics else ""
+
+
+def _ratio(actual: Metrics, baseline: Metrics, metric: str) -> str:
+    return f"{actual[metric] / baseline[metric]:.2f}" if baseline.get(metric) else ""

@@ -1,0 +1,1 @@
+"""Adapters that start and load each benchmarked system."""

@@ -1,0 +1,54 @@
+"""The tables of `bench.versus`."""
+
+from kvorum.bench.measurements import LoadResult
+from kvorum.bench.report import GOALS, goals_table, results_table
+from kvorum.bench.workloads import FAULT_ROWS, LOADS
+
+
+def load_result(
+    per_s: float, p50_ms: float = 1.0, p99_ms: float = 2.0, cpu: float = 1.0
+) -> LoadResult:
+    times = {"p50_ms": p50_ms, "p99_ms": p99_ms}
+    return {"per_s": per_s, "cpu_s_per_10k": cpu, "failed": 0} | times
+
+
+def cells(table: str) -> list[list[str]]:
+    """Parse a Markdown table into rows of cells."""
+    rows = [line for line in table.splitlines() if line.startswith("|")]
+    return [[cell.strip() for cell in row.strip("|").split("|")] for row in rows]
+
+
+def test_every_goal_refers_to_an_existing_row():
+    assert {goal.row for goal in GOALS} <= {*LOADS, *FAULT_ROWS}
+
+
+def test_results_show_medians_and_ratios():
+    kvorum = [load_result(30_000), load_result(100), load_result(40_000)]
+    results = {"put-16": {"kvorum": kvorum, "etcd": [load_result(10_000)] * 3}}
+
+    _, _, ours, peer = cells(results_table(results))
+
+    assert ours == ["put-16", "kvorum", "30,000", "1.00", "2.00", "1.00", "", "0", "3.00"]
+    assert peer[-1] == "1.00"
+
+
+def test_goal_verdicts():
+    """Throughput has a minimum and other metrics a maximum. A stretch goal may be absolute."""
+    results = {
+        "put-1000": {"kvorum": [load_result(59_000, cpu=0.4)], "etcd": [load_result(10_000)]},
+        "put-1": {"kvorum": [load_result(1, p50_ms=1.1)], "etcd": [load_result(1)]},
+        "gap": {"kvorum": [{"gap_ms": 390.0}], "etcd": [{"gap_ms": 1300.0}]},
+    }
+
+    verdict = {row[0]: row[-1] for row in cells(goals_table(results))[2:]}
+
+    assert verdict == {
+        "puts/s, 1000 clients": "stretch met",
+        "put p50, 1 client": "NOT MET",
+        "server CPU per put, 1000 clients": "met",
+        "downtime after leader kill": "stretch met",
+    }
+
+
+def test_goals_need_etcd_results():
+    assert "without etcd" in goals_table({"put-1": {"kvorum": [load_result(1)]}})
