@@ -32,7 +32,7 @@ from typing import NamedTuple
 from rich.progress import BarColumn, Progress, TextColumn, TimeRemainingColumn
 
 from .. import AsyncClerk, Cluster, KvorumError
-from ..client import op
+from ..client import Consistency, op
 from ..client.target import resolve_target
 from .measurements import LoadResult, Measurement, Recorder, merge, summarize
 
@@ -68,7 +68,7 @@ class LoadPlan(NamedTuple):
     seconds: float
     value: bytes
     keys: range
-    read_level: str
+    read_level: Consistency
     timeout_s: float
     endpoints: list[str]
     round_puts: int = 0  # puts per watch round
@@ -279,7 +279,7 @@ async def _load(
 def _operation(plan: LoadPlan, clerk: AsyncClerk) -> Call:
     calls: dict[str, Call] = {
         "put": partial(clerk.put, value=plan.value),
-        "get": partial(clerk.get, level=plan.read_level),
+        "get": partial(clerk.get, consistency=plan.read_level),
         "append": partial(clerk.append, value=plan.value),
     }
     if plan.op == "keepalive":

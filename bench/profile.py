@@ -23,11 +23,11 @@ from rich.table import Table
 from .. import Cluster
 from ..client import Clerk, NotApplied
 from ..client.status import leadership, poll_once
+from .figures.stages import Profile, compute_stages, node_cost
 from .load import LoadPlan, run_load
 from .machine import describe_machine
 from .measurements import Latencies, Measurement
 from .systems.kvorum import CHECKOUT, git_commit
-from .values.stages import Profile, compute_stages, node_cost
 
 CLIENTS = "1,64,1000"
 CONNS_MAX = 100
