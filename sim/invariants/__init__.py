@@ -1,1 +1,1 @@
-"""The laws: what must hold in every simulated world, and in every history of client calls."""
+"""Invariant checkers for simulations, and for the client histories of real clusters."""

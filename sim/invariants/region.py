@@ -6,6 +6,7 @@ covered by core.py; only those that a driver could break are checked again here.
 
 from collections import Counter
 from collections.abc import Sequence
+from typing import NamedTuple
 
 from ...kv.state.machine import EntryBudget, Response, StateMachine
 from ...kv.state.sessions import Session
@@ -144,6 +145,12 @@ class RegionInvariants:
         assert entry is None or entry.term == term, f"snapshot: wrong term at index {index}"
 
 
+class _Replica(NamedTuple):
+    invariants: RegionInvariants
+    node: int
+    session_idle_ms: int
+
+
 class CheckedMachine(StateMachine):
     """A state machine that reports everything it applies to the region's invariant checker."""
 
@@ -160,28 +167,27 @@ class CheckedMachine(StateMachine):
     ) -> None:
         self.supported_level = supported_level
         super().__init__(stores, applied, meta, session_idle_ms, scrub_interval_ms)
-        self._session_idle_ms = session_idle_ms
-        self._invariants = invariants
-        self._node = node
+        self._replica = _Replica(invariants, node, session_idle_ms)
         self._is_first = False
         invariants.check_snapshot(applied)
         invariants.check_state(node, self.applied_index, self)
 
     def apply(self, index: int, entry: Entry) -> list[Response]:
         """Apply an entry and check the result. The first node to do so also advances the model."""
-        self._is_first = self._invariants.on_apply(self._node, index, entry)
+        invariants, node, _ = self._replica
+        self._is_first = invariants.on_apply(node, index, entry)
         if self._is_first and entry.kind == NOOP:
-            self._invariants.calls.model.renew_all()
+            invariants.calls.model.renew_all()
         if self._is_first and entry.kind == COMMAND:
             payload = decode_payload(entry.payload, self.supported_level)
-            self._invariants.calls.advance_clock(payload.elapsed_ms)
-            self._invariants.calls.model.discard_history(payload.compact)
-            self._invariants.calls.model.value_bytes_max = payload.value_bytes_max
+            invariants.calls.advance_clock(payload.elapsed_ms)
+            invariants.calls.model.discard_history(payload.compact)
+            invariants.calls.model.value_bytes_max = payload.value_bytes_max
         responses = super().apply(index, entry)
         if self._is_first:
-            self._invariants.calls.model.end_entry()
-        self._invariants.revisions[index] = self.revision
-        self._invariants.check_state(self._node, index, self)
+            invariants.calls.model.end_entry()
+        invariants.revisions[index] = self.revision
+        invariants.check_state(node, index, self)
         self._check_sessions()
         return responses
 
@@ -203,7 +209,7 @@ class CheckedMachine(StateMachine):
         ]
         for offset, operation in enumerate(operations):
             result = results[offset]
-            self._invariants.calls.on_executed(
+            self._replica.invariants.calls.on_executed(
                 session.id, first_sequence + offset, operation, result
             )
 
@@ -211,4 +217,6 @@ class CheckedMachine(StateMachine):
         """Check that idle sessions expire as soon as the replicated clock passes their timeout."""
         clock_ms, _, rows = self.sessions.dump()
         oldest = min((used_at for _, used_at, *_ in rows), default=clock_ms)
-        assert clock_ms - oldest <= self._session_idle_ms, "bounds: an idle session has not expired"
+        assert clock_ms - oldest <= self._replica.session_idle_ms, (
+            "bounds: an idle session has not expired"
+        )
