@@ -18,7 +18,7 @@ from ...client.target import operator_target, parse_endpoints
 from ...cluster.handle import ClusterHandle, OperationError, Selector
 from ...config import Config, ConfigError
 from ...gateways.connections import DropReporter
-from ...gateways.etcd.importing import TIMEOUT_S, EtcdFailed, EtcdReader, import_keys
+from ...gateways.etcd.importing import TIMEOUT_S, EtcdError, EtcdReader, import_keys
 from ..commands import Group
 from ..options import ConnectionOptions, connection_options
 from ..output import ExitCode, report
@@ -95,7 +95,7 @@ def gateway(
     report(f"serving the etcd API at {url}", url=url)
     cluster = cluster_at(target.endpoints, url, target.encryption)
     drops = _drop_reporter(config, "etcd-gateway")
-    asyncio.run(serve(listener, cluster, target, tls, None, config.storage.quota_bytes, drops))
+    asyncio.run(serve(listener, cluster, target, tls, None, drops))
 
 
 @etcd.command(hidden=True, examples=["kvorum etcd sidecar node1 3 4"])
@@ -114,7 +114,7 @@ def sidecar(selector: Selector, name: str, listener_fd: int, stop_fd: int) -> No
     tls = _tls(config.etcd.cert, config.etcd.key, config.etcd.client_ca)
     listener, stopping = socket.socket(fileno=listener_fd), socket.socket(fileno=stop_fd)
     target, drops = operator_target(config), _drop_reporter(config, name)
-    asyncio.run(serve(listener, cluster, target, tls, stopping, config.storage.quota_bytes, drops))
+    asyncio.run(serve(listener, cluster, target, tls, stopping, drops))
 
 
 @etcd.command("import", examples=["kvorum etcd import 10.0.0.5:2379"])
@@ -135,7 +135,7 @@ def import_(selector: Selector, connection: ConnectionOptions, source: str) -> N
             for count in import_keys(reader, clerk):
                 imported += count
                 bar.advance(count)
-    except (KvorumError, EtcdFailed) as error:
+    except (KvorumError, EtcdError) as error:
         raise OperationError(f"{error}; {imported:,} keys were imported") from None
     elapsed = time.monotonic() - started
     report(

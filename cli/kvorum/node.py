@@ -14,7 +14,7 @@ from ...cluster.control import send_request
 from ...cluster.data_directory import read_record
 from ...cluster.handle import ClusterHandle, Selector
 from ...cluster.parent import exit_with_parent, listen_to_parent
-from ...gateways.etcd.sidecar import etcd_gateway
+from ...gateways.etcd import sidecar
 from ...gateways.web.settings import PageSettings
 from ..commands import Group
 from ..output import ExitCode
@@ -60,15 +60,14 @@ def run(selector: Selector, name: str, supervisor_pid: int | None) -> None:
         threading.Event(),
     )
     record = read_record(cluster.data) if supervisor_pid else None
-    gateways = etcd_gateway(
-        config, name, [*subprocess_command(cluster, "etcd", "sidecar", name), "--"]
-    )
-    if web_port := config.web_port(address):
+    gateways = []
+    if port := config.web_port(address):
         supervisor = partial(send_request, record.endpoint) if record else None
         settings = PageSettings(config, address, supervisor)
-        gateways.insert(
-            0, Gateway("web", address.host, web_port, "kvorum.gateways.web.server", settings)
-        )
+        gateways.append(Gateway("web", address.host, port, "kvorum.gateways.web.server", settings))
+    if port := config.etcd_port(address):
+        command = [*subprocess_command(cluster, "etcd", "sidecar", name), "--"]
+        gateways.append(Gateway("etcd", address.host, port, sidecar.__name__, command, lazy=False))
     if supervisor_pid:
         listen_to_parent(partitioned, log)
     else:

@@ -1,1 +1,1 @@
-"""etcd's v3 API in front of a cluster: its clients work unchanged, over gRPC or JSON."""
+"""Serves the etcd v3 API over gRPC and JSON, so that etcd clients work unchanged."""

@@ -8,10 +8,7 @@ from collections.abc import Callable
 from ssl import SSLContext
 from typing import NamedTuple
 
-from ...actors.net.curve import Encryption
-from ...client import Target
-from ...client.async_clerk import AsyncClerk
-from ...client.status import poll_once
+from ...client import AsyncClerk, Encryption, Target, poll_once
 from ...config import NodeAddress
 from ..connections import ConnectionTracker, DropReporter, connection_limit
 from .services.table import serving
@@ -62,7 +59,6 @@ async def serve(
     operator: Target,
     tls: SSLContext | None = None,
     stopping: socket.socket | None = None,
-    quota_bytes: int = 0,
     report: DropReporter | None = None,
 ) -> None:
     """Serve the etcd API until SIGTERM or SIGINT arrives, or `stopping` becomes readable.
@@ -76,7 +72,6 @@ async def serve(
             work and for clients identified by a certificate. Other calls run as the token's user.
         tls: The TLS context, or None for plaintext.
         stopping: A socket whose other end the parent node closes when it exits.
-        quota_bytes: The storage quota, or 0 for none.
         report: Called when a limit refuses or closes a connection.
     """
     stopped, loop = asyncio.Event(), asyncio.get_running_loop()
@@ -93,7 +88,7 @@ async def serve(
     own_first = sorted(cluster.nodes, key=lambda node: node.node_id != cluster.own)
     async with (
         AsyncClerk(operator._replace(endpoints=[node.client for node in own_first])) as clerk,
-        serving(clerk, *cluster, quota_bytes=quota_bytes) as methods,
+        serving(clerk, *cluster) as methods,
     ):
         if stopped.is_set():
             return

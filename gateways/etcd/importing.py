@@ -1,6 +1,7 @@
-"""Copies all keys of an etcd cluster into a running Kvorum cluster.
+"""Copies all keys from an etcd cluster into a running Kvorum cluster.
 
-It reads etcd's JSON API, as of one revision. Leases keep their ids, and begin with their full time.
+The keys are read at a single revision through etcd's JSON API. Leases keep their IDs and restart
+with their full TTL.
 """
 
 import base64
@@ -11,25 +12,23 @@ from typing import Any, NamedTuple
 from urllib.error import HTTPError, URLError
 from urllib.parse import urlsplit
 
-from ...client.clerk import Clerk
+from ...client import Clerk, op
 from ...config import ConfigError
-from ...kv.client import op
-from ...kv.client.op import Request
 
 PAGE_KEYS = 200
-"""The keys in one answer of etcd; each value may have 1.5 MiB."""
+"""How many keys to request from etcd at once. Each value can be up to 1.5 MiB."""
 
 TIMEOUT_S = 30.0
 
-ANSWER_BYTES_MAX = 1_073_741_824
+RESPONSE_BYTES_MAX = 1_073_741_824
 
 
-class EtcdFailed(Exception):  # noqa: N818 - named as the outcomes of calls are
-    """etcd has not answered, or not as it should."""
+class EtcdError(Exception):
+    """etcd is unreachable, or returned an error or an unexpected response."""
 
 
 class EtcdKey(NamedTuple):
-    """A key of etcd, its value, and the lease that ends it, 0: none."""
+    """A key read from etcd. Its lease is 0 if it has none."""
 
     key: bytes
     value: bytes
@@ -37,54 +36,61 @@ class EtcdKey(NamedTuple):
 
 
 class EtcdReader:
-    """The keys of an etcd cluster at one revision."""
+    """Reads the keys of an etcd cluster at the revision that is current when it is created.
+
+    Args:
+        endpoint: etcd's client address, as host:port or a URL.
+
+    Raises:
+        ConfigError: The endpoint's scheme is not http or https.
+        EtcdError: etcd cannot be read.
+    """
 
     def __init__(self, endpoint: str) -> None:
-        """Endpoint: host:port, or a URL."""
         self._url = endpoint if "//" in endpoint else f"http://{endpoint}"
         if urlsplit(self._url).scheme not in ("http", "https"):
-            raise ConfigError(f"etcd is found at host:port or http://host:port, not at {endpoint}")
-        found = self._call("kv/range", _range(b"\0", count_only=True))
-        self.revision = int(found["header"]["revision"])
-        self.count = int(found.get("count", 0))
+            raise ConfigError(f"expected etcd's host:port or an http(s) URL, not {endpoint}")
+        response = self._call("kv/range", _range(b"\0", count_only=True))
+        self.revision = int(response["header"]["revision"])
+        self.count = int(response.get("count", 0))
 
     def pages(self) -> Iterator[list[EtcdKey]]:
-        """All keys, a page at a time."""
-        first, is_more = b"\0", True
-        while is_more:
-            asked = _range(first, limit=PAGE_KEYS, revision=self.revision)
-            found = self._call("kv/range", asked)
+        """Yield all keys, one page at a time."""
+        start, has_more = b"\0", True
+        while has_more:
+            request = _range(start, limit=PAGE_KEYS, revision=self.revision)
+            response = self._call("kv/range", request)
             page = [
                 EtcdKey(_bytes(kv, "key"), _bytes(kv, "value"), int(kv.get("lease", 0)))
-                for kv in found.get("kvs", [])
+                for kv in response.get("kvs", [])
             ]
             yield page
-            is_more = bool(found.get("more"))
-            first = page[-1].key + b"\0" if page else first
+            has_more = bool(response.get("more"))
+            start = page[-1].key + b"\0" if page else start
 
     def ttl(self, lease: int) -> int:
-        """The seconds for which the lease was granted; 0 if it has expired."""
-        found = self._call("lease/timetolive", {"ID": str(lease)})
-        return int(found.get("grantedTTL", 0)) if int(found.get("TTL", 0)) >= 0 else 0
+        """Return the TTL in seconds that a lease was granted, or 0 if it has expired."""
+        response = self._call("lease/timetolive", {"ID": str(lease)})
+        return int(response.get("grantedTTL", 0)) if int(response.get("TTL", 0)) >= 0 else 0
 
     def _call(self, path: str, message: dict[str, Any]) -> dict[str, Any]:
         request = urllib.request.Request(  # noqa: S310 - http or https, as checked above
             f"{self._url}/v3/{path}", json.dumps(message).encode()
         )
         try:
-            with urllib.request.urlopen(request, timeout=TIMEOUT_S) as answer:  # noqa: S310
-                found = json.loads(answer.read(ANSWER_BYTES_MAX))
+            with urllib.request.urlopen(request, timeout=TIMEOUT_S) as reply:  # noqa: S310
+                response = json.loads(reply.read(RESPONSE_BYTES_MAX))
         except HTTPError as error:
-            raise EtcdFailed(
-                f"etcd refuses: {error.read(1_000).decode(errors='replace')}"
+            raise EtcdError(
+                f"etcd rejected the request: {error.read(1_000).decode(errors='replace')}"
             ) from None
         except (URLError, OSError) as error:
-            raise EtcdFailed(f"no etcd answers at {self._url}: {error}") from None
+            raise EtcdError(f"cannot reach etcd at {self._url}: {error}") from None
         except ValueError:
-            raise EtcdFailed(f"what answers at {self._url} is no etcd") from None
-        if not isinstance(found, dict) or "header" not in found:
-            raise EtcdFailed(f"what answers at {self._url} is no etcd")
-        return found
+            raise EtcdError(f"the server at {self._url} is not etcd") from None
+        if not isinstance(response, dict) or "header" not in response:
+            raise EtcdError(f"the server at {self._url} is not etcd")
+        return response
 
 
 def import_keys(etcd: EtcdReader, clerk: Clerk) -> Iterator[int]:
@@ -95,24 +101,20 @@ def import_keys(etcd: EtcdReader, clerk: Clerk) -> Iterator[int]:
 
 
 def _put(clerk: Clerk, etcd: EtcdReader, page: list[EtcdKey], leases: dict[int, bool]) -> int:
-    """Set these keys, but for those whose lease has ended; returns how many."""
+    """Write a page's keys, skipping those whose lease has expired. Return how many were written."""
     for lease in {key.lease for key in page} - leases.keys():
         ttl = etcd.ttl(lease)
         if ttl:
-            clerk.grant(ttl, lease=lease)  # an existing lease stays as it is
+            clerk.grant(ttl, lease=lease)  # does nothing if the lease exists
         leases[lease] = ttl > 0
     alive = [key for key in page if leases[key.lease]]
-    clerk.batch(_put_one(*key) for key in alive)
+    clerk.batch(op.put(key, value, lease=lease) for key, value, lease in alive)
     return len(alive)
 
 
-def _put_one(key: bytes, value: bytes, lease: int) -> Request[Any]:
-    return op.put(key, value, lease=lease)
-
-
-def _range(first: bytes, **options: Any) -> dict[str, Any]:  # noqa: ANN401 - as JSON has them
-    """All keys from `first` on."""
-    bounds = {"key": first, "range_end": b"\0"}
+def _range(start: bytes, **options: Any) -> dict[str, Any]:  # noqa: ANN401 - as JSON has them
+    """Build a range request for all keys from `start` on."""
+    bounds = {"key": start, "range_end": b"\0"}
     return {name: base64.b64encode(bound).decode() for name, bound in bounds.items()} | options
 
 

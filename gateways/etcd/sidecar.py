@@ -5,28 +5,12 @@ import select
 import socket
 import subprocess
 from collections.abc import Sequence
-from urllib.parse import urlsplit
-
-from ...actors.host.sidecars import Gateway
-from ...config import Config
 
 RESTART_DELAY_S = 1.0
 """The delay before restarting a gateway that has exited."""
 
 EXIT_BAD_CONFIG = 2
 """The gateway's exit code for an invalid configuration. Restarting it would not help."""
-
-
-def etcd_gateway(config: Config, name: str, command: Sequence[str]) -> list[Gateway]:
-    """Return the node's etcd sidecar as a list, which is empty if the gateway is disabled.
-
-    `command` starts the gateway process. `serve` appends two file descriptor numbers to it.
-    """
-    node = config.node(name)
-    port = urlsplit(config.etcd_url(node)).port
-    if port is None:
-        return []
-    return [Gateway("etcd", node.host, port, __name__, command, lazy=False)]
 
 
 def serve(listener: socket.socket, stopping: socket.socket, command: Sequence[str]) -> None:

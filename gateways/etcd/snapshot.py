@@ -1,6 +1,6 @@
-"""A snapshot as etcd has it: `etcdctl snapshot restore` makes a new cluster of etcd from it.
+"""Writes snapshots from which `etcdctl snapshot restore` can create an etcd cluster.
 
-It has all keys with their revisions, and their leases; neither history nor users.
+A snapshot contains all keys with their revisions and leases, but no history and no users.
 """
 
 import struct
@@ -14,7 +14,7 @@ EMPTY_BUCKETS = (
     *(b"alarm", b"auth", b"authRoles", b"authUsers"),
     *(b"cluster", b"members", b"members_removed"),
 )
-"""The buckets that stay empty: a new cluster fills them."""
+"""Buckets that etcd expects to exist, and fills when it restores the snapshot."""
 
 NUMBER = struct.Struct(">Q")
 
@@ -22,38 +22,38 @@ NUMBER = struct.Struct(">Q")
 def write_snapshot(
     file: BinaryIO, revision: int, items: Iterable[KeyValue], leases: Mapping[int, int]
 ) -> None:
-    """Write these keys, as they were at that revision, and the seconds that leases are granted."""
-    numbers = {b"consistent_index": NUMBER.pack(1), b"finishedCompactRev": _place(revision, 0)}
+    """Write a snapshot of `items` at `revision`. `leases` maps lease IDs to TTLs in seconds."""
+    meta = {b"consistent_index": NUMBER.pack(1), b"finishedCompactRev": _revision_key(revision, 0)}
     buckets = {
         **dict.fromkeys(EMPTY_BUCKETS, ()),
-        b"key": _in_order_of_change(items),
+        b"key": _key_rows(items),
         b"lease": [(NUMBER.pack(lease), _lease(lease, ttl)) for lease, ttl in leases.items()],
-        b"meta": sorted(numbers.items()),
+        b"meta": sorted(meta.items()),
     }
     write_store(file, buckets)
 
 
-def _in_order_of_change(items: Iterable[KeyValue]) -> Iterator[tuple[bytes, bytes]]:
-    """A store of etcd finds a value by the revision that set it, and its place in that."""
-    revision = place = 0
+def _key_rows(items: Iterable[KeyValue]) -> Iterator[tuple[bytes, bytes]]:
+    """Yield the rows of etcd's key bucket, which are keyed by revision and sub-revision."""
+    revision = sub_revision = 0
     for item in sorted(items, key=lambda item: item.mod_revision):
-        place = place + 1 if item.mod_revision == revision else 0
+        sub_revision = sub_revision + 1 if item.mod_revision == revision else 0
         revision = item.mod_revision
-        yield _place(revision, place), item.SerializeToString()
+        yield _revision_key(revision, sub_revision), item.SerializeToString()
 
 
-def _place(revision: int, place: int) -> bytes:
-    return NUMBER.pack(revision) + b"_" + NUMBER.pack(place)
+def _revision_key(revision: int, sub_revision: int) -> bytes:
+    return NUMBER.pack(revision) + b"_" + NUMBER.pack(sub_revision)
 
 
 def _lease(lease: int, ttl: int) -> bytes:
-    """A lease's id and time to live, encoded as protobuf."""
+    """Encode etcd's Lease protobuf message."""
     return b"\x08" + _varint(lease) + b"\x10" + _varint(ttl)
 
 
 def _varint(number: int) -> bytes:
-    found = bytearray()
+    encoded = bytearray()
     while number > 0x7F:
-        found.append(number & 0x7F | 0x80)
+        encoded.append(number & 0x7F | 0x80)
         number >>= 7
-    return bytes([*found, number])
+    return bytes([*encoded, number])

@@ -1,4 +1,4 @@
-"""A cluster with a gateway for each file of tests: they leave users and revisions behind."""
+"""Starts one cluster per test module, because tests leave users and revisions behind."""
 
 import subprocess
 from pathlib import Path
@@ -10,12 +10,12 @@ CLUSTER = Path(__file__).parent / "cluster"
 
 @pytest.fixture(scope="module")
 def gateway():
-    """Where etcd's clients reach a cluster of one node."""
+    """Return the etcd endpoint of a single-node cluster."""
     command = [str(CLUSTER), "1"]
     with subprocess.Popen(
         command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
     ) as process:
         assert process.stdout is not None and process.stdin is not None
         yield process.stdout.readline().strip()
-        process.stdin.close()  # it ends with its input
+        process.stdin.close()  # it exits at EOF
         assert process.wait() == 0

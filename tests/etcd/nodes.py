@@ -1,7 +1,4 @@
-"""Starts a cluster that speaks etcd's API, quickly: all processes are forks of this one.
-
-A node needs most of a second to import its modules, and etcd's tests start hundreds of clusters.
-"""
+"""Starts the nodes for etcd's tests by forking, which skips most of a second of imports each."""
 
 import argparse
 import os
@@ -23,25 +20,27 @@ from kvorum.messages.access import operator_secret
 from tests.etcd import gateways
 from tests.etcd.gateways import Flags
 
-assert kvorum.actors.node, "nodes find it imported"
+assert kvorum.actors.node, "imported once here, so that forked nodes start quickly"
 
 
 class Nodes:
-    """The nodes of a cluster in a directory of its own."""
+    """The nodes of a cluster in a temporary directory."""
 
-    def __init__(self, size: int) -> None:
+    def __init__(self, size: int, quota_bytes: int) -> None:
         self._directory = Path(tempfile.mkdtemp(prefix="kvorum-etcd-"))
         key = make_key(self._directory)
         self.operator = Credentials(secret=operator_secret(key.secret))
         self._config = self._directory / "config.yaml"
-        self._config.write_text("host: {cpu_affinity: false}\n")  # other clusters run beside it
+        self._config.write_text(
+            "host: {cpu_affinity: false}\n"  # other clusters share the cores
+            f"storage: {{quota_bytes: {quota_bytes}}}\n"
+        )
         self._base_port = free_base_port(size)
         self.addresses: tuple[NodeAddress, ...] = local_nodes(self._base_port, size)
         self._running: dict[int, int] = {}
 
-    def start(self, place: int) -> None:
-        """Run a node."""
-        name = self.addresses[place].name
+    def start(self, index: int) -> None:
+        name = self.addresses[index].name
         options = ["--nodes", len(self.addresses), "--base-port", self._base_port]
         options += ["--data", self._directory, "--config", self._config]
         options += ["--supervisor", os.getpid()]
@@ -49,32 +48,31 @@ class Nodes:
         log = os.open(
             log_path(self._directory, name), os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o600
         )
-        nothing = os.open(os.devnull, os.O_RDONLY)
-        self._running[place] = fork(lambda: launcher.main(command), nothing, log, log)
+        devnull = os.open(os.devnull, os.O_RDONLY)
+        self._running[index] = fork(lambda: launcher.main(command), devnull, log, log)
         os.close(log)
-        os.close(nothing)
+        os.close(devnull)
 
-    def kill(self, place: int) -> None:
-        """As a crash would."""
-        process = self._running.pop(place)
+    def kill(self, index: int) -> None:
+        process = self._running.pop(index)
         os.kill(process, signal.SIGKILL)
         os.waitpid(process, 0)
 
     def remove(self) -> None:
-        """Leave nothing."""
-        for place in list(self._running):
-            self.kill(place)
+        """Kill all nodes and delete the directory."""
+        for index in list(self._running):
+            self.kill(index)
         shutil.rmtree(self._directory, ignore_errors=True)
 
 
-def fork(run: Callable[[], int | None], *standard: int) -> int:
-    """Run this in a process with these descriptors as input, output and errors."""
+def fork(run: Callable[[], int | None], *stdio: int) -> int:
+    """Call a function in a child process with the given stdin, stdout and stderr."""
     process = os.fork()
     if process:
         return process
     code = 1
     try:
-        for number, descriptor in enumerate(standard):
+        for number, descriptor in enumerate(stdio):
             os.dup2(descriptor, number)
         code = run() or 0
     finally:
@@ -83,48 +81,48 @@ def fork(run: Callable[[], int | None], *standard: int) -> int:
 
 
 def main() -> None:
-    """Start nodes and gateways, obey the standard input, and end with it."""
+    """Start the nodes and gateways, and follow the commands on standard input until EOF."""
     options = argparse.ArgumentParser()
     options.add_argument("size", type=int)
     options.add_argument("--max-txn-ops", type=int, default=Flags().txn_ops_max)
     options.add_argument("--experimental-watch-progress-notify-interval", default="")
     options.add_argument("--quota-backend-bytes", type=int, default=0)
-    given, _ = options.parse_known_args()
-    interval = given.experimental_watch_progress_notify_interval
-    flags = Flags(given.max_txn_ops, seconds_of(interval), given.quota_backend_bytes)
-    nodes = Nodes(given.size)
+    args, _ = options.parse_known_args()
+    interval = args.experimental_watch_progress_notify_interval
+    flags = Flags(args.max_txn_ops, parse_duration(interval))
+    nodes = Nodes(args.size, args.quota_backend_bytes)
     try:
-        for place in range(given.size):
-            nodes.start(place)
-        told, tell = os.pipe()
-        serving = fork(lambda: _serve(nodes, flags, tell), told)
-        os.close(told)
+        for index in range(args.size):
+            nodes.start(index)
+        read_end, write_end = os.pipe()
+        serving = fork(lambda: _serve(nodes, flags, write_end), read_end)
+        os.close(read_end)
         for line in sys.stdin:
-            verb, number = line.split()
-            (nodes.kill if verb == "stop" else nodes.start)(int(number))
-            os.write(tell, line.encode())  # the gateway's process answers
+            command, number = line.split()
+            (nodes.kill if command == "stop" else nodes.start)(int(number))
+            os.write(write_end, line.encode())  # the gateway process replies
     finally:
-        nodes.remove()  # they hold the other end of the gateways' input, too
-    os.close(tell)
+        nodes.remove()  # they inherited the pipe's write end
+    os.close(write_end)
     os.waitpid(serving, 0)
 
 
-def _serve(nodes: Nodes, flags: Flags, tell: int) -> None:
-    os.close(tell)  # else it would never hear the end of its input
+def _serve(nodes: Nodes, flags: Flags, write_end: int) -> None:
+    os.close(write_end)  # otherwise its input would never reach EOF
     sys.stdin = os.fdopen(0)
     gateways.run(nodes.addresses, nodes.operator, flags)
 
 
-def seconds_of(duration: str) -> float:
-    """One of Go's durations: 200ms, 1m30s; without one the gateway's default."""
+def parse_duration(duration: str) -> float:
+    """Convert a Go duration such as 1m30s to seconds. An empty one yields the default."""
     units = {"ms": 0.001, "s": 1.0, "m": 60.0, "h": 3600.0}
     total, number, unit = 0.0, "", ""
-    for sign in f"{duration}0":
-        if unit and not sign.isalpha():
+    for char in f"{duration}0":
+        if unit and not char.isalpha():
             total += float(number) * units[unit]
             number, unit = "", ""
-        if sign.isalpha():
-            unit += sign
+        if char.isalpha():
+            unit += char
         else:
-            number += sign
+            number += char
     return total or Flags().progress_s

@@ -1,4 +1,4 @@
-"""etcd's command line, verb by verb: etcdctl.txt is the transcript; --rewrite writes it anew."""
+"""Replays the etcdctl transcript in etcdctl.txt. `--rewrite` regenerates it."""
 
 import os
 import re
@@ -13,22 +13,21 @@ PROMPT = "$ "
 
 
 @pytest.mark.skipif(shutil.which("etcdctl") is None, reason="etcdctl is not installed")
-def test_etcdctl_says_what_it_says_with_etcd(gateway, request, tmp_path):
-    """Each command sees what those before it have done."""
+def test_etcdctl_output_matches_the_transcript(gateway, request, tmp_path):
     expected = TRANSCRIPT.read_text()
     commands = [line for line in expected.splitlines() if line.startswith(PROMPT)]
 
-    found = "".join(
-        f"{line}\n{said(line.removeprefix(PROMPT), gateway, tmp_path)}" for line in commands
+    actual = "".join(
+        f"{line}\n{run_shell(line.removeprefix(PROMPT), gateway, tmp_path)}" for line in commands
     )
 
     if request.config.getoption("--rewrite"):
-        TRANSCRIPT.write_text(found)
-    assert found == TRANSCRIPT.read_text()
+        TRANSCRIPT.write_text(actual)
+    assert actual == TRANSCRIPT.read_text()
 
 
-def said(command: str, gateway: str, directory: Path) -> str:
-    """What a shell prints, without what is new in each run."""
+def run_shell(command: str, gateway: str, directory: Path) -> str:
+    """Run a command and return its output, masking the parts that vary between runs."""
     environment = {**os.environ, "ETCDCTL_API": "3", "ETCDCTL_ENDPOINTS": gateway}
     environment |= {"ETCDCTL_DIAL_TIMEOUT": "30s", "ETCDCTL_COMMAND_TIMEOUT": "30s"}
     output = subprocess.run(

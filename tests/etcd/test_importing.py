@@ -1,4 +1,4 @@
-"""`kvorum etcd import`, from a cluster that speaks etcd's API."""
+"""`kvorum etcd import`."""
 
 import base64
 
@@ -12,13 +12,12 @@ KEYS = 2 * PAGE_KEYS + 1
 
 
 def encoded(text: str) -> str:
-    """As JSON has bytes."""
     return base64.b64encode(text.encode()).decode()
 
 
 @pytest.fixture
 def keys(gateway):
-    """Puts more keys than a page has there, one of them with a lease."""
+    """Fill the source with several pages of keys, one of them attached to a lease."""
     etcd = EtcdReader(gateway)
     lease = etcd._call("lease/grant", {"TTL": "1000", "ID": "4711"})["ID"]
     for number in range(KEYS):
@@ -28,21 +27,19 @@ def keys(gateway):
 
 @pytest.mark.usefixtures("keys")
 def test_keys_and_leases_are_copied(gateway, capsys):
-    """Values, and how long a lease was granted for."""
     with Cluster(nodes=1) as cluster, cluster.clerk(timeout=30) as clerk:
         target = ["--nodes", "1", "--base-port", str(cluster._base_port)]
 
         assert main(["etcd", "import", gateway, *target]) == 0
 
-        found = {item.key: item.value for item in clerk.scan("import/")}
-        assert found == {b"import/%04d" % number: b"%d" % number for number in range(KEYS)}
+        imported = {item.key: item.value for item in clerk.scan("import/")}
+        assert imported == {b"import/%04d" % number: b"%d" % number for number in range(KEYS)}
         assert next(clerk.scan("import/")).lease == 4711
-        remaining = clerk.time_to_live(4711)
-        assert remaining and remaining.ttl == 1000
+        info = clerk.time_to_live(4711)
+        assert info and info.ttl == 1000
     assert "imported " in capsys.readouterr().out
 
 
-def test_what_is_no_etcd_is_said(capsys):
-    """Nothing is changed then."""
+def test_unreachable_source_is_reported(capsys):
     assert main(["etcd", "import", "127.0.0.1:1", "--nodes", "1"]) == 1
-    assert "no etcd answers at http://127.0.0.1:1" in capsys.readouterr().err
+    assert "cannot reach etcd at http://127.0.0.1:1" in capsys.readouterr().err

@@ -1,4 +1,4 @@
-"""Some of etcd's own integration tests, against clusters of Kvorum."""
+"""Runs the etcd integration tests listed in suite.txt against Kvorum."""
 
 import os
 import shutil
@@ -10,26 +10,25 @@ import pytest
 HERE = Path(__file__).parent
 
 HARNESS = Path(os.environ.get("ETCDTESTS", "nowhere"))
-"""A directory with two programs: `build` lets etcd's tests use the clusters that a command starts,
-and `run` runs them."""
+"""A directory with a `build` script, which patches etcd's tests to use an external cluster, and a
+`run` script, which runs them."""
 
 SOURCES = Path("/usr/share/gocode/src/go.etcd.io/etcd/integration")
-"""As Debian's package golang-etcd-server-dev has them."""
+"""Installed by the Debian package golang-etcd-server-dev."""
 
 MISSING = [
-    sentence
-    for sentence, is_there in {
+    reason
+    for reason, is_available in {
         "Go is not installed": shutil.which("go"),
         f"etcd's sources are not in {SOURCES}": SOURCES.exists(),
         "ETCDTESTS does not name a harness for etcd's tests": (HARNESS / "run").exists(),
     }.items()
-    if not is_there
+    if not is_available
 ]
 
 
 @pytest.mark.skipif(bool(MISSING), reason=", ".join(MISSING))
-def test_etcds_own_tests_pass(tmp_path_factory):
-    """docs/etcd.md tells what the others need that are no part of suite.txt."""
+def test_etcd_integration_tests_pass(tmp_path_factory):
     built = Path(os.environ.get("ETCDTESTS_BUILT", tmp_path_factory.getbasetemp() / "etcdtests"))
     if not (built / "server.test").exists():
         subprocess.run([HARNESS / "build", built], check=True, capture_output=True)

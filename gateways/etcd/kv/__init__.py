@@ -1,1 +1,1 @@
-"""etcd's KV service: what its requests mean, and how its transactions are executed."""
+"""The KV service: range reads, writes and transactions."""

@@ -1,29 +1,38 @@
-"""Reads of a range: etcd's options, and the answer that they make of its keys."""
+"""Range reads: etcd's key ranges and options, and a reader that assembles responses from pages."""
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from operator import attrgetter
 from typing import NamedTuple
 
-from ....kv.client.op import Item
-from ....messages.client import KEY_BYTES_LIMIT
-from ....messages.codec import INTEGER_MAX
+from ....client import (
+    INTEGER_MAX,
+    KEY_BYTES_LIMIT,
+    PAGE_KEYS,
+    AsyncClerk,
+    Consistency,
+    Item,
+    WithRevision,
+    op,
+)
 from ..calls import CallFailed, StatusCode
 from ..protobuf.etcdserverpb_pb2 import RangeRequest, RangeResponse
 from ..protobuf.mvccpb_pb2 import KeyValue
 from ..services.errors import EMPTY_KEY, INVALID_SORT, failed
 
 NO_END = b"\0"
-"""A range_end that means: up to the last key."""
+"""As a `range_end`, selects all keys from `key` on."""
 
 BYTES_MAX = 268_435_456
-"""The most bytes of all answers that are being read: the gateway holds each as a whole."""
+"""The memory budget for all range responses that are being assembled at once."""
 
 ITEM_OVERHEAD_BYTES = 64
 
-_BEHIND_KEYS = b"\xff" * (KEY_BYTES_LIMIT + 1)
-_ORDERS = frozenset(RangeRequest.SortOrder.values())
-_FIELDS = {
+CACHED_COUNTS_MAX = 1_000
+
+_AFTER_ALL_KEYS = b"\xff" * (KEY_BYTES_LIMIT + 1)
+_SORT_ORDERS = frozenset(RangeRequest.SortOrder.values())
+_SORT_FIELDS = {
     RangeRequest.KEY: attrgetter("key"),
     RangeRequest.VERSION: attrgetter("version"),
     RangeRequest.CREATE: attrgetter("create_revision"),
@@ -31,112 +40,99 @@ _FIELDS = {
     RangeRequest.VALUE: attrgetter("value"),
 }
 
+Reserve = Callable[[list[Item]], None]
+
 
 class Span(NamedTuple):
-    """The keys from first up to last, at a revision."""
+    """The keys in `[start, end)` at a revision."""
 
-    first: bytes
-    last: bytes  # empty: there is no end
-    revision: int  # 0: the present
+    start: bytes
+    end: bytes  # empty for no upper bound
+    revision: int  # 0 for the current state
 
 
 def bounds(key: bytes, range_end: bytes) -> tuple[bytes, bytes]:
-    """The first key, and the first one behind the range; empty: there is no end.
+    """Convert etcd's `key` and `range_end` to `[start, end)`, where an empty end is open.
 
-    Bounds that are longer than any key are cut, which leaves the same keys between them.
+    Bounds longer than any key are truncated, which selects the same keys.
+
+    Raises:
+        CallFailed: The key is empty.
     """
     if not key:
         raise failed(EMPTY_KEY)
-    first = key[: KEY_BYTES_LIMIT + 1]
+    start = key[: KEY_BYTES_LIMIT + 1]
     if not range_end:
-        return first, (first + b"\0")[: KEY_BYTES_LIMIT + 1]
+        return start, (start + b"\0")[: KEY_BYTES_LIMIT + 1]
     if range_end == NO_END:
-        return first, b""
-    return first, max(first, range_end[: KEY_BYTES_LIMIT + 1])
+        return start, b""
+    return start, max(start, range_end[: KEY_BYTES_LIMIT + 1])
 
 
-def span_of(request: RangeRequest) -> Span:
-    """What a request reads."""
+def request_span(request: RangeRequest) -> Span:
+    """Return the keys and the revision that a request reads."""
     return Span(*bounds(request.key, request.range_end), max(0, request.revision))
 
 
-def spans_within(whole: Span, written: Iterable[tuple[bytes, bytes]]) -> Iterator[Span]:
-    """A range in the middle of the transaction that made its revision, in the order of keys.
+def mid_txn_spans(span: Span, written: Iterable[tuple[bytes, bytes]]) -> Iterator[Span]:
+    """Split a span so that it shows the state partway through the transaction at its revision.
 
-    No transaction changes a key twice. So the ranges that it has written by then are as after it,
-    and all other keys are as before it.
+    An etcd transaction never writes a key twice. The ranges already `written` therefore look as
+    they do after the transaction, and all other keys as they did before it.
     """
-    at, end, revision = whole.first, whole.last or _BEHIND_KEYS, whole.revision
-    for first, last in sorted(written):
-        low, high = max(at, first), min(end, last or _BEHIND_KEYS)
+    position, end, revision = span.start, span.end or _AFTER_ALL_KEYS, span.revision
+    for written_start, written_end in sorted(written):
+        low, high = max(position, written_start), min(end, written_end or _AFTER_ALL_KEYS)
         if low < high:
-            if at < low:
-                yield Span(at, low, revision - 1)
+            if position < low:
+                yield Span(position, low, revision - 1)
             yield Span(low, high, revision)
-            at = high
-    if at < end:
-        yield Span(at, end, revision - 1)
+            position = high
+    if position < end:
+        yield Span(position, end, revision - 1)
 
 
-def check(request: RangeRequest) -> None:
-    """Raise CallFailed if the request is invalid."""
+def validate(request: RangeRequest) -> None:
+    """Raise CallFailed if the key is empty or a sort option is unknown."""
     if not request.key:
         raise failed(EMPTY_KEY)
-    if request.sort_order not in _ORDERS or request.sort_target not in _FIELDS:
+    if request.sort_order not in _SORT_ORDERS or request.sort_target not in _SORT_FIELDS:
         raise failed(INVALID_SORT)
 
 
-def is_one_key(request: RangeRequest) -> bool:
-    """Whether one lookup can answer the request; a key that is too long cannot exist."""
+def is_lookup(request: RangeRequest) -> bool:
+    """Return whether a single-key lookup can serve the request."""
     return not (request.range_end or request.count_only) and len(request.key) <= KEY_BYTES_LIMIT
 
 
-class AnswerMemory:
-    """What the answers that are being read hold together."""
-
-    def __init__(self) -> None:
-        self._held_bytes = 0
-
-    @contextmanager
-    def share(self) -> Iterator[Callable[[list[Item]], None]]:
-        """For one answer: a function that takes items, or fails if all answers hold too much."""
-        own_bytes = 0
-
-        def hold(items: list[Item]) -> None:
-            nonlocal own_bytes
-            size = sum(ITEM_OVERHEAD_BYTES + len(item.key) + len(item.value) for item in items)
-            own_bytes += size
-            self._held_bytes += size
-            if self._held_bytes > BYTES_MAX:
-                sentence = f"ranges of more than {BYTES_MAX} bytes are being read: use a limit"
-                raise CallFailed(StatusCode.RESOURCE_EXHAUSTED, sentence)
-
-        try:
-            yield hold
-        finally:
-            self._held_bytes -= own_bytes
+def needs_values(request: RangeRequest) -> bool:
+    """Return whether the response contains values or is sorted by them."""
+    is_sorted_by_value = request.sort_target == RangeRequest.VALUE
+    return not request.count_only and (is_sorted_by_value or not request.keys_only)
 
 
-def answer(request: RangeRequest, items: list[Item], count: int | None = None) -> RangeResponse:
-    """Filter, sort and limit the items; `count` is the whole range's, if that has more keys."""
-    chosen = items
-    if _is_filtered(request):
-        chosen = [item for item in items if _passes(request, item)]
-    if not _is_in_order(request):
+def build_response(
+    request: RangeRequest, items: list[Item], count: int | None = None
+) -> RangeResponse:
+    """Filter, sort and limit the items. Pass `count` if the range has more keys than `items`."""
+    matches = items
+    if _has_filters(request):
+        matches = [item for item in items if _passes_filters(request, item)]
+    if not _is_in_key_order(request):
         is_descending = request.sort_order == RangeRequest.DESCEND
-        chosen = sorted(chosen, key=_FIELDS[request.sort_target], reverse=is_descending)
+        matches = sorted(matches, key=_SORT_FIELDS[request.sort_target], reverse=is_descending)
     if request.count_only:
-        chosen = []
-    found = chosen[: request.limit] if request.limit > 0 else chosen
+        matches = []
+    returned = matches[: request.limit] if request.limit > 0 else matches
     return RangeResponse(
-        kvs=[key_value(item, keys_only=request.keys_only) for item in found],
-        more=len(found) < len(chosen),
+        kvs=[key_value(item, keys_only=request.keys_only) for item in returned],
+        more=len(returned) < len(matches),
         count=len(items) if count is None else count,
     )
 
 
 def key_value(item: Item, *, keys_only: bool = False) -> KeyValue:
-    """An item as etcd has it."""
+    """Convert an item to etcd's KeyValue message."""
     key, value, version, create_revision, mod_revision, lease, _ = item
     return KeyValue(
         key=key,
@@ -148,27 +144,127 @@ def key_value(item: Item, *, keys_only: bool = False) -> KeyValue:
     )
 
 
-def needs_values(request: RangeRequest) -> bool:
-    """Whether the answer shows values, or is sorted by them."""
-    is_by_value = request.sort_target == RangeRequest.VALUE
-    return not request.count_only and (is_by_value or not request.keys_only)
+class MemoryBudget:
+    """Limits the total size of the responses that are being assembled."""
+
+    def __init__(self) -> None:
+        self._used_bytes = 0
+
+    @contextmanager
+    def reservation(self) -> Iterator[Reserve]:
+        """Yield a function that reserves memory for items until the block ends.
+
+        The function raises CallFailed once all reservations together exceed BYTES_MAX.
+        """
+        reserved_bytes = 0
+
+        def reserve(items: list[Item]) -> None:
+            nonlocal reserved_bytes
+            size = sum(ITEM_OVERHEAD_BYTES + len(item.key) + len(item.value) for item in items)
+            reserved_bytes += size
+            self._used_bytes += size
+            if self._used_bytes > BYTES_MAX:
+                message = f"range responses in progress exceed {BYTES_MAX} bytes; set a limit"
+                raise CallFailed(StatusCode.RESOURCE_EXHAUSTED, message)
+
+        try:
+            yield reserve
+        finally:
+            self._used_bytes -= reserved_bytes
 
 
-def keys_wanted(request: RangeRequest) -> int:
-    """How many of the first keys decide the answer: one more than the limit, or all."""
+class RangeReader:
+    """Serves range requests by reading pages from the cluster.
+
+    Every etcd response includes the number of keys in the whole range. When a client pages through
+    a long list, the reader caches the count for its next request, so the list is counted only once.
+    """
+
+    def __init__(self) -> None:
+        self._memory = MemoryBudget()
+        self._counts: dict[Span, int] = {}  # oldest first
+
+    async def read(
+        self, clerk: AsyncClerk, request: RangeRequest, consistency: Consistency
+    ) -> WithRevision[RangeResponse]:
+        """Return the response without its header, and the store's revision."""
+        if not is_lookup(request):
+            return await self.read_spans(clerk, request, [request_span(request)], consistency)
+        lookup = op.lookup(request.key, revision=max(0, request.revision), consistency=consistency)
+        revision, item = await clerk.call(op.with_revision(lookup))
+        return WithRevision(revision, build_response(request, [item] if item else []))
+
+    async def read_spans(
+        self,
+        clerk: AsyncClerk,
+        request: RangeRequest,
+        spans: Sequence[Span],
+        consistency: Consistency,
+    ) -> WithRevision[RangeResponse]:
+        """Like `read`, but assemble the range from spans that may differ in revision."""
+        items: list[Item] = []
+        revision = count = 0
+        with self._memory.reservation() as reserve:
+            for span in spans:
+                revision, span_items, span_count = await self._read_span(
+                    clerk, request, span, consistency, reserve
+                )
+                items += span_items
+                count += span_count
+            return WithRevision(revision, build_response(request, items, count))
+
+    async def _read_span(
+        self,
+        clerk: AsyncClerk,
+        request: RangeRequest,
+        span: Span,
+        consistency: Consistency,
+        reserve: Reserve,
+    ) -> tuple[int, list[Item], int]:
+        """Return the store's revision, the items that the response needs, and the span's size."""
+        start, end, revision = span
+        rest: tuple[bytes, bytes] | None = start, end
+        needed, keys_only = _keys_needed(request), not needs_values(request)
+        items: list[Item] = []
+        store_revision = 0
+        while rest is not None and (not store_revision or len(items) < needed):
+            limit = min(PAGE_KEYS, needed - len(items))
+            page = op.page(
+                *rest, revision=revision, limit=limit, keys_only=keys_only, consistency=consistency
+            )
+            latest, (revision, page_items, rest) = await clerk.call(op.with_revision(page))
+            store_revision = store_revision or latest
+            items += page_items
+            reserve(page_items)
+        count = self._counts.pop(Span(start, end, revision), None)
+        if count is None:
+            count = len(items)
+            if rest is not None:
+                count += await clerk.count(
+                    start=rest[0], end=end, revision=revision, consistency=consistency
+                )
+        if rest is not None and items:
+            if len(self._counts) >= CACHED_COUNTS_MAX:
+                del self._counts[next(iter(self._counts))]
+            next_start = items[request.limit - 1].key + b"\0"
+            self._counts[Span(next_start, end, revision)] = count - request.limit
+        return store_revision, items, count
+
+
+def _keys_needed(request: RangeRequest) -> int:
+    """Return how many keys to read. One more than the limit determines the `more` flag."""
     if request.count_only:
         return 0
-    if request.limit > 0 and _is_in_order(request) and not _is_filtered(request):
+    if request.limit > 0 and _is_in_key_order(request) and not _has_filters(request):
         return request.limit + 1
     return INTEGER_MAX
 
 
-def _is_in_order(request: RangeRequest) -> bool:
-    is_by_key = request.sort_target == RangeRequest.KEY
-    return is_by_key and request.sort_order != RangeRequest.DESCEND
+def _is_in_key_order(request: RangeRequest) -> bool:
+    return request.sort_target == RangeRequest.KEY and request.sort_order != RangeRequest.DESCEND
 
 
-def _is_filtered(request: RangeRequest) -> bool:
+def _has_filters(request: RangeRequest) -> bool:
     return bool(
         request.min_create_revision
         or request.max_create_revision
@@ -177,7 +273,7 @@ def _is_filtered(request: RangeRequest) -> bool:
     )
 
 
-def _passes(request: RangeRequest, item: Item) -> bool:
+def _passes_filters(request: RangeRequest, item: Item) -> bool:
     max_create_revision = request.max_create_revision or item.create_revision
     max_mod_revision = request.max_mod_revision or item.mod_revision
     return (

@@ -1,161 +1,302 @@
-"""A transaction of etcd as one of Kvorum's.
+"""Validates etcd transactions, translates them to Kvorum's, and translates their results back."""
 
-etcd compares everything, also in the transactions inside, before the first change; in Kvorum an
-inner transaction sees the changes before it. So all compares stand at the top here, as a tree of
-decisions, and each of its leaves has the operations that are left, in their order.
-"""
-
-from collections.abc import Iterator
+from collections.abc import Callable, Iterable, Iterator
+from operator import eq, gt, lt, ne
 from typing import Any, NamedTuple
 
-from ....kv.client import op
-from ....kv.client.op import Request, TxnResult, WithRevision
-from ....kv.commands import transaction as kvorum
-from ....kv.commands.validate import LIST_LENGTH_MAX
-from ....messages.codec import INTEGER_MAX
+from ....client import KEY_BYTES_LIMIT, NESTING_MAX, Compare, Page, Request, TxnResult, op
 from ..calls import CallFailed, StatusCode
-from ..protobuf.etcdserverpb_pb2 import Compare, RequestOp, ResponseHeader, TxnRequest, TxnResponse
-from ..services.errors import TOO_MANY_OPS, failed
+from ..protobuf import etcdserverpb_pb2 as pb
+from ..services import errors
+from ..services.errors import failed
 from . import ranges
-from .operations import Answers, DeferredRead, check, requests_of, written_by
-
-Path = tuple[int, ...]
-"""The position of a nested transaction: the indexes of the operations that lead to it."""
-
-Chosen = dict[Path, bool]
-"""Whether the compares of transactions hold."""
 
 _TARGETS = {
-    Compare.VERSION: (kvorum.VERSION, "version"),
-    Compare.CREATE: (kvorum.CREATE_REVISION, "create_revision"),
-    Compare.MOD: (kvorum.MOD_REVISION, "mod_revision"),
-    Compare.VALUE: (kvorum.VALUE, "value"),
-    Compare.LEASE: (kvorum.LEASE, "lease"),
+    pb.Compare.VERSION: (op.version, "version"),
+    pb.Compare.CREATE: (op.create_revision, "create_revision"),
+    pb.Compare.MOD: (op.mod_revision, "mod_revision"),
+    pb.Compare.VALUE: (op.value, "value"),
+    pb.Compare.LEASE: (op.lease, "lease"),
+}
+"""For each compare target, its builder and the message field that holds the operand."""
+
+_RELATIONS = {
+    pb.Compare.EQUAL: eq,
+    pb.Compare.NOT_EQUAL: ne,
+    pb.Compare.LESS: lt,
+    pb.Compare.GREATER: gt,
 }
 
-_RELATIONS = {Compare.EQUAL: 0, Compare.NOT_EQUAL: 1, Compare.LESS: 2, Compare.GREATER: 3}
-"""For each of etcd's relations, its index in Kvorum's RELATIONS."""
+
+# Validation
 
 
-class Answered(NamedTuple):
-    """The answer, but for what has to be read later."""
+def validate(txn: pb.TxnRequest, ops_max: int) -> None:
+    """Raise the CallFailed that etcd would report for an invalid transaction.
 
-    response: TxnResponse
-    has_changed: bool
-    later: list[DeferredRead]
-
-
-class Plan:
-    """How a transaction is executed, and what its results say."""
-
-    def __init__(self, txn: TxnRequest, ops_max: int) -> None:
-        """CallFailed if the transaction is invalid; ops_max limits compares and each branch."""
-        _check(txn, ops_max)
-        self.sets_keys = bool(written_by(txn.success).keys | written_by(txn.failure).keys)
-        self._txn = txn
-        self._parts = 0
-
-    def request(self, *, reads: bool) -> Request[TxnResult]:
-        """The request that executes the plan; without `reads`, keys are read later."""
-        self._parts = 0
-        return self._decide((), self._txn, {}, reads=reads)
-
-    def answer(self, found: WithRevision[TxnResult], header: ResponseHeader) -> Answered:
-        """What the results of that request say."""
-        (revision, done), chosen = found, dict[Path, bool]()
-        undecided: tuple[Path, TxnRequest] | None = ((), self._txn)
-        while undecided is not None:
-            chosen[undecided[0]] = done.succeeded
-            undecided = _undecided(self._txn, chosen)
-            if undecided is not None:
-                (done,) = done.results
-        answers = Answers(done.results, revision)
-        response = TxnResponse(header=header)
-        _answer(self._txn, (), chosen, answers, response)
-        return Answered(response, answers.has_changed, answers.later)
-
-    def _decide(
-        self, path: Path, txn: TxnRequest, chosen: Chosen, *, reads: bool
-    ) -> Request[TxnResult]:
-        """Branch on a transaction's compares; both branches go on with the undecided ones."""
-        then = self._go_on({**chosen, path: True}, reads=reads)
-        otherwise = self._go_on({**chosen, path: False}, reads=reads)
-        return op.txn([_compare(compare) for compare in txn.compare], then, otherwise)
-
-    def _go_on(self, chosen: Chosen, *, reads: bool) -> list[Request[Any]]:
-        """Decide the next transaction, or do everything if none is left."""
-        undecided = _undecided(self._txn, chosen)
-        if undecided is not None:
-            return [self._decide(*undecided, chosen, reads=reads)]
-        operations = list(_operations(self._txn, (), chosen))
-        found = [request for each in operations for request in requests_of(each, reads=reads)]
-        self._parts += 1 + len(found)
-        if self._parts > LIST_LENGTH_MAX:
-            raise failed(TOO_MANY_OPS)  # each transaction beside another one doubles the leaves
-        return found
+    Args:
+        txn: The transaction.
+        ops_max: The limit for compares and for each branch, like etcd's `--max-txn-ops`.
+    """
+    _validate_shape(txn, ops_max, depth=1)
+    _write_set(txn.success)
+    _write_set(txn.failure)
 
 
-def _check(txn: TxnRequest, ops_max: int) -> None:
+def validate_put(request: pb.PutRequest) -> None:
+    """Raise CallFailed if the key is empty, the lease is negative, or options conflict."""
+    if not request.key:
+        raise failed(errors.EMPTY_KEY)
+    if request.ignore_value and request.value:
+        raise failed(errors.VALUE_PROVIDED)
+    if request.ignore_lease and request.lease:
+        raise failed(errors.LEASE_PROVIDED)
+    if request.lease < 0:
+        raise failed(errors.LEASE_NOT_FOUND)
+
+
+def _validate_shape(txn: pb.TxnRequest, ops_max: int, depth: int) -> None:
     size = max(len(txn.compare), len(txn.success), len(txn.failure))
-    if size > ops_max:
-        raise failed(TOO_MANY_OPS)
+    if size > ops_max or depth > NESTING_MAX:
+        raise failed(errors.TOO_MANY_OPS)
     for compare in txn.compare:
-        ranges.bounds(compare.key, compare.range_end)
-        if compare.target not in _TARGETS or compare.result not in _RELATIONS:
-            raise CallFailed(StatusCode.INVALID_ARGUMENT, "a compare of an unknown kind")
+        _validate_compare(compare)
     for operation in (*txn.success, *txn.failure):
-        if operation.HasField("request_txn"):
-            _check(operation.request_txn, ops_max - size)
+        match operation.WhichOneof("request"):
+            case "request_txn":
+                _validate_shape(operation.request_txn, ops_max - size, depth + 1)
+            case "request_put":
+                validate_put(operation.request_put)
+            case "request_range":
+                ranges.validate(operation.request_range)
+            case "request_delete_range":
+                if not operation.request_delete_range.key:
+                    raise failed(errors.EMPTY_KEY)
+            case _:
+                raise failed(errors.KEY_NOT_FOUND)  # as etcd does
+
+
+def _validate_compare(compare: pb.Compare) -> None:
+    if not compare.key:
+        raise failed(errors.EMPTY_KEY)
+    if compare.target not in _TARGETS or compare.result not in _RELATIONS:
+        raise CallFailed(StatusCode.INVALID_ARGUMENT, "unknown compare target or result")
+
+
+class _WriteSet(NamedTuple):
+    puts: set[bytes]
+    deletes: list[tuple[bytes, bytes]]
+
+
+def _write_set(operations: Iterable[pb.RequestOp]) -> _WriteSet:
+    """Return what a branch may write. Raise CallFailed if a put overlaps another write."""
+    puts: set[bytes] = set()
+    deletes: list[tuple[bytes, bytes]] = []
+    for operation in operations:
+        new = _operation_write_set(operation)
+        if new.puts & puts or _overlaps(new.puts, deletes) or _overlaps(puts, new.deletes):
+            raise failed(errors.DUPLICATE_KEY)
+        puts |= new.puts
+        deletes += new.deletes
+    return _WriteSet(puts, deletes)
+
+
+def _operation_write_set(operation: pb.RequestOp) -> _WriteSet:
+    match operation.WhichOneof("request"):
+        case "request_put":
+            return _WriteSet({operation.request_put.key}, [])
+        case "request_delete_range":
+            delete = operation.request_delete_range
+            return _WriteSet(set(), [ranges.bounds(delete.key, delete.range_end)])
+        case "request_txn":  # its branches may overlap, because only one of them runs
+            then = _write_set(operation.request_txn.success)
+            otherwise = _write_set(operation.request_txn.failure)
+            return _WriteSet(then.puts | otherwise.puts, then.deletes + otherwise.deletes)
+    return _WriteSet(set(), [])
+
+
+def _overlaps(keys: set[bytes], deletes: list[tuple[bytes, bytes]]) -> bool:
+    return any(start <= key and (not end or key < end) for start, end in deletes for key in keys)
+
+
+# Requests
+
+
+def translate(txn: pb.TxnRequest, *, defer_reads: bool = False) -> Request[TxnResult]:
+    """Translate a validated transaction.
+
+    With `defer_reads`, its reads only check their revision and permissions. Their keys are fetched
+    after the commit, which keeps large results out of the replicated session.
+    """
+    then, otherwise = (
+        [request for operation in branch for request in _requests(operation, defer_reads)]
+        for branch in (txn.success, txn.failure)
+    )
+    return op.txn(map(_compare, txn.compare), then, otherwise)
+
+
+def translate_put(request: pb.PutRequest) -> Request[int]:
+    """Translate a validated put, ignoring `prev_kv`."""
+    return op.put(
+        request.key,
+        op.UNSET if request.ignore_value else request.value,
+        lease=request.lease,
+        keep_lease=request.ignore_lease,
+        keep_value=request.ignore_value,
+        must_exist=request.ignore_lease,
+    )
+
+
+def _compare(compare: pb.Compare) -> Compare:
+    builder, field = _TARGETS[compare.target]
+    start, end = ranges.bounds(compare.key, compare.range_end)
+    relation = _RELATIONS[compare.result]
+    condition: Compare = relation(builder(start=start, end=end), getattr(compare, field))
+    return condition
+
+
+def _requests(operation: pb.RequestOp, defer_reads: bool) -> Iterator[Request[Any]]:  # noqa: FBT001
+    """Yield the requests for one operation. `prev_kv` adds a read before the write."""
+    match operation.WhichOneof("request"):
+        case "request_txn":
+            yield translate(operation.request_txn, defer_reads=defer_reads)
+        case "request_put":
+            put = operation.request_put
+            if put.prev_kv:
+                yield _read(pb.RangeRequest(key=put.key), is_deferred=defer_reads)
+            yield translate_put(put)
+        case "request_delete_range":
+            delete = operation.request_delete_range
+            if delete.prev_kv:
+                yield _read(_deleted_range(delete), is_deferred=defer_reads)
+            if not delete.range_end and len(delete.key) <= KEY_BYTES_LIMIT:
+                yield op.delete(delete.key)
+            else:
+                yield op.delete_range(*ranges.bounds(delete.key, delete.range_end))
+        case _:
+            yield _read(operation.request_range, is_deferred=defer_reads)
+
+
+def _read(request: pb.RangeRequest, *, is_deferred: bool) -> Request[Any]:
+    start, end, revision = ranges.request_span(request)
+    if is_deferred:
+        return op.page(start, end, revision=revision, limit=0)
+    if ranges.is_lookup(request):
+        return op.lookup(request.key, revision=revision)
+    return op.page(start, end, revision=revision, keys_only=not ranges.needs_values(request))
+
+
+def _deleted_range(request: pb.DeleteRangeRequest) -> pb.RangeRequest:
+    return pb.RangeRequest(key=request.key, range_end=request.range_end)
+
+
+# Responses
+
+
+class DeferredRead(NamedTuple):
+    """A read whose result did not fit into its transaction, and is fetched after the commit."""
+
+    request: pb.RangeRequest
+    written: tuple[tuple[bytes, bytes], ...]  # the ranges that earlier operations changed
+    fill: Callable[[pb.RangeResponse], None]  # copies the result into the transaction's response
+
+    def spans(self, revision: int, *, has_written: bool) -> list[ranges.Span]:
+        """Return the spans to read, given the store's revision after the transaction."""
+        span = ranges.request_span(self.request)
+        if span.revision:
+            return [span]
+        span = span._replace(revision=revision)
+        return list(ranges.mid_txn_spans(span, self.written)) if has_written else [span]
+
+
+class ResponseBuilder:
+    """Builds the response to an etcd transaction from the result of its translation.
+
+    Attributes:
+        response: The response. It is complete once the deferred reads have been filled in.
+        deferred: The reads that are still missing from it.
+    """
+
+    def __init__(self, txn: pb.TxnRequest, result: TxnResult, header: pb.ResponseHeader) -> None:
+        self.response = pb.TxnResponse(header=header)
+        self.deferred: list[DeferredRead] = []
+        self._revision = header.revision
+        self._written: list[tuple[bytes, bytes]] = []
+        self._headers: list[pb.ResponseHeader] = []
+        self._add_txn(txn, result, self.response)
+
+    @property
+    def has_written(self) -> bool:
+        """Whether the transaction changed any key."""
+        return bool(self._written)
+
+    def _add_txn(self, txn: pb.TxnRequest, result: TxnResult, response: pb.TxnResponse) -> None:
+        response.succeeded = result.succeeded
+        results = iter(result.results)
+        for operation in txn.success if result.succeeded else txn.failure:
+            part = response.responses.add()
+            match operation.WhichOneof("request"):
+                case "request_txn":
+                    part.response_txn.header.SetInParent()
+                    self._add_txn(operation.request_txn, next(results), part.response_txn)
+                case "request_put":
+                    self._add_put(operation.request_put, results, part.response_put)
+                case "request_delete_range":
+                    delete = operation.request_delete_range
+                    self._add_delete(delete, results, part.response_delete_range)
+                case _:
+                    fill = part.response_range.MergeFrom
+                    self._add_read(operation.request_range, next(results), fill)
+                    self._set_revision(part.response_range.header)
+
+    def _add_put(
+        self, request: pb.PutRequest, results: Iterator[Any], response: pb.PutResponse
+    ) -> None:
+        def fill(previous: pb.RangeResponse) -> None:
+            if previous.kvs:
+                response.prev_kv.CopyFrom(previous.kvs[0])
+
+        if request.prev_kv:
+            self._add_read(pb.RangeRequest(key=request.key), next(results), fill)
+        next(results)  # the revision
+        self._record_write(request.key, b"")
+        self._set_revision(response.header)
+
+    def _add_delete(
+        self,
+        request: pb.DeleteRangeRequest,
+        results: Iterator[Any],
+        response: pb.DeleteRangeResponse,
+    ) -> None:
+        def fill(previous: pb.RangeResponse) -> None:
+            response.prev_kvs.extend(previous.kvs)
+
+        if request.prev_kv:
+            self._add_read(_deleted_range(request), next(results), fill)
+        response.deleted = int(next(results))
+        if response.deleted:
+            self._record_write(request.key, request.range_end)
+        self._set_revision(response.header)
+
+    def _add_read(
+        self,
+        request: pb.RangeRequest,
+        result: Any,  # noqa: ANN401 - a page, an item or None
+        fill: Callable[[pb.RangeResponse], None],
+    ) -> None:
+        if not isinstance(result, Page):
+            fill(ranges.build_response(request, [result] if result else []))
+        elif result.rest is None:
+            fill(ranges.build_response(request, result.items))
         else:
-            check(operation)
+            self.deferred.append(DeferredRead(request, tuple(self._written), fill))
 
+    def _set_revision(self, header: pb.ResponseHeader) -> None:
+        header.revision = self._revision
+        self._headers.append(header)
 
-def _branch(txn: TxnRequest, path: Path, chosen: Chosen) -> Iterator[tuple[Path, RequestOp]]:
-    """The operations that are executed, with their paths."""
-    operations = txn.success if chosen.get(path, True) else txn.failure
-    for place, operation in enumerate(operations):
-        yield (*path, place), operation
-
-
-def _undecided(txn: TxnRequest, chosen: Chosen, path: Path = ()) -> tuple[Path, TxnRequest] | None:
-    """The first transaction inside whose compares decide something, and are not in `chosen`."""
-    if txn.compare and path not in chosen:
-        return path, txn
-    for inner, operation in _branch(txn, path, chosen):
-        if operation.HasField("request_txn"):
-            found = _undecided(operation.request_txn, chosen, inner)
-            if found is not None:
-                return found
-    return None
-
-
-def _operations(txn: TxnRequest, path: Path, chosen: Chosen) -> Iterator[RequestOp]:
-    """The operations that change or read keys, in order."""
-    for inner, operation in _branch(txn, path, chosen):
-        if operation.HasField("request_txn"):
-            yield from _operations(operation.request_txn, inner, chosen)
-        else:
-            yield operation
-
-
-def _answer(
-    txn: TxnRequest, path: Path, chosen: Chosen, answers: Answers, response: TxnResponse
-) -> None:
-    response.succeeded = chosen.get(path, True)
-    for inner, operation in _branch(txn, path, chosen):
-        part = response.responses.add()
-        if operation.HasField("request_txn"):
-            part.response_txn.header.SetInParent()
-            _answer(operation.request_txn, inner, chosen, answers, part.response_txn)
-        else:
-            answers.answer(operation, part)
-
-
-def _compare(compare: Compare) -> kvorum.Compare:
-    what, field = _TARGETS[compare.target]
-    operand, relation = getattr(compare, field), _RELATIONS[compare.result]
-    if isinstance(operand, int) and operand < 0:  # all numbers are above it
-        is_above = relation in (_RELATIONS[Compare.GREATER], _RELATIONS[Compare.NOT_EQUAL])
-        relation = _RELATIONS[Compare.NOT_EQUAL if is_above else Compare.LESS]
-        operand = INTEGER_MAX if is_above else 0
-    return kvorum.Compare(what, relation, *ranges.bounds(compare.key, compare.range_end), operand)
+    def _record_write(self, key: bytes, range_end: bytes) -> None:
+        if not self._written:  # as in etcd, operations before the first write get the old revision
+            for header in self._headers:
+                header.revision -= 1
+        self._written.append(ranges.bounds(key, range_end))

@@ -1,1 +1,1 @@
-"""What the calls of etcd's API mean to a cluster: one file for each of etcd's services."""
+"""The other etcd services, one per module, and the state that they share."""

@@ -1,112 +1,139 @@
-"""Each call of etcd's API is made with the rights of the user whose token it carries.
+"""Runs each call with the permissions of the user who made it.
 
-A token holds a login: the user's name, a dot, and the secret that its password stands for. The
-nodes check that login, so a token is worth nothing once the password is changed.
+A token contains a login: the user name, a dot, and the secret derived from the user's password. The
+nodes verify the login themselves, so changing the password invalidates the token.
 """
 
 import asyncio
 import secrets
+from collections import Counter
+from collections.abc import Iterator
+from contextlib import contextmanager
 from contextvars import ContextVar
 from time import time
 
-from ....actors.clerk.aio import AsyncTransport
-from ....client import Target
-from ....client.async_clerk import AsyncClerk
-from ....client.errors import PermissionDenied
-from ....kv.client.login import Credentials
+from ....client import AsyncClerk, Credentials, PermissionDenied
 from ..calls import Context
 from .errors import AUTH_FAILED, failed
 from .tokens import Tokens
 
-CALLERS_MAX = 100
-"""The most users with connections of their own; the one that was idle longest is dropped."""
+USERS_MAX = 100
+"""The most users with an open clerk. The least recently used one is closed first."""
 
-LOGIN: ContextVar[str] = ContextVar("login", default="")
-"""The login of the current call; empty if it has none."""
+WATCHES_PER_CLERK_MAX = 8_000
+"""Just below a node's limit on watches per connection. More watches open another clerk."""
 
-INVALID_CREDENTIALS = ".00"
-"""The login of every forged or expired token. The nodes refuse it where a call needs a user;
-Authenticate needs none, and some clients send their expired token with it."""
+INVALID_LOGIN = ".00"
+"""Stands in for a forged or expired token, so that only calls that need a user fail. Authenticate
+needs none, and some clients send their expired token with it."""
+
+_login: ContextVar[str] = ContextVar("login", default="")
 
 
-class CallerClerk(AsyncClerk):
-    """Passes each call to the clerk of its user; a call without a token is anonymous."""
+class Callers:
+    """Identifies the user of the current call and provides a clerk logged in as that user.
 
-    def __init__(self, target: Target) -> None:
-        """The operator of the target speaks for users that a certificate names."""
-        self._operator = target.credentials
-        self._tokens = Tokens(self._operator.secret if self._operator else secrets.token_bytes())
-        self._target = target._replace(credentials=None)
-        self._nobody = AsyncClerk(self._target)
-        self._space, self._codec = b"", self._nobody.codec
-        self._users: dict[str, AsyncClerk] = {}  # by login, the latest one last
+    Args:
+        operator: The gateway's own clerk. If it has the operator's credentials, they derive the
+            token key and vouch for users who are identified by a client certificate.
+    """
 
-    @property
-    def login(self) -> str:
-        """The login of the current call."""
-        return LOGIN.get()
-
-    @property
-    def revision(self) -> int:
-        """The latest revision that any answer has reported."""
-        return max(self._nobody.revision, self._present().revision)
+    def __init__(self, operator: AsyncClerk) -> None:
+        credentials = operator.target.credentials
+        self._operator = operator
+        self._operator_secret = credentials.secret if credentials else None
+        self._tokens = Tokens(self._operator_secret or secrets.token_bytes())
+        self._anonymous = operator.as_user(None)
+        self._users: dict[str, AsyncClerk] = {}  # by login, least recently used first
+        self._watch_clerks: dict[str, Counter[AsyncClerk]] = {}  # by login, with their watch counts
 
     def enter(self, context: Context) -> None:
-        """A call begins."""
+        """Identify the caller for the current task and the tasks that it starts."""
         metadata = context.metadata
         token = metadata.get("token") or metadata.get("authorization", "")
         if token:
-            LOGIN.set(self._tokens.use(token, time()) or INVALID_CREDENTIALS)
-        elif context.common_name and self._operator:
-            LOGIN.set(f"{context.common_name}.{self._operator.secret.hex()}")
+            _login.set(self._tokens.use(token, time()) or INVALID_LOGIN)
+        elif context.common_name and self._operator_secret:
+            _login.set(f"{context.common_name}.{self._operator_secret.hex()}")
         else:
-            LOGIN.set("")
+            _login.set("")
 
     @property
-    def _transport(self) -> AsyncTransport:  # type: ignore[override]
-        return self._present()._transport  # noqa: SLF001
+    def is_anonymous(self) -> bool:
+        """Whether the current call has neither a token nor a client certificate."""
+        return not _login.get()
 
-    def another(self) -> AsyncClerk:
-        """Another clerk of the present user; close it."""
-        return AsyncClerk(self._target, login=_credentials(self.login))
+    @property
+    def clerk(self) -> AsyncClerk:
+        """The clerk for the current call's user."""
+        login = _login.get()
+        if not login:
+            return self._anonymous
+        clerk = self._users.pop(login, None) or self._connect(login)
+        if len(self._users) >= USERS_MAX:
+            self._users.pop(next(iter(self._users))).close()
+        self._users[login] = clerk
+        return clerk
+
+    @property
+    def privileged_clerk(self) -> AsyncClerk:
+        """The operator's clerk, or the caller's if the gateway has no credentials of its own."""
+        return self._operator if self._operator_secret else self.clerk
+
+    @property
+    def revision(self) -> int:
+        """The highest revision seen by the current user or by anonymous calls."""
+        return max(self._anonymous.revision, self.clerk.revision)
+
+    @contextmanager
+    def watch_clerk(self) -> Iterator[AsyncClerk]:
+        """Borrow a clerk of the current user for one watch. It stays open while it is borrowed."""
+        login = _login.get()
+        counts = self._watch_clerks.setdefault(login, Counter())
+        available = (clerk for clerk, count in counts.items() if count < WATCHES_PER_CLERK_MAX)
+        clerk = next(available, None) or self._connect(login)
+        counts[clerk] += 1
+        try:
+            yield clerk
+        finally:
+            counts[clerk] -= 1
+            if not counts[clerk] and (login or len(counts) > 1):  # keep one anonymous clerk open
+                del counts[clerk]
+                clerk.close()
+            if not counts:
+                del self._watch_clerks[login]
 
     async def user(self) -> str:
-        """The caller's name, as the nodes have confirmed it; empty for an unknown caller."""
-        await self.spaces()  # any question that every user may ask
-        return self.login.rpartition(".")[0]
+        """Verify the caller's login and return the user name, or "" for an anonymous call."""
+        await self.clerk.spaces()  # a request that needs a valid login but no permission
+        return _login.get().rpartition(".")[0]
 
-    async def log_in(self, name: str, password: str) -> str:
-        """The token of a user.
+    async def authenticate(self, name: str, password: str) -> str:
+        """Verify a password and return a token.
 
-        The login has a thread and a loop of its own: hashing a password takes 50 ms of a core.
+        Raises:
+            CallFailed: The user does not exist or the password is wrong.
         """
-        login = await asyncio.to_thread(asyncio.run, self._log_in(name, password))
+        # Hashing a password takes 50 ms, so it gets a thread and an event loop of its own.
+        login = await asyncio.to_thread(asyncio.run, self._verify(name, password))
         return self._tokens.issue(login, time())
 
-    async def _log_in(self, name: str, password: str) -> str:
-        async with AsyncClerk(self._target, login=(name, password)) as clerk:
+    def close(self) -> None:
+        """Close the clerks of all users."""
+        watch_clerks = [clerk for counts in self._watch_clerks.values() for clerk in counts]
+        for clerk in (self._anonymous, *self._users.values(), *watch_clerks):
+            clerk.close()
+
+    async def _verify(self, name: str, password: str) -> str:
+        async with self._operator.as_user((name, password)) as clerk:
             try:
-                await clerk.spaces()  # any question that every user may ask
+                await clerk.spaces()
             except PermissionDenied:
                 raise failed(AUTH_FAILED) from None
             assert clerk.credentials is not None
             return f"{name}.{clerk.credentials.secret.hex()}"
 
-    def close(self) -> None:
-        """End the calls of all users."""
-        for clerk in (self._nobody, *self._users.values()):
-            clerk.close()
-
-    def _present(self) -> AsyncClerk:
-        if not self.login:
-            return self._nobody
-        clerk = self._users.pop(self.login, None) or self.another()
-        if len(self._users) >= CALLERS_MAX:
-            self._users.pop(next(iter(self._users))).close()
-        self._users[self.login] = clerk
-        return clerk
-
-
-def _credentials(login: str) -> Credentials | None:
-    name, _, secret = login.rpartition(".")
-    return Credentials(name, secret=bytes.fromhex(secret) or b"none") if login else None
+    def _connect(self, login: str) -> AsyncClerk:
+        name, _, secret = login.rpartition(".")
+        credentials = Credentials(name, secret=bytes.fromhex(secret)) if login else None
+        return self._operator.as_user(credentials)

@@ -1,15 +1,11 @@
-"""etcd's Cluster service: lists and changes the members."""
+"""The Cluster service, which lists and changes members."""
 
 from collections.abc import Sequence
 from contextlib import suppress
-from functools import partial
 from urllib.parse import urlsplit
 
-from ....client import op
-from ....client.async_clerk import AsyncClerk
-from ....client.errors import KvorumError
+from ....client import AsyncClerk, KvorumError, ListedMember, op
 from ....config import LAG_MAX, NodeAddress
-from ....messages.client import ListedMember
 from ..calls import Context
 from ..protobuf.etcdserverpb_pb2 import (
     Member,
@@ -23,7 +19,9 @@ from ..protobuf.etcdserverpb_pb2 import (
     MemberRemoveResponse,
     MemberUpdateRequest,
     MemberUpdateResponse,
+    ResponseHeader,
 )
+from .callers import Callers
 from .errors import (
     LEARNER_NOT_READY,
     MEMBER_BAD_URLS,
@@ -36,83 +34,79 @@ from .errors import (
 )
 from .view import ClusterView
 
-CHANGE_S = 5.0
-"""How long to wait until the nodes report a change."""
+CHANGE_TIMEOUT_S = 5.0
+"""How long to wait until the nodes report a membership change."""
 
 
-async def introduce(clerk: AsyncClerk, view: ClusterView, own: NodeAddress) -> None:
-    """Tell the name of this node, if it was added by its address alone, as etcd's clients do it."""
+async def register_node(clerk: AsyncClerk, view: ClusterView, own: NodeAddress) -> None:
+    """Store this node's name and client address if MemberAdd added it by peer address only."""
 
-    def is_known() -> bool:
+    def is_registered() -> bool:
         record = view.record(own.node_id)
         return record is not None and bool(record.name or not record.peer)
 
     await view.until(lambda: view.record(own.node_id))
-    while not is_known():
+    while not is_registered():
         record = view.record(own.node_id)
         is_learner = record is not None and record.kind == "learner"
-        change = partial(clerk.admin.set_member, learner=is_learner)
         with suppress(KvorumError):  # there may be no leader yet
-            await change(own.node_id, own.name, own.client, own.peer)
-        await view.until(is_known, CHANGE_S)
+            await clerk.admin.set_member(
+                own.node_id, own.name, own.client, own.peer, learner=is_learner
+            )
+        await view.until(is_registered, CHANGE_TIMEOUT_S)
 
 
 class ClusterService:
-    """MemberList, MemberAdd, MemberRemove, MemberUpdate and MemberPromote."""
+    """Implements MemberList, MemberAdd, MemberRemove, MemberUpdate and MemberPromote."""
 
-    def __init__(self, clerk: AsyncClerk, view: ClusterView) -> None:
-        self._clerk = clerk
+    def __init__(self, callers: Callers, view: ClusterView) -> None:
+        self._callers = callers
         self._view = view
 
     async def members(self, request: MemberListRequest, _: Context) -> MemberListResponse:
-        """List the nodes with the URLs of their gateways, to which clients may then connect."""
-        revision = self._clerk.revision
+        """List the members, with the URLs of their gateways as client URLs."""
         if request.linearizable:
-            revision = (await self._clerk.call(op.changes())).revision
-        return MemberListResponse(header=self._view.header(revision), members=self._members())
+            await self._callers.clerk.call(op.changes())
+        return MemberListResponse(header=self._header(), members=self._members())
 
     async def add(self, request: MemberAddRequest, _: Context) -> MemberAddResponse:
-        """Expect a node at that address, under the id in the answer.
-
-        The node may be started afterwards; until then it has no name.
-        """
-        peer = self._free_address(request.peerURLs)
+        """Add a member by its peer URL and allocate its ID. It has no name until it starts."""
+        peer = self._peer_address(request.peerURLs)
         node = self._view.free_id()
-        change = partial(self._clerk.admin.set_member, learner=request.isLearner)
-        await change(node, "", "", peer)
-        if not await self._view.until(lambda: node in self._ids(), CHANGE_S):
+        await self._callers.clerk.admin.set_member(node, "", "", peer, learner=request.isLearner)
+        if not await self._view.until(lambda: node in self._ids(), CHANGE_TIMEOUT_S):
             raise failed(TIMED_OUT)
         members = {member.ID: member for member in self._members()}
-        header = self._view.header(self._clerk.revision)
+        header = self._header()
         return MemberAddResponse(header=header, member=members[node], members=members.values())
 
     async def remove(self, request: MemberRemoveRequest, _: Context) -> MemberRemoveResponse:
-        """Remove a node, if a majority of the others answers."""
+        """Remove a member, provided that a majority of the remaining voters is responding."""
         self._member(request.ID)
         voters = {member.node for member in self._view.members() if member.kind == "voter"}
-        rest = voters - {request.ID}
-        if 2 * len(rest & self._view.statuses().keys()) <= len(rest):
+        remaining = voters - {request.ID}
+        if 2 * len(remaining & self._view.statuses().keys()) <= len(remaining):
             raise failed(NOT_ENOUGH_STARTED)
-        await self._clerk.admin.remove_member(request.ID)
-        if not await self._view.until(lambda: request.ID not in self._ids(), CHANGE_S):
+        await self._callers.clerk.admin.remove_member(request.ID)
+        if not await self._view.until(lambda: request.ID not in self._ids(), CHANGE_TIMEOUT_S):
             raise failed(TIMED_OUT)
-        header = self._view.header(self._clerk.revision)
-        return MemberRemoveResponse(header=header, members=self._members())
+        return MemberRemoveResponse(header=self._header(), members=self._members())
 
     async def update(self, request: MemberUpdateRequest, _: Context) -> MemberUpdateResponse:
-        """Say where the other nodes find a node."""
+        """Change a member's peer address."""
         member = self._member(request.ID)
-        peer = self._free_address(request.peerURLs, member.node)
-        is_learner = member.kind == "learner"
-        change = partial(self._clerk.admin.set_member, learner=is_learner)
-        await change(member.node, member.name, member.client, peer)
-        if not await self._view.until(lambda: self._member(member.node).peer == peer, CHANGE_S):
+        peer = self._peer_address(request.peerURLs, member.node)
+        await self._callers.clerk.admin.set_member(
+            member.node, member.name, member.client, peer, learner=member.kind == "learner"
+        )
+        if not await self._view.until(
+            lambda: self._member(member.node).peer == peer, CHANGE_TIMEOUT_S
+        ):
             raise failed(TIMED_OUT)
-        header = self._view.header(self._clerk.revision)
-        return MemberUpdateResponse(header=header, members=self._members())
+        return MemberUpdateResponse(header=self._header(), members=self._members())
 
     async def promote(self, request: MemberPromoteRequest, _: Context) -> MemberPromoteResponse:
-        """Let a learner vote if it has caught up; other new members need no promotion."""
+        """Promote a learner that has caught up to a voter."""
         member, statuses = self._member(request.ID), self._view.statuses()
         if member.kind != "learner":
             raise failed(MEMBER_NOT_LEARNER)
@@ -120,15 +114,21 @@ class ClusterService:
         learner = statuses.get(member.node)
         if learner is None or committed - learner.applied_index > LAG_MAX:
             raise failed(LEARNER_NOT_READY)
-        await self._clerk.admin.set_member(member.node, member.name, member.client, member.peer)
-        if not await self._view.until(lambda: self._member(member.node).kind == "voter", CHANGE_S):
+        await self._callers.clerk.admin.set_member(
+            member.node, member.name, member.client, member.peer
+        )
+        if not await self._view.until(
+            lambda: self._member(member.node).kind == "voter", CHANGE_TIMEOUT_S
+        ):
             raise failed(TIMED_OUT)
-        header = self._view.header(self._clerk.revision)
-        return MemberPromoteResponse(header=header, members=self._members())
+        return MemberPromoteResponse(header=self._header(), members=self._members())
 
-    def _free_address(self, urls: Sequence[str], node: int = 0) -> str:
-        """The host and port of the only URL; no other node may have that address."""
-        (peer,) = map(_address_in, urls) if len(urls) == 1 else ("",)
+    def _header(self) -> ResponseHeader:
+        return self._view.header(self._callers.revision)
+
+    def _peer_address(self, urls: Sequence[str], node: int = 0) -> str:
+        """Return the host:port of the only URL. Fail if a member other than `node` uses it."""
+        (peer,) = map(_parse_address, urls) if len(urls) == 1 else ("",)
         if not peer:
             raise failed(MEMBER_BAD_URLS)
         if any(other.peer == peer for other in self._view.members() if other.node != node):
@@ -145,7 +145,7 @@ class ClusterService:
         raise failed(MEMBER_NOT_FOUND)
 
     def _members(self) -> list[Member]:
-        """All members, including those that do not answer or were not started yet."""
+        """Return all members, including those that are down or were never started."""
         return [
             Member(
                 ID=node,
@@ -163,11 +163,11 @@ class ClusterService:
         return [url] if url else []
 
 
-def _address_in(url: str) -> str:
-    """The host and port of a URL; empty if the URL is invalid or has further parts."""
+def _parse_address(url: str) -> str:
+    """Return a URL's host:port, or "" if the URL is invalid or has a path or query."""
     try:
-        scheme, address, *rest = urlsplit(url)
+        scheme, address, *remaining = urlsplit(url)
         port = urlsplit(url).port
     except ValueError:
         return ""
-    return address if scheme in ("http", "https") and port and not any(rest) else ""
+    return address if scheme in ("http", "https") and port and not any(remaining) else ""

@@ -1,177 +1,176 @@
-"""etcd's Maintenance service: how a member is, and what its operators ask for."""
+"""The Maintenance service."""
 
 import asyncio
+import math
 import os
 from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import suppress
 from hashlib import sha256
+from itertools import count
 from tempfile import TemporaryFile
 from typing import BinaryIO
 from zlib import crc32
 
-from ....client import op
-from ....client.async_clerk import AsyncClerk
-from ....client.errors import Compacted, KvorumError
+from ....client import INTEGER_MAX, Compacted, Item, KvorumError, Page, op
 from ..calls import Context
-from ..kv import ranges
-from ..kv.reader import RangeReader
-from ..protobuf.etcdserverpb_pb2 import (
-    NONE,
-    AlarmMember,
-    AlarmRequest,
-    AlarmResponse,
-    DefragmentRequest,
-    DefragmentResponse,
-    HashKVRequest,
-    HashKVResponse,
-    HashRequest,
-    HashResponse,
-    MoveLeaderRequest,
-    MoveLeaderResponse,
-    RangeRequest,
-    SnapshotRequest,
-    SnapshotResponse,
-    StatusRequest,
-    StatusResponse,
-)
+from ..kv.ranges import MemoryBudget, key_value
+from ..protobuf import etcdserverpb_pb2 as pb
 from ..snapshot import write_snapshot
-from .alarms import Alarms
+from .callers import Callers
 from .errors import BAD_TRANSFEREE, NO_LEADER, NOT_LEADER, TIMED_OUT, failed
 from .view import ClusterView
 
 VERSION = "3.5.21"
-"""The version of etcd to report: from 3.5.13 on, Kubernetes asks for the progress of watches."""
+"""The etcd version to report. Kubernetes requests watch progress only from 3.5.13 on."""
 
-ANSWER_S = 1.0
-"""How long to wait for a node's counters."""
+STATUS_TIMEOUT_S = 1.0
 
-MOVE_S = 5.0
-"""How long MoveLeader waits for the new leader."""
+MOVE_LEADER_TIMEOUT_S = 5.0
 
-BLOB_BYTES = 65_536
-"""The bytes of a snapshot in one message."""
+SNAPSHOT_CHUNK_BYTES = 65_536
 
 
 class MaintenanceService:
-    """Alarm, Status, Defragment, Hash, HashKV, Snapshot and MoveLeader."""
+    """Implements Alarm, Status, Defragment, Hash, HashKV, Snapshot and MoveLeader."""
 
-    def __init__(self, clerk: AsyncClerk, view: ClusterView, alarms: Alarms) -> None:
-        self._clerk = clerk
+    def __init__(self, callers: Callers, view: ClusterView) -> None:
+        self._callers = callers
         self._view = view
-        self._alarms = alarms
 
-    async def alarm(self, request: AlarmRequest, _: Context) -> AlarmResponse:
-        """List, raise or end alarms."""
-        if request.action != AlarmRequest.GET:
-            alarm = AlarmMember(memberID=request.memberID, alarm=request.alarm)
-            is_active = request.action == AlarmRequest.ACTIVATE
-            has_changed = await self._alarms.change(self._clerk, alarm, is_active=is_active)
-            changed = [alarm] if is_active or has_changed else []
-        else:
-            changed = [
-                alarm
-                for alarm in await self._alarms.active()
-                if request.alarm in (NONE, alarm.alarm)
+    async def alarm(self, request: pb.AlarmRequest, _: Context) -> pb.AlarmResponse:
+        """List, raise or disarm alarms."""
+        if request.action == pb.AlarmRequest.GET:
+            alarms = [
+                pb.AlarmMember(memberID=member % 2**64, alarm=kind)  # type: ignore[arg-type]
+                for kind, member in await self._callers.privileged_clerk.admin.alarms()
+                if request.alarm in (pb.NONE, kind)
             ]
-        return AlarmResponse(header=self._view.header(self._clerk.revision), alarms=changed)
+        else:
+            active = request.action == pb.AlarmRequest.ACTIVATE
+            member = request.memberID - 2**64 * (request.memberID > INTEGER_MAX)  # as signed
+            admin = self._callers.clerk.admin
+            has_changed = await admin.set_alarm(max(0, request.alarm), member, active=active)
+            alarm = pb.AlarmMember(memberID=request.memberID, alarm=request.alarm)
+            alarms = [alarm] if active or has_changed else []
+        return pb.AlarmResponse(header=self._header(), alarms=alarms)
 
-    async def status(self, _: StatusRequest, __: Context) -> StatusResponse:
-        """What this member says of itself."""
-        member = self._view.member_id
-        found = self._view.statuses().get(member)
-        if found is None:
+    async def status(self, _: pb.StatusRequest, __: Context) -> pb.StatusResponse:
+        """Return this member's status, even if it cannot serve reads."""
+        clerk, member = self._callers.clerk, self._view.member_id
+        status = self._view.statuses().get(member)
+        if status is None:
             raise failed(NO_LEADER)
-        endpoint = self._view.nodes[member].client
-        counters = None
+        size, endpoint = 0, self._view.nodes[member].client
         with suppress(KvorumError):
-            counters = await self._clerk.admin.counters(endpoint, timeout=ANSWER_S)
-        size = (counters or {}).get("disk_bytes", 0)
-        with suppress(KvorumError):  # a member tells its status also if it cannot be read
-            await self._clerk.call(
-                op.changes(consistency="stale", timeout=ANSWER_S)
-            )  # for the revision
-        return StatusResponse(
-            header=self._view.header(self._clerk.revision),
+            counters = await clerk.admin.counters(endpoint, timeout=STATUS_TIMEOUT_S)
+            size = counters.get("disk_bytes", 0)
+        with suppress(KvorumError):  # updates the revision for the header
+            await clerk.call(op.changes(consistency="stale", timeout=STATUS_TIMEOUT_S))
+        return pb.StatusResponse(
+            header=self._header(),
             version=VERSION,
             dbSize=size,
             dbSizeInUse=size,
-            leader=found.leader,
-            raftIndex=found.commit_index,
-            raftTerm=found.term,
-            raftAppliedIndex=found.applied_index,
-            errors=[found.reason] if found.reason else [],
-            isLearner=("learner", found.node) in found.members,
+            leader=status.leader,
+            raftIndex=status.commit_index,
+            raftTerm=status.term,
+            raftAppliedIndex=status.applied_index,
+            errors=[status.reason] if status.reason else [],
+            isLearner=("learner", status.node) in status.members,
         )
 
-    async def defragment(self, _: DefragmentRequest, __: Context) -> DefragmentResponse:
-        """Nothing has to be done: LMDB uses free pages again."""
-        return DefragmentResponse(header=self._view.header(self._clerk.revision))
+    async def defragment(self, _: pb.DefragmentRequest, __: Context) -> pb.DefragmentResponse:
+        """Do nothing, because LMDB reuses free pages."""
+        return pb.DefragmentResponse(header=self._header())
 
-    async def hash(self, _: HashRequest, __: Context) -> HashResponse:
-        """As hash_kv, of the latest revision."""
-        revision, digest = await self._digest(0)
-        return HashResponse(header=self._view.header(revision), hash=digest)
+    async def hash(self, _: pb.HashRequest, __: Context) -> pb.HashResponse:
+        """Return a checksum of all current keys."""
+        revision, checksum = await self._checksum(0)
+        return pb.HashResponse(header=self._view.header(revision), hash=checksum)
 
-    async def hash_kv(self, request: HashKVRequest, _: Context) -> HashKVResponse:
-        """A checksum of all keys at a revision."""
-        revision, digest = await self._digest(max(0, request.revision))
-        oldest = 0
+    async def hash_kv(self, request: pb.HashKVRequest, _: Context) -> pb.HashKVResponse:
+        """Return a checksum of all keys at a revision."""
+        revision, checksum = await self._checksum(max(0, request.revision))
+        compacted = 0
         try:
-            await self._clerk.call(op.changes(b"\0", b"\0\0", after=0))
+            await self._callers.clerk.call(op.changes(b"\0", b"\0\0", after=0))
         except Compacted as error:
-            oldest = error.limit
-        return HashKVResponse(
-            header=self._view.header(self._clerk.revision),
-            hash=digest,
-            compact_revision=oldest,
-            hash_revision=revision,
+            compacted = error.limit
+        return pb.HashKVResponse(
+            header=self._header(), hash=checksum, compact_revision=compacted, hash_revision=revision
         )
 
     async def snapshot(
-        self, requests: AsyncIterator[SnapshotRequest], _: Context
-    ) -> AsyncGenerator[SnapshotResponse, None]:
-        """A file from which `etcdctl snapshot restore` makes a cluster of etcd."""
+        self, requests: AsyncIterator[pb.SnapshotRequest], _: Context
+    ) -> AsyncGenerator[pb.SnapshotResponse, None]:
+        """Stream a file from which `etcdctl snapshot restore` creates an etcd cluster."""
         async for _request in requests:
             with TemporaryFile() as file:
-                left = await self._write_snapshot(file)
-                digest = sha256()
-                while blob := file.read(BLOB_BYTES):
-                    digest.update(blob)
-                    left -= len(blob)
-                    yield SnapshotResponse(remaining_bytes=left, blob=blob)
-            yield SnapshotResponse(blob=digest.digest())
+                await self._write_snapshot(file)
+                remaining, digest = os.fstat(file.fileno()).st_size, sha256()
+                while chunk := file.read(SNAPSHOT_CHUNK_BYTES):
+                    digest.update(chunk)
+                    remaining -= len(chunk)
+                    yield pb.SnapshotResponse(remaining_bytes=remaining, blob=chunk)
+            yield pb.SnapshotResponse(blob=digest.digest())
 
-    async def _write_snapshot(self, file: BinaryIO) -> int:
-        """Write the snapshot; returns its size in bytes."""
-        everything = RangeRequest(key=ranges.NO_END, range_end=ranges.NO_END)
-        found = await RangeReader(self._clerk).read(everything, "linearizable")
-        revision, keys = found.revision, found.result.kvs
-        leases = {}
-        for lease in {item.lease for item in keys} - {0}:
-            if granted := await self._clerk.time_to_live(lease):
-                leases[lease] = int(granted.ttl)
-        await asyncio.to_thread(write_snapshot, file, revision, keys, leases)
-        return os.fstat(file.fileno()).st_size
-
-    async def move_leader(self, request: MoveLeaderRequest, _: Context) -> MoveLeaderResponse:
-        """Let another member lead; only the leader takes this."""
+    async def move_leader(self, request: pb.MoveLeaderRequest, _: Context) -> pb.MoveLeaderResponse:
+        """Transfer leadership to another member. Only the leader's gateway accepts this call."""
         view, target = self._view, request.targetID
         if view.leader != view.member_id:
             raise failed(NOT_LEADER)
         if target not in {member.node for member in view.members()}:
             raise failed(BAD_TRANSFEREE)
-        await self._clerk.admin.transfer_leadership(target)
-        if not await view.until(lambda: view.leader == target, MOVE_S):
+        await self._callers.clerk.admin.transfer_leadership(target)
+        if not await view.until(lambda: view.leader == target, MOVE_LEADER_TIMEOUT_S):
             raise failed(TIMED_OUT)
-        return MoveLeaderResponse(header=view.header(self._clerk.revision))
+        return pb.MoveLeaderResponse(header=self._header())
 
-    async def _digest(self, revision: int) -> tuple[int, int]:
-        """The revision, and the checksum of all keys at it."""
-        digest = 0
-        rest: tuple[bytes, bytes] | None = (b"", b"")
-        while rest is not None:
-            page = await self._clerk.call(op.page(*rest, revision=revision))
-            revision, items, rest = page
-            for key, value, *numbers in items:
-                digest = crc32(b"%d %d %d %d " % tuple(numbers) + key + b"\0" + value, digest)
-        return revision, digest
+    def _header(self) -> pb.ResponseHeader:
+        return self._view.header(self._callers.revision)
+
+    async def _pages(self, revision: int) -> AsyncIterator[Page]:
+        paginator = op.Paginator(revision=revision)
+        while request := paginator.next():
+            page = await self._callers.clerk.call(request)
+            paginator.take(page)
+            yield page
+
+    async def _checksum(self, revision: int) -> tuple[int, int]:
+        """Return the revision that was read, and the checksum of all keys at it."""
+        checksum = 0
+        async for page in self._pages(revision):
+            revision = page.revision
+            for key, value, *metadata in page.items:
+                checksum = crc32(b"%r %s\0%s" % (metadata, key, value), checksum)
+        return revision, checksum
+
+    async def _write_snapshot(self, file: BinaryIO) -> None:
+        clerk = self._callers.clerk
+        items: list[Item] = []
+        revision, now_ms = await clerk.call(op.with_revision(op.clock()))
+        with MemoryBudget().reservation() as reserve:
+            async for page in self._pages(revision):
+                reserve(page.items)
+                items += page.items
+        leases = {}
+        for lease in {item.lease for item in items} - {0}:
+            info = await clerk.time_to_live(lease)
+            leases[lease] = math.ceil(info.ttl) if info else 1  # it expired after the scan
+        keys = map(key_value, _ttls_to_leases(items, leases, now_ms))
+        await asyncio.to_thread(write_snapshot, file, revision, keys, leases)
+
+
+def _ttls_to_leases(items: list[Item], leases: dict[int, int], now_ms: int) -> list[Item]:
+    """Attach each key with a TTL, which etcd lacks, to a new lease that is added to `leases`."""
+    free_ids = (lease for lease in count(1) if lease not in leases)
+    lease_by_ttl: dict[int, int] = {}
+
+    def convert(item: Item) -> Item:
+        ttl = max(1, math.ceil((item.deadline_ms - now_ms) / 1000))
+        if ttl not in lease_by_ttl:
+            lease_by_ttl[ttl] = next(free_ids)
+            leases[lease_by_ttl[ttl]] = ttl
+        return item._replace(lease=lease_by_ttl[ttl])
+
+    return [convert(item) if item.deadline_ms else item for item in items]

@@ -1,4 +1,4 @@
-"""All methods of etcd's API that a gateway answers; what is not here is not implemented."""
+"""Routes each etcd RPC to its handler. Any other method is reported as unimplemented."""
 
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Sequence
@@ -8,28 +8,23 @@ from typing import Any
 from google.protobuf.message import Message
 from google.protobuf.message_factory import GetMessageClass
 
-from ....client.async_clerk import AsyncClerk
-from ....client.errors import KvorumError
+from ....client import AsyncClerk, KvorumError
 from ....config import NodeAddress
 from ..calls import Context, Method, Stream, StreamMethod, Unary, UnaryMethod
-from ..concurrency.candidates import Candidates
-from ..concurrency.election import ElectionService
-from ..concurrency.lock import LockService
 from ..kv.service import KeyValueService
 from ..protobuf import etcdserverpb_pb2, v3electionpb_pb2, v3lockpb_pb2
-from .alarms import Alarms
 from .auth import AuthService
-from .callers import CallerClerk
-from .cluster import ClusterService, introduce
-from .errors import failure_of
+from .callers import Callers
+from .cluster import ClusterService, register_node
+from .concurrency import Candidates, ElectionService, LockService
+from .errors import to_etcd_error
 from .lease import LeaseService
 from .maintenance import MaintenanceService
-from .quota import Quota
 from .view import ClusterView
 from .watch import PROGRESS_S, WatchService
 
 TXN_OPS_MAX = 128
-"""Compares, and operations of a branch, of one transaction: etcd's default."""
+"""The limit for a transaction's compares and for each branch; etcd's `--max-txn-ops` default."""
 
 SERVICES = {
     name: service
@@ -38,7 +33,7 @@ SERVICES = {
 }
 
 Handlers = dict[str, tuple[str, Callable[..., Any]]]
-"""By the names of service and method: the path for JSON, and the answer."""
+"""The JSON path and the handler for each "Service/Method"."""
 
 
 @asynccontextmanager
@@ -50,41 +45,41 @@ async def serving(
     *,
     txn_ops_max: int = TXN_OPS_MAX,
     progress_s: float = PROGRESS_S,
-    quota_bytes: int = 0,
 ) -> AsyncIterator[list[Method]]:
-    """The methods, while the block runs.
+    """Run the services for the duration of the block, and yield their methods.
 
-    url_of: where clients of etcd's API reach a node; own: the node that this gateway stands
-    beside, None: it stands apart, and answers for the leader; quota_bytes: 0 is no quota.
+    Args:
+        clerk: The gateway's own clerk, from which the clerks of its users are derived.
+        nodes: The known nodes. Others are discovered from them.
+        url_of: Returns the etcd client URL to advertise for a node.
+        own: The ID of this gateway's node, or None if it is standalone.
+        txn_ops_max: See TXN_OPS_MAX.
+        progress_s: The interval of progress notifications for idle watches.
     """
-    view, alarms = ClusterView(nodes, url_of, own, clerk.target.encryption), Alarms(clerk)
-    quota = Quota(clerk, alarms, quota_bytes)
-    own_first = sorted(nodes, key=lambda node: node.node_id != own)
-    callers = CallerClerk(clerk.target._replace(endpoints=[node.client for node in own_first]))
+    view, callers = ClusterView(nodes, url_of, own, clerk.target.encryption), Callers(clerk)
     watches = WatchService(callers, view, progress_s)
-    kv = KeyValueService(callers, view, quota, txn_ops_max)
-    leases = LeaseService(callers, view, clerk if clerk.target.credentials else callers)
+    kv, leases = KeyValueService(callers, view, txn_ops_max), LeaseService(callers, view)
     candidates = Candidates(kv, leases, watches)
     handlers = {
-        **_of_keys(kv),
+        **_kv_handlers(kv),
         "Watch/Watch": ("watch", watches.watch),
-        **_of_leases(leases),
-        **_of_candidates(LockService(candidates, kv), ElectionService(candidates)),
-        **_of_members(ClusterService(callers, view), MaintenanceService(callers, view, alarms)),
-        **_of_users(AuthService(callers, view, clerk)),
+        **_lease_handlers(leases),
+        **_concurrency_handlers(LockService(candidates, kv), ElectionService(candidates)),
+        **_cluster_handlers(ClusterService(callers, view), MaintenanceService(callers, view)),
+        **_auth_handlers(AuthService(callers, view)),
     }
-    async with view.following(), alarms.following():
-        registration = asyncio.create_task(introduce(clerk, view, view.nodes[own])) if own else None
+    async with view.polling():
+        node = view.nodes[own] if own else None
+        registration = node and asyncio.create_task(register_node(clerk, view, node))
         try:
-            yield [_method(name, *found, view, callers) for name, found in handlers.items()]
+            yield [_method(name, *route, view, callers) for name, route in handlers.items()]
         finally:
-            if registration is not None:
+            if registration:
                 registration.cancel()
-            watches.close()
             callers.close()
 
 
-def _of_keys(kv: KeyValueService) -> Handlers:
+def _kv_handlers(kv: KeyValueService) -> Handlers:
     return {
         "KV/Range": ("kv/range", kv.range),
         "KV/Put": ("kv/put", kv.put),
@@ -94,7 +89,7 @@ def _of_keys(kv: KeyValueService) -> Handlers:
     }
 
 
-def _of_leases(lease: LeaseService) -> Handlers:
+def _lease_handlers(lease: LeaseService) -> Handlers:
     return {
         "Lease/LeaseGrant": ("lease/grant", lease.grant),
         "Lease/LeaseRevoke": ("lease/revoke", lease.revoke),
@@ -104,7 +99,7 @@ def _of_leases(lease: LeaseService) -> Handlers:
     }
 
 
-def _of_candidates(lock: LockService, election: ElectionService) -> Handlers:
+def _concurrency_handlers(lock: LockService, election: ElectionService) -> Handlers:
     return {
         "Lock/Lock": ("lock/lock", lock.lock),
         "Lock/Unlock": ("lock/unlock", lock.unlock),
@@ -116,7 +111,7 @@ def _of_candidates(lock: LockService, election: ElectionService) -> Handlers:
     }
 
 
-def _of_members(cluster: ClusterService, maintenance: MaintenanceService) -> Handlers:
+def _cluster_handlers(cluster: ClusterService, maintenance: MaintenanceService) -> Handlers:
     return {
         "Cluster/MemberList": ("cluster/member/list", cluster.members),
         "Cluster/MemberAdd": ("cluster/member/add", cluster.add),
@@ -133,7 +128,7 @@ def _of_members(cluster: ClusterService, maintenance: MaintenanceService) -> Han
     }
 
 
-def _of_users(auth: AuthService) -> Handlers:
+def _auth_handlers(auth: AuthService) -> Handlers:
     return {
         "Auth/AuthEnable": ("auth/enable", auth.enable),
         "Auth/AuthDisable": ("auth/disable", auth.disable),
@@ -160,24 +155,22 @@ def _method(
     json_path: str,
     handler: Callable[..., Any],
     view: ClusterView,
-    callers: CallerClerk,
+    callers: Callers,
 ) -> Method:
-    """As the .proto file describes it."""
+    """Look up a method's request type and streaming mode in its protobuf descriptor."""
     service, _, method = name.partition("/")
-    described = SERVICES[service].methods_by_name[method]
-    request = GetMessageClass(described.input_type)
-    path, json_path = f"/{described.containing_service.full_name}/{method}", f"/v3/{json_path}"
-    if described.server_streaming:
+    descriptor = SERVICES[service].methods_by_name[method]
+    request = GetMessageClass(descriptor.input_type)
+    path, json_path = f"/{descriptor.containing_service.full_name}/{method}", f"/v3/{json_path}"
+    if descriptor.server_streaming:
         return StreamMethod(path, json_path, request, _streaming(handler, callers))
-    return UnaryMethod(path, json_path, request, _answering(handler, view, callers))
+    return UnaryMethod(path, json_path, request, _unary(handler, view, callers))
 
 
-def _streaming(
-    handler: Callable[..., AsyncGenerator[Message, None]], callers: CallerClerk
-) -> Stream:
-    """Wrap a handler: it runs as the calling user, and its errors become etcd's."""
+def _streaming(handler: Callable[..., AsyncGenerator[Message, None]], callers: Callers) -> Stream:
+    """Wrap a streaming handler so that it runs as the caller and raises etcd's errors."""
 
-    async def answer(
+    async def handle(
         requests: AsyncIterator[Message], context: Context
     ) -> AsyncGenerator[Message, None]:
         callers.enter(context)
@@ -186,22 +179,22 @@ def _streaming(
                 async for response in responses:
                     yield response
         except KvorumError as error:
-            raise failure_of(error) from None
+            raise to_etcd_error(error) from None
 
-    return answer
+    return handle
 
 
-def _answering(
-    handler: Callable[..., Awaitable[Message]], view: ClusterView, callers: CallerClerk
+def _unary(
+    handler: Callable[..., Awaitable[Message]], view: ClusterView, callers: Callers
 ) -> Unary:
-    """Wrap a handler: its errors become etcd's."""
+    """Wrap a unary handler so that it runs as the caller and raises etcd's errors."""
 
-    async def answer(request: Message, context: Context) -> Message:
-        view.check(context)
+    async def handle(request: Message, context: Context) -> Message:
+        view.check_leader(context)
         callers.enter(context)
         try:
             return await handler(request, context)
         except KvorumError as error:
-            raise failure_of(error) from None
+            raise to_etcd_error(error) from None
 
-    return answer
+    return handle

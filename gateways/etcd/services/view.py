@@ -1,14 +1,12 @@
-"""What the gateway knows of the cluster without asking: its nodes, its leader, and the term."""
+"""Tracks the cluster's members, leader and term by polling the nodes in the background."""
 
 import asyncio
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
 from typing import TypeVar
 
-from ....actors.net.curve import Encryption
-from ....client.status import StatusPoller
+from ....client import Encryption, ListedMember, Status, StatusPoller
 from ....config import NodeAddress, member_address
-from ....messages.client import ListedMember, Status
 from ..calls import Context
 from ..protobuf.etcdserverpb_pb2 import ResponseHeader
 from .errors import NO_LEADER, failed
@@ -16,25 +14,32 @@ from .errors import NO_LEADER, failed
 Message = TypeVar("Message")
 
 REQUIRE_LEADER = "hasleader"
-"""With this metadata a client asks for an error instead of waiting for a leader."""
+"""The metadata key with which a client asks to fail instead of waiting for a leader."""
 
-ASK_S = 0.2
-"""Each node is asked for its status so often."""
+POLL_INTERVAL_S = 0.2
 
-TURN_S = 0.1
+UPDATE_INTERVAL_S = 0.1
 
-LEADERLESS_TURNS = 10
-"""Streams that want a leader end after so many turns without one: they outlast an election."""
+LEADERLESS_UPDATES_MAX = 10
+"""Streams that require a leader fail after this many updates without one; an election is faster."""
 
-FIRST_ANSWER_S = 2.0
-"""How long the gateway waits for a first answer before it serves anyway."""
+STARTUP_TIMEOUT_S = 2.0
+"""How long the gateway waits for a leader before it starts serving anyway."""
 
 CLUSTER_ID_DIGITS = 16
-"""etcd's cluster ids have 64 bits: the first half of a Kvorum cluster's."""
+"""etcd's cluster IDs have 64 bits, so they use the first half of Kvorum's."""
 
 
 class ClusterView:
-    """The latest answers of all nodes."""
+    """The latest status of every node.
+
+    Args:
+        nodes: The nodes that are known at startup.
+        url_of: Returns the etcd client URL to advertise for a node, or "" if it has none.
+        own: The ID of this gateway's node. A standalone gateway passes None, and reports the
+            leader's ID as its own.
+        encryption: How to connect to the nodes.
+    """
 
     def __init__(
         self,
@@ -43,50 +48,46 @@ class ClusterView:
         own: int | None,
         encryption: Encryption,
     ) -> None:
-        """`url_of` gives the URL of a node's gateway, if any; `own` is this gateway's node.
-
-        A gateway that stands apart from the nodes is none of them, and answers for the leader.
-        """
         self.nodes = {node.node_id: node for node in nodes}
         self.url_of = url_of
         self.own = own
         self.encryption = encryption
-        self._waiting: set[asyncio.Future[None]] = set()  # until there is no leader
-        self._poller = StatusPoller(self._endpoints(), ASK_S, encryption)
-        self._turned = asyncio.Event()  # set for a moment when all answers were looked at
+        self._leader_lost: set[asyncio.Future[None]] = set()  # completed when the leader is lost
+        self._poller = StatusPoller(self._endpoints(), POLL_INTERVAL_S, encryption)
+        self._updated = asyncio.Event()  # pulsed after each update
         self._cluster_id = 0
         self._term = 0
         self._leader = 0
-        self._leaderless_turns = 0
+        self._leaderless_updates = 0
 
     @asynccontextmanager
-    async def following(self) -> AsyncIterator[None]:
-        """Ask the nodes again and again while the block runs."""
+    async def polling(self) -> AsyncIterator[None]:
+        """Poll the nodes for the duration of the block."""
         with suppress(TimeoutError):
-            async with asyncio.timeout(FIRST_ANSWER_S):
+            async with asyncio.timeout(STARTUP_TIMEOUT_S):
                 while not self._leader:
-                    await self._turn()
-        following = asyncio.ensure_future(self._follow())
+                    await self._update()
+        task = asyncio.ensure_future(self._poll())
         try:
             yield
         finally:
-            following.cancel()
+            task.cancel()
             with suppress(asyncio.CancelledError):
-                await following
+                await task
             self._poller.close()
 
     @property
     def leader(self) -> int:
-        """The node that leads, as far as this member knows; 0: none."""
+        """The leader's ID as this member knows it, or 0 if there is none."""
         return self._leader
 
     @property
     def member_id(self) -> int:
-        """The member for which this gateway answers."""
+        """The member ID that this gateway reports as its own."""
         return self.own or self._leader
 
     def header(self, revision: int) -> ResponseHeader:
-        """The header of an answer at this revision."""
+        """Return the header for a response at this revision."""
         return ResponseHeader(
             cluster_id=self._cluster_id,
             member_id=self.own or self._leader,
@@ -94,72 +95,75 @@ class ClusterView:
             raft_term=self._term,
         )
 
-    def check(self, context: Context) -> None:
-        """CallFailed, if this client wants a leader, and there is none."""
+    def check_leader(self, context: Context) -> None:
+        """Raise CallFailed if the client requires a leader and there is none."""
         if not self._leader and context.metadata.get(REQUIRE_LEADER) == "true":
             raise failed(NO_LEADER)
 
-    async def unless_leaderless(
+    async def while_leader(
         self, messages: AsyncIterator[Message], context: Context
     ) -> AsyncIterator[Message]:
-        """The messages of a client; CallFailed, if it wants a leader and there is none any more."""
-        self.check(context)
+        """Pass on a client's messages.
+
+        If it requires a leader, raise CallFailed when there is none.
+        """
+        self.check_leader(context)
         if context.metadata.get(REQUIRE_LEADER) != "true":
             async for message in messages:
                 yield message
             return
         lost = asyncio.get_running_loop().create_future()
-        self._waiting.add(lost)
-        coming = asyncio.ensure_future(_next(messages))
+        self._leader_lost.add(lost)
+        pending = asyncio.ensure_future(_next(messages))
         try:
             while True:
-                await asyncio.wait({coming, lost}, return_when=asyncio.FIRST_COMPLETED)
+                await asyncio.wait({pending, lost}, return_when=asyncio.FIRST_COMPLETED)
                 if lost.done():
                     raise failed(NO_LEADER)
-                found = coming.result()
-                if found is None:
+                received = pending.result()
+                if received is None:
                     return
-                yield found
-                coming = asyncio.ensure_future(_next(messages))
+                yield received
+                pending = asyncio.ensure_future(_next(messages))
         finally:
-            coming.cancel()
-            self._waiting.discard(lost)
+            pending.cancel()
+            self._leader_lost.discard(lost)
 
-    async def until(self, is_so: Callable[[], object], timeout_s: float | None = None) -> bool:
-        """Wait until the nodes' answers meet the condition; False after the timeout."""
+    async def until(self, condition: Callable[[], object], timeout_s: float | None = None) -> bool:
+        """Wait for an update that makes the condition true. Return False on timeout."""
         with suppress(TimeoutError):
             async with asyncio.timeout(timeout_s):
-                while not is_so():
-                    await self._turned.wait()
-        return bool(is_so())
+                while not condition():
+                    await self._updated.wait()
+        return bool(condition())
 
     def members(self) -> list[ListedMember]:
-        """The members of the cluster."""
+        """Return the current members."""
         listed = self._listed()
         if not listed:
             return [
                 ListedMember(node.node_id, "voter", node.name, node.client, node.peer)
                 for node in self.nodes.values()
-                if node.node_id > 0  # else it has never answered
+                if node.node_id > 0  # otherwise it has never responded
             ]
-        return [self._named(member) for member in listed if member.kind != "removed"]
+        return [self._with_defaults(member) for member in listed if member.kind != "removed"]
 
     def free_id(self) -> int:
-        """An id that no node of the cluster has had."""
+        """Return a node ID that the cluster has never used."""
         return max((*self.nodes, *(member.node for member in self._listed()))) + 1
 
     def record(self, node: int) -> ListedMember | None:
-        """A node as the replicated state has it, without what only the configuration tells."""
+        """Return a member as it is stored in the cluster, without defaults from the config."""
         return next((member for member in self._listed() if member.node == node), None)
 
     def _listed(self) -> Sequence[ListedMember]:
-        """All present and former members, from the most up-to-date node."""
-        answers = self._poller.reports().values()
-        latest = max(answers, key=lambda answer: answer.status.applied_index, default=None)
+        """Return all current and former members, according to the most up-to-date node."""
+        reports = self._poller.reports().values()
+        latest = max(reports, key=lambda report: report.status.applied_index, default=None)
         return latest.members if latest else ()
 
-    def _named(self, member: ListedMember) -> ListedMember:
-        """The member, with a missing name or address filled in from the configuration."""
+    def _with_defaults(self, member: ListedMember) -> ListedMember:
+        """Fill in a member's missing name or addresses from the config."""
         node = self.nodes.get(member.node)
         if node is None:
             return member
@@ -170,54 +174,53 @@ class ClusterView:
         )
 
     def statuses(self) -> dict[int, Status]:
-        """What the nodes that answer say, by their ids."""
-        return {answer.status.node: answer.status for answer in self._poller.reports().values()}
+        """Return the status of each responding node, by ID."""
+        return {report.status.node: report.status for report in self._poller.reports().values()}
 
     def _endpoints(self) -> dict[str, str]:
         return {str(number): node.client for number, node in self.nodes.items()}
 
-    def _find_nodes(self) -> None:
-        """Ask also the nodes that have joined since, or have moved."""
+    def _discover_nodes(self) -> None:
+        """Start polling nodes that have joined or moved."""
         addresses = map(member_address, self.members())
-        found = self.nodes | {node.node_id: node for node in addresses if node}
-        if found != self.nodes:
-            self.nodes = found
+        nodes = self.nodes | {node.node_id: node for node in addresses if node}
+        if nodes != self.nodes:
+            self.nodes = nodes
             self._poller.set_endpoints(self._endpoints())
 
-    async def _follow(self) -> None:
+    async def _poll(self) -> None:
         while True:
-            await self._turn()
+            await self._update()
 
-    async def _turn(self) -> None:
+    async def _update(self) -> None:
         self._poller.turn()
-        self._find_nodes()
+        self._discover_nodes()
         statuses = self.statuses()
         latest = max(statuses.values(), key=lambda status: status.term, default=None)
         if latest is not None:
             self._cluster_id = int(latest.cluster_id[:CLUSTER_ID_DIGITS] or "0", 16)
             self._term = max(self._term, latest.term)
-        self._leader = leader_of(statuses, self.own)
-        self._leaderless_turns = 0 if self._leader else self._leaderless_turns + 1
-        if self._leaderless_turns >= LEADERLESS_TURNS:
-            for lost in self._waiting:
+        self._leader = current_leader(statuses, self.own)
+        self._leaderless_updates = 0 if self._leader else self._leaderless_updates + 1
+        if self._leaderless_updates >= LEADERLESS_UPDATES_MAX:
+            for lost in self._leader_lost:
                 lost.set_result(None)
-            self._waiting.clear()
-        self._turned.set()
-        self._turned.clear()
-        await asyncio.sleep(TURN_S)
+            self._leader_lost.clear()
+        self._updated.set()
+        self._updated.clear()
+        await asyncio.sleep(UPDATE_INTERVAL_S)
 
 
-def leader_of(statuses: Mapping[int, Status], own: int | None) -> int:
-    """The leader as the gateway's own node knows it: clients must leave a node that is cut off.
+def current_leader(statuses: Mapping[int, Status], own: int | None) -> int:
+    """Return the leader as the gateway's node sees it, so that clients leave a partitioned node.
 
-    A gateway without a node takes the leader of the latest term, which may not be listed yet.
+    A standalone gateway uses the leader of the highest term, which may not be a known member yet.
     """
     if own is not None:
         return statuses[own].leader if own in statuses else 0
-    following = [(status.term, status.leader) for status in statuses.values() if status.leader]
-    return max(following, default=(0, 0))[1]
+    leaders = [(status.term, status.leader) for status in statuses.values() if status.leader]
+    return max(leaders, default=(0, 0))[1]
 
 
 async def _next(messages: AsyncIterator[Message]) -> Message | None:
-    """The next message; None after the last one."""
     return await anext(messages, None)

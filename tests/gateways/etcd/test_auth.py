@@ -1,131 +1,99 @@
-"""etcd's users and roles, as its clients use them, on a cluster of one node."""
+"""The Auth service and its tokens."""
 
 import asyncio
 import time
-from collections.abc import AsyncIterator, Callable, Coroutine
-from contextlib import asynccontextmanager
-from typing import Any
 
 import pytest
-from google.protobuf.message import Message
 
-from kvorum import AsyncClerk, Cluster
-from kvorum.actors.net.keys import read_key
-from kvorum.config import local_nodes
-from kvorum.gateways.etcd.calls import CallFailed, Context
 from kvorum.gateways.etcd.protobuf import authpb_pb2
 from kvorum.gateways.etcd.protobuf import etcdserverpb_pb2 as pb
 from kvorum.gateways.etcd.services import callers, tokens
-from kvorum.gateways.etcd.services.table import serving
 from kvorum.gateways.etcd.services.tokens import IDLE_S, Tokens
-from kvorum.kv.client.login import Credentials
-from kvorum.messages.access import operator_secret
+from tests.gateways.etcd.in_process import Gateway, run
 
 WRITE_A = authpb_pb2.Permission(permType=authpb_pb2.Permission.WRITE, key=b"a", range_end=b"b")
 
 
-Ask = Callable[..., Coroutine[Any, Any, Any]]
-"""With a request, perhaps a token, and the name in a certificate."""
-
-
-@asynccontextmanager
-async def gateway(cluster: Cluster) -> AsyncIterator[tuple[Ask, Ask]]:
-    """What gives the answer to a request, and what gives the sentence of its refusal."""
-    (node,) = local_nodes(int(cluster.endpoints[0].rpartition(":")[2]) - 1, 1)
-    operator = Credentials(secret=operator_secret(read_key(cluster.directory).secret))
-    async with (
-        AsyncClerk(cluster.endpoints, login=operator) as clerk,
-        serving(clerk, [node], lambda _: "") as methods,
-    ):
-        answers: dict[str, Any] = {method.path.rpartition("/")[2]: method for method in methods}
-
-        async def call(request: Message, token: str = "", certified: str = "") -> Message:
-            name = type(request).__name__.removesuffix("Request")
-            found = answers.get(name) or answers[name.removeprefix("Auth")]
-            answer: Message = await found.handler(request, Context({"token": token}, "", certified))
-            return answer
-
-        async def refusal(request: Message, token: str = "", certified: str = "") -> str:
-            with pytest.raises(CallFailed) as failure:
-                await call(request, token, certified)
-            return failure.value.message.removeprefix("etcdserver: ")
-
-        yield call, refusal
-
-
-async def limit(call: Ask, refusal: Ask) -> None:
-    """From a cluster without users to one that serves nobody else, and back."""
-    assert (await call(pb.StatusRequest())).header.revision == 1, "also in a gateway's first answer"
+async def enable_and_disable(gateway: Gateway) -> None:
+    """Set up users, enable authentication, use it, and disable it again."""
+    assert (await gateway.call(pb.StatusRequest())).header.revision == 1, (
+        "even in the first response"
+    )
     enable, root = pb.AuthEnableRequest(), pb.AuthenticateRequest(name="root", password="r")
-    assert await refusal(enable) == "root user does not exist"
-    await call(pb.AuthUserAddRequest(name="root", password="r"))
-    assert await refusal(pb.AuthUserAddRequest(name="root")) == "user name already exists"
-    assert await refusal(enable) == "root user does not have root role"
-    await call(pb.AuthUserGrantRoleRequest(user="root", role="root"))
-    assert await refusal(root) == "authentication is not enabled"
+    assert await gateway.error(enable) == "root user does not exist"
+    await gateway.call(pb.AuthUserAddRequest(name="root", password="r"))
+    assert await gateway.error(pb.AuthUserAddRequest(name="root")) == "user name already exists"
+    assert await gateway.error(enable) == "root user does not have root role"
+    await gateway.call(pb.AuthUserGrantRoleRequest(user="root", role="root"))
+    assert await gateway.error(root) == "authentication is not enabled"
 
-    await call(pb.AuthUserAddRequest(name="ann", password="a"))
+    await gateway.call(pb.AuthUserAddRequest(name="ann", password="a"))
     writer = pb.AuthUserGrantRoleRequest(user="ann", role="writer")
-    assert await refusal(writer) == "role name not found"
-    await call(pb.AuthRoleAddRequest(name="writer"))
-    await call(pb.AuthRoleGrantPermissionRequest(name="writer", perm=WRITE_A))
-    await call(writer)
-    role = await call(pb.AuthRoleGetRequest(role="writer"))
+    assert await gateway.error(writer) == "role name not found"
+    await gateway.call(pb.AuthRoleAddRequest(name="writer"))
+    await gateway.call(pb.AuthRoleGrantPermissionRequest(name="writer", perm=WRITE_A))
+    await gateway.call(writer)
+    role = await gateway.call(pb.AuthRoleGetRequest(role="writer"))
     assert list(role.perm) == [WRITE_A]
-    await call(enable)
+    await gateway.call(enable)
 
     put = pb.PutRequest(key=b"a1", value=b"v")
-    assert await refusal(put) == "user name is empty"
-    assert await refusal(put, "ann.00") == "invalid auth token"
+    assert await gateway.error(put) == "user name is empty"
+    assert await gateway.error(put, "ann.00") == "invalid auth token"
     wrong = pb.AuthenticateRequest(name="ann", password="r")
-    assert (await refusal(wrong)).startswith("authentication failed")
-    ann = (await call(pb.AuthenticateRequest(name="ann", password="a"))).token
-    await call(put, ann)
-    assert await refusal(pb.RangeRequest(key=b"a1"), ann) == "permission denied"
-    assert await refusal(pb.PutRequest(key=b"b1"), ann) == "permission denied"
-    assert await refusal(pb.AuthUserListRequest(), ann) == "permission denied"
+    assert (await gateway.error(wrong)).startswith("authentication failed")
+    ann = (await gateway.call(pb.AuthenticateRequest(name="ann", password="a"))).token
+    await gateway.call(put, ann)
+    assert await gateway.error(pb.RangeRequest(key=b"a1"), ann) == "permission denied"
+    assert await gateway.error(pb.PutRequest(key=b"b1"), ann) == "permission denied"
+    assert await gateway.error(pb.AuthUserListRequest(), ann) == "permission denied"
 
-    await disturb(call, refusal, ann)
-    await expire(call, refusal, ann)
+    await resist_interference(gateway, ann)
+    await expire(gateway, ann)
 
-    token = (await call(root)).token
-    assert (await call(pb.RangeRequest(key=b"a1"), token)).kvs[0].value == b"v"
-    assert (await call(pb.AuthStatusRequest(), token)).enabled
-    gone = pb.AuthUserDeleteRequest(name="root")
-    assert await refusal(gone, token) == "invalid auth management"
+    token = (await gateway.call(root)).token
+    assert (await gateway.call(pb.RangeRequest(key=b"a1"), token)).kvs[0].value == b"v"
+    assert (await gateway.call(pb.AuthStatusRequest(), token)).enabled
+    delete_root = pb.AuthUserDeleteRequest(name="root")
+    assert await gateway.error(delete_root, token) == "invalid auth management"
     revoke = pb.AuthRoleRevokePermissionRequest(role="writer", key=b"a", range_end=b"b")
-    await call(revoke, token)
-    assert await refusal(revoke, token) == "permission is not granted to the role"
-    assert await refusal(put, ann) == "permission denied"
-    await call(pb.AuthUserChangePasswordRequest(name="ann", password="new"), token)
-    assert await refusal(put, ann) == "invalid auth token"
-    await call(pb.AuthDisableRequest(), token)
-    await call(put)
-    await call(put, "expired")
+    await gateway.call(revoke, token)
+    assert await gateway.error(revoke, token) == "permission is not granted to the role"
+    assert await gateway.error(put, ann) == "permission denied"
+    await gateway.call(pb.AuthUserChangePasswordRequest(name="ann", password="new"), token)
+    assert await gateway.error(put, ann) == "invalid auth token"
+    await gateway.call(pb.AuthDisableRequest(), token)
+    await gateway.call(put)
+    await gateway.call(put, "expired")
 
 
-async def disturb(call: Ask, refusal: Ask, user: str) -> None:
-    """Neither an alarm nor invented tokens keep a user from writing."""
+async def resist_interference(gateway: Gateway, user: str) -> None:
+    """Check that neither forged tokens nor unauthorized alarms can block a user's writes."""
     alarm = pb.AlarmRequest(action=pb.AlarmRequest.ACTIVATE, alarm=pb.NOSPACE)
     put = pb.PutRequest(key=b"a1", value=b"v")
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(callers, "CALLERS_MAX", 3)
-        await asyncio.gather(call(put, user), *(refusal(put, f"eve.0{at}") for at in range(4)))
-    assert await refusal(alarm) == "user name is empty"
-    assert await refusal(alarm, user) == "permission denied"
+        patch.setattr(callers, "USERS_MAX", 3)
+        await asyncio.gather(
+            gateway.call(put, user), *(gateway.error(put, f"eve.0{at}") for at in range(4))
+        )
+    assert await gateway.error(alarm) == "user name is empty"
+    assert await gateway.error(alarm, user) == "permission denied"
 
 
-async def expire(call: Ask, refusal: Ask, old: str) -> None:
-    """A client hears that its token has expired, and gets a new one while it still sends it."""
+async def expire(gateway: Gateway, expired: str) -> None:
+    """Check that a client can authenticate again while it still sends its expired token."""
     put = pb.PutRequest(key=b"a1", value=b"v")
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(callers, "time", lambda: time.time() + IDLE_S + 1)
-        assert await refusal(put, old) == "invalid auth token"
-        await call(put, (await call(pb.AuthenticateRequest(name="ann", password="a"), old)).token)
+        assert await gateway.error(put, expired) == "invalid auth token"
+        await gateway.call(
+            put,
+            (await gateway.call(pb.AuthenticateRequest(name="ann", password="a"), expired)).token,
+        )
 
 
-async def ask_about_oneself(call: Ask, refusal: Ask) -> None:
-    """Ann sees her roles; her token, her certificate and nothing else say who she is."""
+async def identify_user(gateway: Gateway) -> None:
+    """Check that a token or a certificate identifies a user, who may see her own roles."""
     for request in (
         pb.AuthUserAddRequest(name="root", password="r"),
         pb.AuthUserGrantRoleRequest(user="root", role="root"),
@@ -135,45 +103,38 @@ async def ask_about_oneself(call: Ask, refusal: Ask) -> None:
         pb.AuthUserGrantRoleRequest(user="ann", role="writer"),
         pb.AuthEnableRequest(),
     ):
-        await call(request)
-    ann = (await call(pb.AuthenticateRequest(name="ann", password="a"))).token
-    for known in ({"token": ann}, {"certified": "ann"}):
-        await call(pb.PutRequest(key=b"a1"), **known)
-        assert await refusal(pb.PutRequest(key=b"b1"), **known) == "permission denied"
-        assert list((await call(pb.AuthUserGetRequest(name="ann"), **known)).roles) == ["writer"]
-        assert list((await call(pb.AuthRoleGetRequest(role="writer"), **known)).perm) == [WRITE_A]
+        await gateway.call(request)
+    ann = (await gateway.call(pb.AuthenticateRequest(name="ann", password="a"))).token
+    for identity in ({"token": ann}, {"common_name": "ann"}):
+        await gateway.call(pb.PutRequest(key=b"a1"), **identity)
+        assert await gateway.error(pb.PutRequest(key=b"b1"), **identity) == "permission denied"
+        assert list((await gateway.call(pb.AuthUserGetRequest(name="ann"), **identity)).roles) == [
+            "writer"
+        ]
+        assert list(
+            (await gateway.call(pb.AuthRoleGetRequest(role="writer"), **identity)).perm
+        ) == [WRITE_A]
         other = pb.AuthUserGetRequest(name="root")
-        assert await refusal(other, **known) == "permission denied"
-    assert await refusal(pb.PutRequest(key=b"a1"), certified="eve") == "invalid auth token"
-    assert await refusal(pb.PutRequest(key=b"a1")) == "user name is empty"
+        assert await gateway.error(other, **identity) == "permission denied"
+    assert await gateway.error(pb.PutRequest(key=b"a1"), common_name="eve") == "invalid auth token"
+    assert await gateway.error(pb.PutRequest(key=b"a1")) == "user name is empty"
 
 
-@pytest.mark.parametrize("scenario", [limit, ask_about_oneself])
-def test_users_and_roles_are_those_of_etcd(
-    scenario: Callable[[Ask, Ask], Coroutine[Any, Any, None]],
-):
-    """Its words, and the rights of the user who calls."""
-
-    async def run(cluster: Cluster) -> None:
-        async with gateway(cluster) as (call, refusal):
-            await scenario(call, refusal)
-
-    with Cluster(1) as cluster:
-        asyncio.run(run(cluster))
+@pytest.mark.parametrize("scenario", [enable_and_disable, identify_user])
+def test_users_and_roles_behave_as_in_etcd(scenario):
+    run(scenario)
 
 
-def test_a_token_lives_while_it_is_used():
-    """Also at a gateway that did not issue it; each gateway counts the uses that it sees."""
+def test_token_expires_only_when_idle_at_that_gateway():
     issuer, other = Tokens(b"secret"), Tokens(b"secret")
     token = issuer.issue("änn.01", 0)
 
-    assert [other.use(token, IDLE_S * turn) for turn in (1, 2, 3)] == ["änn.01"] * 3
+    assert [other.use(token, IDLE_S * step) for step in (1, 2, 3)] == ["änn.01"] * 3
     assert [other.use(token, IDLE_S * 4 + late) for late in (1, 2)] == [None, None]
     assert issuer.use(token, IDLE_S + 1) is None
 
 
-def test_a_token_cannot_be_read_changed_or_taken_to_another_cluster():
-    """Else its holder could make one that has not expired."""
+def test_token_is_confidential_tamper_proof_and_bound_to_its_cluster():
     issuer = Tokens(b"secret")
     token = issuer.issue("ann.0123456789", 0)
     changed = [f"{int(token, 16) ^ 1 << bit:0{len(token)}x}" for bit in range(4 * len(token))]
@@ -183,8 +144,7 @@ def test_a_token_cannot_be_read_changed_or_taken_to_another_cluster():
     assert Tokens(b"another").use(token, 0) is None
 
 
-def test_the_token_that_was_idle_longest_is_forgotten(monkeypatch):
-    """Then its time counts from its Authenticate."""
+def test_evicted_token_falls_back_to_its_issue_time(monkeypatch):
     monkeypatch.setattr(tokens, "TOKENS_MAX", 2)
     issuer = Tokens(b"secret")
     busy, idle, new = (issuer.issue(login, 0) for login in "abc")

@@ -1,4 +1,4 @@
-"""Members that etcd's clients add by their address alone, on a real cluster."""
+"""Membership changes through the etcd API, on a real cluster."""
 
 import subprocess
 import sys
@@ -18,25 +18,26 @@ ETCD_PORT = free_port()
 
 @pytest.fixture
 def cluster(tmp_path: Path) -> Iterator[Cluster]:
-    """One node with a gateway."""
+    """Start one node with a gateway."""
     config = tmp_path / "config.yaml"
     config.write_text(f"etcd:\n  port: {ETCD_PORT}\n")
     with Cluster(nodes=1, config=config) as cluster:
         yield cluster
 
 
-def listed() -> list[tuple[str, bool, int]]:
-    """The name of each member, whether it learns, and how many URLs it has for clients."""
-    found = call(ETCD_PORT, "/v3/cluster/member/list").get("members", [])
+def list_members() -> list[tuple[str, bool, int]]:
+    """Return each member's name, learner flag and number of client URLs."""
+    members = call(ETCD_PORT, "/v3/cluster/member/list").get("members", [])
     return [
         (member.get("name", ""), member.get("isLearner", False), len(member.get("clientURLs", [])))
-        for member in found
+        for member in members
     ]
 
 
-def test_a_member_has_no_name_until_it_comes(cluster: Cluster, tmp_path: Path):
-    """It is added as a learner, started under the id of the answer, promoted and removed."""
-    until(listed, what="there is a gateway")
+def test_learner_is_added_by_peer_url_then_started_promoted_and_removed(
+    cluster: Cluster, tmp_path: Path
+):
+    until(list_members, what="the gateway is up")
     port = int(cluster.endpoints[0].rpartition(":")[2])
     nodes = [
         {"name": f"node{node}", "id": node, "host": "127.0.0.1"}
@@ -47,7 +48,7 @@ def test_a_member_has_no_name_until_it_comes(cluster: Cluster, tmp_path: Path):
     request = {"peerURLs": [peer], "isLearner": True}
     added = call(ETCD_PORT, "/v3/cluster/member/add", **request)
     assert added["member"]["ID"] == "2"
-    assert listed() == [("node1", False, 1), ("", True, 0)]
+    assert list_members() == [("node1", False, 1), ("", True, 0)]
     assert "exists" in call(ETCD_PORT, "/v3/cluster/member/add", **request)["error"]
     assert "in sync" in call(ETCD_PORT, "/v3/cluster/member/promote", ID="2")["error"]
 
@@ -57,10 +58,13 @@ def test_a_member_has_no_name_until_it_comes(cluster: Cluster, tmp_path: Path):
     command += ["--config", str(config), "--data", str(cluster.directory)]
     with subprocess.Popen(command) as process:
         try:
-            until(lambda: listed() == [("node1", False, 1), ("node2", True, 1)], what="it tells")
+            until(
+                lambda: list_members() == [("node1", False, 1), ("node2", True, 1)],
+                what="node2 registers",
+            )
             until(lambda: "members" in call(ETCD_PORT, "/v3/cluster/member/promote", ID="2"))
-            assert listed() == [("node1", False, 1), ("node2", False, 1)]
+            assert list_members() == [("node1", False, 1), ("node2", False, 1)]
             assert "members" in call(ETCD_PORT, "/v3/cluster/member/remove", ID="2")
-            assert listed() == [("node1", False, 1)]
+            assert list_members() == [("node1", False, 1)]
         finally:
             process.kill()

@@ -1,10 +1,10 @@
-"""What a range returns, of the items that were found."""
+"""Range bounds and responses."""
 
 import pytest
 
 from kvorum.gateways.etcd.calls import CallFailed
 from kvorum.gateways.etcd.kv import ranges
-from kvorum.gateways.etcd.kv.ranges import AnswerMemory, answer, bounds
+from kvorum.gateways.etcd.kv.ranges import MemoryBudget, bounds, build_response
 from kvorum.gateways.etcd.protobuf.etcdserverpb_pb2 import RangeRequest
 from kvorum.kv.client.op import Item
 
@@ -28,29 +28,26 @@ ITEMS = [
         ({"max_create_revision": 4, "sort_target": RangeRequest.MOD, "limit": 1}, b"c", True),
     ],
 )
-def test_a_range_is_filtered_then_sorted_then_cut(options, keys, more):
-    """`count` is that of the whole range, whatever is chosen of it."""
-    found = answer(RangeRequest(key=b"a", range_end=b"z", **options), ITEMS)
-    assert b"".join(kv.key for kv in found.kvs) == keys
-    assert (found.more, found.count) == (more, 3)
+def test_range_is_filtered_then_sorted_then_limited(options, keys, more):
+    response = build_response(RangeRequest(key=b"a", range_end=b"z", **options), ITEMS)
+    assert b"".join(kv.key for kv in response.kvs) == keys
+    assert (response.more, response.count) == (more, 3)
 
 
-def test_bounds_longer_than_any_key_are_cut():
-    """A zero byte is no bound at all, and a range that ends before it begins is empty."""
+def test_bounds_follow_etcd_and_are_truncated_to_the_key_limit():
     assert bounds(b"a", b"") == (b"a", b"a\0")
     assert bounds(b"a", b"\0") == (b"a", b"")
     assert bounds(b"b", b"a") == (b"b", b"b")
     assert bounds(b"a" * 900, b"b") == (b"a" * 501, b"b")
 
 
-def test_answers_share_a_bound(monkeypatch):
-    """An answer that is done, or has failed, leaves its part to others."""
+def test_memory_budget_is_shared_and_released(monkeypatch):
     monkeypatch.setattr(ranges, "BYTES_MAX", 500)
-    memory = AnswerMemory()
-    with memory.share() as hold, memory.share() as hold_too:
-        hold(ITEMS)
-        hold_too(ITEMS)
-        with pytest.raises(CallFailed), memory.share() as hold_more:
-            hold_more(ITEMS)
-    with memory.share() as hold:
-        hold(ITEMS * 2)
+    memory = MemoryBudget()
+    with memory.reservation() as reserve, memory.reservation() as second:
+        reserve(ITEMS)
+        second(ITEMS)
+        with pytest.raises(CallFailed), memory.reservation() as third:
+            third(ITEMS)
+    with memory.reservation() as reserve:
+        reserve(ITEMS * 2)

@@ -1,4 +1,4 @@
-"""gateways/etcd/snapshot.py: what etcd reads of the file."""
+"""The snapshot file format."""
 
 import os
 import shutil
@@ -14,48 +14,52 @@ from kvorum.gateways.etcd.protobuf.mvccpb_pb2 import KeyValue
 from kvorum.gateways.etcd.snapshot import write_snapshot
 
 REVISION = 4_000
-LONG = b"v" * 3 * bbolt.PAGE_BYTES
+LARGE_VALUE = b"v" * 3 * bbolt.PAGE_BYTES
 
 
 def items() -> list[KeyValue]:
-    """So many that there are branches; every two were changed together, and one is long."""
+    """Return enough keys to need branch pages, two per revision, with one overflowing value."""
     return [
         KeyValue(
-            key=b"%d" % number, value=LONG if number == 7 else b"v", mod_revision=2 + number // 2
+            key=b"%d" % number,
+            value=LARGE_VALUE if number == 7 else b"v",
+            mod_revision=2 + number // 2,
         )
         for number in range(3_000)
     ]
 
 
 def pairs(data: bytes, page: int) -> Iterator[tuple[bytes, bytes]]:
-    """All keys and values of a tree, from left to right."""
-    at = page * bbolt.PAGE_BYTES
-    number, kind, count, _ = bbolt.HEAD.unpack_from(data, at)
+    """Yield the keys and values of a B+ tree in order."""
+    start = page * bbolt.PAGE_BYTES
+    number, kind, count, _ = bbolt.HEAD.unpack_from(data, start)
     assert number == page
-    for place in range(count):
+    for index in range(count):
         if kind == bbolt.BRANCH:
-            element = at + bbolt.HEAD.size + place * bbolt.BRANCH_ELEMENT.size
-            away, length, below = bbolt.BRANCH_ELEMENT.unpack_from(data, element)
-            found = list(pairs(data, below))
-            assert data[element + away :][:length] == found[0][0]
-            yield from found
+            element = start + bbolt.HEAD.size + index * bbolt.BRANCH_ELEMENT.size
+            offset, length, child = bbolt.BRANCH_ELEMENT.unpack_from(data, element)
+            rows = list(pairs(data, child))
+            assert data[element + offset :][:length] == rows[0][0]
+            yield from rows
         else:
-            element = at + bbolt.HEAD.size + place * bbolt.LEAF_ELEMENT.size
-            _, away, length, size = bbolt.LEAF_ELEMENT.unpack_from(data, element)
-            both = data[element + away :][: length + size]
-            yield both[:length], both[length:]
+            element = start + bbolt.HEAD.size + index * bbolt.LEAF_ELEMENT.size
+            _, offset, length, size = bbolt.LEAF_ELEMENT.unpack_from(data, element)
+            row = data[element + offset :][: length + size]
+            yield row[:length], row[length:]
 
 
-def test_each_bucket_has_its_keys_in_order():
-    """Keys are found by their revisions, leases by their ids."""
-    file = BytesIO()
-    write_snapshot(file, REVISION, items(), {7: 60, 300: 5})
-    data = file.read()
-
+def read_buckets(data: bytes) -> dict[bytes, list[tuple[bytes, bytes]]]:
     root = bbolt.STORE.unpack_from(data, bbolt.HEAD.size)[4]
-    buckets = {
+    return {
         name: list(pairs(data, bbolt.BUCKET.unpack(value)[0])) for name, value in pairs(data, root)
     }
+
+
+def test_buckets_are_sorted_by_revision_and_lease_id():
+    file = BytesIO()
+    write_snapshot(file, REVISION, items(), {7: 60, 300: 5})
+
+    buckets = read_buckets(file.read())
     keys = buckets[b"key"]
     assert [KeyValue.FromString(value) for _, value in keys] == items()
     assert [key for key, _ in keys] == sorted({key for key, _ in keys})
@@ -68,8 +72,7 @@ def test_each_bucket_has_its_keys_in_order():
 
 
 @pytest.mark.skipif(shutil.which("etcdctl") is None, reason="etcdctl is not installed")
-def test_etcd_finds_no_fault_in_it(tmp_path):
-    """It checks all pages, and counts what is in them: also the two numbers of a store."""
+def test_etcdctl_accepts_the_file(tmp_path):
     file = tmp_path / "snapshot.db"
     with file.open("w+b") as opened:
         write_snapshot(opened, REVISION, items(), {})

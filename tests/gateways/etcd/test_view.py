@@ -1,4 +1,4 @@
-"""gateways/etcd/services/view.py: whom a gateway takes for the leader."""
+"""How a gateway determines the leader."""
 
 import asyncio
 
@@ -6,51 +6,50 @@ import pytest
 
 from kvorum.actors.net.curve import Encryption
 from kvorum.gateways.etcd.calls import CallFailed, Context
-from kvorum.gateways.etcd.services.view import ClusterView, leader_of
+from kvorum.gateways.etcd.services.view import ClusterView, current_leader
 from kvorum.messages.client import Status
 
 
 def status(node: int, leader: int, term: int) -> Status:
-    """What a node says of itself."""
     return Status(1, "kvorum", node, f"node{node}", "", leader, term, 0, 0, 0, 0, 0, 0)
 
 
 @pytest.mark.parametrize(
     ("own", "leader"),
     [
-        pytest.param(None, 4, id="apart: that of the latest term, though it is not listed"),
-        pytest.param(2, 0, id="beside a node that knows none"),
-        pytest.param(9, 0, id="beside a node that does not answer"),
+        pytest.param(None, 4, id="standalone gateway uses the highest term"),
+        pytest.param(2, 0, id="own node knows no leader"),
+        pytest.param(9, 0, id="own node is down"),
     ],
 )
-def test_the_leader(own: int | None, leader: int):
-    """Node 3 has not heard of the last election."""
-    answers = [
+def test_current_leader(own: int | None, leader: int):
+    """Node 3 has missed the last election."""
+    statuses = [
         status(1, leader=4, term=3),
         status(2, leader=0, term=3),
         status(3, leader=2, term=2),
     ]
-    assert leader_of({answer.node: answer for answer in answers}, own) == leader
+    assert current_leader({each.node: each for each in statuses}, own) == leader
 
 
-def test_a_stream_outlasts_an_election_and_not_a_lost_majority(monkeypatch):
-    """Kubernetes lists everything again when its watches end."""
-    monkeypatch.setattr("kvorum.gateways.etcd.services.view.TURN_S", 0)
+def test_stream_survives_an_election_but_not_a_lost_quorum(monkeypatch):
+    """Kubernetes lists everything again whenever its watches end."""
+    monkeypatch.setattr("kvorum.gateways.etcd.services.view.UPDATE_INTERVAL_S", 0)
 
     async def silence():
         yield await asyncio.Event().wait()
 
     async def run() -> None:
         view = ClusterView([], lambda _: "", 1, Encryption())
-        seen = [2] * 5 + [0] * 4 + [3] * 20
+        leaders = [2] * 5 + [0] * 4 + [3] * 20
 
         def statuses():
-            return {1: status(1, seen.pop(0) if seen else 0, term=1)}
+            return {1: status(1, leaders.pop(0) if leaders else 0, term=1)}
 
         monkeypatch.setattr(view, "statuses", statuses)
-        async with asyncio.timeout(10), view.following():
+        async with asyncio.timeout(10), view.polling():
             with pytest.raises(CallFailed, match="no leader"):
-                await anext(view.unless_leaderless(silence(), Context({"hasleader": "true"}, "")))
-        assert not seen
+                await anext(view.while_leader(silence(), Context({"hasleader": "true"}, "")))
+        assert not leaders
 
     asyncio.run(run())

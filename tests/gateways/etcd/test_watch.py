@@ -1,175 +1,145 @@
-"""Watches of etcd, over the simplest store there is."""
+"""The Watch service."""
 
-import asyncio
 from typing import Any
 
 import pytest
 
-from kvorum.client.errors import Compacted, Unavailable
-from kvorum.config import NodeAddress
-from kvorum.gateways.etcd.calls import CallFailed, Context, StatusCode
+from kvorum import Unavailable, op
+from kvorum.client import AsyncWatch
+from kvorum.gateways.etcd.calls import CallFailed, StatusCode
 from kvorum.gateways.etcd.protobuf.etcdserverpb_pb2 import (
-    ResponseHeader,
     WatchCancelRequest,
     WatchCreateRequest,
     WatchProgressRequest,
     WatchRequest,
 )
-from kvorum.gateways.etcd.services.watch import ALL_WATCHES, WatchService
-from kvorum.kv.client.op import compact
-from kvorum.kv.commands import encode
-from kvorum.kv.commands.command import Rejected
-from kvorum.messages.client import WAIT
-from kvorum.sim.invariants.model import Model
-from tests.kv.requests import do, fill
+from kvorum.gateways.etcd.services import callers
+from kvorum.gateways.etcd.services.watch import ALL_WATCHES
+from tests.gateways.etcd.in_process import Gateway, run
 
 PROGRESS = WatchRequest(progress_request=WatchProgressRequest())
 
 
-class StoreClerk:
-    """A clerk that answers at once, but for reads that wait: nobody wakes them."""
-
-    login = ""
-
-    def __init__(self, keys) -> None:
-        self.keys = keys
-
-    @property
-    def revision(self):
-        return self.keys.revision
-
-    def call(self, request):
-        future = asyncio.get_running_loop().create_future()
-        if request.consistency != WAIT:
-            try:
-                told = self.keys.execute(encode(request.command))
-                future.set_result(request.returns(told, self.keys.revision))
-            except Rejected as rejected:
-                error = Compacted("that revision is forgotten")
-                error.limit = rejected.limit
-                future.set_exception(error)
-        return future
-
-    submit = call
-
-    def another(self):
-        return self
-
-    def close(self):
-        pass
+def create(key: bytes = b"\0", range_end: bytes = b"\0", **options: Any) -> WatchRequest:  # noqa: ANN401
+    return WatchRequest(create_request=WatchCreateRequest(key=key, range_end=range_end, **options))
 
 
-class AnyView:
-    """A cluster that always has a leader."""
-
-    def __init__(self) -> None:
-        self.nodes: dict[int, NodeAddress] = {}
-
-    def header(self, revision):
-        return ResponseHeader(revision=revision)
-
-    def unless_leaderless(self, messages, _):
-        return messages
-
-
-def create(**options: object) -> WatchRequest:
-    """A watch of all keys."""
-    request = WatchCreateRequest(key=b"\0", range_end=b"\0", **options)  # type: ignore[arg-type]
-    return WatchRequest(create_request=request)
+async def exchange(gateway: Gateway, *requests: WatchRequest) -> list[Any]:
+    """Send requests on a new stream, and return all responses before the next progress report."""
+    received = []
+    async with gateway.stream(WatchRequest) as (send, responses):
+        for request in (*requests, PROGRESS):
+            send(request)
+        async for response in responses:
+            if response.watch_id == ALL_WATCHES and not response.created:
+                break
+            received.append(response)
+    return received
 
 
-@pytest.fixture
-def keys():
-    """No key, at revision 1."""
-    return Model()
+def test_progress_follows_all_earlier_events():
+    async def scenario(gateway: Gateway) -> None:
+        async with gateway.stream(WatchRequest) as (send, responses):
+            send(create())
+            created = await anext(responses)
+            await gateway.clerk.batch([op.put("a", "1"), op.put("b", "2")])
+            send(PROGRESS)
+            revisions = []
+            while (response := await anext(responses)).watch_id != ALL_WATCHES:
+                revisions += [event.kv.mod_revision for event in response.events]
+
+        assert (created.created, created.header.revision) == (True, 1)
+        assert (revisions, response.header.revision) == ([2, 3], 3)
+
+    run(scenario)
 
 
-@pytest.fixture
-def told(keys):
-    """Ask for watches, and do things in between; returns so many responses."""
+def test_compacted_watch_is_cancelled_before_progress_is_reported():
+    async def scenario(gateway: Gateway) -> None:
+        await gateway.clerk.batch([op.put(key, "") for key in "abc"])
+        await gateway.clerk.admin.compact(4)
 
-    async def ask(steps, count):
-        async def requests():
-            for step in steps:
-                if isinstance(step, WatchRequest):
-                    yield step
-                else:
-                    step()
-            await asyncio.Event().wait()
+        created, cancelled = await exchange(gateway, create(start_revision=3))
+        _, resumed = await exchange(gateway, create(start_revision=cancelled.compact_revision))
 
-        clerk: Any = StoreClerk(keys)
-        view: Any = AnyView()
-        service = WatchService(clerk, view)
-        responses = service.watch(requests(), Context({}, ""))
-        async with asyncio.timeout(10):
-            found = [await anext(responses) for _ in range(count)]
-        await responses.aclose()
-        return found
+        assert (created.created, cancelled.canceled, cancelled.compact_revision) == (True, True, 4)
+        assert [event.kv.key for event in resumed.events] == [b"c"]
 
-    return lambda steps, count: asyncio.run(ask(steps, count))
+    run(scenario)
 
 
-def test_progress_is_told_when_all_before_it_was_sent(keys, told):
-    """A client takes what it has heard for everything up to that revision."""
-    steps = [create(), lambda: fill(keys, {"a": "1", "b": "2"}), PROGRESS]
+def test_backlog_comes_in_one_response_or_in_fragments():
+    async def scenario(gateway: Gateway) -> None:
+        await gateway.clerk.batch([op.put(key, "x" * 900_000) for key in "abc"])
 
-    created, events, progress = told(steps, 3)
+        _, whole = await exchange(gateway, create(start_revision=1))
+        _, *parts = await exchange(gateway, create(start_revision=1, fragment=True))
 
-    assert (created.created, created.header.revision) == (True, 1)
-    assert [event.kv.mod_revision for event in events.events] == [2, 3]
-    assert (progress.watch_id, progress.header.revision) == (ALL_WATCHES, 3)
+        assert (len(whole.events), whole.fragment) == (3, False)
+        assert [len(part.events) for part in parts] == [1, 1, 1]
+        assert [part.fragment for part in parts] == [True, True, False]
 
-
-def test_a_watch_that_missed_something_ends_before_progress_is_told(keys, told):
-    """It can begin again at the revision that its end names."""
-    fill(keys, {"a": "1", "b": "2", "c": "3"})
-    do(keys, compact(3))
-
-    created, end, progress = told([create(start_revision=2), PROGRESS], 3)
-
-    assert (created.created, end.canceled, end.compact_revision) == (True, True, 4)
-    assert progress.watch_id == ALL_WATCHES
-    _, events, _ = told([create(start_revision=4), PROGRESS], 3)
-    assert [event.kv.key for event in events.events] == [b"c"]
+    run(scenario)
 
 
-def test_a_long_response_is_split_if_its_client_allows_it(keys, told):
-    """All parts but the last say that more follow."""
-    fill(keys, dict.fromkeys("abc", "x" * 900000))
+def test_id_can_be_reused_only_after_a_cancel():
+    async def scenario(gateway: Gateway) -> None:
+        cancel = WatchRequest(cancel_request=WatchCancelRequest(watch_id=7))
+        idle, active = create(b"x", b"", watch_id=7), create(watch_id=7, start_revision=1)
+        await gateway.clerk.put("a", "1")
 
-    whole = told([create(start_revision=1), PROGRESS], 2)[1]
-    parts = told([create(start_revision=1, fragment=True), PROGRESS], 4)[1:]
+        _, duplicate, cancelled, created, events = await exchange(
+            gateway, idle, idle, cancel, active
+        )
 
-    assert (len(whole.events), whole.fragment) == (3, False)
-    assert [(len(part.events), part.fragment) for part in parts] == [
-        (1, True),
-        (1, True),
-        (1, False),
-    ]
+        assert (duplicate.watch_id, duplicate.canceled) == (ALL_WATCHES, True)
+        assert (cancelled.watch_id, cancelled.canceled) == (7, True)
+        assert (created.watch_id, created.created, len(events.events)) == (7, True, 1)
 
-
-def test_a_cancelled_watch_is_silent(keys, told):
-    """And another one may have its id."""
-    again = create(watch_id=7, prev_kv=True)
-    cancel = WatchRequest(cancel_request=WatchCancelRequest(watch_id=7))
-    steps = [again, again, cancel, again, lambda: fill(keys, {"a": "1"}), PROGRESS]
-
-    _, refused, end, created, events, _ = told(steps, 6)
-
-    assert (refused.watch_id, refused.canceled) == (ALL_WATCHES, True)
-    assert (end.watch_id, end.canceled, created.watch_id, created.created) == (7, True, 7, True)
-    assert len(events.events) == 1
+    run(scenario)
 
 
-def test_a_cluster_without_a_leader_cancels_no_watch(keys, told, monkeypatch):
-    """The stream fails instead: a client resumes its watches then, but never a cancelled one."""
+def test_idle_watch_is_notified_of_progress_unless_it_starts_in_the_future():
+    async def scenario(gateway: Gateway) -> None:
+        async with gateway.stream(WatchRequest) as (send, responses):
+            send(create(watch_id=1, progress_notify=True, start_revision=100))
+            send(create(watch_id=2, progress_notify=True))
+            received = [await anext(responses) for _ in range(6)]
 
-    def fail(*_: object):
-        raise Unavailable("no leader answered in time")
+        notifications = [(each.watch_id, each.header.revision) for each in received[2:]]
+        assert notifications == [(2, 1)] * 4
 
-    fill(keys, {"a": "1"})
-    monkeypatch.setattr(keys, "transitions", fail)
+    run(scenario, progress_s=0.02)
 
-    with pytest.raises(CallFailed) as failure:
-        told([create(start_revision=1), PROGRESS], 2)
-    assert failure.value.code == StatusCode.UNAVAILABLE
+
+def test_watches_beyond_one_connections_limit_use_another_clerk(monkeypatch):
+    monkeypatch.setattr(callers, "WATCHES_PER_CLERK_MAX", 2)
+
+    async def scenario(gateway: Gateway) -> None:
+        keys = [b"%d" % number for number in range(5)]
+        await gateway.clerk.batch([op.put(key, "") for key in keys])
+        for _ in range(2):
+            responses = await exchange(
+                gateway, *(create(key, b"", start_revision=1) for key in keys)
+            )
+
+            assert sorted(event.kv.key for each in responses for event in each.events) == keys
+
+    run(scenario)
+
+
+def test_unavailable_cluster_fails_the_stream_instead_of_cancelling_watches(monkeypatch):
+    """Clients resume the watches of a failed stream, but never a cancelled watch."""
+
+    async def unavailable(_):
+        raise Unavailable("no leader")
+
+    monkeypatch.setattr(AsyncWatch, "poll_batch", unavailable)
+
+    async def scenario(gateway: Gateway) -> None:
+        await gateway.clerk.put("a", "1")
+        with pytest.raises(CallFailed) as failure:
+            await exchange(gateway, create(start_revision=1))
+        assert failure.value.code == StatusCode.UNAVAILABLE
+
+    run(scenario)

@@ -1,4 +1,4 @@
-"""A real etcd, beside the gateway that must answer like it."""
+"""Starts a real etcd to compare the gateway with."""
 
 import os
 import shutil
@@ -12,14 +12,14 @@ import pytest
 from kvorum.cluster.testing import free_base_port
 from kvorum.gateways.etcd.protobuf import etcdserverpb_pb2 as pb
 from tests.cluster.harness.cluster import until
-from tests.etcd.same_answers.client import EtcdConnection
+from tests.etcd.differential.client import EtcdConnection
 
 ETCD = os.environ.get("ETCD", "etcd")
 
 
 @pytest.fixture(scope="package")
 def etcd(tmp_path_factory) -> Iterator[str]:
-    """Where clients reach a fresh etcd."""
+    """Return the endpoint of a new etcd server."""
     if shutil.which(ETCD) is None:
         pytest.skip("etcd is not installed")
     directory, port = tmp_path_factory.mktemp("etcd"), free_base_port(2)
@@ -39,14 +39,14 @@ def etcd(tmp_path_factory) -> Iterator[str]:
     with log.open("w") as file, subprocess.Popen(command, stdout=file, stderr=file) as process:
         try:
             endpoint = client.removeprefix("http://")
-            until(lambda: _answers(endpoint), what="etcd starts")
+            until(lambda: _is_up(endpoint), what="etcd starts")
             yield endpoint
         finally:
             process.terminate()
 
 
 class Pair(NamedTuple):
-    """A connection to each."""
+    """A connection to etcd and one to Kvorum."""
 
     etcd: EtcdConnection
     kvorum: EtcdConnection
@@ -54,17 +54,16 @@ class Pair(NamedTuple):
 
 @pytest.fixture(scope="module")
 def pair(etcd: str, gateway: str) -> Iterator[Pair]:
-    """Both, as long as the module runs."""
     both = Pair(EtcdConnection(etcd), EtcdConnection(gateway))
     yield both
     for connection in both:
         connection.close()
 
 
-def _answers(endpoint: str) -> bool:
+def _is_up(endpoint: str) -> bool:
     try:
         with closing(EtcdConnection(endpoint)) as connection:
-            found = connection.ask("KV/Range", pb.RangeRequest(key=b"ready?"))
+            found = connection.unary("KV/Range", pb.RangeRequest(key=b"ready?"))
     except (OSError, AssertionError):  # nobody listens, or it was closed
         return False
     return isinstance(found, pb.RangeResponse)

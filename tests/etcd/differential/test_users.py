@@ -1,4 +1,4 @@
-"""Users and roles are those of etcd: one long play, as each password takes a while."""
+"""Compares the Auth service with etcd's in one long scenario, because hashing passwords is slow."""
 
 from typing import Any
 
@@ -6,40 +6,35 @@ from google.protobuf.message import Message
 
 from kvorum.gateways.etcd.protobuf import etcdserverpb_pb2 as pb
 from kvorum.gateways.etcd.protobuf.authpb_pb2 import Permission, UserAddOptions
-from tests.etcd.same_answers.client import EtcdConnection, told
-from tests.etcd.same_answers.plays import assert_same, begin
+from tests.etcd.differential.client import EtcdConnection, normalize
+from tests.etcd.differential.scenarios import assert_same, reset
 
 READ, WRITE, BOTH = Permission.READ, Permission.WRITE, Permission.READWRITE
 
 
 def add_user(name: str, password: str = "", **options: bool) -> Message:
-    """A user; with no_password it logs in by a certificate."""
     return pb.AuthUserAddRequest(name=name, password=password, options=UserAddOptions(**options))
 
 
 def log_in(name: str, password: str) -> Message:
-    """Its token is sent with all further calls of that user."""
     return pb.AuthenticateRequest(name=name, password=password)
 
 
-def allow(role: str, kind: Permission.Type, key: bytes, range_end: bytes = b"") -> Message:
-    """Let a role do this."""
+def grant(role: str, kind: Permission.Type, key: bytes, range_end: bytes = b"") -> Message:
     permission = Permission(permType=kind, key=key, range_end=range_end)
     return pb.AuthRoleGrantPermissionRequest(name=role, perm=permission)
 
 
-def forbid(role: str, key: bytes, range_end: bytes = b"") -> Message:
-    """Take it back."""
+def revoke(role: str, key: bytes, range_end: bytes = b"") -> Message:
     return pb.AuthRoleRevokePermissionRequest(role=role, key=key, range_end=range_end)
 
 
 def get(key: bytes, range_end: bytes = b"") -> Message:
-    """Read."""
     return pb.RangeRequest(key=key, range_end=range_end)
 
 
 def txn(key: bytes, *operations: pb.RequestOp) -> Message:
-    """If a key has no value."""
+    """Build a transaction that runs if the key is missing."""
     compare = pb.Compare(key=key, target=pb.Compare.VERSION, version=0)
     return pb.TxnRequest(compare=[compare], success=operations)
 
@@ -47,8 +42,8 @@ def txn(key: bytes, *operations: pb.RequestOp) -> Message:
 PUT_A = pb.RequestOp(request_put=pb.PutRequest(key=b"a"))
 PUT_Z = pb.RequestOp(request_put=pb.PutRequest(key=b"z"))
 
-PLAY: list[tuple[str, Message]] = [
-    # Nobody is known yet.
+SCENARIO: list[tuple[str, Message]] = [
+    # There are no users or roles yet.
     ("", pb.AuthEnableRequest()),
     ("", pb.AuthDisableRequest()),
     ("", log_in("root", "p")),
@@ -59,12 +54,12 @@ PLAY: list[tuple[str, Message]] = [
     ("", pb.AuthUserRevokeRoleRequest(name="ann", role="one")),
     ("", pb.AuthRoleGetRequest(role="one")),
     ("", pb.AuthRoleDeleteRequest(role="one")),
-    ("", allow("one", READ, b"a")),
-    ("", forbid("one", b"a")),
+    ("", grant("one", READ, b"a")),
+    ("", revoke("one", b"a")),
     ("", add_user("")),
     ("", add_user("bob")),
     ("", pb.AuthRoleAddRequest(name="")),
-    # Users and roles come.
+    # Add users and roles.
     ("", add_user("root", "p")),
     ("", add_user("root", "p")),
     ("", pb.AuthEnableRequest()),
@@ -83,18 +78,18 @@ PLAY: list[tuple[str, Message]] = [
     ("", pb.AuthUserGetRequest(name="ann")),
     ("", pb.AuthUserListRequest()),
     ("", pb.AuthRoleListRequest()),
-    # What roles allow.
-    ("", allow("one", WRITE, b"b", b"d")),
-    ("", allow("one", READ, b"a")),
-    ("", allow("one", BOTH, b"a")),
-    ("", allow("one", READ, b"x", b"\0")),
+    # Permissions.
+    ("", grant("one", WRITE, b"b", b"d")),
+    ("", grant("one", READ, b"a")),
+    ("", grant("one", BOTH, b"a")),
+    ("", grant("one", READ, b"x", b"\0")),
     ("", pb.AuthRoleGetRequest(role="one")),
-    ("", forbid("one", b"b")),
-    ("", allow("two", READ, b"\0", b"\0")),
+    ("", revoke("one", b"b")),
+    ("", grant("two", READ, b"\0", b"\0")),
     ("", pb.AuthRoleGetRequest(role="two")),
-    ("", forbid("two", b"\0", b"\0")),
-    ("", allow("two", READ, b"b", b"c")),
-    # Only users are served.
+    ("", revoke("two", b"\0", b"\0")),
+    ("", grant("two", READ, b"b", b"c")),
+    # With authentication enabled.
     ("", pb.AuthEnableRequest()),
     ("", pb.AuthEnableRequest()),
     ("", get(b"a")),
@@ -134,11 +129,11 @@ PLAY: list[tuple[str, Message]] = [
     ("ann", pb.LeaseTimeToLiveRequest(ID=5, keys=True)),
     ("ann", pb.LeaseTimeToLiveRequest(ID=5)),
     ("root", pb.LeaseRevokeRequest(ID=5)),
-    # Root stays, and changes hold at once.
+    # Root cannot be removed, and changes take effect immediately.
     ("root", pb.AuthUserDeleteRequest(name="root")),
     ("root", pb.AuthUserRevokeRoleRequest(name="root", role="root")),
     ("root", pb.AuthRoleDeleteRequest(role="root")),
-    ("root", forbid("one", b"a")),
+    ("root", revoke("one", b"a")),
     ("root", pb.AuthUserRevokeRoleRequest(name="ann", role="two")),
     ("root", log_in("ann", "p")),
     ("ann", get(b"a")),
@@ -164,34 +159,32 @@ NAMES = {
 }
 
 
-def name_of(request: Message) -> str:
-    """The method that takes it."""
+def method_name(request: Message) -> str:
     kind = type(request).__name__.removesuffix("Request")
     if kind.startswith("Lease"):
         return f"Lease/{kind}"
     return NAMES.get(kind) or f"Auth/{kind.removeprefix('Auth')}"
 
 
-def said(connection: EtcdConnection) -> list[str]:
-    """All answers; each call comes with the last token of its user."""
-    base = begin(connection)
+def transcript(connection: EtcdConnection) -> list[str]:
+    """Return all responses. Each call carries its user's latest token."""
+    base = reset(connection)
     tokens = {"bad": "nobody.1"}
-    answers = []
-    for who, request in PLAY:
-        answer = connection.ask(name_of(request), request, tokens.get(who, ""))
-        if isinstance(answer, pb.AuthenticateResponse):
-            tokens[request.name] = answer.token  # type: ignore[attr-defined]
-            answer.token = "any"
-        found: Any = told(answer, base)
-        if isinstance(found, dict):  # in Kvorum, changes of users have revisions, too
-            found = {name: value for name, value in found.items() if name not in OWN}
-        answers.append(f"{who}: {name_of(request)} {request} -> {found}")
-    return answers
+    responses = []
+    for user, request in SCENARIO:
+        response = connection.unary(method_name(request), request, tokens.get(user, ""))
+        if isinstance(response, pb.AuthenticateResponse):
+            tokens[request.name] = response.token  # type: ignore[attr-defined]
+            response.token = "any"
+        fields: Any = normalize(response, base)
+        if isinstance(fields, dict):  # in Kvorum, changes of users have revisions, too
+            fields = {name: value for name, value in fields.items() if name not in IGNORED}
+        responses.append(f"{user}: {method_name(request)} {request} -> {fields}")
+    return responses
 
 
-OWN = {"header", "members"}
+IGNORED = {"header", "members"}
 
 
-def test_users_may_do_what_they_may_do_in_etcd(pair):
-    """Also while access is limited, and roles change under them."""
-    assert_same(said(pair.kvorum), said(pair.etcd))
+def test_auth_responses_match_etcd(pair):
+    assert_same(transcript(pair.kvorum), transcript(pair.etcd))

@@ -1,4 +1,4 @@
-"""Locks and elections that the server waits for are those of etcd."""
+"""Compares the Lock and Election services with etcd's."""
 
 from google.protobuf.message import Message
 
@@ -6,15 +6,15 @@ from kvorum.gateways.etcd.protobuf import etcdserverpb_pb2 as pb
 from kvorum.gateways.etcd.protobuf import v3electionpb_pb2 as election
 from kvorum.gateways.etcd.protobuf import v3lockpb_pb2 as lock
 from tests.cluster.harness.cluster import until
-from tests.etcd.same_answers.client import Call, EtcdConnection, shifted, told
-from tests.etcd.same_answers.plays import EVERYTHING, assert_same, begin
+from tests.etcd.differential.client import Call, EtcdConnection, normalize, shifted
+from tests.etcd.differential.scenarios import EVERYTHING, assert_same, reset
 
 SEVEN = election.LeaderKey(name=b"boss", key=b"boss/7", rev=4, lease=7)
 EIGHT = election.LeaderKey(name=b"boss", key=b"boss/8", rev=7, lease=8)
 
 PROCLAIMED = 5
 
-PLAY: list[tuple[str, Message]] = [
+SCENARIO: list[tuple[str, Message]] = [
     ("Lock/Lock", lock.LockRequest(name=b"door", lease=7)),
     ("Lock/Lock", lock.LockRequest(name=b"door", lease=7)),
     ("KV/Range", EVERYTHING),
@@ -35,30 +35,30 @@ PLAY: list[tuple[str, Message]] = [
 ]
 
 
-def said(connection: EtcdConnection) -> list[str]:
-    """All answers, and what three clients hear that wait for each other."""
-    base = begin(connection)
-    answers = []
-    for name, request in PLAY:
-        answer = told(connection.ask(name, shifted(request, base)), base)
-        answers.append(f"{name} {request} -> {answer}")
+def transcript(connection: EtcdConnection) -> list[str]:
+    """Return the scenario's responses, then what an observer sees while two candidates compete."""
+    base = reset(connection)
+    responses = []
+    for name, request in SCENARIO:
+        response = normalize(connection.unary(name, shifted(request, base)), base)
+        responses.append(f"{name} {request} -> {response}")
     observing = connection.begin("Election/Observe")
     observing.send(election.LeaderRequest(name=b"next"))
     first = _campaign(connection, 7)
-    assert first.until(lambda: first.ended and observing.messages)
-    for _ in range(PROCLAIMED):  # all at once: the observer hears of each one
+    assert first.until(lambda: first.status and observing.messages)
+    for _ in range(PROCLAIMED):  # concurrently; the observer must see each one
         call = connection.begin("Election/Proclaim")
         call.send(election.ProclaimRequest(leader=first.messages[0].leader, value=b"news"))
         connection.finish(call)
     assert observing.until(lambda: len(observing.messages) == 1 + PROCLAIMED)
     second = _campaign(connection, 8)
     waiting = pb.RangeRequest(key=b"next/8")
-    until(lambda: connection.ask("KV/Range", waiting).kvs, what="the second one waits")
-    assert not second.until(lambda: second.ended, 0.2)
-    connection.ask("KV/DeleteRange", pb.DeleteRangeRequest(key=b"next/7"))
-    assert second.until(lambda: second.ended)
+    until(lambda: connection.unary("KV/Range", waiting).kvs, what="the second candidate has joined")
+    assert not second.until(lambda: second.status, 0.2)
+    connection.unary("KV/DeleteRange", pb.DeleteRangeRequest(key=b"next/7"))
+    assert second.until(lambda: second.status)
     assert observing.until(lambda: len(observing.messages) == 2 + PROCLAIMED)
-    return [*answers, *(str(told(answer.kv, base)) for answer in observing.messages)]
+    return [*responses, *(str(normalize(response.kv, base)) for response in observing.messages)]
 
 
 def _campaign(connection: EtcdConnection, lease: int) -> Call:
@@ -68,6 +68,5 @@ def _campaign(connection: EtcdConnection, lease: int) -> Call:
     return call
 
 
-def test_clients_wait_as_with_etcd(pair):
-    """The first one has it, and the next one when that leaves."""
-    assert_same(said(pair.kvorum), said(pair.etcd))
+def test_locks_and_elections_match_etcd(pair):
+    assert_same(transcript(pair.kvorum), transcript(pair.etcd))

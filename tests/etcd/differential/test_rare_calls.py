@@ -1,44 +1,41 @@
-"""Calls that random plays seldom reach: long ranges, long keys, the revision of a compaction."""
+"""Cases that random scenarios rarely reach: large ranges, long keys and compaction boundaries."""
 
 from typing import Any
 
 import pytest
 
 from kvorum.gateways.etcd.protobuf import etcdserverpb_pb2 as pb
-from tests.etcd.same_answers.plays import WatchLoop, assert_same, said
-from tests.etcd.same_answers.requests import Step
+from tests.etcd.differential.requests import Step
+from tests.etcd.differential.scenarios import WatchRecorder, assert_same, transcript
 from tests.gateways.etcd.test_txn import IS_MISSING, delete, get, put, request
 
 LONG_KEY = b"k" * 600
 
 
 def txn(*operations: pb.RequestOp) -> Step:
-    """A call that executes them."""
     return "KV/Txn", request(*operations)
 
 
-def read(key=b"0", range_end=b"z", **options: Any) -> Step:  # noqa: ANN401 - its fields
-    """A call that reads a range."""
+def read(key=b"0", range_end=b"z", **options: Any) -> Step:  # noqa: ANN401
     return "KV/Range", pb.RangeRequest(key=key, range_end=range_end, **options)
 
 
 def compact(revision: int) -> Step:
-    """A call that forgets the past."""
     return "KV/Compact", pb.CompactionRequest(revision=revision)
 
 
-def hundreds(count: int) -> list[Step]:
-    """Each call sets a hundred keys."""
+def put_hundreds(count: int) -> list[Step]:
+    """Return transactions that each write a hundred keys."""
     return [txn(*(put(b"%03d%02d" % (high, low)) for low in range(100))) for high in range(count)]
 
 
-LONG_VALUES = txn(*(put(key, key * 150_000) for key in (b"a", b"b", b"c", b"d")))
-SHORT_VALUES = txn(put(b"a", b"3"), put(b"b", b"1"), put(b"c", b"2"))
+LARGE_VALUES = txn(*(put(key, key * 150_000) for key in (b"a", b"b", b"c", b"d")))
+SMALL_VALUES = txn(put(b"a", b"3"), put(b"b", b"1"), put(b"c", b"2"))
 BY_VALUE: dict[str, Any] = {"keys_only": True, "sort_target": pb.RangeRequest.VALUE}
 
-PLAYS = {
+SCENARIOS = {
     "many keys between changes": [
-        *hundreds(11),
+        *put_hundreds(11),
         txn(
             put(b"00001", b"early"),
             delete(b"00002", b"00004"),
@@ -49,28 +46,28 @@ PLAYS = {
             delete(b"005", b"007"),
         ),
     ],
-    "long values between changes": [
-        LONG_VALUES,
+    "large values between changes": [
+        LARGE_VALUES,
         txn(put(b"a", b"early"), get(b"a", b"z"), get(b"b"), put(b"b", b"late", prev_kv=True)),
     ],
-    "long values in two deletions": [
-        LONG_VALUES,
+    "large values in two deletions": [
+        LARGE_VALUES,
         txn(delete(b"a", b"c", prev_kv=True), delete(b"b", b"z", prev_kv=True)),
     ],
-    "long values before a future revision": [
-        LONG_VALUES,
+    "large values before a future revision": [
+        LARGE_VALUES,
         txn(get(b"a", b"z"), put(b"e"), get(b"a", revision=2)),
     ],
     "headers around the first change": [
         txn(get(b"a"), delete(b"b"), put(b"a"), get(b"a"), delete(b"c")),
     ],
     "keys in the order of their values": [
-        SHORT_VALUES,
+        SMALL_VALUES,
         read(**BY_VALUE),
         txn(get(b"a", b"z", **BY_VALUE)),
     ],
     "the count of each page": [
-        *hundreds(102),
+        *put_hundreds(102),
         read(limit=2),
         txn(delete(b"001", b"020")),
         read(b"00001\0", limit=2, revision=102),
@@ -83,7 +80,7 @@ PLAYS = {
         ("KV/Txn", request(get(LONG_KEY), delete(LONG_KEY), when=[(LONG_KEY, IS_MISSING)])),
     ],
     "reads around a compaction": [
-        *[SHORT_VALUES] * 3,
+        *[SMALL_VALUES] * 3,
         *map(compact, (4, 2, 2, 1)),
         *(read(revision=revision) for revision in (1, 2, 3, 4)),
         *(txn(get(b"a", revision=revision)) for revision in (1, 2, 3, 4)),
@@ -92,34 +89,31 @@ PLAYS = {
 }
 
 
-@pytest.mark.parametrize("name", PLAYS)
-def test_rare_calls_have_the_answers_of_etcd(pair, name):
-    """The gateway answers most of these with several calls to the nodes."""
-    assert_same(said(pair.kvorum, PLAYS[name]), said(pair.etcd, PLAYS[name]))
+@pytest.mark.parametrize("name", SCENARIOS)
+def test_responses_match_etcd(pair, name):
+    assert_same(transcript(pair.kvorum, SCENARIOS[name]), transcript(pair.etcd, SCENARIOS[name]))
 
 
 @pytest.mark.parametrize("start", [-1, 1, 2])
-def test_a_watch_can_begin_at_a_compaction_and_not_before(pair, start):
-    """Elections and queues watch from the revision of their last read on."""
+def test_watch_can_start_at_the_compaction_revision_but_not_before(pair, start):
     create = pb.WatchCreateRequest(key=b"a", start_revision=start)
-    etcd, kvorum = both = [WatchLoop(connection) for connection in pair]
+    etcd, kvorum = both = [WatchRecorder(connection) for connection in pair]
 
     for one in both:
-        one.play([SHORT_VALUES, SHORT_VALUES, compact(2), pb.WatchRequest(create_request=create)])
+        one.play([SMALL_VALUES, SMALL_VALUES, compact(2), pb.WatchRequest(create_request=create)])
 
     assert etcd.call.until(lambda: len(etcd.call.messages) == 2)
     assert kvorum.call.until(lambda: len(kvorum.call.messages) == 2)
-    assert kvorum.told() == etcd.told()
+    assert kvorum.histories() == etcd.histories()
 
 
-def test_a_lease_that_is_granted_again_has_its_new_time(pair):
-    """A client that heard the old one would renew too late."""
+def test_keep_alive_reports_the_ttl_of_a_regranted_lease(pair):
     for connection in pair:
         call = connection.begin("Lease/LeaseKeepAlive")
         for ttl in (90, 30):
-            connection.ask("Lease/LeaseGrant", pb.LeaseGrantRequest(ID=3, TTL=ttl))
+            connection.unary("Lease/LeaseGrant", pb.LeaseGrantRequest(ID=3, TTL=ttl))
             call.send(pb.LeaseKeepAliveRequest(ID=3))
             call.until(call.messages.__len__)
-            connection.ask("Lease/LeaseRevoke", pb.LeaseRevokeRequest(ID=3))
+            connection.unary("Lease/LeaseRevoke", pb.LeaseRevokeRequest(ID=3))
 
             assert ttl == call.messages.pop().TTL

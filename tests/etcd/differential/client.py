@@ -1,4 +1,4 @@
-"""A client of etcd's API that shows each answer as it came, without help or second tries."""
+"""A minimal etcd gRPC client that returns responses unchanged and never retries."""
 
 import socket
 from collections.abc import Callable, Iterator
@@ -13,76 +13,74 @@ from kvorum.gateways.etcd.transport.grpc import PREFIX_BYTES, framed
 
 AnyMessage = TypeVar("AnyMessage", bound=Message)
 
-WITHIN_S = 20.0
-"""For an answer: the machine may be busy."""
+TIMEOUT_S = 20.0
 
 READ_BYTES = 65_536
 
 
 class Failure(NamedTuple):
-    """How a call has failed."""
+    """A gRPC status."""
 
     code: int
-    sentence: str
+    message: str
 
 
 class Call:
-    """One call: what has come of its answer."""
+    """An RPC and the responses that it has received."""
 
-    def __init__(self, connection: "EtcdConnection", stream: int, answer: type[Message]) -> None:
-        self._connection, self._stream, self._answer = connection, stream, answer
+    def __init__(self, connection: "EtcdConnection", stream: int, response: type[Message]) -> None:
+        self._connection, self._stream, self._response_type = connection, stream, response
         self._body = b""
         self.messages: list[Any] = []
-        self.ended: Failure | None = None
-        """With code 0, if it has ended well."""
+        self.status: Failure | None = None
+        """The final status; its code is 0 on success."""
 
     def send(self, request: Message) -> None:
-        """One more request of a stream."""
         self._connection.send(self._stream, request)
 
-    def until(self, condition: Callable[[], object], within_s: float = WITHIN_S) -> bool:
-        """Read until it holds; False if it does not in time."""
-        return self._connection.read(condition, within_s)
+    def until(self, condition: Callable[[], object], timeout_s: float = TIMEOUT_S) -> bool:
+        """Read until the condition holds. Return False on timeout."""
+        return self._connection.read(condition, timeout_s)
 
     def add(self, data: bytes) -> None:
-        """More of the body has come."""
+        """Decode more of the response body."""
         self._body += data
         while len(self._body) >= PREFIX_BYTES:
             end = PREFIX_BYTES + int.from_bytes(self._body[1:PREFIX_BYTES], "big")
             if len(self._body) < end:
                 return
-            self.messages.append(self._answer.FromString(self._body[PREFIX_BYTES:end]))
+            self.messages.append(self._response_type.FromString(self._body[PREFIX_BYTES:end]))
             self._body = self._body[end:]
 
 
 class EtcdConnection:
-    """One connection, for one thread."""
+    """An HTTP/2 connection. It is not thread-safe."""
 
     def __init__(self, endpoint: str) -> None:
         host, _, port = endpoint.rpartition(":")
-        self._socket = socket.create_connection((host, int(port)), WITHIN_S)
+        self._socket = socket.create_connection((host, int(port)), TIMEOUT_S)
         self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self._http2 = ngh2.Connection(ngh2.Role.CLIENT)
         self._http2.initiate_connection()
         self._calls: dict[int, Call] = {}
 
-    def ask(self, name: str, request: Message, token: str = "") -> Any:  # noqa: ANN401 - as named
-        """The answer to a call such as "KV/Range", or its failure."""
+    def unary(self, name: str, request: Message, token: str = "") -> Any:  # noqa: ANN401
+        """Call a method such as "KV/Range", and return its response or a Failure."""
         call = self.begin(name, token)
         self._http2.send_data(call._stream, framed(request), end_stream=True)
         self._flush()
-        call.until(lambda: call.ended)
-        assert call.ended, f"{name} is not answered"
-        return call.ended if call.ended.code else call.messages[0]
+        call.until(lambda: call.status)
+        assert call.status, f"{name} got no response"
+        return call.status if call.status.code else call.messages[0]
 
     def begin(self, name: str, token: str = "") -> Call:
-        """Open a stream, for any number of requests and answers."""
+        """Open a stream."""
         service, _, method = name.partition("/")
-        described = SERVICES[service].methods_by_name[method]
+        descriptor = SERVICES[service].methods_by_name[method]
         headers = [
             (b":method", b"POST"),
             (b":scheme", b"http"),
-            (b":path", f"/{described.containing_service.full_name}/{method}".encode()),
+            (b":path", f"/{descriptor.containing_service.full_name}/{method}".encode()),
             (b":authority", b"etcd"),
             (b"content-type", b"application/grpc"),
             (b"te", b"trailers"),
@@ -90,22 +88,21 @@ class EtcdConnection:
         if token:
             headers.append((b"token", token.encode()))
         stream = self._http2.send_request(headers)
-        call = self._calls[stream] = Call(self, stream, GetMessageClass(described.output_type))
+        call = self._calls[stream] = Call(self, stream, GetMessageClass(descriptor.output_type))
         return call
 
     def send(self, stream: int, request: Message) -> None:
-        """One more request."""
         self._http2.send_data(stream, framed(request))
         self._flush()
 
     def finish(self, call: Call) -> None:
-        """There are no more requests."""
+        """Close the request side of a stream."""
         self._http2.send_data(call._stream, b"", end_stream=True)
         self._flush()
 
-    def read(self, condition: Callable[[], object], within_s: float) -> bool:
-        """Take what comes until the condition holds; False if it does not in time."""
-        self._socket.settimeout(within_s)
+    def read(self, condition: Callable[[], object], timeout_s: float) -> bool:
+        """Receive data until the condition holds. Return False on timeout."""
+        self._socket.settimeout(timeout_s)
         while not condition():
             try:
                 data = self._socket.recv(READ_BYTES)
@@ -114,23 +111,22 @@ class EtcdConnection:
             assert data, "the server has closed the connection"
             self._http2.receive_data(data)
             for event in self._http2.events():
-                self._take(event)
+                self._on_event(event)
             self._flush()
         return True
 
     def close(self) -> None:
-        """Leave."""
         self._socket.close()
 
-    def _take(self, event: ngh2.Event) -> None:
+    def _on_event(self, event: ngh2.Event) -> None:
         if isinstance(event, ngh2.DataReceived):
             self._calls[event.stream_id].add(event.data)
         elif isinstance(event, ngh2.TrailersReceived) or (
             isinstance(event, ngh2.ResponseReceived) and event.end_stream
         ):
-            found = dict(event.headers)
-            code, sentence = int(found[b"grpc-status"]), found.get(b"grpc-message", b"").decode()
-            self._calls[event.stream_id].ended = Failure(code, sentence)
+            headers = dict(event.headers)
+            code, message = int(headers[b"grpc-status"]), headers.get(b"grpc-message", b"").decode()
+            self._calls[event.stream_id].status = Failure(code, message)
 
     def _flush(self) -> None:
         self._socket.sendall(self._http2.data_to_send())
@@ -148,17 +144,17 @@ REVISIONS = {
     "max_create_revision",
     "rev",
 }
-"""Fields that count from the first change of a store."""
+"""Fields that hold revisions."""
 
 UNORDERED = {"leases", "keys"}
 """etcd 3.4 lists these in a random order."""
 
-OWN = {"cluster_id", "member_id", "raft_term", "TTL"}
-"""What may differ between two clusters; leases have a grantedTTL, too."""
+IGNORED = {"cluster_id", "member_id", "raft_term", "TTL"}
+"""Fields that may differ between two clusters. A lease's `grantedTTL` is still compared."""
 
 
 def shifted(message: AnyMessage, base: int) -> AnyMessage:
-    """The same request, with its revisions counted from this one on; 0 and below have a meaning."""
+    """Return a copy of a request with `base` added to its positive revisions."""
     copy = type(message)()
     copy.CopyFrom(message)
     for part in _parts(copy):
@@ -168,29 +164,29 @@ def shifted(message: AnyMessage, base: int) -> AnyMessage:
     return copy
 
 
-def told(answer: Message | Failure, base: int) -> Failure | dict[str, Any]:
-    """What an answer says, without what may differ; its revisions count from this one on."""
-    if isinstance(answer, Failure):
-        return answer
-    found: dict[str, Any] = {}
-    for field, value in answer.ListFields():
-        if field.name in OWN:
+def normalize(response: Message | Failure, base: int) -> Failure | dict[str, Any]:
+    """Convert a response to a comparable dict, with revisions relative to `base`."""
+    if isinstance(response, Failure):
+        return response
+    fields: dict[str, Any] = {}
+    for field, value in response.ListFields():
+        if field.name in IGNORED:
             continue
         if field.name in REVISIONS:
-            found[field.name] = value - base
+            fields[field.name] = value - base
         elif field.message_type is None:
-            found[field.name] = list(value) if field.is_repeated else value
+            fields[field.name] = list(value) if field.is_repeated else value
         elif field.is_repeated:
-            found[field.name] = [told(each, base) for each in value]
+            fields[field.name] = [normalize(each, base) for each in value]
         else:
-            found[field.name] = told(value, base)
-    for name in UNORDERED & found.keys():
-        found[name].sort(key=str)
-    return found
+            fields[field.name] = normalize(value, base)
+    for name in UNORDERED & fields.keys():
+        fields[name].sort(key=str)
+    return fields
 
 
 def _parts(message: Message) -> Iterator[Message]:
-    """This message, and all in it."""
+    """Yield a message and all messages nested in it."""
     yield message
     for field, value in message.ListFields():
         if field.message_type is not None:

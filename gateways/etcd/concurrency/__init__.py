@@ -1,1 +1,0 @@
-"""etcd's services for locks and elections, in which the server waits for its clients."""

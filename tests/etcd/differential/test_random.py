@@ -1,0 +1,42 @@
+"""Sends the same random requests to etcd and to a gateway, and compares the responses."""
+
+import os
+
+from hypothesis import HealthCheck, given, settings
+from hypothesis import strategies as st
+
+from tests.etcd.differential.requests import CALLS, CHANGES, WATCH
+from tests.etcd.differential.scenarios import WatchRecorder, assert_same, transcript
+
+EXAMPLES = int(os.environ.get("DIFFERENTIAL_EXAMPLES", "150"))
+
+many_examples = settings(
+    max_examples=EXAMPLES,
+    suppress_health_check=[
+        HealthCheck.function_scoped_fixture,
+        HealthCheck.too_slow,
+        HealthCheck.filter_too_much,
+        HealthCheck.data_too_large,
+    ],
+)
+
+
+@many_examples
+@given(st.lists(CALLS, min_size=1, max_size=12))
+def test_kv_and_lease_responses_match_etcd(pair, steps):
+    assert_same(transcript(pair.kvorum, steps), transcript(pair.etcd, steps))
+
+
+@many_examples
+@given(st.lists(st.one_of(CHANGES, WATCH), min_size=1, max_size=12))
+def test_watch_events_match_etcd(pair, steps):
+    both = [WatchRecorder(connection) for connection in pair]
+    for one in both:
+        one.play(steps)
+    etcd, kvorum = both
+    for _ in range(100):
+        if etcd.histories() == kvorum.histories():
+            break
+        for one in both:
+            one.call.until(lambda: False, 0.1)
+    assert kvorum.histories() == etcd.histories()

@@ -1,0 +1,70 @@
+"""Calls the gateway's services directly, without a transport, on a real single-node cluster."""
+
+import asyncio
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
+from contextlib import aclosing, asynccontextmanager
+from typing import Any
+
+import pytest
+from google.protobuf.message import Message
+
+from kvorum import AsyncClerk, Cluster
+from kvorum.actors.net.keys import read_key
+from kvorum.client import Credentials
+from kvorum.config import local_nodes
+from kvorum.gateways.etcd.calls import CallFailed, Context, Method
+from kvorum.gateways.etcd.services.table import serving
+from kvorum.messages.access import operator_secret
+
+TIMEOUT_S = 60
+
+
+class Gateway:
+    """The methods of one gateway, and a native clerk for the same cluster."""
+
+    def __init__(self, methods: Iterable[Method], clerk: AsyncClerk) -> None:
+        self.clerk = clerk
+        self._methods: dict[type[Message], Any] = {method.request: method for method in methods}
+
+    async def call(self, request: Message, token: str = "", common_name: str = "") -> Any:  # noqa: ANN401
+        """Make a unary call. `common_name` stands in for a client certificate."""
+        context = Context({"token": token}, "", common_name)
+        return await self._methods[type(request)].handler(request, context)
+
+    async def error(self, request: Message, token: str = "", common_name: str = "") -> str:
+        """Make a unary call that must fail, and return the error message."""
+        with pytest.raises(CallFailed) as failure:
+            await self.call(request, token, common_name)
+        return failure.value.message.removeprefix("etcdserver: ")
+
+    @asynccontextmanager
+    async def stream(
+        self, request_type: type[Message]
+    ) -> AsyncIterator[tuple[Callable[[Message], None], AsyncIterator[Any]]]:
+        """Open a stream. Yield a function that sends a request, and the responses."""
+        queue = asyncio.Queue[Message]()
+
+        async def requests() -> AsyncIterator[Message]:
+            while True:
+                yield await queue.get()
+
+        handler = self._methods[request_type].handler
+        async with aclosing(handler(requests(), Context({}, ""))) as responses:
+            yield queue.put_nowait, responses
+
+
+def run(scenario: Callable[[Gateway], Awaitable[None]], progress_s: float = 60) -> None:
+    """Run a scenario against a gateway for a new cluster."""
+
+    async def main(cluster: Cluster) -> None:
+        (node,) = local_nodes(int(cluster.endpoints[0].rpartition(":")[2]) - 1, 1)
+        operator = Credentials(secret=operator_secret(read_key(cluster.directory).secret))
+        async with (
+            AsyncClerk(cluster.endpoints, login=operator) as clerk,
+            serving(clerk, [node], lambda _: "", progress_s=progress_s) as methods,
+            asyncio.timeout(TIMEOUT_S),
+        ):
+            await scenario(Gateway(methods, clerk))
+
+    with Cluster(1) as cluster:
+        asyncio.run(main(cluster))
