@@ -58,6 +58,7 @@ class AsyncTransport:
         self._runners: dict[AbstractEventLoop, AsyncRunner] = {}
         self._latest: AsyncRunner | None = None
         weakref.finalize(self, _close_when_idle, self._runners)
+        _transports.add(self)
 
     @property
     def router(self) -> Router | None:
@@ -70,9 +71,7 @@ class AsyncTransport:
         Cancelling the future of a waiting read cancels it on the server. Any other request may
         still be executed.
         """
-        runner = self._runners.get(get_running_loop())
-        if runner is None or runner.process != os.getpid():
-            runner = self._attach(request)
+        runner = self._runners.get(get_running_loop()) or self._attach(request)
         return runner.submit(request)
 
     call = start = submit
@@ -83,9 +82,7 @@ class AsyncTransport:
 
     def submit_shared(self, request: Request[T]) -> Future[T]:
         """Like `submit`, but identical waiting reads share one call and one result object."""
-        runner = self._runners.get(get_running_loop())
-        if runner is None or runner.process != os.getpid():
-            runner = self._attach(request)
+        runner = self._runners.get(get_running_loop()) or self._attach(request)
         return runner.submit_shared(request)
 
     def close(self) -> None:
@@ -94,14 +91,18 @@ class AsyncTransport:
         while self._runners:
             self._runners.popitem()[1].close()
 
-    def _attach(self, request: AnyRequest) -> "AsyncRunner":
-        if self.is_closed:
-            command = request.command if isinstance(request, Request) else None
-            raise self._make_error(Failed(ErrorCode.CLOSED), command, SizeLimits(), "")
+    def reset_if_forked(self) -> None:
+        """In a forked child, forget the parent's connections without closing them."""
         if self._process != os.getpid():
             abandon(self._runners.copy())
             self._runners.clear()
             self._process, self._lock = os.getpid(), threading.Lock()
+
+    def _attach(self, request: AnyRequest) -> "AsyncRunner":
+        if self.is_closed:
+            command = request.command if isinstance(request, Request) else None
+            raise self._make_error(Failed(ErrorCode.CLOSED), command, SizeLimits(), "")
+        self.reset_if_forked()  # some servers fork without running Python's fork hooks
         loop = get_running_loop()
         with self._lock:
             idle = [self._runners.pop(old) for old in list(self._runners) if old.is_closed()]
@@ -114,6 +115,17 @@ class AsyncTransport:
                 other.close()
             self._latest = self._runners[loop] = runner
         return runner
+
+
+_transports = weakref.WeakSet[AsyncTransport]()
+
+
+def _after_fork() -> None:
+    for transport in _transports:
+        transport.reset_if_forked()
+
+
+os.register_at_fork(after_in_child=_after_fork)
 
 
 class AsyncRunner:

@@ -67,7 +67,6 @@ CONSISTENCY_LEVELS = {
     "linearizable": LINEARIZABLE,
     "lease": LEASE_READ,
     "stale": STALE,
-    "wait": WAIT,
 }
 
 TTL_S_MAX = 10**9
@@ -140,8 +139,9 @@ def to_milliseconds(ttl: Duration) -> int:
     return math.ceil(seconds * 1000)
 
 
-def _read_level(consistency: str) -> int:
-    if consistency not in CONSISTENCY_LEVELS or consistency == "wait":
+def read_level(consistency: str) -> int:
+    """Return the wire code of a consistency level."""
+    if consistency not in CONSISTENCY_LEVELS:
         raise ValueError(
             f"consistency must be 'linearizable', 'lease' or 'stale', not {consistency!r}"
         )
@@ -372,6 +372,9 @@ class SpaceInfo(NamedTuple):
     value_bytes_max: int
 
 
+# The annotations of nested functions are quoted, because Python would evaluate them on every call.
+
+
 # Reads
 
 
@@ -386,12 +389,12 @@ def get(
     """Read a key's value. A missing key yields `default`, or else the codec's empty value."""
     encoded = encode_key(key)
 
-    def parse(raw: bytes | None, codec: Codec[Any]) -> object:
+    def parse(raw: "bytes | None", codec: "Codec[Any]") -> object:
         if raw is None:
             return codec.empty if default is UNSET else default
         return raw if codec is BYTES else decode_value(codec, encoded, raw)
 
-    return Request(Get(encoded, revision), timeout, _read_level(consistency), parse)
+    return Request(Get(encoded, revision), timeout, read_level(consistency), parse)
 
 
 def lookup(
@@ -404,7 +407,7 @@ def lookup(
     """Read a key's value and metadata. A missing key yields None."""
     encoded = encode_key(key)
     parse = partial(_item, encoded)
-    return Request(Lookup(encoded, revision), timeout, _read_level(consistency), parse)
+    return Request(Lookup(encoded, revision), timeout, read_level(consistency), parse)
 
 
 def contains(
@@ -416,7 +419,7 @@ def contains(
 ) -> Request[bool]:
     """Check whether a key exists. For a transaction's condition, use `exists`."""
     command = Get(encode_key(key), revision)
-    return Request(command, timeout, _read_level(consistency), lambda raw, _: raw is not None)
+    return Request(command, timeout, read_level(consistency), lambda raw, _: raw is not None)
 
 
 def page(  # noqa: PLR0913
@@ -437,7 +440,7 @@ def page(  # noqa: PLR0913
     """Read the first page of `[start, end)`: up to 1,000 keys or 512 KiB."""
     low, high = Bound(to_bytes(start)), Bound(to_bytes(end))
 
-    def parse(raw: tuple[Any, ...], codec: Codec[Any]) -> Page[Any]:
+    def parse(raw: "tuple[Any, ...]", codec: "Codec[Any]") -> "Page[Any]":
         read_revision, next_key, rows = raw
         rest = (low, next_key + b"\0") if reverse else (next_key, high)
         items = _items(rows, codec, keys_only=keys_only)
@@ -446,7 +449,7 @@ def page(  # noqa: PLR0913
     options = REVERSE * reverse | KEYS_ONLY * keys_only
     filters = (min_create_revision, max_create_revision, min_mod_revision, max_mod_revision)
     command = Scan(low, high, revision, limit, options, *filters)
-    return Request(command, timeout, _read_level(consistency), parse)
+    return Request(command, timeout, read_level(consistency), parse)
 
 
 def sort(  # noqa: PLR0913
@@ -472,14 +475,14 @@ def sort(  # noqa: PLR0913
     if limit > PAGE_KEYS:
         raise ValueError(f"sort returns at most {PAGE_KEYS:,} keys; use scan and sort locally")
 
-    def parse(raw: tuple[Any, ...], codec: Codec[Any]) -> list[Item[Any]]:
+    def parse(raw: "tuple[Any, ...]", codec: "Codec[Any]") -> "list[Item[Any]]":
         return _items(raw[2], codec, keys_only=keys_only)
 
     low, high = map(Bound, key_range(prefix, start, end))
     options = SORT_OPTIONS[by] | REVERSE * reverse | KEYS_ONLY * keys_only
     filters = (min_create_revision, max_create_revision, min_mod_revision, max_mod_revision)
     command = Scan(low, high, revision, limit, options, *filters)
-    return Request(command, timeout, _read_level(consistency), parse)
+    return Request(command, timeout, read_level(consistency), parse)
 
 
 def count_page(
@@ -493,11 +496,11 @@ def count_page(
     """Count the keys in `[start, end)`, stopping after about 10,000."""
     low, high = Bound(to_bytes(start)), Bound(to_bytes(end))
 
-    def parse(raw: tuple[int, bytes, int], _: Codec[Any]) -> CountPage:
+    def parse(raw: "tuple[int, bytes, int]", _: "Codec[Any]") -> CountPage:
         read_revision, next_key, count = raw
         return CountPage(read_revision, count, (next_key, high) if next_key else None)
 
-    return Request(Count(low, high, revision), timeout, _read_level(consistency), parse)
+    return Request(Count(low, high, revision), timeout, read_level(consistency), parse)
 
 
 def changes(
@@ -518,7 +521,7 @@ def changes(
     """
     options = PREVIOUS * previous | NO_PUTS * (not puts) | NO_DELETES * (not deletes)
     command = Changes(Bound(to_bytes(start)), Bound(to_bytes(end)), after, options)
-    level = WAIT if consistency == "wait" else _read_level(consistency)
+    level = WAIT if consistency == "wait" else read_level(consistency)
     return Request(command, timeout, level, _watch_response)
 
 
@@ -611,7 +614,7 @@ def put(
         options = KEEP_LEASE * keep_lease | KEEP_VALUE * keep_value | MUST_EXIST * must_exist
         command = PutWithOptions(encoded_key, content, index(lease), ttl_ms, options)
 
-    def recode(codec: Codec[Any]) -> Command:
+    def recode(codec: "Codec[Any]") -> Command:
         if keep_value or (codec is BYTES and type(content) is bytes):
             return command
         return command._replace(value=Value(codec.encode(value)))
@@ -640,7 +643,7 @@ def append(key: Text, value: Text, *, timeout: float | None = None) -> Request[i
     """Append to a key's value. The result is the new revision."""
     command = Append(encode_key(key), to_bytes(value))
 
-    def recode(codec: Codec[Any]) -> Command:
+    def recode(codec: "Codec[Any]") -> Command:
         require_append(codec)
         return command if codec is BYTES else command._replace(value=Value(codec.encode(value)))
 
@@ -653,7 +656,7 @@ def increment(
     """Add to a counter. The result is the new count."""
     command = Increment(encode_key(key), Signed(amount), 0 if ttl is None else to_milliseconds(ttl))
 
-    def recode(codec: Codec[Any]) -> Command:
+    def recode(codec: "Codec[Any]") -> Command:
         require_increment(codec)
         return command
 
@@ -693,17 +696,17 @@ def ttl(
 ) -> Request[float | None]:
     """Read the seconds until a key expires. A missing key, or one without a TTL, yields None."""
 
-    def parse(milliseconds: int | None, _: Codec[Any]) -> float | None:
+    def parse(milliseconds: "int | None", _: "Codec[Any]") -> "float | None":
         return None if milliseconds is None else milliseconds / 1000
 
-    return Request(Ttl(encode_key(key)), timeout, _read_level(consistency), parse)
+    return Request(Ttl(encode_key(key)), timeout, read_level(consistency), parse)
 
 
 def clock(
     *, consistency: Consistency = "linearizable", timeout: float | None = None
 ) -> Request[int]:
     """Read the cluster's replicated clock in milliseconds. It is unrelated to the wall clock."""
-    return Request(Clock(), timeout, _read_level(consistency))
+    return Request(Clock(), timeout, read_level(consistency))
 
 
 # Transactions
@@ -729,13 +732,13 @@ def txn(
         if request.wants_revision:
             raise ValueError("apply with_revision to the whole transaction, not to its requests")
 
-    def parse(raw: tuple[bool, tuple[Any, ...]], codec: Codec[Any]) -> TxnResult:
+    def parse(raw: "tuple[bool, tuple[Any, ...]]", codec: "Codec[Any]") -> TxnResult:
         succeeded, results = raw
         pairs = zip(branches[not succeeded], results, strict=True)
         parsed = [part.parse(result, codec) if part.parse else result for part, result in pairs]
         return TxnResult(succeeded, parsed)
 
-    def recode(codec: Codec[Any]) -> Command:
+    def recode(codec: "Codec[Any]") -> Command:
         first, second = (tuple([_command(part, codec) for part in parts]) for parts in branches)
         return Transaction(tuple([_recode_compare(c, codec) for c in compares]), first, second)
 
@@ -749,7 +752,7 @@ def compare_and_set(
     """Set a key if its value is `expected`. The result is whether it was set."""
     encoded = encode_key(key)
 
-    def build(codec: Codec[Any]) -> Command:
+    def build(codec: "Codec[Any]") -> Command:
         write = (Put(encoded, Value(codec.encode(value))),)
         if expected is None and (codec.empty is not None or codec.empty_bytes is None):
             return Transaction((missing(encoded),), write, ())
@@ -813,21 +816,23 @@ def time_to_live(
 ) -> Request[LeaseInfo | None]:
     """Read a lease's remaining time and its keys. A lease that does not exist yields None."""
 
-    def parse(raw: tuple[int, int, tuple[Any, ...]] | None, _: Codec[Any]) -> LeaseInfo | None:
+    def parse(
+        raw: "tuple[int, int, tuple[Any, ...]] | None", _: "Codec[Any]"
+    ) -> "LeaseInfo | None":
         if raw is None:
             return None
         ttl_ms, remaining_ms, keys = raw
         names = [space + b"/" + key if space else key for space, key in keys]
         return LeaseInfo(ttl_ms / 1000, remaining_ms / 1000, names)
 
-    return Request(TimeToLive(index(lease)), timeout, _read_level(consistency), parse)
+    return Request(TimeToLive(index(lease)), timeout, read_level(consistency), parse)
 
 
 def leases(
     after: int = 0, *, consistency: Consistency = "linearizable", timeout: float | None = None
 ) -> Request[list[int]]:
     """List the first 1,000 lease IDs above `after`."""
-    return Request(ListLeases(after), timeout, _read_level(consistency), lambda raw, _: list(raw))
+    return Request(ListLeases(after), timeout, read_level(consistency), lambda raw, _: list(raw))
 
 
 # Administration
@@ -854,10 +859,10 @@ def spaces(
 ) -> Request[list[SpaceInfo]]:
     """List the named spaces."""
 
-    def parse(rows: tuple[tuple[Any, ...], ...], _: Codec[Any]) -> list[SpaceInfo]:
+    def parse(rows: "tuple[tuple[Any, ...], ...]", _: "Codec[Any]") -> "list[SpaceInfo]":
         return [SpaceInfo(name.decode(errors="replace"), *fields) for name, *fields in rows]
 
-    return Request(ListSpaces(), timeout, _read_level(consistency), parse)
+    return Request(ListSpaces(), timeout, read_level(consistency), parse)
 
 
 def compact(revision: int, *, timeout: float | None = None) -> Request[bool]:
@@ -905,7 +910,7 @@ def alarms(
     *, consistency: Consistency = "linearizable", timeout: float | None = None
 ) -> Request[list[Alarm]]:
     """List the active alarms."""
-    level = _read_level(consistency)
+    level = read_level(consistency)
     return Request(ListAlarms(), timeout, level, lambda rows, _: [Alarm(*row) for row in rows])
 
 
@@ -923,7 +928,7 @@ def previous(write: Request[Any]) -> Request[Item[Any] | None]:
     before = lookup(command.key)._replace(command=Lookup(command.key, 0, command.space))
     both = txn(then=[before, write])
 
-    def parse(raw: tuple[bool, tuple[Any, ...]], codec: Codec[Any]) -> Item[Any] | None:
+    def parse(raw: "tuple[bool, tuple[Any, ...]]", codec: "Codec[Any]") -> "Item[Any] | None":
         return _item(command.key, raw[1][0], codec)
 
     return Request(both.command, write.timeout, None, parse, both.recode)

@@ -100,18 +100,20 @@ class Router:
         self, token: Token, operation: Operation, deadline: float, region: int = SYSTEM_REGION
     ) -> None:
         """Submit a write. A region applies writes in the order of submission."""
+        session = self._sessions.get(region) or self.session(region)
         if failure := _validate(self._write_validator, operation):
             self._completed.append((token, failure))
         else:
-            (self._sessions.get(region) or self.session(region)).write(token, operation, deadline)
+            session.write(token, operation, deadline)
 
     def read(self, consistency: int, call: ReadCall, region: int = SYSTEM_REGION) -> None:
         """Submit a read. It may overtake writes that were submitted earlier."""
+        session = self._sessions.get(region) or self.session(region)
         if failure := _validate(self._read_validator, call.operation):
             self._completed.append((call.token, failure))
             call.token = None
         else:
-            (self._sessions.get(region) or self.session(region)).read(consistency, call)
+            session.read(consistency, call)
 
     def cancel(self, call: ReadCall, region: int = SYSTEM_REGION) -> None:
         """Cancel a waiting read. It does not complete, and its server is told to drop it."""

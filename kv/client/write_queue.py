@@ -15,7 +15,7 @@ from ...messages.client import BatchResult, Operation, Result, WriteRequest
 from ...messages.client_codec import OPERATIONS_MAX
 from ...messages.errors import ErrorCode
 from ...messages.peer import SYSTEM_REGION
-from ..commands import LARGE_RESULTS_MAX, Cost, cost_of, encode
+from ..commands import COMMANDS, LARGE_RESULTS_MAX, TRANSACTION, Cost, cost_of, encode
 from ..commands.command import Noop, approximate_size
 from .outcomes import NEVER, Completion, Failed, Ok, Outcome, Token, Unknown, rejected
 
@@ -28,6 +28,7 @@ TRANSMISSIONS_MAX = 1_024
 NOOP = encode(Noop())
 
 _LIGHT, _HEAVY = Cost.LIGHT, Cost.HEAVY
+_FIXED_COSTS = {opcode: spec.cost for opcode, spec in COMMANDS.items() if opcode != TRANSACTION}
 
 
 class Bounds(NamedTuple):
@@ -114,7 +115,8 @@ class WriteQueue:
         bounds = self._bounds
         if len(self._calls) >= bounds.calls_max or self._bytes + size > bounds.bytes_max:
             return False
-        self._calls.append(QueuedWrite(token, operation, deadline, size, cost_of(operation)))
+        cost = _FIXED_COSTS.get(operation[0]) or cost_of(operation)
+        self._calls.append(QueuedWrite(token, operation, deadline, size, cost))
         self._bytes += size
         self.pending += 1
         if deadline < self.due:
