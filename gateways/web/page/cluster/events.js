@@ -25,8 +25,8 @@ export class Events {
   }
 
   add(events) {
-    const known = new Set(this.#events.map((event) => event.id));
-    const added = events.filter((event) => !known.has(event.id));
+    const seenIds = new Set(this.#events.map((event) => event.id));
+    const added = events.filter((event) => !seenIds.has(event.id));
     if (!added.length) return;
     this.#events = [...this.#events, ...added].sort((a, b) => b.at - a.at).slice(0, EVENTS_MAX);
     if (byId("side").dataset.shows === "events") this.show();

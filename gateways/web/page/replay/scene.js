@@ -18,13 +18,16 @@ export function initialStates(steps, states, nodes) {
   const startsAt = steps[0].at;
   const others = states.find((state) => state.at > startsAt);
   return nodes.map((node) => {
-    const known = states.filter((state) => state.node === node.name && state.at <= startsAt).at(-1);
+    const recorded = states
+      .filter((state) => state.node === node.name && state.at <= startsAt)
+      .at(-1);
     const [first] = steps;
     const isLeader = first.kind !== "timeout" && first.node === node.name;
     const next = states.find((state) => state.node === node.name && state.at > startsAt) ?? others;
     const last = next?.last ?? node.log?.last ?? 0;
     const term = first.kind === "timeout" ? first.term - 1 : first.term;
-    const voted = known ?? states.find((state) => state.node === node.name && state.term === term);
+    const voted =
+      recorded ?? states.find((state) => state.node === node.name && state.term === term);
     return {
       name: node.name,
       member: node.member,
