@@ -216,7 +216,10 @@ def test_every_seed_draws_a_valid_config():
         (b"abc", "3B"),
         (Change(Action.REMOVE, 3), "Change(action=Action.REMOVE server=3)"),
         (Membership((1, 2), (1,), removed=(4,)), "(v[1, 2] o[1] x[4])"),
-        (HeartbeatReply(9, 1, 2, 3, 4), "HeartbeatReply(source=1 target=2 term=3 read_round=4)"),
+        (
+            HeartbeatReply(9, 1, 2, 3, 4),
+            "HeartbeatReply(group=9 source=1 target=2 term=3 read_round=4)",
+        ),
         ([Entry(5, COMMAND, b"")], "[@5]"),
     ],
 )
