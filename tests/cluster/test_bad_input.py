@@ -112,7 +112,7 @@ def test_idle_connections_cost_little(cluster):
 
 def requests(chance: Random) -> list[bytes]:
     """Frames that a broken clerk may send."""
-    good = encode(WriteRequest(1, 1, 1, ((PUT, b"key", b"broken"),)))
+    good = encode(WriteRequest(1, 1, 1, ((PUT, b"key", b"broken", None),)))
     deep = b"\x91" * 5000
     return [
         b"",
@@ -129,9 +129,9 @@ def requests(chance: Random) -> list[bytes]:
         msgpack.packb((5, "one")),
         msgpack.packb((5, 1, 1)),
         msgpack.packb((3, 1, 1, 1, ((),))),
-        msgpack.packb((3, 1, 1, 1, ((7, b"k", b"v"),))),
-        msgpack.packb((3, 1, 1, 1, ((1, b"", b"v"),))),
-        msgpack.packb((3, 1, 1, 1, ((1, bytes(501), b"v"),))),
+        msgpack.packb((3, 1, 1, 1, ((99, b"k", b"v", None),))),
+        msgpack.packb((3, 1, 1, 1, ((1, b"", b"v", None),))),
+        msgpack.packb((3, 1, 1, 1, ((1, bytes(501), b"v", None),))),
         msgpack.packb((65, 1, 1, "kvorum", 1, "", 500, 500)),
         b"\xdd\xff\xff\xff\xff",
         b"\xc6\xff\xff\xff\xff",
@@ -258,8 +258,8 @@ def test_too_many_writes_are_refused_and_use_no_memory(make_cluster):
     deadline = time.monotonic() + 5
     with RawClerk(leader.endpoint, timeout_s=0.05) as asker:
         while time.monotonic() < deadline and crowd.acknowledged < 3000:
-            reply = asker.ask(WriteRequest(1, 1 << 40, 1, ((PUT, b"k", value),)))
-            reasons.add(getattr(reply, "reason", None))
+            reply = asker.ask(WriteRequest(1, 1 << 40, 1, ((PUT, b"k", value, None),)))
+            reasons.add(getattr(reply, "code", None))
             peak = max(peak, resident_bytes(leader.pid))
     crowd.stop()
     print(f"{crowd.acknowledged} writes of 100 kB; RSS {early >> 20}, at most {peak >> 20} MiB")
@@ -268,9 +268,9 @@ def test_too_many_writes_are_refused_and_use_no_memory(make_cluster):
     assert put(cluster, b"key", b"value") == ACKNOWLEDGED
 
 
-LARGE = WriteRequest(1, 1 << 40, 1, ((PUT, b"key", bytes(100_000)),))
+LARGE = WriteRequest(1, 1 << 40, 1, ((PUT, b"key", bytes(100_000), None),))
 FLOODS: dict[str, ClientRequest] = {
-    "tiny": ReadRequest(1, LINEARIZABLE, ((GET, b"key", 0),)),
+    "tiny": ReadRequest(1, LINEARIZABLE, ((GET, b"key", 0, None),)),
     "large": LARGE,
     "endless": LARGE,  # all of them are parts of one message
 }
@@ -308,11 +308,11 @@ def test_a_client_that_receives_nothing_costs_bounded_memory(make_cluster):
         deaf_clerk = RawClerk(node.endpoint, deaf=True)
         with deaf_clerk as deaf, RawClerk(node.endpoint, timeout_s=60) as asker:
             for number in range(100):
-                deaf.send(ReadRequest(number, LINEARIZABLE, ((GET, b"long", 0),) * 15))
+                deaf.send(ReadRequest(number, LINEARIZABLE, ((GET, b"long", 0, None),) * 15))
             for _ in range(50):
                 assert isinstance(asker.hello(), Welcome)
                 peak = max(peak, resident_bytes(node.pid))
-            refusal = asker.ask(ReadRequest(1, LINEARIZABLE, ((GET, b"long", 0),) * 100))
+            refusal = asker.ask(ReadRequest(1, LINEARIZABLE, ((GET, b"long", 0, None),) * 100))
             assert isinstance(refusal, ErrorResponse)
             assert refusal.code == ErrorCode.TOO_LARGE
         print(f"RSS {early >> 20} MiB, at most {peak >> 20} MiB for 1500 MiB of answers")

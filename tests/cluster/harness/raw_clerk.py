@@ -26,8 +26,8 @@ from kvorum.messages.client import (
 )
 from kvorum.messages.client_codec import decode_reply, encode
 
-PUT, APPEND, GET = 1, 2, 64
-"""The numbers of operations; those of reads have 64 added."""
+PUT, APPEND, GET = 1, 2, 20
+"""Opcodes, as listed in docs/wire.md."""
 
 
 class RawClerk:
@@ -112,12 +112,12 @@ class RawClerk:
 
     def put(self, sequence: int, key: bytes, value: bytes) -> ClientReply | None:
         """Write one value."""
-        return self.write(sequence, (PUT, key, value))
+        return self.write(sequence, (PUT, key, value, None))
 
     def read(self, *keys: bytes, level: int = STALE) -> tuple[Any, ...] | None:
         """The values on this node, by default however old; None if it does not answer."""
         number = self._next()
-        reply = self.ask(ReadRequest(number, level, tuple((GET, key, 0) for key in keys)))
+        reply = self.ask(ReadRequest(number, level, tuple((GET, key, 0, None) for key in keys)))
         deadline = time.monotonic() + self._timeout_s
         while reply is not None and time.monotonic() < deadline:
             if isinstance(reply, ReadResponse) and reply.request_id == number:

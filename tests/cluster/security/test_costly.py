@@ -88,14 +88,16 @@ def test_a_modest_reader_passes_a_greedy_one(cluster, greedy):
 
 def test_appends_to_a_long_value_are_executed_together(greedy):
     """They do not copy it."""
-    assert isinstance(greedy.write(1, *[(APPEND, b"long", b"1")] * OPERATIONS_MAX), WriteResponse)
+    assert isinstance(
+        greedy.write(1, *[(APPEND, b"long", b"1", None)] * OPERATIONS_MAX), WriteResponse
+    )
 
 
 def test_a_frame_full_of_nested_arrays_is_refused(greedy):
     """And the node goes on."""
     greedy.send_bytes(msgpack.packb([[[[]]] * 4_000] * 250))
 
-    assert greedy.hear().reason == ErrorCode.BAD_REQUEST
+    assert greedy.hear().code == ErrorCode.BAD_REQUEST
 
 
 def test_nobody_writes_in_a_session_by_counting(cluster, greedy):
@@ -103,8 +105,8 @@ def test_nobody_writes_in_a_session_by_counting(cluster, greedy):
     with cluster.clerk(TIMEOUT_S) as other:
         other.put("own", "value")
         for session in (*range(1, 20), greedy.session + 1):
-            answer = greedy.ask(WriteRequest(session, 2, 1, ((APPEND, b"own", b"!"),)))
-            assert answer.reason == ErrorCode.SESSION_EXPIRED
+            answer = greedy.ask(WriteRequest(session, 2, 1, ((APPEND, b"own", b"!", None),)))
+            assert answer.code == ErrorCode.SESSION_EXPIRED
 
 
 def test_a_connection_opens_few_sessions(greedy):
