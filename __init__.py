@@ -59,6 +59,10 @@ if TYPE_CHECKING:
     )
     from .cluster.testing import Cluster, ClusterFailed
     from .config import ConfigError
+    from .recipes.async_cache import AsyncCache
+    from .recipes.async_election import AsyncElection
+    from .recipes.async_lock import AsyncLock
+    from .recipes.async_queue import AsyncJob, AsyncQueue
     from .recipes.cache import Cache
     from .recipes.election import Election
     from .recipes.lock import Lock
@@ -69,9 +73,14 @@ __version__ = "0.1.0"
 __all__ = [
     "Admin",
     "AsyncAdmin",
+    "AsyncCache",
     "AsyncClerk",
+    "AsyncElection",
+    "AsyncJob",
     "AsyncLease",
+    "AsyncLock",
     "AsyncPipeline",
+    "AsyncQueue",
     "AsyncTransaction",
     "AsyncWatch",
     "BatchFailed",
@@ -119,6 +128,11 @@ __all__ = [
 ]
 
 _MODULES = {
+    "AsyncCache": ".recipes.async_cache",
+    "AsyncElection": ".recipes.async_election",
+    "AsyncJob": ".recipes.async_queue",
+    "AsyncLock": ".recipes.async_lock",
+    "AsyncQueue": ".recipes.async_queue",
     "Cache": ".recipes.cache",
     "Cluster": ".cluster.testing",
     "ClusterFailed": ".cluster.testing",

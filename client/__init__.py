@@ -22,6 +22,7 @@ from ..kv.client.op import (
     SpaceInfo,
     Text,
     TxnResult,
+    V,
     WatchResponse,
     WithRevision,
 )
@@ -157,6 +158,7 @@ __all__ = [
     "Unavailable",
     "UsageError",
     "UserInfo",
+    "V",
     "Watch",
     "WatchResponse",
     "WithRevision",

@@ -7,7 +7,7 @@ from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
 from contextlib import suppress
 from copy import copy
-from typing import Any, Generic, Literal, Self, SupportsIndex, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Generic, Literal, Self, SupportsIndex, TypeVar, overload
 
 from ..actors.clerk.aio import AsyncPendingCall, AsyncTransport
 from ..actors.clerk.connections import Target
@@ -31,6 +31,12 @@ from .errors import BatchFailed, Compacted, Conflict, DecodeError, KvorumError, 
 from .lease import AsyncLeaseGrant, AsyncLeaseKeeper
 from .target import TIMEOUT_S, Endpoints, LoginArgument, resolve_target
 from .watch import AsyncWatch
+
+if TYPE_CHECKING:  # recipes are built on this module, so the methods import them when called
+    from ..recipes.async_cache import AsyncCache
+    from ..recipes.async_election import AsyncElection
+    from ..recipes.async_lock import AsyncLock
+    from ..recipes.async_queue import AsyncQueue
 
 T = TypeVar("T")
 
@@ -830,6 +836,71 @@ class AsyncClerk(Generic[V]):
             ids += page
             if len(page) < PAGE_LEASES:
                 return ids
+
+    # Recipes
+
+    def lock(
+        self, name: Text, *, ttl: Duration = 10.0, timeout: float | None = None
+    ) -> "AsyncLock":
+        """Return a distributed lock, which an `async with` block acquires and releases.
+
+        Example:
+            >>> async with db.lock("migrations", timeout=5) as lock:
+            ...     await db.txn(when=[lock.fence], then=[op.put("schema", "7")])
+
+        Args:
+            name: The lock's name. Its keys start with the name and `//`.
+            ttl: How long the lock outlives a holder that has died, in seconds.
+            timeout: Raise `TimeoutError` after waiting this long. By default it waits forever.
+        """
+        from ..recipes.async_lock import AsyncLock  # noqa: PLC0415
+
+        return AsyncLock(self, name, ttl=ttl, timeout=timeout)
+
+    def election(
+        self,
+        name: Text,
+        value: V | Text = "",
+        *,
+        ttl: Duration = 10.0,
+        timeout: float | None = None,
+    ) -> "AsyncElection[V]":
+        """Return a candidate in a leader election. It leads for the length of its block.
+
+        `value` is what others see while this candidate leads, such as its address. The other
+        arguments are those of `lock`.
+
+        Example:
+            >>> async with db.election("scheduler", "10.0.0.7:80"):
+            ...     await run_scheduler()
+        """
+        from ..recipes.async_election import AsyncElection  # noqa: PLC0415
+
+        return AsyncElection(self, name, value, ttl=ttl, timeout=timeout)
+
+    def queue(self, name: Text, *, ttl: Duration = 30.0) -> "AsyncQueue[V]":
+        """Return a durable job queue. A dead worker's job is redelivered after `ttl` seconds.
+
+        Example:
+            >>> await db.queue("mails").put("to Ann")
+            >>> async for job in db.queue("mails"):
+            ...     async with job:
+            ...         await send(job.value)
+        """
+        from ..recipes.async_queue import AsyncQueue  # noqa: PLC0415
+
+        return AsyncQueue(self, name, ttl=ttl)
+
+    def cache(self, prefix: Text = "") -> "AsyncCache[V]":
+        """Return a local mapping of the keys with a prefix, which a watch keeps up to date.
+
+        Example:
+            >>> async with db.cache("config/") as config:
+            ...     config.get("config/colour")
+        """
+        from ..recipes.async_cache import AsyncCache  # noqa: PLC0415
+
+        return AsyncCache(self, prefix)
 
     # Spaces
 

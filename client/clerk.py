@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from concurrent.futures import Future
 from contextlib import suppress
 from copy import copy
-from typing import Any, Generic, Literal, Self, SupportsIndex, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Generic, Literal, Self, SupportsIndex, TypeVar, overload
 
 from ..actors.clerk.connections import Target
 from ..actors.clerk.threaded import PendingCall, Transport
@@ -32,6 +32,12 @@ from .lease import Lease, LeaseKeeper
 from .target import TIMEOUT_S, Endpoints, LoginArgument, resolve_target
 from .txn import Transaction
 from .watch import Watch
+
+if TYPE_CHECKING:  # recipes are built on this module, so the methods import them when called
+    from ..recipes.cache import Cache
+    from ..recipes.election import Election
+    from ..recipes.lock import Lock
+    from ..recipes.queue import Queue
 
 T = TypeVar("T")
 
@@ -828,6 +834,69 @@ class Clerk(Generic[V]):
             ids += page
             if len(page) < PAGE_LEASES:
                 return ids
+
+    # Recipes
+
+    def lock(self, name: Text, *, ttl: Duration = 10.0, timeout: float | None = None) -> "Lock":
+        """Return a distributed lock, which a `with` block acquires and releases.
+
+        Example:
+            >>> with db.lock("migrations", timeout=5) as lock:
+            ...     db.txn(when=[lock.fence], then=[op.put("schema", "7")])
+
+        Args:
+            name: The lock's name. Its keys start with the name and `//`.
+            ttl: How long the lock outlives a holder that has died, in seconds.
+            timeout: Raise `TimeoutError` after waiting this long. By default it waits forever.
+        """
+        from ..recipes.lock import Lock  # noqa: PLC0415
+
+        return Lock(self, name, ttl=ttl, timeout=timeout)
+
+    def election(
+        self,
+        name: Text,
+        value: V | Text = "",
+        *,
+        ttl: Duration = 10.0,
+        timeout: float | None = None,
+    ) -> "Election[V]":
+        """Return a candidate in a leader election. It leads for the length of its block.
+
+        `value` is what others see while this candidate leads, such as its address. The other
+        arguments are those of `lock`.
+
+        Example:
+            >>> with db.election("scheduler", "10.0.0.7:80"):
+            ...     run_scheduler()
+        """
+        from ..recipes.election import Election  # noqa: PLC0415
+
+        return Election(self, name, value, ttl=ttl, timeout=timeout)
+
+    def queue(self, name: Text, *, ttl: Duration = 30.0) -> "Queue[V]":
+        """Return a durable job queue. A dead worker's job is redelivered after `ttl` seconds.
+
+        Example:
+            >>> db.queue("mails").put("to Ann")
+            >>> for job in db.queue("mails"):
+            ...     with job:
+            ...         send(job.value)
+        """
+        from ..recipes.queue import Queue  # noqa: PLC0415
+
+        return Queue(self, name, ttl=ttl)
+
+    def cache(self, prefix: Text = "") -> "Cache[V]":
+        """Return a local mapping of the keys with a prefix, which a watch keeps up to date.
+
+        Example:
+            >>> with db.cache("config/") as config:
+            ...     config.get("config/colour")
+        """
+        from ..recipes.cache import Cache  # noqa: PLC0415
+
+        return Cache(self, prefix)
 
     # Spaces
 

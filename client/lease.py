@@ -139,6 +139,10 @@ class Lease(BaseLease):
         """
         return self._is_held and self._keeper.revoke(self)
 
+    def forget(self) -> None:
+        """Stop renewing the lease without revoking it, for example after `op.revoke`."""
+        self._keeper.forget(self)
+
     def __enter__(self) -> Self:
         return self
 
@@ -169,10 +173,13 @@ class LeaseKeeper:
             self._changed.notify()
         return lease
 
-    def revoke(self, lease: Lease) -> bool:
+    def forget(self, lease: Lease) -> None:
         with self._changed:
             self._schedule.remove(lease)
             self._changed.notify()
+
+    def revoke(self, lease: Lease) -> bool:
+        self.forget(lease)
         return self._transport.call(op.revoke(lease))
 
     def _reset(self) -> None:
@@ -221,6 +228,10 @@ class AsyncLease(BaseLease):
         """
         return self._is_held and await self._keeper.revoke(self)
 
+    def forget(self) -> None:
+        """Stop renewing the lease without revoking it, for example after `op.revoke`."""
+        self._keeper.forget(self)
+
     async def __aenter__(self) -> Self:
         return self
 
@@ -264,10 +275,13 @@ class AsyncLeaseKeeper:
     def grant(self, ttl: op.Duration) -> AsyncLeaseGrant:
         return AsyncLeaseGrant(self._grant(ttl))
 
-    async def revoke(self, lease: AsyncLease) -> bool:
+    def forget(self, lease: AsyncLease) -> None:
         lease._on_ended()  # noqa: SLF001
         if renewer := self._renewers.get((os.getpid(), asyncio.get_running_loop())):
             renewer.remove(lease)
+
+    async def revoke(self, lease: AsyncLease) -> bool:
+        self.forget(lease)
         return await self._transport.call(op.revoke(lease))
 
     async def _grant(self, ttl: op.Duration) -> AsyncLease:

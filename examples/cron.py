@@ -1,6 +1,6 @@
-"""A command that runs every so many seconds on one of several hosts, whichever of them live.
+"""Runs a command periodically on exactly one of several hosts.
 
-python cron.py 127.0.0.1:7101 60 ./make-report    # on each host
+python cron.py 60 ./make-report    # on each host
 """
 
 import subprocess
@@ -12,24 +12,23 @@ from socket import gethostname
 from kvorum import Clerk, Election, KvorumError, op
 
 
-def lead(clerk: Clerk, election: Election[Clerk], seconds: int, command: list[str]) -> None:
-    """Run the command at most once in each period, also if the lead has changed within it."""
+def lead(db: Clerk, election: Election, seconds: int, command: tuple[str, ...]) -> None:
+    """Run the command at most once per period, even if the leader changes during a period."""
     while True:
         period = int(time.time()) // seconds
-        if period > int(clerk.get("cron/period", b"0")):
-            done = clerk.txn(when=[election.fence], then=[op.put("cron/period", str(period))])
-            if not done.succeeded:
-                return  # another host leads, and runs the command
+        if period > int(db.get("cron/period", b"0")):
+            claim = db.txn(when=[election.fence], then=[op.put("cron/period", str(period))])
+            if not claim.succeeded:
+                return  # another host has become the leader
             subprocess.run(command, check=False)
         time.sleep(seconds - time.time() % seconds)
 
 
-def main(servers: str, seconds: str, *command: str) -> None:
-    """Wait for the lead, and lead; again and again, until Ctrl-C."""
-    with Clerk(servers) as clerk:
+def main(seconds: str, *command: str) -> None:
+    with Clerk() as db:
         while True:
-            with suppress(KvorumError), Election(clerk, "cron", gethostname(), ttl=5) as election:
-                lead(clerk, election, int(seconds), list(command))
+            with suppress(KvorumError), db.election("cron", gethostname(), ttl=5) as election:
+                lead(db, election, int(seconds), command)
 
 
 if __name__ == "__main__":

@@ -1,7 +1,7 @@
-"""Services that say where they are, and clients that know at any moment which of them live.
+"""Services register their addresses, and clients keep a live list of them.
 
-python service_discovery.py 127.0.0.1:7101 announce web 10.0.0.7:80
-python service_discovery.py 127.0.0.1:7101 find web
+python service_discovery.py register web 10.0.0.7:80
+python service_discovery.py find web
 """
 
 import random
@@ -9,40 +9,34 @@ import sys
 import time
 from contextlib import suppress
 
-from kvorum import Cache, Clerk, KvorumError
+from kvorum import Clerk, KvorumError
 
 TTL_S = 5
-"""So soon after a service has died, nobody finds it any more."""
+"""A dead service disappears after this long."""
 
 
-def announce(clerk: Clerk, service: str, address: str) -> None:
-    """Let clients find this address as long as this process lives."""
-    while True:
-        with suppress(KvorumError), clerk.lease(TTL_S) as lease:
-            clerk.put(f"services/{service}/{address}", "", lease=lease)
+def register(db: Clerk, service: str, address: str) -> None:
+    """Keep an address registered for as long as this process lives."""
+    while True:  # register again if the lease was lost to a pause or a partition
+        with suppress(KvorumError), db.lease(TTL_S) as lease:
+            db.put(f"services/{service}/{address}", "", lease=lease)
             while not lease.is_lost:
                 time.sleep(1)
-        # This process stood still, or the cluster could not be reached: announce it again.
 
 
-def find(clerk: Clerk, service: str) -> None:
-    """Print each second where a client would send its next request."""
+def find(db: Clerk, service: str) -> None:
+    """Print a random live address every second."""
     prefix = f"services/{service}/"
-    with Cache(clerk, prefix) as living:
+    with db.cache(prefix) as instances:
         while True:
-            addresses = [key.decode().removeprefix(prefix) for key in living]
-            print(random.choice(addresses or ["nobody"]), flush=True)
+            addresses = [key.decode().removeprefix(prefix) for key in instances]
+            print(random.choice(addresses or ["none"]), flush=True)
             time.sleep(1)
 
 
-def main(servers: str, verb: str, *words: str) -> None:
-    """Do one of the two until Ctrl-C."""
-    with Clerk(servers) as clerk:
-        if verb == "announce":
-            announce(clerk, *words)
-        else:
-            find(clerk, *words)
-
-
 if __name__ == "__main__":
-    main(*sys.argv[1:])
+    with Clerk() as clerk:
+        if sys.argv[1] == "register":
+            register(clerk, *sys.argv[2:])
+        else:
+            find(clerk, *sys.argv[2:])

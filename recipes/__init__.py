@@ -1,1 +1,4 @@
-"""What programs build from leases, watches and transactions, made of a clerk's public calls."""
+"""Coordination recipes built on the public client API: lock, election, queue and cache.
+
+The blocking modules are generated from their `async_` twins.
+"""

@@ -1,133 +1,179 @@
-"""A dict of the keys with a prefix, which follows what is changed there."""
+# Generated from recipes/async_cache.py by `python -m tests.unasync`. Do not edit.
+"""A local, read-only copy of a key prefix that a watch keeps up to date."""
 
+import logging
 import math
+import os
 import threading
-from collections.abc import ItemsView, Iterable, Iterator, Mapping, ValuesView
-from typing import Any, Literal, NamedTuple, Self
+from collections.abc import ItemsView, Iterator, Mapping, ValuesView
+from typing import Any, NamedTuple, Self
 
-from ..client import op
-from ..client.errors import ClerkClosed, Compacted, KvorumError, TooLarge
-from ..kv.client.op import Event, Text, key_range, to_bytes
-from .both_clerks import AnyClerk, Recipe, Steps, for_both_clerks
+from ..client import (
+    Clerk,
+    ClerkClosed,
+    Compacted,
+    Event,
+    KvorumError,
+    Text,
+    TooLarge,
+    UsageError,
+    V,
+    Watch,
+    op,
+)
+from .background import spawn_thread
+from .base import check_clerk
+
+logger = logging.getLogger("kvorum")
 
 
-class State(NamedTuple):
-    """All keys of the range as they were at one revision; it is replaced, and never changed."""
+class _Snapshot(NamedTuple):
+    """The range at one revision. It is never modified, so readers need no lock."""
 
     revision: int
     values: dict[bytes, bytes]
 
+    def apply(self, revision: int, events: list[Event]) -> "_Snapshot":
+        values = dict(self.values) if events else self.values
+        for event in events:
+            if event.value is None:
+                values.pop(event.key, None)
+            else:
+                values[event.key] = event.value
+        return _Snapshot(revision, values)
 
-class Cache(Recipe[AnyClerk], Mapping[Any, bytes]):
-    """Keys and values as they were a moment ago, without a request, in a `with` block."""
 
-    def __init__(self, clerk: AnyClerk, prefix: Text = "") -> None:
-        super().__init__(clerk)
-        self._range = key_range(prefix)
-        self._state = State(0, {})
-        self._is_changing = threading.Lock()
-        self._end = "the cache was not opened"
+class Cache(Mapping[Any, V]):
+    """A mapping of the keys under a prefix, read without a request; see `Clerk.cache`.
+
+    Keys include the prefix. Reading raises `UsageError` before `open`, and `ClerkClosed` once the
+    cache has stopped following changes, so that it never passes off old data as current.
+    """
+
+    def __init__(self, clerk: Clerk[V], prefix: Text = "") -> None:
+        check_clerk(clerk, "cache")
+        self._clerk = clerk.with_codec("bytes")
+        self._codec = clerk.codec
+        self._prefix = prefix
+        self._snapshot = _Snapshot(0, {})
+        self._publishing = threading.Lock()
+        self._watch: Watch | None = None
+        self._process = 0  # the process that follows changes; 0 before open
+        self._stop_reason = ""
 
     @property
     def revision(self) -> int:
-        """The cache has every change up to this revision, and none after it."""
-        return self._current.revision
+        """The cache reflects every change up to this revision, and none after it."""
+        return self._current().revision
 
-    @for_both_clerks
-    def refresh(self) -> Steps[None]:
-        """Have all that was written before this call."""
-        revision, _ = yield self.clerk.call(op.changes())
-        while self.revision < revision:
-            yield from self._catch_up("linearizable")
+    def open(self) -> Self:
+        """Load the keys and start following changes. A `with` block does this for you.
 
-    def __getitem__(self, key: Text) -> bytes:
-        return self._current.values[to_bytes(key)]
-
-    def __iter__(self) -> Iterator[bytes]:
-        return iter(self._current.values)
-
-    def __len__(self) -> int:
-        return len(self._current.values)
-
-    def items(self) -> ItemsView[bytes, bytes]:
-        """All of one revision."""
-        return self._current.values.items()
-
-    def values(self) -> ValuesView[bytes]:
-        """All of one revision."""
-        return self._current.values.values()
-
-    @for_both_clerks
-    def __enter__(self) -> Steps[Self]:
-        yield from self._load()
-        self._end = ""
-        self._in_background(self._follow())
+        Raises:
+            UsageError: The cache has been opened before.
+        """
+        if self._process or self._stop_reason:
+            raise UsageError("a cache can be opened only once")
+        self._load()
+        self._start_following()
         return self
 
-    async def __aexit__(self, *_: object) -> None:
-        self.close()
+    def refresh(self) -> None:
+        """Wait until the cache reflects every write that completed before this call."""
+        latest, _ = self._clerk.call(op.changes())
+        while (snapshot := self._current()).revision < latest:
+            changes = op.changes(*op.key_range(self._prefix), snapshot.revision)
+            try:
+                self._publish(snapshot.apply(*self._clerk.call(changes)))
+            except (Compacted, TooLarge):
+                self._load()
+
+    def close(self) -> None:
+        """Stop following changes. The clerk stays open."""
+        self._stop_reason = self._stop_reason or "the cache is closed"
+        if self._watch is not None and self._process == os.getpid():
+            self._watch.close()
+
+    def items(self) -> ItemsView[bytes, V]:
+        """Return the keys and values of a single revision."""
+        return self._decode_all().items()
+
+    def values(self) -> ValuesView[V]:
+        """Return the values of a single revision."""
+        return self._decode_all().values()
+
+    def __getitem__(self, key: Text) -> V:
+        encoded = op.to_bytes(key)
+        return op.decode_value(self._codec, encoded, self._current().values[encoded])
+
+    def __iter__(self) -> Iterator[bytes]:
+        return iter(self._current().values)
+
+    def __len__(self) -> int:
+        return len(self._current().values)
+
+    def __enter__(self) -> Self:
+        return self.open()
 
     def __exit__(self, *_: object) -> None:
         self.close()
 
-    __aenter__ = __enter__
+    def __repr__(self) -> str:
+        revision, values = self._snapshot
+        state = " closed" if self._stop_reason else ""
+        name = type(self).__name__
+        return f"<{name} {self._prefix!r} keys={len(values)} revision={revision}{state}>"
 
-    def close(self) -> None:
-        """Follow no longer; the clerk goes on."""
-        self._end = "the cache was closed"
+    def _current(self) -> _Snapshot:
+        if self._stop_reason:
+            raise ClerkClosed(self._stop_reason)
+        if not self._process:
+            raise UsageError("the cache is not open; use it in a `with` block or call open()")
+        if self._process != os.getpid():  # background work does not survive a fork
+            self._publishing = threading.Lock()
+            self._start_following()
+        return self._snapshot
 
-    @property
-    def _current(self) -> State:
-        if self._end:
-            raise ClerkClosed(self._end)  # the state may be old
-        return self._state
+    def _decode_all(self) -> dict[bytes, V]:
+        values = self._current().values
+        return {key: op.decode_value(self._codec, key, value) for key, value in values.items()}
 
-    def _follow(self) -> Steps[None]:
+    def _start_following(self) -> None:
+        spawn_thread(self._follow, "kvorum-cache")
+        self._process = os.getpid()
+
+    def _follow(self) -> None:
         try:
-            while True:
-                yield from self._catch_up("wait", math.inf)
+            while not self._stop_reason:
+                try:
+                    self._apply_events()
+                except (Compacted, TooLarge):  # it fell too far behind, or a revision is huge
+                    self._load(math.inf)
         except KvorumError as error:
-            self._end = error.message
+            if not isinstance(error, ClerkClosed):
+                logger.error("%r has stopped: %s", self, error)  # noqa: TRY400 - expected
+            self._stop_reason = self._stop_reason or error.message
+        finally:
+            self._stop_reason = self._stop_reason or "the cache has stopped following changes"
 
-    def _catch_up(
-        self, level: Literal["linearizable", "wait"], timeout: float | None = None
-    ) -> Steps[None]:
-        """Take the next changes."""
-        before, values = self._current
-        try:
-            revision, events = yield self.clerk.call(
-                op.changes(*self._range, before, consistency=level, timeout=timeout)
-            )
-        except (Compacted, TooLarge):  # it was away for too long, or this is too much at a time
-            yield from self._load(timeout)
-        else:
-            self._take(State(revision, _changed(values, events)))
+    def _apply_events(self) -> None:
+        snapshot = self._snapshot
+        with self._clerk.watch(self._prefix, after=snapshot.revision) as watch:
+            self._watch = watch
+            while not self._stop_reason and (events := watch.poll_batch()):
+                snapshot = snapshot.apply(watch.revision, events)
+                self._publish(snapshot)
 
-    def _load(self, timeout: float | None = None) -> Steps[None]:
-        """Read all keys, as of one revision."""
-        revision, rest = 0, self._range
-        values: dict[bytes, bytes] = {}
-        while rest:
-            revision, items, rest = yield self.clerk.call(
-                op.page(*rest, revision=revision, timeout=timeout)
-            )
-            values |= {item.key: item.value for item in items}
-        self._take(State(revision, values))
+    def _load(self, timeout: float | None = None) -> None:
+        paginator = op.Paginator(self._prefix, timeout=timeout)
+        revision, values = 0, dict[bytes, bytes]()
+        while request := paginator.next():
+            page = self._clerk.call(request)
+            revision = page.revision
+            values.update((item.key, item.value) for item in paginator.take(page))
+        self._publish(_Snapshot(revision, values))
 
-    def _take(self, state: State) -> None:
-        with self._is_changing:  # refresh() runs on other threads
-            if state.revision > self._state.revision:
-                self._state = state
-
-
-def _changed(values: dict[bytes, bytes], events: Iterable[Event]) -> dict[bytes, bytes]:
-    """They and the changes; readers may still look at the old ones."""
-    if not events:
-        return values
-    after = dict(values)
-    for event in events:
-        if event.value is None:
-            after.pop(event.key, None)
-        else:
-            after[event.key] = event.value
-    return after
+    def _publish(self, snapshot: _Snapshot) -> None:
+        with self._publishing:  # `refresh` runs concurrently with the watch
+            if snapshot.revision > self._snapshot.revision:
+                self._snapshot = snapshot

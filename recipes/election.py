@@ -1,77 +1,73 @@
-"""An election: candidates wait for a lock, and its holder proclaims something to everybody."""
+# Generated from recipes/async_election.py by `python -m tests.unasync`. Do not edit.
+"""Leader election: a lock whose holder publishes a value."""
 
-import math
-from typing import Self
+from collections.abc import Iterator
+from typing import Generic
 
-from ..client.errors import LeaseExpired
-from ..kv.client import op
-from ..kv.client.op import Text, key_range, to_bytes
-from .both_clerks import AnyClerk, Recipe, Steps, for_both_clerks
+from ..client import Clerk, Item, LeaseExpired, Text, V, WithRevision, op
+from .base import check_clerk, wait_for_change
 from .lock import Lock
 
 
-class Election(Lock[AnyClerk]):
-    """One leader at a time: from campaign() to resign(), or for a `with` block."""
-
-    campaign = Lock.acquire
-    resign = Lock.release
+class Election(Lock, Generic[V]):
+    """Elects one leader at a time among its candidates; see `Clerk.election`."""
 
     def __init__(
         self,
-        clerk: AnyClerk,
+        clerk: Clerk[V],
         name: Text,
-        value: Text = "",
+        value: V | Text = "",
         *,
-        ttl: float = 10.0,
-        timeout: float = math.inf,
+        ttl: op.Duration = 10.0,
+        timeout: float | None = None,
     ) -> None:
-        """The value is what others learn of this candidate when it leads, such as its address."""
+        check_clerk(clerk, "election")
         super().__init__(clerk, name, ttl=ttl, timeout=timeout)
-        self._value = to_bytes(value)
+        self._codec = clerk.codec
+        self._value = self._encode(value)
 
-    @for_both_clerks
-    def proclaim(self, value: Text) -> Steps[None]:
-        """Tell everybody another value; LeaseExpired, if this candidate does not lead any more."""
-        telling = op.put(self.key, value, keep_lease=True)
-        if not (yield self.clerk.txn(when=[self.fence], then=[telling])).succeeded:
-            raise LeaseExpired("another candidate may lead", key=self.key)
+    def campaign(self) -> int:
+        """Wait until this candidate is the leader, and return the fencing token, like `acquire`."""
+        return self.acquire()
 
-    @for_both_clerks
-    def leader(self) -> Steps[bytes | None]:
-        """What the leader proclaims; None if there is none."""
-        found = yield self.clerk.sort(self._line, by="create_revision", limit=1)
-        return found[0].value if found else None
+    def resign(self) -> None:
+        """Give up the leadership to the next candidate, like `release`."""
+        self.release()
 
-    def observe(self) -> "Leaders[AnyClerk]":
-        """What is proclaimed, from now on: for `for` or `async for`, without an end."""
-        return Leaders(self.clerk, self._line)
+    def proclaim(self, value: V | Text) -> None:
+        """Publish a new value without another election.
 
+        Raises:
+            LeaseExpired: This candidate is no longer the leader.
+        """
+        fence, update = self.fence, op.put(self._key, self._encode(value), keep_lease=True)
+        if not (self._clerk.txn(when=[fence], then=[update])).succeeded:
+            raise LeaseExpired("this candidate is no longer the leader", key=self._key)
 
-class Leaders(Recipe[AnyClerk]):
-    """An iterator that waits for the next proclamation; what was replaced meanwhile is left out."""
+    def leader(self) -> V | None:
+        """Return the current leader's value, or None if there is no leader."""
+        _, leaders = self._read_leader()
+        return self._decode(leaders[0]) if leaders else None
 
-    def __init__(self, clerk: AnyClerk, line: bytes) -> None:
-        super().__init__(clerk)
-        self._line = key_range(line)
-        self._told = 0, b""
+    def observe(self) -> Iterator[V]:
+        """Yield the leader's value, and again whenever the leader or its value changes.
 
-    @for_both_clerks
-    def __next__(self) -> Steps[bytes]:
+        It never ends. A value that is replaced before it is read is skipped.
+        """
+        previous = None
         while True:
-            revision, _ = yield self.clerk.call(op.changes())  # what comes after it wakes us
-            for leader in (
-                yield self.clerk.sort(
-                    start=self._line[0], end=self._line[1], by="create_revision", limit=1
-                )
-            ):
-                if self._told != (leader.create_revision, leader.value):
-                    self._told = leader.create_revision, leader.value
-                    return self._told[1]
-            yield from self._wait_for_change(*self._line, revision)
+            revision, leaders = self._read_leader()
+            if leaders and (current := (leaders[0].create_revision, leaders[0].value)) != previous:
+                previous = current
+                yield self._decode(leaders[0])
+            wait_for_change(self._clerk, op.key_range(self._prefix), revision)
 
-    __anext__ = __next__
+    def _read_leader(self) -> WithRevision[list[Item]]:
+        oldest = op.sort(self._prefix, by="create_revision", limit=1)
+        return self._clerk.call(op.with_revision(oldest))
 
-    def __iter__(self) -> Self:
-        return self
+    def _encode(self, value: V | Text) -> bytes:
+        return self._codec.encode(value)  # type: ignore[arg-type]
 
-    __aiter__ = __iter__
+    def _decode(self, leader: Item) -> V:
+        return op.decode_value(self._codec, leader.key, leader.value)

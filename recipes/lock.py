@@ -1,87 +1,123 @@
-"""A lock: one holder at a time, in the order of arrival.
+# Generated from recipes/async_lock.py by `python -m tests.unasync`. Do not edit.
+"""A fair distributed lock with fencing tokens.
 
-Each client that wants it has a key, which ends with its lease. The revision that created the key is
-the client's place in the line, and later its fencing token: the client with the oldest key has the
-lock. Each other one waits only for the key before its own, so a release wakes one client, not all.
+Each client creates a key attached to its lease, and the oldest key holds the lock. The key's create
+revision is both the client's position in the queue and its fencing token. A waiter watches only the
+key before its own, so a release wakes one client instead of all of them.
 """
 
-import math
-import time
-from functools import partial
-from typing import Self
+import threading
+from typing import Any, Self
 
-from ..client.errors import KvorumError, LeaseExpired
-from ..kv.client import op
-from ..kv.client.op import Text
-from .both_clerks import AnyClerk, AnyLease, Steps, for_both_clerks
-from .holding import Holding, prefix_of
+from ..client import Clerk, KvorumError, Lease, LeaseExpired, Text, UsageError, op
+from .base import (
+    LeaseHolder,
+    abandon,
+    check_clerk,
+    deadline_after,
+    key_prefix,
+    wait_for_change,
+)
 
 
-class Lock(Holding[AnyClerk]):
-    """One holder at a time, for `with` or `async with`; each of them makes its own Lock."""
+class Lock(LeaseHolder):
+    """A lock that is granted in order of arrival; see `Clerk.lock`.
 
-    token = 0
-    """Greater than that of every holder before, so what the lock protects can refuse those."""
+    It is not reentrant. Create one instance for each concurrent holder.
+
+    Attributes:
+        token: The fencing token. It is greater than that of every earlier holder, so an external
+            resource can reject writes with an older one. It is 0 before the first `acquire`.
+    """
 
     def __init__(
-        self, clerk: AnyClerk, name: Text, *, ttl: float = 10.0, timeout: float = math.inf
+        self,
+        clerk: Clerk[Any],
+        name: Text,
+        *,
+        ttl: op.Duration = 10.0,
+        timeout: float | None = None,
     ) -> None:
-        """Wait for it up to `timeout` seconds; `ttl` after a holder died, the next one has it."""
-        super().__init__(clerk)
-        self._line = prefix_of(name, b"lock")
-        self._value = b""  # for an Election
+        check_clerk(clerk, "lock")
+        super().__init__()
+        self.token = 0
+        self._clerk = clerk.with_codec("bytes")
+        self._name = name
+        self._prefix = key_prefix(name, b"lock")
+        self._value = b""  # an election's candidates announce themselves here
         self._ttl = ttl
         self._timeout = timeout
+        self._in_use = threading.Lock()  # held from the start of acquire until release
+        self._is_held = False
 
-    @for_both_clerks
-    def acquire(self) -> Steps[int]:
-        """Wait until it is free, and return the token; TimeoutError, if that takes too long."""
-        deadline = time.monotonic() + self._timeout
-        self.token = yield from self._with_lease(self._ttl, partial(self._wait_in_line, deadline))
+    def acquire(self) -> int:
+        """Wait for the lock, and return the fencing token.
+
+        Raises:
+            TimeoutError: Another client held the lock for the whole timeout.
+            LeaseExpired: This client lost its place in the queue, for example while it was paused.
+            UsageError: This instance already holds the lock or is waiting for it.
+        """
+        if not self._in_use.acquire(blocking=False):
+            raise UsageError(f"{self!r} is already in use; create one lock for each holder")
+        deadline, lease = deadline_after(self._timeout), None
+        try:
+            lease = self._clerk.lease(self._ttl)
+            key = self._prefix + b"%016x" % lease.id
+            self.token = self._wait_until_first(key, lease, deadline)
+        except BaseException:
+            self._in_use.release()
+            if lease is not None:
+                abandon(lease)
+            raise
+        self._key, self._lease, self._is_held = key, lease, True
         return self.token
 
-    @for_both_clerks
-    def release(self) -> Steps[None]:
-        """Let the next one have it; LeaseExpired, if this one had lost it."""
-        if not (yield self.lease.revoke()):
-            raise LeaseExpired("the lock was lost before its release", key=self.key)
+    def release(self) -> None:
+        """Release the lock to the next waiter.
 
-    @for_both_clerks
-    def __enter__(self) -> Steps[Self]:
-        yield self.acquire()
+        Raises:
+            LeaseExpired: The lock had already been lost, so others may have held it meanwhile.
+            UsageError: This instance does not hold the lock.
+        """
+        if not self._is_held:
+            raise UsageError(f"cannot release {self!r}")
+        key, lease, self._is_held = self._key, self.lease, False
+        self._in_use.release()
+        if not lease.revoke():
+            raise LeaseExpired("the lock was lost before it was released", key=key)
+
+    def __enter__(self) -> Self:
+        self.acquire()
         return self
 
-    @for_both_clerks
-    def __exit__(self, kind: type[BaseException] | None, *_: object) -> Steps[None]:
+    def __exit__(self, error_type: type[BaseException] | None, *_: object) -> None:
+        if not self._is_held:  # released inside the block
+            return
         try:
-            yield self.release()
+            self.release()
         except KvorumError:
-            if kind is None:  # else the first error tells more
+            if error_type is None:  # otherwise keep the block's own exception
                 raise
 
-    __aenter__, __aexit__ = __enter__, __exit__
+    def __repr__(self) -> str:
+        state = "not held"
+        if self._is_held:
+            state = f"{'lost' if self.is_lost else 'held'} token={self.token}"
+        return f"<{type(self).__name__} {self._name!r} {state}>"
 
-    def _wait_in_line(self, deadline: float, lease: AnyLease) -> Steps[int]:
-        """Until no key is older than ours; the same transaction shows that our lease lives (S5)."""
-        key = self._line + b"%016x" % lease.id
-        place = 0  # not known yet, but ours is the last one
+    def _wait_until_first(self, key: bytes, lease: Lease, deadline: float) -> int:
+        token = 0  # until it is known, this client's key is the newest
         while True:
-            done = yield self.clerk.txn(
-                then=[
-                    op.put(key, self._value, lease=lease),  # LeaseExpired, if it has
-                    op.sort(
-                        self._line,
-                        by="create_revision",
-                        max_create_revision=place,
-                        reverse=True,
-                        limit=2,
-                    ),
-                ]
+            # The put fails if the lease has expired, so an expired waiter never gets the lock.
+            join = op.put(key, self._value, lease=lease)
+            newest = op.sort(
+                self._prefix, by="create_revision", max_create_revision=token, reverse=True, limit=2
             )
-            revision, (ours, *before) = done.results
-            place = int(ours.create_revision)
-            if not before:
-                self.key, self.lease = key, lease
-                return place
-            ahead = before[0].key
-            yield from self._wait_for_change(ahead, ahead + b"\0", revision, deadline, puts=False)
+            revision, (own, *older) = (self._clerk.txn(then=[join, newest])).results
+            token = int(own.create_revision)
+            if not older:
+                return token
+            predecessor = older[0].key, older[0].key + b"\0"
+            if not wait_for_change(self._clerk, predecessor, revision, deadline, puts=False):
+                raise TimeoutError(f"could not acquire {self._name!r} within {self._timeout:g} s")

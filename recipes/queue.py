@@ -1,142 +1,171 @@
-"""A queue of jobs: one worker does each of them, and it comes back if that worker dies.
+# Generated from recipes/async_queue.py by `python -m tests.unasync`. Do not edit.
+"""A durable job queue with at-least-once delivery.
 
-A job is a key, and the jobs are in the order of their keys. The worker that has taken it holds
-another key right behind it, which ends with the worker's lease.
+Each job is a key, and keys sort in the order of `put`. A worker claims a job by creating a second
+key right after it, attached to the worker's lease. If the worker dies, the claim expires.
 """
 
-import math
 import random
 import secrets
-import time
 from contextlib import suppress
-from functools import partial
 from itertools import pairwise
-from typing import Any, Self
+from typing import Any, Generic, Self
 
-from ..client.errors import KvorumError, LeaseExpired
-from ..kv.client import op
-from ..kv.client.op import Request, Text, key_range
-from .both_clerks import AnyClerk, AnyLease, Recipe, Steps, for_both_clerks
-from .holding import Holding, prefix_of
+from ..client import Clerk, Lease, LeaseExpired, Request, Text, UsageError, V, op
+from .base import (
+    LeaseHolder,
+    abandon,
+    check_clerk,
+    deadline_after,
+    key_prefix,
+    wait_for_change,
+)
 
-TAKEN = b"/taken"
-"""What the key of a worker has behind that of its job."""
+CLAIM_SUFFIX = b"/taken"
 
 PAGE_KEYS = 100
-"""So many keys are looked at together, in search of a job that is free."""
+"""How many keys to read at once when looking for an unclaimed job."""
 
 
-class Queue(Recipe[AnyClerk]):
-    """Jobs in their order; `for job in queue` takes one after the other, without an end."""
+class Job(LeaseHolder, Generic[V]):
+    """A claimed job. Leaving its `with` block completes it, and an exception requeues it."""
 
-    def __init__(
-        self, clerk: AnyClerk, name: Text, *, ttl: float = 30.0, timeout: float = math.inf
-    ) -> None:
-        """Wait for a job up to `timeout` seconds; `ttl` after a worker died, its job is free."""
-        super().__init__(clerk)
-        self._prefix = prefix_of(name, b"job")
-        self._ttl = ttl
-        self._timeout = timeout
+    def __init__(self, clerk: Clerk[V], key: bytes, value: bytes, lease: Lease) -> None:
+        super().__init__(key + CLAIM_SUFFIX, lease)
+        self._clerk = clerk
+        self._job_key = key
+        self._value = value
+        self._is_finished = False
 
-    @for_both_clerks
-    def put(self, value: Text) -> Steps[None]:
-        """Add a job, behind all that were added before this call."""
-        revision, _ = yield self.clerk.call(op.changes())  # later than in the key of any of those
-        key = self._prefix + b"%016x-%016x" % (revision, secrets.randbits(64))
-        yield self.clerk.put(key, value)
+    @property
+    def value(self) -> V:
+        """The job's value, decoded by the clerk's codec."""
+        return op.decode_value(self._clerk.codec, self._job_key, self._value)
 
-    @for_both_clerks
-    def take(self) -> Steps["Job[AnyClerk]"]:
-        """The first job that nobody has, when there is one; TimeoutError after `timeout`."""
-        deadline = time.monotonic() + self._timeout
-        while True:
-            revision, free = yield from self._free_jobs()
-            if not free:
-                yield from self._wait_for_change(*key_range(self._prefix), revision, deadline)
-                continue
-            with suppress(LeaseExpired):  # this process was paused
-                if job := (yield from self._with_lease(self._ttl, partial(self._take_one, free))):
-                    return job
+    def done(self, *writes: Request[Any]) -> None:
+        """Remove the job from the queue, and apply `writes` in the same transaction.
 
-    __next__ = __anext__ = take
+        The writes therefore happen exactly once per job, however many workers attempt it.
 
-    def __iter__(self) -> Self:
-        return self
+        Raises:
+            LeaseExpired: The claim was lost, so nothing was written. The job will be redelivered.
+            UsageError: The job was already completed or requeued.
+        """
+        self._check_unfinished()
+        finish = [op.delete(self._job_key), op.revoke(self.lease)]
+        if not (self._clerk.txn(when=[self.fence], then=[*writes, *finish])).succeeded:
+            raise LeaseExpired("the claim on the job has expired", key=self._job_key)
+        self._is_finished = True
+        self.lease.forget()
 
-    __aiter__ = __iter__
+    def requeue(self) -> None:
+        """Release the claim, so that any worker can take the job immediately.
 
-    def _free_jobs(self) -> Steps[tuple[int, list[bytes]]]:
-        """The keys of the first ones, and the revision at which they were free."""
-        revision, rest = 0, key_range(self._prefix)
-        keys: list[bytes] = []
-        while True:
-            revision, items, rest = yield self.clerk.call(
-                op.page(*rest, revision=revision, limit=PAGE_KEYS, keys_only=True)
-            )
-            # The last key of a page waits for the next page: that may begin with its worker's key.
-            keys = [*keys[-1:], *(item.key for item in items), *([] if rest else [b""])]
-            free = [
-                key
-                for key, behind in pairwise(keys)
-                if not key.endswith(TAKEN) and behind != key + TAKEN
-            ]
-            if free or not rest:
-                return revision, free
-
-    def _take_one(self, free: list[bytes], lease: AnyLease) -> Steps["Job[AnyClerk] | None"]:
-        """The first one; if another worker is faster, any: all may be after the second one now."""
-        first, *others = free
-        for key in (first, *random.sample(others, len(others))):
-            taken = yield self.clerk.txn(
-                when=[op.exists(key), op.missing(key + TAKEN)],
-                then=[op.put(key + TAKEN, b"", lease=lease)],
-            )
-            if taken.succeeded:
-                value = yield self.clerk.get(key, None)
-                if value is not None:  # else this process was paused, and another worker did it
-                    return Job(self.clerk, key, value, lease)
-        return None
-
-
-class Job(Holding[AnyClerk]):
-    """One job that this worker has; the end of `with` says that it is done, an error that not."""
-
-    def __init__(self, clerk: AnyClerk, job: bytes, value: bytes, lease: AnyLease) -> None:
-        super().__init__(clerk)
-        self.value = value
-        self.key = job + TAKEN
-        self.lease = lease
-        self._job = job
-        self._is_over = False
-
-    @for_both_clerks
-    def done(self, *writes: Request[Any]) -> Steps[None]:
-        """It does not come back, and these writes are made, once; else nothing is: LeaseExpired."""
-        ending = [op.delete(self._job), op.revoke(self.lease)]
-        if not (yield self.clerk.txn(when=[self.fence], then=[*writes, *ending])).succeeded:
-            raise LeaseExpired("the job may be another worker's now", key=self._job)
-        self._is_over = True
-
-    @for_both_clerks
-    def give_back(self) -> Steps[None]:
-        """Another worker can take it at once."""
-        self._is_over = True
-        yield self.lease.revoke()
+        Raises:
+            UsageError: The job was already completed or requeued.
+        """
+        self._check_unfinished()
+        self._is_finished = True
+        self.lease.revoke()
 
     def __enter__(self) -> Self:
         return self
 
-    async def __aenter__(self) -> Self:
+    def __exit__(self, error_type: type[BaseException] | None, *_: object) -> None:
+        try:
+            if error_type is None and not self._is_finished:
+                self.done()
+        finally:
+            if not self._is_finished:
+                self._is_finished = True
+                abandon(self.lease)
+
+    def __repr__(self) -> str:
+        state = "finished" if self._is_finished else "lost" if self.is_lost else "claimed"
+        return f"<{type(self).__name__} {self._job_key!r} {state}>"
+
+    def _check_unfinished(self) -> None:
+        if self._is_finished:
+            raise UsageError(f"{self!r} was already completed or requeued")
+
+
+class Queue(Generic[V]):
+    """A first-in, first-out job queue; see `Clerk.queue`. Iterating takes jobs forever."""
+
+    def __init__(self, clerk: Clerk[V], name: Text, *, ttl: op.Duration = 30.0) -> None:
+        check_clerk(clerk, "queue")
+        self._clerk = clerk
+        self._raw_clerk = clerk.with_codec("bytes")
+        self._name = name
+        self._prefix = key_prefix(name, b"job")
+        self._ttl = ttl
+
+    def put(self, value: V | Text) -> None:
+        """Add a job after all jobs that were added before this call."""
+        revision, _ = self._clerk.call(op.changes())
+        key = self._prefix + b"%016x-%016x" % (revision, secrets.randbits(64))
+        self._clerk.put(key, value)
+
+    def take(self, *, timeout: float | None = None) -> Job[V]:
+        """Wait for an unclaimed job, and claim the oldest one.
+
+        Raises:
+            TimeoutError: No job became available within `timeout` seconds.
+        """
+        deadline, key_range = deadline_after(timeout), op.key_range(self._prefix)
+        while True:
+            revision, unclaimed = self._find_unclaimed()
+            if unclaimed:
+                if job := self._claim_one(unclaimed):
+                    return job
+            elif not wait_for_change(self._raw_clerk, key_range, revision, deadline):
+                raise TimeoutError(f"no job arrived in {self._name!r} within {timeout:g} s")
+
+    def __iter__(self) -> Self:
         return self
 
-    @for_both_clerks
-    def __exit__(self, kind: type[BaseException] | None, *_: object) -> Steps[None]:
-        if self._is_over:
-            return
-        if kind is None:
-            yield self.done()
-        else:
-            with suppress(KvorumError):  # the first error tells more
-                yield self.give_back()
+    def __next__(self) -> Job[V]:
+        return self.take()
 
-    __aexit__ = __exit__
+    def __repr__(self) -> str:
+        return f"<{type(self).__name__} {self._name!r}>"
+
+    def _find_unclaimed(self) -> tuple[int, list[bytes]]:
+        """Return the revision that was read, and the keys of the first unclaimed jobs."""
+        revision, keys = 0, list[bytes]()
+        rest: tuple[bytes, bytes] | None = op.key_range(self._prefix)
+        unclaimed: list[bytes] = []
+        while rest and not unclaimed:
+            page = op.page(*rest, revision=revision, limit=PAGE_KEYS, keys_only=True)
+            revision, items, rest = self._raw_clerk.call(page)
+            # Carry over a page's last key, because the next page may start with its claim.
+            keys = [*keys[-1:], *(item.key for item in items), *([] if rest else [b""])]
+            unclaimed = [
+                key
+                for key, following in pairwise(keys)
+                if not key.endswith(CLAIM_SUFFIX) and following != key + CLAIM_SUFFIX
+            ]
+        return revision, unclaimed
+
+    def _claim_one(self, keys: list[bytes]) -> Job[V] | None:
+        """Try the oldest job, then the others in random order so that competing workers spread."""
+        oldest, *others = keys
+        lease, job = self._clerk.lease(self._ttl), None
+        try:
+            with suppress(LeaseExpired):  # this process was paused
+                for key in (oldest, *random.sample(others, len(others))):
+                    if job := self._claim(key, lease):
+                        break
+        finally:
+            if job is None:
+                abandon(lease)
+        return job
+
+    def _claim(self, key: bytes, lease: Lease) -> Job[V] | None:
+        claim = key + CLAIM_SUFFIX
+        result = self._raw_clerk.txn(
+            when=[op.exists(key), op.missing(claim)], then=[op.put(claim, b"", lease=lease)]
+        )
+        # The value is None if this process was paused and another worker has completed the job.
+        value = self._raw_clerk.get(key, None) if result.succeeded else None
+        return None if value is None else Job(self._clerk, key, value, lease)

@@ -1,4 +1,4 @@
-"""Generates the blocking twins of the async client modules: `python -m tests.unasync`.
+"""Generates the blocking twins of the async client and recipe modules: `python -m tests.unasync`.
 
 The substitutions are textual, so that they also convert the examples in docstrings. Lines between
 `# async-only: begin` and `# async-only: end` are left out.
@@ -14,6 +14,11 @@ TWINS = {
     "client/async_admin.py": "client/admin.py",
     "client/async_clerk.py": "client/clerk.py",
     "client/async_txn.py": "client/txn.py",
+    "recipes/async_base.py": "recipes/base.py",
+    "recipes/async_cache.py": "recipes/cache.py",
+    "recipes/async_election.py": "recipes/election.py",
+    "recipes/async_lock.py": "recipes/lock.py",
+    "recipes/async_queue.py": "recipes/queue.py",
 }
 
 SUBSTITUTIONS = [
@@ -23,7 +28,9 @@ SUBSTITUTIONS = [
     (r"asyncio\.sleep", "time.sleep"),
     (r"clerk\.aio\b", "clerk.threaded"),
     (r"\.async_(\w+) import", r".\1 import"),
+    (r"spawn_task", "spawn_thread"),
     (r"AsyncLeaseGrant", "Lease"),
+    (r"\bAn `async with`", "A `with`"),
     (r"Awaitable\[(\w+)\]", r"\1"),
     (r"\ban `async with`", "a `with`"),
     (r"\btasks and event loops\b", "threads"),

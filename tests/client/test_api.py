@@ -15,7 +15,7 @@ from tests import ROOT, unasync
 TWINS = ["Admin", "Clerk", "Pipeline", "Transaction"]
 
 NOT_COROUTINES = {"as_user", "close", "lease", "pipeline", "scan", "space", "submit"}
-NOT_COROUTINES |= {"transaction", "watch", "with_codec"}
+NOT_COROUTINES |= {"transaction", "watch", "with_codec", "cache", "election", "lock", "queue"}
 
 
 def public_methods(cls: type) -> dict[str, Callable[..., object]]:

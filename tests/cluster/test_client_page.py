@@ -24,7 +24,13 @@ def names(tmp_path, monkeypatch):
         (tmp_path / "config.yaml").write_text(yaml.safe_dump({"nodes": nodes}))
         monkeypatch.chdir(tmp_path)
         monkeypatch.setenv("KVORUM_ENDPOINTS", ",".join(cluster.endpoints))
-        yield {"clerk": clerk, "Clerk": Clerk, "AsyncClerk": AsyncClerk, "asyncio": asyncio}
+        yield {
+            "clerk": clerk,
+            "db": clerk,
+            "Clerk": Clerk,
+            "AsyncClerk": AsyncClerk,
+            "asyncio": asyncio,
+        }
 
 
 @pytest.mark.parametrize(("page", "examples_min"), [("client.md", 6), ("recipes.md", 4)])

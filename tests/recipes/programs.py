@@ -1,7 +1,7 @@
-"""Programs that use recipes, to be paused and killed: `python programs.py SERVERS TASK NAME ...`.
+"""Programs for the tests to pause and kill: `programs.py ENDPOINTS TASK NAME CALLS SIGNAL`.
 
-Each can stop itself, by a signal, when a certain number of its calls is over. So a test can have it
-paused or killed at every moment at which that makes a difference.
+A program sends itself the signal after that many requests, so a test can inject the fault at every
+point where it makes a difference.
 """
 
 import os
@@ -11,20 +11,20 @@ import threading
 from contextlib import suppress
 from typing import TypeVar
 
-from kvorum import Clerk, Election, LeaseExpired, Lock, Queue, op
+from kvorum import Clerk, LeaseExpired, op
 from kvorum.kv.client.op import Request
 
 T = TypeVar("T")
 
 TTL_S = 1.0
-"""So soon after a program was paused or killed, others may go on."""
+"""How soon others can take over from a paused or killed program."""
 
 
 class FaultyClerk(Clerk):
-    """Sends its own process a signal after so many calls of the main thread."""
+    """Sends its process a signal after the main thread has made `calls` requests."""
 
-    def __init__(self, servers: str, calls: int, number: int) -> None:
-        super().__init__(servers, timeout=30)
+    def __init__(self, endpoints: str, calls: int, number: int) -> None:
+        super().__init__(endpoints, timeout=30)
         self._calls = calls
         self._signal = number
         self._send = self._transport.call
@@ -40,37 +40,37 @@ class FaultyClerk(Clerk):
 
 
 def report(clerk: Clerk, name: str) -> None:
-    """Write under a lock: once where the store checks that it is still held, and once anyhow."""
-    with Lock(clerk, name, ttl=TTL_S) as lock:
+    """Make one fenced and one unfenced write under a lock."""
+    with clerk.lock(name, ttl=TTL_S) as lock:
         clerk.txn(when=[lock.fence], then=[op.append(f"{name}/checked", f"{lock.token} ")])
         clerk.append(f"{name}/unchecked", f"{lock.token} ")
 
 
 def count(clerk: Clerk, name: str) -> None:
-    """Under a lock, read a number, and write the next one; again and again."""
+    """Repeatedly increment a number by reading and writing it under a lock."""
     while True:
-        with suppress(LeaseExpired), Lock(clerk, name, ttl=TTL_S) as lock:
+        with suppress(LeaseExpired), clerk.lock(name, ttl=TTL_S) as lock:
             number = int(clerk.get(f"{name}/number", b"0"))
-            following = op.put(f"{name}/number", str(number + 1))
+            write = op.put(f"{name}/number", str(number + 1))
             token = op.append(f"{name}/tokens", f"{lock.token} ")
-            clerk.txn(when=[lock.fence], then=[following, token])
+            clerk.txn(when=[lock.fence], then=[write, token])
 
 
 def lead(clerk: Clerk, name: str) -> None:
-    """Lead, and proclaim two things."""
-    with Election(clerk, name, "first", ttl=TTL_S) as election:
+    """Become the leader and proclaim a second value."""
+    with clerk.election(name, "first", ttl=TTL_S) as election:
         election.proclaim("second")
 
 
 def work(clerk: Clerk, name: str) -> None:
-    """Do jobs, each of which leaves its value in a list."""
-    for job in Queue(clerk, name, ttl=TTL_S):
+    """Take jobs, and append each one's value to a key."""
+    for job in clerk.queue(name, ttl=TTL_S):
         with suppress(LeaseExpired):
             job.done(op.append(f"{name}/done", job.value))
 
 
 if __name__ == "__main__":
-    _, servers, task, name, calls, number = sys.argv
+    _, endpoints, task, name, calls, number = sys.argv
     tasks = {"report": report, "count": count, "lead": lead, "work": work}
-    with FaultyClerk(servers, int(calls), signal.Signals(int(number))) as clerk:
+    with FaultyClerk(endpoints, int(calls), signal.Signals(int(number))) as clerk:
         tasks[task](clerk, name)

@@ -1,19 +1,18 @@
-"""Caches that miss something, and catch up."""
+"""The cache recipe."""
 
 import asyncio
 
 import pytest
 
-from kvorum import Cache, ClerkClosed, op
+from kvorum import ClerkClosed, UsageError, op
 from tests.cluster.harness.clients import fails
 from tests.cluster.harness.cluster import until
 
 
-def test_a_cache_follows_its_keys(clerk):
-    """It is a dict, and does not look beyond its prefix."""
+def test_cache_follows_changes_under_its_prefix(clerk):
     clerk.put("config/colour", "red")
     clerk.put("other", "value")
-    with Cache(clerk, "config/") as cache:
+    with clerk.cache("config/") as cache:
         assert dict(cache) == {b"config/colour": b"red"}
         assert cache["config/colour"] == b"red" and cache.get("config/size") is None
         revision = clerk.put("config/size", "7")
@@ -25,9 +24,8 @@ def test_a_cache_follows_its_keys(clerk):
         assert before == {(b"config/colour", b"red"), (b"config/size", b"7")}
 
 
-def test_it_shows_whole_transactions_while_the_leader_fails(cluster, clerk):
-    """Whoever looks finds two keys that are always written together equal."""
-    with Cache(clerk, "pair/") as cache:
+def test_transactions_appear_atomically_across_a_failover(cluster, clerk):
+    with clerk.cache("pair/") as cache:
         for number in range(200):
             if number == 100:
                 leader = cluster.leader()
@@ -40,19 +38,17 @@ def test_it_shows_whole_transactions_while_the_leader_fails(cluster, clerk):
         assert cache["pair/a"] == b"199"
 
 
-def test_it_reads_anew_what_it_has_missed(clerk):
-    """When it was away for longer than the history lasts."""
-    with Cache(clerk, "missed/") as cache:
+def test_cache_keeps_following_after_compaction(clerk):
+    with clerk.cache("missed/") as cache:
         clerk.admin.compact(clerk.put("elsewhere", ""))
         revision = clerk.put("missed/key", "value")
         until(lambda: cache.revision >= revision)
         assert dict(cache) == {b"missed/key": b"value"}
 
 
-def test_a_cache_that_follows_no_more_says_so(cluster, clerk):
-    """It does not pass old values off as present ones."""
-    cache = Cache(clerk)
-    with pytest.raises(ClerkClosed):
+def test_cache_that_is_not_following_raises_instead_of_serving_old_data(cluster, clerk):
+    cache = clerk.cache()
+    with pytest.raises(UsageError, match="not open"):
         cache.get("key")
     with cache:
         assert len(cache) == len(list(cache))
@@ -60,15 +56,14 @@ def test_a_cache_that_follows_no_more_says_so(cluster, clerk):
         cache.get("key")
 
     with cluster.clerk() as other:
-        cache = Cache(other).__enter__()
+        cache = other.cache().open()
     until(lambda: fails(cache.__len__))
 
 
-def test_a_cache_in_asyncio(cluster):
-    """Its values are there without an await."""
+def test_async_cache_is_read_without_await(cluster):
 
     async def main() -> None:
-        async with cluster.async_clerk(timeout=30) as clerk, Cache(clerk, "async/") as cache:
+        async with cluster.async_clerk(timeout=30) as clerk, clerk.cache("async/") as cache:
             await clerk.put("async/key", "value")
             await cache.refresh()
             assert cache["async/key"] == b"value"

@@ -5,49 +5,47 @@ import signal
 
 import pytest
 
-from kvorum import Election, LeaseExpired
+from kvorum import LeaseExpired
 
-MOMENTS = range(1, 5)
-"""A program that leads makes four calls: a lease, its place in the line, proclaim, resign."""
+FAULT_POINTS = range(1, 5)
+"""The `lead` program makes four requests: grant, campaign, proclaim and resign."""
 
 
-@pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGSTOP])
-def test_another_candidate_leads_whenever_the_leader_fails(clerk, run, number):
-    """One that was only paused can proclaim nothing any more."""
+@pytest.mark.parametrize("fault", [signal.SIGKILL, signal.SIGSTOP])
+def test_another_candidate_takes_over_wherever_the_leader_fails(clerk, run, fault):
     programs = {
-        name: run("lead", name, calls, number)
-        for calls in MOMENTS
-        if (name := f"{number.name}{calls}")
+        name: run("lead", name, calls, fault)
+        for calls in FAULT_POINTS
+        if (name := f"{fault.name}{calls}")
     }
     for name, program in programs.items():
         program.wait()
-        with Election(clerk, name, "next", timeout=30) as election:
+        with clerk.election(name, "next", timeout=30) as election:
             program.resume()
-            if name != "SIGSTOP1":  # that one is a candidate yet
-                program.end()
+            if name != "SIGSTOP1":  # this one is still waiting to lead
+                program.join()
             assert election.leader() == b"next"
             election.proclaim("still")
             assert election.leader() == b"still"
 
 
-def test_everybody_hears_of_each_leader(cluster):
-    """Also while the cluster's leader is killed."""
+def test_observer_sees_each_leader_across_a_cluster_failover(cluster):
 
     async def main() -> None:
         async with cluster.async_clerk(timeout=30) as clerk:
-            first, second = (Election(clerk, "observed", name) for name in ("first", "second"))
+            first, second = (clerk.election("observed", name) for name in ("first", "second"))
             assert await first.leader() is None
-            heard = first.observe()
+            observed = first.observe()
             await first.campaign()
-            assert await anext(heard) == b"first"
+            assert await anext(observed) == b"first"
             next_leader = asyncio.ensure_future(second.campaign())
             await first.proclaim("changed")
-            assert await anext(heard) == b"changed"
+            assert await anext(observed) == b"changed"
 
             leader = cluster.leader()
             cluster.kill(leader)
             await first.resign()
-            assert await anext(heard) == b"second"
+            assert await anext(observed) == b"second"
             assert await next_leader > first.token
             cluster.start(leader)
             with pytest.raises(LeaseExpired):

@@ -1,12 +1,15 @@
-"""The programs in examples/, against a cluster whose clients they are."""
+"""Runs the programs in examples/ against a real cluster."""
 
+import json
+import os
 import socket
 import subprocess
 import sys
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
-from pathlib import Path
-from urllib.request import urlopen
+from urllib.error import HTTPError
+from urllib.request import Request, urlopen
 
 import pytest
 
@@ -14,98 +17,123 @@ from kvorum import Cluster
 from tests import ROOT
 from tests.cluster.harness.cluster import until
 
-LINES_MAX = 60
-
 Start = Callable[..., "subprocess.Popen[str]"]
 
 
 @pytest.fixture
-def start(cluster: Cluster) -> Iterator[Start]:
-    """Start an example; it ends with the test."""
+def start(cluster: Cluster, clerk) -> Iterator[Start]:
+    """Return a function that runs Python in examples/ until the test ends."""
+    clerk.delete_prefix("config/")
+    environment = {**os.environ, "KVORUM_ENDPOINTS": ",".join(cluster.endpoints)}
     with ExitStack() as running:
 
-        def start(name: str, *words: object) -> "subprocess.Popen[str]":
-            program = str(ROOT / "examples" / f"{name}.py")
-            command = [sys.executable, program, ",".join(cluster.endpoints), *map(str, words)]
-            process = subprocess.Popen(command, stdout=subprocess.PIPE, text=True)
+        def start(*arguments: object, pass_fds: tuple[int, ...] = ()) -> "subprocess.Popen[str]":
+            process = subprocess.Popen(
+                [sys.executable, *map(str, arguments)],
+                cwd=ROOT / "examples",
+                env=environment,
+                stdout=subprocess.PIPE,
+                text=True,
+                pass_fds=pass_fds,
+            )
             running.enter_context(process)
-            running.callback(process.kill)
+            running.callback(process.terminate)
             return process
 
         yield start
 
 
-def test_they_are_short():
-    """Somebody who copies one has read it before."""
-    lengths = {file.name: len(file.read_text().splitlines()) for file in examples()}
-    assert {name for name, lines in lengths.items() if lines >= LINES_MAX} == set()
+def serve(start: Start, command: str) -> str:
+    """Start a web server on a listening socket, whose descriptor replaces {} in the command."""
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        start(*command.format(listener.fileno()).split(), pass_fds=(listener.fileno(),))
+        return f"http://127.0.0.1:{listener.getsockname()[1]}"
 
 
-def test_a_configuration_changes_while_its_service_runs(start, clerk):
-    """Without a restart, and without a request to the cluster for each of its own."""
-    with socket.create_server(("", 0)) as free:
-        port = free.getsockname()[1]
-    start("hot_reload", port)
-    until(lambda: ask(port) == "Hello\n")
-    clerk.put("config/greeting", "Good morning")
-    until(lambda: ask(port) == "Good morning\n")
+def fetch(url: str, method: str = "GET"):
+    """Return the JSON body of a successful response, or else the status code."""
+    try:
+        with urlopen(Request(url, method=method), timeout=60) as response:
+            return json.load(response)
+    except HTTPError as error:
+        with error:
+            return error.code
 
 
-def test_a_dead_service_is_not_found(start):
-    """A living one is."""
-    service = start("service_discovery", "announce", "web", "10.0.0.7:80")
-    client = start("service_discovery", "find", "web")
+def test_fastapi_service_survives_a_leader_kill(start, cluster, clerk):
+    url = serve(start, "-m uvicorn --log-level warning --fd {} web_service:app")
+    session = fetch(f"{url}/login/ann", "POST")
+    hello = f"{url}/hello/{session}"
+    assert (fetch(hello), fetch(f"{url}/hello/unknown")) == ("Hello, ann", 401)
+    assert 1_700 < clerk.ttl(f"session/{session}") <= 1_800
+
+    leader = cluster.leader()
+    cluster.kill(leader)
+    assert fetch(hello) == "Hello, ann"
+    cluster.start(leader)
+
+    clerk.put_many({"config/greeting": '"Hi"', "config/requests_per_minute": "1000000"})
+    until(lambda: fetch(hello) == "Hi, ann")
+    assert 0 < clerk.ttl("hits/ann") <= 60
+    clerk.put("hits/ann", "999999")
+    assert [fetch(hello), fetch(hello)] == ["Hi, ann", 429]
+    clerk.expire(f"session/{session}", 0.01)
+    until(lambda: not clerk.exists(f"session/{session}"))
+    assert fetch(hello) == 401
+
+
+def test_preloaded_gunicorn_workers_survive_a_leader_kill(start, cluster, clerk):
+    url = serve(start, "-m gunicorn --preload --workers 3 --bind fd://{} prefork_worker:app")
+    invoices: list[str] = []
+    prefix_by_worker: dict[str, str] = {}
+
+    def request(_: int) -> None:
+        with urlopen(url, timeout=60) as response:
+            invoice = response.read().decode()
+            invoices.append(invoice)
+            prefix_by_worker[response.headers["X-Worker"]] = invoice.partition("-")[0]
+
+    def all_workers_use(prefix: str) -> bool:
+        list(executor.map(request, range(12)))
+        return list(prefix_by_worker.values()) == [prefix] * 3
+
+    with ThreadPoolExecutor(6) as executor:
+        until(lambda: all_workers_use("INV"))
+        leader = cluster.leader()
+        during_failover = executor.map(request, range(300))
+        cluster.kill(leader)
+        list(during_failover)
+        cluster.start(leader)
+        clerk.put("config/invoice_prefix", "NEW")
+        until(lambda: all_workers_use("NEW"))
+
+    numbers = sorted(int(invoice.partition("-")[2]) for invoice in invoices)
+    assert numbers == list(range(1, len(numbers) + 1))
+
+
+def test_dead_service_disappears_from_discovery(start):
+    service = start("service_discovery.py", "register", "web", "10.0.0.7:80")
+    client = start("service_discovery.py", "find", "web")
     until(lambda: client.stdout.readline() == "10.0.0.7:80\n")
     service.kill()
-    until(lambda: client.stdout.readline() == "nobody\n")
+    until(lambda: client.stdout.readline() == "none\n")
 
 
-def test_a_command_runs_on_one_host_at_a_time(start, tmp_path):
-    """If that one dies, another one goes on."""
-    ran = tmp_path / "ran"
-    ran.touch()
-    hosts = [start("cron", 1, "sh", "-c", f"echo $PPID >> {ran}") for _ in range(2)]
-    until(lambda: len(lines(ran)) >= 2)
-    (leader,) = set(lines(ran))
+def test_cron_runs_on_one_host_and_fails_over(start, tmp_path):
+    log = tmp_path / "runs"
+    log.touch()
+    hosts = [start("cron.py", 1, "sh", "-c", f"echo $PPID >> {log}") for _ in range(2)]
+    until(lambda: len(log.read_text().split()) >= 2)
+    (leader,) = set(log.read_text().split())
     for host in hosts:
         if str(host.pid) == leader:
             host.kill()
-    until(lambda: set(lines(ran)) == {str(host.pid) for host in hosts})
+    until(lambda: set(log.read_text().split()) == {str(host.pid) for host in hosts})
 
 
-def test_tasks_are_done_later_and_failures_are_kept(start, clerk):
-    """A task that fails stops nobody."""
-    start("job_queue", "add", "resize", "picture=cat.png", "width=wide").wait()
-    start("job_queue", "add", "resize", "picture=cat.png", "width=200").wait()
-    worker = start("job_queue", "work")
+def test_failed_task_is_recorded_and_does_not_stop_the_worker(start, clerk):
+    start("job_queue.py", "add", "resize", "picture=cat.png", "width=wide").wait()
+    start("job_queue.py", "add", "resize", "picture=cat.png", "width=200").wait()
+    worker = start("job_queue.py", "work")
     assert worker.stdout.readline() == "cat.png is 200 pixels wide now\n"
-    assert b"invalid literal for int" in clerk.get("failed-tasks")
-
-
-def test_calls_beyond_the_limit_are_refused(start, clerk):
-    """Until the cluster has forgotten them."""
-    clerk.put("calls/ann", "9", ttl=60)
-    assert [start("rate_limiter", "ann").wait() for _ in range(2)] == [0, 1]
-    clerk.delete("calls/ann")
-    assert start("rate_limiter", "ann").wait() == 0
-    assert clerk.time_to_live(clerk.lookup("calls/ann").lease).ttl == 60
-
-
-def ask(port: int) -> str:
-    """What the web service answers; nothing before it has started."""
-    try:
-        with urlopen(f"http://127.0.0.1:{port}") as answer:
-            text: str = answer.read().decode()
-            return text
-    except OSError:
-        return ""
-
-
-def lines(file: Path) -> list[str]:
-    """What was written so far."""
-    return file.read_text().split()
-
-
-def examples():
-    """All of them."""
-    return (ROOT / "examples").glob("*.py")
+    assert b"invalid literal for int" in clerk.get("failed/resize")

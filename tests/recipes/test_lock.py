@@ -8,55 +8,52 @@ from random import Random
 
 import pytest
 
-from kvorum import AsyncClerk, Clerk, LeaseExpired, Lock, op
+from kvorum import AsyncClerk, AsyncLock, Clerk, LeaseExpired, Lock, UsageError, op
 from kvorum.kv.commands.transaction import Transaction
 from tests.cluster.harness.cluster import until
 
-MOMENTS = range(1, 7)
-"""A program that writes under a lock makes six calls."""
+FAULT_POINTS = range(1, 7)
+"""The `report` program makes six requests."""
 
 
-def test_a_paused_holder_cannot_write_where_its_token_is_checked(clerk, run):
-    """Without the check it can: two clients write as if each of them had the lock."""
-    holder = run("report", "report", calls=2)  # the lease, and its place in the line
+def test_fence_stops_the_write_of_a_paused_holder(clerk, run):
+    holder = run("report", "report", calls=2)  # the lease grant and the lock transaction
     holder.wait()
-    with Lock(clerk, "report") as lock:
+    with clerk.lock("report") as lock:
         clerk.txn(when=[lock.fence], then=[op.append("report/checked", "new")])
         clerk.append("report/unchecked", "new")
         holder.resume()
-        assert "the lock was lost" in holder.end()
+        assert "the lock was lost" in holder.join()
 
     assert clerk.get("report/checked") == b"new"
     written, lost_token = clerk.get("report/unchecked").split(b"new")
     assert written == b"" and int(lost_token) < lock.token
 
 
-@pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGSTOP])
-def test_the_next_client_has_the_lock_whenever_its_holder_fails(clerk, run, number):
-    """After each of its calls, a program is killed, or paused for longer than its lease lasts."""
+@pytest.mark.parametrize("fault", [signal.SIGKILL, signal.SIGSTOP])
+def test_next_client_gets_the_lock_wherever_the_holder_fails(clerk, run, fault):
     programs = {
-        name: run("report", name, calls, number)
-        for calls in MOMENTS
-        if (name := f"{number.name}{calls}")
+        name: run("report", name, calls, fault)
+        for calls in FAULT_POINTS
+        if (name := f"{fault.name}{calls}")
     }
     for name, program in programs.items():
         program.wait()
-        with Lock(clerk, name, timeout=30) as lock:
+        with clerk.lock(name, timeout=30) as lock:
             clerk.append(f"{name}/checked", f"{lock.token} ")
             program.resume()
-        program.end()
+        program.join()
         tokens = [int(token) for token in clerk.get(f"{name}/checked").split()]
         assert lock.token in tokens
         assert tokens == sorted(set(tokens))
 
 
-def test_no_count_is_lost_while_programs_and_the_leader_fail(cluster, clerk, run):
-    """Each reads a number under a lock, and writes the next one if the lock is still its own."""
+def test_no_increment_is_lost_while_holders_and_the_leader_fail(cluster, clerk, run):
     random = Random(17)
     programs = [run("count", "count") for _ in range(3)]
     for fault in ("pause", "kill", "leader", "pause", "kill", "pause"):
-        reached = counted(clerk) + 5
-        await_count(clerk, reached)
+        target = current_count(clerk) + 5
+        wait_for_count(clerk, target)
         program = random.choice(programs)
         if fault == "leader":
             leader = cluster.leader()
@@ -67,34 +64,33 @@ def test_no_count_is_lost_while_programs_and_the_leader_fail(cluster, clerk, run
             programs[programs.index(program)] = run("count", "count")
         else:
             program.pause()
-            await_count(clerk, reached + 5)  # the others go on
+            wait_for_count(clerk, target + 5)  # the others make progress
             program.resume()
     for program in programs:
         program.kill()
 
-    with Lock(clerk, "count"):
+    with clerk.lock("count"):
         tokens = [int(token) for token in clerk.get("count/tokens").split()]
-        assert len(tokens) == counted(clerk)
+        assert len(tokens) == current_count(clerk)
         assert tokens == sorted(set(tokens))
 
 
-def test_clients_have_the_lock_in_the_order_of_their_arrival(cluster):
-    """A release wakes one of them only, and one that gives up holds up nobody."""
+def test_waiters_are_woken_one_at_a_time_in_order_of_arrival(cluster):
     order: list[int] = []
 
-    async def use(waiter: "CountingClerk", number: int, go_on: asyncio.Event) -> None:
-        async with Lock(waiter, "order"):
+    async def use(waiter: "CountingClerk", number: int, release: asyncio.Event) -> None:
+        async with waiter.lock("order"):
             order.append(number)
-            await go_on.wait()
+            await release.wait()
 
     async def main() -> None:
-        go_on = asyncio.Event()
-        waiters = [CountingClerk(cluster.endpoints, timeout=30) for _ in range(5)]
+        release = asyncio.Event()
+        waiters = [CountingClerk(cluster.endpoints) for _ in range(5)]
         async with cluster.async_clerk(timeout=30) as clerk:
-            async with Lock(clerk, "order"):
+            async with clerk.lock("order"):
                 tasks = []
                 for number, waiter in enumerate(waiters):
-                    tasks.append(asyncio.create_task(use(waiter, number, go_on)))
+                    tasks.append(asyncio.create_task(use(waiter, number, release)))
                     while await clerk.count("order//") < number + 2:
                         pass
             while not order:
@@ -102,7 +98,7 @@ def test_clients_have_the_lock_in_the_order_of_their_arrival(cluster):
             assert [waiter.transactions for waiter in waiters] == [2, 1, 1, 1, 1]
 
             tasks[2].cancel()
-            go_on.set()
+            release.set()
             await asyncio.wait(tasks)
             assert order == [0, 1, 3, 4]
         for waiter in waiters:
@@ -111,21 +107,19 @@ def test_clients_have_the_lock_in_the_order_of_their_arrival(cluster):
     asyncio.run(main())
 
 
-def test_waiting_ends_in_time(clerk):
-    """The place in the line is given up, and so is that of a Lock whose block has failed."""
-    with suppress(ZeroDivisionError), Lock(clerk, "busy"):
+def test_timeout_and_exception_both_leave_the_queue(clerk):
+    with suppress(ZeroDivisionError), clerk.lock("busy"):
         with pytest.raises(TimeoutError):
-            Lock(clerk, "busy", timeout=0.1).acquire()
+            clerk.lock("busy", timeout=0.1).acquire()
         assert clerk.count("busy//") == 1
         raise ZeroDivisionError
     assert clerk.count("busy//") == 0
 
 
-def test_a_waiter_whose_lease_has_ended_does_not_get_the_lock(cluster, clerk):
-    """S5: the transaction that finds nobody before it shows also that its own place is left."""
-    with cluster.clerk(timeout=30) as other, ThreadPoolExecutor(1) as others:
-        with Lock(clerk, "late") as lock:
-            waiting = others.submit(Lock(other, "late").acquire)
+def test_waiter_with_an_expired_lease_does_not_get_the_lock(cluster, clerk):
+    with cluster.clerk(timeout=30) as other, ThreadPoolExecutor(1) as executor:
+        with clerk.lock("late") as lock:
+            waiting = executor.submit(other.lock("late").acquire)
             until(lambda: clerk.count("late//") == 2)
             for item in clerk.scan("late//"):
                 if item.lease != lock.lease.id:
@@ -134,42 +128,70 @@ def test_a_waiter_whose_lease_has_ended_does_not_get_the_lock(cluster, clerk):
             waiting.result(60)
 
 
-def test_a_lock_lasts_longer_than_the_history(cluster, clerk):
-    """Its waiter does not need the revisions that were forgotten meanwhile."""
-    with ThreadPoolExecutor(1) as others, cluster.clerk(timeout=30) as other:
-        with Lock(clerk, "long") as lock:
-            waiting = others.submit(Lock(other, "long").acquire)
+def test_waiter_survives_compaction(cluster, clerk):
+    with ThreadPoolExecutor(1) as executor, cluster.clerk(timeout=30) as other:
+        with clerk.lock("long") as lock:
+            waiting = executor.submit(other.lock("long").acquire)
             until(lambda: clerk.count("long//") == 2)
             clerk.admin.compact(clerk.put("long", ""))
         assert waiting.result(60) > lock.token
 
 
-def test_no_name_leads_to_the_keys_of_another(clerk):
-    """A lock may be called as another one and more, or as a queue."""
+def test_names_never_share_keys(clerk):
     names = ["a", "a/b", "a/lock", "a/lock/b", ""]
     with ExitStack() as held:
         for name in names:
-            held.enter_context(Lock(clerk, name, timeout=30))
+            held.enter_context(clerk.lock(name, timeout=30))
     for name in ("a/", "a//b", "/"):
-        with pytest.raises(ValueError, match="contains no //"):
-            Lock(clerk, name)
+        with pytest.raises(ValueError, match="must not contain //"):
+            clerk.lock(name)
+
+
+def test_mixing_blocking_and_async_code_never_enters_the_block(cluster, clerk):
+    async_clerk = cluster.async_clerk()
+    with clerk.lock("mixed"):
+        with pytest.raises(TypeError, match=r"use clerk\.lock"), Lock(async_clerk, "mixed"):
+            pytest.fail("entered a lock that another client holds")
+        with pytest.raises(TypeError), async_clerk.lock("mixed"):
+            pytest.fail("entered a lock that another client holds")
+    with pytest.raises(TypeError, match="AsyncClerk, not Clerk"):
+        AsyncLock(clerk, "mixed")
+
+
+def test_misuse_raises_usage_error(clerk):
+    lock = clerk.with_codec("json").lock("misuse", timeout=0)
+    for misuse in (lock.release, lambda: lock.fence):
+        with pytest.raises(UsageError, match="<Lock 'misuse' not held>"):
+            misuse()
+    with lock:
+        assert repr(lock) == f"<Lock 'misuse' held token={lock.token}>"
+        with pytest.raises(UsageError, match="already in use"):
+            lock.acquire()
+        lock.release()
+    with pytest.raises(UsageError):
+        lock.release()
+    assert lock.token < lock.acquire()
+    lock.release()
 
 
 class CountingClerk(AsyncClerk):
-    """Counts its transactions: a Lock makes one when it joins the line, and whenever it wakes."""
+    """Counts transactions. A lock runs one when it joins the queue and one per wakeup."""
 
-    transactions = 0
+    def __init__(self, endpoints: list[str]) -> None:
+        super().__init__(endpoints, timeout=30)
+        self.transactions = 0
+        call = self._transport.call
 
-    def call(self, request):
-        self.transactions += isinstance(request.command, Transaction)
-        return super().call(request)
+        def counting_call(request):
+            self.transactions += isinstance(request.command, Transaction)
+            return call(request)
+
+        self._transport.call = counting_call  # type: ignore[method-assign]
 
 
-def await_count(clerk: Clerk, number: int) -> None:
-    """Until the programs have come so far."""
-    until(lambda: counted(clerk) >= number)
+def wait_for_count(clerk: Clerk, number: int) -> None:
+    until(lambda: current_count(clerk) >= number)
 
 
-def counted(clerk: Clerk) -> int:
-    """How far the programs have come."""
+def current_count(clerk: Clerk) -> int:
     return int(clerk.get("count/number", b"0"))

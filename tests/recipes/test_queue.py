@@ -7,59 +7,55 @@ from contextlib import suppress
 
 import pytest
 
-from kvorum import Clerk, LeaseExpired, Queue, op
+from kvorum import Clerk, LeaseExpired, UsageError, op
 from tests.cluster.harness.cluster import until
 
-MOMENTS = range(1, 8)
-"""A worker makes six calls for its first job, and then begins anew."""
+FAULT_POINTS = range(1, 8)
+"""A worker makes five requests for each job."""
 
 
-@pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGSTOP])
-def test_each_job_is_done_once_whenever_its_worker_fails(clerk, run, number):
-    """After each of its calls, a worker is killed, or paused for longer than its lease lasts."""
+@pytest.mark.parametrize("fault", [signal.SIGKILL, signal.SIGSTOP])
+def test_each_job_completes_once_wherever_its_worker_fails(clerk, run, fault):
     workers = {}
-    for calls in MOMENTS:
-        name = f"{number.name}{calls}"
+    for calls in FAULT_POINTS:
+        name = f"{fault.name}{calls}"
         for job in "abc":
-            Queue(clerk, name).put(job)
-        workers[name] = run("work", name, calls, number)
+            clerk.queue(name).put(job)
+        workers[name] = run("work", name, calls, fault)
     for name, worker in workers.items():
         worker.wait()
         finish(clerk, name)
         worker.resume()
-        Queue(clerk, name).put("d")
-        if number == signal.SIGKILL:
+        clerk.queue(name).put("d")
+        if fault == signal.SIGKILL:
             finish(clerk, name)
-        await_end(clerk, name)
+        wait_until_empty(clerk, name)
         assert sorted(clerk.get(f"{name}/done")) == sorted(b"abcd")
 
 
-def test_jobs_are_done_once_while_workers_and_the_leader_fail(cluster, clerk, run):
-    """None is lost, and none leaves its value twice."""
+def test_each_job_completes_once_while_workers_and_the_leader_fail(cluster, clerk, run):
     jobs = [f"{number} " for number in range(60)]
-    with clerk.pipeline():
-        for job in jobs:
-            Queue(clerk, "many").put(job)
+    for job in jobs:
+        clerk.queue("many").put(job)
     paused, killed, _ = (run("work", "many") for _ in range(3))
-    until(lambda: done(clerk) > 5)
+    until(lambda: completed(clerk) > 5)
     paused.pause()
-    until(lambda: done(clerk) > 15)
+    until(lambda: completed(clerk) > 15)
     killed.kill()
     leader = cluster.leader()
     cluster.kill(leader)
     cluster.start(leader)
-    until(lambda: done(clerk) > 30)
+    until(lambda: completed(clerk) > 30)
     paused.resume()
-    await_end(clerk, "many")
+    wait_until_empty(clerk, "many")
     assert sorted(clerk.get("many/done").split()) == sorted(job.strip().encode() for job in jobs)
 
 
-def test_jobs_come_in_their_order(cluster):
-    """To one worker; those that are given back come first again."""
+def test_jobs_are_delivered_in_order_and_requeued_on_error(cluster):
 
     async def main() -> None:
         async with cluster.async_clerk(timeout=30) as clerk:
-            queue = Queue(clerk, "order")
+            queue = clerk.queue("order")
             for number in range(3):
                 await queue.put(str(number))
             with suppress(ZeroDivisionError):
@@ -78,12 +74,11 @@ def test_jobs_come_in_their_order(cluster):
     asyncio.run(main())
 
 
-def test_workers_that_come_together_get_different_jobs(cluster):
-    """All of them are after the first one."""
+def test_concurrent_workers_get_different_jobs(cluster):
 
     async def main() -> None:
         async with cluster.async_clerk(timeout=30) as clerk:
-            queue = Queue(clerk, "together")
+            queue = clerk.queue("together")
             await asyncio.gather(*(queue.put(str(number)) for number in range(8)))
             jobs = await asyncio.gather(*(queue.take() for _ in range(8)))
             assert sorted(int(job.value) for job in jobs) == list(range(8))
@@ -91,38 +86,35 @@ def test_workers_that_come_together_get_different_jobs(cluster):
     asyncio.run(main())
 
 
-def test_a_worker_waits_for_a_job(cluster, clerk):
-    """It is woken by the first one, or gives up in time."""
+def test_take_waits_for_a_job_or_times_out(cluster, clerk):
     with pytest.raises(TimeoutError):
-        Queue(clerk, "empty", timeout=0.1).take()
-    with cluster.clerk(timeout=30) as other, ThreadPoolExecutor(1) as others:
-        waiting = others.submit(Queue(other, "empty").take)
-        Queue(clerk, "empty").put("at last")
+        clerk.queue("empty").take(timeout=0.1)
+    with cluster.clerk(timeout=30) as other, ThreadPoolExecutor(1) as executor:
+        waiting = executor.submit(other.queue("empty").take)
+        clerk.queue("empty").put("at last")
         assert waiting.result(60).value == b"at last"
 
 
-def test_a_free_job_is_found_behind_many_that_are_taken(clerk, monkeypatch):
-    """Also where a page ends between a job and the key of its worker."""
+def test_unclaimed_job_is_found_across_page_boundaries(clerk, monkeypatch):
     monkeypatch.setattr("kvorum.recipes.queue.PAGE_KEYS", 3)
-    queue = Queue(clerk, "taken", timeout=0.1)
+    queue = clerk.queue("taken")
     for number in range(6):
         queue.put(str(number))
     taken = [queue.take() for _ in range(6)]
     assert [job.value for job in taken] == [b"0", b"1", b"2", b"3", b"4", b"5"]
     with pytest.raises(TimeoutError):
-        queue.take()
+        queue.take(timeout=0.1)
 
 
-def test_a_queue_may_be_in_a_space(cluster, clerk):
-    """Its jobs end there, and their leases with them."""
+def test_queue_uses_the_clerks_space(cluster, clerk):
     clerk.create_space("work")
-    queue = Queue(clerk.space("work"), "jobs")
+    queue = clerk.space("work").queue("jobs")
     queue.put("one")
     queue.take().done(op.put("result", "1"))
 
     async def main() -> None:
         async with cluster.async_clerk(timeout=30) as other:
-            jobs = Queue(other.space("work"), "jobs")
+            jobs = other.space("work").queue("jobs")
             await jobs.put("two")
             async with await jobs.take() as job:
                 assert job.value == b"two"
@@ -132,9 +124,8 @@ def test_a_queue_may_be_in_a_space(cluster, clerk):
     assert clerk.count("jobs") == 0
 
 
-def test_a_job_whose_lease_has_ended_writes_nothing(clerk):
-    """It is done by the worker that has it now."""
-    queue = Queue(clerk, "late")
+def test_job_with_an_expired_claim_writes_nothing(clerk):
+    queue = clerk.queue("late")
     queue.put("job")
     late = queue.take()
     clerk.revoke(late.lease)
@@ -145,18 +136,30 @@ def test_a_job_whose_lease_has_ended_writes_nothing(clerk):
     assert clerk.get("late/written") == b"in time"
 
 
+def test_job_uses_the_clerks_codec_and_completes_only_once(clerk, caplog):
+    queue = clerk.with_codec("json").queue("json", ttl=30)
+    queue.put({"to": "Ann"})
+    queue.take().requeue()
+    job = queue.take()
+
+    job.done(op.put("json/result", [1]))
+
+    assert (job.value, clerk.get("json/result")) == ({"to": "Ann"}, b"[1]")
+    assert job.is_lost and not caplog.records
+    with pytest.raises(UsageError, match="already completed"):
+        job.done()
+
+
 def finish(clerk: Clerk, name: str) -> None:
-    """Do all jobs that are left, also the one that a worker had."""
+    """Complete all remaining jobs, including one that a failed worker has claimed."""
     while clerk.count(f"{name}//"):
-        job = Queue(clerk, name).take()
+        job = clerk.queue(name).take()
         job.done(op.append(f"{name}/done", job.value))
 
 
-def await_end(clerk: Clerk, name: str) -> None:
-    """Until others have done all jobs."""
+def wait_until_empty(clerk: Clerk, name: str) -> None:
     until(lambda: clerk.count(f"{name}//") == 0)
 
 
-def done(clerk: Clerk) -> int:
-    """How many jobs the workers have done."""
+def completed(clerk: Clerk) -> int:
     return len(clerk.get("many/done").split())

@@ -36,10 +36,14 @@ MAY_IMPORT = {
 }
 """The other packages of Kvorum that each package may import."""
 
+RECIPES = {
+    f"{prefix}{name}" for prefix in ("", "Async") for name in ("Cache", "Election", "Lock", "Queue")
+}
+
 SHIPPED = [package for package in MAY_IMPORT if package != "sim"]
 
 LIBRARY_USERS = {
-    "zmq": {"actors"},
+    "zmq": {"actors", "cluster"},
     "lmdb": {"storage"},
     "click": {"cli"},
     "argparse": {"sim"},
@@ -89,7 +93,10 @@ class Import(NamedTuple):
 @pytest.mark.parametrize("package", MAY_IMPORT)
 def test_imports_point_down(package):
     allowed = MAY_IMPORT[package] | {package, None, "__version__"}
-    assert [each for each in imports(package) if each.package not in allowed] == []
+    upward = [each for each in imports(package) if each.package not in allowed]
+    if package == "client":  # `clerk.lock()` and its relatives import their recipe when called
+        upward = [each for each in upward if each.name.rpartition(".")[2] not in RECIPES]
+    assert upward == []
 
 
 def test_imports_inside_the_package_are_relative():

@@ -1,0 +1,77 @@
+"""Pytest fixtures for applications that use Kvorum. Installing the package registers them.
+
+Kvorum itself is imported only when a fixture is used, so unrelated test runs do not pay for it.
+"""
+
+from collections.abc import Iterator
+from typing import TYPE_CHECKING
+
+import pytest
+
+if TYPE_CHECKING:
+    from ..client import Clerk
+    from .testing import Cluster
+
+TIMEOUT_S = 30.0
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addini("kvorum_nodes", "The number of nodes in kvorum_cluster.", default="3")
+
+
+@pytest.fixture(scope="session")
+def _kvorum_idle_clusters() -> Iterator[list["Cluster"]]:
+    clusters: list[Cluster] = []
+    yield clusters
+    for cluster in clusters:
+        cluster.stop()
+
+
+@pytest.fixture
+def kvorum_cluster(
+    _kvorum_idle_clusters: list["Cluster"],
+    pytestconfig: pytest.Config,
+    monkeypatch: pytest.MonkeyPatch,
+) -> Iterator["Cluster"]:
+    """A running local Kvorum cluster without keys, spaces or leases.
+
+    `KVORUM_ENDPOINTS` points to it, so a plain `Clerk()` connects to it. Tests may kill and pause
+    its nodes. It is reused between tests where possible, so revisions do not start at 1.
+    """
+    from .testing import Cluster  # noqa: PLC0415
+
+    idle = _kvorum_idle_clusters
+    cluster = idle.pop() if idle else Cluster(int(pytestconfig.getini("kvorum_nodes")))
+    monkeypatch.setenv("KVORUM_ENDPOINTS", ",".join(cluster.endpoints))
+    yield cluster
+    if _reset(cluster):
+        idle.append(cluster)
+    else:
+        cluster.stop()
+
+
+@pytest.fixture
+def kvorum_clerk(kvorum_cluster: "Cluster") -> Iterator["Clerk"]:
+    """A `Clerk` that is connected to `kvorum_cluster`."""
+    with kvorum_cluster.clerk(TIMEOUT_S) as clerk:
+        yield clerk
+
+
+def _reset(cluster: "Cluster") -> bool:
+    """Delete a test's data. Return False if the test changed more than that."""
+    from ..client import KvorumError, op  # noqa: PLC0415
+
+    try:
+        with cluster.clerk(TIMEOUT_S) as clerk:
+            admin, statuses = clerk.admin, clerk.admin.statuses(cluster.endpoints).values()
+            voters = len(cluster.names)
+            if not all(status and len(status.members) == voters for status in statuses):
+                return False
+            if admin.is_auth_enabled() or admin.users() or admin.roles() or admin.alarms():
+                return False
+            clerk.batch(map(op.revoke, clerk.leases()))
+            clerk.batch(op.drop_space(space.name) for space in clerk.spaces())
+            clerk.delete_prefix("")
+    except KvorumError:
+        return False
+    return True

@@ -1,0 +1,96 @@
+"""What the recipes have in common."""
+
+import math
+import time
+from contextlib import suppress
+from typing import Any
+
+from ..client import (
+    AsyncClerk,
+    AsyncLease,
+    Compacted,
+    Compare,
+    KvorumError,
+    Text,
+    TooLarge,
+    UsageError,
+    op,
+)
+
+
+class AsyncLeaseHolder:
+    """Holds a lock or a job through a key whose lease is renewed in the background."""
+
+    def __init__(self, key: bytes = b"", lease: AsyncLease | None = None) -> None:
+        self._key = key
+        self._lease = lease
+
+    @property
+    def lease(self) -> AsyncLease:
+        """The lease. Keys that you attach to it are deleted when the hold ends."""
+        if self._lease is None:
+            raise UsageError(f"{self!r} has not been acquired")
+        return self._lease
+
+    @property
+    def is_lost(self) -> bool:
+        """Whether the lease has ended or may have, so that another client may have taken over."""
+        return self.lease.is_lost
+
+    def check(self) -> None:
+        """Raise `LeaseExpired` if the lease is lost. To protect a write, use `fence` instead."""
+        self.lease.check()
+
+    @property
+    def fence(self) -> Compare:
+        """A compare that holds only while this client is the holder.
+
+        Pass it in `when` of a transaction, which is then safe even if this process was paused.
+        """
+        lease_id = self.lease.id
+        return op.lease(self._key) == lease_id
+
+
+def check_clerk(clerk: object, recipe: str) -> None:
+    """Raise TypeError for the wrong kind of clerk, which would skip or block every request."""
+    if not isinstance(clerk, AsyncClerk):
+        raise TypeError(
+            f"this {recipe} needs an instance of AsyncClerk, not {type(clerk).__name__};"
+            f" use clerk.{recipe}(...) to get the matching class"
+        )
+
+
+def key_prefix(name: Text, kind: bytes) -> bytes:
+    """Return the prefix of a recipe's keys, which never overlaps that of another name or kind."""
+    encoded = op.to_bytes(name)
+    if b"//" in encoded + b"/":
+        raise ValueError(f"a name must not contain // or end with /: {name!r}")
+    return b"%s//%s/" % (encoded, kind)
+
+
+def deadline_after(timeout: float | None) -> float:
+    """Convert a timeout in seconds to a deadline on the monotonic clock. None waits forever."""
+    return math.inf if timeout is None else time.monotonic() + timeout
+
+
+async def wait_for_change(
+    clerk: AsyncClerk[Any],
+    key_range: tuple[bytes, bytes],
+    after: int,
+    deadline: float = math.inf,
+    *,
+    puts: bool = True,
+) -> bool:
+    """Wait until a range may have changed after a revision. Return False at the deadline."""
+    start, end = key_range
+    async with clerk.watch(start=start, end=end, after=after, puts=puts) as watch:
+        try:
+            return await watch.poll(deadline - time.monotonic()) is not None
+        except (Compacted, TooLarge):
+            return True
+
+
+async def abandon(lease: AsyncLease) -> None:
+    """Revoke a lease if possible. Otherwise it expires, because it is no longer renewed."""
+    with suppress(KvorumError):
+        await lease.revoke()

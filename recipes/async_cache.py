@@ -1,0 +1,180 @@
+"""A local, read-only copy of a key prefix that a watch keeps up to date."""
+
+import logging
+import math
+import os
+import threading
+from collections.abc import ItemsView, Iterator, Mapping, ValuesView
+from typing import Any, NamedTuple, Self
+
+from ..client import (
+    AsyncClerk,
+    AsyncWatch,
+    ClerkClosed,
+    Compacted,
+    Event,
+    KvorumError,
+    Text,
+    TooLarge,
+    UsageError,
+    V,
+    op,
+)
+from .async_base import check_clerk
+from .background import spawn_task
+
+logger = logging.getLogger("kvorum")
+
+
+class _Snapshot(NamedTuple):
+    """The range at one revision. It is never modified, so readers need no lock."""
+
+    revision: int
+    values: dict[bytes, bytes]
+
+    def apply(self, revision: int, events: list[Event]) -> "_Snapshot":
+        values = dict(self.values) if events else self.values
+        for event in events:
+            if event.value is None:
+                values.pop(event.key, None)
+            else:
+                values[event.key] = event.value
+        return _Snapshot(revision, values)
+
+
+class AsyncCache(Mapping[Any, V]):
+    """A mapping of the keys under a prefix, read without a request; see `AsyncClerk.cache`.
+
+    Keys include the prefix. Reading raises `UsageError` before `open`, and `ClerkClosed` once the
+    cache has stopped following changes, so that it never passes off old data as current.
+    """
+
+    def __init__(self, clerk: AsyncClerk[V], prefix: Text = "") -> None:
+        check_clerk(clerk, "cache")
+        self._clerk = clerk.with_codec("bytes")
+        self._codec = clerk.codec
+        self._prefix = prefix
+        self._snapshot = _Snapshot(0, {})
+        self._publishing = threading.Lock()
+        self._watch: AsyncWatch | None = None
+        self._process = 0  # the process that follows changes; 0 before open
+        self._stop_reason = ""
+
+    @property
+    def revision(self) -> int:
+        """The cache reflects every change up to this revision, and none after it."""
+        return self._current().revision
+
+    async def open(self) -> Self:
+        """Load the keys and start following changes. An `async with` block does this for you.
+
+        Raises:
+            UsageError: The cache has been opened before.
+        """
+        if self._process or self._stop_reason:
+            raise UsageError("a cache can be opened only once")
+        await self._load()
+        self._start_following()
+        return self
+
+    async def refresh(self) -> None:
+        """Wait until the cache reflects every write that completed before this call."""
+        latest, _ = await self._clerk.call(op.changes())
+        while (snapshot := self._current()).revision < latest:
+            changes = op.changes(*op.key_range(self._prefix), snapshot.revision)
+            try:
+                self._publish(snapshot.apply(*await self._clerk.call(changes)))
+            except (Compacted, TooLarge):
+                await self._load()
+
+    def close(self) -> None:
+        """Stop following changes. The clerk stays open."""
+        self._stop_reason = self._stop_reason or "the cache is closed"
+        if self._watch is not None and self._process == os.getpid():
+            self._watch.close()
+
+    def items(self) -> ItemsView[bytes, V]:
+        """Return the keys and values of a single revision."""
+        return self._decode_all().items()
+
+    def values(self) -> ValuesView[V]:
+        """Return the values of a single revision."""
+        return self._decode_all().values()
+
+    def __getitem__(self, key: Text) -> V:
+        encoded = op.to_bytes(key)
+        return op.decode_value(self._codec, encoded, self._current().values[encoded])
+
+    def __iter__(self) -> Iterator[bytes]:
+        return iter(self._current().values)
+
+    def __len__(self) -> int:
+        return len(self._current().values)
+
+    async def __aenter__(self) -> Self:
+        return await self.open()
+
+    async def __aexit__(self, *_: object) -> None:
+        self.close()
+
+    def __repr__(self) -> str:
+        revision, values = self._snapshot
+        state = " closed" if self._stop_reason else ""
+        name = type(self).__name__
+        return f"<{name} {self._prefix!r} keys={len(values)} revision={revision}{state}>"
+
+    def _current(self) -> _Snapshot:
+        if self._stop_reason:
+            raise ClerkClosed(self._stop_reason)
+        if not self._process:
+            raise UsageError(
+                "the cache is not open; use it in an `async with` block or call open()"
+            )
+        if self._process != os.getpid():  # background work does not survive a fork
+            self._publishing = threading.Lock()
+            self._start_following()
+        return self._snapshot
+
+    def _decode_all(self) -> dict[bytes, V]:
+        values = self._current().values
+        return {key: op.decode_value(self._codec, key, value) for key, value in values.items()}
+
+    def _start_following(self) -> None:
+        spawn_task(self._follow, "kvorum-cache")
+        self._process = os.getpid()
+
+    async def _follow(self) -> None:
+        try:
+            while not self._stop_reason:
+                try:
+                    await self._apply_events()
+                except (Compacted, TooLarge):  # it fell too far behind, or a revision is huge
+                    await self._load(math.inf)
+        except KvorumError as error:
+            if not isinstance(error, ClerkClosed):
+                logger.error("%r has stopped: %s", self, error)  # noqa: TRY400 - expected
+            self._stop_reason = self._stop_reason or error.message
+        finally:
+            self._stop_reason = self._stop_reason or "the cache has stopped following changes"
+
+    async def _apply_events(self) -> None:
+        snapshot = self._snapshot
+        async with self._clerk.watch(self._prefix, after=snapshot.revision) as watch:
+            self._watch = watch
+            while not self._stop_reason and (events := await watch.poll_batch()):
+                snapshot = snapshot.apply(watch.revision, events)
+                self._publish(snapshot)
+
+    async def _load(self, timeout: float | None = None) -> None:
+        paginator = op.Paginator(self._prefix, timeout=timeout)
+        revision, values = 0, dict[bytes, bytes]()
+        while request := paginator.next():
+            page = await self._clerk.call(request)
+            revision = page.revision
+            values.update((item.key, item.value) for item in paginator.take(page))
+        self._publish(_Snapshot(revision, values))
+
+    def _publish(self, snapshot: _Snapshot) -> None:
+        with self._publishing:  # `refresh` runs concurrently with the watch
+            if snapshot.revision > self._snapshot.revision:
+                self._snapshot = snapshot

@@ -1,0 +1,72 @@
+"""Leader election: a lock whose holder publishes a value."""
+
+from collections.abc import AsyncIterator
+from typing import Generic
+
+from ..client import AsyncClerk, Item, LeaseExpired, Text, V, WithRevision, op
+from .async_base import check_clerk, wait_for_change
+from .async_lock import AsyncLock
+
+
+class AsyncElection(AsyncLock, Generic[V]):
+    """Elects one leader at a time among its candidates; see `AsyncClerk.election`."""
+
+    def __init__(
+        self,
+        clerk: AsyncClerk[V],
+        name: Text,
+        value: V | Text = "",
+        *,
+        ttl: op.Duration = 10.0,
+        timeout: float | None = None,
+    ) -> None:
+        check_clerk(clerk, "election")
+        super().__init__(clerk, name, ttl=ttl, timeout=timeout)
+        self._codec = clerk.codec
+        self._value = self._encode(value)
+
+    async def campaign(self) -> int:
+        """Wait until this candidate is the leader, and return the fencing token, like `acquire`."""
+        return await self.acquire()
+
+    async def resign(self) -> None:
+        """Give up the leadership to the next candidate, like `release`."""
+        await self.release()
+
+    async def proclaim(self, value: V | Text) -> None:
+        """Publish a new value without another election.
+
+        Raises:
+            LeaseExpired: This candidate is no longer the leader.
+        """
+        fence, update = self.fence, op.put(self._key, self._encode(value), keep_lease=True)
+        if not (await self._clerk.txn(when=[fence], then=[update])).succeeded:
+            raise LeaseExpired("this candidate is no longer the leader", key=self._key)
+
+    async def leader(self) -> V | None:
+        """Return the current leader's value, or None if there is no leader."""
+        _, leaders = await self._read_leader()
+        return self._decode(leaders[0]) if leaders else None
+
+    async def observe(self) -> AsyncIterator[V]:
+        """Yield the leader's value, and again whenever the leader or its value changes.
+
+        It never ends. A value that is replaced before it is read is skipped.
+        """
+        previous = None
+        while True:
+            revision, leaders = await self._read_leader()
+            if leaders and (current := (leaders[0].create_revision, leaders[0].value)) != previous:
+                previous = current
+                yield self._decode(leaders[0])
+            await wait_for_change(self._clerk, op.key_range(self._prefix), revision)
+
+    async def _read_leader(self) -> WithRevision[list[Item]]:
+        oldest = op.sort(self._prefix, by="create_revision", limit=1)
+        return await self._clerk.call(op.with_revision(oldest))
+
+    def _encode(self, value: V | Text) -> bytes:
+        return self._codec.encode(value)  # type: ignore[arg-type]
+
+    def _decode(self, leader: Item) -> V:
+        return op.decode_value(self._codec, leader.key, leader.value)

@@ -1,0 +1,122 @@
+"""A fair distributed lock with fencing tokens.
+
+Each client creates a key attached to its lease, and the oldest key holds the lock. The key's create
+revision is both the client's position in the queue and its fencing token. A waiter watches only the
+key before its own, so a release wakes one client instead of all of them.
+"""
+
+import threading
+from typing import Any, Self
+
+from ..client import AsyncClerk, AsyncLease, KvorumError, LeaseExpired, Text, UsageError, op
+from .async_base import (
+    AsyncLeaseHolder,
+    abandon,
+    check_clerk,
+    deadline_after,
+    key_prefix,
+    wait_for_change,
+)
+
+
+class AsyncLock(AsyncLeaseHolder):
+    """A lock that is granted in order of arrival; see `AsyncClerk.lock`.
+
+    It is not reentrant. Create one instance for each concurrent holder.
+
+    Attributes:
+        token: The fencing token. It is greater than that of every earlier holder, so an external
+            resource can reject writes with an older one. It is 0 before the first `acquire`.
+    """
+
+    def __init__(
+        self,
+        clerk: AsyncClerk[Any],
+        name: Text,
+        *,
+        ttl: op.Duration = 10.0,
+        timeout: float | None = None,
+    ) -> None:
+        check_clerk(clerk, "lock")
+        super().__init__()
+        self.token = 0
+        self._clerk = clerk.with_codec("bytes")
+        self._name = name
+        self._prefix = key_prefix(name, b"lock")
+        self._value = b""  # an election's candidates announce themselves here
+        self._ttl = ttl
+        self._timeout = timeout
+        self._in_use = threading.Lock()  # held from the start of acquire until release
+        self._is_held = False
+
+    async def acquire(self) -> int:
+        """Wait for the lock, and return the fencing token.
+
+        Raises:
+            TimeoutError: Another client held the lock for the whole timeout.
+            LeaseExpired: This client lost its place in the queue, for example while it was paused.
+            UsageError: This instance already holds the lock or is waiting for it.
+        """
+        if not self._in_use.acquire(blocking=False):
+            raise UsageError(f"{self!r} is already in use; create one lock for each holder")
+        deadline, lease = deadline_after(self._timeout), None
+        try:
+            lease = await self._clerk.lease(self._ttl)
+            key = self._prefix + b"%016x" % lease.id
+            self.token = await self._wait_until_first(key, lease, deadline)
+        except BaseException:
+            self._in_use.release()
+            if lease is not None:
+                await abandon(lease)
+            raise
+        self._key, self._lease, self._is_held = key, lease, True
+        return self.token
+
+    async def release(self) -> None:
+        """Release the lock to the next waiter.
+
+        Raises:
+            LeaseExpired: The lock had already been lost, so others may have held it meanwhile.
+            UsageError: This instance does not hold the lock.
+        """
+        if not self._is_held:
+            raise UsageError(f"cannot release {self!r}")
+        key, lease, self._is_held = self._key, self.lease, False
+        self._in_use.release()
+        if not await lease.revoke():
+            raise LeaseExpired("the lock was lost before it was released", key=key)
+
+    async def __aenter__(self) -> Self:
+        await self.acquire()
+        return self
+
+    async def __aexit__(self, error_type: type[BaseException] | None, *_: object) -> None:
+        if not self._is_held:  # released inside the block
+            return
+        try:
+            await self.release()
+        except KvorumError:
+            if error_type is None:  # otherwise keep the block's own exception
+                raise
+
+    def __repr__(self) -> str:
+        state = "not held"
+        if self._is_held:
+            state = f"{'lost' if self.is_lost else 'held'} token={self.token}"
+        return f"<{type(self).__name__} {self._name!r} {state}>"
+
+    async def _wait_until_first(self, key: bytes, lease: AsyncLease, deadline: float) -> int:
+        token = 0  # until it is known, this client's key is the newest
+        while True:
+            # The put fails if the lease has expired, so an expired waiter never gets the lock.
+            join = op.put(key, self._value, lease=lease)
+            newest = op.sort(
+                self._prefix, by="create_revision", max_create_revision=token, reverse=True, limit=2
+            )
+            revision, (own, *older) = (await self._clerk.txn(then=[join, newest])).results
+            token = int(own.create_revision)
+            if not older:
+                return token
+            predecessor = older[0].key, older[0].key + b"\0"
+            if not await wait_for_change(self._clerk, predecessor, revision, deadline, puts=False):
+                raise TimeoutError(f"could not acquire {self._name!r} within {self._timeout:g} s")

@@ -1,0 +1,170 @@
+"""A durable job queue with at-least-once delivery.
+
+Each job is a key, and keys sort in the order of `put`. A worker claims a job by creating a second
+key right after it, attached to the worker's lease. If the worker dies, the claim expires.
+"""
+
+import random
+import secrets
+from contextlib import suppress
+from itertools import pairwise
+from typing import Any, Generic, Self
+
+from ..client import AsyncClerk, AsyncLease, LeaseExpired, Request, Text, UsageError, V, op
+from .async_base import (
+    AsyncLeaseHolder,
+    abandon,
+    check_clerk,
+    deadline_after,
+    key_prefix,
+    wait_for_change,
+)
+
+CLAIM_SUFFIX = b"/taken"
+
+PAGE_KEYS = 100
+"""How many keys to read at once when looking for an unclaimed job."""
+
+
+class AsyncJob(AsyncLeaseHolder, Generic[V]):
+    """A claimed job. Leaving its `async with` block completes it, and an exception requeues it."""
+
+    def __init__(self, clerk: AsyncClerk[V], key: bytes, value: bytes, lease: AsyncLease) -> None:
+        super().__init__(key + CLAIM_SUFFIX, lease)
+        self._clerk = clerk
+        self._job_key = key
+        self._value = value
+        self._is_finished = False
+
+    @property
+    def value(self) -> V:
+        """The job's value, decoded by the clerk's codec."""
+        return op.decode_value(self._clerk.codec, self._job_key, self._value)
+
+    async def done(self, *writes: Request[Any]) -> None:
+        """Remove the job from the queue, and apply `writes` in the same transaction.
+
+        The writes therefore happen exactly once per job, however many workers attempt it.
+
+        Raises:
+            LeaseExpired: The claim was lost, so nothing was written. The job will be redelivered.
+            UsageError: The job was already completed or requeued.
+        """
+        self._check_unfinished()
+        finish = [op.delete(self._job_key), op.revoke(self.lease)]
+        if not (await self._clerk.txn(when=[self.fence], then=[*writes, *finish])).succeeded:
+            raise LeaseExpired("the claim on the job has expired", key=self._job_key)
+        self._is_finished = True
+        self.lease.forget()
+
+    async def requeue(self) -> None:
+        """Release the claim, so that any worker can take the job immediately.
+
+        Raises:
+            UsageError: The job was already completed or requeued.
+        """
+        self._check_unfinished()
+        self._is_finished = True
+        await self.lease.revoke()
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, error_type: type[BaseException] | None, *_: object) -> None:
+        try:
+            if error_type is None and not self._is_finished:
+                await self.done()
+        finally:
+            if not self._is_finished:
+                self._is_finished = True
+                await abandon(self.lease)
+
+    def __repr__(self) -> str:
+        state = "finished" if self._is_finished else "lost" if self.is_lost else "claimed"
+        return f"<{type(self).__name__} {self._job_key!r} {state}>"
+
+    def _check_unfinished(self) -> None:
+        if self._is_finished:
+            raise UsageError(f"{self!r} was already completed or requeued")
+
+
+class AsyncQueue(Generic[V]):
+    """A first-in, first-out job queue; see `AsyncClerk.queue`. Iterating takes jobs forever."""
+
+    def __init__(self, clerk: AsyncClerk[V], name: Text, *, ttl: op.Duration = 30.0) -> None:
+        check_clerk(clerk, "queue")
+        self._clerk = clerk
+        self._raw_clerk = clerk.with_codec("bytes")
+        self._name = name
+        self._prefix = key_prefix(name, b"job")
+        self._ttl = ttl
+
+    async def put(self, value: V | Text) -> None:
+        """Add a job after all jobs that were added before this call."""
+        revision, _ = await self._clerk.call(op.changes())
+        key = self._prefix + b"%016x-%016x" % (revision, secrets.randbits(64))
+        await self._clerk.put(key, value)
+
+    async def take(self, *, timeout: float | None = None) -> AsyncJob[V]:
+        """Wait for an unclaimed job, and claim the oldest one.
+
+        Raises:
+            TimeoutError: No job became available within `timeout` seconds.
+        """
+        deadline, key_range = deadline_after(timeout), op.key_range(self._prefix)
+        while True:
+            revision, unclaimed = await self._find_unclaimed()
+            if unclaimed:
+                if job := await self._claim_one(unclaimed):
+                    return job
+            elif not await wait_for_change(self._raw_clerk, key_range, revision, deadline):
+                raise TimeoutError(f"no job arrived in {self._name!r} within {timeout:g} s")
+
+    def __aiter__(self) -> Self:
+        return self
+
+    async def __anext__(self) -> AsyncJob[V]:
+        return await self.take()
+
+    def __repr__(self) -> str:
+        return f"<{type(self).__name__} {self._name!r}>"
+
+    async def _find_unclaimed(self) -> tuple[int, list[bytes]]:
+        """Return the revision that was read, and the keys of the first unclaimed jobs."""
+        revision, keys = 0, list[bytes]()
+        rest: tuple[bytes, bytes] | None = op.key_range(self._prefix)
+        unclaimed: list[bytes] = []
+        while rest and not unclaimed:
+            page = op.page(*rest, revision=revision, limit=PAGE_KEYS, keys_only=True)
+            revision, items, rest = await self._raw_clerk.call(page)
+            # Carry over a page's last key, because the next page may start with its claim.
+            keys = [*keys[-1:], *(item.key for item in items), *([] if rest else [b""])]
+            unclaimed = [
+                key
+                for key, following in pairwise(keys)
+                if not key.endswith(CLAIM_SUFFIX) and following != key + CLAIM_SUFFIX
+            ]
+        return revision, unclaimed
+
+    async def _claim_one(self, keys: list[bytes]) -> AsyncJob[V] | None:
+        """Try the oldest job, then the others in random order so that competing workers spread."""
+        oldest, *others = keys
+        lease, job = await self._clerk.lease(self._ttl), None
+        try:
+            with suppress(LeaseExpired):  # this process was paused
+                for key in (oldest, *random.sample(others, len(others))):
+                    if job := await self._claim(key, lease):
+                        break
+        finally:
+            if job is None:
+                await abandon(lease)
+        return job
+
+    async def _claim(self, key: bytes, lease: AsyncLease) -> AsyncJob[V] | None:
+        claim = key + CLAIM_SUFFIX
+        result = await self._raw_clerk.txn(
+            when=[op.exists(key), op.missing(claim)], then=[op.put(claim, b"", lease=lease)]
+        )
+        # The value is None if this process was paused and another worker has completed the job.
+        value = await self._raw_clerk.get(key, None) if result.succeeded else None
+        return None if value is None else AsyncJob(self._clerk, key, value, lease)
