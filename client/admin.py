@@ -279,7 +279,10 @@ class Admin:
 
         Raises:
             ValueError: The user already exists.
+            LookupError: One of the roles does not exist.
         """
+        roles = tuple(roles)
+        self._check_roles(roles)
         salt = new_salt()
         secret = password_secret(password, salt) if password else new_secret()
         user = User(salt, (digest_of(secret),), tuple(role.encode() for role in roles))
@@ -335,7 +338,12 @@ class Admin:
         self._update_user(name, update)
 
     def grant_role(self, name: str, role: str) -> None:
-        """Grant a role to a user. A role that does not exist yet allows nothing."""
+        """Grant a role to a user.
+
+        Raises:
+            LookupError: The user or the role does not exist.
+        """
+        self._check_roles([role])
 
         def update(user: User) -> User:
             return user._replace(roles=tuple(sorted({*user.roles, role.encode()})))
@@ -471,6 +479,11 @@ class Admin:
     def _create(self, key: bytes, value: bytes) -> bool:
         self._call(op.create_space(USERS))
         return self._call_users(op.create(key, value))
+
+    def _check_roles(self, roles: Iterable[str]) -> None:
+        for role in roles:
+            if role not in self.roles():
+                raise LookupError(f"unknown role {role}: create it with `kvorum role add {role}`")
 
     def _update_user(self, name: str, update: Callable[[User], User | None]) -> None:
         missing = LookupError(f"user {name} does not exist")

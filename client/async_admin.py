@@ -280,7 +280,10 @@ class AsyncAdmin:
 
         Raises:
             ValueError: The user already exists.
+            LookupError: One of the roles does not exist.
         """
+        roles = tuple(roles)
+        await self._check_roles(roles)
         salt = new_salt()
         secret = password_secret(password, salt) if password else new_secret()
         user = User(salt, (digest_of(secret),), tuple(role.encode() for role in roles))
@@ -336,7 +339,12 @@ class AsyncAdmin:
         await self._update_user(name, update)
 
     async def grant_role(self, name: str, role: str) -> None:
-        """Grant a role to a user. A role that does not exist yet allows nothing."""
+        """Grant a role to a user.
+
+        Raises:
+            LookupError: The user or the role does not exist.
+        """
+        await self._check_roles([role])
 
         def update(user: User) -> User:
             return user._replace(roles=tuple(sorted({*user.roles, role.encode()})))
@@ -472,6 +480,11 @@ class AsyncAdmin:
     async def _create(self, key: bytes, value: bytes) -> bool:
         await self._call(op.create_space(USERS))
         return await self._call_users(op.create(key, value))
+
+    async def _check_roles(self, roles: Iterable[str]) -> None:
+        for role in roles:
+            if role not in await self.roles():
+                raise LookupError(f"unknown role {role}: create it with `kvorum role add {role}`")
 
     async def _update_user(self, name: str, update: Callable[[User], User | None]) -> None:
         missing = LookupError(f"user {name} does not exist")

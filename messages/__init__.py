@@ -1,1 +1,1 @@
-"""All messages and shared records, and their bytes. It imports no other part of Kvorum."""
+"""Messages, shared records and their encodings. This package imports no other part of Kvorum."""

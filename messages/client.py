@@ -316,7 +316,7 @@ class Durations:
         self.total_ns += duration_ns
         self._buckets[duration_ns.bit_length()] += 1
 
-    def counted(self, name: str) -> CounterList:
+    def counters(self, name: str) -> CounterList:
         """Return the count, the sum, and each non-empty bucket n: [2^(n-1), 2^n) ns."""
         buckets = ((f"{name}_ns_{n}", count) for n, count in enumerate(self._buckets) if count)
         return ((name, self.count), (f"{name}_ns", self.total_ns), *buckets)

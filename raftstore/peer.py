@@ -246,7 +246,7 @@ class Peer:
             if raft.role is LEADER and server != raft.server_id
         )
         indexes = (raft.commit_index, log.last_index, log.truncated_index)
-        counters = (*self._counters.counted(), *follower_lag)
+        counters = (*self._counters.counters(), *follower_lag)
         self._output.to_server.append(LogStatus(self.region, *indexes, counters))
 
     def _on_transfer_leadership(self, message: TransferLeadership) -> None:

@@ -217,15 +217,15 @@ class RaftCounters:
         self._last_index = 0
         self._snapshot_bytes = 0
 
-    def counted(self) -> CounterList:
+    def counters(self) -> CounterList:
         """Return all counters by name."""
         return (
             ("raft_turns", self._turns),
             ("raft_busy_ns", self._busy_ns),
             ("entries", self._entries),
-            *self._writes.counted("writes"),
-            *self._syncs.counted("syncs"),
-            *self._commits.counted("commits"),
+            *self._writes.counters("writes"),
+            *self._syncs.counters("syncs"),
+            *self._commits.counters("commits"),
             ("snapshot_bytes", self._snapshot_bytes),
         )
 

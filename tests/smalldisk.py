@@ -1,4 +1,4 @@
-"""A small file system of a test's own, which can be filled without harm to others."""
+"""A small private file system that a test can fill up."""
 
 import subprocess
 from collections.abc import Iterator
@@ -10,7 +10,7 @@ import pytest
 
 @contextmanager
 def mounted(disk: Path, size: int) -> Iterator[Path]:
-    """In memory, of so many bytes; the test is skipped where only root may mount, and is not."""
+    """Mount a tmpfs of `size` bytes, or skip the test if mounting is not permitted."""
     disk.mkdir()
     mount = ["mount", "-t", "tmpfs", "-o", f"size={size}", "kvorum-test", str(disk)]
     try:

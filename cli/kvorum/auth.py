@@ -2,7 +2,7 @@
 
 import json
 import os
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from functools import partial, wraps
 from pathlib import Path
@@ -75,7 +75,6 @@ def add_user(admin: Admin, name: str, roles: tuple[str, ...], key: Path | None) 
 
     The password is read from KVORUM_NEW_PASSWORD, piped input or a prompt.
     """
-    _check_roles(admin, roles)
     if key:
         _write_key(key, name, partial(admin.add_user, name, roles=roles), admin.target)
     else:
@@ -122,7 +121,6 @@ def passwd(admin: Admin, name: str) -> None:
 @with_admin
 def grant_role(admin: Admin, name: str, role_name: str) -> None:
     """Grant an existing role to a user."""
-    _check_roles(admin, [role_name])
     admin.grant_role(name, role_name)
     report(f"granted role {role_name} to {name}")
 
@@ -269,12 +267,6 @@ def status(admin: Admin) -> None:
     """Show whether authentication is enabled."""
     enabled = admin.is_auth_enabled()
     report(f"authentication is {'enabled' if enabled else 'disabled'}", enabled=enabled)
-
-
-def _check_roles(admin: Admin, names: Iterable[str]) -> None:
-    for name in names:
-        if name not in admin.roles():
-            raise ConfigError(f"unknown role {name}: create it with `kvorum role add {name}`")
 
 
 def _write_key(path: Path, name: str, register: Callable[[], bytes], target: Target) -> None:

@@ -1,6 +1,6 @@
 """Checks operations before a client sends them and before a server executes or logs them."""
 
-from typing import Any, NamedTuple, get_type_hints
+from typing import Any, NamedTuple
 
 from ...messages.client import KEY_BYTES_LIMIT, VALUE_BYTES_LIMIT, Operation
 from ...messages.client_codec import REQUEST_BYTES_MAX
@@ -83,7 +83,7 @@ class Validator:
         self._top_level: dict[int, tuple[_Rule, ...]] = {}
         self._nested: dict[int, tuple[_Rule, ...]] = {}
         for opcode, spec in COMMANDS.items():
-            fields = tuple(rules[hint] for hint in get_type_hints(spec.command).values())
+            fields = tuple(rules[hint] for hint in spec.command.__annotations__.values())
             if (spec.kind is not Kind.WRITE) is reads:
                 self._top_level[opcode] = fields
             if spec.kind is not Kind.WATCH:

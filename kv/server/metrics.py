@@ -71,11 +71,11 @@ class ServerMetrics:
             ("frames_batch_ns", self._batch_ns),
             ("frames_apply_ns", self._apply_ns),
             ("frames_reply_ns", self._reply_ns),
-            *self._waits.counted("batch_waits"),
-            *self._batches.counted("batches"),
-            *self._applies.counted("batch_applies"),
-            *self._replies.counted("batch_replies"),
-            *self.latency.counted("batch_answers"),
+            *self._waits.counters("batch_waits"),
+            *self._batches.counters("batches"),
+            *self._applies.counters("batch_applies"),
+            *self._replies.counters("batch_replies"),
+            *self.latency.counters("batch_answers"),
         )
 
     def on_local_message(self, now: int) -> None:

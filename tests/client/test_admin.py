@@ -60,6 +60,8 @@ def test_users_and_roles_are_managed_regardless_of_the_clerks_space_and_codec():
         admin, (node,) = operator.space("other").with_codec("json").admin, cluster.endpoints
         with pytest.raises(LookupError, match="user ann does not exist"):
             admin.delete_user("ann")
+        with pytest.raises(LookupError, match="unknown role reader"):
+            admin.add_user("ann", "sesame", roles=["reader"])
         admin.grant_permission("reader", "read", "a/")
         admin.add_user("ann", "sesame", roles=["reader"])
         admin.enable_auth()

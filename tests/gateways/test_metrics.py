@@ -47,7 +47,7 @@ def status_and_counters(node, raft):
     node.server.on_frame(b"a", encode(StatusRequest(1)))
     node.server.on_frame(b"b", encode(CountersRequest(2)))
     node.turn()
-    node.server.on_raft(LogStatus(SYSTEM_REGION, 0, 1, 0, raft.counted()))
+    node.server.on_raft(LogStatus(SYSTEM_REGION, 0, 1, 0, raft.counters()))
     (_, status), (_, counters) = node.turn()
     return status, dict(counters.counters)
 

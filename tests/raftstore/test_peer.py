@@ -59,7 +59,7 @@ from kvorum.raftstore.trace import RaftCounters
 CONFIG = RaftConfig(log_trailing_entries=0)
 HAS_SPACE = DiskSpace(has_space=True)
 THREE = Membership((1, 2, 3))
-ZERO_COUNTERS = RaftCounters().counted()
+ZERO_COUNTERS = RaftCounters().counters()
 
 
 def new_peer(voters=(1,), entries=(), applied=0):

@@ -1,4 +1,4 @@
-"""The generated messages are those of the .proto files."""
+"""The generated modules match the .proto files."""
 
 import shutil
 import subprocess
@@ -23,7 +23,7 @@ FOLDER = "kvorum/gateways/etcd/protobuf"
     "module", [authpb_pb2, etcdserverpb_pb2, mvccpb_pb2, v3electionpb_pb2, v3lockpb_pb2]
 )
 def test_generated_modules_are_up_to_date(module, tmp_path):
-    """Each version of protoc writes other Python, but the same description."""
+    """Compares descriptors, because the generated code differs between protoc versions."""
     name = module.__name__.rpartition(".")[2].removesuffix("_pb2")
     output = tmp_path / "descriptors"
     command = [
@@ -35,18 +35,18 @@ def test_generated_modules_are_up_to_date(module, tmp_path):
     ]
     subprocess.run(command, cwd=ROOT, check=True)
 
-    (described,) = FileDescriptorSet.FromString(output.read_bytes()).file
-    for field in described.message_type:  # protoc adds names for JSON, which its modules leave out
-        _forget_json_names(field)
+    (expected,) = FileDescriptorSet.FromString(output.read_bytes()).file
+    for field in expected.message_type:  # generated modules omit JSON names
+        _clear_json_names(field)
     generated = FileDescriptorProto()
     module.DESCRIPTOR.CopyToProto(generated)
     for field in generated.message_type:
-        _forget_json_names(field)
-    assert generated == described
+        _clear_json_names(field)
+    assert generated == expected
 
 
-def _forget_json_names(message):
+def _clear_json_names(message):
     for field in message.field:
         field.ClearField("json_name")
     for nested in message.nested_type:
-        _forget_json_names(nested)
+        _clear_json_names(nested)

@@ -47,6 +47,7 @@ def contents_of(machine: StateMachine) -> dict[str, Any]:
             for number in machine.leases
             for ttl_ms, _, keys in [machine.read_view(b"").time_to_live(number) or (0, 0, ())]
         ],
+        "alarms": [list(alarm) for alarm in machine.read_view(b"").alarms],
         "sessions": [number for number, *_ in machine.sessions.dump()[-1]],
         "spaces": {_text(name): _keys_in(machine, name) for name in machine.catalog.spaces},
     }
@@ -62,7 +63,7 @@ def _keys_in(machine: StateMachine, name: bytes) -> list[Any]:
             [
                 revision,
                 *(
-                    [_text(key), _text(record.value), *record[:3], record.lease]
+                    [_text(key), _text(record.value), *record[:3], record.expiry]
                     for key, record in keys.scan(b"", b"", revision)
                 ),
             ]

@@ -13,6 +13,7 @@ from tempfile import TemporaryDirectory
 
 from kvorum import Clerk, op
 from kvorum.actors.net.keys import read_key
+from kvorum.client import CORRUPT
 from kvorum.storage.identity import FORMAT
 from kvorum.storage.lmdb_env import RESERVE
 from tests.cluster.harness.cluster import Cluster
@@ -64,6 +65,8 @@ def write_flushed_data(clerk: Clerk) -> None:
     clerk.create_space("dropped")
     clerk.drop_space("dropped")
     clerk.put("held", "for an hour", lease=clerk.call(op.grant(3_600)))
+    clerk.put("expiring", "in an hour", ttl=3_600)
+    clerk.admin.set_alarm(CORRUPT, 7, active=True)
     clerk.admin.set_member(9, "node9", "host9:1", "host9:2")
     clerk.admin.remove_member(8)
 
@@ -73,6 +76,7 @@ def write_unflushed_data(clerk: Clerk) -> None:
     clerk.put("colour", "blue")
     clerk.txn([op.version("new") == 0], [op.put("new", "1"), op.delete("bytes")])
     clerk.put("large", b"large" * 20_000)
+    clerk.expire("colour", 3_600)
     clerk.create_space("late")
     clerk.space("late").put("key", "value")
     clerk.delete_range("l", "long")
