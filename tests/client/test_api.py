@@ -47,7 +47,7 @@ def test_blocking_and_async_classes_have_the_same_documented_methods(name):
 def test_async_methods_are_coroutines():
     methods = public_methods(AsyncClerk).items()
     plain = {name for name, method in methods if not inspect.iscoroutinefunction(method)}
-    assert plain - {"cache", "election", "lock", "queue"} == NOT_COROUTINES
+    assert plain == NOT_COROUTINES
 
 
 def test_create_task_and_task_groups_accept_async_methods(cluster):

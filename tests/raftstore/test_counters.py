@@ -10,7 +10,7 @@ def counters():
     return RaftCounters()
 
 
-def counters(counters):
+def nonzero(counters):
     """Return the nonzero counters, without histogram buckets."""
     return {name: count for name, count in counters.counters() if count and "_ns_" not in name}
 
@@ -21,7 +21,7 @@ def test_a_turn_is_timed_from_its_first_message(counters):
     counters.on_turn_end(180, 0, 0)
     counters.on_turn_end(300, 0, 0)
 
-    assert counters(counters) == {"raft_turns": 1, "raft_busy_ns": 80}
+    assert nonzero(counters) == {"raft_turns": 1, "raft_busy_ns": 80}
 
 
 def test_only_writes_with_entries_are_timed(counters):
@@ -32,7 +32,7 @@ def test_only_writes_with_entries_are_timed(counters):
     counters.on_write(1_000, 7, 0)
     counters.on_written(9_000, 7, 5_000)
 
-    assert counters(counters) == {
+    assert nonzero(counters) == {
         "writes": 1,
         "entries": 3,
         "writes_ns": 800,
@@ -49,7 +49,7 @@ def test_one_commit_is_timed_at_a_time(counters):
     counters.on_turn_end(500, 11, 9)
     counters.on_turn_end(540, 11, 11)
 
-    assert counters(counters) == {"commits": 2, "commits_ns": 200 + 40}
+    assert nonzero(counters) == {"commits": 2, "commits_ns": 200 + 40}
 
 
 def test_losing_leadership_abandons_the_commit_timer(counters):
@@ -57,4 +57,4 @@ def test_losing_leadership_abandons_the_commit_timer(counters):
     counters.on_turn_end(200, 0, 4)
     counters.on_turn_end(300, 0, 7)
 
-    assert counters(counters) == {}
+    assert nonzero(counters) == {}
