@@ -28,6 +28,10 @@ from .net.sockets import (
 
 KVSERVER = b"kvserver"
 
+CHARGED_FRAME_BYTES_MIN = LARGE_BYTES // 16
+"""A smaller frame was not charged to the response budget. The budget counts `approximate_size`,
+which is up to 16 times the encoded size."""
+
 LARGE_RESPONSE_POLL_MS = 10
 """How often to check whether large responses were sent, which frees budget for further ones."""
 
@@ -103,7 +107,7 @@ class KVServerActor(Actor):
         router = self._listener.router
         for client, reply in replies:
             frame = encode(reply)
-            if isinstance(reply, ReadResponse) and len(frame) >= LARGE_BYTES:
+            if isinstance(reply, ReadResponse) and len(frame) >= CHARGED_FRAME_BYTES_MIN:
                 self._large_responses.send(router, client, reply, frame)
             else:
                 send(router, [client, frame])

@@ -1,0 +1,34 @@
+"""The KVServer actor's accounting of large responses."""
+
+from contextlib import closing
+
+import pytest
+import zmq
+
+from kvorum.actors.host.logging import EventLog
+from kvorum.actors.kvserver import KVServerActor
+from kvorum.kv.commands import encode as encode_operation
+from kvorum.kv.commands.command import Bound
+from kvorum.kv.commands.scan import PAGE_KEYS, Scan
+from kvorum.kv.region.host import UNSENT_BYTES_MAX
+from kvorum.messages.client import STALE, ReadRequest
+from kvorum.messages.client_codec import encode
+from tests.kv.conftest import Node, fill
+
+
+@pytest.mark.parametrize("value_bytes", [1, 30, 100])
+def test_a_response_is_refunded_even_if_it_is_smaller_than_estimated(value_bytes):
+    node = Node()
+    fill(node.store, {b"%d" % number: bytes(value_bytes) for number in range(PAGE_KEYS)})
+    scan = encode_operation(Scan(Bound(b""), Bound(b""), 0, PAGE_KEYS, 0))
+    context, log = zmq.Context(), EventLog("node1", "error", "human")
+    try:
+        with closing(KVServerActor(context, node.server, ("127.0.0.1", 0), None, 1, log)) as actor:
+            node.server.on_frame(b"gone", encode(ReadRequest(1, STALE, (scan,))))
+            actor.flush()
+            actor.flush()
+    finally:
+        context.destroy(linger=0)
+
+    assert node.region.reads.operations_served == 1
+    assert node.server.response_budget.has_capacity(b"gone", UNSENT_BYTES_MAX)
