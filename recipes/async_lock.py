@@ -113,7 +113,11 @@ class AsyncLock(AsyncLeaseHolder):
             newest = op.sort(
                 self._prefix, by="create_revision", max_create_revision=token, reverse=True, limit=2
             )
-            revision, (own, *older) = (await self._clerk.txn(then=[join, newest])).results
+            revision, queue = (await self._clerk.txn(then=[join, newest])).results
+            if not queue or queue[0].key != key:  # it was deleted, and the put has recreated it
+                token = revision
+                continue
+            own, *older = queue
             token = int(own.create_revision)
             if not older:
                 return token

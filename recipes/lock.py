@@ -114,7 +114,11 @@ class Lock(LeaseHolder):
             newest = op.sort(
                 self._prefix, by="create_revision", max_create_revision=token, reverse=True, limit=2
             )
-            revision, (own, *older) = (self._clerk.txn(then=[join, newest])).results
+            revision, queue = (self._clerk.txn(then=[join, newest])).results
+            if not queue or queue[0].key != key:  # it was deleted, and the put has recreated it
+                token = revision
+                continue
+            own, *older = queue
             token = int(own.create_revision)
             if not older:
                 return token

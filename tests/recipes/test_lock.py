@@ -128,6 +128,18 @@ def test_waiter_with_an_expired_lease_does_not_get_the_lock(cluster, clerk):
             waiting.result(60)
 
 
+def test_waiter_whose_key_was_deleted_rejoins_the_queue(cluster, clerk):
+    with ThreadPoolExecutor(1) as executor, cluster.clerk(timeout=30) as other:
+        with clerk.lock("evicted") as lock:
+            clerk.put("evicted//lock/predecessor", "")
+            waiting = executor.submit(other.lock("evicted").acquire)
+            until(lambda: clerk.count("evicted//") == 3)
+            waiters = [item for item in clerk.scan("evicted//") if item.lease != lock.lease.id]
+            clerk.txn(then=[op.delete(item.key) for item in waiters])
+            until(lambda: clerk.count("evicted//") == 2)
+        assert waiting.result(60) > lock.token
+
+
 def test_waiter_survives_compaction(cluster, clerk):
     with ThreadPoolExecutor(1) as executor, cluster.clerk(timeout=30) as other:
         with clerk.lock("long") as lock:
