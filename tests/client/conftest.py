@@ -34,7 +34,7 @@ def results_kept(router: Router) -> tuple[BatchResult, ...]:
     """Return the unacknowledged results that the node keeps for this client."""
     session = router.session().id
     with RawClerk(router.endpoints[0]) as raw:
-        response = raw.ask(
+        response = raw.call(
             WriteRequest(session, first_sequence=1, acknowledged_below=1, operations=())
         )
     assert isinstance(response, WriteResponse) and response.through > 0

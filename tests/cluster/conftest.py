@@ -1,4 +1,4 @@
-"""A fixture that starts real clusters, and ends them with their test."""
+"""A fixture that starts real clusters and shuts them down after the test."""
 
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -12,38 +12,37 @@ MakeCluster = Callable[..., Cluster]
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    """Register the mark of tests in which nodes may fail."""
-    config.addinivalue_line("markers", "nodes_may_fail: a node that ends does not fail the test")
+    config.addinivalue_line("markers", "nodes_may_fail: a node crash does not fail the test")
 
 
 @pytest.fixture
 def make_cluster(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[MakeCluster]:
-    """Start a cluster with that many nodes and settings; the test fails if a node fails."""
-    made: list[Cluster] = []
+    """Return a cluster factory. The test fails if any node crashes."""
+    clusters: list[Cluster] = []
 
     def make(
         nodes: int = 3,
         *,
         start: bool = True,
         directory: Path = tmp_path,
-        **settings: Any,  # noqa: ANN401 - of config.yaml
+        **settings: Any,  # noqa: ANN401 - config.yaml settings
     ) -> Cluster:
-        place = directory / f"cluster{len(made)}"
-        place.mkdir()
-        cluster = Cluster(place, nodes, **settings)
-        made.append(cluster)
+        cluster_directory = directory / f"cluster{len(clusters)}"
+        cluster_directory.mkdir()
+        cluster = Cluster(cluster_directory, nodes, **settings)
+        clusters.append(cluster)
         if start:
             cluster.start()
         return cluster
 
     try:
         yield make
-        failures = [found for cluster in made for found in cluster.failures()]
+        failures = [failure for cluster in clusters for failure in cluster.failures()]
         if request.node.get_closest_marker("nodes_may_fail") is None:
             assert failures == []
-        for cluster in made:
+        for cluster in clusters:
             cluster.close()
-            cluster.remove_data()  # logs and configurations stay
+            cluster.remove_data()  # keep the logs and configs for debugging
     finally:
-        for cluster in made:
+        for cluster in clusters:
             cluster.close()

@@ -1,8 +1,4 @@
-"""How a cluster begins, and that nodes without their data, and strangers, cannot take part.
-
-K1: only nodes that were there from the beginning vote. K2: a random id identifies each cluster.
-D12: data belongs to one node.
-"""
+"""Bootstrapping a cluster, and keeping out nodes whose data is lost, stale or foreign."""
 
 import shutil
 from contextlib import suppress
@@ -17,35 +13,34 @@ from tests.cluster.harness.clients import ACKNOWLEDGED, assert_agreed, get, put
 from tests.cluster.harness.cluster import HOST, SLOW_ELECTIONS, stays, until
 
 REFUSED_CODE = 2
-A_WHILE_S = 2.0
+OBSERVE_S = 2.0
 """Several election timeouts."""
 
 
-def reason(cluster, at):
-    """The reason in the status of a node that does not take part."""
-    statuses = cluster.statuses([at])
-    return statuses[at].reason if at in statuses else None
+def reason(cluster, node_id):
+    """Return the reason that a node's status gives for not participating."""
+    statuses = cluster.statuses([node_id])
+    return statuses[node_id].reason if node_id in statuses else None
 
 
-def takes_part(cluster, at):
-    """Whether the node is a member, as far as it knows."""
-    status = cluster.statuses([at]).get(at)
+def is_active(cluster, node_id):
+    """Return whether the node considers itself an active member."""
+    status = cluster.statuses([node_id]).get(node_id)
     return status is not None and (status.role, status.reason) in {("follower", ""), ("leader", "")}
 
 
-def wait_for_reason(cluster, at, sentence):
-    """Wait until a node has this reason in its status and in its log."""
-    until(lambda: reason(cluster, at) == sentence, what=sentence)
-    assert cluster.has_logged(at, f"waiting reason={sentence}")
+def wait_for_reason(cluster, node_id, message):
+    """Wait until a node reports this reason in both its status and its log."""
+    until(lambda: reason(cluster, node_id) == message, what=message)
+    assert cluster.has_logged(node_id, f"waiting reason={message}")
 
 
-def lose_disk(cluster, at):
-    """Remove the data of a node."""
-    shutil.rmtree(cluster.data(at))
+def lose_disk(cluster, node_id):
+    shutil.rmtree(cluster.data(node_id))
 
 
-def test_an_acknowledged_write_outlives_a_lost_disk(make_cluster):
-    """K1: a node that lost the write and one that never had it must not be a majority."""
+def test_an_acknowledged_write_survives_a_lost_disk(make_cluster):
+    """A node that lost the write and one that never had it must not form a majority."""
     cluster = make_cluster(3)
     cluster.caught_up()
     cluster.stop(3)
@@ -56,7 +51,7 @@ def test_an_acknowledged_write_outlives_a_lost_disk(make_cluster):
 
     cluster.start(3, 2)
     until(lambda: reason(cluster, 2) == JOINING, what=JOINING)
-    stays(lambda: not cluster.has_leader([2, 3]), A_WHILE_S, "there is no leader")
+    stays(lambda: not cluster.has_leader([2, 3]), OBSERVE_S, "there is no leader")
 
     cluster.start(1)
     assert cluster.leader() == 1
@@ -64,18 +59,18 @@ def test_an_acknowledged_write_outlives_a_lost_disk(make_cluster):
     assert put(cluster, b"key", b"later") == ACKNOWLEDGED
 
 
-def test_every_disk_may_be_lost_one_after_the_other(make_cluster):
-    """K1: each node takes the data over from the others, and then counts as any other."""
+def test_every_disk_can_be_lost_in_turn(make_cluster):
+    """Each wiped node resyncs from its peers and then counts toward the quorum again."""
     cluster = make_cluster(3)
-    for at in (1, 2, 3, 1):
-        value = b"%d" % at
+    for node_id in (1, 2, 3, 1):
+        value = b"%d" % node_id
         assert put(cluster, b"key", value) == ACKNOWLEDGED
-        cluster.kill(at)
-        lose_disk(cluster, at)
-        cluster.start(at)
-        until(partial(takes_part, cluster, at), what=f"node{at} takes part again")
+        cluster.kill(node_id)
+        lose_disk(cluster, node_id)
+        cluster.start(node_id)
+        until(partial(is_active, cluster, node_id), what=f"node{node_id} rejoins")
 
-        (other, *_) = [each for each in cluster.ids if each != at]
+        (other, *_) = [each for each in cluster.ids if each != node_id]
         cluster.kill(other)
         assert get(cluster, b"key") == value
         assert put(cluster, b"key", b"without one") == ACKNOWLEDGED
@@ -83,37 +78,37 @@ def test_every_disk_may_be_lost_one_after_the_other(make_cluster):
         cluster.caught_up()
 
 
-def test_an_older_copy_of_a_disk_joins_as_new(make_cluster):
-    """D13: the leader's first heartbeat tells that the node has acknowledged more than it has."""
+def test_a_node_restored_from_a_stale_copy_rejoins_as_new(make_cluster):
+    """The leader's first heartbeat reveals that the node has lost entries it acknowledged."""
     cluster = make_cluster(3)
     cluster.leader()
-    (at, other), copy = cluster.followers(), cluster.directory / "copy"
-    cluster.stop(at)
-    shutil.copytree(cluster.data(at), copy)
-    cluster.start(at)
+    (node_id, other), copy = cluster.followers(), cluster.directory / "copy"
+    cluster.stop(node_id)
+    shutil.copytree(cluster.data(node_id), copy)
+    cluster.start(node_id)
     assert put(cluster, b"key", b"value") == ACKNOWLEDGED
     cluster.caught_up()
-    cluster.kill(at)
-    lose_disk(cluster, at)
-    copy.rename(cluster.data(at))
+    cluster.kill(node_id)
+    lose_disk(cluster, node_id)
+    copy.rename(cluster.data(node_id))
 
-    cluster.start(at)
-    until(lambda: cluster.has_logged(at, "stale data"), what="it is noticed")
-    until(partial(takes_part, cluster, at), what=f"node{at} takes part again")
+    cluster.start(node_id)
+    until(lambda: cluster.has_logged(node_id, "stale data"), what="the stale data is detected")
+    until(partial(is_active, cluster, node_id), what=f"node{node_id} rejoins")
 
     cluster.kill(other)
     assert get(cluster, b"key") == b"value"
     assert put(cluster, b"key", b"later") == ACKNOWLEDGED
-    assert cluster.data(at).with_name(f"{cluster.data(at).name}.older").exists()
+    assert cluster.data(node_id).with_name(f"{cluster.data(node_id).name}.older").exists()
 
 
-def test_a_new_cluster_waits_for_all_its_nodes(make_cluster):
-    """Later a majority is enough."""
+def test_bootstrap_waits_for_all_initial_members(make_cluster):
+    """Later restarts need only a majority."""
     cluster = make_cluster(3, start=False)
     cluster.start(2, 1)
-    sentence = "bootstrapping a new cluster requires all nodes: waiting for node3"
-    wait_for_reason(cluster, 1, sentence)
-    wait_for_reason(cluster, 2, sentence)
+    message = "bootstrapping a new cluster requires all nodes: waiting for node3"
+    wait_for_reason(cluster, 1, message)
+    wait_for_reason(cluster, 2, message)
     assert not cluster.has_leader()
 
     cluster.start(3)
@@ -126,30 +121,29 @@ def test_a_new_cluster_waits_for_all_its_nodes(make_cluster):
     assert get(cluster, b"key") == b"value"
 
 
-MOMENTS = {
-    "all wait": lambda members: len(members) == 3,
-    "one has begun": lambda members: any('"stage": "initial"' in member for member in members),
-    "two have begun": lambda members: (
+STAGES = {
+    "all waiting": lambda members: len(members) == 3,
+    "one bootstrapped": lambda members: any('"stage": "initial"' in member for member in members),
+    "two bootstrapped": lambda members: (
         sum('"stage": "initial"' in member for member in members) >= 2
     ),
 }
 
 
-@pytest.mark.parametrize("moment", MOMENTS)
-def test_a_founding_survives_kills(make_cluster, moment):
-    """In the end all nodes take part, whenever they were killed."""
+@pytest.mark.parametrize("stage", STAGES)
+def test_bootstrap_survives_kills_at_any_stage(make_cluster, stage):
     cluster = make_cluster(3, start=False)
 
     def members():
-        found = []
-        for at in cluster.ids:
+        contents = []
+        for node_id in cluster.ids:
             with suppress(OSError):
-                found.append((cluster.data(at) / "member").read_text())
-        return [member for member in found if member]
+                contents.append((cluster.data(node_id) / "member").read_text())
+        return [member for member in contents if member]
 
     for _ in range(3):
         cluster.start()
-        until(lambda: MOMENTS[moment](members()), what=moment)
+        until(lambda: STAGES[stage](members()), what=stage)
         cluster.kill()
     cluster.start()
     assert put(cluster, b"key", b"value") == ACKNOWLEDGED
@@ -157,8 +151,7 @@ def test_a_founding_survives_kills(make_cluster, moment):
     assert {status.role for status in cluster.statuses().values()} == {"leader", "follower"}
 
 
-def test_nodes_with_different_keys_found_no_cluster(make_cluster, tmp_path):
-    """K2: a second key was made on one host; with the right key it works."""
+def test_nodes_with_different_keys_do_not_bootstrap(make_cluster, tmp_path):
     cluster = make_cluster(3, start=False)
     cluster.data_directories[3] = tmp_path / "elsewhere"
     cluster.data_directories[3].mkdir()
@@ -179,17 +172,17 @@ def test_nodes_with_different_keys_found_no_cluster(make_cluster, tmp_path):
     assert_agreed(cluster, b"key", b"value")
 
 
-def test_nodes_with_different_configurations_found_no_cluster(make_cluster):
-    """They would count majorities of different nodes."""
+def test_nodes_with_different_node_lists_do_not_bootstrap(make_cluster):
+    """They would disagree on what a majority is."""
     cluster = make_cluster(3, start=False)
     file = cluster.config_file(3)
     config = yaml.safe_load(file.read_text())
     fourth = {"name": "node4", "id": 4, "host": HOST, "client_port": 1, "peer_port": 2}
     file.write_text(yaml.safe_dump(config | {"nodes": [*config["nodes"], fourth]}))
     cluster.start()
-    ending = "use the same file everywhere"
-    wait_for_reason(cluster, 1, f"node3 and node1 list different nodes in config.yaml: {ending}")
-    wait_for_reason(cluster, 3, f"node1 and node3 list different nodes in config.yaml: {ending}")
+    hint = "use the same file everywhere"
+    wait_for_reason(cluster, 1, f"node3 and node1 list different nodes in config.yaml: {hint}")
+    wait_for_reason(cluster, 3, f"node1 and node3 list different nodes in config.yaml: {hint}")
 
     cluster.stop(3)
     file.write_text(yaml.safe_dump(config))
@@ -199,7 +192,7 @@ def test_nodes_with_different_configurations_found_no_cluster(make_cluster):
 
 @pytest.mark.nodes_may_fail
 def test_data_of_another_cluster_is_refused(make_cluster):
-    """K2, D12: although both clusters, and their nodes, have the same names and ids."""
+    """The two clusters use the same cluster name, node names and node IDs."""
     ours, theirs = make_cluster(1), make_cluster(1)
     assert put(theirs, b"key", b"theirs") == ACKNOWLEDGED
     assert put(ours, b"key", b"ours") == ACKNOWLEDGED
@@ -215,14 +208,14 @@ def test_data_of_another_cluster_is_refused(make_cluster):
 
 
 @pytest.mark.parametrize(
-    ("encryption", "told"),
+    ("encryption", "message"),
     [
         ("auto", "has a different cluster.key: copy the same file to every host"),
         ("always", "rejects the handshake: it may have a different cluster.key"),
     ],
 )
-def test_a_node_of_another_cluster_changes_nothing(make_cluster, tmp_path, encryption, told):
-    """K2: although it has the name, the id, the ports and the configuration of one of ours."""
+def test_a_node_of_another_cluster_has_no_effect(make_cluster, tmp_path, encryption, message):
+    """The impostor has the name, ID, ports and config of a real member."""
     cluster = make_cluster(3, client_encryption=encryption, **SLOW_ELECTIONS)
     assert put(cluster, b"key", b"value") == ACKNOWLEDGED
     leader = cluster.leader()
@@ -230,13 +223,13 @@ def test_a_node_of_another_cluster_changes_nothing(make_cluster, tmp_path, encry
     impostor = cluster.followers()[0]
     cluster.stop(impostor)
 
-    home = tmp_path / "elsewhere"
-    home.mkdir()
-    make_key(home)
-    cluster.data_directories[impostor] = home
+    directory = tmp_path / "elsewhere"
+    directory.mkdir()
+    make_key(directory)
+    cluster.data_directories[impostor] = directory
     cluster.start(impostor)
-    others = [at for at in cluster.ids if at != impostor]
-    until(lambda: cluster.has_logged(impostor, told), what="it says why it waits")
+    others = [node_id for node_id in cluster.ids if node_id != impostor]
+    until(lambda: cluster.has_logged(impostor, message), what="the impostor logs why it is waiting")
     assert put(cluster, b"key", b"later") == ACKNOWLEDGED
     assert (cluster.leader(others), cluster.term()) == (leader, term)
 
@@ -246,8 +239,8 @@ def test_a_node_of_another_cluster_changes_nothing(make_cluster, tmp_path, encry
     assert_agreed(cluster, b"key", b"later")
 
 
-def test_two_foundings_with_one_key_do_not_mix(make_cluster, tmp_path):
-    """K2, D12: all volumes were unmounted for a while, cluster.key was not, and one is back."""
+def test_two_bootstraps_with_the_same_key_stay_separate(make_cluster, tmp_path):
+    """All volumes were unmounted while cluster.key remained, and then one volume came back."""
     cluster = make_cluster(3)
     for value in (b"old", b"older", b"oldest"):
         assert put(cluster, b"key", value) == ACKNOWLEDGED
@@ -268,4 +261,4 @@ def test_two_foundings_with_one_key_do_not_mix(make_cluster, tmp_path):
     assert get(cluster, b"key") == b"new"
     assert put(cluster, b"key", b"newer") == ACKNOWLEDGED
     assert_agreed(cluster, b"key", b"newer", 2, 3)
-    until(lambda: cluster.has_logged(1, "foreign peer peer="), what="node1 says why it is alone")
+    until(lambda: cluster.has_logged(1, "foreign peer peer="), what="node1 logs a foreign peer")

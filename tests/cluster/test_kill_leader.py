@@ -1,13 +1,13 @@
-"""kill -9 of the leader under write load, twenty times.
+"""Kills the leader with SIGKILL twenty times under write load.
 
-No acknowledged write is lost or applied twice, and the cluster soon accepts writes again. The bound
-here is for a busy machine; `python -m kvorum.bench.failover` measures the real gaps.
+No acknowledged write may be lost or duplicated, and writes must resume quickly. The bound here
+allows for a busy machine; `python -m kvorum.bench.failover` measures the actual downtime.
 """
 
 import time
 
 from tests.cluster.harness.clients import (
-    Crowd,
+    Workload,
     append_in_pipelines,
     append_to_own_key,
     assert_nothing_lost,
@@ -20,26 +20,25 @@ CLIENTS = 3
 GAP_S_MAX = 10.0
 
 
-def test_killing_the_leader_twenty_times_loses_and_doubles_nothing(make_cluster):
-    """Each time the others elect a leader and write on, and the killed node comes back."""
+def test_repeated_leader_kills_lose_and_duplicate_nothing(make_cluster):
     cluster = make_cluster(3)
-    crowd = Crowd(cluster.endpoints(), CLIENTS, append_to_own_key)
-    pipelines = Crowd(cluster.endpoints(), 1, append_in_pipelines)
-    crowd.wait_for(50)
+    workload = Workload(cluster.endpoints(), CLIENTS, append_to_own_key)
+    pipelines = Workload(cluster.endpoints(), 1, append_in_pipelines)
+    workload.wait_for(50)
     gaps = []
     for _ in range(KILLS):
         leader = cluster.leader()
         killed_at = time.monotonic()
         cluster.kill(leader)
-        crowd.wait_for(10 * CLIENTS)
-        gaps.append(crowd.longest_gap_s(killed_at))
+        workload.wait_for(10 * CLIENTS)
+        gaps.append(workload.longest_gap_s(killed_at))
         cluster.start(leader)
-        until(lambda: all(cluster.statuses().get(at) for at in cluster.ids))
-        crowd.wait_for(5 * CLIENTS)
-    crowd.stop()
+        until(lambda: all(cluster.statuses().get(node_id) for node_id in cluster.ids))
+        workload.wait_for(5 * CLIENTS)
+    workload.stop()
     pipelines.stop()
     print("longest gaps, ms:", *(round(gap * 1000) for gap in gaps))
-    assert_nothing_lost(cluster, crowd)
+    assert_nothing_lost(cluster, workload)
     assert_nothing_lost(cluster, pipelines)
     for number in range(CLIENTS):
         assert len(set(replicas(cluster, b"own/%d" % number).values())) == 1

@@ -1,4 +1,4 @@
-"""Faults of a node's machine: dead threads, slow and full disks, taken ports, wrong data."""
+"""Host faults: crashed threads, slow and full disks, ports in use, and the wrong data."""
 
 import errno
 import os
@@ -18,7 +18,7 @@ from kvorum.messages.client import LINEARIZABLE
 from kvorum.messages.errors import ErrorCode
 from tests.cluster.harness.clients import (
     ACKNOWLEDGED,
-    Crowd,
+    Workload,
     append_to_own_key,
     assert_agreed,
     assert_nothing_lost,
@@ -45,8 +45,8 @@ SMALL_DISK = {
 
 @pytest.mark.nodes_may_fail
 @pytest.mark.parametrize("actor", ACTORS)
-def test_a_dead_actor_ends_its_process(make_cluster, actor):
-    """O5: the process logs the actor and the error, ends with a failure, and can start again."""
+def test_a_crashed_actor_exits_the_process(make_cluster, actor):
+    """The node logs the actor and the error, exits with a failure code, and can restart."""
     cluster = make_cluster(1, start=False, module="tests.cluster.harness.dying_node")
     cluster.start()
     assert put(cluster, b"key", b"value") == ACKNOWLEDGED
@@ -55,19 +55,19 @@ def test_a_dead_actor_ends_its_process(make_cluster, actor):
 
     assert cluster.nodes[1].wait() == FAILED_CODE
     assert cluster.has_logged(1, f"actor failed actor={actor}")
-    assert cluster.has_logged(1, f"{actor} was told to fail")
+    assert cluster.has_logged(1, f"injected failure in {actor}")
 
     command.unlink()
     cluster.start()
     assert get(cluster, b"key") == b"value"
 
 
-def test_disks_that_turn_slow_do_not_unseat_leaders(make_cluster):
-    """O4, M8: only the LogWriter waits for the disk, so heartbeats go on."""
+def test_slow_disks_do_not_cause_elections(make_cluster):
+    """Only the LogWriter waits for the disk, so heartbeats continue."""
     cluster = make_cluster(
         start=False,
         module="tests.cluster.harness.slow_node",
-        election_timeout_ms_min=1500,  # a busy machine alone causes elections
+        election_timeout_ms_min=1500,  # with the defaults, a busy machine causes elections
         election_timeout_ms_max=3000,
     )
     cluster.start()
@@ -80,20 +80,19 @@ def test_disks_that_turn_slow_do_not_unseat_leaders(make_cluster):
             clerk.put("key", "slow")
 
     assert cluster.term() == term
-    assert any(cluster.has_logged(at, "slow disk") for at in (1, 2, 3))
+    assert any(cluster.has_logged(node_id, "slow disk") for node_id in (1, 2, 3))
 
 
 @pytest.mark.nodes_may_fail
 @pytest.mark.parametrize("port", ["client_port", "peer_port"])
-def test_a_taken_port_is_refused(make_cluster, port):
-    """O5: the node exits with 2 at once and names the port; once it is free the node starts."""
+def test_a_node_refuses_to_start_if_its_port_is_in_use(make_cluster, port):
     cluster = make_cluster(1, start=False)
     number = getattr(cluster.nodes[1], port)
-    with socket.socket() as taker:
-        # Old connections to this port may still exist; nodes ignore them too.
-        taker.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        taker.bind((HOST, number))
-        taker.listen()
+    with socket.socket() as blocker:
+        # Like the node itself, ignore connections in TIME_WAIT on this port.
+        blocker.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        blocker.bind((HOST, number))
+        blocker.listen()
         cluster.start()
         assert cluster.nodes[1].wait(10) == REFUSED_CODE
     assert cluster.has_logged(1, f"cannot listen at {HOST}:{number}")
@@ -104,8 +103,8 @@ def test_a_taken_port_is_refused(make_cluster, port):
 
 
 @pytest.mark.nodes_may_fail
-def test_the_data_of_another_node_is_refused(make_cluster):
-    """D12: with a copy of a directory, one member could vote twice."""
+def test_data_of_another_node_is_refused(make_cluster):
+    """Otherwise a copied directory would let one member vote twice."""
     cluster = make_cluster(3)
     put(cluster, b"key", b"value")
     cluster.kill(1, 2)
@@ -118,7 +117,6 @@ def test_the_data_of_another_node_is_refused(make_cluster):
 
 @pytest.mark.nodes_may_fail
 def test_a_second_process_on_the_same_data_is_refused(make_cluster):
-    """The first process goes on."""
     cluster = make_cluster(1)
     cluster.leader()
     first = cluster.nodes[1].process
@@ -131,8 +129,7 @@ def test_a_second_process_on_the_same_data_is_refused(make_cluster):
 
 
 @pytest.mark.nodes_may_fail
-def test_a_member_without_its_data_does_not_come_back_empty(make_cluster):
-    """D12: a directory that lost its log is not taken for a new one."""
+def test_a_member_that_lost_its_log_refuses_to_start(make_cluster):
     cluster = make_cluster(3)
     assert put(cluster, b"key", b"value") == ACKNOWLEDGED
     cluster.caught_up()
@@ -143,8 +140,7 @@ def test_a_member_without_its_data_does_not_come_back_empty(make_cluster):
     assert put(cluster, b"key", b"later", [2, 3]) == ACKNOWLEDGED
 
 
-def test_a_node_with_the_ports_of_another_cluster_does_no_harm(make_cluster):
-    """It finds none of its own nodes there, and our nodes ignore it."""
+def test_a_node_misconfigured_with_another_clusters_ports_is_ignored(make_cluster):
     ours = make_cluster(3)
     assert put(ours, b"key", b"value") == ACKNOWLEDGED
     ours.caught_up()
@@ -163,49 +159,50 @@ def test_a_node_with_the_ports_of_another_cluster_does_no_harm(make_cluster):
 
 @pytest.fixture
 def small_disk(tmp_path: Path) -> Iterator[Path]:
-    """A small file system, which only root may mount."""
+    """A small file system. Mounting it requires root."""
     with mounted(tmp_path / "disk", DISK_BYTES) as disk:
         yield disk
 
 
-def test_a_disk_that_fills_refuses_writes_until_there_is_space(make_cluster, small_disk):
-    """O1: writes fail with DiskFull; reads and elections go on; with space all works again."""
+def test_a_full_disk_refuses_writes_until_space_is_freed(make_cluster, small_disk):
+    """Reads and elections keep working in the meantime."""
     cluster = make_cluster(3, directory=small_disk, **SMALL_DISK)
-    crowd = Crowd(cluster.endpoints(), 3, append_to_own_key, timeout_s=5.0)
-    crowd.wait_for(100)
+    workload = Workload(cluster.endpoints(), 3, append_to_own_key, timeout_s=5.0)
+    workload.wait_for(100)
     assert put(cluster, b"key", b"value") == ACKNOWLEDGED
     ballast = small_disk / "ballast"
-    fill(ballast, RESERVE_BYTES // 16)  # beside the half of the reserve that is a file
+    # not counting the half of the reserve that is held in a file
+    fill(ballast, RESERVE_BYTES // 16)
     with Clerk(cluster.endpoints(), timeout=30) as clerk:
-        until(lambda: is_refused_for_space(clerk), what="a write is refused as the disk is full")
+        until(lambda: is_refused_for_space(clerk), what="a write fails with DiskFull")
         assert clerk.get("key") == b"value"
         leader = cluster.leader()
         cluster.pause(leader)
-        cluster.leader(among=[at for at in cluster.ids if at != leader])
+        cluster.leader(among=[node_id for node_id in cluster.ids if node_id != leader])
         assert clerk.get("key") == b"value"
         cluster.resume(leader)
 
         ballast.unlink()
         until(lambda: not is_refused_for_space(clerk), what="writes work again")
-    crowd.wait_for(100)
-    crowd.stop()
-    assert_nothing_lost(cluster, crowd)
+    workload.wait_for(100)
+    workload.stop()
+    assert_nothing_lost(cluster, workload)
 
 
-def test_reads_and_elections_go_on_without_a_free_byte(make_cluster):
-    """O1: also if another program fills the disk at once.
+def test_reads_and_elections_work_with_no_free_space(make_cluster):
+    """Another program fills the disk all at once.
 
-    Accepted writes, which votes wait for, fit into the reserve. Each node has its own disk here: on
-    a shared one the others would use the space that one node gives up.
+    Votes wait for the writes already accepted, which must fit in the reserve. Each node has its own
+    disk, because on a shared one the others would use the reserve that one node releases.
     """
     cluster = make_cluster(3, start=False, **SMALL_DISK)
     with ExitStack() as mounts:
-        disks = [cluster.directory / cluster.nodes[at].name for at in cluster.ids]
+        disks = [cluster.directory / cluster.nodes[node_id].name for node_id in cluster.ids]
         for disk in disks:
             mounts.enter_context(mounted(disk, 4 * RESERVE_BYTES))
         cluster.start()
-        crowd = Crowd(cluster.endpoints(), 3, append_to_own_key, timeout_s=5.0)
-        crowd.wait_for(100)
+        workload = Workload(cluster.endpoints(), 3, append_to_own_key, timeout_s=5.0)
+        workload.wait_for(100)
         assert put(cluster, b"key", b"value") == ACKNOWLEDGED
         for disk in disks:
             fill(disk / "ballast", 0)
@@ -214,39 +211,39 @@ def test_reads_and_elections_go_on_without_a_free_byte(make_cluster):
             assert clerk.get("key") == b"value"
             leader = cluster.leader()
             cluster.pause(leader)
-            cluster.leader(among=[at for at in cluster.ids if at != leader])
+            cluster.leader(among=[node_id for node_id in cluster.ids if node_id != leader])
             assert clerk.get("key") == b"value"
             cluster.resume(leader)
 
             for disk in disks:
                 (disk / "ballast").unlink()
             until(lambda: not is_refused_for_space(clerk), what="writes work again")
-        crowd.wait_for(100)
-        crowd.stop()
-        assert_nothing_lost(cluster, crowd)
+        workload.wait_for(100)
+        workload.stop()
+        assert_nothing_lost(cluster, workload)
 
 
 def fill(ballast: Path, left_bytes: int) -> None:
-    """Fill the disk at once, but for `left_bytes`, and do not take the reserve when it is freed."""
-    wanted = shutil.disk_usage(ballast.parent).free - left_bytes
+    """Fill the disk in one allocation, leaving `left_bytes`, without taking a released reserve."""
+    size = shutil.disk_usage(ballast.parent).free - left_bytes
     with ballast.open("wb") as file:
-        while wanted > 0:
+        while size > 0:
             try:
-                os.posix_fallocate(file.fileno(), 0, wanted)
+                os.posix_fallocate(file.fileno(), 0, size)
             except OSError as error:
                 if error.errno != errno.ENOSPC:
                     raise
-                wanted -= 65_536  # the nodes have written meanwhile
+                size -= 65_536  # the nodes have written more in the meantime
             else:
                 return
 
 
-def test_deletions_make_room_on_a_full_disk(make_cluster):
-    """O1: writes are taken again, though the disk stays as full as it is."""
+def test_deletes_let_writes_resume_on_a_full_disk(make_cluster):
+    """The freed pages are reused, although the file system stays just as full."""
     cluster = make_cluster(1, start=False, **SMALL_DISK)
-    (at,) = cluster.ids
+    (node_id,) = cluster.ids
     value = bytes(RESERVE_BYTES // 64)
-    with mounted(cluster.directory / cluster.nodes[at].name, 4 * RESERVE_BYTES) as disk:
+    with mounted(cluster.directory / cluster.nodes[node_id].name, 4 * RESERVE_BYTES) as disk:
         cluster.start()
         with Clerk(cluster.endpoints(), timeout=30) as clerk:
             keys = 0
@@ -254,26 +251,26 @@ def test_deletions_make_room_on_a_full_disk(make_cluster):
                 with suppress(DiskFull):
                     clerk.put(f"old/{keys}", value)
                     keys += 1
-            free = room_on(disk)
+            free = free_space(disk)
 
             assert clerk.delete_prefix("old/") == keys
             until(lambda: not is_refused_for_space(clerk), what="writes work again")
             assert clerk.count("") == 1
-            assert room_on(disk) <= free
+            assert free_space(disk) <= free
         cluster.stop()
 
 
-def room_on(disk: Path) -> int:
-    """The bytes that a node's data leaves; its reserve may be given up at any time."""
-    taken = sum(file.stat().st_blocks * 512 for file in disk.glob("*/data.mdb"))
-    return shutil.disk_usage(disk).total - taken
+def free_space(disk: Path) -> int:
+    """Return the space not used by the node's data. Its reserve can be released, so it is free."""
+    used = sum(file.stat().st_blocks * 512 for file in disk.glob("*/data.mdb"))
+    return shutil.disk_usage(disk).total - used
 
 
 def is_refused_for_space(clerk: Clerk) -> bool:
-    """Whether a put fails because a disk is full.
+    """Return whether a put fails because a disk is full.
 
-    If the answer took long, the clerk has sent the put twice. The first one may have been accepted,
-    whatever becomes of the second, so the outcome is unknown (C1).
+    After a slow response the clerk resends the put. The first attempt may have been accepted, so
+    the clerk then reports an unknown outcome.
     """
     try:
         clerk.put("full", "?")
@@ -287,78 +284,74 @@ def is_refused_for_space(clerk: Clerk) -> bool:
 
 
 def test_nothing_is_lost_when_leaders_hang(make_cluster):
-    """Under load the leader is paused three times, replaced, and resumed."""
     cluster = make_cluster(3)
-    crowd = Crowd(cluster.endpoints(), 4, append_to_own_key)
-    crowd.wait_for(50)
+    workload = Workload(cluster.endpoints(), 4, append_to_own_key)
+    workload.wait_for(50)
     for _ in range(3):
         leader = cluster.leader()
         cluster.pause(leader)
-        crowd.wait_for(50)
-        cluster.leader(among=[at for at in cluster.ids if at != leader])
+        workload.wait_for(50)
+        cluster.leader(among=[node_id for node_id in cluster.ids if node_id != leader])
         cluster.resume(leader)
-        crowd.wait_for(20)
-    crowd.stop()
-    print(f"longest gap {crowd.longest_gap_s() * 1000:.0f} ms")
-    assert_nothing_lost(cluster, crowd)
+        workload.wait_for(20)
+    workload.stop()
+    print(f"longest gap {workload.longest_gap_s() * 1000:.0f} ms")
+    assert_nothing_lost(cluster, workload)
 
 
-def test_writes_go_on_in_one_way_and_partial_partitions(make_cluster):
-    """A leader that can only send, and one without connection to half of the others."""
+def test_writes_continue_in_one_way_and_partial_partitions(make_cluster):
     cluster = make_cluster(5)
-    crowd = Crowd(cluster.endpoints(), 3, append_to_own_key)
-    crowd.wait_for(30)
+    workload = Workload(cluster.endpoints(), 3, append_to_own_key)
+    workload.wait_for(30)
     leader = cluster.leader()
-    for at in cluster.ids:
-        if at != leader:
-            cluster.cut_one_way(at, leader)
-    crowd.wait_for(30)
+    for node_id in cluster.ids:
+        if node_id != leader:
+            cluster.drop_one_way(node_id, leader)
+    workload.wait_for(30)
     cluster.heal()
     leader, (first, second, *_) = cluster.leader(), cluster.followers()
-    for at in (first, second):
-        cluster.cut_one_way(leader, at)
-        cluster.cut_one_way(at, leader)
-    crowd.wait_for(30)
+    for node_id in (first, second):
+        cluster.drop_one_way(leader, node_id)
+        cluster.drop_one_way(node_id, leader)
+    workload.wait_for(30)
     cluster.links.set(cluster.links.peers(), state="stalled")
-    crowd.wait_for(30, 0.5, ok=True)
+    workload.wait_for(30, 0.5, ok=True)
     cluster.heal()
-    crowd.wait_for(30)
+    workload.wait_for(30)
     cluster.links.set(cluster.links.peers(), reset_s=0.2, delay_s_min=0.02, delay_s_max=0.1)
-    crowd.wait_for(30, ok=True, seconds=3.0)
+    workload.wait_for(30, ok=True, seconds=3.0)
     cluster.heal()
-    crowd.wait_for(30)
-    crowd.stop()
-    assert_nothing_lost(cluster, crowd)
+    workload.wait_for(30)
+    workload.stop()
+    assert_nothing_lost(cluster, workload)
 
 
-def test_sigterm_stops_cleanly_and_keeps_everything(make_cluster):
-    """Each node exits with 0 under load; the next start has all acknowledged writes."""
+def test_sigterm_under_load_stops_cleanly_and_loses_nothing(make_cluster):
     cluster = make_cluster(3)
     cluster.caught_up()
-    crowd = Crowd(cluster.endpoints(), 4, append_to_own_key)
-    crowd.wait_for(100)
+    workload = Workload(cluster.endpoints(), 4, append_to_own_key)
+    workload.wait_for(100)
     assert cluster.stop() == [0, 0, 0]
     cluster.start()
     cluster.leader()
-    crowd.wait_for(20)
-    for at in cluster.ids:
-        assert cluster.stop(at) == [0]
-        crowd.wait_for(20)
+    workload.wait_for(20)
+    for node_id in cluster.ids:
+        assert cluster.stop(node_id) == [0]
+        workload.wait_for(20)
         written = cluster.statuses()[cluster.leader()].last_index
-        cluster.start(at)
-        until(partial(has_applied, cluster, at, written), what=f"{at} is back")
-    crowd.stop()
-    assert_nothing_lost(cluster, crowd)
+        cluster.start(node_id)
+        until(partial(has_applied, cluster, node_id, written), what=f"node {node_id} catches up")
+    workload.stop()
+    assert_nothing_lost(cluster, workload)
 
 
-def has_applied(cluster, at, index):
-    """Whether a node answers, and has applied the log so far."""
-    found = cluster.statuses([at]).get(at)
-    return found is not None and found.applied_index >= index
+def has_applied(cluster, node_id, index):
+    """Return whether the node responds and has applied the log up to `index`."""
+    status = cluster.statuses([node_id]).get(node_id)
+    return status is not None and status.applied_index >= index
 
 
-def test_a_node_serves_soon_after_a_kill(make_cluster):
-    """With 100,000 keys, after kill -9 of all nodes, each serves within 20 s."""
+def test_nodes_with_100k_keys_serve_soon_after_a_kill(make_cluster):
     cluster = make_cluster(3)
     with Clerk(cluster.endpoints(), timeout=60) as clerk, clerk.pipeline() as pipeline:
         for number in range(100_000):
@@ -366,12 +359,12 @@ def test_a_node_serves_soon_after_a_kill(make_cluster):
     cluster.caught_up()
     cluster.kill()
     cluster.start()
-    began = time.monotonic()
+    started = time.monotonic()
     for node in cluster.nodes.values():
         with RawClerk(node.endpoint, timeout_s=1) as raw:
-            found = until(partial(raw.read, b"key/000099999", level=LINEARIZABLE))
-            assert found == (b"99999" * 20,)
-    took_s = time.monotonic() - began
-    print(f"all three answer {took_s:.2f} s after they were started together")
+            values = until(partial(raw.read, b"key/000099999", consistency=LINEARIZABLE))
+            assert values == (b"99999" * 20,)
+    took_s = time.monotonic() - started
+    print(f"all three nodes served reads {took_s:.2f} s after starting")
     assert took_s < 20
     assert get(cluster, b"key/000000001") == b"1" * 20

@@ -14,8 +14,7 @@ from tests.cluster.harness.cluster import HOST, until
 REFUSED_CODE = 2
 
 
-def test_a_node_logs_its_start_and_its_end(make_cluster):
-    """The first line has its addresses and the state of its data."""
+def test_a_node_logs_its_startup_and_shutdown(make_cluster):
     cluster = make_cluster(1)
     assert put(cluster, b"key", b"value") == ACKNOWLEDGED
     node = cluster.nodes[1]
@@ -32,44 +31,47 @@ def test_a_node_logs_its_start_and_its_end(make_cluster):
     cluster.start()
     cluster.leader()
     lines = cluster.log_file(1).read_text().splitlines()
-    again = [line for line in lines if "node1 starting" in line][-1]
-    found = re.search(r"applied=(\d+) last=(\d+)", again)
-    assert found is not None
-    applied, in_log = map(int, found.groups())
-    assert 0 < applied <= in_log, "a node that stopped has flushed what it applied"
+    restart_line = [line for line in lines if "node1 starting" in line][-1]
+    match = re.search(r"applied=(\d+) last=(\d+)", restart_line)
+    assert match is not None
+    applied, in_log = map(int, match.groups())
+    assert 0 < applied <= in_log, "a clean shutdown flushes the applied state"
 
 
-def test_a_node_logs_once_that_a_peer_is_unreachable_or_reachable(make_cluster):
-    """At least the leader does, which sends to all peers."""
+def test_each_change_in_peer_reachability_is_logged_once(make_cluster):
+    """The test checks the leader, because only the leader sends to every peer."""
     cluster = make_cluster(3)
     leader = cluster.leader()
-    away = cluster.followers()[0]
+    lagging = cluster.followers()[0]
     cluster.caught_up()
     until(
-        lambda: reachability_of(cluster, leader, away)[-1:] != ["unreachable"],
+        lambda: reachability_events(cluster, leader, lagging)[-1:] != ["unreachable"],
         what="the peer is reachable",
     )
-    before = len(reachability_of(cluster, leader, away))
+    before = len(reachability_events(cluster, leader, lagging))
 
-    cluster.kill(away)
+    cluster.kill(lagging)
     assert put(cluster, b"key", b"value") == ACKNOWLEDGED
     until(
-        lambda: len(reachability_of(cluster, leader, away)) == before + 1,
+        lambda: len(reachability_events(cluster, leader, lagging)) == before + 1,
         what="the leader logs that it is unreachable",
     )
-    cluster.start(away)
+    cluster.start(lagging)
     cluster.caught_up()
-    until(lambda: len(reachability_of(cluster, leader, away)) == before + 2, what="and reachable")
-    assert reachability_of(cluster, leader, away)[before:] == ["unreachable", "reachable"]
+    until(
+        lambda: len(reachability_events(cluster, leader, lagging)) == before + 2,
+        what="the leader logs that it is reachable",
+    )
+    assert reachability_events(cluster, leader, lagging)[before:] == ["unreachable", "reachable"]
 
 
 @pytest.mark.nodes_may_fail
-def test_a_node_logs_one_reason_if_both_ports_are_taken(make_cluster):
-    """It is in the last line, where the supervisor reads it."""
+def test_one_reason_is_logged_if_both_ports_are_in_use(make_cluster):
+    """It must be on the last line, where the supervisor looks for it."""
     cluster = make_cluster(1, start=False)
-    with ExitStack() as takers:
+    with ExitStack() as blockers:
         for port in (cluster.nodes[1].client_port, cluster.nodes[1].peer_port):
-            takers.enter_context(socket.create_server((HOST, port)))
+            blockers.enter_context(socket.create_server((HOST, port)))
         cluster.start()
         assert cluster.nodes[1].wait() == REFUSED_CODE
     lines = cluster.log_file(1).read_text().splitlines()
@@ -77,10 +79,9 @@ def test_a_node_logs_one_reason_if_both_ports_are_taken(make_cluster):
     assert re.search(r"reason=cannot listen at \S+: Address already in use$", lines[-1])
 
 
-def test_the_reason_for_a_refused_port_is_readable():
-    """It has one address, and the error's text instead of its number."""
-    with socket.create_server((HOST, 0)) as taker:
-        port = taker.getsockname()[1]
+def test_a_listen_error_names_the_address_and_the_cause():
+    with socket.create_server((HOST, 0)) as blocker:
+        port = blocker.getsockname()[1]
         with pytest.raises(PortUnavailable) as taken:
             listen(HOST, port)
     assert str(taken.value) == f"cannot listen at {HOST}:{port}: Address already in use"
@@ -93,6 +94,8 @@ def test_the_reason_for_a_refused_port_is_readable():
             listen(HOST, 1)
 
 
-def reachability_of(cluster, at, peer):
-    """What a node has logged about the connection to a peer, in order."""
-    return re.findall(rf"peer ((?:un)?reachable) peer={peer}\n", cluster.log_file(at).read_text())
+def reachability_events(cluster, node_id, peer):
+    """Return the reachability events that a node has logged for a peer, in order."""
+    return re.findall(
+        rf"peer ((?:un)?reachable) peer={peer}\n", cluster.log_file(node_id).read_text()
+    )

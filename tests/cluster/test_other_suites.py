@@ -1,11 +1,11 @@
-"""Tests of MIT's labs, of TinyKV and of etcd, each of which has one of the same name here."""
+"""Checks that every ported test from the MIT labs, TinyKV and etcd exists under the same name."""
 
 import re
 
 from tests import ROOT
 
 MIT_LAB_2 = "TestMemPutManyClientsReliable TestUnreliableNet"
-"""Its other tests are about puts with a version, and about locks made of them."""
+"""The lab's other tests cover versioned puts and locks built on them."""
 
 MIT_LAB_3 = """
 TestInitialElection3A TestReElection3A TestManyElections3A
@@ -44,19 +44,19 @@ TestConfChangeRecoverManyClients3B TestConfChangeUnreliable3B TestConfChangeUnre
 TestConfChangeSnapshotUnreliableRecover3B
 TestConfChangeSnapshotUnreliableRecoverConcurrentPartition3B
 """
-"""Its other tests are about regions that split."""
+"""The other tests in this part cover region splits."""
 
 ETCD_MEMBERS = """
 TestAddMemberAfterClusterFullRotation TestConcurrentRemoveMember TestRestartRemoved
 TestRemoveMemberAndWALReplay TestRejectUnhealthyAdd TestRejectUnhealthyRemove
 """
-"""Of cluster_test.go and member_test.go; to grow, shrink, pause and restart is in other suites."""
+"""From cluster_test.go and member_test.go. Other suites cover growing, shrinking and restarts."""
 
 TINYKV_SCANS = """
 TestRawScan1 TestRawScanAfterRawPut1 TestRawScanAfterRawDelete1 TestIterWithRawDelete1
 TestScanEmpty4C TestScanLimitZero4C TestScanAll4C TestScanLimit4C TestScanDeleted4C
 """
-"""Of server_test.go and commands4c_test.go; others are about column families and locks."""
+"""From server_test.go and commands4c_test.go. The rest cover column families and locks."""
 
 ETCD_KV = """
 TestV3PutOverwrite TestV3PutRestart TestV3CompactCurrentRev
@@ -66,11 +66,11 @@ TestV3DeleteRange TestV3TooLargeRequest TestV3LargeRequests TestV3RangeRequest
 TestV3RangeStreamCount TestV3RangeStreamPartialThenCompacted
 TestV3RangeStreamWriteBetweenChunks TestV3RangeStreamLargeValues
 """
-"""Of v3_grpc_test.go; others are about leases, hashes, quotas and TLS."""
+"""From v3_grpc_test.go. The rest cover leases, hashes, quotas and TLS."""
 
 
-def test_no_test_of_another_suite_is_missing():
-    """TestFigure83C is test_figure_8_3c here."""
+def test_every_ported_test_exists():
+    """Names are compared without case or underscores: TestFigure83C is test_figure_8_3c."""
     files = (ROOT / "tests").rglob("test_*.py")
     ours = {
         name.replace("_", "")

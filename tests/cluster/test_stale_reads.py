@@ -1,4 +1,4 @@
-"""Stale reads may return an old state, but none from before a restart (R3)."""
+"""Stale reads may be out of date, but never go backward across a restart."""
 
 from kvorum import Clerk, op
 from kvorum.messages.client import STALE
@@ -6,11 +6,11 @@ from tests.cluster.harness.raw_clerk import RawClerk
 
 WRITES = 3_000
 UNFLUSHED = {"flush_ms": 3_600_000}
-"""After a kill the node must apply its whole log again, which takes a moment."""
+"""Never flush, so that a killed node has to replay its whole log, which takes a while."""
 
 
-def test_time_does_not_go_back_over_a_restart(make_cluster):
-    """A restarted node answers nothing until it has applied what it knew to be committed."""
+def test_stale_reads_do_not_go_backward_after_a_restart(make_cluster):
+    """A restarted node serves no reads until it has applied what it knew to be committed."""
     cluster = make_cluster(1, **UNFLUSHED)
     node = cluster.nodes[1]
     with Clerk(cluster.endpoints(), timeout=60) as clerk:
@@ -22,4 +22,4 @@ def test_time_does_not_go_back_over_a_restart(make_cluster):
             cluster.kill(1)
             cluster.start(1)
             with RawClerk(node.endpoint, timeout_s=60) as reader:
-                assert reader.read(b"early", level=STALE) == (b"value",)
+                assert reader.read(b"early", consistency=STALE) == (b"value",)

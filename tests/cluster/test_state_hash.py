@@ -1,4 +1,4 @@
-"""S6 with real processes: a node whose disk returns another value stops; the cluster goes on."""
+"""A node whose state differs from the majority's stops, and the cluster keeps working."""
 
 import shutil
 
@@ -18,30 +18,30 @@ REFUSED_CODE = 2
 
 
 @pytest.mark.nodes_may_fail
-def test_a_node_whose_state_is_wrong_stops(make_cluster):
-    """Its checksums are right, and nobody writes to that key again."""
+def test_a_node_with_diverged_state_stops(make_cluster):
+    """The corrupted record has a valid checksum and is never written again."""
     cluster = make_cluster(3, flush_ms=100)
     assert put(cluster, b"cold", b"value") == ACKNOWLEDGED
     cluster.caught_up()
     victim, *others = cluster.ids
-    cluster.stop(victim)  # in order: all of its state is on the disk
-    change_value(cluster, victim, b"cold", b"valuf")
+    cluster.stop(victim)  # a clean shutdown flushes all state to disk
+    corrupt_value(cluster, victim, b"cold", b"valuf")
     cluster.start(victim)
 
-    until(lambda: write_until_ended(cluster, victim), what=f"node {victim} stops")
+    until(lambda: write_and_check_exited(cluster, victim), what=f"node {victim} stops")
 
     assert cluster.nodes[victim].wait() == REFUSED_CODE
     names = " and ".join(map(str, others))
     assert cluster.has_logged(
-        victim, f"is not that of the majority, nodes {names}: `kvorum member rebuild`"
+        victim, f"differs from the majority's (nodes {names}); run `kvorum member rebuild`"
     )
     assert "Traceback" not in cluster.log_file(victim).read_text()
-    assert all(cluster.nodes[at].is_running() for at in others)
+    assert all(cluster.nodes[node_id].is_running() for node_id in others)
     assert get(cluster, b"cold", others) == b"value"
 
     cluster.start(victim)
     assert cluster.nodes[victim].wait() == REFUSED_CODE
-    assert cluster.has_logged(victim, "is quarantined: its state at index")
+    assert cluster.has_logged(victim, "is quarantined: this node's state at index")
 
     shutil.rmtree(cluster.data(victim))
     cluster.start(victim)
@@ -49,16 +49,18 @@ def test_a_node_whose_state_is_wrong_stops(make_cluster):
     assert get(cluster, b"cold", [victim]) == b"value"
 
 
-def write_until_ended(cluster, victim):
-    """One more write to another key; whether the node has ended."""
-    assert put(cluster, b"warm", b"value", [at for at in cluster.ids if at != victim])
+def write_and_check_exited(cluster, victim):
+    """Write to an unrelated key, and return whether the victim has exited."""
+    assert put(
+        cluster, b"warm", b"value", [node_id for node_id in cluster.ids if node_id != victim]
+    )
     return not cluster.nodes[victim].is_running()
 
 
-def change_value(cluster, at, key, value):
-    """Let a stopped node's disk return another value, with the right checksum."""
-    identity = Identity(cluster.key.cluster, at)
-    environment = open_environment(cluster.data(at) / "state", identity, must_exist=True)
+def corrupt_value(cluster, node_id, key, value):
+    """Overwrite a value in a stopped node's state, keeping the checksum valid."""
+    identity = Identity(cluster.key.cluster, node_id)
+    environment = open_environment(cluster.data(node_id) / "state", identity, must_exist=True)
     state = StateStore(environment)
     with state.disk.transaction() as txn:
         keys = state.slots[read_header(txn).slot][DEFAULT_SPACE.database]

@@ -3,7 +3,7 @@
     pip install atheris
     python -m tests.fuzz [--seconds 10] [NAME ...]
 
-An input that raises is kept too: the suite fails until its decoder is mended.
+Inputs that raise are saved too, so the test suite fails until the decoder is fixed.
 """
 
 import argparse
@@ -18,58 +18,60 @@ from tempfile import TemporaryDirectory
 import msgpack
 
 KEPT_MAX = 60
-"""Inputs of one decoder, of all lengths, beside those that raise."""
+"""The number of inputs to keep per decoder, across all lengths, not counting those that raise."""
 
 INPUT_BYTES_MAX = 1_024
 
 
 def main() -> int:
-    """Returns 1 if an input has raised."""
+    """Fuzz the decoders and update the corpus. Return 1 if any input raised."""
     parser = argparse.ArgumentParser(prog="python -m tests.fuzz")
     parser.add_argument("--seconds", type=int, default=10, help="for each decoder")
     parser.add_argument("names", nargs="*", metavar="NAME", help="default: all decoders")
-    given = parser.parse_args()
+    arguments = parser.parse_args()
     with import_module("atheris").instrument_imports(include=["kvorum"]):
         table = import_module("tests.fuzz.test_decoders")
     corpus, failed = table.corpus(), []
-    for name in given.names or table.DECODERS:
+    for name in arguments.names or table.DECODERS:
         decoder = table.DECODERS[name]
-        found, faults = fuzz(decoder.take, [decoder.whole, *corpus.get(name, ())], given.seconds)
-        corpus[name] = [*found[:: 1 + len(found) // KEPT_MAX], *faults]
-        failed += [name] if faults else []
+        inputs, crashes = fuzz(
+            decoder.feed, [decoder.valid, *corpus.get(name, ())], arguments.seconds
+        )
+        corpus[name] = [*inputs[:: 1 + len(inputs) // KEPT_MAX], *crashes]
+        failed += [name] if crashes else []
         table.CORPUS.write_bytes(lzma.compress(msgpack.packb(corpus)))
-    print(f"failed: {', '.join(failed)}" if failed else "nothing has failed")
+    print(f"failed: {', '.join(failed)}" if failed else "no failures")
     return int(bool(failed))
 
 
 def fuzz(
-    take: Callable[[bytes], None], seeds: list[bytes], seconds: int
+    feed: Callable[[bytes], None], seeds: list[bytes], seconds: int
 ) -> tuple[list[bytes], list[bytes]]:
-    """Inputs that reach different code, the shortest first, and those that raise."""
-    with TemporaryDirectory() as inputs, TemporaryDirectory() as faults:
+    """Return the inputs that add coverage, shortest first, and the inputs that raise."""
+    with TemporaryDirectory() as inputs, TemporaryDirectory() as crashes:
         for number, seed in enumerate(seeds):
             Path(inputs, str(number)).write_bytes(seed)
         limits = [f"-max_total_time={seconds}", f"-max_len={INPUT_BYTES_MAX}", "-timeout=20"]
-        words = ["fuzz", inputs, f"-artifact_prefix={faults}/", "-len_control=0", *limits]
+        argv = ["fuzz", inputs, f"-artifact_prefix={crashes}/", "-len_control=0", *limits]
         process = multiprocessing.get_context("fork").Process(
-            target=_run, args=(take, words, Path(faults))
+            target=_run, args=(feed, argv, Path(crashes))
         )
-        process.start()  # libFuzzer ends the process in which it runs
+        process.start()  # libFuzzer exits the process that it runs in
         process.join()
-        assert process.exitcode == 0 or _contents(faults), "atheris has not run"
-        return _contents(inputs), _contents(faults)
+        assert process.exitcode == 0 or _contents(crashes), "atheris failed to run"
+        return _contents(inputs), _contents(crashes)
 
 
-def _run(take: Callable[[bytes], None], words: list[str], faults: Path) -> None:
-    def take_or_keep(data: bytes) -> None:
+def _run(feed: Callable[[bytes], None], argv: list[str], crashes: Path) -> None:
+    def feed_and_save(data: bytes) -> None:
         try:
-            take(data)
+            feed(data)
         except Exception:
-            (faults / "raised").write_bytes(data)  # libFuzzer does not keep it in a forked process
+            (crashes / "raised").write_bytes(data)  # libFuzzer does not save it in a forked process
             raise
 
     atheris = import_module("atheris")
-    atheris.Setup(words, take_or_keep)
+    atheris.Setup(argv, feed_and_save)
     atheris.Fuzz()
 
 

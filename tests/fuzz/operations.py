@@ -1,7 +1,8 @@
-"""Bytes choose well-formed operations of the operator and of a user, and two nodes execute them.
+"""Turns fuzzer bytes into well-formed operations, and executes them on two nodes.
 
-One node flushes and restarts now and then. Neither may raise, both must answer alike, and the user
-must neither see nor change what is not hers.
+Operations come from the operator or from a restricted user, Eve. One node flushes and restarts at
+random. Neither node may raise, both must respond identically, and Eve must not be able to read or
+change anything outside her permissions.
 """
 
 from collections.abc import Iterator, Sequence
@@ -39,7 +40,7 @@ T = TypeVar("T")
 
 OPERATOR, EVE = b"operator", b"eve"
 SECRET = b"secret"
-"""A key and its value; Eve may use only the keys before "c"."""
+"""Both a key and its value. Eve may only access keys before "c"."""
 
 NUMBERS = (0, 0, 0, 1, 1, 2, 3, 4, 7, 8, 9, 10, 12, 65, 2**62 - 1, 2**62, 2**63 - 1)
 KEYS = (b"a", b"a\0", b"b", b"c", SECRET)
@@ -53,7 +54,7 @@ CHOICES: dict[Any, Sequence[Any]] = {
     Name: SPACES,
     SpaceName: (None, None, *SPACES),
 }
-UNKNOWN = 99  # an opcode of a later version
+UNKNOWN = 99  # an opcode from a future version
 FIELDS: dict[int, list[Sequence[Any]]] = {
     number: [CHOICES.get(kind, ()) for kind in get_type_hints(spec.command).values()]
     for number, spec in COMMANDS.items()
@@ -75,8 +76,8 @@ SET_UP = (
 )
 
 
-class LimitedNode(Node):
-    """A leader that serves the operator and Eve, in one session."""
+class AuthNode(Node):
+    """A leader with authentication enabled, whose one session is shared by the operator and Eve."""
 
     def __init__(self) -> None:
         super().__init__(info=NODE_INFO._replace(operator_digest=digest_of(OPERATOR)))
@@ -85,62 +86,62 @@ class LimitedNode(Node):
         self.send(EVE, Login(1, EVE.decode(), EVE.hex()))
 
     def restart(self) -> None:
-        """Flush, and go on from what is on the disk."""
+        """Flush, then reload the state machine from disk."""
         self.region.flush()
         if self.durable.is_flushing:
             self.durable.flush()
             self.durable.release()
             self.region.machine = load_machine(StateMachine, self.durable, self.machine.applied)
 
-    def answers(self, client: bytes, frame: bytes) -> list[Any]:
-        """What clients hear after this frame."""
+    def handle(self, client: bytes, frame: bytes) -> list[Any]:
+        """Handle a frame, check that Eve stayed within her permissions, and return the replies."""
         self.now_ms += 5
-        replies = self._settle(client, encode(WriteRequest(1, 1, 1, ())))  # leases end here
+        replies = self._settle(client, encode(WriteRequest(1, 1, 1, ())))  # lets leases expire
         replies = [(to, reply) for to, reply in replies if type(reply) is not WriteResponse]
-        before = self._not_hers()
-        heard = [(to, encode(reply)) for to, reply in replies + self._settle(client, frame)]
-        assert client != EVE or self._not_hers() == before
-        assert all(SECRET not in reply for to, reply in heard if to == EVE)
-        return [decode_reply(reply) for _, reply in heard]
+        before = self._protected_state()
+        sent = [(to, encode(reply)) for to, reply in replies + self._settle(client, frame)]
+        assert client != EVE or self._protected_state() == before
+        assert all(SECRET not in reply for to, reply in sent if to == EVE)
+        return [decode_reply(reply) for _, reply in sent]
 
     def _settle(self, client: bytes, frame: bytes) -> list[Any]:
-        """Commit until nothing more is proposed."""
+        """Commit entries until no more are proposed."""
         self.server.on_frame(client, frame)
         replies: list[Any] = self.run(client)
         while self.log:
             replies += self.run(client)
         return replies
 
-    def _not_hers(self) -> object:
+    def _protected_state(self) -> object:
         machine = self.machine
         keys = [
-            list(machine.keyspaces[at.database].scan(b"c", None, LATEST))
-            for at in machine.catalog.spaces.values()
+            list(machine.keyspaces[space.database].scan(b"c", None, LATEST))
+            for space in machine.catalog.spaces.values()
         ]
         return keys, machine.catalog.spaces, machine.catalog.members, machine.compacted
 
 
 def execute(data: bytes) -> None:
-    """All operations that these bytes choose."""
-    steady, restarted, choices = LimitedNode(), LimitedNode(), iter(data)
+    """Execute the operations that `data` selects."""
+    steady, restarted, choices = AuthNode(), AuthNode(), iter(data)
     sequence = len(SET_UP) + 1
     for _, flags in zip(range(REQUESTS_MAX), choices, strict=False):
         client, operation = EVE if flags & 1 else OPERATOR, _operation(choices, 0)
-        level = WAIT if flags & 6 == 6 else STALE
+        consistency = WAIT if flags & 6 == 6 else STALE
         if operation[0] == UNKNOWN or not is_write(operation):
-            frame = encode(ReadRequest(1, level, (operation,)))
+            frame = encode(ReadRequest(1, consistency, (operation,)))
         else:
             frame = encode(WriteRequest(1, sequence, sequence, (operation,)))
         if flags & 8:
             restarted.restart()
-        answers = steady.answers(client, frame)
-        assert sorted(map(repr, restarted.answers(client, frame))) == sorted(map(repr, answers))
+        replies = steady.handle(client, frame)
+        assert sorted(map(repr, restarted.handle(client, frame))) == sorted(map(repr, replies))
         assert steady.machine.meta() == restarted.machine.meta()
-        sequence += WriteResponse in map(type, answers)
+        sequence += WriteResponse in map(type, replies)
 
 
-def _choose(choices: Iterator[int], among: Sequence[T]) -> T:
-    return among[next(choices, 0) % len(among)]
+def _choose(choices: Iterator[int], options: Sequence[T]) -> T:
+    return options[next(choices, 0) % len(options)]
 
 
 def _operation(choices: Iterator[int], depth: int) -> Operation:
@@ -151,11 +152,11 @@ def _operation(choices: Iterator[int], depth: int) -> Operation:
         return number, compares, parts, parts[:1]
     if number == OPCODES[Renew]:
         return number, (_choose(choices, NUMBERS),)
-    return number, *(_choose(choices, among) for among in FIELDS[number])
+    return number, *(_choose(choices, options) for options in FIELDS[number])
 
 
 def _compare(choices: Iterator[int]) -> tuple[Any, ...]:
-    what = _choose(choices, range(6))
-    operands = CHOICES[int if what else Value]
+    target = _choose(choices, range(6))
+    operands = CHOICES[int if target else Value]
     fields = (range(4), CHOICES[Bound], CHOICES[Bound], operands, (None, *SPACES))
-    return what, *(_choose(choices, among) for among in fields)
+    return target, *(_choose(choices, options) for options in fields)

@@ -1,4 +1,4 @@
-"""Every decoder against bytes that were whole once, or never: it knows one kind of error."""
+"""Every decoder either accepts arbitrary bytes or raises only its documented errors."""
 
 import io
 import lzma
@@ -65,7 +65,7 @@ from kvorum.messages.payload import (
 from kvorum.messages.peer import COMMAND, AppendEntries, Entry, Heartbeat, Membership
 from kvorum.storage.saved import decode_position, encode_position
 from kvorum.storage.snapshot import SnapshotCorrupt, _split
-from tests.fuzz.operations import EVE, SET_UP, LimitedNode, execute
+from tests.fuzz.operations import EVE, SET_UP, AuthNode, execute
 from tests.storage.fakes import position
 
 CORPUS = Path(__file__).with_name("corpus.msgpack.xz")
@@ -78,37 +78,36 @@ JSON = b'{"success": [{"requestRange": {"key": "YQ==", "limit": "5"}}]}'
 
 
 class Decoder(NamedTuple):
-    """What reads some bytes, how it may refuse them, and bytes that it takes."""
+    """A decoding function, the errors that it may raise, and a valid input."""
 
     decode: Callable[[bytes], Any]
     errors: tuple[type[Exception], ...]
-    whole: bytes
+    valid: bytes
 
-    def take(self, data: bytes) -> None:
-        """Read it, or refuse it as it may."""
+    def feed(self, data: bytes) -> None:
+        """Decode the data, ignoring only the permitted errors."""
         with suppress(*self.errors):
             self.decode(data)
 
 
 def corpus() -> dict[str, list[bytes]]:
-    """What `python -m tests.fuzz` has kept for each decoder."""
+    """Return the inputs that `python -m tests.fuzz` has saved for each decoder."""
     return dict(msgpack.unpackb(lzma.decompress(CORPUS.read_bytes())))
 
 
 def envelope(body: bytes) -> None:
-    """All of a frame between nodes, behind its right checksum."""
-    found = unpack_envelope(crc32(body).to_bytes(4, "big") + body)
-    if unpack_hello(found) is None:
-        unpack_messages(found)
+    """Fully decode a peer frame, after adding a valid checksum."""
+    unpacked = unpack_envelope(crc32(body).to_bytes(4, "big") + body)
+    if unpack_hello(unpacked) is None:
+        unpack_messages(unpacked)
 
 
 def backup(data: bytes) -> list[BackupBlock]:
-    """All blocks."""
     return list(BackupReader(io.BytesIO(data)).blocks())
 
 
-def written_backup() -> bytes:
-    """One with a key."""
+def valid_backup() -> bytes:
+    """Return a valid backup with one key."""
     output = io.BytesIO()
     writer = BackupWriter(output, BackupHeader("id", "kvorum", 5, "2026"))
     writer.add(BackupBlock(b"", None, ((b"a", b"1"),)))
@@ -116,106 +115,105 @@ def written_backup() -> bytes:
     return output.getvalue()
 
 
-def in_file(name: str, read: Callable[[Path], Any], data: bytes) -> None:
-    """What a data directory has under that name."""
+def read_from_file(name: str, read: Callable[[Path], Any], data: bytes) -> None:
+    """Write the data to a file in a temporary directory, and call `read` on that directory."""
     with TemporaryDirectory() as directory:
         (Path(directory) / name).write_bytes(data)
         read(Path(directory))
 
 
-def in_made_file(name: str, make: Callable[[Path], Any]) -> bytes:
-    """The bytes of a whole one."""
+def generated_file(name: str, make: Callable[[Path], Any]) -> bytes:
+    """Call `make` on a temporary directory, and return the content of the file it creates."""
     with TemporaryDirectory() as directory:
         make(Path(directory))
         return (Path(directory) / name).read_bytes()
 
 
-def messages_of_grpc(data: bytes) -> None:
-    """All that the body of a call has."""
+def grpc_messages(data: bytes) -> None:
     buffer = MessageBuffer(TxnRequest, 1_000_000)
     buffer.add(data)
     while buffer.next() is not None:
         pass
 
 
-def headers_of_grpc(data: bytes) -> None:
-    """Those of a call, one in a line."""
+def grpc_headers(data: bytes) -> None:
+    """Parse gRPC headers given one per line."""
     read_headers([line.partition(b" ")[::2] for line in data.splitlines()])
 
 
 MEMBERS = KnownMembers("id", local_nodes(7100, 2))
 REQUEST = client_codec.encode(WriteRequest(1, len(SET_UP) + 1, 1, (WRITE,)))
-REFUSED = (CodecError,)
+CODEC_ERRORS = (CodecError,)
 DECODERS = {
-    "a request": Decoder(client_codec.decode_request, REFUSED, REQUEST),
-    "a request that is served": Decoder(
-        lambda frame: LimitedNode().answers(EVE, frame), (), REQUEST
-    ),
+    "client request": Decoder(client_codec.decode_request, CODEC_ERRORS, REQUEST),
+    "served request": Decoder(lambda frame: AuthNode().handle(EVE, frame), (), REQUEST),
     "operations": Decoder(execute, (), bytes([1, 1, 0, 1, 8, 3, 0])),
-    "a reply": Decoder(
+    "client reply": Decoder(
         client_codec.decode_reply,
-        REFUSED,
+        CODEC_ERRORS,
         client_codec.encode(WriteResponse(1, 2, 3, (BatchResult(2, 3, (Result(3, 0, b"v"),)),))),
     ),
-    "an export": Decoder(
+    "export file": Decoder(
         lambda data: list(_chunks(io.BytesIO(data))),
         (ValueError,),
         b'{"key": "a", "value_base64": "YQ=="}',
     ),
     "config.yaml": Decoder(
-        partial(in_file, "c", lambda at: load(at / "c")),
+        partial(read_from_file, "c", lambda directory: load(directory / "c")),
         (ConfigError,),
         b"raft: {tick_ms: 10}\nlogging:\n  format: json\ndata_directory: data\nnodes:\n"
         b"- {name: a, id: 1, host: localhost, client_port: 7101, peer_port: 7201}\n",
     ),
-    "the key of a user": Decoder(
-        partial(in_file, "k", lambda at: resolve_target("127.0.0.1:1", at / "k")),
+    "user key file": Decoder(
+        partial(
+            read_from_file, "k", lambda directory: resolve_target("127.0.0.1:1", directory / "k")
+        ),
         (ConfigError, ValueError),
         b'{"user": "a", "secret": "00", "public_key": "none"}',
     ),
-    "headers of gRPC": Decoder(
-        headers_of_grpc,
+    "gRPC headers": Decoder(
+        grpc_headers,
         (CallFailed,),
         b":method POST\n:path /a/b\ncontent-type application/grpc\ngrpc-timeout 5S\ntoken a.00",
     ),
-    "an authority": Decoder(with_plain_authority, (), b"\x83\x86\x84\x41\x81h"),
-    "a message between nodes": Decoder(decode, REFUSED, encode(APPEND)),
-    "a membership": Decoder(decode_membership, REFUSED, encode_membership(Membership((1, 2)))),
-    "an envelope": Decoder(
+    "HPACK authority": Decoder(with_plain_authority, (), b"\x83\x86\x84\x41\x81h"),
+    "peer message": Decoder(decode, CODEC_ERRORS, encode(APPEND)),
+    "membership": Decoder(decode_membership, CODEC_ERRORS, encode_membership(Membership((1, 2)))),
+    "envelope": Decoder(
         envelope,
-        REFUSED,
+        CODEC_ERRORS,
         pack_messages("id", 1, 2, (3, 4), [Heartbeat(0, 1, 2, 3, 4, 5), APPEND])[0][4:],
     ),
-    "a hello": Decoder(decode_hello, REFUSED, encode_hello(HELLO)),
-    "a payload": Decoder(
+    "peer hello": Decoder(decode_hello, CODEC_ERRORS, encode_hello(HELLO)),
+    "log payload": Decoder(
         partial(decode_payload, supported_level=1),
         (CodecError, UnsupportedFeatureLevel),
-        encode_payload(Payload(1, 5, 0, (SessionWrite(1, 2, 3, ((1, b"a", b"b"),)),))),
+        encode_payload(Payload(1, 5, 0, (SessionWrite(1, 2, 3, ((1, b"a", b"b", None),)),))),
     ),
-    "a user": Decoder(decode_user, REFUSED, encode_user(User("00", (b"1",), (b"role",)))),
-    "a role": Decoder(decode_role, REFUSED, encode_role((Permission(1, None, b"a", b"b"),))),
-    "a record": Decoder(
+    "user": Decoder(decode_user, CODEC_ERRORS, encode_user(User("00", (b"1",), (b"role",)))),
+    "role": Decoder(decode_role, CODEC_ERRORS, encode_role((Permission(1, None, b"a", b"b"),))),
+    "record": Decoder(
         partial(decode_record, b"a"), (CorruptRecord,), encode_record(b"a", Record(1, 2, 3, b"v"))
     ),
-    "a place in the log": Decoder(
+    "log position": Decoder(
         decode_position, (ValueError,), encode_position(position(5), 7, b"meta")
     ),
-    "a snapshot": Decoder(
+    "snapshot chunk": Decoder(
         _split, (SnapshotCorrupt,), struct.pack(">BHI", 0, 1, 2) + b"abc" + bytes(9)
     ),
-    "a backup": Decoder(backup, (BackupFailed,), written_backup()),
+    "backup": Decoder(backup, (BackupFailed,), valid_backup()),
     "members.json": Decoder(
-        partial(in_file, "members.json", read_members_file),
+        partial(read_from_file, "members.json", read_members_file),
         (ConfigError,),
-        in_made_file("members.json", lambda data: write_members_file(data, MEMBERS)),
+        generated_file("members.json", lambda data: write_members_file(data, MEMBERS)),
     ),
     "cluster.key": Decoder(
-        partial(in_file, "cluster.key", read_key),
+        partial(read_from_file, "cluster.key", read_key),
         (ConfigError,),
-        in_made_file("cluster.key", make_key),
+        generated_file("cluster.key", make_key),
     ),
-    "a call of gRPC": Decoder(messages_of_grpc, (CallFailed,), framed(TXN)),
-    "a call in JSON": Decoder(lambda body: list(_messages(body, TxnRequest)), (CallFailed,), JSON),
+    "gRPC body": Decoder(grpc_messages, (CallFailed,), framed(TXN)),
+    "JSON body": Decoder(lambda body: list(_messages(body, TxnRequest)), (CallFailed,), JSON),
     "HTTP/2": Decoder(
         lambda data: list(Http2Connection().receive(data)),
         (Http2Error,),
@@ -232,39 +230,39 @@ PIECES = st.one_of(
         max_leaves=5,
     ).map(msgpack.packb),
 )
-"""What takes the place of some bytes."""
+"""Byte strings to splice into a valid input."""
 
 
 @pytest.mark.parametrize("name", DECODERS)
 @settings(max_examples=150)
 @given(changes=st.lists(st.tuples(st.integers(0, 300), st.integers(0, 9), PIECES), max_size=4))
-def test_what_is_none_is_refused_in_one_way(name, changes):
-    """C5: whoever reads it catches that error; any other one would end a node or a command."""
+def test_mutated_input_raises_only_documented_errors(name, changes):
+    """Callers catch only those errors, so any other would crash a node or a command."""
     decoder = DECODERS[name]
-    data = decoder.whole
-    for near, length, piece in changes:
-        begin = near % (len(data) + 1)
-        data = data[:begin] + piece + data[begin + length :]
-    decoder.take(data)
+    data = decoder.valid
+    for offset, length, piece in changes:
+        start = offset % (len(data) + 1)
+        data = data[:start] + piece + data[start + length :]
+    decoder.feed(data)
 
 
 @pytest.mark.parametrize("name", DECODERS)
-def test_what_atheris_has_kept_is_read_or_refused(name):
-    """These reach code that random changes seldom do; the suite needs no atheris for it."""
-    DECODERS[name].decode(DECODERS[name].whole)
+def test_corpus_raises_only_documented_errors(name):
+    """The corpus reaches code that random mutation rarely does, and replays without atheris."""
+    DECODERS[name].decode(DECODERS[name].valid)
     for data in corpus()[name]:
-        DECODERS[name].take(data)
+        DECODERS[name].feed(data)
 
 
-ONCE_RAISED = {
-    "a backup": FAMILY + FORMAT + _HEAD.pack(HEADER, 0, _crc(HEADER, b"")),
-    "a call in JSON": b"5",
-    "the key of a user": b"[" * 5_000,
-    "headers of gRPC": b"content-type application/grpc",
+REGRESSIONS = {
+    "backup": FAMILY + FORMAT + _HEAD.pack(HEADER, 0, _crc(HEADER, b"")),
+    "JSON body": b"5",
+    "user key file": b"[" * 5_000,
+    "gRPC headers": b"content-type application/grpc",
 }
 
 
-@pytest.mark.parametrize("name", ONCE_RAISED)
-def test_what_a_fuzzer_has_found_stays_mended(name):
-    """The corpus is thinned out with each run, and may lose these."""
-    DECODERS[name].take(ONCE_RAISED[name])
+@pytest.mark.parametrize("name", REGRESSIONS)
+def test_past_fuzzer_findings_stay_fixed(name):
+    """They are listed here because each fuzzing run thins out the corpus."""
+    DECODERS[name].feed(REGRESSIONS[name])

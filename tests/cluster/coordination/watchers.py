@@ -1,4 +1,4 @@
-"""Watchers of a cluster under test, what they hear, and a writer that tells what they should."""
+"""Watchers that record the events they receive, and a writer that records the expected events."""
 
 import threading
 from collections.abc import Callable, Iterator, Sequence
@@ -17,24 +17,24 @@ from tests.cluster.harness.raw_clerk import RawClerk
 
 PREFIX = "watched/"
 
-PATIENCE_S = 1.0
-"""After so long without an answer a watcher asks again, and one of a single node asks the next."""
+POLL_TIMEOUT_S = 1.0
+"""How long a watcher waits for a response before it retries, on the next node if it has a list."""
 
-Ask = Callable[[Request[WatchResponse]], WatchResponse | int | None]
-"""Returns the oldest revision left, if the one asked about is forgotten; None without an answer."""
+Poll = Callable[[Request[WatchResponse]], WatchResponse | int | None]
+"""Returns the response, the oldest available revision if compacted, or None on timeout."""
 
 
-class Repeated:
-    """Does its work on a thread of its own, again and again, until the end of the block."""
+class BackgroundLoop:
+    """Calls work() repeatedly on its own thread until the `with` block exits."""
 
     def __init__(self) -> None:
-        self.failure: BaseException | None = None  # raised at the end of the block
+        self.failure: BaseException | None = None  # re-raised by __exit__
         self._stopping = threading.Event()
         self._thread = threading.Thread(target=self._run, daemon=True)
         self._thread.start()
 
     def work(self) -> None:
-        """What it does."""
+        """Perform one step."""
         raise NotImplementedError
 
     def __enter__(self) -> Self:
@@ -54,31 +54,31 @@ class Repeated:
             self.failure = failure
 
 
-class Watcher(Repeated):
-    """Hears all changes from revision 1 on; where some are forgotten, it begins another watch."""
+class Watcher(BackgroundLoop):
+    """Watches from revision 1, and starts a new watch whenever its revision is compacted."""
 
-    def __init__(self, ask: Ask, **options: bool) -> None:
+    def __init__(self, poll: Poll, **options: bool) -> None:
         self.reports: list[WatchReport] = []
-        self.revision = 1  # all is heard up to here
+        self.revision = 1  # all events up to this revision have been received
         self.is_reading = threading.Event()
         self.is_reading.set()
-        self._ask = ask
+        self._poll = poll
         self._options: dict[str, Any] = {"previous": True} | options
         self._begin(1)
         super().__init__()
 
     def work(self) -> None:
-        """One question; the revision of an answer is a progress mark."""
+        """Poll once, and record the response's revision as a progress marker."""
         self.is_reading.wait()
-        answer = self._ask(self._watching.next())
-        if isinstance(answer, int):
-            assert answer > self.revision, "what is left was refused"
-            self._begin(answer)
-        elif answer is not None:
-            mark = Event(b"", None, answer.revision, 0, None)
-            self.reports[-1].responses.append([*answer.events, mark])
-            self._watching.take(answer)
-            self.revision = answer.revision
+        response = self._poll(self._watching.next())
+        if isinstance(response, int):
+            assert response > self.revision, "an available revision was reported as compacted"
+            self._begin(response)
+        elif response is not None:
+            mark = Event(b"", None, response.revision, 0, None)
+            self.reports[-1].responses.append([*response.events, mark])
+            self._watching.take(response)
+            self.revision = response.revision
 
     def _begin(self, after: int) -> None:
         self.reports.append(WatchReport(*key_range(PREFIX), after, **self._options))
@@ -86,8 +86,8 @@ class Watcher(Repeated):
         self.revision = after
 
 
-class Writer(Repeated):
-    """Puts and deletes some keys, one or several in a revision."""
+class Writer(BackgroundLoop):
+    """Puts and deletes keys, one or several per revision."""
 
     def __init__(self, endpoints: Sequence[str]) -> None:
         self.written: list[Event] = []
@@ -98,11 +98,11 @@ class Writer(Repeated):
 
     @property
     def revision(self) -> int:
-        """That of the last acknowledged write."""
+        """The revision of the last acknowledged write."""
         return self.written[-1].revision if self.written else 1
 
     def work(self) -> None:
-        """One write, and the events that it makes."""
+        """Write once, and record the events that the write should produce."""
         number = next(self._numbers)
         keys = [b"%s%d" % (PREFIX.encode(), (number + step) % 7) for step in range(number % 3 + 1)]
         value = None if number % 5 == 0 else b"%d" % number
@@ -117,49 +117,49 @@ class Writer(Repeated):
                 self._last[key] = Event(key, value, revision, version, before.item, created)
                 self.written.append(self._last[key])
 
-    def __exit__(self, *given: object) -> None:
-        super().__exit__(*given)
+    def __exit__(self, *exc_info: object) -> None:
+        super().__exit__(*exc_info)
         self._clerk.close()
 
 
-def asking_clerk(clerk: Clerk) -> Ask:
-    """As programs do; the clerk chooses the node."""
+def poll_with_clerk(clerk: Clerk) -> Poll:
+    """Poll through a Clerk, which chooses the node."""
 
-    def ask(request: Request[WatchResponse]) -> WatchResponse | int | None:
+    def poll(request: Request[WatchResponse]) -> WatchResponse | int | None:
         try:
-            return clerk.call(request._replace(timeout=PATIENCE_S))
+            return clerk.call(request._replace(timeout=POLL_TIMEOUT_S))
         except Compacted as error:
             return error.limit
         except KvorumError:
             return None
 
-    return ask
+    return poll
 
 
 @contextmanager
-def asking_nodes(endpoints: Sequence[str], first: int) -> Iterator[Ask]:
-    """Ask one node, and the next one only if there is no answer."""
+def poll_nodes(endpoints: Sequence[str], first: int) -> Iterator[Poll]:
+    """Poll one node, and move on to the next only if it does not respond."""
     order = islice(cycle(endpoints), first, None)
-    clerk = RawClerk(next(order), PATIENCE_S)
+    clerk = RawClerk(next(order), POLL_TIMEOUT_S)
     numbers = count(1)
 
-    def ask(request: Request[WatchResponse]) -> WatchResponse | int | None:
+    def poll(request: Request[WatchResponse]) -> WatchResponse | int | None:
         nonlocal clerk
         number = next(numbers)
-        answer = clerk.ask(ReadRequest(number, WAIT, (encode(request.command),)))
-        if isinstance(answer, ReadResponse):
-            assert answer.request_id == number
-            reason, *told = answer.values[0]
-            if reason == ErrorCode.OK:
-                news: WatchResponse = request.returns(tuple(told))
-                return news
-            assert reason == ErrorCode.COMPACTED
-            return int(told[0])
+        response = clerk.call(ReadRequest(number, WAIT, (encode(request.command),)))
+        if isinstance(response, ReadResponse):
+            assert response.request_id == number
+            code, *fields = response.values[0]
+            if code == ErrorCode.OK:
+                result: WatchResponse = request.returns(tuple(fields))
+                return result
+            assert code == ErrorCode.COMPACTED
+            return int(fields[0])
         clerk.close()
-        clerk = RawClerk(next(order), PATIENCE_S)
+        clerk = RawClerk(next(order), POLL_TIMEOUT_S)
         return None
 
     try:
-        yield ask
+        yield poll
     finally:
         clerk.close()

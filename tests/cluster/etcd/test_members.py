@@ -1,47 +1,49 @@
-"""etcd, its tests of members; to grow, shrink, pause and restart is in other suites here."""
+"""Membership tests ported from etcd. Other suites cover growing, shrinking and restarts."""
 
 import re
 
 from tests.cluster.harness.clients import ACKNOWLEDGED, assert_agreed, put
 from tests.cluster.harness.cluster import until
-from tests.cluster.harness.generic import Changes
+from tests.cluster.harness.generic import MemberChanges
 
 
 def test_restart_removed(make_cluster):
-    """M7: a node that was removed while it was away takes itself for a member; nobody minds."""
+    """A node removed while offline still thinks it is a member, but cannot disrupt the cluster."""
     cluster = make_cluster(3)
-    gone, *_ = cluster.followers()
-    cluster.kill(gone)
-    Changes(cluster).remove(gone)
+    removed, *_ = cluster.followers()
+    cluster.kill(removed)
+    MemberChanges(cluster).remove(removed)
     term = cluster.term()
 
-    cluster.start(gone)
+    cluster.start(removed)
 
-    until(lambda: cluster.has_logged(gone, "role=pre-candidate"), what="it would like to lead")
+    until(
+        lambda: cluster.has_logged(removed, "role=pre-candidate"), what="the removed node campaigns"
+    )
     assert put(cluster, b"k", b"v") == ACKNOWLEDGED
-    assert cluster.statuses([gone])[gone].term <= term
-    assert gone not in Changes(cluster).voters()
+    assert cluster.statuses([removed])[removed].term <= term
+    assert removed not in MemberChanges(cluster).voters()
 
 
 def test_concurrent_remove_member(make_cluster):
-    """M4: two nodes are removed at the same time, and none of the removals is lost."""
+    """Two concurrent removals both take effect."""
     cluster = make_cluster(5)
-    changes = Changes(cluster)
+    changes = MemberChanges(cluster)
     changes.remove(2, 4)
     assert changes.voters() == {1, 3, 5}
     assert put(cluster, b"k", b"v") == ACKNOWLEDGED
 
 
 def test_add_member_after_cluster_full_rotation(make_cluster):
-    """Of the members that a cluster began with none is left, and another one joins."""
+    """A node can join after all initial members have been replaced."""
     cluster = make_cluster(4)
-    changes = Changes(cluster)
+    changes = MemberChanges(cluster)
     changes.remove(4)
     assert put(cluster, b"k", b"v") == ACKNOWLEDGED
-    for at in (1, 2, 3):
-        changes.remove(at)
-        changes.add(at)
+    for node_id in (1, 2, 3):
+        changes.remove(node_id)
+        changes.add(node_id)
     changes.add(4)
     assert_agreed(cluster, b"k", b"v")
     peers = re.findall(r"peer=(\d+)$", cluster.log_file(1).read_text(), re.MULTILINE)
-    assert set(peers) <= {"2", "3", "4"}, "a log names nodes, whatever their ids in Raft are"
+    assert set(peers) <= {"2", "3", "4"}, "logs must use node IDs, not Raft server IDs"

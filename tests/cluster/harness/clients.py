@@ -1,7 +1,7 @@
-"""Clients of a cluster under test, which record their calls, and the checks of these records.
+"""Clients that record their calls, and checks on the recorded histories.
 
-An acknowledged append must be there once, in order; a refused one must not be there; one with an
-unknown outcome may be there or not.
+An acknowledged append must appear exactly once and in order, a refused one must not appear, and one
+with an unknown outcome may appear at most once.
 """
 
 import threading
@@ -22,12 +22,12 @@ from tests.cluster.harness.cluster import Cluster, until
 from tests.cluster.harness.raw_clerk import RawClerk
 
 TIMEOUT_S = 30.0
-"""Timeout of calls: long enough for a busy machine, so that most outcomes are known."""
+"""Long enough that most calls have a known outcome even on a busy machine."""
 
 ACKNOWLEDGED, REFUSED, UNKNOWN = "acknowledged", "refused", "unknown"
 
 OUTCOMES = {type(None): ACKNOWLEDGED, OutcomeUnknown: UNKNOWN}
-"""The outcome by the type of the exception; all others mean that nothing was done."""
+"""Outcomes by exception type. Any other error means that the write was not applied."""
 
 
 class Attempt(NamedTuple):
@@ -42,27 +42,27 @@ class Client:
 
     def __init__(self, clerk: Clerk, timeout_s: float = TIMEOUT_S) -> None:
         self.history: list[ObservedOperation] = []
-        self.attempts: dict[bytes, list[Attempt]] = {}  # by key; no other client writes these keys
+        self.attempts: dict[bytes, list[Attempt]] = {}  # by key; each key has a single writer
         self.acknowledged_at: list[float] = []
         self._clerk = clerk
         self._timeout_s = timeout_s
 
     def put(self, key: bytes, value: bytes) -> str:
-        """Put a value; returns the outcome."""
+        """Put a value and return the outcome."""
         return self._write(Put(Key(key), Value(value)))
 
     def append(self, key: bytes, text: bytes) -> str:
-        """Append a text; returns the outcome."""
+        """Append to a key and return the outcome."""
         return self._write(Append(Key(key), Value(text)))
 
     def append_own(self, key: bytes, text: bytes) -> Attempt:
-        """Append a new text to a key of this client, and record the attempt."""
+        """Append a unique text to one of this client's keys, and record the attempt."""
         attempt = Attempt(text, self.append(key, text))
         self.attempts.setdefault(key, []).append(attempt)
         return attempt
 
     def append_together(self, key: bytes, texts: Sequence[bytes]) -> None:
-        """Append all texts at once to a key of this client; they take effect in this order."""
+        """Pipeline appends to one of this client's keys. They are applied in order."""
         futures = [
             self._clerk.submit(op.append(key, text, timeout=self._timeout_s)) for text in texts
         ]
@@ -75,7 +75,7 @@ class Client:
                 self.acknowledged_at.append(time.monotonic())
 
     def get(self, key: bytes) -> bytes | None:
-        """Read a value, linearizable; empty if there is none, None without an answer."""
+        """Do a linearizable read. Return b"" for a missing key, and None if the read fails."""
         called = time.monotonic()
         try:
             value: bytes | None = self._clerk.get(key, None, timeout=self._timeout_s)
@@ -102,16 +102,16 @@ class Client:
 
 
 Work = Callable[[Client, int, Random], None]
-"""One step of a client: gets the client, its number, and its random numbers."""
+"""One step of a workload. It receives the client, the client's number and its random generator."""
 
 
-class Crowd:
-    """Several clients, each with its own thread and Clerk."""
+class Workload:
+    """Several concurrent clients, each with its own thread and Clerk."""
 
     def __init__(
         self, endpoints: Sequence[str], count: int, work: Work, timeout_s: float = TIMEOUT_S
     ) -> None:
-        """Start them; each repeats `work` until stop()."""
+        """Start the clients. Each one repeats `work` until stop() is called."""
         self._stopping = threading.Event()
         self._failures: list[BaseException] = []
         self._clerks = [Clerk(endpoints) for _ in range(count)]
@@ -129,7 +129,10 @@ class Crowd:
         return sum(len(client.acknowledged_at) for client in self.clients)
 
     def wait_for(self, more: int, seconds: float = 60.0, *, ok: bool = False) -> bool:
-        """Wait for so many more writes; if `ok` is set, it is no error if they take too long."""
+        """Wait for `more` acknowledged writes.
+
+        With `ok`, return False on timeout instead of failing.
+        """
         goal = self.acknowledged + more
         return until(
             lambda: bool(self._failures) or self.acknowledged >= goal,
@@ -139,108 +142,113 @@ class Crowd:
         )
 
     def stop(self) -> list[ObservedOperation]:
-        """Stop after the present calls; returns the history of all clients."""
+        """Let the current calls finish, then return the combined history of all clients."""
         self._stopping.set()
         for thread in self._threads:
             thread.join(TIMEOUT_S * 2)
-        assert not any(thread.is_alive() for thread in self._threads), "a call never ended"
+        assert not any(thread.is_alive() for thread in self._threads), "a call never returned"
         for clerk in self._clerks:
             clerk.close()
         if self._failures:
             raise self._failures[0]
-        return [found for client in self.clients for found in client.history]
+        return [operation for client in self.clients for operation in client.history]
 
     def attempts(self) -> dict[bytes, list[list[Attempt]]]:
-        """The appends to each key, in order, by client."""
-        found: dict[bytes, list[list[Attempt]]] = {}
+        """Return, for each key, every client's append attempts in order."""
+        by_key: dict[bytes, list[list[Attempt]]] = {}
         for client in self.clients:
             for key, attempts in client.attempts.items():
-                found.setdefault(key, []).append(attempts)
-        return found
+                by_key.setdefault(key, []).append(attempts)
+        return by_key
 
     def longest_gap_s(self, since: float = 0) -> float:
-        """The longest time since then without an acknowledged write."""
+        """Return the longest interval after `since` without an acknowledged write."""
         times = sorted(
-            at for client in self.clients for at in list(client.acknowledged_at) if at >= since
+            when
+            for client in self.clients
+            for when in list(client.acknowledged_at)
+            if when >= since
         )
         return max((late - early for early, late in pairwise([since or times[0], *times])))
 
     def _run(self, client: Client, number: int, work: Work) -> None:
-        chance = Random(number)
+        rng = Random(number)
         try:
             while not self._stopping.is_set():
-                work(client, number, chance)
+                work(client, number, rng)
         except BaseException as failure:  # noqa: BLE001 - stop() raises it on the test's thread
             self._failures.append(failure)
 
 
 def own_key(number: int) -> bytes:
-    """The key to which only this client writes."""
+    """Return the key that only this client writes to."""
     return b"own/%d" % number
 
 
-def append_to_own_key(client: Client, number: int, chance: Random) -> None:
-    """As TinyKV's generic client: append to its own key, and sometimes read it."""
+def append_to_own_key(client: Client, number: int, rng: Random) -> None:
+    """Append to the client's own key and sometimes read it, like TinyKV's generic client."""
     key = own_key(number)
-    turn = len(client.attempts.get(key, ()))
-    client.append_own(key, b"x %d %d y" % (number, turn))
-    if chance.random() < 0.2:
+    step = len(client.attempts.get(key, ()))
+    client.append_own(key, b"x %d %d y" % (number, step))
+    if rng.random() < 0.2:
         value = client.get(key)
         if value is not None:
             assert_appended(value, [client.attempts[key]])
 
 
 def append_in_pipelines(client: Client, number: int, _: Random) -> None:
-    """Send fifty appends at a time, each time to another key."""
+    """Pipeline fifty appends to a new key."""
     key = b"own/%d/%d" % (number, len(client.attempts))
-    client.append_together(key, [b"%d;" % turn for turn in range(100, 150)])
+    client.append_together(key, [b"%d;" % step for step in range(100, 150)])
 
 
-def put_and_append_anywhere(client: Client, number: int, chance: Random) -> None:
+def put_and_append_anywhere(client: Client, number: int, rng: Random) -> None:
     """Put, append and get on a few keys that all clients share."""
-    key = b"shared/%d" % chance.randrange(4)
-    turn = len(client.history)
-    what = chance.random()
-    if what < 0.3:
-        client.put(key, b"%d.%d;" % (number, turn))
-    elif what < 0.6:
-        client.append(key, b"%d.%d;" % (number, turn))
+    key = b"shared/%d" % rng.randrange(4)
+    step = len(client.history)
+    roll = rng.random()
+    if roll < 0.3:
+        client.put(key, b"%d.%d;" % (number, step))
+    elif roll < 0.6:
+        client.append(key, b"%d.%d;" % (number, step))
     else:
         client.get(key)
 
 
 def assert_linearizable(history: Sequence[ObservedOperation]) -> None:
-    """Check that the history is linearizable, in the order of the writes' revisions."""
+    """Check that the history is linearizable and that revisions agree with real-time order."""
     finding = check(history)
     assert finding.verdict is Verdict.LINEARIZABLE, finding
-    writes = [found for found in history if not found.is_read and found.returned != NEVER]
+    writes = [
+        operation for operation in history if not operation.is_read and operation.returned != NEVER
+    ]
     by_revision = sorted(writes, key=lambda write: write.result)
     for earlier, later in pairwise(by_revision):
-        assert earlier.result < later.result, f"one revision of two writes: {earlier}, {later}"
+        assert earlier.result < later.result, f"two writes share a revision: {earlier}, {later}"
     latest_call = 0.0
     for write in by_revision:
         latest_call = max(latest_call, write.called)
-        assert write.returned >= latest_call, f"not in the order of revisions: {write}"
+        assert write.returned >= latest_call, f"revision contradicts real-time order: {write}"
 
 
 def assert_appended(value: bytes, attempts: Iterable[Sequence[Attempt]]) -> None:
-    """Check that each client's acknowledged appends are there once and in order, and no refused."""
-    for of_client in attempts:
-        place = 0
-        for text, outcome in of_client:
+    """Check that acknowledged appends appear once and in order, and refused ones never."""
+    for client_attempts in attempts:
+        previous = 0
+        for text, outcome in client_attempts:
             count = value.count(text)
             allowed = {ACKNOWLEDGED: (1,), REFUSED: (0,), UNKNOWN: (0, 1)}[outcome]
-            assert count in allowed, f"{outcome} {text!r} is there {count} times"
+            assert count in allowed, f"{outcome} {text!r} appears {count} times"
             if count:
-                found = value.index(text)
-                assert found >= place, f"{text!r} is out of order"
-                place = found
+                position = value.index(text)
+                assert position >= previous, f"{text!r} is out of order"
+                previous = position
 
 
-def assert_nothing_lost(cluster: Cluster, crowd: Crowd) -> None:
-    """Check all keys to which only one client appended."""
+def assert_nothing_lost(cluster: Cluster, workload: Workload) -> None:
+    """Check every single-writer key against the appends recorded for it."""
     with Clerk(cluster.endpoints(), timeout=TIMEOUT_S) as clerk:
-        for key, attempts in crowd.attempts().items():
+        for key, attempts in workload.attempts().items():
             assert_appended(clerk.get(key), attempts)
 
 
@@ -257,33 +265,33 @@ def put(
     ids: Iterable[int] | None = None,
     timeout_s: float = TIMEOUT_S,
 ) -> str:
-    """Put a value with a new clerk; returns the outcome."""
+    """Put a value with a new clerk and return the outcome."""
     with Clerk(cluster.target(ids), timeout=timeout_s) as clerk:
         return Client(clerk, timeout_s).put(key, value)
 
 
 def replicas(cluster: Cluster, key: bytes, *ids: int) -> dict[int, bytes | None]:
-    """The value on each of these nodes, or all, after they have applied the whole log."""
+    """Return a key's value on each node (default: all) once it has applied the whole log."""
     cluster.caught_up(*ids)
-    found: dict[int, bytes | None] = {}
-    for at in ids or cluster.ids:
-        is_encrypted = cluster.target().encryption.covers(cluster.nodes[at].endpoint)
+    by_node: dict[int, bytes | None] = {}
+    for node_id in ids or cluster.ids:
+        is_encrypted = cluster.target().encryption.covers(cluster.nodes[node_id].endpoint)
         keys = client_port_keys(cluster.key) if is_encrypted else None
-        with RawClerk(cluster.nodes[at].endpoint, key=keys) as clerk:
+        with RawClerk(cluster.nodes[node_id].endpoint, key=keys) as clerk:
             values = clerk.read(key)
-            assert values is not None, f"node {at} does not answer"
-            found[at] = values[0]
-    return found
+            assert values is not None, f"node {node_id} did not respond"
+            by_node[node_id] = values[0]
+    return by_node
 
 
 def assert_agreed(cluster: Cluster, key: bytes, value: bytes, *ids: int) -> None:
-    """Check that these nodes, or all, have this value."""
-    found = replicas(cluster, key, *ids)
-    assert set(found.values()) == {value}, found
+    """Check that these nodes (default: all) have this value."""
+    by_node = replicas(cluster, key, *ids)
+    assert set(by_node.values()) == {value}, by_node
 
 
 def fails(call: Callable[[], object]) -> bool:
-    """Whether a call of a clerk fails."""
+    """Return whether the call raises a KvorumError."""
     try:
         call()
     except KvorumError:

@@ -1,8 +1,7 @@
-"""Real clusters for tests: subprocesses with LMDB and sockets, signals, and faulty links.
+"""Real clusters for tests: node processes connected through fault-injecting links.
 
-Each node has its own configuration, with the ports of its links to the other nodes. Nothing here
-waits a fixed time, and nothing outlives its test. A node ends with the thread that started it, so
-start nodes from the test's own thread.
+Each node has its own config, in which the other nodes' ports are those of the links. A node exits
+with the thread that started it, so start nodes from the test's own thread.
 """
 
 import os
@@ -32,51 +31,53 @@ from tests.cluster.harness.links import Links, client_link, peer_link
 
 HOST = "127.0.0.1"
 DEADLINE_S = 60.0
-"""For anything that should take a moment: a busy machine must not fail a test."""
+"""The default timeout for waits. It is generous so that a busy machine does not fail tests."""
 
 SLOW_ELECTIONS = {"election_timeout_ms_min": 1000, "election_timeout_ms_max": 2000}
 """For tests that need a stable leader: on a busy machine, the default timeouts cause elections."""
 
-CHECK_S = 0.01
+POLL_INTERVAL_S = 0.01
 TRACE_LINES = 40
-ASK_S = 1.0
+STATUS_TIMEOUT_S = 1.0
 
 PORTS = range(10_000, 19_900, 32)
-"""Blocks of ports, below the kernel's ports for outgoing connections."""
+"""The first port of each block. All are below the kernel's ephemeral range."""
 
 ONE_NODE = "tests.cluster.harness.one_node"
 
-Found = TypeVar("Found")
+T = TypeVar("T")
 
 
 def until(
-    condition: Callable[[], Found], seconds: float = DEADLINE_S, what: str = "", *, ok: bool = False
-) -> Found:
-    """Wait for a true value and return it; after the deadline fail, or return it if `ok` is set."""
+    condition: Callable[[], T], seconds: float = DEADLINE_S, what: str = "", *, ok: bool = False
+) -> T:
+    """Poll until `condition` returns a true value, and return that value.
+
+    On timeout, fail with `what` in the message, or return the last value if `ok` is set.
+    """
     deadline = time.monotonic() + seconds
-    while not (found := condition()):
+    while not (result := condition()):
         if time.monotonic() > deadline:
-            assert ok, f"not within {seconds:g} s: {what or condition}"
-            return found
-        pause(CHECK_S)
-    return found
+            assert ok, f"timed out after {seconds:g} s waiting for: {what or condition}"
+            return result
+        pause(POLL_INTERVAL_S)
+    return result
 
 
 def stays(condition: Callable[[], object], seconds: float, what: str = "") -> None:
-    """Check that a condition is true and stays true for so long."""
+    """Check that a condition holds for the whole of `seconds`."""
     deadline = time.monotonic() + seconds
     while time.monotonic() < deadline:
-        assert condition(), f"no longer: {what or condition}"
-        pause(CHECK_S)
+        assert condition(), f"condition stopped holding: {what or condition}"
+        pause(POLL_INTERVAL_S)
 
 
 def pause(seconds: float) -> None:
-    """Wait between two checks."""
     threading.Event().wait(seconds)
 
 
 class Ports:
-    """A block of ports, reserved for this process by listening at the first one."""
+    """A block of ports, reserved for this process by listening on the first one."""
 
     def __init__(self) -> None:
         blocks = list(PORTS)
@@ -91,17 +92,17 @@ class Ports:
                 continue
             self._free = iter(range(base + 1, base + PORTS.step))
             return
-        raise AssertionError("no port is free")
+        raise AssertionError("no block of ports is free")
 
     def take(self) -> int:
-        """A port at which no process listens."""
+        """Return the next unused port in the block."""
         for port in self._free:
             with socket.socket() as probe:
                 probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
                 with suppress(OSError):
                     probe.bind((HOST, port))
                     return port
-        raise AssertionError("the block is used up")
+        raise AssertionError("no free port is left in the block")
 
     def close(self) -> None:
         """Release the block."""
@@ -109,7 +110,7 @@ class Ports:
 
 
 class Node:
-    """One node: its ports, and its present process."""
+    """A node's ports and its current process."""
 
     def __init__(self, node_id: int, ports: Ports) -> None:
         self.node_id = node_id
@@ -121,218 +122,236 @@ class Node:
 
     @property
     def endpoint(self) -> str:
-        """Its client port, without a link in between."""
+        """The node's client address, bypassing the proxy."""
         return f"{HOST}:{self.client_port}"
 
     @property
     def pid(self) -> int:
-        """The pid of its process, which must exist."""
         assert self.process is not None
         return self.process.pid
 
     def is_running(self) -> bool:
-        """Whether its process runs, paused or not."""
+        """Return whether the process is running, even if paused."""
         return self.process is not None and self.process.poll() is None
 
     def send_signal(self, number: signal.Signals) -> None:
-        """Send a signal to its process."""
         assert self.process is not None
         self.process.send_signal(number)
         if number in (signal.SIGSTOP, signal.SIGCONT):
             self.is_paused = number == signal.SIGSTOP
 
     def wait(self, seconds: float = DEADLINE_S) -> int:
-        """Wait until it ends; returns the exit code."""
+        """Wait for the process to exit and return its exit code."""
         assert self.process is not None
         return self.process.wait(seconds)
 
 
 class Cluster:
-    """Some nodes and the links between them."""
+    """Nodes and the links between them. Most methods that take node IDs default to all nodes."""
 
     def __init__(
         self, directory: Path, nodes: int = 3, module: str = ONE_NODE, **settings: object
     ) -> None:
-        """Start nothing yet; `module` runs a node. Settings are named without their section."""
+        """Write the configs without starting any node.
+
+        `module` is the program that runs a node. Settings are named without their config section.
+        """
         self.directory = directory
         self.key = make_key(directory)
-        self.data_directories: dict[int, Path] = {}  # of nodes with a directory of their own
+        self.data_directories: dict[int, Path] = {}  # overrides `directory` for some nodes
         self.module = module  # may be changed between starts
         self._settings = settings
         self._ports = Ports()
-        self.nodes = {at: Node(at, self._ports) for at in range(1, nodes + 1)}
+        self.nodes = {node_id: Node(node_id, self._ports) for node_id in range(1, nodes + 1)}
         self.ids = tuple(self.nodes)
         self.fault: dict[str, object] = {}
         self.links = Links(
-            {at: node.peer_port for at, node in self.nodes.items()},
-            {at: node.client_port for at, node in self.nodes.items()},
+            {node_id: node.peer_port for node_id, node in self.nodes.items()},
+            {node_id: node.client_port for node_id, node in self.nodes.items()},
         )
-        for at in self.ids:
-            self.config_file(at).write_text(yaml.safe_dump(self._config(at)))
+        for node_id in self.ids:
+            self.config_file(node_id).write_text(yaml.safe_dump(self._config(node_id)))
 
     def target(self, ids: Iterable[int] | None = None) -> Target:
-        """These nodes, or all, for clerks that know the cluster's public key."""
+        """Return a connection target for these nodes that includes the cluster's public key."""
         mode = str(self._settings.get("client_encryption", "auto"))
         encryption = Encryption(mode, client_port_keys(self.key).public)
         return Target(self.endpoints(ids), None, encryption)
 
-    def config_file(self, at: int) -> Path:
-        """The configuration of a node."""
-        return self.directory / f"{self.nodes[at].name}.yaml"
+    def config_file(self, node_id: int) -> Path:
+        return self.directory / f"{self.nodes[node_id].name}.yaml"
 
-    def log_file(self, at: int) -> Path:
-        """The log of a node, over all its restarts."""
-        return self.directory / f"{self.nodes[at].name}.log"
+    def log_file(self, node_id: int) -> Path:
+        """Return the path of a node's log, which spans all its restarts."""
+        return self.directory / f"{self.nodes[node_id].name}.log"
 
-    def data(self, at: int) -> Path:
-        """The directory with the data of a node."""
-        return self.data_directories.get(at, self.directory) / self.nodes[at].name
+    def data(self, node_id: int) -> Path:
+        """Return a node's data directory."""
+        return self.data_directories.get(node_id, self.directory) / self.nodes[node_id].name
 
     def start(self, *ids: int) -> None:
-        """Start these nodes, or all; running nodes are left alone."""
-        for at in ids or self.ids:
-            node = self.nodes[at]
+        """Start the nodes that are not already running."""
+        for node_id in ids or self.ids:
+            node = self.nodes[node_id]
             if node.is_running():
                 continue
             command = [sys.executable, "-m", self.module, node.name]
-            command += [str(self.config_file(at)), str(self.data(at).parent), str(os.getpid())]
-            with self.log_file(at).open("ab") as log:
+            command += [
+                str(self.config_file(node_id)),
+                str(self.data(node_id).parent),
+                str(os.getpid()),
+            ]
+            with self.log_file(node_id).open("ab") as log:
                 node.process = subprocess.Popen(
                     command, cwd=ROOT, stdin=subprocess.DEVNULL, stderr=log
                 )
             node.is_paused = False
 
     def kill(self, *ids: int) -> None:
-        """Kill these nodes, or all, and wait until they have ended."""
-        running = [self.nodes[at] for at in ids or self.ids if self.nodes[at].is_running()]
+        """Kill nodes with SIGKILL and wait for them to exit."""
+        running = [
+            self.nodes[node_id] for node_id in ids or self.ids if self.nodes[node_id].is_running()
+        ]
         for node in running:
             node.send_signal(signal.SIGKILL)
         for node in running:
             node.wait()
 
     def restart(self, *ids: int) -> None:
-        """Kill and start these nodes, or all."""
+        """Kill nodes and start them again."""
         self.kill(*ids)
         self.start(*ids)
 
     def stop(self, *ids: int) -> list[int]:
-        """Stop these nodes, or all, by SIGTERM; returns their exit codes."""
-        running = [self.nodes[at] for at in ids or self.ids if self.nodes[at].is_running()]
+        """Stop nodes with SIGTERM and return their exit codes."""
+        running = [
+            self.nodes[node_id] for node_id in ids or self.ids if self.nodes[node_id].is_running()
+        ]
         for node in running:
             node.send_signal(signal.SIGTERM)
         return [node.wait() for node in running]
 
-    def pause(self, at: int) -> None:
-        """Pause a node by SIGSTOP."""
-        self.nodes[at].send_signal(signal.SIGSTOP)
+    def pause(self, node_id: int) -> None:
+        """Pause a node with SIGSTOP."""
+        self.nodes[node_id].send_signal(signal.SIGSTOP)
 
-    def resume(self, at: int) -> None:
-        """Let a paused node continue."""
-        self.nodes[at].send_signal(signal.SIGCONT)
+    def resume(self, node_id: int) -> None:
+        """Resume a paused node."""
+        self.nodes[node_id].send_signal(signal.SIGCONT)
 
     def alive(self) -> list[int]:
-        """The nodes that run and are not paused."""
-        return [at for at, node in self.nodes.items() if node.is_running() and not node.is_paused]
+        """Return the nodes that are running and not paused."""
+        return [
+            node_id
+            for node_id, node in self.nodes.items()
+            if node.is_running() and not node.is_paused
+        ]
 
     def statuses(self, ids: Iterable[int] | None = None) -> dict[int, Status]:
-        """The status of these nodes, or all, by id; without nodes that do not answer."""
-        names = {self.nodes[at].name: at for at in (self.alive() if ids is None else ids)}
-        endpoints = {name: self.nodes[at].endpoint for name, at in names.items()}
-        answers = poll_once(endpoints, ASK_S, self.target().encryption)
-        return {names[name]: answer.status for name, answer in answers.items()}
+        """Return each node's status by ID, omitting nodes that do not respond."""
+        names = {
+            self.nodes[node_id].name: node_id for node_id in (self.alive() if ids is None else ids)
+        }
+        endpoints = {name: self.nodes[node_id].endpoint for name, node_id in names.items()}
+        reports = poll_once(endpoints, STATUS_TIMEOUT_S, self.target().encryption)
+        return {names[name]: report.status for name, report in reports.items()}
 
     def leader(self, among: Iterable[int] | None = None, *, not_term: int = -1) -> int:
-        """Wait until one of these nodes, or any, leads the latest term; returns its id."""
-        return until(lambda: self._leader_now(among, not_term), what="there is a leader")
+        """Wait until one of these nodes is the leader in the latest term, and return its ID."""
+        return until(lambda: self._leader_now(among, not_term), what="a leader is elected")
 
     def has_leader(self, among: Iterable[int] | None = None) -> bool:
-        """Whether one of these nodes is the leader now."""
+        """Return whether one of these nodes is currently the leader."""
         return self._leader_now(among, -1) != 0
 
     def _leader_now(self, among: Iterable[int] | None, not_term: int) -> int:
-        assert not self.ended(), self.failures()
+        assert not self.crashed(), self.failures()
         statuses = self.statuses(among)
         term = max((status.term for status in statuses.values()), default=0)
-        for at, status in statuses.items():
+        for node_id, status in statuses.items():
             if status.role == "leader" and status.term == term != not_term:
-                return at
+                return node_id
         return 0
 
     def followers(self) -> list[int]:
-        """All but the leader."""
+        """Wait for a leader and return the other nodes."""
         leader = self.leader()
-        return [at for at in self.ids if at != leader]
+        return [node_id for node_id in self.ids if node_id != leader]
 
     def term(self) -> int:
-        """The latest term of any node."""
+        """Return the highest term of any node."""
         return max(status.term for status in self.statuses().values())
 
     def caught_up(self, *ids: int) -> int:
-        """Wait until these nodes, or all, have applied the whole log; returns the last index."""
+        """Wait until the nodes have applied the whole log, and return its last index."""
 
         def index() -> int:
-            assert not self.ended(), self.failures()
+            assert not self.crashed(), self.failures()
             statuses = self.statuses(ids or None)
-            marks = {status.last_index for status in statuses.values()}
-            marks |= {status.applied_index for status in statuses.values()}
-            return marks.pop() if len(marks) == 1 and len(statuses) == len(ids or self.ids) else 0
+            indexes = {status.last_index for status in statuses.values()}
+            indexes |= {status.applied_index for status in statuses.values()}
+            return (
+                indexes.pop() if len(indexes) == 1 and len(statuses) == len(ids or self.ids) else 0
+            )
 
         return until(index, what=f"caught up: {self.statuses(ids or None)}")
 
     def partition(self, *groups: Collection[int]) -> None:
-        """Drop all messages between these groups; a node in no group is alone."""
+        """Drop all messages between the groups. A node in no group is isolated."""
         open_links = {name for group in groups for name in self.links.among(group)}
         self.links.set(set(self.links.peers()) - open_links, state="lossy")
         self.links.set(open_links, **self.fault)
 
-    def cut_off(self, *ids: int) -> None:
+    def isolate(self, *ids: int) -> None:
         """Isolate each of these nodes from all others."""
-        self.partition([at for at in self.ids if at not in ids])
+        self.partition([node_id for node_id in self.ids if node_id not in ids])
 
-    def partition_at_random(self, chance: Random) -> list[int]:
-        """Split the cluster in two groups at random; returns the larger one."""
-        shuffled = chance.sample(self.ids, len(self.ids))
-        cut = chance.randrange(len(shuffled) // 2 + 1)
-        self.partition(shuffled[:cut], shuffled[cut:])
-        return shuffled[cut:]
+    def partition_at_random(self, rng: Random) -> list[int]:
+        """Split the cluster into two random groups and return the larger one."""
+        shuffled = rng.sample(self.ids, len(self.ids))
+        split = rng.randrange(len(shuffled) // 2 + 1)
+        self.partition(shuffled[:split], shuffled[split:])
+        return shuffled[split:]
 
-    def cut_one_way(self, source: int, target: int) -> None:
+    def drop_one_way(self, source: int, target: int) -> None:
         """Drop all messages from source to target."""
         self.links.set([peer_link(source, target)], state="lossy")
 
     def heal(self) -> None:
-        """Open all links again; they keep the fault of unreliable()."""
+        """Remove all partitions. The fault set by unreliable() stays in effect."""
         self.links.set(self.links.peers(), **self.fault)
 
     def unreliable(self, **fault: object) -> None:
-        """Give all links between nodes this fault, and open them; no argument means no fault."""
+        """Apply a fault to all peer links and heal them. Without arguments, clear the fault."""
         self.fault = fault
         self.heal()
 
     def endpoints(self, ids: Iterable[int] | None = None) -> list[str]:
-        """The client ports of these nodes, or all, behind their links."""
+        """Return the nodes' client addresses through the proxy."""
         chosen = self.ids if ids is None else ids
-        return [f"{HOST}:{self.links.ports[client_link(at)]}" for at in chosen]
+        return [f"{HOST}:{self.links.ports[client_link(node_id)]}" for node_id in chosen]
 
-    def has_logged(self, at: int, what: str) -> bool:
-        """Whether the log of a node has this text."""
-        return what in self.log_file(at).read_text()
+    def has_logged(self, node_id: int, text: str) -> bool:
+        """Return whether a node's log contains this text."""
+        return text in self.log_file(node_id).read_text()
 
-    def ended(self) -> list[str]:
-        """The nodes that ended with an error, and not by SIGKILL."""
+    def crashed(self) -> list[str]:
+        """Describe the nodes that exited with an error, other than by SIGKILL."""
         return [
-            f"{node.name} ended with {node.process.returncode}"
+            f"{node.name} exited with {node.process.returncode}"
             for node in self.nodes.values()
             if node.process and node.process.poll() not in (None, 0, -signal.SIGKILL)
         ]
 
     def failures(self) -> list[str]:
-        """The nodes that ended with an error, and all tracebacks in the logs."""
-        logs = [self.log_file(at) for at in self.ids if self.log_file(at).exists()]
-        return self.ended() + [found for log in logs for found in traces(log.read_text())]
+        """Describe the crashed nodes and all tracebacks in the logs."""
+        logs = [self.log_file(node_id) for node_id in self.ids if self.log_file(node_id).exists()]
+        return self.crashed() + [
+            traceback for log in logs for traceback in tracebacks(log.read_text())
+        ]
 
     def close(self) -> None:
-        """Kill all nodes, and end the links."""
+        """Kill all nodes and stop the proxy."""
         for node in self.nodes.values():
             if node.process is not None:
                 node.process.kill()
@@ -342,17 +361,21 @@ class Cluster:
 
     def remove_data(self) -> None:
         """Remove the data of all nodes."""
-        for at in self.ids:
-            shutil.rmtree(self.data(at), ignore_errors=True)
+        for node_id in self.ids:
+            shutil.rmtree(self.data(node_id), ignore_errors=True)
 
-    def _config(self, at: int) -> dict[str, object]:
+    def _config(self, node_id: int) -> dict[str, object]:
         nodes = [
             {
                 "name": node.name,
                 "id": other,
                 "host": HOST,
-                "client_port": self._seen_from(at, other, client_link(other), node.client_port),
-                "peer_port": self._seen_from(at, other, peer_link(at, other), node.peer_port),
+                "client_port": self._seen_from(
+                    node_id, other, client_link(other), node.client_port
+                ),
+                "peer_port": self._seen_from(
+                    node_id, other, peer_link(node_id, other), node.peer_port
+                ),
             }
             for other, node in self.nodes.items()
         ]
@@ -362,19 +385,19 @@ class Cluster:
             (config.setdefault(section, {}) if section else config)[key] = value
         return config
 
-    def _seen_from(self, at: int, other: int, link: str, port: int) -> int:
-        return port if at == other else self.links.ports[link]
+    def _seen_from(self, node_id: int, other: int, link: str, port: int) -> int:
+        return port if node_id == other else self.links.ports[link]
 
 
 def resident_bytes(pid: int) -> int:
-    """The memory of a process, without mapped files."""
+    """Return a process's resident memory, excluding mapped files."""
     lines = Path(f"/proc/{pid}/status").read_text().splitlines()
     return next(int(line.split()[1]) << 10 for line in lines if line.startswith("RssAnon"))
 
 
-def traces(log: str) -> Iterator[str]:
-    """The tracebacks in a log."""
+def tracebacks(log: str) -> Iterator[str]:
+    """Yield the tracebacks in a log."""
     lines = log.splitlines()
-    for place, line in enumerate(lines):
-        if "actor failed" in line or (place == 0 and "Traceback" in line):
-            yield "\n".join(lines[place : place + TRACE_LINES])
+    for position, line in enumerate(lines):
+        if "actor failed" in line or (position == 0 and "Traceback" in line):
+            yield "\n".join(lines[position : position + TRACE_LINES])

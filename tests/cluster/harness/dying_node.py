@@ -1,4 +1,4 @@
-"""A node in which an actor fails as soon as the file DATA/die has its name (O5).
+"""A node in which an actor crashes as soon as its name is written to the file DATA/die.
 
 python -m tests.cluster.harness.dying_node NAME CONFIG DATA PARENT
 """
@@ -25,13 +25,13 @@ ACTORS: dict[str, Any] = {
 }
 
 
-def fail_on_command(name: str, actor_type: Any, file: Path) -> None:  # noqa: ANN401 - of ACTORS
-    """Make each tick of this class of actors check the file."""
+def fail_on_command(name: str, actor_type: Any, file: Path) -> None:  # noqa: ANN401 - an actor class
+    """Patch the actor class so that every tick checks the file."""
     tick = actor_type.tick
 
     def tick_or_die(self: object) -> None:
         if file.exists() and file.read_text() == name:
-            raise MemoryError(f"{name} was told to fail")
+            raise MemoryError(f"injected failure in {name}")
         tick(self)
 
     actor_type.tick = tick_or_die

@@ -1,9 +1,8 @@
-"""The GenericTest of MIT's labs and of TinyKV: clients run while nodes and network fail.
+"""GenericTest from the MIT labs and TinyKV: clients run while nodes and the network fail.
 
-Each client appends to its own key, or all clients use some shared keys. Meanwhile the network may
-drop and delay messages or be partitioned, all nodes may be killed, and nodes may be removed and
-join again with empty disks. At the end each acknowledged append must be there once, and the history
-must be linearizable.
+Each client appends to its own key, or all clients share a few keys. Meanwhile the network may drop,
+delay or partition, all nodes may be killed, and nodes may be removed and rejoin with empty disks.
+Afterwards, each acknowledged append must appear exactly once and the history must be linearizable.
 """
 
 import shutil
@@ -15,7 +14,7 @@ from kvorum.client.status import latest_members, poll_once
 from tests.cluster.conftest import MakeCluster
 from tests.cluster.harness.clients import (
     TIMEOUT_S,
-    Crowd,
+    Workload,
     append_to_own_key,
     assert_linearizable,
     assert_nothing_lost,
@@ -32,53 +31,56 @@ SNAPSHOTS: dict[str, Any] = {
     "log_behind_bytes_max": 0,
     "flush_ms": 50,
 }
-"""Nodes keep almost no log, so a node that was away needs a snapshot."""
+"""Settings that keep almost no log, so that a lagging node needs a snapshot."""
 
 PARTITION_S_MAX = 1.0
-"""A partition without progress ends after this time."""
+"""How long to keep a partition in which clients make no progress."""
 
 
-class Changes:
-    """Changes the members of a cluster, and returns when the nodes agree that it is done."""
+class MemberChanges:
+    """Performs membership changes and waits for them to complete."""
 
     def __init__(self, cluster: Cluster) -> None:
         self._cluster = cluster
 
     def voters(self) -> set[int]:
-        """The nodes that vote, as the node knows that has applied most."""
+        """Return the voters according to the most up-to-date node."""
         nodes = {node.name: node.endpoint for node in self._cluster.nodes.values()}
-        _, listed = latest_members(poll_once(nodes, TIMEOUT_S / 100).values())
-        return {member.node for member in listed if member.kind == "voter"}
+        _, members = latest_members(poll_once(nodes, TIMEOUT_S / 100).values())
+        return {member.node for member in members if member.kind == "voter"}
 
-    def ask_to_remove(self, *gone: int) -> None:
-        """Say that these nodes do not belong to the cluster any more; they go on running."""
+    def request_removal(self, *removed: int) -> None:
+        """Request the removal of these nodes without stopping them."""
         with self._clerk() as clerk:
-            for asked in [clerk.submit(op.remove_member(at)) for at in gone]:
-                asked.result()
+            for future in [clerk.submit(op.remove_member(node_id)) for node_id in removed]:
+                future.result()
 
-    def remove(self, *gone: int) -> None:
-        """Remove these nodes."""
-        self.ask_to_remove(*gone)
-        until(lambda: not self.voters() & set(gone), what=f"{gone} are removed")
+    def remove(self, *removed: int) -> None:
+        """Remove these nodes and wait until they are no longer voters."""
+        self.request_removal(*removed)
+        until(lambda: not self.voters() & set(removed), what=f"nodes {removed} are removed")
 
-    def ask_to_add(self, at: int) -> None:
-        """Start a node that was removed with an empty disk, and let it join."""
-        self._cluster.kill(at)
-        shutil.rmtree(self._cluster.data(at))
+    def request_addition(self, node_id: int) -> None:
+        """Wipe a removed node, add it again and start it."""
+        self._cluster.kill(node_id)
+        shutil.rmtree(self._cluster.data(node_id))
         with self._clerk() as clerk:
-            clerk.admin.set_member(at, "", "", "")  # it is where the configurations say
-        self._cluster.start(at)
+            clerk.admin.set_member(node_id, "", "", "")  # use the address from the configs
+        self._cluster.start(node_id)
 
-    def add(self, at: int) -> None:
-        """Add a node that was removed."""
-        self.ask_to_add(at)
-        until(lambda: at in self.voters(), what=f"{at} votes")
+    def add(self, node_id: int) -> None:
+        """Add a removed node back and wait until it is a voter."""
+        self.request_addition(node_id)
+        until(lambda: node_id in self.voters(), what=f"node {node_id} is a voter")
 
-    def lead(self, at: int) -> None:
-        """Let this node lead; it cannot while it lags."""
+    def lead(self, node_id: int) -> None:
+        """Transfer leadership to this node, retrying while it lags."""
         with self._clerk() as clerk:
             until(
-                lambda: self._cluster.leader() == at or not clerk.call(op.transfer_leadership(at))
+                lambda: (
+                    self._cluster.leader() == node_id
+                    or not clerk.call(op.transfer_leadership(node_id))
+                )
             )
 
     def _clerk(self) -> Clerk:
@@ -99,50 +101,50 @@ def generic(
     rounds: int = 3,
     writes: int = 60,
 ) -> Cluster:
-    """Run the test; each round has at least so many writes."""
+    """Run the test. Each round has at least `writes` acknowledged writes."""
     cluster = make_cluster(nodes, **(SNAPSHOTS if snapshots else {}))
-    chance = Random(clients * 31 + nodes)
+    rng = Random(clients * 31 + nodes)
     if unreliable:
         cluster.unreliable(**UNRELIABLE)
         cluster.links.set(cluster.links.clients(), drop=0.02, duplicate=0.02, delay_s_max=0.005)
     work = put_and_append_anywhere if shared_keys else append_to_own_key
-    crowd = Crowd(cluster.endpoints(), clients, work)
-    changes = Changes(cluster)
+    workload = Workload(cluster.endpoints(), clients, work)
+    changes = MemberChanges(cluster)
     for _ in range(rounds):
-        crowd.wait_for(writes)
-        gone = chance.choice(cluster.ids)
+        workload.wait_for(writes)
+        removed = rng.choice(cluster.ids)
         if members:
-            changes.ask_to_remove(gone)
+            changes.request_removal(removed)
         if partitions:
             for _ in range(2):
-                cluster.partition_at_random(chance)
-                crowd.wait_for(writes, PARTITION_S_MAX, ok=True)
+                cluster.partition_at_random(rng)
+                workload.wait_for(writes, PARTITION_S_MAX, ok=True)
         if crash:
             cluster.kill()
         cluster.heal()
         if crash:
             cluster.start()
         if members:
-            changes.remove(gone)
-            changes.add(gone)
-        crowd.wait_for(writes)
-    history = crowd.stop()
+            changes.remove(removed)
+            changes.add(removed)
+        workload.wait_for(writes)
+    history = workload.stop()
     cluster.unreliable()
     assert_linearizable(history)
-    assert_nothing_lost(cluster, crowd)
-    found = replicas(cluster, own_key(0))
-    assert len(set(found.values())) == 1, found
+    assert_nothing_lost(cluster, workload)
+    by_node = replicas(cluster, own_key(0))
+    assert len(set(by_node.values())) == 1, by_node
     if snapshots:
         assert_log_is_short(cluster)
     return cluster
 
 
 def assert_log_is_short(cluster: Cluster) -> None:
-    """Wait until no node has more than twice the entries that it should keep."""
+    """Wait until no node's log is longer than twice the configured trailing length."""
     until(
         lambda: all(
             status.last_index - status.truncated_index <= 2 * TRAILING
             for status in cluster.statuses().values()
         ),
-        what=f"short logs: {cluster.statuses()}",
+        what=f"logs are truncated: {cluster.statuses()}",
     )

@@ -1,4 +1,4 @@
-"""Writes while a node is away, until that node needs a snapshot."""
+"""Helpers that write until a lagging node needs a snapshot."""
 
 from typing import Self
 
@@ -7,13 +7,13 @@ from tests.cluster.harness.cluster import Cluster, until
 from tests.cluster.harness.generic import TRAILING
 
 INSTALLED = "snapshot installed"
-"""The event in the log of a node that received a snapshot."""
+"""The event that a node logs after installing a snapshot."""
 
 WRITES = 3 * TRAILING
 
 
 class Writer:
-    """A clerk that appends increasing numbers, so that a missing or repeated one is found."""
+    """Appends increasing numbers to one key, so that lost or duplicated writes are detectable."""
 
     def __init__(self, cluster: Cluster) -> None:
         self._clerk = Clerk(cluster.endpoints(), timeout=30)
@@ -26,20 +26,20 @@ class Writer:
         self._clerk.close()
 
     def write(self, count: int = WRITES) -> None:
-        """Append so many numbers, each in its own entry."""
+        """Append `count` numbers, each in its own log entry."""
         for _ in range(count):
             text = b"%d " % len(self.value)
             self._clerk.append("log", text)
             self.value += text
 
 
-def write_until_log_is_cut(cluster: Cluster, writer: Writer, away: int, behind: int) -> None:
-    """Write until a leader has removed entries that the absent node needs."""
+def write_until_truncated(cluster: Cluster, writer: Writer, lagging: int, last_index: int) -> None:
+    """Write until the leader has truncated its log past `last_index`."""
 
-    def is_cut() -> bool:
+    def is_truncated() -> bool:
         writer.write(TRAILING)
-        statuses = cluster.statuses(at for at in cluster.alive() if at != away)
-        leaders = [found for found in statuses.values() if found.role == "leader"]
-        return any(found.truncated_index > behind for found in leaders)
+        statuses = cluster.statuses(node_id for node_id in cluster.alive() if node_id != lagging)
+        leaders = [status for status in statuses.values() if status.role == "leader"]
+        return any(status.truncated_index > last_index for status in leaders)
 
-    until(is_cut, what="the log is cut")
+    until(is_truncated, what="the log is truncated")

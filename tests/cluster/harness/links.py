@@ -1,4 +1,4 @@
-"""The network links of a cluster under test, and the faults of each link."""
+"""Controls the fault-injecting links of a cluster under test."""
 
 import json
 import subprocess
@@ -16,11 +16,11 @@ UNRELIABLE: dict[str, Any] = {
     "reorder": 0.1,
     "reorder_s": 0.05,
 }
-"""The unreliable network of MIT's labs, which here also duplicates messages."""
+"""The unreliable network of the MIT labs, plus duplicated messages."""
 
 
-class Carried(NamedTuple):
-    """What a link has received for delivery, without handshakes."""
+class Traffic(NamedTuple):
+    """The traffic that a link has received, excluding handshakes."""
 
     messages: int
     bytes: int
@@ -54,15 +54,15 @@ class Links:
         self.ports: dict[str, int] = json.loads(self._read())
 
     def set(self, names: Iterable[str], **fault: object) -> None:
-        """Replace the fault of these links; without arguments they have none."""
+        """Replace the fault on these links. Without arguments, clear it."""
         self._command(names, fault)
 
-    def carried(self, names: Iterable[str]) -> dict[str, Carried]:
-        """What each of these links has received so far."""
-        return {name: Carried(*found) for name, found in self._command(names, None).items()}
+    def carried(self, names: Iterable[str]) -> dict[str, Traffic]:
+        """Return the traffic on each of these links so far."""
+        return {name: Traffic(*counts) for name, counts in self._command(names, None).items()}
 
     def among(self, nodes: Iterable[int]) -> list[str]:
-        """The links between these nodes, both ways."""
+        """Return the links between these nodes, in both directions."""
         return [peer_link(*pair) for pair in permutations(nodes, 2)]
 
     def peers(self) -> list[str]:
@@ -74,7 +74,7 @@ class Links:
         return [client_link(node) for node in self._nodes]
 
     def close(self) -> None:
-        """End the proxy; it also ends with this process."""
+        """Stop the proxy."""
         self._process.kill()
         self._process.wait()
         for pipe in (self._process.stdin, self._process.stdout):
@@ -88,8 +88,8 @@ class Links:
         command = {"links": list(names), "fault": fault}
         self._process.stdin.write(json.dumps(command) + "\n")
         self._process.stdin.flush()
-        found: dict[str, tuple[int, int]] = json.loads(self._read())
-        return found
+        counts: dict[str, tuple[int, int]] = json.loads(self._read())
+        return counts
 
     def _read(self) -> str:
         assert self._process.stdout is not None

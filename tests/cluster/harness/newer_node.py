@@ -1,4 +1,4 @@
-"""A node of a later version: it knows one more feature level, which `increment` needs.
+"""Emulates a node of a future version, in which `increment` requires a new feature level.
 
 python -m tests.cluster.harness.newer_node NAME CONFIG DATA PARENT
 """

@@ -1,4 +1,4 @@
-"""One node in the foreground, as `launcher.py node` runs it, but without the launcher's imports.
+"""Runs one node like `kvorum node run`, but starts faster because it does not import the CLI.
 
 python -m tests.cluster.harness.one_node NAME CONFIG DATA PARENT
 """

@@ -2,11 +2,12 @@
 
     python -m tests.cluster.harness.proxy '[["1>2", 7202], ...]'
 
-Each link forwards all connections to one port. A proxy cannot drop bytes of a TCP stream, but it
-can drop messages: it always forwards ZMTP's greeting and commands, splits all other bytes into
-messages, and applies the link's fault to each. First it prints the ports of its links as JSON. Then
-it executes one command a line from stdin, {"links": [...], "fault": {...}}, and answers each with
-what these links have received so far. It ends with its stdin.
+Each link forwards its connections to one port. Bytes cannot be dropped from a TCP stream, so the
+proxy parses ZMTP: it always forwards the greeting and commands, and applies the link's fault to
+each message.
+
+On startup it prints the links' ports as JSON. It then reads one command per line from stdin,
+{"links": [...], "fault": {...}}, and responds with those links' traffic counters. It exits on EOF.
 """
 
 import asyncio
@@ -21,27 +22,28 @@ MORE, LONG, COMMAND = 1, 2, 4
 
 GREETING_BYTES = 64
 UNSENT_BYTES_MAX = 1 << 22
-"""When so much waits for a port that does not read, the link stops reading too."""
+"""The backpressure threshold: a link stops reading when this much is buffered."""
 
 LISTEN_HOST = "127.0.0.1"
 
 
 @dataclass(frozen=True)
 class Fault:
-    """What a link does to its messages; the defaults do nothing."""
+    """What a link does to its messages. The defaults forward them unchanged."""
 
-    state: str = "up"  # "lossy": drops all; "stalled": delays all until it is up; "down": refuses
-    drop: float = 0.0  # the share of messages that are dropped
-    duplicate: float = 0.0  # the share that is sent twice
+    state: str = "up"  # or "lossy" (drop all), "stalled" (hold all), "down" (refuse connections)
+    drop: float = 0.0  # probability of dropping a message
+    duplicate: float = 0.0  # probability of sending it twice
     delay_s_min: float = 0.0
     delay_s_max: float = 0.0
-    reorder: float = 0.0  # the share that is delayed by up to reorder_s: others overtake it
+    # probability of delaying it by up to reorder_s, so that others overtake it
+    reorder: float = 0.0
     reorder_s: float = 0.1
-    reset_s: float = 0.0  # time between resets of all connections; 0: never
+    reset_s: float = 0.0  # mean interval between connection resets; 0 disables them
 
 
 class Link:
-    """Listens at one port, and forwards to another one."""
+    """Listens on one port and forwards to another."""
 
     def __init__(self, name: str, target: int) -> None:
         self.fault = Fault()
@@ -53,7 +55,7 @@ class Link:
         self.bytes = 0
 
     async def listen(self) -> int:
-        """Start; returns the port of the link."""
+        """Start listening and return the link's port."""
         server = await asyncio.start_server(self._on_connection, LISTEN_HOST, 0, backlog=256)
         port: int = server.sockets[0].getsockname()[1]
         return port
@@ -75,35 +77,35 @@ class Link:
         try:
             if self.fault.state == "down":
                 return
-            there, back = await asyncio.open_connection(LISTEN_HOST, self._target)
-            ends.append(back)
+            target_reader, target_writer = await asyncio.open_connection(LISTEN_HOST, self._target)
+            ends.append(target_writer)
             self._open.update(ends)
             pumps = [
-                asyncio.ensure_future(self._carry(reader, back)),
-                asyncio.ensure_future(self._carry(there, writer)),
+                asyncio.ensure_future(self._forward(reader, target_writer)),
+                asyncio.ensure_future(self._forward(target_reader, writer)),
             ]
             _, pending = await asyncio.wait(pumps, return_when=asyncio.FIRST_COMPLETED)
             for pump in pending:
                 pump.cancel()
             await asyncio.gather(*pumps, return_exceptions=True)
         except OSError:
-            pass  # the target does not listen: close the connection
+            pass  # the target is not listening, so just close the connection
         finally:
             self._open.difference_update(ends)
             for end in ends:
                 end.transport.abort()
 
-    async def _carry(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        """Forward one direction of a connection, until it ends."""
+    async def _forward(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        """Forward one direction of a connection until it closes."""
         direction = Direction(writer, self._random)
         try:
-            await self._carry_greeting(reader, writer)
+            await self._forward_greeting(reader, writer)
             while True:
                 message, is_command = await read_message(reader)
                 if not is_command:
                     self.messages += 1
                     self.bytes += len(message)
-                await self._passable()
+                await self._wait_while_stalled()
                 if self.fault.state == "up" or is_command:
                     direction.forward(message, Fault() if is_command else self.fault)
                 if writer.transport.get_write_buffer_size() > UNSENT_BYTES_MAX:
@@ -111,20 +113,20 @@ class Link:
         except (asyncio.IncompleteReadError, OSError):
             return
 
-    async def _carry_greeting(
+    async def _forward_greeting(
         self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
     ) -> None:
-        """Forward each part at once: both sides wait for half of it before they send the rest."""
-        left = GREETING_BYTES
-        while left:
-            part = await reader.read(left)
+        """Forward bytes as they arrive: each side waits for a partial greeting before finishing."""
+        remaining = GREETING_BYTES
+        while remaining:
+            part = await reader.read(remaining)
             if not part:
                 raise OSError("closed during the greeting")
-            await self._passable()
+            await self._wait_while_stalled()
             writer.write(part)
-            left -= len(part)
+            remaining -= len(part)
 
-    async def _passable(self) -> None:
+    async def _wait_while_stalled(self) -> None:
         while self.fault.state == "stalled":
             await self._changed.wait()
 
@@ -142,7 +144,7 @@ class Link:
 
 
 class Direction:
-    """Sends the messages of one direction of a connection, each at its time."""
+    """Schedules the messages that flow in one direction of a connection."""
 
     def __init__(self, writer: asyncio.StreamWriter, random: Random) -> None:
         self._writer = writer
@@ -151,23 +153,23 @@ class Direction:
         self._waiting = 0
 
     def forward(self, message: bytes, fault: Fault) -> None:
-        """Apply the fault to a message; messages that are not reordered keep their order."""
-        chance = self._random.random
-        if fault.drop and chance() < fault.drop:
+        """Apply the fault to a message. Order is preserved unless the message is reordered."""
+        roll = self._random.random
+        if fault.drop and roll() < fault.drop:
             return
-        for _ in range(2 if fault.duplicate and chance() < fault.duplicate else 1):
+        for _ in range(2 if fault.duplicate and roll() < fault.duplicate else 1):
             delay_s = self._random.uniform(fault.delay_s_min, fault.delay_s_max)
             loop = asyncio.get_running_loop()
             due = max(loop.time() + delay_s, self._last_due)
-            if fault.reorder and chance() < fault.reorder:
-                self._at(due + self._random.uniform(0, fault.reorder_s), message)
+            if fault.reorder and roll() < fault.reorder:
+                self._schedule(due + self._random.uniform(0, fault.reorder_s), message)
             elif delay_s or self._waiting:
-                self._last_due = due + 1e-6  # timers of the same time have no order
-                self._at(due, message)
+                self._last_due = due + 1e-6  # timers with equal deadlines fire in any order
+                self._schedule(due, message)
             else:
                 self._writer.write(message)
 
-    def _at(self, due: float, message: bytes) -> None:
+    def _schedule(self, due: float, message: bytes) -> None:
         self._waiting += 1
         asyncio.get_running_loop().call_at(due, self._write_late, message)
 
@@ -178,7 +180,7 @@ class Direction:
 
 
 async def read_message(reader: asyncio.StreamReader) -> tuple[bytes, bool]:
-    """All frames of the next message as they came, and whether it is a command."""
+    """Return the next message's raw frames, and whether it is a ZMTP command."""
     parts: list[bytes] = []
     while True:
         flags = (await reader.readexactly(1))[0]
@@ -190,22 +192,21 @@ async def read_message(reader: asyncio.StreamReader) -> tuple[bytes, bool]:
 
 
 async def execute(links: dict[str, Link], next_line: Callable[[], Awaitable[bytes]]) -> None:
-    """Execute one command after the other until the input ends."""
-    known = {field.name for field in fields(Fault)}
+    """Execute commands until EOF."""
+    fault_fields = {field.name for field in fields(Fault)}
     while line := await next_line():
         command = json.loads(line)
         chosen = {name: links[name] for name in command["links"]}
         if command["fault"] is not None:
-            assert command["fault"].keys() <= known
+            assert command["fault"].keys() <= fault_fields
             for link in chosen.values():
                 link.set(Fault(**command["fault"]))
         counts = {name: (link.messages, link.bytes) for name, link in chosen.items()}
         print(json.dumps(counts), flush=True)
 
 
-async def main(wanted: list[tuple[str, int]]) -> None:
-    """Serve until stdin ends."""
-    links = {name: Link(name, target) for name, target in wanted}
+async def main(targets: list[tuple[str, int]]) -> None:
+    links = {name: Link(name, target) for name, target in targets}
     print(json.dumps({name: await link.listen() for name, link in links.items()}), flush=True)
     reader = asyncio.StreamReader()
     loop = asyncio.get_running_loop()

@@ -1,6 +1,6 @@
-"""A small clerk, written from docs/wire.md: one call at a time, to one node.
+"""A minimal client written from docs/wire.md, which makes one call at a time to one node.
 
-Most tests use the real Clerk; with this one a test decides what is sent to which node.
+Most tests use the real Clerk. This one lets a test control exactly what is sent to which node.
 """
 
 import time
@@ -31,24 +31,24 @@ PUT, APPEND, GET = 1, 2, 20
 
 
 class RawClerk:
-    """One connection to one node; a call returns the reply, or None after the timeout."""
+    """One connection to one node. Calls return the reply, or None on timeout."""
 
     def __init__(
         self,
         endpoint: str,
         timeout_s: float = 5.0,
         *,
-        deaf: bool = False,
+        tiny_buffers: bool = False,
         key: CurveKeys | None = None,
     ) -> None:
-        """Connect; with keys, the connection is encrypted.
+        """Connect, with encryption if `key` is given.
 
-        A deaf clerk receives almost nothing until hear() is called.
+        With `tiny_buffers`, almost nothing is read from the socket until receive() is called.
         """
         self._context: zmq.Context[zmq.Socket[bytes]] = zmq.Context()
         self._socket = self._context.socket(zmq.DEALER)
         self._socket.setsockopt(zmq.LINGER, 0)
-        if deaf:
+        if tiny_buffers:
             self._socket.setsockopt(zmq.RCVHWM, 1)
             self._socket.setsockopt(zmq.RCVBUF, 65_536)
         if key:
@@ -58,7 +58,7 @@ class RawClerk:
         self._socket.connect(f"tcp://{endpoint}")
         self.endpoint = endpoint
         self._timeout_s = timeout_s
-        self._number = 0
+        self._request_id = 0
         self.session = 0
 
     def __enter__(self) -> Self:
@@ -68,63 +68,62 @@ class RawClerk:
         self.close()
 
     def close(self) -> None:
-        """Disconnect."""
         self._context.destroy(linger=0)
 
     def send(self, request: ClientRequest) -> None:
-        """Send a request."""
         self.send_bytes(encode(request))
 
     def send_bytes(self, *frames: bytes) -> None:
-        """Send any frames."""
+        """Send arbitrary frames as one message."""
         self._socket.send_multipart(frames)
 
-    def hear(self, timeout_s: float | None = None) -> ClientReply | None:
-        """The next reply."""
+    def receive(self, timeout_s: float | None = None) -> ClientReply | None:
+        """Return the next reply."""
         wait_s = self._timeout_s if timeout_s is None else timeout_s
         if self._socket.poll(int(wait_s * 1000)):
             return decode_reply(self._socket.recv())
         return None
 
-    def ask(self, request: ClientRequest) -> ClientReply | None:
-        """Send a request, and return the reply."""
+    def call(self, request: ClientRequest) -> ClientReply | None:
+        """Send a request and return the next reply."""
         self.send(request)
-        return self.hear()
+        return self.receive()
 
     def hello(self, version: int = VERSION) -> ClientReply | None:
-        """Say hello; returns the Welcome of this node, or its refusal."""
-        return self.ask(Hello(self._next(), version))
+        """Send Hello and return the node's Welcome or error."""
+        return self.call(Hello(self._next_request_id(), version))
 
     def open_session(self) -> bool:
-        """Open a session; False if this node does not lead a majority."""
+        """Open a session. Return False unless the node is a leader with a quorum."""
         welcome = self.hello()
         if not isinstance(welcome, Welcome):
             return False
         session = SystemRandom().randrange(1, 2**63)
-        reply = self.ask(OpenSession(self._next(), session, welcome.open_before_ms))
+        reply = self.call(OpenSession(self._next_request_id(), session, welcome.open_before_ms))
         if isinstance(reply, SessionOpened):
             self.session = reply.session
         return isinstance(reply, SessionOpened)
 
     def write(self, sequence: int, *operations: Operation) -> ClientReply | None:
-        """Write operations in this session, numbered from `sequence` on."""
-        return self.ask(WriteRequest(self.session, sequence, sequence, operations))
+        """Send operations in this session, with sequence numbers starting at `sequence`."""
+        return self.call(WriteRequest(self.session, sequence, sequence, operations))
 
     def put(self, sequence: int, key: bytes, value: bytes) -> ClientReply | None:
-        """Write one value."""
         return self.write(sequence, (PUT, key, value, None))
 
-    def read(self, *keys: bytes, level: int = STALE) -> tuple[Any, ...] | None:
-        """The values on this node, by default however old; None if it does not answer."""
-        number = self._next()
-        reply = self.ask(ReadRequest(number, level, tuple((GET, key, 0, None) for key in keys)))
+    def read(self, *keys: bytes, consistency: int = STALE) -> tuple[Any, ...] | None:
+        """Read keys from this node (a stale read by default). Return None on timeout."""
+        request_id = self._next_request_id()
+        reply = self.call(
+            ReadRequest(request_id, consistency, tuple((GET, key, 0, None) for key in keys))
+        )
         deadline = time.monotonic() + self._timeout_s
         while reply is not None and time.monotonic() < deadline:
-            if isinstance(reply, ReadResponse) and reply.request_id == number:
+            if isinstance(reply, ReadResponse) and reply.request_id == request_id:
                 return reply.values
-            reply = self.hear()
+            reply = self.receive()
         return None
 
-    def _next(self) -> int:
-        self._number += 1
-        return self._number
+    def _next_request_id(self) -> int:
+        self._request_id += 1
+        return self._request_id

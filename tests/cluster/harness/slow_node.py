@@ -1,4 +1,4 @@
-"""A node that delays each write to the disk by the seconds in the file DATA/slow, if it exists.
+"""A node that delays each disk write by the number of seconds in the file DATA/slow, if any.
 
 python -m tests.cluster.harness.slow_node NAME CONFIG DATA PARENT
 """
@@ -18,7 +18,7 @@ from tests.cluster.harness.cluster import pause
 
 
 def slow_down_on_command(file: Path) -> None:
-    """Make each durable transaction check the file."""
+    """Patch Disk so that every transaction checks the file."""
     transaction = Disk.transaction
 
     @contextmanager
@@ -28,7 +28,7 @@ def slow_down_on_command(file: Path) -> None:
             if file.exists():
                 pause(float(file.read_text()))
 
-    setattr(Disk, "transaction", slow)  # noqa: B010 - mypy allows no other way
+    setattr(Disk, "transaction", slow)  # noqa: B010 - mypy rejects assigning to a method
 
 
 if __name__ == "__main__":

@@ -1,7 +1,4 @@
-"""Real nodes on several machines, which are network namespaces: what travels, and who is let in.
-
-Decision 0035 says who needs which key.
-"""
+"""Encryption between hosts, emulated with network namespaces. See decision 0035 for the keys."""
 
 import json
 import shlex
@@ -55,22 +52,22 @@ with open(sys.argv[1], "wb", buffering=0) as file:
 
 FIND = """
 import sys, time, urllib.request
-url, wanted, *body = sys.argv[1:]
+url, expected, *body = sys.argv[1:]
 while True:
     try:
-        answer = urllib.request.urlopen(url, *map(str.encode, body))
+        response = urllib.request.urlopen(url, *map(str.encode, body))
         break
     except urllib.error.HTTPError as error:
         if not (url.endswith("/ready") and error.code == 503):  # `up` waits only for a majority
             raise
         time.sleep(0.05)
-sys.exit(not any(wanted in line.decode() for line in answer))
+sys.exit(not any(expected in line.decode() for line in response))
 """
-"""Reads what a web server answers, to a POST if there is a body, until a line has that text."""
+"""Requests a URL (with POST if there is a body) and succeeds if a line contains the given text."""
 
 
 class Host:
-    """A network of its own; it ends with this process."""
+    """A network namespace that lives no longer than this process."""
 
     def __init__(self) -> None:
         command = ["unshare", "--net", "sh", "-c", "echo ready; exec cat"]
@@ -82,11 +79,11 @@ class Host:
         self.pid = self._process.pid
 
     def command(self, *words: str) -> list[str]:
-        """The command line that runs this there."""
+        """Return a command line that runs `words` in the namespace."""
         return ["nsenter", f"--net=/proc/{self.pid}/ns/net", *words]
 
     def run(self, *words: str, code: int = 0) -> str:
-        """What a command prints there; it must end with this code."""
+        """Run a command in the namespace, check its exit code and return its output."""
         done = subprocess.run(
             self.command(*words),
             cwd=ROOT,
@@ -99,13 +96,13 @@ class Host:
         return done.stdout + done.stderr
 
     def close(self) -> None:
-        """End it; processes in it must have ended."""
+        """Delete the namespace. Its processes must have exited."""
         self._process.communicate()
 
 
 @pytest.fixture
 def machines() -> Iterator[tuple[Host, Host]]:
-    """One for nodes and one for clients, joined by a wire."""
+    """A server host and a client host, connected by a veth pair."""
     with ExitStack() as stack:
         servers, clients = Host(), Host()
         stack.callback(servers.close)
@@ -119,8 +116,8 @@ def machines() -> Iterator[tuple[Host, Host]]:
         yield servers, clients
 
 
-class ServedCluster:
-    """Three nodes on one machine, and clients on another that have not the cluster's key."""
+class RemoteCluster:
+    """Three nodes on one host, and clients without the cluster key on another."""
 
     def __init__(self, directory: Path, machines: tuple[Host, Host]) -> None:
         self._servers, self._clients = machines
@@ -130,17 +127,17 @@ class ServedCluster:
         self._options = ("--config", str(config), "--data", str(self.data))
         self.endpoints = ",".join(f"{SERVERS}:{port}" for port in (7101, 7102, 7103))
 
-    def kvorum(self, verb: str, *words: str) -> str:
-        """What an operator's command prints where the nodes are."""
-        return self._servers.run(*KVORUM, verb, *self._options, *words)
+    def kvorum(self, command: str, *words: str) -> str:
+        """Run `kvorum` on the server host and return its output."""
+        return self._servers.run(*KVORUM, command, *self._options, *words)
 
     def clerk(self, *words: str, code: int = 0) -> str:
-        """What a client's command prints on the other machine."""
+        """Run `clerk` on the client host and return its output."""
         return self._clients.run(*CLERK, *words, code=code)
 
-    def find(self, url: str, wanted: str, *body: str) -> None:
-        """Check that a web server tells this to a client on the other machine."""
-        self._clients.run(sys.executable, "-c", FIND, url, wanted, *body)
+    def find(self, url: str, expected: str, *body: str) -> None:
+        """Check from the client host that an HTTP response contains this text."""
+        self._clients.run(sys.executable, "-c", FIND, url, expected, *body)
 
     def __enter__(self) -> Self:
         self.kvorum("up", "--detach")
@@ -152,7 +149,7 @@ class ServedCluster:
 
 @contextmanager
 def sniffed(machine: Host, file: Path) -> Iterator[None]:
-    """Write to a file all that passes the wire while the block runs."""
+    """Capture all packets on the link to a file while the block runs."""
     command = machine.command(sys.executable, "-c", SNIFFER, str(file))
     with subprocess.Popen(command, stdout=subprocess.PIPE) as sniffer:
         assert sniffer.stdout is not None
@@ -163,33 +160,32 @@ def sniffed(machine: Host, file: Path) -> Iterator[None]:
             sniffer.kill()
 
 
-def test_nobody_on_the_way_can_read_what_clients_say(tmp_path, machines):
-    """A user needs only the file of its key; others need the public key."""
-    login, seen = tmp_path / "shop.key", tmp_path / "seen"
-    with ServedCluster(tmp_path, machines) as cluster:
-        at = ("--endpoints", cluster.endpoints)
+def test_client_traffic_is_encrypted(tmp_path, machines):
+    """A user needs only their key file. Other clients need the cluster's public key."""
+    login, capture = tmp_path / "shop.key", tmp_path / "seen"
+    with RemoteCluster(tmp_path, machines) as cluster:
+        endpoints = ("--endpoints", cluster.endpoints)
         cluster.kvorum("user", "add", "shop", "--key", str(login))
         public_key = cluster.kvorum("key", "show").strip()
-        with sniffed(machines[0], seen):
-            cluster.clerk("put", "secret", VALUE, *at, "--login", str(login))
-            assert VALUE in cluster.clerk("get", "secret", *at, "--public-key", public_key)
+        with sniffed(machines[0], capture):
+            cluster.clerk("put", "secret", VALUE, *endpoints, "--login", str(login))
+            assert VALUE in cluster.clerk("get", "secret", *endpoints, "--public-key", public_key)
         config = tmp_path / "elsewhere.yaml"
         config.write_text(f"data_directory: none\nsecurity:\n  public_key: {public_key}\n{CONFIG}")
         assert VALUE in cluster.clerk("get", "secret", "--config", str(config))
 
-        told = cluster.clerk("get", "secret", *at, code=2)
-        assert "`kvorum key show` prints it" in told
-        told = cluster.clerk("get", "secret", *at, "--public-key", "none", code=1)
-        assert "public_key" in told
-        told = cluster.clerk("get", "secret", *at, "--public-key", 64 * "7", code=1)
-        assert "public_key is not theirs" in told
-    assert b"CURVE" in seen.read_bytes()
-    assert VALUE.encode() not in seen.read_bytes()
+        output = cluster.clerk("get", "secret", *endpoints, code=2)
+        assert "`kvorum key show` prints it" in output
+        output = cluster.clerk("get", "secret", *endpoints, "--public-key", "none", code=1)
+        assert "public_key" in output
+        output = cluster.clerk("get", "secret", *endpoints, "--public-key", 64 * "7", code=1)
+        assert "public_key is wrong" in output
+    assert b"CURVE" in capture.read_bytes()
+    assert VALUE.encode() not in capture.read_bytes()
 
 
-def test_operators_need_no_key_but_the_clusters_own(tmp_path, machines):
-    """Whatever asks a node: status, members, backups, gateways, and the nodes themselves."""
-    with ServedCluster(tmp_path, machines) as cluster:
+def test_admin_commands_need_only_the_cluster_key(tmp_path, machines):
+    with RemoteCluster(tmp_path, machines) as cluster:
         assert all(
             node["alive"] for node in json.loads(cluster.kvorum("status", "--json"))["nodes"]
         )
@@ -201,9 +197,8 @@ def test_operators_need_no_key_but_the_clusters_own(tmp_path, machines):
         assert "authentication is disabled" in cluster.kvorum("auth", "status")
 
 
-def test_gateways_serve_what_encrypted_nodes_have(tmp_path, machines):
-    """They stand beside the nodes, and have other clients."""
-    with ServedCluster(tmp_path, machines) as cluster:
+def test_gateways_work_with_encrypted_nodes(tmp_path, machines):
+    with RemoteCluster(tmp_path, machines) as cluster:
         for port in (7301, 7302, 7303):
             cluster.find(f"http://{SERVERS}:{port}/ready", "ok")
         cluster.find(f"http://{SERVERS}:7301/metrics", "kvorum_")

@@ -1,4 +1,4 @@
-"""In MIT's tests a client may be on one side of a partition."""
+"""Keeps each client on one side of a partition, as the MIT tests assume."""
 
 import pytest
 
@@ -6,6 +6,6 @@ from kvorum.kv.client.session import ServerSelector
 
 
 @pytest.fixture(autouse=True)
-def clerks_learn_no_members(monkeypatch):
-    """A clerk that is given only the minority would else find the majority, and be served."""
+def disable_member_discovery(monkeypatch):
+    """Disable member discovery, through which a minority's client would find the majority."""
     monkeypatch.setattr(ServerSelector, "learn", lambda *_: None)

@@ -5,36 +5,36 @@ from random import Random
 from tests.cluster.harness.clients import ACKNOWLEDGED, assert_agreed, put
 from tests.cluster.harness.cluster import SLOW_ELECTIONS, pause, stays, until
 
-NEVER_S = 1.0
-"""More than three of the default's longest election timeouts: what has not happened, does not."""
+OBSERVE_S = 1.0
+"""How long to watch for something that must not happen: over three default election timeouts."""
 
 
 def test_initial_election_3a(make_cluster):
-    """One leader is elected, in one term, and both stay while nothing fails."""
+    """One leader is elected, and neither leader nor term changes without a failure."""
     cluster = make_cluster(3, **SLOW_ELECTIONS)
     leader = cluster.leader()
     until(lambda: {status.leader for status in cluster.statuses().values()} == {leader})
     term = cluster.term()
     assert term >= 1
 
-    stays(lambda: cluster.leader() == leader and cluster.term() == term, NEVER_S)
+    stays(lambda: cluster.leader() == leader and cluster.term() == term, OBSERVE_S)
 
 
 def test_re_election_3a(make_cluster):
-    """A lost leader is replaced and does no harm when it is back; no majority, no leader."""
+    """An isolated leader is replaced and rejoins as a follower. A minority elects no leader."""
     cluster = make_cluster(3)
     first = cluster.leader()
-    cluster.cut_off(first)
-    second = cluster.leader(among=[at for at in cluster.ids if at != first])
+    cluster.isolate(first)
+    second = cluster.leader(among=[node_id for node_id in cluster.ids if node_id != first])
     assert second != first
 
     cluster.heal()
     until(lambda: cluster.statuses([first])[first].role == "follower")
     leader = cluster.leader()
 
-    cluster.cut_off(leader, cluster.followers()[0])
-    until(lambda: not leads_somewhere(cluster), what="a leader without a majority steps down")
-    stays(lambda: not leads_somewhere(cluster), NEVER_S)
+    cluster.isolate(leader, cluster.followers()[0])
+    until(lambda: not anyone_is_leader(cluster), what="a leader without a majority steps down")
+    stays(lambda: not anyone_is_leader(cluster), OBSERVE_S)
 
     cluster.partition(cluster.ids[:2])
     cluster.leader(among=cluster.ids[:2])
@@ -43,27 +43,27 @@ def test_re_election_3a(make_cluster):
 
 
 def test_many_elections_3a(make_cluster):
-    """Seven servers, three of them cut off at random, ten times: there is always a leader."""
+    """Seven nodes elect a leader in each of ten rounds in which three are isolated."""
     cluster = make_cluster(7)
     cluster.leader()
-    chance = Random(7)
+    rng = Random(7)
     for _ in range(10):
-        away = chance.sample(cluster.ids, 3)
-        cluster.cut_off(*away)
-        cluster.leader(among=[at for at in cluster.ids if at not in away])
+        lagging = rng.sample(cluster.ids, 3)
+        cluster.isolate(*lagging)
+        cluster.leader(among=[node_id for node_id in cluster.ids if node_id not in lagging])
     cluster.heal()
     cluster.leader()
     assert put(cluster, b"key", b"value") == ACKNOWLEDGED
     assert_agreed(cluster, b"key", b"value")
 
 
-def leads_somewhere(cluster) -> bool:
-    """Whether any node believes that it leads."""
+def anyone_is_leader(cluster) -> bool:
+    """Return whether any node considers itself the leader."""
     return any(status.role == "leader" for status in cluster.statuses().values())
 
 
-def test_a_follower_that_stood_still_hears_its_leader_first(make_cluster):
-    """Heartbeats have waited for it: so on a busy machine, no follower unseats a healthy leader."""
+def test_a_resumed_follower_reads_heartbeats_before_campaigning(make_cluster):
+    """Otherwise a follower stalled by a busy machine would depose a healthy leader."""
     cluster = make_cluster(3)
     leader = cluster.leader()
     follower = cluster.followers()[0]

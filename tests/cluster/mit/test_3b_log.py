@@ -1,4 +1,4 @@
-"""MIT 6.5840, lab 3B: agreement on a log; the lab's Start() is a write here."""
+"""MIT 6.5840, lab 3B: log replication. A write stands in for the lab's Start()."""
 
 import time
 
@@ -16,19 +16,19 @@ from tests.cluster.harness.clients import (
 )
 from tests.cluster.harness.cluster import SLOW_ELECTIONS, until
 
-NOT_DONE = {REFUSED, UNKNOWN}
+NOT_ACKNOWLEDGED = {REFUSED, UNKNOWN}
 SHORT_S = 1.0
-"""For calls that cannot succeed."""
+"""The timeout for calls that cannot succeed."""
 
 
 def append(cluster, text, ids=None, timeout_s=30.0):
-    """What becomes of a fresh clerk's append to the key that these tests share."""
+    """Append to the shared key with a new clerk, and return the outcome."""
     with Clerk(cluster.endpoints(ids)) as clerk:
         return Client(clerk, timeout_s).append(b"log", text)
 
 
 def test_basic_agree_3b(make_cluster):
-    """Three commands are agreed on by all, in order."""
+    """All nodes apply three commands in order."""
     cluster = make_cluster(3)
     for text in (b"100 ", b"200 ", b"300 "):
         assert append(cluster, text) == ACKNOWLEDGED
@@ -36,7 +36,7 @@ def test_basic_agree_3b(make_cluster):
 
 
 def test_rpc_bytes_3b(make_cluster):
-    """Each command is sent to each peer once: what crosses the links is little more."""
+    """Each command is sent to each peer only once, with little overhead."""
     cluster = make_cluster(3, **SLOW_ELECTIONS)
     leader = cluster.leader()
     with Clerk(cluster.endpoints()) as clerk:
@@ -47,47 +47,49 @@ def test_rpc_bytes_3b(make_cluster):
             clerk.put(f"{number}", bytes(50_000))
     cluster.caught_up()
     sent = cluster.links.carried(cluster.links.peers())
-    assert (cluster.leader(), cluster.term()) == (leader, term), "the claim is about one term"
-    number_of_bytes = sum(sent[name].bytes - before[name].bytes for name in sent)
-    assert 1_000_000 <= number_of_bytes < 1_100_000
+    assert (cluster.leader(), cluster.term()) == (leader, term), (
+        "an election invalidated the measurement"
+    )
+    total_bytes = sum(sent[name].bytes - before[name].bytes for name in sent)
+    assert 1_000_000 <= total_bytes < 1_100_000
 
 
 def test_follower_failure_3b(make_cluster):
-    """One lost follower does no harm; with both lost nothing is agreed on."""
+    """Writes commit with one follower isolated, but not with both."""
     cluster = make_cluster(3)
     leader, (first, second) = cluster.leader(), cluster.followers()
     assert append(cluster, b"101 ") == ACKNOWLEDGED
-    cluster.cut_off(first)
+    cluster.isolate(first)
     assert append(cluster, b"102 ", [leader, second]) == ACKNOWLEDGED
 
     cluster.partition()
-    assert append(cluster, b"103 ", [leader], SHORT_S) in NOT_DONE
+    assert append(cluster, b"103 ", [leader], SHORT_S) in NOT_ACKNOWLEDGED
     with Clerk(cluster.endpoints([leader])) as clerk:
         assert Client(clerk, SHORT_S).get(b"log") is None
 
 
 def test_leader_failure_3b(make_cluster):
-    """Without the first leader the rest agrees; without the second too there is no majority."""
+    """Writes commit after one leader is isolated, but not once no majority is left."""
     cluster = make_cluster(3)
     first = cluster.leader()
     assert append(cluster, b"101 ") == ACKNOWLEDGED
-    cluster.cut_off(first)
-    rest = [at for at in cluster.ids if at != first]
+    cluster.isolate(first)
+    rest = [node_id for node_id in cluster.ids if node_id != first]
     assert append(cluster, b"102 ", rest) == ACKNOWLEDGED
 
     cluster.partition()
-    assert append(cluster, b"104 ", timeout_s=SHORT_S) in NOT_DONE
+    assert append(cluster, b"104 ", timeout_s=SHORT_S) in NOT_ACKNOWLEDGED
     cluster.heal()
     assert get(cluster, b"log") in (b"101 102 ", b"101 102 104 ")
 
 
 def test_fail_agree_3b(make_cluster):
-    """A follower that was away agrees again, on all that it has missed."""
+    """A follower that was isolated catches up on everything it missed."""
     cluster = make_cluster(3)
-    away = cluster.followers()[0]
-    rest = [at for at in cluster.ids if at != away]
+    lagging = cluster.followers()[0]
+    rest = [node_id for node_id in cluster.ids if node_id != lagging]
     assert append(cluster, b"101 ") == ACKNOWLEDGED
-    cluster.cut_off(away)
+    cluster.isolate(lagging)
     for text in (b"102 ", b"103 ", b"104 "):
         assert append(cluster, text, rest) == ACKNOWLEDGED
 
@@ -97,13 +99,13 @@ def test_fail_agree_3b(make_cluster):
 
 
 def test_fail_no_agree_3b(make_cluster):
-    """With three of five away nothing is committed; when they are back, it is again."""
+    """Nothing commits while three of five nodes are isolated, and writes resume afterwards."""
     cluster = make_cluster(5)
     assert append(cluster, b"10 ") == ACKNOWLEDGED
     leader, followers = cluster.leader(), cluster.followers()
-    cluster.cut_off(*followers[:3])
+    cluster.isolate(*followers[:3])
     committed = cluster.statuses([leader])[leader].commit_index
-    assert append(cluster, b"20 ", [leader, followers[3]], SHORT_S) in NOT_DONE
+    assert append(cluster, b"20 ", [leader, followers[3]], SHORT_S) in NOT_ACKNOWLEDGED
     assert cluster.statuses([leader])[leader].commit_index == committed
 
     cluster.heal()
@@ -114,7 +116,7 @@ def test_fail_no_agree_3b(make_cluster):
 
 
 def test_concurrent_starts_3b(make_cluster):
-    """Commands that several clients give at once in one term are all committed."""
+    """Concurrent writes from several clients all commit within one term."""
     cluster = make_cluster(3, **SLOW_ELECTIONS)
     put(cluster, b"warm", b"up")
     term = cluster.term()
@@ -130,22 +132,22 @@ def test_concurrent_starts_3b(make_cluster):
 
 
 def test_rejoin_3b(make_cluster):
-    """A leader that was cut off rejoins, and gives up the entries that only it has."""
+    """An isolated leader rejoins and discards its uncommitted entries."""
     cluster = make_cluster(3)
     history = []
     with Clerk(cluster.endpoints()) as clerk:
         client = Client(clerk)
         assert client.put(b"log", b"101") == ACKNOWLEDGED
         first = cluster.leader()
-        cluster.cut_off(first)
+        cluster.isolate(first)
         with Clerk(cluster.endpoints([first])) as lost_clerk:
             lost = Client(lost_clerk, SHORT_S)
-            assert {lost.put(b"log", b"%d" % number) for number in (102, 104)} <= NOT_DONE
-        rest = [at for at in cluster.ids if at != first]
+            assert {lost.put(b"log", b"%d" % number) for number in (102, 104)} <= NOT_ACKNOWLEDGED
+        rest = [node_id for node_id in cluster.ids if node_id != first]
         second = cluster.leader(among=rest)
         assert client.put(b"log", b"103") == ACKNOWLEDGED
 
-        cluster.cut_off(second)
+        cluster.isolate(second)
         assert client.put(b"log", b"105") == ACKNOWLEDGED
         assert client.get(b"log") == b"105"
         cluster.heal()
@@ -157,7 +159,7 @@ def test_rejoin_3b(make_cluster):
 
 
 def test_backup_3b(make_cluster):
-    """Long logs that conflict are given up quickly, not entry by entry."""
+    """The leader backtracks quickly over long conflicting logs."""
     cluster = make_cluster(5)
     everyone = set(cluster.ids)
     with Clerk(cluster.endpoints()) as clerk:
@@ -168,22 +170,23 @@ def test_backup_3b(make_cluster):
             lost.append("log", "lost ")  # opens its session
             cluster.partition({first, second}, everyone - {first, second})
             waiting = [
-                lost.submit(op.append("log", b"-%d " % at, timeout=SHORT_S)) for at in range(50)
+                lost.submit(op.append("log", b"-%d " % number, timeout=SHORT_S))
+                for number in range(50)
             ]
             for number in range(50):
                 clerk.append("log", b"%d " % number, timeout=30)
             until(lambda: all(call.done() for call in waiting))
 
         third = cluster.leader(among=everyone - {first, second})
-        fourth = next(at for at in cluster.ids if at not in (first, second, third))
+        fourth = next(node_id for node_id in cluster.ids if node_id not in (first, second, third))
         cluster.partition({third}, everyone - {third, fourth})
         for number in range(50, 100):
             clerk.append("log", b"%d " % number, timeout=30)
         cluster.heal()
-        began = time.monotonic()
+        started = time.monotonic()
         clerk.append("log", "end ", timeout=30)
         cluster.caught_up()
-        print(f"{time.monotonic() - began:.2f} s until all logs are one")
+        print(f"{time.monotonic() - started:.2f} s until the logs converged")
 
     words = get(cluster, b"log").split()
     kept = [word for word in words if not word.startswith(b"-")]
@@ -193,7 +196,7 @@ def test_backup_3b(make_cluster):
 
 
 def test_count_3b(make_cluster):
-    """Few messages: to elect, to agree on many commands at once, and in rest."""
+    """Replication and an idle cluster need few messages."""
     cluster = make_cluster(3, start=False, **SLOW_ELECTIONS)
     cluster.start()
     cluster.leader()
@@ -201,22 +204,24 @@ def test_count_3b(make_cluster):
     elected = messages(cluster)
     with Clerk(cluster.endpoints()) as clerk:
         clerk.put("warm", "up")
-        term, began, before = cluster.term(), time.monotonic(), messages(cluster)
+        term, started, before = cluster.term(), time.monotonic(), messages(cluster)
         with clerk.pipeline() as pipeline:
             for number in range(1000):
                 pipeline.submit(op.append("log", f"{number} "))
-    agreeing_s, agreed = time.monotonic() - began, messages(cluster) - before
-    began, before = time.monotonic(), messages(cluster)
+    agreeing_s, agreed = time.monotonic() - started, messages(cluster) - before
+    started, before = time.monotonic(), messages(cluster)
     until(lambda: messages(cluster) > before + 40)
-    idle_s, idle = time.monotonic() - began, messages(cluster) - before
-    assert cluster.term() == term, "the claim is about one term"
+    idle_s, idle = time.monotonic() - started, messages(cluster) - before
+    assert cluster.term() == term, "an election invalidated the measurement"
 
-    print(f"{elected} to elect, {agreed} for 1000 writes, {idle / idle_s:.0f}/s in rest")
-    heartbeats_per_s = 2 * 2 * 20  # two followers, there and back, every 50 ms
+    print(f"{elected} to elect, {agreed} for 1000 writes, {idle / idle_s:.0f}/s when idle")
+    heartbeats_per_s = 2 * 2 * 20  # two followers, request and response, every 50 ms
     assert agreed < 1000 + heartbeats_per_s * agreeing_s * 2
     assert idle <= heartbeats_per_s * idle_s * 2 + 20
 
 
 def messages(cluster) -> int:
-    """How many have been carried between nodes."""
-    return sum(found.messages for found in cluster.links.carried(cluster.links.peers()).values())
+    """Return the total number of messages sent between nodes."""
+    return sum(
+        traffic.messages for traffic in cluster.links.carried(cluster.links.peers()).values()
+    )

@@ -1,4 +1,4 @@
-"""MIT 6.5840, lab 3C: what survives crashes and bad networks; a crash is SIGKILL here."""
+"""MIT 6.5840, lab 3C: persistence across crashes (SIGKILL) and unreliable networks."""
 
 from random import Random
 
@@ -7,7 +7,7 @@ from tests.cluster.harness.clients import (
     ACKNOWLEDGED,
     UNKNOWN,
     Client,
-    Crowd,
+    Workload,
     append_in_pipelines,
     append_to_own_key,
     assert_agreed,
@@ -24,7 +24,7 @@ SHORT_S = 0.5
 
 
 def test_persist_1_3c(make_cluster):
-    """All crash; then the leader; then a follower: what was agreed is always there."""
+    """Committed writes survive crashes of all nodes, of the leader and of a follower."""
     cluster = make_cluster(3)
     with Clerk(cluster.endpoints(), timeout=30) as clerk:
         clerk.append("log", "11 ")
@@ -46,30 +46,30 @@ def test_persist_1_3c(make_cluster):
 
 
 def test_persist_2_3c(make_cluster):
-    """Of five two crash, then the other three while those come back, three times."""
+    """Two of five nodes crash, then the other three while the first two restart; three times."""
     cluster = make_cluster(5)
     texts = [b"%d " % number for number in range(10, 19)]
     with Clerk(cluster.endpoints(), timeout=30) as clerk:
-        for turn in range(3):
-            first, second, *rest = (cluster.ids * 2)[turn : turn + 5]
-            clerk.append("log", texts[3 * turn])
+        for step in range(3):
+            first, second, *rest = (cluster.ids * 2)[step : step + 5]
+            clerk.append("log", texts[3 * step])
             cluster.kill(first, second)
-            clerk.append("log", texts[3 * turn + 1])
+            clerk.append("log", texts[3 * step + 1])
             cluster.kill(*rest)
             cluster.start(first, second)
             cluster.start(rest[0])
-            clerk.append("log", texts[3 * turn + 2])
+            clerk.append("log", texts[3 * step + 2])
             cluster.start()
     assert_agreed(cluster, b"log", b"".join(texts))
 
 
 def test_persist_3_3c(make_cluster):
-    """A leader and one follower go on, crash, and come back in turn."""
+    """A leader and one follower commit a write, crash, and restart one after the other."""
     cluster = make_cluster(3)
     with Clerk(cluster.endpoints(), timeout=30) as clerk:
         clerk.append("log", "101 ")
-        leader, (follower, away) = cluster.leader(), cluster.followers()
-        cluster.cut_off(away)
+        leader, (follower, lagging) = cluster.leader(), cluster.followers()
+        cluster.isolate(lagging)
         clerk.append("log", "102 ")
         cluster.kill(leader, follower)
         cluster.heal()
@@ -81,26 +81,26 @@ def test_persist_3_3c(make_cluster):
 
 
 def test_figure_8_3c(make_cluster):
-    """Leaders crash with entries that only they, or a minority, have: nothing agreed is undone.
+    """No committed entry is lost when leaders crash with entries that only a minority has.
 
-    The figure itself, step by step, is in tests/paper/test_5_4_safety.py; here chance draws it.
+    This test is randomized. tests/paper/test_5_4_safety.py follows the figure step by step.
     """
     cluster = make_cluster(5)
-    chance = Random(8)
+    rng = Random(8)
     attempts = []
-    for turn in range(8):
+    for step in range(8):
         leader = cluster.leader()
         with Clerk(cluster.endpoints([leader])) as clerk:
             client = Client(clerk, SHORT_S)
-            attempts.append(client.append_own(b"log", b"+%d " % turn))
-            if chance.random() < 0.5:
-                cluster.cut_off(leader, *chance.sample(cluster.followers(), 1))
-                attempts.append(client.append_own(b"log", b"-%d " % turn))
+            attempts.append(client.append_own(b"log", b"+%d " % step))
+            if rng.random() < 0.5:
+                cluster.isolate(leader, *rng.sample(cluster.followers(), 1))
+                attempts.append(client.append_own(b"log", b"-%d " % step))
         cluster.kill(leader)
         cluster.heal()
-        down = [at for at in cluster.ids if at not in cluster.alive()]
-        if len(down) > 2 or chance.random() < 0.3:
-            cluster.start(chance.choice(down))
+        down = [node_id for node_id in cluster.ids if node_id not in cluster.alive()]
+        if len(down) > 2 or rng.random() < 0.3:
+            cluster.start(rng.choice(down))
     cluster.start()
     value = get(cluster, b"log")
     known = [attempt for attempt in attempts if attempt.outcome != UNKNOWN]
@@ -110,32 +110,32 @@ def test_figure_8_3c(make_cluster):
 
 
 def test_unreliable_agree_3c(make_cluster):
-    """Many writes at once over a network that loses, delays, doubles and reorders."""
+    """Pipelined writes commit while messages are dropped, delayed, duplicated and reordered."""
     cluster = make_cluster(5)
     cluster.unreliable(**UNRELIABLE)
-    crowd = Crowd(cluster.endpoints(), 5, append_in_pipelines)
-    crowd.wait_for(1000)
-    crowd.stop()
+    workload = Workload(cluster.endpoints(), 5, append_in_pipelines)
+    workload.wait_for(1000)
+    workload.stop()
     cluster.unreliable()
-    assert_nothing_lost(cluster, crowd)
+    assert_nothing_lost(cluster, workload)
 
 
 def test_figure_8_unreliable_3c(make_cluster):
-    """Leaders are cut off in the middle of writes while messages overtake each other by far."""
+    """Leaders are isolated in the middle of writes while messages are heavily reordered."""
     cluster = make_cluster(5)
     cluster.unreliable(drop=0.1, duplicate=0.05, reorder=0.4, reorder_s=0.3)
-    chance = Random(9)
+    rng = Random(9)
     attempts = []
     with Clerk(cluster.endpoints()) as clerk:
         client = Client(clerk)
-        for turn in range(8):
-            client.append_own(b"log", b"+%d " % turn)
+        for step in range(8):
+            client.append_own(b"log", b"+%d " % step)
             leader = cluster.leader()
             with Clerk(cluster.endpoints([leader])) as other:
                 lost = Client(other, SHORT_S)
-                cluster.cut_off(leader, *chance.sample(cluster.followers(), chance.randrange(2)))
-                attempts.append(lost.append_own(b"log", b"-%d " % turn))
-            if chance.random() < 0.5:
+                cluster.isolate(leader, *rng.sample(cluster.followers(), rng.randrange(2)))
+                attempts.append(lost.append_own(b"log", b"-%d " % step))
+            if rng.random() < 0.5:
                 cluster.heal()
         cluster.unreliable()
         assert client.append_own(b"log", b"end").outcome == ACKNOWLEDGED
@@ -145,25 +145,25 @@ def test_figure_8_unreliable_3c(make_cluster):
 
 
 def churn(make_cluster, *, unreliable):
-    """Nodes crash, hang and are cut off at random while clients write; nothing is lost."""
+    """Crash, pause and isolate random nodes under load, and check that no write is lost."""
     cluster = make_cluster(5)
     if unreliable:
         cluster.unreliable(**UNRELIABLE)
-    chance = Random(int(unreliable))
-    own = Crowd(cluster.endpoints(), 3, append_to_own_key)
-    shared = Crowd(cluster.endpoints(), 2, put_and_append_anywhere)
+    rng = Random(int(unreliable))
+    own = Workload(cluster.endpoints(), 3, append_to_own_key)
+    shared = Workload(cluster.endpoints(), 2, put_and_append_anywhere)
     for _ in range(12):
-        node = chance.choice(cluster.ids)
-        what = chance.choice(("cut", "kill", "start", "pause", "heal"))
-        if what == "cut":
-            cluster.cut_off(node)
-        elif what == "kill" and len(cluster.alive()) > 3:
+        node = rng.choice(cluster.ids)
+        action = rng.choice(("isolate", "kill", "start", "pause", "heal"))
+        if action == "isolate":
+            cluster.isolate(node)
+        elif action == "kill" and len(cluster.alive()) > 3:
             cluster.kill(node)
-        elif what == "pause" and len(cluster.alive()) > 3 and node in cluster.alive():
+        elif action == "pause" and len(cluster.alive()) > 3 and node in cluster.alive():
             cluster.pause(node)
             own.wait_for(10, 0.5, ok=True)
             cluster.resume(node)
-        elif what == "start":
+        elif action == "start":
             cluster.start()
         else:
             cluster.heal()
@@ -178,10 +178,8 @@ def churn(make_cluster, *, unreliable):
 
 
 def test_reliable_churn_3c(make_cluster):
-    """Crashes, pauses and cuts at random, over links that carry what they carry."""
     churn(make_cluster, unreliable=False)
 
 
 def test_unreliable_churn_3c(make_cluster):
-    """The same over links that lose, delay, double and reorder."""
     churn(make_cluster, unreliable=True)

@@ -1,15 +1,15 @@
-"""MIT 6.5840, lab 3D: a log that is cut, and snapshots for nodes that need the removed entries."""
+"""MIT 6.5840, lab 3D: log truncation, and snapshots for nodes that need truncated entries."""
 
 from random import Random
 
 from tests.cluster.harness.clients import assert_agreed, replicas
 from tests.cluster.harness.generic import SNAPSHOTS, assert_log_is_short
-from tests.cluster.harness.lagging import INSTALLED, WRITES, Writer, write_until_log_is_cut
+from tests.cluster.harness.lagging import INSTALLED, WRITES, Writer, write_until_truncated
 from tests.cluster.harness.links import UNRELIABLE
 
 
 def test_snapshot_basic_3d(make_cluster):
-    """The log is cut behind what the state on disk holds, and nothing is lost by it."""
+    """The log is truncated up to the flushed state without losing data."""
     cluster = make_cluster(3, **SNAPSHOTS)
     with Writer(cluster) as writer:
         writer.write(5 * WRITES)
@@ -20,69 +20,71 @@ def test_snapshot_basic_3d(make_cluster):
 
 
 def catch_up_by_snapshot(make_cluster, *, unreliable=False, crash=False):
-    """Three times a node is away until it needs a snapshot, and then comes back."""
+    """Three times, take a node offline until it needs a snapshot, then bring it back."""
     cluster = make_cluster(3, **SNAPSHOTS)
     if unreliable:
         cluster.unreliable(**UNRELIABLE)
-    chance = Random(3)
+    rng = Random(3)
     with Writer(cluster) as writer:
         writer.write()
-        for turn in range(3):
-            away = cluster.leader() if turn % 2 else chance.choice(cluster.followers())
-            behind = cluster.statuses([away])[away].last_index
+        for step in range(3):
+            lagging = cluster.leader() if step % 2 else rng.choice(cluster.followers())
+            last_index = cluster.statuses([lagging])[lagging].last_index
             if crash:
-                cluster.kill(away)
+                cluster.kill(lagging)
             else:
-                cluster.cut_off(away)
-            write_until_log_is_cut(cluster, writer, away, behind)
+                cluster.isolate(lagging)
+            write_until_truncated(cluster, writer, lagging, last_index)
             if crash:
-                cluster.start(away)
+                cluster.start(lagging)
             else:
                 cluster.heal()
             writer.write(1)
             cluster.caught_up()
         cluster.unreliable()
         assert_agreed(cluster, b"log", writer.value)
-    assert any(cluster.has_logged(at, INSTALLED) for at in cluster.ids)
+    assert any(cluster.has_logged(node_id, INSTALLED) for node_id in cluster.ids)
 
 
 def test_snapshot_install_3d(make_cluster):
-    """A node that was cut off is sent a snapshot."""
+    """An isolated node catches up from a snapshot."""
     catch_up_by_snapshot(make_cluster)
 
 
 def test_snapshot_install_unreliable_3d(make_cluster):
-    """The same over a bad network."""
+    """An isolated node catches up from a snapshot over an unreliable network."""
     catch_up_by_snapshot(make_cluster, unreliable=True)
 
 
 def test_snapshot_install_crash_3d(make_cluster):
-    """A node that had crashed is sent a snapshot."""
+    """A crashed node catches up from a snapshot."""
     catch_up_by_snapshot(make_cluster, crash=True)
 
 
 def test_snapshot_install_un_crash_3d(make_cluster):
-    """The same over a bad network."""
+    """A crashed node catches up from a snapshot over an unreliable network."""
     catch_up_by_snapshot(make_cluster, unreliable=True, crash=True)
 
 
 def test_snapshot_all_crash_3d(make_cluster):
-    """All crash and start from state and log, again and again, and go on where they were."""
+    """All nodes crash repeatedly, and their commit indexes do not go backward."""
     cluster = make_cluster(3, **SNAPSHOTS)
     with Writer(cluster) as writer:
         for _ in range(3):
             writer.write()
             cluster.caught_up()
-            before = {at: found.commit_index for at, found in cluster.statuses().items()}
+            before = {
+                node_id: status.commit_index for node_id, status in cluster.statuses().items()
+            }
             cluster.restart()
             cluster.caught_up()
             after = cluster.statuses()
-            assert all(after[at].commit_index >= commit for at, commit in before.items())
+            assert all(after[node_id].commit_index >= commit for node_id, commit in before.items())
         assert_agreed(cluster, b"log", writer.value)
 
 
 def test_snapshot_init_3d(make_cluster):
-    """Right after a crash nothing writes, and what is saved then still has the snapshot."""
+    """The state survives back-to-back restarts with no writes in between."""
     cluster = make_cluster(3, **SNAPSHOTS)
     with Writer(cluster) as writer:
         writer.write()

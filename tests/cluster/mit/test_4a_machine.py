@@ -1,4 +1,4 @@
-"""MIT 6.5840, lab 4A: a replicated state machine; its increments are appends to one key here."""
+"""MIT 6.5840, lab 4A: the replicated state machine. Appends stand in for increments."""
 
 import time
 
@@ -7,7 +7,7 @@ from kvorum.messages.client import LINEARIZABLE, WriteResponse
 from tests.cluster.harness.clients import (
     ACKNOWLEDGED,
     Client,
-    Crowd,
+    Workload,
     append_to_own_key,
     assert_agreed,
     assert_nothing_lost,
@@ -21,13 +21,12 @@ from tests.cluster.harness.raw_clerk import RawClerk
 
 
 def increment(clerk, times=1):
-    """One after the other; every one must be done."""
     for _ in range(times):
         clerk.append("count", "+", timeout=30)
 
 
 def test_basic_4a(make_cluster):
-    """Every server executes ten increments."""
+    """Every node applies ten increments."""
     cluster = make_cluster(3)
     with Clerk(cluster.endpoints()) as clerk:
         increment(clerk, 10)
@@ -35,7 +34,7 @@ def test_basic_4a(make_cluster):
 
 
 def test_concurrent_4a(make_cluster):
-    """Increments of fifty threads at once, through one clerk, are each executed once."""
+    """Fifty concurrent increments are each applied exactly once."""
     cluster = make_cluster(3)
     with Clerk(cluster.endpoints()) as clerk:
         calls = [clerk.submit(op.append("count", "+", timeout=30)) for _ in range(50)]
@@ -45,13 +44,13 @@ def test_concurrent_4a(make_cluster):
 
 
 def test_leader_failure_4a(make_cluster):
-    """A leader is cut off, the rest executes without it, and it catches up when it is back."""
+    """The majority continues without an isolated leader, which catches up afterwards."""
     cluster = make_cluster(3)
     with Clerk(cluster.endpoints()) as clerk:
         increment(clerk)
         leader = cluster.leader()
-        cluster.cut_off(leader)
-        rest = [at for at in cluster.ids if at != leader]
+        cluster.isolate(leader)
+        rest = [node_id for node_id in cluster.ids if node_id != leader]
         cluster.leader(among=rest)
         increment(clerk)
         assert_agreed(cluster, b"count", b"++", *rest)
@@ -60,7 +59,7 @@ def test_leader_failure_4a(make_cluster):
 
 
 def test_leader_partition_4a(make_cluster):
-    """A leader that was cut off refuses writes or does not answer; it commits none."""
+    """An isolated leader commits no writes and serves no linearizable reads."""
     cluster = make_cluster(3)
     with Clerk(cluster.endpoints()) as clerk:
         increment(clerk)
@@ -70,20 +69,22 @@ def test_leader_partition_4a(make_cluster):
             return raw if raw.open_session() else raw.close()
 
         raw = until(session_at_leader)
-        leader = next(at for at in cluster.ids if cluster.nodes[at].endpoint == raw.endpoint)
+        leader = next(
+            node_id for node_id in cluster.ids if cluster.nodes[node_id].endpoint == raw.endpoint
+        )
         with raw:
-            cluster.cut_off(leader)
+            cluster.isolate(leader)
             assert not isinstance(raw.put(1, b"lost", b"1"), WriteResponse)
-            assert raw.read(b"count", level=LINEARIZABLE) is None
-            cluster.leader(among=[at for at in cluster.ids if at != leader])
+            assert raw.read(b"count", consistency=LINEARIZABLE) is None
+            cluster.leader(among=[node_id for node_id in cluster.ids if node_id != leader])
             increment(clerk, 10)
-            assert not isinstance(raw.hear(timeout_s=0), WriteResponse)
+            assert not isinstance(raw.receive(timeout_s=0), WriteResponse)
             cluster.heal()
     assert_agreed(cluster, b"count", b"+" * 11)
 
 
 def test_restart_replay_4a(make_cluster):
-    """All are killed and start again: they replay their logs, each write once."""
+    """After all nodes are killed, replaying the log applies each write exactly once."""
     cluster = make_cluster(3)
     with Clerk(cluster.endpoints()) as clerk:
         increment(clerk, 100)
@@ -94,22 +95,22 @@ def test_restart_replay_4a(make_cluster):
 
 
 def test_shutdown_4a(make_cluster):
-    """A call that waits when the cluster is killed ends at its deadline, and not much later."""
+    """Calls that are pending when the cluster is killed fail at their deadline."""
     cluster = make_cluster(3)
     with Clerk(cluster.endpoints()) as clerk:
         increment(clerk)
         cluster.partition()
-        began = time.monotonic()
+        started = time.monotonic()
         writes = [clerk.submit(op.append("count", "+", timeout=2.0)) for _ in range(10)]
         read = clerk.submit(op.get("count", timeout=2.0))
         cluster.kill()
         assert all(fails(call.result) for call in writes)
         assert fails(read.result)
-        assert time.monotonic() - began < 10
+        assert time.monotonic() - started < 10
 
 
 def test_restart_submit_4a(make_cluster):
-    """Commands after a restart are not taken for older ones, nor older ones for these."""
+    """Commands sent after a restart are not mistaken for earlier ones, or vice versa."""
     cluster = make_cluster(3)
     with Clerk(cluster.endpoints()) as clerk:
         for turn in range(3):
@@ -122,18 +123,18 @@ def test_restart_submit_4a(make_cluster):
 
 
 def test_snapshot_4c(make_cluster):
-    """A state that was saved and a log that was cut give all of it back after a kill."""
+    """The flushed state and the truncated log together restore everything after a kill."""
     cluster = make_cluster(3, flush_ms=50, log_trailing_entries=0)
     with Clerk(cluster.endpoints()) as clerk:
         increment(clerk, 100)
-        until(lambda: all(found.truncated_index > 90 for found in cluster.statuses().values()))
+        until(lambda: all(status.truncated_index > 90 for status in cluster.statuses().values()))
         cluster.restart()
         increment(clerk)
     assert_agreed(cluster, b"count", b"+" * 101)
 
 
 def test_mem_put_many_clients_reliable(make_cluster):
-    """Lab 2: many clients and long values; what a node keeps does not grow with what was put."""
+    """From lab 2: a node's memory does not grow with the total size of the writes."""
     cluster = make_cluster(3, flush_ms=100, log_trailing_entries=10, flush_bytes=4_194_304)
     value = bytes(100_000)
 
@@ -141,24 +142,24 @@ def test_mem_put_many_clients_reliable(make_cluster):
         assert client.put(b"long/%d" % (number % 5), value) == ACKNOWLEDGED
         client.history.clear()
 
-    crowd = Crowd(cluster.endpoints(), 10, put_long)
-    crowd.wait_for(300)
-    early = max(resident_bytes(cluster.nodes[at].pid) for at in cluster.ids)
-    crowd.wait_for(900)
-    late = max(resident_bytes(cluster.nodes[at].pid) for at in cluster.ids)
-    crowd.stop()
+    workload = Workload(cluster.endpoints(), 10, put_long)
+    workload.wait_for(300)
+    early = max(resident_bytes(cluster.nodes[node_id].pid) for node_id in cluster.ids)
+    workload.wait_for(900)
+    late = max(resident_bytes(cluster.nodes[node_id].pid) for node_id in cluster.ids)
+    workload.stop()
     print(f"RSS {early >> 20} MiB after 300 puts of 100 kB, {late >> 20} MiB after 1200")
-    assert late < early + 60_000_000, "900 puts of 100 kB were 90 MB"
+    assert late < early + 60_000_000, "memory grew with the 90 MB that were written"
 
 
 def test_unreliable_net(make_cluster):
-    """Lab 2: answers get lost; each known outcome is true, and an unknown one may be either."""
+    """From lab 2: reported outcomes stay correct when responses are lost."""
     cluster = make_cluster(3)
     cluster.links.set(cluster.links.clients(), drop=0.2, reset_s=0.3)
-    crowd = Crowd(cluster.endpoints(), 3, append_to_own_key, timeout_s=0.3)
-    crowd.wait_for(200)
-    crowd.stop()
+    workload = Workload(cluster.endpoints(), 3, append_to_own_key, timeout_s=0.3)
+    workload.wait_for(200)
+    workload.stop()
     cluster.links.set(cluster.links.clients())
-    assert_nothing_lost(cluster, crowd)
+    assert_nothing_lost(cluster, workload)
     assert put(cluster, b"own/0", b"") == ACKNOWLEDGED
     assert set(replicas(cluster, b"own/0").values()) == {b""}

@@ -1,4 +1,4 @@
-"""More connections than a node has descriptors for, all from strangers who say nothing."""
+"""More idle connections than a node has file descriptors."""
 
 import socket
 from contextlib import ExitStack, suppress
@@ -12,21 +12,21 @@ from tests.cluster.harness.cluster import HOST, until
 DESCRIPTORS = 2 * DESCRIPTORS_RESERVED
 
 
-def test_silent_connections_do_not_end_a_node(make_cluster):
-    """O3: libzmq waits 2 s for a handshake, and holds a descriptor meanwhile."""
+def test_silent_connections_do_not_crash_a_node(make_cluster):
+    """Each one holds a descriptor for up to 2 s, while libzmq waits for its handshake."""
     raise_descriptor_limit()
     cluster = make_cluster(3)
     assert put(cluster, b"key", b"value") == ACKNOWLEDGED
     for node in cluster.nodes.values():
         prlimit(node.pid, RLIMIT_NOFILE, (DESCRIPTORS, DESCRIPTORS))
-    with ExitStack() as strangers:
+    with ExitStack() as attackers:
         for node in cluster.nodes.values():
             for _ in range(DESCRIPTORS):
-                stranger = strangers.enter_context(socket.socket())
-                stranger.setblocking(False)
+                attacker = attackers.enter_context(socket.socket())
+                attacker.setblocking(False)
                 with suppress(BlockingIOError):
-                    stranger.connect((HOST, node.client_port))
-        for at in cluster.ids:
-            until(partial(cluster.has_logged, at, "flooded by clients"))
+                    attacker.connect((HOST, node.client_port))
+        for node_id in cluster.ids:
+            until(partial(cluster.has_logged, node_id, "flooded by clients"))
         assert put(cluster, b"key", b"meanwhile") == ACKNOWLEDGED
     cluster.caught_up()

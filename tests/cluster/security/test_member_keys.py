@@ -1,4 +1,4 @@
-"""K7: at the port for nodes only members are believed, and each one only as itself."""
+"""The peer port accepts messages only from members, each authenticated by its own key."""
 
 import json
 from collections.abc import Iterator
@@ -24,61 +24,61 @@ from tests.cluster.harness.cluster import HOST, SLOW_ELECTIONS, Cluster, stays, 
 from tests.cluster.harness.raw_clerk import RawClerk
 
 ABSURD_TERM = 2**63 - 1
-A_WHILE_S = 1.0
+OBSERVE_S = 1.0
 
 
-def test_a_stranger_at_the_port_for_nodes_changes_nothing(make_cluster, tmp_path):
-    """K7: without authentication, one forged message ended all elections."""
+def test_forged_messages_from_a_non_member_have_no_effect(make_cluster, tmp_path):
+    """Without authentication, one message with the maximum term would block all elections."""
     cluster = make_cluster(3, **SLOW_ELECTIONS)
-    (home := tmp_path / "stranger").mkdir()
-    incarnation = create_member_key(home)
-    of_another_cluster = read_member_keys(home, incarnation, make_key(home))
-    with_cluster_key = read_member_keys(home, incarnation, cluster.key)
+    (directory := tmp_path / "attacker").mkdir()
+    incarnation = create_member_key(directory)
+    foreign_keys = read_member_keys(directory, incarnation, make_key(directory))
+    with_cluster_key = read_member_keys(directory, incarnation, cluster.key)
 
-    with unharmed(cluster) as connections:
-        for keys in (None, of_another_cluster, with_cluster_key):
+    with assert_undisturbed(cluster) as connections:
+        for keys in (None, foreign_keys, with_cluster_key):
             for target in cluster.ids:
                 member = target % 3 + 1
                 forge(connections, cluster, keys, member, target)
                 forge(connections, cluster, keys, member + incarnation * NODE_IDS, target)
-        for at in cluster.ids:
-            until(partial(cluster.has_logged, at, "sender does not match its key"))
-            until(partial(cluster.has_logged, at, "peer messages dropped"))
+        for node_id in cluster.ids:
+            until(partial(cluster.has_logged, node_id, "sender does not match its key"))
+            until(partial(cluster.has_logged, node_id, "peer messages dropped"))
 
 
-def test_a_member_cannot_speak_as_another_one(make_cluster):
-    """The key of node1 is stolen, and the thief speaks as node2."""
+def test_a_member_cannot_impersonate_another(make_cluster):
+    """The attacker has node1's key and claims to be node2."""
     cluster = make_cluster(3, **SLOW_ELECTIONS)
-    with unharmed(cluster) as connections:
-        forge(connections, cluster, keys_of(cluster, 1), 2, 3)
+    with assert_undisturbed(cluster) as connections:
+        forge(connections, cluster, member_keys(cluster, 1), 2, 3)
         until(partial(cluster.has_logged, 3, "sender does not match its key"))
 
 
-def test_a_renewed_key_locks_out_the_old_one(make_cluster):
-    """A whole disk is stolen; the cluster keeps its data and its members."""
+def test_key_rotation_locks_out_a_stolen_key(make_cluster):
+    """The cluster keeps its data and its members."""
     cluster = make_cluster(3, **SLOW_ELECTIONS)
     assert put(cluster, b"old", b"value") == ACKNOWLEDGED
-    stolen = keys_of(cluster, 1)
+    stolen = member_keys(cluster, 1)
     options = ["--config", str(cluster.config_file(1)), "--data", str(cluster.directory)]
-    assert launcher.main(["key", "rotate", *options]) == 2  # the nodes would keep the old one
+    assert launcher.main(["key", "rotate", *options]) == 2  # refused while the nodes are running
     cluster.stop()
     assert launcher.main(["key", "rotate", *options]) == 0
     cluster.start()
 
-    with unharmed(cluster) as connections:
+    with assert_undisturbed(cluster) as connections:
         forge(connections, cluster, stolen, 1, 2)
     assert_agreed(cluster, b"old", b"value")
 
 
 @contextmanager
-def unharmed(cluster: Cluster) -> Iterator[ExitStack]:
-    """The cluster keeps its leader and its term, and takes writes afterwards."""
+def assert_undisturbed(cluster: Cluster) -> Iterator[ExitStack]:
+    """Check that the cluster keeps its leader and term, and accepts writes after the block."""
     assert put(cluster, b"key", b"value") == ACKNOWLEDGED
     leader, term = cluster.leader(), cluster.term()
     cluster.caught_up()
     with ExitStack() as connections:
         yield connections
-        stays(lambda: cluster.term() == term, A_WHILE_S, "the term is what it was")
+        stays(lambda: cluster.term() == term, OBSERVE_S, "the term is unchanged")
     assert cluster.leader() == leader
     assert put(cluster, b"key", b"later") == ACKNOWLEDGED
     assert_agreed(cluster, b"key", b"later")
@@ -87,7 +87,7 @@ def unharmed(cluster: Cluster) -> Iterator[ExitStack]:
 def forge(
     connections: ExitStack, cluster: Cluster, keys: CurveKeys | None, source: int, target: int
 ) -> None:
-    """Send messages that would harm the cluster if the target believed them."""
+    """Send messages that would disrupt the cluster if the target accepted them."""
     head = (0, source, target, ABSURD_TERM)
     messages: list[Message] = [
         RequestVote(*head, 99, ABSURD_TERM, leadership_transfer=True),
@@ -106,11 +106,14 @@ def forge(
     )
 
 
-def stored_incarnation(cluster: Cluster, at: int) -> int:
-    """The birth number of this node's directory."""
-    return int(json.loads((cluster.data(at) / "member").read_text().splitlines()[0])["incarnation"])
+def stored_incarnation(cluster: Cluster, node_id: int) -> int:
+    return int(
+        json.loads((cluster.data(node_id) / "member").read_text().splitlines()[0])["incarnation"]
+    )
 
 
-def keys_of(cluster: Cluster, at: int) -> CurveKeys:
-    """The keys with which this node connects."""
-    return read_member_keys(cluster.data(at), stored_incarnation(cluster, at), cluster.key)
+def member_keys(cluster: Cluster, node_id: int) -> CurveKeys:
+    """Return the keys that this node uses to connect to its peers."""
+    return read_member_keys(
+        cluster.data(node_id), stored_incarnation(cluster, node_id), cluster.key
+    )

@@ -1,1 +1,1 @@
-"""Real clusters under torture: processes, disks and signals, by the commands of an operator."""
+"""Stress tests that run real clusters under faults, hostile input and overload."""

@@ -1,6 +1,6 @@
-"""What strangers may send to the ports of a node: nonsense, half-truths, and far too much of both.
+"""Generators of random, malformed and oversized input for each of a node's protocols.
 
-Each function draws the pieces of one connection. The same Random gives the same bytes.
+Each generator yields the chunks to send over one connection. The same seed gives the same bytes.
 """
 
 import json
@@ -41,10 +41,10 @@ ABSURD: tuple[Any, ...] = (
 
 NESTING_MAX = 3
 FRAMES = 200
-"""About how many frames one connection sends."""
+"""The average number of frames per connection."""
 
 HARMFUL: set[type[Any]] = {MoveLeader, RemoveMember}
-"""An operator's commands, which an open cluster obeys."""
+"""Admin commands that would succeed, and disrupt the cluster, with authentication disabled."""
 
 ZMTP_SIGNATURE = b"\xff" + bytes(7) + b"\x01\x7f"
 ZMTP_GREETING = (ZMTP_SIGNATURE + b"\x03\x01NULL").ljust(64, b"\0")
@@ -59,7 +59,7 @@ SERVICES = {
     "Cluster": ("MemberList", "Nothing"),
     "Maintenance": ("Status", "Hash", "HashKV", "Alarm", "Defragment"),
 }
-"""The methods of etcd's API, except those for administrators."""
+"""The methods of etcd's API, except administrative ones."""
 
 PATHS = (
     *("/", "/index.html", "/metrics", "/health", "/ready", "/api/live", "/api/keys", "/api/key"),
@@ -77,7 +77,7 @@ PATHS = (
 
 
 def handshakes(random: Random) -> Iterator[bytes]:
-    """For any port of ZeroMQ: invalid or unfinished handshakes."""
+    """Yield an invalid or incomplete ZMTP handshake."""
     greeting = bytearray(ZMTP_GREETING)
     for _ in range(random.randrange(4)):
         greeting[random.randrange(64)] = random.randrange(256)
@@ -98,11 +98,11 @@ def handshakes(random: Random) -> Iterator[bytes]:
 
 
 def clerks(random: Random) -> Iterator[bytes]:
-    """For the port of clients: requests that nobody would send, after a right handshake."""
+    """Yield a valid handshake for the client port, followed by malformed requests."""
     yield ZMTP_GREETING
     yield ZMTP_READY
     for number in range(random.randrange(2 * FRAMES)):
-        if number % 20 == 0:  # a write needs a session that is open, and the right number
+        if number % 20 == 0:  # a write is only executed with an open session and valid sequence
             session = random.randrange(1, INTEGER_MAX)
             yield zmtp_frame(random, encode(OpenSession(1, session, INTEGER_MAX)), 0)
             writes = tuple(
@@ -119,11 +119,11 @@ def clerks(random: Random) -> Iterator[bytes]:
     if random.random() < 0.05:
         yield zmtp_frame(random, b"\x91" * random.choice((900, 5_000, 2_000_000)), 0)
     if random.random() < 0.05:
-        yield b"\x01\x00" * 200_000  # parts of a message without an end
+        yield b"\x01\x00" * 200_000  # frames of a message that never ends
 
 
 def zmtp_frame(random: Random, body: bytes, flags: int) -> bytes:
-    """A frame of ZMTP, at times of another length than it says."""
+    """Encode a ZMTP frame, occasionally with a wrong length."""
     length = len(body) if random.random() < 0.99 else random.choice((0, 2**31, 2**62, 2**64 - 1))
     if length < 256 and not flags & 2:
         return bytes([flags, length]) + body
@@ -131,7 +131,7 @@ def zmtp_frame(random: Random, body: bytes, flags: int) -> bytes:
 
 
 def request(random: Random) -> bytes:
-    """A message of clients or servers whose fields have their types, mostly."""
+    """Return a random request or reply whose fields mostly have the right types."""
     kind = random.choice((*get_args(ClientRequest), *get_args(ClientRequest), *TAGS))
     if kind in get_args(ClientReply) and random.random() < 0.9:
         kind = Login
@@ -139,7 +139,7 @@ def request(random: Random) -> bytes:
     return encode(tuple.__new__(kind, fields))
 
 
-def _field(random: Random, hint: object) -> Any:  # noqa: ANN401 - whatever can be packed
+def _field(random: Random, hint: object) -> Any:  # noqa: ANN401 - any packable value
     if random.random() < 0.02:
         return random.choice(ABSURD)
     if hint is int or hint is Signed:
@@ -153,7 +153,7 @@ def _field(random: Random, hint: object) -> Any:  # noqa: ANN401 - whatever can 
 
 
 def operation(random: Random, kind: Kind, depth: int) -> Operation:
-    """An operation of that kind, with nested operations where it may have some."""
+    """Return a random operation, usually of the given kind and possibly with nested operations."""
     number, (command, actual_kind, *_) = random.choice([*COMMANDS.items()])
     is_other_kind = (actual_kind is Kind.WRITE) != (kind is Kind.WRITE)
     if command in HARMFUL or (is_other_kind and random.random() < 0.95):
@@ -184,14 +184,14 @@ def _operand(random: Random, hint: object, depth: int) -> Any:  # noqa: ANN401 -
 
 def _compare(random: Random) -> tuple[Any, ...]:
     key = random.choice(BYTES)
-    last = key + b"\0" if random.random() < 0.7 else random.choice(BYTES)
+    end = key + b"\0" if random.random() < 0.7 else random.choice(BYTES)
     operand = random.choice((random.choice(BYTES), random.choice(NUMBERS)))
     space = random.choice((None, None, b"", b"hostile"))
-    return random.randrange(7), random.randrange(5), key, last, operand, space
+    return random.randrange(7), random.randrange(5), key, end, operand, space
 
 
 def browsers(random: Random) -> Iterator[bytes]:
-    """For a port that speaks HTTP/1.1: malformed paths, headers and bodies, many at a time."""
+    """Yield pipelined HTTP/1.1 requests with malformed paths, headers and bodies."""
     for _ in range(random.randrange(20)):
         method = random.choice(("GET", "GET", "HEAD", "POST", "PUT", "CONNECT", "G\0T"))
         head = f"{method} {random.choice(PATHS)} HTTP/1.{random.choice('1110')}\r\n"
@@ -213,7 +213,7 @@ def browsers(random: Random) -> Iterator[bytes]:
 
 
 def _json(random: Random) -> str:
-    """JSON objects as etcd's clients send them, and malformed ones."""
+    """Return malformed JSON, or an object that resembles an etcd request."""
     if random.random() < 0.2:
         texts = ("null", "1", '"x"', "[[1]]", "[" * 50_000, '{"key":' * 5000, "1e999", "-" * 99)
         return random.choice((*texts, '{"key": "\\ud800"}', "9" * 5000, "NaN", "{} {} {}"))
@@ -248,7 +248,7 @@ def _json(random: Random) -> str:
 
 
 def etcd_clients(random: Random) -> Iterator[bytes]:
-    """For a port that speaks gRPC: floods of frames, and calls with malformed messages."""
+    """Yield HTTP/2 frame floods or gRPC calls with malformed messages."""
     yield HTTP2_PREFACE + http2_frame(4, 0, 0)
     yield http2_frame(4, 1, 0)
     stream = 1
@@ -265,13 +265,12 @@ def etcd_clients(random: Random) -> Iterator[bytes]:
 
 
 def http2_frame(kind: int, flags: int, stream: int, payload: bytes = b"") -> bytes:
-    """A frame of HTTP/2."""
     head = len(payload).to_bytes(3, "big") + bytes([kind & 255, flags & 255])
     return head + (stream & 0x7FFF_FFFF).to_bytes(4, "big") + payload
 
 
 def _call(random: Random, stream: int) -> bytes:
-    """A whole call, or a part of one."""
+    """Return the frames of a gRPC call, which may be truncated."""
     service = random.choice([*SERVICES])
     path = f"/etcdserverpb.{service}/{random.choice(SERVICES[service])}".encode()
     headers = b"\x83\x86" + _literal(b":path", path) + _literal(b":authority", b"x")
@@ -285,12 +284,12 @@ def _call(random: Random, stream: int) -> bytes:
 
 
 def _literal(name: bytes, value: bytes) -> bytes:
-    """A header that HPACK does not compress, and does not remember."""
+    """Encode an HPACK literal header field without indexing."""
     return b"\0" + bytes([len(name)]) + name + bytes([len(value)]) + value
 
 
 def _protobuf(random: Random, depth: int) -> bytes:
-    """Fields with low numbers, of any type."""
+    """Return a protobuf message with low field numbers and random wire types."""
     if random.random() < 0.1:
         return random.randbytes(random.randrange(50))
     message = b""
@@ -308,11 +307,11 @@ def _protobuf(random: Random, depth: int) -> bytes:
 
 
 def _varint(number: int) -> bytes:
-    found = b""
+    encoded = b""
     while number > 127:
-        found += bytes([number & 127 | 128])
+        encoded += bytes([number & 127 | 128])
         number >>= 7
-    return found + bytes([number])
+    return encoded + bytes([number])
 
 
 _FLOODS: tuple[Callable[[Random, int], bytes], ...] = (
@@ -325,5 +324,4 @@ _FLOODS: tuple[Callable[[Random, int], bytes], ...] = (
     lambda _, stream: http2_frame(1, 4, stream, b"\x83\x86\x84" + b"\xbe" * 4000),
     lambda _, __: http2_frame(0, 0, 1),
 )
-"""Streams that are given up, pings, settings, windows, headers without an end, headers that unpack
-to many times their length, and empty frames."""
+"""Rapid reset, PING, SETTINGS, WINDOW_UPDATE, CONTINUATION, HPACK bombs and empty DATA frames."""

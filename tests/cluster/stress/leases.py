@@ -1,8 +1,8 @@
-"""Measures what many leases cost a client that writes and reads, also while many of them end.
+"""Measures put and get latency with many leases, including while many of them expire at once.
 
     python -m tests.cluster.stress.leases [--leases 100000] [--ending 10000]
 
-Each lease has a key. The short ones are renewed together, so that they end in the same second.
+Each lease has one key. The short leases are renewed together so that they expire together.
 """
 
 import argparse
@@ -24,7 +24,6 @@ TIMEOUT_S = 60.0
 
 
 def main() -> int:
-    """Measure, and print one line for each phase."""
     parser = argparse.ArgumentParser(
         prog="python -m tests.cluster.stress.leases", description=__doc__
     )
@@ -35,24 +34,28 @@ def main() -> int:
     with Cluster(3) as cluster, cluster.clerk(TIMEOUT_S) as clerk:
         clerk.put("probe", "")
         _measure("no leases", clerk, _after(PHASE_S))
-        lasting = range(arguments.leases - arguments.ending)
-        clerk.batch(op.put(f"long/{number}", "", ttl=LONG_TTL_S) for number in lasting)
+        _grant(clerk, "long/", arguments.leases - arguments.ending, LONG_TTL_S)
         _grant_short(clerk, arguments.ending)
         _measure(f"{arguments.leases:,} leases", clerk, _after(PHASE_S))
         next(clerk.watch("short/"))
         last = f"short/{arguments.ending - 1}"
-        _measure(f"{arguments.ending:,} end", clerk, lambda: clerk.lookup(last) is None)
+        _measure(f"{arguments.ending:,} expiring", clerk, lambda: clerk.lookup(last) is None)
         print(f"keys left: {clerk.count('short/'):,} short, {clerk.count('long/'):,} long")
     return 0
 
 
+def _grant(clerk: Clerk, prefix: str, count: int, ttl_s: int) -> list[int]:
+    leases = clerk.batch([op.grant(ttl_s)] * count)
+    clerk.batch(op.put(f"{prefix}{index}", "", lease=lease) for index, lease in enumerate(leases))
+    return leases
+
+
 def _grant_short(clerk: Clerk, count: int) -> None:
-    leases = clerk.batch([op.grant(SHORT_TTL_S)] * count)
-    clerk.batch(op.put(f"short/{place}", "", lease=lease) for place, lease in enumerate(leases))
-    firsts = range(0, count, RENEWED_TOGETHER)
-    began = time.monotonic()
-    clerk.batch(op.keep_alive(*leases[first : first + RENEWED_TOGETHER]) for first in firsts)
-    print(f"{count:,} leases renewed within {time.monotonic() - began:.2f} s")
+    leases = _grant(clerk, "short/", count, SHORT_TTL_S)
+    offsets = range(0, count, RENEWED_TOGETHER)
+    started = time.monotonic()
+    clerk.batch(op.keep_alive(*leases[offset : offset + RENEWED_TOGETHER]) for offset in offsets)
+    print(f"{count:,} leases renewed within {time.monotonic() - started:.2f} s")
 
 
 def _after(seconds: float) -> Callable[[], bool]:
@@ -61,19 +64,21 @@ def _after(seconds: float) -> Callable[[], bool]:
 
 
 def _measure(phase: str, clerk: Clerk, is_over: Callable[[], bool]) -> None:
-    """One client puts and gets in turns; a term that has risen shows an election."""
+    """Alternate puts and gets, then print their latency and the term, which reveals elections."""
     calls: dict[str, Request[Any]] = {"put": op.put("probe", ""), "get": op.get("probe")}
     took_ms: dict[str, list[float]] = {name: [] for name in calls}
-    began = time.monotonic()
+    started = time.monotonic()
     while not (took_ms["put"] and is_over()):
         for name, request in calls.items():
-            asked = time.monotonic()
+            sent_at = time.monotonic()
             clerk.call(request)
-            took_ms[name].append(1000 * (time.monotonic() - asked))
-    seconds = time.monotonic() - began
+            took_ms[name].append(1000 * (time.monotonic() - sent_at))
+    seconds = time.monotonic() - started
     term = max(status.term for status in clerk.admin.statuses(timeout=TIMEOUT_S).values() if status)
-    told = [f"{name} p50 {median(ms):.1f} ms, max {max(ms):.0f} ms" for name, ms in took_ms.items()]
-    print(f"{phase}: {seconds:.1f} s; {'; '.join(told)}; term {term}", flush=True)
+    summaries = [
+        f"{name} p50 {median(ms):.1f} ms, max {max(ms):.0f} ms" for name, ms in took_ms.items()
+    ]
+    print(f"{phase}: {seconds:.1f} s; {'; '.join(summaries)}; term {term}", flush=True)
 
 
 if __name__ == "__main__":

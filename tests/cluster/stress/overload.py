@@ -1,10 +1,10 @@
-"""Ten times as many clients as a cluster can serve well, beside one that asks for little.
+"""Overloads a cluster with greedy clients while one light client measures its latency.
 
     python -m tests.cluster.stress.overload [--seconds 60] [--clients 30]
 
-A third of the clients put values of 1 MiB, the others small ones, each again as soon as it has its
-answer. First there are as many as were asked for, then ten times as many. The cluster must do
-nearly as much work as before, elect nobody, need little more memory, and answer the modest client.
+A third of the greedy clients put 1 MiB values and the rest small ones, all in a closed loop. The
+test runs with the given number of clients, then with ten times as many. The cluster must keep most
+of its throughput, keep its leader, use little more memory and serve the light client.
 """
 
 import argparse
@@ -24,50 +24,51 @@ from tests.cluster.stress.witness import Witness
 NODES = 3
 TIMES = 10
 TIMEOUT_S = 60.0
-"""The timeout of each put; it ends a put that is refused again and again."""
+"""The timeout of each put. It bounds the retries of a put that keeps being refused."""
 
 LARGE, SMALL = bytes(1 << 20), bytes(100)
 OPERATION_BYTES = 512
-"""What a put costs beside its value: as the nodes count it, to share their time fairly."""
+"""The fixed cost of a put, as the nodes count it for fair scheduling."""
 
-KEPT = 0.8
-"""The part of its work that an overloaded cluster still does."""
+THROUGHPUT_SHARE_MIN = 0.8
+"""The fraction of its throughput that an overloaded cluster must keep."""
 
 PAUSE_S = 0.02
-"""The pause between two puts of the modest client."""
+"""The pause between the light client's puts."""
 
-WAIT_S_MAX = 1.0
-"""The bound on the 99th percentile of the modest client's latency."""
+LATENCY_S_MAX = 1.0
+"""The bound on the light client's p99 latency."""
 
 
-class Served(NamedTuple):
-    """What came of a load."""
+class LoadResult(NamedTuple):
+    """The measurements from one load level."""
 
-    large: int  # puts
+    large: int  # completed puts
     small: int
     failed: int
     seconds: float
-    waits_s: list[float]  # of the modest client, the shortest first
+    latencies_s: list[float]  # the light client's latencies, sorted
 
     @property
-    def work(self) -> float:
-        """Bytes a second, with what an operation costs."""
+    def throughput(self) -> float:
+        """Bytes per second, including the fixed cost of each put."""
         large, small = len(LARGE) + OPERATION_BYTES, len(SMALL) + OPERATION_BYTES
         return (self.large * large + self.small * small) / self.seconds
 
     def __str__(self) -> str:
-        """One line for people."""
-        waits_s = self.waits_s
-        half, most, longest = (waits_s[int(part * (len(waits_s) - 1))] for part in (0.5, 0.99, 1))
+        latencies_s = self.latencies_s
+        p50, p99, longest = (
+            latencies_s[int(part * (len(latencies_s) - 1))] for part in (0.5, 0.99, 1)
+        )
         return (
-            f"{self.work / 2**20:.1f} MiB/s: {self.large / self.seconds:.1f} large and"
-            f" {self.small / self.seconds:,.0f} small puts a second, {self.failed} failed;"
-            f" the modest client waits {half:.3f} s, {most:.3f} (p99), {longest:.3f} (longest)"
+            f"{self.throughput / 2**20:.1f} MiB/s: {self.large / self.seconds:.1f} large and"
+            f" {self.small / self.seconds:,.0f} small puts/s, {self.failed} failed;"
+            f" light client p50 {p50:.3f} s, p99 {p99:.3f} s, max {longest:.3f} s"
         )
 
 
 class GreedyClients:
-    """Clients that put without a pause, each over connections of its own."""
+    """Clients that put in a closed loop, each with its own connections."""
 
     def __init__(self, endpoints: list[str], clients: int) -> None:
         self._clerks = [AsyncClerk(endpoints, timeout=TIMEOUT_S) for _ in range(clients)]
@@ -75,77 +76,78 @@ class GreedyClients:
         self._failed = 0
 
     async def run(self, seconds: float, on_start: Callable[[], None]) -> tuple[int, int, int]:
-        """Let them ask for so long, once each has had an answer: large and small puts, failures."""
+        """Warm up, run for `seconds`, and return the counts of large, small and failed puts."""
         await asyncio.gather(*(clerk.put("begin", SMALL) for clerk in self._clerks))
         on_start()
-        until = time.monotonic() + seconds
-        await asyncio.gather(*(self._ask(number, until) for number in range(len(self._clerks))))
+        deadline = time.monotonic() + seconds
+        await asyncio.gather(
+            *(self._put_until(number, deadline) for number in range(len(self._clerks)))
+        )
         for clerk in self._clerks:
             clerk.close()
         return self._done[LARGE], self._done[SMALL], self._failed
 
-    async def _ask(self, number: int, until: float) -> None:
+    async def _put_until(self, number: int, deadline: float) -> None:
         clerk, key, value = self._clerks[number], f"greedy/{number}", SMALL if number % 3 else LARGE
-        while time.monotonic() < until:
+        while time.monotonic() < deadline:
             try:
                 await clerk.put(key, value)
             except KvorumError:
                 self._failed += 1
-            self._done[value] += time.monotonic() < until
+            self._done[value] += time.monotonic() < deadline
 
 
-def ask_little(endpoints: list[str], seconds: float) -> list[float]:
-    """How long a modest client waits for each answer."""
-    waits_s = []
+def run_light_client(endpoints: list[str], seconds: float) -> list[float]:
+    """Put at a low rate and return each put's latency."""
+    latencies_s = []
     with Clerk(endpoints, timeout=TIMEOUT_S) as clerk:
-        until = time.monotonic() + seconds
-        while time.monotonic() < until:
-            began = time.monotonic()
+        deadline = time.monotonic() + seconds
+        while time.monotonic() < deadline:
+            started = time.monotonic()
             clerk.put("modest", SMALL)
-            waits_s.append(time.monotonic() - began)
+            latencies_s.append(time.monotonic() - started)
             time.sleep(PAUSE_S)
-    return waits_s
+    return latencies_s
 
 
-def load(endpoints: list[str], clients: int, seconds: float) -> Served:
-    """Greedy clients in this process, and a modest one in another, which they do not hold up."""
+def load(endpoints: list[str], clients: int, seconds: float) -> LoadResult:
+    """Run the greedy clients here, and the light one in another process so they cannot delay it."""
     with multiprocessing.get_context("spawn").Pool(1) as other:
-        waits_s: list[float] = []
+        latencies_s: list[float] = []
 
         def begin() -> None:
-            other.apply_async(ask_little, (endpoints, seconds), callback=waits_s.extend)
+            other.apply_async(run_light_client, (endpoints, seconds), callback=latencies_s.extend)
 
         done = asyncio.run(GreedyClients(endpoints, clients).run(seconds, begin))
         other.close()
         other.join()
-        return Served(*done, seconds, sorted(waits_s))
+        return LoadResult(*done, seconds, sorted(latencies_s))
 
 
 def run(
-    seconds: float, clients: int, *, may_elect: bool = False
-) -> tuple[Served, Served, list[str]]:
-    """Both loads, each for so long, and what has happened to the nodes."""
+    seconds: float, clients: int, *, allow_elections: bool = False
+) -> tuple[LoadResult, LoadResult, list[str]]:
+    """Run both load levels, and return their results and any problems with the nodes."""
     with Cluster(NODES) as cluster:
         before = load(cluster.endpoints, clients, seconds)
         print(f"{clients} clients: {before}", flush=True)
-        witness = Witness(cluster, may_elect=may_elect)
+        witness = Witness(cluster, allow_elections=allow_elections)
         during = load(cluster.endpoints, TIMES * clients, seconds)
         print(f"{TIMES * clients} clients: {during}", flush=True)
         return before, during, witness.faults()
 
 
 def main() -> int:
-    """Run it; returns 1 if anything was wrong."""
     parser = argparse.ArgumentParser(prog="python -m tests.cluster.stress.overload")
     parser.add_argument("--seconds", type=float, default=60.0)
     parser.add_argument("--clients", type=int, default=30)
     arguments = parser.parse_args()
     before, during, faults = run(arguments.seconds, arguments.clients)
-    if during.work < KEPT * before.work:
-        faults.append(f"it did {during.work / before.work:.0%} of its work")
-    if during.waits_s[int(0.99 * len(during.waits_s))] > WAIT_S_MAX:
-        faults.append("the modest client had to wait")
-    print("\n".join(faults) or "it did its work, elected nobody, and served the modest client")
+    if during.throughput < THROUGHPUT_SHARE_MIN * before.throughput:
+        faults.append(f"throughput fell to {during.throughput / before.throughput:.0%}")
+    if during.latencies_s[int(0.99 * len(during.latencies_s))] > LATENCY_S_MAX:
+        faults.append("the light client's p99 latency is too high")
+    print("\n".join(faults) or "passed: throughput, leadership and latency held up")
     return bool(faults)
 
 

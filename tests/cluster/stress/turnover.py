@@ -1,9 +1,9 @@
-"""Kills, wipes and replaces every node of a cluster under load, one after the other.
+"""Kills, wipes and replaces every node of a cluster under load, one at a time.
 
     python -m tests.cluster.stress.turnover [--minutes 10] [--nodes 5] [--clerks 3]
 
-No acknowledged write may be lost or done twice, no read may miss one, and no request may fail. For
-each step it prints the longest time for which nobody had an answer to a write.
+No acknowledged write may be lost, duplicated or missed by a read, and no request may fail. For each
+step it prints the longest interval without an acknowledged write.
 """
 
 import argparse
@@ -24,17 +24,17 @@ from kvorum.cluster.testing import free_base_port
 LAUNCHER = Path(__file__).parents[3] / "launcher.py"
 
 TIMEOUT_S = 30.0
-"""The timeout of each request; a busy machine must not fail one."""
+"""The timeout of each request. It is generous so that a busy machine does not fail one."""
 
 SETTLE_S = 0.2
-"""The pause between two steps, so that clients are served in between as well."""
+"""The pause between steps, so that clients also make progress on a healthy cluster."""
 
 
 class TurnoverLoad:
-    """A clerk that writes new keys, counts them, and reads what it wrote last."""
+    """A client that writes new keys, counts them, and reads each one back."""
 
     def __init__(self, number: int, endpoint: str, space: str = "") -> None:
-        """Begin at once, in a space that must be there."""
+        """Start immediately. If `space` is given, it must already exist."""
         self.written = 0
         self.written_at = [time.monotonic()]
         self.failure: Exception | None = None
@@ -46,16 +46,18 @@ class TurnoverLoad:
         self._thread.start()
 
     def end(self) -> list[str]:
-        """Stop, and compare what the cluster has with what it acknowledged; returns the faults."""
+        """Stop, compare the stored data with the acknowledged writes, and return any problems."""
         self._is_over.set()
         self._thread.join()
         if self.failure:
             return [f"{self._name}: a request failed: {self.failure!r}"]
         with self._clerk:
             counted = int(self._keys.get(self._name) or 0)
-            found = [item.value for item in self._keys.scan(prefix=f"{self._name}/")]
-        is_whole = found == [b"%d" % number for number in range(1, self.written + 1)]
-        faults = [] if is_whole else [f"{self._name}: {len(found)} keys, {self.written} written"]
+            values = [item.value for item in self._keys.scan(prefix=f"{self._name}/")]
+        is_complete = values == [b"%d" % number for number in range(1, self.written + 1)]
+        faults = (
+            [] if is_complete else [f"{self._name}: {len(values)} keys, {self.written} written"]
+        )
         if counted != self.written:
             faults.append(f"{self._name}: counted {counted}, {self.written} written")
         return faults
@@ -68,13 +70,13 @@ class TurnoverLoad:
                 self._keys.increment(self._name)
                 self.written = number
                 self.written_at.append(time.monotonic())
-                assert self._keys.get(key) == b"%d" % number, f"{key} is not there"
-        except Exception as failure:  # noqa: BLE001 - whatever it is, the run reports it
+                assert self._keys.get(key) == b"%d" % number, f"{key} is missing"
+        except Exception as failure:  # noqa: BLE001 - reported by end()
             self.failure = failure
 
 
 class Turnover:
-    """A cluster on this machine, and what is done to its nodes."""
+    """A local cluster and the disruptions to apply to it."""
 
     def __init__(self, directory: Path, nodes: int) -> None:
         """Start the cluster."""
@@ -85,7 +87,7 @@ class Turnover:
         self.do("up", "--detach", "--nodes", str(nodes), "--base-port", str(self.base_port))
 
     def do(self, *words: str) -> None:
-        """Run a command of the launcher; it must succeed."""
+        """Run a `kvorum` command, and exit if it fails."""
         command = [sys.executable, str(LAUNCHER), *words, "--data", str(self.data)]
         pipe = subprocess.PIPE
         done = subprocess.run(command, stdout=pipe, stderr=pipe, text=True, check=False)
@@ -93,7 +95,7 @@ class Turnover:
             sys.exit(f"kvorum {' '.join(words)}: {done.stdout}{done.stderr}")
 
     def steps(self) -> Iterator[tuple[str, Callable[[], None]]]:
-        """What happens to the nodes, without end: to each of them one after the other."""
+        """Yield disruptions forever, cycling through the nodes."""
         while True:
             for name in tuple(self.names):
                 yield f"{name} is killed", partial(self._kill, name)
@@ -102,12 +104,12 @@ class Turnover:
                 yield "all nodes restart", partial(self.do, "node", "restart")
 
     def _kill(self, name: str) -> None:
-        """Kill a node; its supervisor starts it again."""
+        """Kill a node and wait for its supervisor to restart it."""
         self.do("fault", "kill", name)
         self.do("node", "start", name)
 
     def _wipe(self, name: str) -> None:
-        self.do("member", "rebuild", name)  # returns when it votes again
+        self.do("member", "rebuild", name)  # returns once it is a voter again
         shutil.rmtree(self.data / f"{name}.damaged")
 
     def _replace(self, name: str) -> None:
@@ -119,29 +121,29 @@ class Turnover:
 
 
 def run(directory: Path, nodes: int, clerks: int, steps: int, seconds: float) -> list[str]:
-    """Take at least so many steps, and go on for so long; returns what was wrong."""
+    """Run at least `steps` steps and for at least `seconds`, and return the problems found."""
     cluster = Turnover(directory, nodes)
     try:
         endpoint = f"127.0.0.1:{cluster.base_port + 1}"
         loads = [TurnoverLoad(number, endpoint) for number in range(clerks)]
-        began = time.monotonic()
-        for place, (what, act) in enumerate(cluster.steps(), 1):
+        started = time.monotonic()
+        for step, (description, act) in enumerate(cluster.steps(), 1):
             before = time.monotonic()
             act()
             time.sleep(SETTLE_S)
-            _report(what, before, loads)
-            is_late = place >= steps and time.monotonic() - began >= seconds
-            if is_late or any(load.failure for load in loads):
+            _report(description, before, loads)
+            is_done = step >= steps and time.monotonic() - started >= seconds
+            if is_done or any(load.failure for load in loads):
                 break
         faults = [fault for load in loads for fault in load.end()]
-        print(f"{place} steps, {sum(load.written for load in loads):,} keys written", flush=True)
+        print(f"{step} steps, {sum(load.written for load in loads):,} keys written", flush=True)
         return faults
     finally:
         cluster.do("down")
 
 
 def main() -> int:
-    """Run it; returns 1 if anything was wrong, and then leaves data and logs."""
+    """Run the test. On failure, keep the data and logs and return 1."""
     parser = argparse.ArgumentParser(prog="python -m tests.cluster.stress.turnover")
     parser.add_argument("--minutes", type=float, default=10.0)
     parser.add_argument("--nodes", type=int, default=5)
@@ -155,16 +157,16 @@ def main() -> int:
         print(f"data and logs are in {directory}")
         return 1
     shutil.rmtree(directory)
-    print("no acknowledged write was lost or done twice, and no request failed")
+    print("no acknowledged write was lost or duplicated, and no request failed")
     return 0
 
 
-def _report(what: str, since: float, loads: list[TurnoverLoad]) -> None:
-    """Say how long the step took, and how long all clerks together were without a write."""
+def _report(description: str, since: float, loads: list[TurnoverLoad]) -> None:
+    """Print the step's duration and the longest interval in which no client completed a write."""
     now = time.monotonic()
-    times = [at for load in loads for at in load.written_at if at >= since]
+    times = [when for load in loads for when in load.written_at if when >= since]
     pause = max(later - before for before, later in pairwise(sorted([since, *times, now])))
-    print(f"{what}: {now - since:5.1f} s, longest pause {1000 * pause:5.0f} ms", flush=True)
+    print(f"{description}: {now - since:5.1f} s, longest pause {1000 * pause:5.0f} ms", flush=True)
 
 
 if __name__ == "__main__":

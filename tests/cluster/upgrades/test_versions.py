@@ -1,4 +1,4 @@
-"""Nodes of two versions in one cluster, and an older version on data of a newer one."""
+"""Rolling upgrades, and downgrades onto data written by a newer version."""
 
 from functools import partial
 
@@ -7,7 +7,7 @@ import pytest
 from kvorum import Clerk, OutcomeUnknown, WrongVersion, op
 from tests.cluster.harness.clients import (
     ACKNOWLEDGED,
-    Crowd,
+    Workload,
     append_to_own_key,
     assert_nothing_lost,
     get,
@@ -20,41 +20,40 @@ NEWER_NODE = "tests.cluster.harness.newer_node"
 REFUSED_CODE = 2
 
 
-def test_new_operations_work_when_all_nodes_are_upgraded(make_cluster):
-    """S2: nodes restart one by one; until the last one has, a leader of the new version refuses."""
+def test_new_commands_work_only_after_all_nodes_are_upgraded(make_cluster):
     cluster = make_cluster(3)
-    crowd = Crowd(cluster.endpoints(), 2, append_to_own_key)
-    crowd.wait_for(20)
+    workload = Workload(cluster.endpoints(), 2, append_to_own_key)
+    workload.wait_for(20)
     cluster.module = NEWER_NODE
     last, upgraded = cluster.leader(), cluster.followers()
-    for at in upgraded:
-        cluster.stop(at)
-        cluster.start(at)
-        until(partial(follows, cluster, at), what=f"node{at} follows the leader")
-        crowd.wait_for(20)
+    for node_id in upgraded:
+        cluster.stop(node_id)
+        cluster.start(node_id)
+        until(partial(follows, cluster, node_id), what=f"node{node_id} follows the leader")
+        workload.wait_for(20)
     with Clerk(cluster.endpoints(), timeout=30) as clerk:
         clerk.call(op.transfer_leadership(upgraded[0]))
-        until(lambda: cluster.leader() == upgraded[0], what="an upgraded node leads")
+        until(lambda: cluster.leader() == upgraded[0], what="an upgraded node is the leader")
         assert not can_increment(clerk)
 
         cluster.stop(last)
         cluster.start(last)
         until(lambda: can_increment(clerk), what="the new operation works")
-    crowd.wait_for(20)
-    crowd.stop()
-    assert_nothing_lost(cluster, crowd)
+    workload.wait_for(20)
+    workload.stop()
+    assert_nothing_lost(cluster, workload)
 
 
-def follows(cluster: Cluster, at: int) -> bool:
-    """Whether this node is back."""
-    found = cluster.statuses([at]).get(at)
-    return found is not None and found.leader > 0
+def follows(cluster: Cluster, node_id: int) -> bool:
+    """Return whether the node responds and knows the leader."""
+    status = cluster.statuses([node_id]).get(node_id)
+    return status is not None and status.leader > 0
 
 
 def can_increment(clerk: Clerk) -> bool:
-    """Whether the cluster takes the operation of the newer version.
+    """Return whether the cluster accepts the newer version's command.
 
-    Where two leaders have got it, the first may have accepted it for all that the clerk knows (C1).
+    If the request reached two leaders, the clerk cannot rule out that the first one accepted it.
     """
     try:
         return clerk.increment("number") > 0
@@ -64,8 +63,8 @@ def can_increment(clerk: Clerk) -> bool:
 
 @pytest.mark.nodes_may_fail
 @pytest.mark.parametrize("is_flushed", [False, True])
-def test_an_older_version_refuses_data_of_a_newer_one(make_cluster, is_flushed):
-    """K5: it names the level that the data needs, whether that is in the log or in the state."""
+def test_an_older_version_refuses_newer_data(make_cluster, is_flushed):
+    """The error names the required feature level, whether it is in the log or in the state."""
     cluster = make_cluster(1, module=NEWER_NODE, flush_ms=3_600_000)
     assert put(cluster, b"key", b"value") == ACKNOWLEDGED
     if is_flushed:
@@ -77,8 +76,8 @@ def test_an_older_version_refuses_data_of_a_newer_one(make_cluster, is_flushed):
 
     assert cluster.nodes[1].wait() == REFUSED_CODE
     last = cluster.log_file(1).read_text().splitlines()[-1]
-    what = "state" if is_flushed else "log"
-    assert f" refused reason=the {what} needs feature level {NEWER}, and this program" in last
+    source = "state" if is_flushed else "log"
+    assert f" refused reason=the {source} needs feature level {NEWER}, and this program" in last
 
     cluster.module = NEWER_NODE
     cluster.start()
