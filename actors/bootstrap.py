@@ -47,7 +47,10 @@ reconnect.
 
 
 class BootstrapActor(Actor):
-    """Serves both ports until the bootstrap is decided, and redirects clients meanwhile."""
+    """Serves the peer and client ports until the node knows whether to bootstrap or join.
+
+    Clients are redirected in the meantime.
+    """
 
     def __init__(
         self,

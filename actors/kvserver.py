@@ -97,7 +97,7 @@ class KVServerActor(Actor):
                 self._log.event("states_differ", "warning", reason=region.hash_check.disagreement)
 
     def flush(self) -> None:
-        """Send the messages of this turn. Responses go first, so that clients can continue."""
+        """Send the buffered messages. Responses go first, so that clients can continue."""
         if self.has_new_sockets:
             self._server.on_disconnected()
         self._large_responses.release_sent()
@@ -178,7 +178,7 @@ class KVServerActor(Actor):
 
 
 class LargeResponses:
-    """Sends large read responses, and refunds their budget once ZeroMQ is done with them."""
+    """Sends large read responses, and tracks their memory until ZeroMQ has sent them."""
 
     def __init__(self, budget: ResponseBudget) -> None:
         self._budget = budget
@@ -196,7 +196,7 @@ class LargeResponses:
             if error.errno not in (zmq.EAGAIN, zmq.EHOSTUNREACH):
                 raise
             tracker = None
-        if size < LARGE_BYTES:  # it was never charged
+        if size < LARGE_BYTES:  # no memory was reserved for it
             return
         if tracker is None:
             self._budget.release(client, size)
@@ -204,7 +204,7 @@ class LargeResponses:
             self._unsent.append((tracker, client, size))
 
     def release_sent(self) -> None:
-        """Refund the budget of the responses that have been sent."""
+        """Release the memory reserved for responses that ZeroMQ has finished sending."""
         if not self._unsent:
             return
         unsent, self._unsent = self._unsent, []

@@ -21,12 +21,12 @@ class LogWriterActor(Actor):
         return {self._socket: self._on_raft}
 
     def tick(self) -> None:
-        """Report the free space and retry held writes, once the Raft actor has connected."""
+        """Report free disk space to Raft, and retry the writes that were waiting for space."""
         if self._raft:
             self._respond(self._writer.tick())
 
     def flush(self) -> None:
-        """Commit this turn's writes."""
+        """Commit the writes received in this loop iteration."""
         if self._batch:
             batch, self._batch = self._batch, []
             self._respond(self._writer.write(batch))

@@ -1,7 +1,9 @@
-"""The event loop that every actor runs: poll, receive, tick, handle, flush.
+"""The event loop that every actor runs. One iteration is called a turn.
 
-Batching is implicit: the busier a node is, the more messages each turn handles. Nothing waits for a
-batch to fill, and nothing sleeps while a message is waiting.
+A turn polls, receives, ticks, handles the messages and flushes the output.
+
+Batching is implicit: the busier a node is, the more messages each turn handles. Nothing waits for
+a batch to fill, and nothing sleeps while a message is waiting.
 """
 
 import threading
@@ -59,7 +61,7 @@ class Actor:
         """Handle the passing of one tick."""
 
     def flush(self) -> None:
-        """Send the output of this turn, after all of its messages were handled."""
+        """Send the buffered output. Called once per loop iteration, after the message handlers."""
 
     def wait_ms(self, until_tick_ms: int) -> int:
         """Return how long to wait for a message. Ticks that pass are delivered together."""
@@ -194,7 +196,7 @@ def drain(socket: Socket, *, has_address: bool, with_user_id: bool = False) -> l
 
 
 def send_local(socket: Socket, frames: list[bytes]) -> None:
-    """Send to another actor. The message is lost only if that actor, and so the node, ended."""
+    """Send to another actor. The message is lost only if that actor has already stopped."""
     try:
         _send_all(socket, frames)
     except zmq.ZMQError as error:

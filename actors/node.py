@@ -259,7 +259,7 @@ class Node:
         return [("zap", self._zap, 0.1), ("bootstrap", self._bootstrap_actor, BOOTSTRAP_TICK_S)]
 
     def _plans(self) -> list[Plan]:
-        """Return the actors in start order: each one starts after those it connects to."""
+        """Return the actors to create, ordered so that each starts after those it connects to."""
         tick_s = self._config.raft.tick_ms / 1000
         return [
             ("zap", self._zap, 0.1),
@@ -321,8 +321,9 @@ class Node:
         )
 
     def _log_writer(self) -> LogWriterActor:
-        # Commands that were accepted before the disk filled up may use the reserve, because their
-        # region's votes queue behind them. The last eighth is kept for the votes themselves.
+        # Writes that were accepted before the disk filled up may use the reserved disk space,
+        # because their region's votes queue behind them. The last eighth is kept for the votes
+        # themselves.
         reserve_bytes = self._config.storage.disk_reserve_bytes
         log = LogStore(self._directory.log, reserve_bytes // 8)
         reserve = Reserve(Path(self._directory.log.path()) / RESERVE, reserve_bytes)

@@ -59,7 +59,7 @@ class RaftActor(Actor):
         self._ticks = 0
 
     def sockets(self) -> dict[Socket, Handler]:
-        """Poll for acknowledgements before new proposals."""
+        """Return the sockets in priority order: acknowledgements come before new proposals."""
         return {
             self._log_writer: self._on_log_writer,
             self._transport.listener.router: self._on_peers,
@@ -83,7 +83,7 @@ class RaftActor(Actor):
         self._log.report_growth("flooded_by_peers", {"floods": transport.listener.floods})
 
     def flush(self) -> None:
-        """Send this turn's output, starting with the network and the disk, which take longest."""
+        """Send the buffered output, starting with the network and the disk, which take longest."""
         to_peers, to_kvserver, to_log_writer, endpoints, requests_join = self._store.turn()
         if endpoints is not None:
             self._transport.set_endpoints(endpoints)
@@ -102,7 +102,7 @@ class RaftActor(Actor):
         self._store.end_turn()
 
     def wait_ms(self, until_tick_ms: int) -> int:
-        """Sleep through the ticks that have nothing to do."""
+        """Return how long to poll, skipping ticks in which no Raft timer can fire."""
         return until_tick_ms + min(self._store.idle_ticks() * self._tick_ms, SLEEP_MS_MAX)
 
     def close(self) -> None:

@@ -9,7 +9,7 @@ from .net.sockets import INPROC_STATEWRITER, Context, Socket, local_router
 
 
 class StateWriterActor(Actor):
-    """Shares the state stores with the KVServer. storage/state.py says what each may touch."""
+    """Writes the state stores to disk. See storage/state.py for how the KVServer shares them."""
 
     def __init__(self, context: Context, writer: StateWriter[StateStore]) -> None:
         self._writer = writer

@@ -1,4 +1,4 @@
-"""The rows of `bench.versus`: steady loads, a large data set, and node failures."""
+"""The workloads of `bench.versus`, one per table row: steady loads, many keys, and failures."""
 
 import signal
 import time

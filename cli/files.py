@@ -76,7 +76,7 @@ def is_standard_output(path: Path) -> bool:
 
 
 def _lock(file: BinaryIO, path: Path) -> None:
-    """Lock a partial file. Only the command that holds the lock may rename or delete it."""
+    """Lock an unfinished output file. Only the lock holder may rename or delete it."""
     with suppress(BlockingIOError):
         fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
         if os.path.samestat(os.fstat(file.fileno()), path.stat()):

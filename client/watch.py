@@ -27,7 +27,7 @@ _AnyFuture = Future[WatchResponse] | asyncio.Future[WatchResponse]
 
 
 class BaseWatch(Generic[V]):
-    """What both kinds of watch share. Only the consumer of the events advances the loop."""
+    """The base of `Watch` and `AsyncWatch`. Requests are sent only as events are consumed."""
 
     def __init__(self, loop: WatchLoop, space: bytes, codec: Codec[V]) -> None:
         self._loop = loop
@@ -41,7 +41,7 @@ class BaseWatch(Generic[V]):
 
     @property
     def revision(self) -> int:
-        """All events up to this revision have been consumed. To resume, watch `after` it."""
+        """The last fully consumed revision. Pass it as `after` to resume in a new watch."""
         return self._loop.revision
 
     def request_progress(self, revision: int = 0) -> None:

@@ -220,7 +220,7 @@ class Child:
                 self._process.stdin.flush()
 
     def _signal(self, number: signal.Signals) -> None:
-        """Popen ignores this once the process has exited, so a reused PID is never signalled."""
+        """Send a signal. Popen skips an exited process, so a reused PID is never signalled."""
         if self._process:
             self._process.send_signal(number)
 

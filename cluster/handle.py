@@ -107,7 +107,7 @@ class ClusterHandle(NamedTuple):
         return read_members_file(self.data)
 
     def record(self, pid: int, endpoint: str) -> LauncherRecord:
-        """Build the record of a supervisor that runs this cluster."""
+        """Build the `LauncherRecord` that tells other commands how this cluster was started."""
         selector = self.selector
         file = str(selector.config) if selector.config else None
         return LauncherRecord(

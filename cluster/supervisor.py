@@ -71,7 +71,11 @@ class StartupWaiter(NamedTuple):
 
 
 class Supervisor:
-    """A single-threaded loop whose turns are short, so that requests and signals do not wait."""
+    """Starts, monitors and restarts this machine's nodes.
+
+    It is single-threaded, and keeps each loop iteration short so that control requests and signals
+    are handled promptly.
+    """
 
     def __init__(
         self,
@@ -277,7 +281,7 @@ class Supervisor:
             self._emit(f"no leader yet in term {term}")
 
     def _track_waiting_reasons(self) -> None:
-        """Report each reason once, since several nodes usually wait for the same thing."""
+        """Log why nodes are waiting. Each reason is logged once, since nodes often share one."""
         reasons = {waiting_reason(status) for status in self._statuses() if status.reason}
         for reason in sorted(reasons - self._waiting_reasons):
             self._emit(reason)
@@ -321,7 +325,7 @@ class Supervisor:
         return followers >= self._quorum() and self._poller.has_majority(leader)
 
     def _is_up(self, node: NodeAddress) -> bool:
-        """Whether the node participates, or has reported what it is waiting for."""
+        """Whether the node is running Raft, or has reported what it is waiting for."""
         response = self._response(node)
         return response is not None and (
             response.status.role != MemberStage.WAITING or bool(response.status.reason)

@@ -2,4 +2,7 @@
 
 commands/ defines what clients can do, state/ applies it, region/ and server/ handle requests on a
 node, and client/ sends them.
+
+A *space* is a named, independent set of keys. A *region* is one Raft group. A *turn* is one
+iteration of the event loop that drives this code.
 """

@@ -42,7 +42,8 @@ class Guard:
         """Return whether `action` (READ or WRITE) is allowed on all of `[start, end)`."""
         if space == USERS:
             return False
-        scope = space if space in self._spaces else None  # or made-up names would fill the cache
+        # otherwise requests for nonexistent spaces could fill the cache
+        scope = space if space in self._spaces else None
         ranges = self._ranges.get((action, scope))
         if ranges is None:
             ranges = self._ranges[action, scope] = self._merged_ranges(action, scope)

@@ -62,7 +62,7 @@ class AsyncTransport:
 
     @property
     def router(self) -> Router | None:
-        """The router, for reading its properties; None before the first request."""
+        """The `Router` that tracks this client's requests, or None before the first request."""
         return self._latest.router if self._latest else None
 
     def submit(self, request: Request[T] | NodeRequest[T]) -> Future[T]:
@@ -188,7 +188,7 @@ class AsyncRunner:
                 future.set_exception(error)
 
     def move_to(self, loop: AbstractEventLoop) -> None:
-        """Continue on a new loop after the old one has closed, dropping the old loop's calls."""
+        """Switch to a new event loop after the old one has closed, dropping its pending calls."""
         self.router.close()
         self._shared_reads.clear()
         self.loop, self._batcher = loop, _batcher_for(loop)
@@ -226,7 +226,7 @@ class AsyncRunner:
 
 
 class _SharedRead:
-    """A waiting read with several waiters. It is cancelled when the last of them is."""
+    """A long-poll read shared by several watches. It is cancelled once all of them cancel."""
 
     def __init__(self, call: Future[Any]) -> None:
         self.call = call
@@ -258,7 +258,10 @@ class _SharedRead:
 
 
 class _Waiter(Future[Any]):
-    """Overrides `cancel`, because a done callback would cost every watch a loop iteration."""
+    """One watch's future for a shared read.
+
+    It overrides `cancel`, because a done callback would cost every watch a loop iteration.
+    """
 
     def __init__(self, shared: _SharedRead) -> None:
         super().__init__(loop=shared.call.get_loop())
@@ -270,10 +273,10 @@ class _Waiter(Future[Any]):
 
 
 class Batcher:
-    """Runs the turns of all clients on one event loop together.
+    """Batches the socket I/O of all clients on one event loop into a single callback.
 
     Attributes:
-        scheduled: The runners that take part in the next batch, in order.
+        scheduled: The clients' runners that take part in the next batch, in order.
     """
 
     def __init__(self, loop: AbstractEventLoop) -> None:
@@ -336,7 +339,7 @@ class Batcher:
         self._timer = self._loop.call_later(delay_s, self._on_timer)
 
     def _on_timer(self) -> None:
-        """Most deadlines have moved since the timer was set; that is cheaper than resetting it."""
+        """Handle the shared timer. It often fires early, which is cheaper than rescheduling it."""
         self._timer, self._timer_at = None, NEVER
         now = time.monotonic()
         for runner in [runner for runner, due in self._due.items() if due <= now]:
@@ -364,7 +367,7 @@ def _is_current(loop: AbstractEventLoop) -> bool:
 
 
 def _close_when_idle(runners: dict[AbstractEventLoop, AsyncRunner]) -> None:
-    """Close the runners of a garbage-collected transport, but never in the middle of a turn."""
+    """Close a garbage-collected transport's connections, but never while they are in use."""
     for loop, runner in runners.items():
         if loop.is_running() and runner.process == os.getpid():
             loop.call_soon_threadsafe(runner.close)

@@ -1,6 +1,7 @@
 """A client's sockets, wrapped around its sans-IO router.
 
-Every driver runs the same turn: `receive`, `step`, `flush`, then `recheck`.
+Both transports run the same loop. One iteration, called a turn, is `receive`, `step`, `flush`,
+then `recheck`.
 """
 
 import logging
@@ -189,7 +190,7 @@ class Connections:
             self._send(endpoint, frame)
 
     def recheck(self) -> bool:
-        """Handle events whose signal was consumed. Return whether another turn is needed."""
+        """Handle socket events that ZeroMQ will not signal again. Return whether to loop again."""
         unchecked, self._unchecked = self._unchecked, set()
         active = [connection for connection in unchecked if connection.needs_attention()]
         for connection in active:
@@ -197,7 +198,7 @@ class Connections:
         return bool(active) or self.router.has_completed
 
     def due(self) -> float:
-        """Return when to run the next turn if no descriptor becomes readable."""
+        """Return the time at which to call `step` again if no socket becomes readable."""
         now = time.monotonic()
         return now if self._backlogged else self.router.due(now)
 

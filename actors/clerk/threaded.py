@@ -59,7 +59,7 @@ class _Call(Protocol):
 
 
 class PendingCall(Generic[T]):
-    """The result of a call that has been sent. It costs a tenth of a Future."""
+    """The pending result of a call. Like a Future, but about ten times cheaper."""
 
     __slots__ = ("_outcome", "_ready", "request")
 
@@ -210,7 +210,7 @@ class Transport:
 
 
 class Runner:
-    """Runs the turns of one client in one process."""
+    """Runs one client's I/O loop, on a waiting caller's thread or on a background thread."""
 
     def __init__(self, target: Target, timeout: float, make_error: ErrorFactory) -> None:
         self.process = os.getpid()
@@ -260,7 +260,7 @@ class Runner:
         return None
 
     def cancel_if_cancelled(self, future: _FutureCall[Any], read: ReadCall) -> None:
-        """Drop a waiting read if its future was cancelled."""
+        """Cancel a long-poll read on the server if its future was cancelled."""
         if not future.cancelled():
             return
         future.set_running_or_notify_cancel()
@@ -269,7 +269,7 @@ class Runner:
             self.ensure_running()
 
     def wait(self, call: PendingCall[T]) -> T:
-        """Return the result of a submitted call, running turns if no other thread does."""
+        """Wait for a call's result, running the I/O loop on this thread if no other thread is."""
         try:
             if not call.done() and self._running.acquire(blocking=False):
                 self._run_turns(call)
@@ -279,7 +279,7 @@ class Runner:
         return call.result()
 
     def ensure_running(self) -> None:
-        """Wake the background thread, unless some thread is already running turns."""
+        """Wake the background thread, unless some thread is already running the I/O loop."""
         if self._running_thread == NO_THREAD:  # a runner checks the inbox after it stops
             self._background_wakeups.put(None)
 
@@ -324,7 +324,7 @@ class Runner:
                 self._fail_inbox()
 
     def _run_turns(self, call: PendingCall[Any] | None) -> None:
-        """Run turns until this call completes or, with None, until no call is pending."""
+        """Run the I/O loop until this call completes or, with None, until no call is pending."""
         self._running_thread = threading.get_ident()
         try:
             self._turn()
@@ -336,7 +336,7 @@ class Runner:
             self._stop_running()
 
     def _stop_running(self) -> None:
-        """Give up the runner role. It is idempotent, because Ctrl-C can interrupt any line."""
+        """Let another thread run the I/O loop. Idempotent, since Ctrl-C can interrupt any line."""
         if self._running_thread == threading.get_ident():
             # An interrupted turn may have left the router in an inconsistent state.
             self._is_closing |= self._is_mid_turn

@@ -74,7 +74,7 @@ class CpuAffinity:
     """Chooses this process's core. It is available only on Linux with several cores."""
 
     def __init__(self, number: int) -> None:
-        """Nodes with different numbers prefer different cores, if there are enough."""
+        """`number` selects the preferred core, so that nodes on one machine spread out."""
         self.core: int | None = None
         self._number = number
         self._cores = sorted(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else []

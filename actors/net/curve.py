@@ -98,7 +98,7 @@ def encryption_of(config: Config) -> Encryption:
 
 
 def encryption_by(public_key: str) -> Encryption:
-    """Return settings that encrypt every connection with this key, or none if it is `NONE`."""
+    """Return settings that encrypt all connections with this key; `NONE` disables encryption."""
     if public_key == NONE:
         return Encryption(NEVER)
     return Encryption(ALWAYS, bytes.fromhex(parse_public_key(public_key)))

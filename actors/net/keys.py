@@ -119,7 +119,7 @@ def _key_pair(secret: bytes) -> CurveKeys:
 
 
 def _write(data: Path, key: ClusterKey, publish: Callable[[str, Path], None]) -> None:
-    """Write the file atomically. As `publish`, os.replace overwrites and os.link does not."""
+    """Write the file atomically. `publish` is os.replace to overwrite it, or os.link not to."""
     fields = {"cluster": key.cluster, "secret": key.secret.decode()}
     descriptor, temporary = tempfile.mkstemp(dir=data, prefix=f"{FILE}.")  # mode 600
     try:

@@ -140,7 +140,7 @@ class PeerTransport:
         return lost
 
     def send_hellos(self, hellos: Iterable[PeerHello]) -> None:
-        """Send hellos without reporting losses, because requests are repeated."""
+        """Send bootstrap hellos. Losses are not reported, because the sender retries anyway."""
         for hello in hellos if not self._partitioned.is_set() else ():
             if connection := self._connections.get(hello.target):
                 send(connection, [pack_hello(self._cluster, hello)])
@@ -187,7 +187,7 @@ class PeerTransport:
         return unpack_messages(envelope)
 
     def _note_member(self, envelope: Envelope) -> None:
-        """Learn of added members from what they send to this node's earlier incarnation."""
+        """Discover added members from messages addressed to this node before it was wiped."""
         node = node_of(envelope.source)
         is_unknown = node not in self._connections and len(self._seeds) < MEMBERS_MAX
         if is_unknown and self._state.stage is not MemberStage.INITIAL:

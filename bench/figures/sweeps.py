@@ -1,4 +1,4 @@
-"""The sweeps of `bench.scale`: each varies one parameter and measures a cluster at each value."""
+"""The experiments of `bench.scale`. Each sweep measures a cluster as one parameter varies."""
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import NamedTuple

@@ -170,7 +170,7 @@ class System(ABC):
                 process.kill()
 
     def wait_until_idle(self) -> None:
-        """Wait until `background_s` has passed since the last write."""
+        """Wait `background_s` after the last write, so that background flushes can finish."""
         time.sleep(max(0.0, self._written_at + self.background_s - time.monotonic()))
 
     def kill(self, *names: str) -> None:

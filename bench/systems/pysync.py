@@ -14,7 +14,7 @@ NODE = [sys.executable, "-m", pysync_node.__name__]
 
 
 class PySyncObj(System):
-    """A PySyncObj cluster. It never syncs its journal and reads locally, so only puts count."""
+    """A PySyncObj cluster. It never fsyncs. Its reads are local, so only puts are compared."""
 
     name = "pysyncobj"
     ops = ("put",)

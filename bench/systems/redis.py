@@ -17,7 +17,7 @@ PER_CLIENT_PER_S = 5_000
 
 
 class Redis(System):
-    """A baseline for durability without replication."""
+    """A single Redis server that fsyncs every write: a durable but unreplicated baseline."""
 
     name = "redis"
 

@@ -35,7 +35,7 @@ def client_target(selector: Selector, connection: ConnectionOptions) -> Target:
 
 
 def status_reader(selector: Selector, connection: ConnectionOptions) -> StatusReader:
-    """Return a reader for the cluster's status, which needs no login."""
+    """Return a reader for the cluster's status. Reading the status needs no login."""
     if effective(connection).endpoints:
         target = client_target(selector, connection._replace(user=None))
         return StatusReader.for_endpoints(target.endpoints, target.encryption)

@@ -75,13 +75,13 @@ def startup_options(command: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def node_argument(*, required: bool = True) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
-    """Add a NODE argument that shell completion knows. The command receives it as `name`."""
+    """Add a NODE argument with shell completion. The command receives it as `name`."""
     metavar = "NODE" if required else "[NODE]"
     return click.argument("name", metavar=metavar, required=required, shell_complete=_node_names)
 
 
 def select_to_start(selector: Selector) -> ClusterHandle:
-    """Select a cluster whose nodes are about to be started, ignoring how it was last started."""
+    """Select a cluster to start, ignoring the options saved by the last `kvorum up`."""
     if selector.config == STANDARD_STREAM:
         raise ConfigError("--config cannot be `-` here: nodes read the file again on every restart")
     if wants_json() and not selector.log_format:
@@ -99,7 +99,7 @@ def warn_if_config_ignored(cluster: ClusterHandle) -> None:
 
 
 def select_existing(selector: Selector) -> ClusterHandle:
-    """Select a cluster, rejecting a mistyped --data, which would select the default ports."""
+    """Select an existing cluster. A mistyped --data fails instead of using the default ports."""
     cluster = ClusterHandle.select(selector)
     if selector.data and not (cluster.data / KEY_FILE).exists():
         raise ConfigError(f"there is no {KEY_FILE} in {cluster.data}: check --data")

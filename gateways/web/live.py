@@ -1,4 +1,4 @@
-"""Polls every node while the page has viewers, and streams ten frames per second to each viewer."""
+"""Polls every node while the web page is open, and sends each viewer ten updates per second."""
 
 import asyncio
 import json
@@ -54,7 +54,7 @@ class LiveCluster:
         self._views: list[tuple[str, RaftView | None, int, int]] = []  # with request/response times
 
     async def frames(self) -> AsyncGenerator[bytes, None]:
-        """Stream frames to one viewer as server-sent events."""
+        """Stream page updates to one viewer as server-sent events."""
         queue: Queue[bytes | None] = Queue(FRAMES_MAX)
         self._viewers[queue] = 0
         if not self._tasks:
@@ -68,7 +68,7 @@ class LiveCluster:
                 self._stop()
 
     def replay(self, event_id: int | None) -> dict[str, Any] | None:
-        """Return the messages around an event, or None if the event is no longer kept."""
+        """Return the Raft messages around a cluster event, or None if the event is too old."""
         return self._model.replay(event_id, _now_us())
 
     async def history(self) -> dict[str, Any]:

@@ -1,4 +1,4 @@
-"""The web gateway's settings, kept apart so that a node can pass them without loading it."""
+"""The web gateway's settings, in their own module so that nodes need not import the gateway."""
 
 from collections.abc import Callable
 from typing import Any, NamedTuple

@@ -74,7 +74,7 @@ class NodeCalls:
         return min(now + CHECK_S, *(min(call.deadline, call.send_at) for call in calls))
 
     def take_timed_out(self) -> set[str]:
-        """Return the endpoints at which a request has timed out since the last call."""
+        """Return the endpoints at which a request has timed out since this was last called."""
         timed_out, self._timed_out = self._timed_out, set()
         return timed_out
 

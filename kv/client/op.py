@@ -329,7 +329,7 @@ class Event(NamedTuple, Generic[V]):
 
     @property
     def is_progress(self) -> bool:
-        """Whether this is a progress mark: all events up to `revision` have been delivered."""
+        """Whether this event only reports that all changes up to `revision` were delivered."""
         return not self.key
 
     @property
@@ -871,7 +871,7 @@ def compact(revision: int, *, timeout: float | None = None) -> Request[bool]:
 
 
 def raise_revision(revision: int, *, timeout: float | None = None) -> Request[bool]:
-    """Skip ahead to a revision. The result is False if the store has already reached it."""
+    """Advance the store to `revision`. The result is False if it has already reached it."""
     return Request(RaiseRevision(revision), timeout)
 
 
@@ -918,7 +918,7 @@ def alarms(
 
 
 def with_revision(request: Request[T]) -> Request[WithRevision[T]]:
-    """Make a request also return the store's revision. A watch after it misses no change."""
+    """Make a request also return the store's revision, for example to start a watch from it."""
     return request._replace(wants_revision=True)  # type: ignore[return-value]
 
 

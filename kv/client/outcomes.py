@@ -32,7 +32,10 @@ class Ok(NamedTuple):
 
 
 class Failed(NamedTuple):
-    """The operation was not applied and never will be. `limit` is the number that `code` names."""
+    """The operation was not applied and never will be.
+
+    `limit` is the size limit or revision that the error `code` refers to, or 0.
+    """
 
     code: ErrorCode
     limit: int = 0

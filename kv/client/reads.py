@@ -1,4 +1,7 @@
-"""A session's pending reads. Reads change nothing, so any of them can be resent."""
+"""A session's pending reads. Reads change nothing, so any of them can be resent.
+
+A waiting read is a long poll, as used by watches: the server holds it until there is a change.
+"""
 
 from collections import defaultdict
 from collections.abc import Sequence
@@ -21,7 +24,7 @@ _HEAVY_OPCODES = {opcode for opcode, spec in COMMANDS.items() if spec.cost is Co
 
 @dataclass(slots=True)
 class ReadCall:
-    """One read. Its token is None once nobody is waiting for it."""
+    """One pending read. `token` identifies the caller, and is None once the caller gave up."""
 
     token: Token | None
     operation: Operation
@@ -92,7 +95,7 @@ class ReadQueue:
         return True
 
     def cancel(self, call: ReadCall) -> None:
-        """Drop a waiting read, and its request if no other read shares it."""
+        """Cancel a long-poll read, and also its request if no other read shares it."""
         if call.token is None:
             return
         call.token = None
@@ -126,7 +129,7 @@ class ReadQueue:
         return requests
 
     def is_stale(self, response: ReadResponse, revision: int) -> bool:
-        """Return whether the response predates `revision` although its request forbids that."""
+        """Return whether the response is older than `revision`, unless its request allows that."""
         request = self._sent.get(response.request_id)
         return request is not None and request.consistency != STALE and response.revision < revision
 
@@ -167,7 +170,7 @@ class ReadQueue:
             self.resend(request_id)
 
     def resend_lost(self, now: float) -> None:
-        """Resend the waiting reads that a server should have answered by now."""
+        """Resend the long-poll reads that a server should have answered by now."""
         for request_id, request in list(self._sent.items()):
             if request.lost_at <= now:
                 self.resend(request_id)
@@ -195,7 +198,7 @@ class ReadQueue:
         return self.expire(NEVER, code)
 
     def _waiting_read_requests(self, first_id: int, lost_at: float) -> list[ReadRequest]:
-        """Watches of the same range and revision share one request, even if it is already sent."""
+        """Build long-poll requests. Watches of the same range and revision share one request."""
         requests: list[ReadRequest] = []
         for call in self._unsent.pop(WAIT, ()):
             if call.token is None:
@@ -243,7 +246,7 @@ class ReadQueue:
 
 
 def _next_batch(calls: list[ReadCall]) -> list[ReadCall]:
-    """Return the longest prefix that may share a request. A heavy read is sent alone."""
+    """Return the leading reads that can share a request. An expensive read is sent alone."""
     for index, call in enumerate(calls):
         if call.operation[0] in _HEAVY_OPCODES:
             return calls[: index or 1]

@@ -116,7 +116,7 @@ class Router:
             session.read(consistency, call)
 
     def cancel(self, call: ReadCall, region: int = SYSTEM_REGION) -> None:
-        """Cancel a waiting read. It does not complete, and its server is told to drop it."""
+        """Cancel a long-poll read. It produces no result, and its server is told to drop it."""
         self.session(region).cancel(call)
 
     def request(self, token: Token, request: NodeRequest[Any], deadline: float) -> None:
@@ -169,7 +169,7 @@ class Router:
         return messages, self.take_completed()
 
     def take_completed(self) -> list[Completion]:
-        """Return the calls that have completed since the last call."""
+        """Remove and return the calls that have completed."""
         completed = self._completed.copy()
         self._completed.clear()
         return completed

@@ -255,20 +255,20 @@ class ServerSelector:
         return Action.WAIT
 
     def is_overdue(self, now: float) -> bool:
-        """Return whether results are so late that other servers' leader hints should be trusted."""
+        """Return whether the server is so slow that other servers' leader hints should be used."""
         return now - self._result_at >= SILENCE_S
 
     def due(self, now: float) -> float:
         return self.not_before if now < self.not_before else now + CHECK_S
 
     def search_targets(self, now: float) -> list[str]:
-        """Return the servers to ask for the leader: the current one, and the others in turn."""
+        """Return the servers to ask who leads: the current one, and the others round-robin."""
         self._searched_at = now
         self._cursor = (self._cursor + 1) % len(self.endpoints)
         return list(dict.fromkeys([self.endpoint, self.endpoints[self._cursor]]))
 
     def learn(self, members: Iterable[str]) -> None:
-        """Adopt the current members. Configured addresses stay, since they may be aliases."""
+        """Add the members' addresses. Configured addresses are kept, since they may be aliases."""
         endpoints = dict.fromkeys([*self._configured, self.endpoint, *members])
         self.endpoints = list(endpoints)[:ENDPOINTS_MAX]
         self._cursor %= len(self.endpoints)
@@ -336,7 +336,7 @@ class Writer:
 
     @property
     def needs_welcome(self) -> bool:
-        """Whether writes are blocked until a Welcome gives the deadline for opening a session."""
+        """Whether writes must wait for the server's Welcome, which is needed to open a session."""
         return bool(self.queue.pending) and not self.queue.session and self._open_before_ms is None
 
     @property
@@ -357,7 +357,7 @@ class Writer:
         if not self.queue.in_flight and now - self._used_at > SESSION_IDLE_S:
             self._restart(0)
             if not self.queue.pending:
-                return ()  # all of them were in doubt and ended with the old session
+                return ()  # every write had an unknown outcome and ended with the old session
         if self.queue.session:
             self._used_at = now
             return self.queue.requests(endpoint, self.flow_control.window)

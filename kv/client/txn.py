@@ -27,7 +27,7 @@ SpaceKey = tuple[bytes, bytes]
 
 
 class OneKey:
-    """A store with a single key, on which a write command can be applied."""
+    """An in-memory store of one key, used to compute the effect of a buffered write."""
 
     value_bytes_max = VALUE_BYTES_LIMIT
     now_ms = 0
@@ -151,5 +151,5 @@ def _in_space(space: bytes, request: Any) -> Any:  # noqa: ANN401 - a request or
 
 
 def _is_unchanged(key: bytes, item: Item | None) -> Compare:
-    """A key that was missing and is missing again counts as unchanged."""
+    """Return whether a key is unchanged. One that was created and deleted again counts as such."""
     return op.missing(key) if item is None else op.mod_revision(key) == item.mod_revision

@@ -1,8 +1,9 @@
-"""The watch loop: repeat a waiting read, each time from the revision where the last one ended.
+"""The watch loop: repeat a long-poll read, each time from the revision where the last one ended.
 
-A progress mark needs reads that do not wait: one for the store's revision, and more for the changes
-up to it. The waiting read stays in flight meanwhile, so two responses can contain the same events,
-and the loop drops the duplicates.
+A progress mark is etcd's progress notification: an event which says that all changes up to a
+revision were delivered. It needs reads that return immediately: one for the store's revision, and
+more for the changes up to it. The long poll stays in flight meanwhile, so two responses can contain
+the same events, and the loop drops the duplicates.
 """
 
 import math
@@ -66,7 +67,10 @@ class WatchLoop:
 
     @property
     def is_simple(self) -> bool:
-        """Whether `next` and `take` suffice: no request is in flight and no mark can be due."""
+        """Whether the fast path of `next` and `take` can be used instead of `requests`.
+
+        That is so if no request is in flight and no progress mark can be due.
+        """
         in_flight = self._waiting_request or self._mark_request
         wants_mark = self._is_mark_wanted or self._wanted_revision or self._mark_revision
         return self.after != NOW and not (in_flight or wants_mark) and self._progress_s == math.inf
@@ -81,7 +85,7 @@ class WatchLoop:
         return self.after if self.has_started else 0
 
     def next(self) -> WatchRequest:
-        """Return the next waiting read, or first a read of the starting revision."""
+        """Return the next long-poll read, or a read of the starting revision if that is unknown."""
         if self.after == NOW:
             return self._changes(NOW)
         return self._changes(self.after, consistency="wait", timeout=math.inf)
@@ -103,7 +107,7 @@ class WatchLoop:
             self._is_mark_wanted = True
 
     def requests(self, now: float) -> list[WatchRequest]:
-        """Return the requests to send once `events` is empty. It may also add a mark to them."""
+        """Return the requests to send once `events` is empty. It may also emit a progress mark."""
         requests = []
         if self._waiting_request is None:
             self._waiting_request = self.next()

@@ -41,7 +41,7 @@ class Bounds(NamedTuple):
 
 @dataclass(slots=True)
 class QueuedWrite:
-    """One write. Its token is None once it has been abandoned."""
+    """One pending write. `token` identifies the caller, and is None once the caller gave up."""
 
     token: Token | None
     operation: Operation
@@ -53,7 +53,7 @@ class QueuedWrite:
 
 @dataclass(slots=True)
 class Transmission:
-    """One request to one server that is neither fully executed nor known to be refused."""
+    """A write request sent to one server, and not yet known to be executed or refused."""
 
     endpoint: str
     first_sequence: int
@@ -64,9 +64,9 @@ class Transmission:
 
 
 class Refusal(NamedTuple):
-    """What an error response revealed."""
+    """The effect of a server's error response on the pending writes."""
 
-    cleared: list[QueuedWrite]  # the writes that now have one doubt fewer
+    cleared: list[QueuedWrite]  # the writes whose `doubts` count was decremented
     is_latest: bool  # it refers to the latest transmission of these writes
 
 
@@ -98,7 +98,7 @@ class WriteQueue:
 
     @property
     def has_unacknowledged(self) -> bool:
-        """Whether servers keep results that no pending write will acknowledge."""
+        """Whether servers still cache results that no pending write will acknowledge."""
         return self._servers_keep_results and not self.pending
 
     def acknowledgement(self) -> WriteRequest:
@@ -153,7 +153,7 @@ class WriteQueue:
         self.bytes_in_flight = sum(call.size for call in islice(self._calls, self.in_flight))
 
     def write_off(self, endpoint: str) -> None:
-        """Expect no more errors for what was sent to `endpoint`; it or its response was lost."""
+        """Stop expecting errors for the requests sent to `endpoint`, which are presumed lost."""
         for transmission in self._transmissions:
             if transmission.endpoint == endpoint:
                 transmission.may_be_refused = False
@@ -224,7 +224,7 @@ class WriteQueue:
         return self._calls[index] if 0 <= index < self._ever_sent else None
 
     def abandon(self, calls: Sequence[QueuedWrite], code: ErrorCode) -> list[Completion]:
-        """Complete these writes as failed or, if in doubt, unknown, and turn them into no-ops."""
+        """Turn these writes into no-ops, and complete them as failed or as outcome unknown."""
         completed: list[Completion] = []
         for call in calls:
             if call.token is not None:
@@ -248,7 +248,10 @@ class WriteQueue:
         return completed
 
     def restart(self, session: int, code: ErrorCode) -> list[Completion]:
-        """Switch to another session. Writes in doubt end as unknown; the rest are renumbered."""
+        """Switch to a new session, and renumber the writes that were certainly not executed.
+
+        The others complete with an unknown outcome.
+        """
         completed = self.abandon([call for call in self._calls if call.doubts], code)
         self.session = session
         self._first, self._ever_sent, self._forgotten = 1, 0, 0

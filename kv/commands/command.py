@@ -50,7 +50,10 @@ LeaseStatus = tuple[int, int, tuple[tuple[bytes, bytes], ...]]
 
 
 class KeyReader(Protocol):
-    """Read access to the keys of one space. Ranges are `[start, end)`; an empty end is open."""
+    """Read access to one space (a namespace of keys).
+
+    Ranges are `[start, end)`; an empty end means no upper bound.
+    """
 
     def get(self, key: bytes) -> bytes | None:
         """Return the key's value, or None if the key does not exist."""
@@ -213,7 +216,10 @@ class Rejected(Exception):  # noqa: N818 - an expected outcome, not a fault
 
 
 class ScanInterrupted(Rejected):
-    """A historical scan skipped too many missing keys. Another request can resume at `key`."""
+    """A scan of an old revision hit its work limit. Another request can resume at `key`.
+
+    This happens when it skips many keys that did not exist at that revision.
+    """
 
     def __init__(self, key: bytes, skipped: int) -> None:
         super().__init__(ErrorCode.TOO_MANY_KEYS, skipped)
@@ -221,7 +227,7 @@ class ScanInterrupted(Rejected):
 
 
 def charge(view: View, steps: int) -> None:
-    """Add to a transaction's work, and reject the transaction once it exceeds STEPS_MAX."""
+    """Count work done by a transaction, and reject it once the total exceeds STEPS_MAX."""
     view.steps += steps
     if view.steps > STEPS_MAX:
         raise Rejected(ErrorCode.TOO_MANY_KEYS, STEPS_MAX)

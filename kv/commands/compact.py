@@ -23,7 +23,7 @@ class Compact(NamedTuple):
 
 
 class RaiseRevision(NamedTuple):
-    """Skip ahead to a revision and compact everything before it. Returns whether it was ahead.
+    """Advance the store to a revision and compact all history. Returns False if already there.
 
     A restore starts with this command. A client that remembers a revision of the old cluster then
     gets COMPACTED and reloads its data, instead of silently missing changes.

@@ -16,13 +16,14 @@ class Checkpoint(NamedTuple):
 
 
 class AutoCompaction:
-    """Tracks the revision up to which the history has outlived its retention.
+    """Tracks the revision up to which the history is old enough to compact.
 
-    Every replica tracks this from its own start, so a new leader may compact late but never early.
+    Every replica starts tracking when its process starts, so a new leader may compact late but
+    never early.
 
     Args:
         history_ms: History older than this may be compacted.
-        history_bytes: So may history after which more than this has been written.
+        history_bytes: History may also be compacted once this much has been written after it.
 
     Attributes:
         revision: The revision to compact to.

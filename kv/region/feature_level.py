@@ -15,7 +15,7 @@ REPORT_TTL_MS = 3 * REPORT_INTERVAL_MS
 
 
 class FeatureLevelNegotiation:
-    """Sends this node's reports as a follower, and collects the other nodes' as the leader."""
+    """Tracks each member's supported feature level: followers report it to the leader."""
 
     def __init__(self, region: int, server_id: int) -> None:
         self._region = region
@@ -29,7 +29,10 @@ class FeatureLevelNegotiation:
         self._reports[message.source] = message.level, now_ms
 
     def turn(self, now_ms: int, machine: StateMachine, leader: int) -> list[SupportedLevel]:
-        """Return a report for the leader if one is due. A new leader gets one immediately."""
+        """Return a message telling the leader this node's supported level, if one is due.
+
+        A new leader is told immediately.
+        """
         if machine.supported_level <= machine.feature_level or leader in (NOBODY, self._server_id):
             return []
         if leader == self._reported_to and now_ms - self._reported_at_ms < REPORT_INTERVAL_MS:

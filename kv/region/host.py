@@ -34,7 +34,7 @@ class Limits(NamedTuple):
 
 
 class Outgoing(NamedTuple):
-    """The messages that one turn produced."""
+    """The messages to send at the end of one event loop iteration."""
 
     to_raft: list[ToRaft]
     to_state_writer: list[ToStateWriter]
@@ -42,7 +42,7 @@ class Outgoing(NamedTuple):
 
 
 class Outbox:
-    """Collects the messages of the current turn."""
+    """Collects outgoing messages until the end of the event loop iteration."""
 
     def __init__(self) -> None:
         self.to_raft: list[ToRaft] = []
@@ -70,11 +70,11 @@ class WriteBudget:
         self._bytes_max = bytes_max
 
     def has_capacity(self, size: int) -> bool:
-        """Return whether a request fits. Any request fits into an unused budget."""
+        """Return whether a request fits. Any size fits if no other request is pending."""
         return not self.used_bytes or self.used_bytes + size <= self._bytes_max
 
     def add(self, size: int) -> None:
-        """Charge `size` bytes, or refund them if it is negative."""
+        """Count `size` more bytes as in use, or release them if it is negative."""
         self.used_bytes += size
 
 
@@ -95,12 +95,12 @@ class ResponseBudget:
         return fits_client and self._total + size <= TOTAL_UNSENT_BYTES_MAX
 
     def reserve(self, client: bytes, size: int) -> None:
-        """Charge a response that is about to be queued."""
+        """Reserve memory for a response that is about to be queued."""
         self._total += size
         self._by_client[client] = self._by_client.get(client, 0) + size
 
     def release(self, client: bytes, size: int) -> None:
-        """Refund a response that was sent or dropped."""
+        """Release the memory of a response that was sent or dropped."""
         self._total -= size
         self._by_client[client] -= size
         if not self._by_client[client]:

@@ -115,7 +115,7 @@ class Proposals:
         self._new.append((pending, request))
 
     def on_request(self, client: bytes) -> None:
-        """Stop delaying the next batch for a client that has sent a request of any kind."""
+        """Note that a client sent a request, so that the next batch no longer waits for it."""
         self._delay.on_request(client)
 
     def is_batch_due(self, now_ms: int) -> bool:

@@ -123,10 +123,11 @@ def _overlaps(keys: set[bytes], deletes: list[tuple[bytes, bytes]]) -> bool:
 
 
 def translate(txn: pb.TxnRequest, *, defer_reads: bool = False) -> Request[TxnResult]:
-    """Translate a validated transaction.
+    """Translate a validated etcd transaction into a Kvorum request.
 
-    With `defer_reads`, its reads only check their revision and permissions. Their keys are fetched
-    after the commit, which keeps large results out of the replicated session.
+    With `defer_reads`, range reads return no keys; they only check the revision and the
+    permissions. The caller fetches the keys after the commit, so that large results are not stored
+    in every replica's deduplication table.
     """
     then, otherwise = (
         [request for operation in branch for request in _requests(operation, defer_reads)]

@@ -103,10 +103,7 @@ class ClusterView:
     async def while_leader(
         self, messages: AsyncIterator[Message], context: Context
     ) -> AsyncIterator[Message]:
-        """Pass on a client's messages.
-
-        If it requires a leader, raise CallFailed when there is none.
-        """
+        """Yield a client's messages. Raise CallFailed if it requires a leader and there is none."""
         self.check_leader(context)
         if context.metadata.get(REQUIRE_LEADER) != "true":
             async for message in messages:

@@ -1,4 +1,6 @@
-"""Combines the responses of all nodes into the frames and replays that the page displays.
+"""Combines the responses of all nodes into the data that the web page displays.
+
+A frame is one live update of the page. A replay is the Raft traffic around a past event.
 
 Arguments such as `now` are microseconds on the gateway's monotonic clock. Times sent to the page
 are Unix times in milliseconds.
@@ -216,7 +218,7 @@ class ClusterModel:
         return self._states[name].trace_cursor
 
     def next_frame(self, now: int) -> dict[str, Any]:
-        """Return a frame, without its events, holding the messages since the previous frame."""
+        """Return the page's next update, with the new Raft messages but not the event list."""
         messages = self._matcher.take(now)
         for message in messages:
             (self._votes if message.is_vote else self._other_messages).append(message)
@@ -342,7 +344,11 @@ class ClusterModel:
         )
 
     def _adjust_sampling(self, now: int, progress: int) -> None:
-        """Use a power of two, so that the pages of different nodes usually choose the same rate."""
+        """Adapt the trace sampling rate to the load.
+
+        It is a power of two, so that the pages served by different nodes usually choose the same
+        rate.
+        """
         since, previous = self._last_progress
         if now - since >= 1_000_000:
             per_s = max(0, progress - previous) * 1_000_000 // (now - since) if since else 0
