@@ -231,7 +231,10 @@ class Admin:
         self._call(op.compact(revision, timeout=timeout))
 
     def raise_revision(self, revision: int, *, timeout: float | None = None) -> bool:
-        """Skip ahead to a revision and compact all history. Return False if it is not ahead."""
+        """Advance the store to `revision` and compact all history.
+
+        Returns False, and changes nothing, if the store has already reached that revision.
+        """
         return self._call(op.raise_revision(revision, timeout=timeout))
 
     def alarms(self, *, timeout: float | None = None) -> list[Alarm]:

@@ -56,7 +56,7 @@ class MembersSnapshot(NamedTuple):
 
     @property
     def waiting(self) -> set[int]:
-        """The nodes that respond but are not running Raft yet, usually because they have no data."""
+        """The nodes that respond but are not active members, usually because they have no data."""
         return {
             node
             for node, status in self.statuses.items()

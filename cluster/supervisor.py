@@ -325,7 +325,7 @@ class Supervisor:
         return followers >= self._quorum() and self._poller.has_majority(leader)
 
     def _is_up(self, node: NodeAddress) -> bool:
-        """Whether the node is running Raft, or has reported what it is waiting for."""
+        """Whether the node is an active member, or has reported what it is waiting for."""
         response = self._response(node)
         return response is not None and (
             response.status.role != MemberStage.WAITING or bool(response.status.reason)

@@ -1,4 +1,4 @@
-"""The frame between two nodes: cluster ID, source, target, and one turn's messages.
+"""The frame between two nodes: cluster ID, source, target, and a batch of messages.
 
 Every frame carries the IDs, not just the first one on a connection, so that no node talks to a
 foreign cluster after a disk swap or an address reuse. The cluster ID alone is not enough, because

@@ -21,7 +21,7 @@ INCARNATION_MAX = 2**47 - 1
 
 
 class MemberStage(StrEnum):
-    """A data directory's part in the cluster's bootstrap. It changes once, from WAITING."""
+    """How a node entered the cluster. It starts as WAITING and changes exactly once."""
 
     WAITING = "waiting"  # empty, and it is not yet known whether the cluster exists
     INITIAL = "initial"  # took part in the bootstrap, so the node is a voter from the start
@@ -59,7 +59,7 @@ def node_of(server: int) -> int:
 
 
 def incarnation_of(server: int, initial_members: InitialMembers) -> int | None:
-    """Return the incarnation of a server, or None if it is unknown."""
+    """Return a server's incarnation (the ID of its data directory), or None if unknown."""
     return server // NODE_IDS or dict(initial_members).get(server)
 
 

@@ -161,11 +161,11 @@ def decode_histories(data: bytes, start: bytes, end: bytes | None) -> list[KeyHi
 
 
 def encode_changed_keys(keys: ChangedKeys) -> bytes:
-    """Encode one row of a flush's revision index."""
+    """Encode one row of the index that maps revisions to the keys they changed."""
     packed: bytes = msgpack.packb(keys)
     return packed
 
 
 def decode_changed_keys(data: bytes) -> ChangedKeys:
-    """Decode one row of a flush's revision index."""
+    """Decode one row of the index that maps revisions to the keys they changed."""
     return ChangedKeys(*msgpack.unpackb(data, use_list=False))

@@ -123,7 +123,7 @@ def count_votes(raft: Raft) -> None:
 
 
 def forget_leader(raft: Raft) -> Refusal | None:
-    """The driver knows that the leader is gone: give votes without waiting for the timeout."""
+    """Forget a leader that is known to be down, so that votes are granted without a timeout."""
     if raft.config.lease_reads:
         return Refusal.LEASE_READS
     if raft.role is Role.FOLLOWER and raft.leader_id != NOBODY:

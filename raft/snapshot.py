@@ -47,7 +47,10 @@ def begin_sending(raft: Raft, progress: Progress) -> None:
 
 
 def chunks_to_send(raft: Raft) -> list[InstallSnapshot]:
-    """Return an empty chunk for the driver to fill in for each follower with window space."""
+    """Return a chunk request for each follower whose send window is not full.
+
+    The driver fills in each chunk's data.
+    """
     chunks = []
     for server, progress in raft.progress.items():
         install = progress.install
@@ -213,7 +216,7 @@ def _index_before_bytes(raft: Raft, last: int, bytes_max: int) -> int:
 
 
 def _drop_outdated(raft: Raft) -> None:
-    """Stop receiving a snapshot that the log has caught up with."""
+    """Abandon an incoming snapshot if the log has caught up with it."""
     receiving = raft.receiving
     if receiving and receiving.snapshot.last_included_index <= raft.commit_index:
         raft.receiving = None

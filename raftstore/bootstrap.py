@@ -156,7 +156,10 @@ class Bootstrap:
             self._begin_round(members)
 
     def _restart_for(self, members: InitialMembers) -> None:
-        """Discard older responses, because another node may bootstrap with these members."""
+        """Restart polling if another node proposes initial members that this one has not seen.
+
+        That node may bootstrap with `members`, which would make the earlier responses outdated.
+        """
         if members not in ((), self._previous_round, self._restarted_for):
             self._restarted_for = members
             self._begin_round(())

@@ -165,7 +165,7 @@ class Peer:
             respond(ProposalRefused(region, number, ERROR_CODES.get(outcome, ErrorCode.NOT_LEADER)))
 
     def on_disk_space(self, space: DiskSpace) -> None:
-        """Keep fewer flushed entries while the disk is full."""
+        """Retain fewer log entries for lagging followers while the disk is full."""
         trailing = self._log_trailing_bytes
         if not space.has_space:
             trailing = min(trailing, FULL_DISK_TRAILING_BYTES)
@@ -264,7 +264,7 @@ class Peer:
         core.snapshot_sent(self.raft, message.chunk, message.expected_bytes)
 
     def _on_state_installed(self, _: StateInstalled) -> None:
-        """Reset the log only now. A crash after an earlier reset would lose committed entries."""
+        """Reset the log once the snapshot is durable; any earlier, a crash could lose entries."""
         write = self.raft.writing
         assert write is not None and write.snapshot is not None
         self._output.to_writer.append(self._log_request(write))
@@ -383,7 +383,7 @@ class DelayedSends:
     def release(
         self, raft: Raft, messages: list[PeerMessage], *, has_ticked: bool
     ) -> list[PeerMessage]:
-        """Take this turn's messages, and return those to send now, including earlier ones."""
+        """Accept new outgoing messages, and return those to send now, including delayed ones."""
         if raft.role is not LEADER and not self._appends and not self._heartbeats:
             return messages
         send_all = has_ticked and self._on_tick(raft)
@@ -446,7 +446,10 @@ class DelayedSends:
 
 
 def _awaited(raft: Raft) -> tuple[int | None, int | None]:
-    """Return the commit index if entries await a quorum, and the oldest read round that does."""
+    """Return what is waiting for a quorum: the commit index, and the oldest read round.
+
+    The commit index is included only if there are uncommitted entries.
+    """
     is_committed = raft.commit_index == raft.log.last_index
     oldest = raft.read_rounds[0].read_round if raft.read_rounds else None
     return None if is_committed else raft.commit_index, oldest

@@ -43,7 +43,7 @@ ANNOUNCEMENT_TTL_TICKS = 4 * ANNOUNCE_TICKS
 
 
 class StoreTurn(NamedTuple):
-    """The output of one turn."""
+    """The messages and requests that one call to `Store.turn` produced."""
 
     to_peers: list[PeerMessage]
     to_server: list[ToServer]
@@ -177,7 +177,7 @@ class Store:
         return turn
 
     def end_turn(self) -> None:
-        """Update the metrics and the trace, after the turn's output was sent."""
+        """Update the metrics and the trace. Call it after sending the output of `turn`."""
         raft = self.system.raft
         last_index = raft.log.last_index if raft.role is LEADER else 0
         self._counters.on_turn_end(self._clock_ns(), last_index, raft.applying_index)
@@ -231,7 +231,10 @@ class AddressBook:
         self._announced.clear()
 
     def on_announcement(self, message: PeerAddress) -> None:
-        """Accept an address if its sender is ahead, so that a late message cannot undo a move."""
+        """Accept a node's announced address if it has applied more than we have committed.
+
+        Otherwise a delayed message could restore an old address.
+        """
         node, endpoint = node_of(message.source), message.endpoint.decode(errors="replace")
         is_ahead = message.applied_index > self._raft.commit_index
         has_capacity = node in self._announced or len(self._announced) < MEMBERS_MAX
@@ -239,7 +242,7 @@ class AddressBook:
             self._announced[node] = endpoint, self._raft.clock + ANNOUNCEMENT_TTL_TICKS
 
     def announcements(self) -> list[PeerAddress]:
-        """Return this node's announcements, or none if it is still at its configured address."""
+        """Return messages that tell peers this node's address, if it differs from the config."""
         raft = self._raft
         endpoint = self._replicated.get(node_of(raft.server_id), "").encode()
         others = sorted(raft.membership.servers() - {raft.server_id}) if endpoint else []
@@ -281,7 +284,7 @@ def idle_ticks(raft: Raft) -> int:
 
 
 def _waits_for_followers(raft: Raft) -> bool:
-    """Return whether a tick may have to resend something or time it out."""
+    """Return whether the leader awaits a follower, so that a tick could trigger a retry."""
     if raft.log.last_index > raft.commit_index or raft.read_rounds or raft.reads_waiting:
         return True
     if raft.transferee or raft.membership.outgoing:

@@ -100,7 +100,7 @@ class MessageTrace:
                 self._sampled.append(self._row(direction, message))
 
     def on_turn_end(self, raft: Raft) -> None:
-        """Record a role change, if this turn had one."""
+        """Record a role change, if one happened in this loop iteration."""
         if raft.soft_state_reported is not self._soft_state:
             self._soft_state = raft.soft_state_reported
             state = ROLES.index(raft.role.value), raft.current_term, raft.leader_id, raft.voted_for
@@ -230,7 +230,7 @@ class RaftCounters:
         )
 
     def on_message(self, now: int) -> None:
-        """Start timing the turn, if this is its first message."""
+        """Start timing this loop iteration, if this is its first message."""
         if not self._turn_started:
             self._turn_started = now
 
@@ -251,7 +251,7 @@ class RaftCounters:
             self._syncs.add(duration_ns)
 
     def on_turn_end(self, now: int, last_index: int, applying_index: int) -> None:
-        """Finish timing the turn. `last_index` is the end of a leader's log, or 0 otherwise."""
+        """Finish timing this loop iteration. `last_index` is a leader's last log index, or 0."""
         if self._turn_started:
             self._turns += 1
             self._busy_ns += now - self._turn_started

@@ -27,7 +27,7 @@ class AsyncLeaseHolder:
 
     @property
     def lease(self) -> AsyncLease:
-        """The lease. Keys that you attach to it are deleted when the hold ends."""
+        """The lease. Keys attached to it are deleted when the lock or job is released."""
         if self._lease is None:
             raise UsageError(f"{self!r} has not been acquired")
         return self._lease
@@ -52,7 +52,7 @@ class AsyncLeaseHolder:
 
 
 def check_clerk(clerk: object, recipe: str) -> None:
-    """Raise TypeError for the wrong kind of clerk, which would skip or block every request."""
+    """Raise TypeError if a blocking recipe is given an asyncio client, or the reverse."""
     if not isinstance(clerk, AsyncClerk):
         raise TypeError(
             f"this {recipe} needs an instance of AsyncClerk, not {type(clerk).__name__};"
@@ -91,6 +91,6 @@ async def wait_for_change(
 
 
 async def abandon(lease: AsyncLease) -> None:
-    """Revoke a lease if possible. Otherwise it expires, because it is no longer renewed."""
+    """Try to revoke a lease. If that fails it expires, because it is no longer renewed."""
     with suppress(KvorumError):
         await lease.revoke()

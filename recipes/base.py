@@ -28,7 +28,7 @@ class LeaseHolder:
 
     @property
     def lease(self) -> Lease:
-        """The lease. Keys that you attach to it are deleted when the hold ends."""
+        """The lease. Keys attached to it are deleted when the lock or job is released."""
         if self._lease is None:
             raise UsageError(f"{self!r} has not been acquired")
         return self._lease
@@ -53,7 +53,7 @@ class LeaseHolder:
 
 
 def check_clerk(clerk: object, recipe: str) -> None:
-    """Raise TypeError for the wrong kind of clerk, which would skip or block every request."""
+    """Raise TypeError if a blocking recipe is given an asyncio client, or the reverse."""
     if not isinstance(clerk, Clerk):
         raise TypeError(
             f"this {recipe} needs an instance of Clerk, not {type(clerk).__name__};"
@@ -92,6 +92,6 @@ def wait_for_change(
 
 
 def abandon(lease: Lease) -> None:
-    """Revoke a lease if possible. Otherwise it expires, because it is no longer renewed."""
+    """Try to revoke a lease. If that fails it expires, because it is no longer renewed."""
     with suppress(KvorumError):
         lease.revoke()

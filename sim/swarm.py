@@ -161,7 +161,7 @@ def _sometimes(random: Random, chance: float, strengths: tuple[float, ...]) -> f
 def choose_kinds(
     random: Random, kinds: dict[str, tuple[int, ...]], chance: float
 ) -> dict[str, int]:
-    """Choose a random subset of the kinds, each with a mean interval."""
+    """Choose a random subset of these event kinds, and a mean interval for each."""
     return {kind: random.choice(ticks) for kind, ticks in kinds.items() if random.random() < chance}
 
 

@@ -73,7 +73,7 @@ class Disk:
         self._databases = tuple(databases)
 
     def check_space(self) -> None:
-        """Raise `OutOfSpace` if less than the reserve is available."""
+        """Raise `OutOfSpace` if free disk space is below the amount reserved for emergencies."""
         if not self.has_space(self._reserve_bytes):
             raise OutOfSpace(f"{self.path}: less than {self._reserve_bytes} bytes are free")
 

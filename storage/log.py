@@ -247,7 +247,7 @@ class LogStore:
 
 
 def _fits_tail(writes: Sequence[LogWrite], ranges: Mapping[int, EntryRange]) -> bool:
-    """Return whether the writes only append, and are small enough for a tail.
+    """Return whether the writes are appends small enough for the single-sync path (tail.py).
 
     A tail omits the deletion of compacted entries, because later writes repeat it.
     """

@@ -38,10 +38,10 @@ class DiskReserve(Protocol):
     """The part of `Reserve` that the writer uses."""
 
     def has_space(self, unused: int, /) -> bool:
-        """Return whether clients may write."""
+        """Return whether there is enough free disk space to accept client writes."""
 
     def has_space_for_deletions(self, unused: int, /) -> bool:
-        """Return whether commands that free space may be written."""
+        """Return whether there is enough disk space for commands that delete data."""
 
     def release(self) -> bool:
         """Give up the reserved space. Return False if there was none."""

@@ -15,7 +15,7 @@ from .lmdb_env import free_bytes
 
 
 class Reserve:
-    """A reserve of `size` bytes on the file system that contains `file`."""
+    """Keeps `size` bytes available for emergencies on the file system that contains `file`."""
 
     def __init__(self, file: Path, size: int) -> None:
         self._file = file

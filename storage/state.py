@@ -159,7 +159,7 @@ class StateStore:
         return self._frozen is not None
 
     def has_space(self, times: int = 1) -> bool:
-        """Return whether the disk can hold `times` the unflushed changes, plus the reserve."""
+        """Return whether `times` * the unflushed size fits on disk without using reserved space."""
         size = self.memtable_bytes + (self._frozen.size if self._frozen else 0)
         return self.disk.has_space(self._reserve_bytes + times * size)
 

@@ -116,7 +116,7 @@ class StateWriter(Generic[StateT]):
         return self._install(request)
 
     def tick(self) -> list[FromStateWriter]:
-        """Close idle snapshots, retry held installs, and return the responses to those."""
+        """Close idle snapshots, retry installs waiting for disk space, and return responses."""
         for key, (_, used_at) in list(self._readers.items()):
             if used_at + READER_IDLE_S_MAX < self._clock():
                 self._close_reader(key)

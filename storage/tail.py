@@ -52,7 +52,7 @@ class Row(NamedTuple):
 
 
 class Tail(NamedTuple):
-    """The rows of one write, and the number of the preceding tail."""
+    """A recovery copy of one log write: its rows, and the number of the preceding copy."""
 
     number: int
     follows: int
@@ -61,7 +61,7 @@ class Tail(NamedTuple):
 
 
 class Tails:
-    """Adds a tail to each write of one log."""
+    """Adds a recovery copy (a tail) to each log write, so that the write needs only one sync."""
 
     def __init__(self) -> None:
         self._prefix = b""  # read from the environment at the first write
@@ -136,7 +136,7 @@ def _replay(environment: lmdb.Environment, prefix: bytes, lost: list[Tail]) -> N
 
 
 def _find_lost(directory: Path, prefix: bytes, visible: Tail) -> list[Tail]:
-    """Return the chain of tails after `visible`.
+    """Return the chain of tails written after `visible`, the last one that LMDB knows of.
 
     If a write was retried, the last attempt counts.
     """

@@ -187,7 +187,7 @@ class PeerTransport:
         return unpack_messages(envelope)
 
     def _note_member(self, envelope: Envelope) -> None:
-        """Discover added members from messages addressed to this node before it was wiped."""
+        """Discover added members from messages addressed to this node's ID from before a wipe."""
         node = node_of(envelope.source)
         is_unknown = node not in self._connections and len(self._seeds) < MEMBERS_MAX
         if is_unknown and self._state.stage is not MemberStage.INITIAL:

@@ -295,7 +295,7 @@ class TxnResult(NamedTuple):
 
 
 class Event(NamedTuple, Generic[V]):
-    """A change to one key, or a progress mark.
+    """A change to one key, or a progress mark (like etcd's progress notification).
 
     Attributes:
         key: The key; empty for a progress mark.

@@ -151,5 +151,5 @@ def _in_space(space: bytes, request: Any) -> Any:  # noqa: ANN401 - a request or
 
 
 def _is_unchanged(key: bytes, item: Item | None) -> Compare:
-    """Return whether a key is unchanged. One that was created and deleted again counts as such."""
+    """Build a compare that holds if the key is unchanged, or was missing and is missing now."""
     return op.missing(key) if item is None else op.mod_revision(key) == item.mod_revision

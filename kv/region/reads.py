@@ -80,7 +80,7 @@ class Reads:
 
     @property
     def has_work(self) -> bool:
-        """Whether reads that could be served were left for the next turn."""
+        """Whether some reads are ready but were deferred to the next event loop iteration."""
         return self.watches.has_due or self._queue.has_postponed
 
     def submit(self, client: bytes, request: ReadRequest) -> None:
@@ -125,7 +125,7 @@ class Reads:
                 self._serve_watches()
 
     def _serve(self, client: bytes, request: ReadRequest) -> int:
-        """Execute a request against the current state, respond, and return the steps it took."""
+        """Execute a request, send the response, and return its cost in scan steps."""
         region = self._region
         view = region.machine.read_view(self._host.user_of(client), region.unlogged_ms)
         values: list[Any] = []
@@ -145,7 +145,7 @@ class Reads:
         return view.steps
 
     def _serve_watches(self) -> None:
-        """Poll the watches that are due. Identical watches share one execution."""
+        """Execute the watch requests that are due. Identical ones share one execution."""
         machine = self._region.machine
         no_events = _OK, machine.revision, ()
         results: dict[tuple[Guard | None, Command], tuple[Any, int]] = {}  # with their sizes
@@ -213,7 +213,7 @@ class ReadQueue:
 
     @property
     def has_postponed(self) -> bool:
-        """Whether reads that are ready were left for the next turn."""
+        """Whether some ready reads were deferred because this loop iteration hit its work limit."""
         return bool(self._postponed)
 
     def has_capacity(self, client: bytes) -> bool:
@@ -258,9 +258,9 @@ class ReadQueue:
         return reads
 
     def serve(self, applied_index: int, execute: Callable[[bytes, ReadRequest], int]) -> None:
-        """Pass the ready reads to `execute`, which returns the steps that each one took.
+        """Pass the ready reads to `execute`, which returns the cost of each in scan steps.
 
-        If they exceed the budget of one turn, each client gets an equal share of it.
+        If they exceed the work limit of one loop iteration, each client gets an equal share of it.
         """
         ready: deque[WaitingRead] = deque()
         while self._indexed and self._indexed[0][0] <= applied_index:

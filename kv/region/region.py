@@ -87,7 +87,7 @@ class DurableState(Protocol):
         """Set the memtables aside for the StateWriter to flush, and start new ones."""
 
     def has_space(self, times: int = 1, /) -> bool:
-        """Return whether the disk can take `times` the unflushed data and keep its reserve."""
+        """Return whether `times` * the unflushed size fits on disk without using reserved space."""
 
     def thaw(self) -> None:
         """Merge the frozen memtables back after their flush failed."""
@@ -142,12 +142,15 @@ class LeaderClock:
         self._now_ms = now_ms
 
     def take(self, proposal: int) -> int:
-        """Return the unlogged time for a proposal to carry, and reset it."""
+        """Return and reset the time elapsed since the last proposal, for the next one to carry."""
         self._last_taken, self.unlogged_ms = (proposal, self.unlogged_ms), 0
         return self._last_taken[1]
 
     def on_refused(self, proposal: int) -> None:
-        """Take back the time of a refused proposal, unless a later one may have set deadlines."""
+        """Count a refused proposal's elapsed time again, for the next proposal to carry.
+
+        This is skipped if a later proposal may already have set deadlines.
+        """
         number, elapsed_ms = self._last_taken
         if number == proposal:
             self.unlogged_ms += elapsed_ms
@@ -266,7 +269,7 @@ class Region:
     def _propose(self, batch: Batch) -> None:
         machine, disk, limits = self.machine, self._host.disk, self._host.limits
         requests = tuple([request for _, request in batch])
-        # History would keep deleted data on disk, so a full disk keeps none.
+        # On a full disk, compact all history, because it keeps deleted data on disk.
         compact = self._compaction.revision if disk.has_space else machine.revision
         number = self.proposals.on_proposed(batch)
         payload = Payload(

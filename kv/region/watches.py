@@ -36,7 +36,7 @@ SAMPLED_MAX, RANGES_MAX = 10_000, 100
 
 @dataclass(slots=True, eq=False)
 class WaitingWatch:
-    """One poll of a watch."""
+    """One long-poll request of a watch."""
 
     client: bytes
     request_id: int
@@ -55,7 +55,7 @@ OrderedSet = dict[WaitingWatch, None]
 
 
 class Watches:
-    """The waiting polls of one region. Each is either *due* for execution or *suspended*."""
+    """A region's pending long polls. Each is either due to run or suspended until a change."""
 
     def __init__(self) -> None:
         self._revision = 0  # `wake` has examined the changes up to here
@@ -70,11 +70,11 @@ class Watches:
 
     @property
     def has_due(self) -> bool:
-        """Whether any poll needs to be executed."""
+        """Whether any long poll is due to run."""
         return bool(self._due)
 
     def has_capacity(self, client: bytes) -> bool:
-        """Return whether this client may add another poll."""
+        """Return whether this client may add another long poll."""
         return len(self) < WATCHES_MAX and self._count_by_client[client] < WATCHES_PER_CLIENT_MAX
 
     def add(self, client: bytes, request: ReadRequest, now_ms: int) -> None:
@@ -100,7 +100,7 @@ class Watches:
             self.remove(watch)
 
     def remove(self, watch: WaitingWatch) -> None:
-        """Forget a poll, whichever state it is in."""
+        """Remove a long poll, whether it is due or suspended."""
         del self._by_request[watch.client, watch.request_id]
         self._due.pop(watch, None)
         if watch in self._suspended:
@@ -115,12 +115,12 @@ class Watches:
         return self._due.popitem(last=False)[0] if self._due else None
 
     def suspend(self, watch: WaitingWatch) -> None:
-        """Let a poll that found no events wait for a change."""
+        """Suspend a long poll that found no events until its range changes."""
         self._suspended[watch] = None
         self._indexes.setdefault(watch.space, RangeIndex()).add(watch)
 
     def wake(self, machine: StateMachine, now_ms: int) -> None:
-        """Make the polls due whose range has changed or whose deadline has passed."""
+        """Mark long polls as due if their range has changed or their deadline has passed."""
         if machine.revision != self._revision:
             for space, index in self._indexes.items():
                 self._resume(list(self._affected(index, space, machine)))
@@ -136,7 +136,7 @@ class Watches:
             self._resume([watch])
 
     def oldest(self, count: int) -> list[WaitingWatch]:
-        """Return up to `count` polls, starting with those that are due."""
+        """Return up to `count` long polls, starting with those that are due."""
         return list(islice(chain(self._due, self._suspended), count))
 
     def top_ranges(self) -> tuple[WatchedRange, ...]:
@@ -166,7 +166,7 @@ class Watches:
 
 
 class RangeIndex:
-    """Finds the polls of one space that cover a set of changed keys."""
+    """Finds the watch requests whose key ranges contain any of a set of changed keys."""
 
     def __init__(self) -> None:
         self._by_key: dict[bytes, OrderedSet] = {}
@@ -187,7 +187,7 @@ class RangeIndex:
             _discard(self._by_range, (start, end), watch)
 
     def matching(self, keys: Iterable[bytes]) -> Iterator[WaitingWatch]:
-        """Yield each poll that covers at least one of the keys."""
+        """Yield each watch request whose range contains at least one of the keys."""
         changed = set(keys)
         for key in sorted(changed & self._by_key.keys()):
             yield from self._by_key[key]

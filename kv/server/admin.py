@@ -102,7 +102,7 @@ class Admin:
 
     @property
     def has_work(self) -> bool:
-        """Whether requests were left for the next turn."""
+        """Whether some requests were deferred to the next event loop iteration."""
         return bool(self._listings)
 
     @property
@@ -141,7 +141,7 @@ class Admin:
                 self._reply(client, Counters(request.request_id, counters))
 
     def turn(self, now_ms: int) -> None:
-        """Take a sample if one is due, announce membership changes, and serve queued requests."""
+        """Record metrics if due, pass membership changes to Raft, and serve queued requests."""
         if now_ms >= self._samples.due_ms:
             self._take_sample(now_ms)
         if self._system.machine.catalog.members != self._announced_members:
@@ -200,7 +200,10 @@ class Admin:
         )
 
     def _why_not_participating(self) -> str:
-        """A removed node keeps running: the others need it until the removal has committed."""
+        """Explain why this node is not an active member, or return "".
+
+        A removed node keeps running, because the others need it until the removal has committed.
+        """
         machine, server_id = self._system.machine, self._info.server_id
         desired = machine.catalog.members.get(self._info.node, INITIAL_MEMBER)
         voters, outgoing, learners, *_ = machine.membership

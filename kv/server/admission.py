@@ -55,7 +55,7 @@ class RateLimiter:
         return self._counts[key] >= self._limit
 
     def add(self, key: bytes) -> None:
-        """Count an event in the second that `is_exhausted` last saw."""
+        """Count an event for `key`. Call `is_exhausted` first, which tracks the current second."""
         self._counts[key] += 1
 
 
@@ -203,7 +203,7 @@ class Admission:
         return None
 
     def _salt(self, name: bytes) -> str:
-        """Unknown users get a stable fake salt, so that the response does not reveal who exists."""
+        """Return a user's salt. Unknown users get a stable fake one, to hide which users exist."""
         user = self._auth.user(name)
         return user.salt if user else digest_of(self._operator[0] + name).hex()[:SALT_DIGITS]
 

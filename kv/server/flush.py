@@ -85,5 +85,5 @@ class FlushPolicy:
 
 
 def _unflushed_bytes(region: Region) -> int:
-    """The log counts too: it cannot be compacted, and a restart replays it, until the flush."""
+    """Return the bytes awaiting a flush, including log entries that a restart would replay."""
     return max(region.state.memtable_bytes, region.unflushed_log_bytes)

@@ -83,14 +83,14 @@ class ServerMetrics:
         self._turn_started_at = self._turn_started_at or now
 
     def on_frame(self, clock: Callable[[], int]) -> None:
-        """Count a client frame. The clock is read only for the first frame of a turn."""
+        """Count a client message. The clock is read only for the first one in a loop iteration."""
         if not self._received:
             self._first_frame_at = clock()
             self._turn_started_at = self._turn_started_at or self._first_frame_at
         self._received += 1
 
     def on_frames_decoded(self, now: int) -> None:
-        """Record that all frames of this turn have been handled."""
+        """Record that all client messages of this loop iteration have been handled."""
         if not (self._received or self._queued):
             return
         if not self._queued:
@@ -103,7 +103,7 @@ class ServerMetrics:
         self._received = 0
 
     def on_requests_queued(self, count: int) -> None:
-        """Record how many requests this turn leaves waiting for a later batch."""
+        """Record how many requests remain queued for a later batch."""
         self._queued = count
 
     def on_proposed(self, now: int) -> None:
@@ -132,7 +132,7 @@ class ServerMetrics:
         self._in_flight = None
 
     def on_turn_end(self, now: int) -> None:
-        """Record that the turn's responses have been sent."""
+        """Record that this loop iteration's responses have been sent."""
         if self._applied is not None:
             applied_at, frames, oldest_at = self._applied
             self._reply_ns += frames * (now - applied_at)

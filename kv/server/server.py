@@ -112,7 +112,7 @@ class Server:
 
     @property
     def needs_turn(self) -> bool:
-        """Whether work is pending that needs another turn within a millisecond."""
+        """Whether work is pending, so that `turn` must be called again within a millisecond."""
         for region in self.regions.values():
             if region.proposals.is_delayed or region.reads.has_work:
                 return True
@@ -194,7 +194,7 @@ class Server:
         self._flush_policy.tick(now_s)
 
     def turn(self, now_ms: int) -> Outgoing:
-        """Finish the current turn and return the messages to send."""
+        """Process the input received since the last call, and return the messages to send."""
         self._now_ms = now_ms
         may_propose = not self._flush_policy.is_behind()
         queued = 0

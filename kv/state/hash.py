@@ -67,7 +67,11 @@ class HashChain:
         self.value = extend_hash(self.value, (counters, changes))
 
     def is_scrub_due(self, clock_ms: int, elapsed_ms: int, changes: int) -> bool:
-        """Return whether an entry with this many changes moved the clock into a new interval."""
+        """Return whether it is time to hash another slice of the stored keys.
+
+        That is so if the current entry, with this many changes, moved the clock into a new
+        interval.
+        """
         interval_ms = self._scrub_interval_ms * (BUSY_INTERVALS if changes > BUSY_CHANGES else 1)
         return clock_ms % interval_ms < elapsed_ms
 

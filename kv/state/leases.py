@@ -126,7 +126,7 @@ class LeaseTable:
         return undo
 
     def attach(self, lease: int, attachment: Attachment) -> Undo | None:
-        """Attach a key. At a limit, return None and schedule the lease's list for pruning."""
+        """Attach a key to a lease. If a key limit is reached, return None and schedule pruning."""
         keys, size = self._keys[lease], _size([attachment])
         if len(keys) >= KEYS_MAX or self.key_bytes > KEY_BYTES_MAX:
             self._full_lease = self._full_lease or lease
@@ -145,7 +145,7 @@ class LeaseTable:
         self._all_renewed_ms = now_ms
 
     def prune_if_due(self, now_ms: int, attached: Callable[[int], list[Attachment]]) -> None:
-        """Replace the key list of a lease that hit a limit by `attached(lease)`."""
+        """Drop stale keys from a lease that hit a key limit, keeping only `attached(lease)`."""
         lease = self._full_lease
         if not lease or now_ms - self._pruned_ms < PRUNE_INTERVAL_MS:
             return

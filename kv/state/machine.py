@@ -155,7 +155,7 @@ class StateMachine:
 
     @property
     def next_timeout_ms(self) -> int | None:
-        """How soon the log must advance the clock for something to expire; None if never."""
+        """The time until the next expiry, which needs a log entry to advance the clock; or None."""
         timeout_ms, earliest_ms = self.sessions.clock_interval_ms, self.expirations.earliest_ms
         for due_ms in (self.leases.next_expiry_ms, earliest_ms and earliest_ms + 1):
             if due_ms is not None:
@@ -177,7 +177,7 @@ class StateMachine:
         return max(self._history_start, space.create_revision, self.revision - space.history)
 
     def retention_by_database(self) -> dict[int, int]:
-        """Return `oldest_retained` for each database. A flush discards older history."""
+        """Return the oldest revision to keep in each LMDB database when flushing."""
         spaces = self.catalog.spaces.values()
         retention = {space.database: self.oldest_retained(space) for space in spaces}
         return retention | {EXPIRATIONS_DATABASE: self.revision}
@@ -230,7 +230,8 @@ class StateMachine:
             else self._write(request, budget)
             for request in payload.requests
         ]
-        # Expire as many more keys as this entry gave a TTL, so that expiry keeps up with any load.
+        # Expire one extra key for each TTL that this entry set, so that expiry keeps up with any
+        # load.
         if added := self.expirations.added - deadlines_before:
             self._expire_keys(added)
         self._update_hash(revision_before, payload.elapsed_ms)
@@ -268,7 +269,7 @@ class StateMachine:
     # The effects of a committing WriteTxn.
 
     def publish(self, revision: int, catalog: Catalog) -> None:
-        """Make a transaction's revision and catalog current."""
+        """Make a committed transaction's revision, spaces, members and alarms visible."""
         self.revision = revision
         if catalog is not self.catalog:
             self.catalog = catalog
@@ -326,7 +327,7 @@ class StateMachine:
         user: bytes | None,
         budget: "EntryBudget",
     ) -> None:
-        """Execute each operation in its own transaction until the entry's budget runs out."""
+        """Execute each operation in its own transaction, up to the entry's work limit."""
         revision_before = self.revision
         values: list[Any] = []
         revisions: list[int] = []

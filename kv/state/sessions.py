@@ -73,7 +73,10 @@ class Sessions:
 
     @property
     def open_before_ms(self) -> int:
-        """The deadline for an OpenSession sent now, well before that session could expire."""
+        """The replicated-clock time after which an OpenSession request sent now is refused.
+
+        It is well before the session could expire.
+        """
         return self.clock_ms + self._idle_ms // 2
 
     def most_recent(self, count: int) -> list[Session]:

@@ -10,7 +10,7 @@ from ...messages.history import Record, Transition
 
 
 class Keyspace(Protocol):
-    """The keys of one space, with their history."""
+    """Versioned storage for one space (a namespace of keys): current values and their history."""
 
     revision: int
     """The last revision that has been flushed to disk."""
@@ -69,7 +69,7 @@ class Keyspaces(Protocol):
 
     @property
     def stored_bytes(self) -> int:
-        """The bytes of keys and values that those changes add to the history."""
+        """The bytes of keys and values that the unflushed changes will add to the history."""
 
     def __getitem__(self, database: int, /) -> Keyspace: ...
 

@@ -164,11 +164,14 @@ class WriteTxn(ReadView):
         self._undo_log.append(undo)
 
     def on_value_measured(self, size: int) -> None:
-        """Record a read that is free unless the transaction is rolled back."""
+        """Record a read that counts toward the work limit only if the transaction rolls back."""
         self._reread_bytes += size
 
     def update_catalog(self, catalog: Catalog) -> None:
-        """Replace the private catalog. Creating or dropping a space creates a revision."""
+        """Replace this transaction's copy of the catalog.
+
+        Creating or dropping a space creates a revision.
+        """
         self._makes_revision |= catalog.spaces is not self.catalog.spaces
         self.catalog = catalog
 

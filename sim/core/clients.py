@@ -120,7 +120,7 @@ class Clients:
             self._stats[f"refused: {result.value}"] += 1
 
     def _changes(self, membership: Membership) -> list[Change]:
-        """Draw up to three changes for one request."""
+        """Choose up to three random membership changes for one request."""
         number = self._random.choice((1, 1, 2, 3))
         changes = [self._one_change(membership) for _ in range(number)]
         return [change for change in changes if change is not None]

@@ -82,7 +82,7 @@ class Healing:
         ]
 
     def _propose(self) -> list[bytes]:
-        """Propose until a few commands are accepted."""
+        """Retry proposing a few commands until a leader accepts them."""
         accepted: list[bytes] = []
 
         def condition() -> bool:

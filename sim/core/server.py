@@ -119,7 +119,7 @@ class SimulatedServer:
         self._wake()
 
     def run_turn(self) -> None:
-        """Run a turn immediately."""
+        """Run one iteration of the server's event loop immediately."""
         self._turn()
 
     def save(self) -> None:
@@ -159,7 +159,7 @@ class SimulatedServer:
         self._wake()
 
     def crash_after(self, steps: int) -> None:
-        """Schedule a crash in place of the n-th next step."""
+        """Crash just before the n-th next step (such as a send or a write), where n is `steps`."""
         self._crash_countdown = steps
 
     def heal(self) -> None:
@@ -216,7 +216,7 @@ class SimulatedServer:
         self._ticks_due = 0
 
     def _finish_turn(self) -> None:
-        """Step this turn's messages, then process the resulting `Ready`."""
+        """Pass the collected messages to Raft, then process the resulting `Ready`."""
         raft, observe = self.raft, self._invariants.observe
         for message in self._taken:
             self._timeline.note(self.server_id, "<-", message)

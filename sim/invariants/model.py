@@ -137,7 +137,7 @@ class Model:
         self._expire_keys(EXPIRED_KEYS_MAX)
 
     def end_entry(self) -> None:
-        """Expire as many more keys as the entry's operations have given a TTL."""
+        """Finish a log entry by expiring one extra key for each TTL that its operations set."""
         added, self.deadlines_added = self.deadlines_added, 0
         self._expire_keys(added)
 

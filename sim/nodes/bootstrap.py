@@ -24,7 +24,7 @@ HELLO_TICKS = 10
 
 
 class BootstrappingNode(Process):
-    """One run of a node that has not started Raft yet."""
+    """A node's process from startup until it has finished bootstrapping and starts Raft."""
 
     def __init__(
         self, roster: "Roster", number: int, disk: NodeDisk, on_exit: Callable[[int], None]
@@ -74,7 +74,7 @@ class BootstrappingNode(Process):
             self._on_exit(self.number)
 
     def _end(self) -> None:
-        """Complete the write in progress, or lose it."""
+        """Simulate a crash: the write in progress either completes or is lost."""
         if self._core.decision and self._is_saving and self.timeline.random.random() < 0.5:
             self._disk.save_member_state(self._core.decision)
         self.timeline.stats["crashes during bootstrap"] += 1
@@ -177,7 +177,7 @@ class Roster:
         return not any(map(self.is_absent, self.disks))
 
     def may_lose(self, number: int) -> bool:
-        """Return whether the absent nodes would still be a minority with this one among them."""
+        """Return whether a majority of the nodes would keep their data if this one lost its own."""
         absent = set(filter(self.is_absent, self.disks))
         return 2 * len(absent | {number}) < len(self.disks)
 

@@ -207,7 +207,7 @@ class SimulatedClerk:
         self._start()
 
     def pause(self) -> None:
-        """Stop taking turns. Timeouts keep running."""
+        """Freeze the client process. Its timeouts keep running."""
         self._is_paused = True
 
     def resume(self) -> None:
@@ -384,7 +384,7 @@ class Workload:
         return self._random.choice(self.clerks)
 
     def renew_sessions(self) -> None:
-        """Restart the clerks if this seed has short sessions.
+        """Restart the clerks if this seed uses a short session timeout.
 
         A clerk assumes the production timeout, so it cannot tell when a short session has expired.
         """

@@ -38,7 +38,7 @@ class LogDisk:
         self.hard_state, self.base, self.entries = hard_state, snapshot, []
 
     def write(self, write: LogWrite) -> None:
-        """Apply this region's part of a transaction."""
+        """Apply this region's part of a log write."""
         _, hard_state, base, first_index, entries = write
         self.hard_state = hard_state
         assert first_index <= self.last_index + 1, "log: a write would leave a gap"

@@ -276,7 +276,7 @@ class NodeHealing:
         return bool(self._workloads[SYSTEM_REGION].calls.model.alarms)
 
     def _have_space(self) -> bool:
-        """After a flush fails on a full disk, a node refuses writes until one succeeds."""
+        """Return whether all nodes accept writes again, which needs a successful flush."""
         return all(node.server.disk.has_space for node in self._cluster.servers.values())
 
     def _are_upgraded(self) -> bool:
@@ -290,7 +290,7 @@ class NodeHealing:
         return not any(any(node.server.backlog) for node in self._cluster.servers.values())
 
     def _are_results_released(self) -> bool:
-        """Idle clerks must acknowledge their results. Only a killed clerk's may remain."""
+        """Return whether all cached write results were acknowledged, except killed clerks'."""
         for region, workload in self._workloads.items():
             live = {clerk.session for clerk in workload.clerks}
             for node in self._cluster.servers.values():

@@ -59,7 +59,7 @@ class Environment(NamedTuple):
 
     @property
     def plan(self) -> NodePlan:
-        """The current plan, which changes when the faults end."""
+        """The current fault and workload settings, which change when fault injection ends."""
         return self.client_network.plan
 
 
@@ -276,7 +276,7 @@ class SimulatedNode(Process):
             self._reset_disk()
 
     def _on_log_writer(self, messages: list[Any]) -> None:
-        """A separate handler, so that these are not ordered with the KVServer's messages."""
+        """Handle the LogWriter's messages, which are not ordered relative to the KVServer's."""
         self._on_local(messages)
 
     def _on_local(self, messages: list[Any]) -> None:
@@ -380,7 +380,7 @@ class SimulatedNode(Process):
             self.after(UNITS_PER_MS, self._on_batch_timer)
 
     def _on_batch_timer(self, _: object) -> None:
-        """Give the server a turn, so that a delayed batch does not wait for the next tick."""
+        """Run the server's loop, so that a delayed batch does not wait for the next tick."""
         self._is_batch_timer_set = False
         self.timeline.stats["batch delays"] += 1
         self._actor.server.put(lambda _: None, None)
@@ -398,7 +398,7 @@ class _ServerChecks:
         self._read_regions: dict[tuple[bytes, int], int] = {}  # by client and request ID
 
     def on_request(self, client: bytes, frame: bytes) -> None:
-        """Record a request. A single write may exceed the budget, so it raises the bound."""
+        """Record a request, and raise the checked memory bound if a single write exceeds it."""
         request = decode_request(frame)
         if isinstance(request, ReadRequest):
             self._read_regions[client, request.request_id] = request.region

@@ -36,7 +36,7 @@ class Process:
         self._actors.append(actor)
 
     def crash_after(self, effects: int) -> None:
-        """Schedule a crash in place of the n-th next effect."""
+        """Schedule a crash just before the n-th next side effect, such as a send or a write."""
         self._crash_countdown = effects
 
     def heal(self) -> None:
@@ -103,7 +103,7 @@ class Process:
 
 
 class SimulatedActor:
-    """A thread with a mailbox. In each turn it takes all messages, handles them, and flushes."""
+    """A simulated thread. Each loop iteration drains its mailbox, then flushes its output."""
 
     def __init__(
         self,
@@ -141,7 +141,7 @@ class SimulatedActor:
             self._turn(None)
 
     def wake(self) -> None:
-        """Schedule a turn if there is anything to do."""
+        """Schedule a loop iteration if there is anything to do."""
         if (self._inbox or self._ticks_due) and not self._turn_due and self._process.is_running:
             self._turn_due = True
             self._process.after(self._process.timeline.swarm.turn_units, self._turn)

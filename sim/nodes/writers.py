@@ -130,14 +130,14 @@ class LogWriterThread:
         self._start_batch()
 
     def tick(self) -> None:
-        """Tick the writer. That takes time only if it has held writes to retry."""
+        """Tick the writer. That takes simulated time only if it retries writes on a full disk."""
         if not self._writer.has_held_writes:
             self._deliver(self._writer.tick())
         elif self._job is None:
             self._start(self._writer.tick)
 
     def crash(self) -> None:
-        """Complete the sync in progress, or lose it."""
+        """Simulate a crash: the sync in progress either completes or is lost."""
         if self._job is not None and self._process.timeline.random.random() < 0.5:
             self._job()
 
@@ -283,7 +283,7 @@ class StateWriterThread:
             stager.lose_chunks()
 
     def crash(self) -> None:
-        """Complete the request in progress, or lose it."""
+        """Simulate a crash: the request in progress either completes or is lost."""
         if self._process.timeline.random.random() < 0.5 and self._current is not None:
             self._writer.handle(self._current)
 

@@ -32,7 +32,7 @@ class Gaps:
             self._mark(key, key + b"\0", is_gap=False)
 
     def skip(self, start: bytes, end: bytes, *, reverse: bool) -> tuple[bytes, bytes] | None:
-        """Return the range without the gap in which its scan would begin; None if it is empty."""
+        """Narrow a scan's range to skip the tombstones at its start; None if nothing is left."""
         edges = self.edges
         index = bisect_left(edges, end) if reverse else bisect_right(edges, start)
         if index % 2:

@@ -79,7 +79,7 @@ class WatchedFlush(NamedTuple):
 
 
 class Keyspace:
-    """The keys of one space. `revision` is the last revision that is on disk."""
+    """Versioned storage for one space's keys. `revision` is the last revision on disk."""
 
     def __init__(self, rows: Rows, revision: int) -> None:
         self.rows = rows
@@ -192,7 +192,7 @@ class Keyspace:
     def _scan_latest(
         self, start: bytes, end: bytes, *, reverse: bool
     ) -> Iterator[tuple[bytes, Record]]:
-        """Yield the current keys and records, and record each long run of tombstones as a gap."""
+        """Yield the current keys and records, noting long runs of tombstones for scans to skip."""
         edge, tombstones = end if reverse else start, 0  # the current run of tombstones
         part = self.gaps.skip(start, end, reverse=reverse)
         while part:
@@ -304,7 +304,7 @@ class Keyspace:
                 yield Transition(revision, key, record, before)
 
     def _watched_flush(self, flush: int, start: bytes, end: bytes | None) -> WatchedFlush:
-        """Return the cache for this flush and range, replacing any other."""
+        """Return the cached history of this flush and key range, evicting any other."""
         query = flush, start, end
         if self._watched is None or self._watched.query != query:
             batch, is_complete = _take(read_histories(self.rows, *query), NARROW_KEYS)

@@ -69,7 +69,7 @@ class Keyspaces:
 
     @property
     def stored_bytes(self) -> int:
-        """The bytes of keys and values that the active memtables add to the history."""
+        """The bytes of keys and values that the next flush will add to the on-disk history."""
         size = 0
         for keyspace in self._keyspaces.values():
             size += keyspace.memtable.bytes - CHANGE_OVERHEAD_BYTES * len(keyspace.memtable.changes)

@@ -123,7 +123,7 @@ def flush_part(
 
 
 def order_rows(memtable: Memtable, flush: int, compacted: int) -> Iterator[Row]:
-    """Yield the order rows of a flush."""
+    """Yield the index rows that list a flush's changed keys in revision order."""
     changes, after = memtable.changes, compacted
     start = bisect_right(changes, compacted, key=itemgetter(0))
     while start < len(changes):
@@ -168,7 +168,7 @@ def read_history(rows: Rows, flush: int, key: bytes) -> KeyHistory | None:
 
 
 def order_after(rows: Rows, flush: int, revision: int) -> ChangedKeys | None:
-    """Return the flush's order row that covers `revision + 1`, or None if there is none."""
+    """Return the flush's revision-index row that covers `revision + 1`, or None."""
     for key, raw in rows.between(_row_key(ORDER, flush, revision + 1), _row_key(ORDER, flush + 1)):
         check(key, raw)
         changed = decode_changed_keys(raw[CRC_BYTES:])
@@ -204,7 +204,7 @@ def _row(key: bytes, raw: bytes) -> Row:
 
 
 def _row_key(kind: bytes, *revisions: int) -> bytes:
-    """Return a row's key, or a prefix of it."""
+    """Build the database key of a history or index row, or a prefix of that key."""
     return kind + b"".join([revision.to_bytes(REVISION_BYTES, "big") for revision in revisions])
 
 
