@@ -1,1 +1,1 @@
-"""All keys of a running cluster in one file, and from there into a new cluster."""
+"""Consistent backups of a running cluster, and their restoration into a new one."""

@@ -1,10 +1,11 @@
-"""The file of a backup: a header, blocks of keys, and a summary, each compressed with a checksum.
+"""The backup file format: a header, blocks of keys, and a summary.
 
-    "kvorum backup 1", a new line
-    kind, length, crc32 of both and of what follows; a zstd frame      (again and again)
+    "kvorum backup 1" and a newline
+    frames of: kind, length, CRC-32, zstd-compressed payload
 
-The last one is the summary. It opens with a digest of all bytes before it: a file that is cut short
-has none, and one whose blocks were lost or exchanged does not match it.
+The CRC covers the kind, the length and the payload. The last frame is the summary, which starts
+with a digest of all preceding bytes. A truncated file has no summary, and a file with missing or
+reordered blocks does not match the digest.
 """
 
 from collections.abc import Iterator
@@ -16,41 +17,44 @@ from zlib import crc32
 import msgpack
 import zstandard
 
-from ..messages.meta import DEFAULT_SPACE
+from ..client import INTEGER_MAX, VALUE_BYTES_LIMIT
 
-FAMILY, FORMAT = b"kvorum backup ", b"1\n"
+MAGIC, VERSION = b"kvorum backup ", b"1\n"
 
-PART_BYTES_MAX = 4 * 1024 * 1024
-"""Of a header, a block or a summary. A longer one is refused before it is read or unpacked."""
+FRAME_BYTES_MAX = 4 * 1024 * 1024
+"""A larger frame is rejected before it is read or decompressed."""
 
 COMPRESSION_LEVEL = 3
 
 HEADER, BLOCK, SUMMARY = 1, 2, 3
 
-_HEAD = Struct(">BII")
-_MARK = Struct(">BI")
+_FRAME_HEADER = Struct(">BII")
+_KIND_AND_LENGTH = Struct(">BI")
 _DIGEST_BYTES = 32
+
+Entry = tuple[bytes, bytes, int]
+"""A key, its value, and its remaining TTL in milliseconds (0 if it does not expire)."""
 
 
 class BackupHeader(NamedTuple):
     """Which cluster was backed up, and when."""
 
     cluster_id: str
-    cluster: str  # its name
+    cluster: str  # the cluster's name
     revision: int
-    made_at: str  # ISO 8601, UTC
+    created_at: str  # ISO 8601, UTC
 
 
 class BackupBlock(NamedTuple):
-    """A space to create, or some keys of a space in their order."""
+    """Either the definition of a space, or consecutive keys of one space."""
 
-    space: bytes  # its name; b"" for the keys of none
-    options: tuple[int, int] | None  # its history and value_bytes_max, if it is to be created
-    items: tuple[tuple[bytes, bytes], ...]  # keys and values
+    space: bytes  # empty for the default space
+    options: tuple[int, int] | None  # history and value_bytes_max, if the block defines the space
+    items: tuple[Entry, ...]
 
 
-class SavedSpace(NamedTuple):
-    """How much a backup has of a space; sizes are in bytes, before compression."""
+class SpaceSummary(NamedTuple):
+    """A space's limits, and the number and uncompressed size in bytes of its keys and values."""
 
     name: bytes
     history: int
@@ -59,63 +63,65 @@ class SavedSpace(NamedTuple):
     size: int = 0
 
 
-class BackupSummary(NamedTuple):
-    """How much a backup has of each space."""
+DEFAULT_SPACE = SpaceSummary(b"", INTEGER_MAX, VALUE_BYTES_LIMIT)
 
-    spaces: tuple[SavedSpace, ...]  # the keys of no space first
-    leased: int  # keys that were left out, as they end with a lease
+
+class BackupSummary(NamedTuple):
+    """What a backup contains."""
+
+    spaces: tuple[SpaceSummary, ...]  # starting with the default space
+    leased: int  # keys that were skipped because they are attached to a lease
+    expiring: int  # keys that have a TTL
 
     @property
     def keys(self) -> int:
-        """Those of all spaces."""
+        """The number of keys in all spaces."""
         return sum(space.keys for space in self.spaces)
 
 
-class BackupFailed(Exception):  # noqa: N818 - named as it is said
-    """A backup cannot be made, read or restored; the message says why."""
+class BackupError(Exception):
+    """A backup could not be created, read or restored."""
 
 
-class _Part(NamedTuple):
+class _Frame(NamedTuple):
     kind: int
     crc: int
-    data: bytes  # compressed
+    payload: bytes  # compressed
 
 
 class BackupWriter:
-    """Writes a backup from its beginning to its end."""
+    """Writes a backup sequentially, so the output can be a pipe."""
 
     def __init__(self, output: BinaryIO, header: BackupHeader) -> None:
         self._output = output
         self._digest = blake2b(digest_size=_DIGEST_BYTES)
         self._compressor = zstandard.ZstdCompressor(level=COMPRESSION_LEVEL)
-        self._spaces = {
-            DEFAULT_SPACE.name: SavedSpace(
-                DEFAULT_SPACE.name, DEFAULT_SPACE.history, DEFAULT_SPACE.value_bytes_max
-            )
-        }
-        self._write(FAMILY + FORMAT)
-        self._write_part(HEADER, msgpack.packb(header))
+        self._spaces = {DEFAULT_SPACE.name: DEFAULT_SPACE}
+        self._expiring = 0
+        self._write(MAGIC + VERSION)
+        self._write_frame(HEADER, msgpack.packb(header))
 
     def add(self, block: BackupBlock) -> None:
-        """Write the next block."""
+        """Append a block. A named space must be defined before its keys."""
         name, options, items = block
         if options:
-            self._spaces[name] = SavedSpace(name, *options)
+            self._spaces[name] = SpaceSummary(name, *options)
         space = self._spaces[name]
-        size = space.size + sum(len(key) + len(value) for key, value in items)
+        size = space.size + sum(len(key) + len(value) for key, value, _ in items)
         self._spaces[name] = space._replace(keys=space.keys + len(items), size=size)
-        self._write_part(BLOCK, msgpack.packb(block))
+        self._expiring += sum(ttl_ms > 0 for _, _, ttl_ms in items)
+        self._write_frame(BLOCK, msgpack.packb(block))
 
-    def end(self, leased: int) -> BackupSummary:
-        """Write the summary, without which the file is not complete."""
-        summary = BackupSummary(tuple(self._spaces.values()), leased)
-        self._write_part(SUMMARY, self._digest.digest() + msgpack.packb(summary))
+    def finish(self, leased: int) -> BackupSummary:
+        """Complete the file by writing its summary, which records `leased` skipped keys."""
+        summary = BackupSummary(tuple(self._spaces.values()), leased, self._expiring)
+        self._write_frame(SUMMARY, self._digest.digest() + msgpack.packb(summary))
         return summary
 
-    def _write_part(self, kind: int, content: bytes) -> None:
-        assert len(content) <= PART_BYTES_MAX
-        data = self._compressor.compress(content)
-        self._write(_HEAD.pack(kind, len(data), _crc(kind, data)) + data)
+    def _write_frame(self, kind: int, content: bytes) -> None:
+        assert len(content) <= FRAME_BYTES_MAX
+        payload = self._compressor.compress(content)
+        self._write(_FRAME_HEADER.pack(kind, len(payload), _crc(kind, payload)) + payload)
 
     def _write(self, data: bytes) -> None:
         self._digest.update(data)
@@ -123,88 +129,92 @@ class BackupWriter:
 
 
 class BackupReader:
-    """Reads a backup; BackupFailed as soon as something is wrong."""
+    """Reads a backup from a seekable file, and raises `BackupError` if it is corrupt.
+
+    Attributes:
+        header: Which cluster was backed up, and when.
+        fingerprint: A 32-bit number that distinguishes this backup from others.
+        block_count: The number of blocks.
+        summary: What the backup contains.
+    """
 
     def __init__(self, file: BinaryIO) -> None:
-        """The file must be one in which any place can be read."""
         self._file = file
         self._name = getattr(file, "name", "the file")
         if not file.seekable():
-            raise BackupFailed(f"{self._name} is a pipe: copy the backup to a file first")
-        head = file.read(len(FAMILY + FORMAT))
-        if not head.startswith(FAMILY):
-            raise BackupFailed(f"{self._name} is not a backup")
-        if head != FAMILY + FORMAT:
-            raise BackupFailed(f"{self._name} has a format that this version does not know")
-        part = self._part()
-        if part.kind != HEADER:
-            raise self._damaged("its header is missing")
-        self.header = BackupHeader._make(_decoded(self._unpacked(part)))
-        self.number = part.crc  # differs from that of other backups
-        self._begin = file.tell()
-        self.blocks_count, self.summary = self._find_summary()
+            raise BackupError(f"{self._name} is a pipe: copy the backup to a file first")
+        signature = file.read(len(MAGIC + VERSION))
+        if not signature.startswith(MAGIC):
+            raise BackupError(f"{self._name} is not a backup")
+        if signature != MAGIC + VERSION:
+            raise BackupError(f"{self._name} has an unsupported format version: upgrade Kvorum")
+        frame = self._read_frame()
+        if frame.kind != HEADER:
+            raise self._corrupt("the header is missing")
+        self.header = BackupHeader._make(_decode(self._decompress(frame)))
+        self.fingerprint = frame.crc
+        self._blocks_offset = file.tell()
+        self.block_count, self.summary = self._skip_to_summary()
 
-    def blocks(self, first: int = 0) -> Iterator[BackupBlock]:
-        """All blocks from that one on; the end of the iteration has checked the whole file."""
+    def blocks(self, start: int = 0) -> Iterator[BackupBlock]:
+        """Yield the blocks from index `start`. Exhausting the iterator verifies the whole file."""
         self._file.seek(0)
-        digest = blake2b(self._file.read(self._begin), digest_size=_DIGEST_BYTES)
-        for place in range(self.blocks_count):
-            part = self._part()
-            digest.update(_HEAD.pack(part.kind, len(part.data), part.crc))
-            digest.update(part.data)
-            if place >= first:
-                yield BackupBlock._make(_decoded(self._unpacked(part)))
-        if self._unpacked(self._part())[:_DIGEST_BYTES] != digest.digest():
-            raise self._damaged("its blocks are not those that were written")
+        digest = blake2b(self._file.read(self._blocks_offset), digest_size=_DIGEST_BYTES)
+        for index in range(self.block_count):
+            frame = self._read_frame()
+            digest.update(_FRAME_HEADER.pack(frame.kind, len(frame.payload), frame.crc))
+            digest.update(frame.payload)
+            if index >= start:
+                yield BackupBlock._make(_decode(self._decompress(frame)))
+        if self._decompress(self._read_frame())[:_DIGEST_BYTES] != digest.digest():
+            raise self._corrupt("blocks are missing, duplicated or out of order")
 
-    def _find_summary(self) -> tuple[int, BackupSummary]:
-        """How many blocks there are, and what follows them; the blocks are not read."""
-        blocks = 0
-        while (head := self._head())[0] == BLOCK:
-            self._file.seek(head[1], 1)
-            blocks += 1
-        self._file.seek(-_HEAD.size, 1)
-        part = self._part()
-        if part.kind != SUMMARY or self._file.read(1):
-            raise self._damaged(f"something else follows block {blocks}")
-        spaces, leased = _decoded(self._unpacked(part)[_DIGEST_BYTES:])
-        return blocks, BackupSummary(tuple(map(SavedSpace._make, spaces)), leased)
+    def _skip_to_summary(self) -> tuple[int, BackupSummary]:
+        count = 0
+        while (header := self._read_frame_header())[0] == BLOCK:
+            self._file.seek(header[1], 1)
+            count += 1
+        self._file.seek(-_FRAME_HEADER.size, 1)
+        frame = self._read_frame()
+        if frame.kind != SUMMARY or self._file.read(1):
+            raise self._corrupt(f"unexpected data after block {count}")
+        spaces, *counts = _decode(self._decompress(frame)[_DIGEST_BYTES:])
+        return count, BackupSummary(tuple(map(SpaceSummary._make, spaces)), *counts)
 
-    def _head(self) -> tuple[int, int, int]:
-        data = self._file.read(_HEAD.size)
-        if len(data) < _HEAD.size:
-            raise self._damaged("it is cut short")
-        kind, length, crc = _HEAD.unpack(data)
-        if length > PART_BYTES_MAX:
-            raise self._damaged(f"a part at byte {self._file.tell()} is too long")
+    def _read_frame_header(self) -> tuple[int, int, int]:
+        data = self._file.read(_FRAME_HEADER.size)
+        if len(data) < _FRAME_HEADER.size:
+            raise self._corrupt("the file is truncated")
+        kind, length, crc = _FRAME_HEADER.unpack(data)
+        if length > FRAME_BYTES_MAX:
+            raise self._corrupt(f"the frame at byte {self._file.tell()} is too large")
         return kind, length, crc
 
-    def _part(self) -> _Part:
-        """The next part, as its checksum says."""
-        place = self._file.tell()
-        kind, length, crc = self._head()
-        data = self._file.read(length)
-        if len(data) < length:
-            raise self._damaged("it is cut short")
-        if crc != _crc(kind, data):
-            raise self._damaged(f"the part at byte {place} does not match its checksum")
-        return _Part(kind, crc, data)
+    def _read_frame(self) -> _Frame:
+        offset = self._file.tell()
+        kind, length, crc = self._read_frame_header()
+        payload = self._file.read(length)
+        if len(payload) < length:
+            raise self._corrupt("the file is truncated")
+        if crc != _crc(kind, payload):
+            raise self._corrupt(f"checksum mismatch in the frame at byte {offset}")
+        return _Frame(kind, crc, payload)
 
-    def _unpacked(self, part: _Part) -> bytes:
+    def _decompress(self, frame: _Frame) -> bytes:
         try:
-            if 0 < zstandard.frame_content_size(part.data) <= PART_BYTES_MAX:
-                return zstandard.ZstdDecompressor().decompress(part.data)
+            if 0 < zstandard.frame_content_size(frame.payload) <= FRAME_BYTES_MAX:
+                return zstandard.ZstdDecompressor().decompress(frame.payload)
         except zstandard.ZstdError:
-            raise self._damaged("a part of it cannot be decompressed") from None
-        raise self._damaged("a part of it is too long")
+            raise self._corrupt("a frame cannot be decompressed") from None
+        raise self._corrupt("a frame is too large")
 
-    def _damaged(self, why: str) -> BackupFailed:
-        return BackupFailed(f"{self._name} is damaged: {why}")
-
-
-def _crc(kind: int, data: bytes) -> int:
-    return crc32(data, crc32(_MARK.pack(kind, len(data))))
+    def _corrupt(self, reason: str) -> BackupError:
+        return BackupError(f"{self._name} is corrupt: {reason}")
 
 
-def _decoded(data: bytes) -> Any:  # noqa: ANN401 - the checksums vouch for the bytes
+def _crc(kind: int, payload: bytes) -> int:
+    return crc32(payload, crc32(_KIND_AND_LENGTH.pack(kind, len(payload))))
+
+
+def _decode(data: bytes) -> Any:  # noqa: ANN401 - the checksum shows that BackupWriter wrote it
     return msgpack.unpackb(data, use_list=False)

@@ -1,7 +1,11 @@
-"""Restore a backup into a running cluster.
+"""Restores a backup into a running cluster.
 
-The transaction that restores the n-th block makes the n-th revision after the one that the store
-was raised to. So the store itself tells how far a restore has come, and a new one can go on there.
+The restore first raises the store's revision to a base that is unique to the backup. Block n is
+then written at revision base + n, so the revision shows how far an interrupted restore has come,
+and whether another client has written.
+
+An expiring key would also advance the revision. TTLs are therefore applied in a second pass, after
+all keys have been written.
 """
 
 from collections import deque
@@ -9,112 +13,139 @@ from concurrent.futures import Future
 from contextlib import suppress
 from typing import Any
 
-from ..client.clerk import Clerk
-from ..client.errors import NoSuchSpace
-from ..kv.client import op
-from ..kv.client.op import Request, create_space, in_space, missing, page, raise_revision
-from ..kv.client.op import txn as transaction
-from ..kv.commands.transaction import Compare
-from ..messages.meta import DEFAULT_SPACE
-from .file import BackupBlock, BackupFailed, BackupReader
-from .take import SPACES, Tell
+from ..client import Clerk, NoSuchSpace, Request, op
+from .create import LIST_SPACES, OnProgress
+from .file import DEFAULT_SPACE, BackupBlock, BackupError, BackupReader
 
 BLOCKS_IN_FLIGHT = 16
-"""A restore has so many blocks on their way to the cluster."""
 
-REVISIONS_SKIPPED = 10**9
-"""A restored cluster begins so far above the backup: the old one may have gone on after it. The
-backup's own number is added, so that the restore of another backup is never taken for this one."""
+REVISION_GAP = 10**9
+"""How far the restored revision is above the backup's, since the old cluster may have advanced."""
 
 
 class Restore:
-    """Puts a backup into a cluster; after an interruption, a new one goes on where it ended."""
+    """Writes a backup to a cluster, resuming an earlier attempt if there was one.
+
+    Attributes:
+        blocks_done: The number of blocks that an earlier attempt has written.
+    """
 
     def __init__(self, clerk: Clerk, backup: BackupReader, *, force: bool = False) -> None:
-        """BackupFailed if the cluster has other keys; with `force` they may be overwritten."""
+        """Check that the cluster is empty, or contains only a part of this backup.
+
+        Args:
+            clerk: A client that may administer the cluster.
+            backup: The backup to restore.
+            force: Skip the check, and overwrite existing keys.
+
+        Raises:
+            BackupError: The cluster contains other data.
+        """
         self._clerk = clerk
         self._backup = backup
-        self._is_forced = force
-        self._begin = backup.header.revision + REVISIONS_SKIPPED + backup.number
-        self.blocks_done = 0 if force else self._find_done()
+        self._force = force
+        self._base = backup.header.revision + REVISION_GAP + backup.fingerprint
+        self.blocks_done = 0 if force else self._count_restored_blocks()
 
-    def run(self, tell: Tell) -> None:
-        """Restore all blocks that are missing."""
-        self._clerk.call(raise_revision(self._begin))
+    def run(self, on_progress: OnProgress) -> None:
+        """Write the remaining blocks. Each TTL restarts with the time it had left in the backup.
+
+        Raises:
+            BackupError: Another client wrote to the cluster during the restore.
+        """
+        self._clerk.call(op.raise_revision(self._base))
         in_flight: deque[tuple[int, int, Future[int]]] = deque()
-        first = self.blocks_done
-        for number, block in enumerate(self._backup.blocks(first), first + 1):
+        start = self.blocks_done
+        for number, block in enumerate(self._backup.blocks(start), start + 1):
             if len(in_flight) == BLOCKS_IN_FLIGHT:
-                self._finish(*in_flight.popleft(), tell)
-            done = self._clerk.submit(_restored(block, is_forced=self._is_forced))
-            in_flight.append((number, len(block.items), done))
+                self._wait(*in_flight.popleft(), on_progress)
+            future = self._clerk.submit(_write_block(block, force=self._force))
+            in_flight.append((number, len(block.items), future))
         while in_flight:
-            self._finish(*in_flight.popleft(), tell)
+            self._wait(*in_flight.popleft(), on_progress)
+        if self._backup.summary.expiring and not self._force:
+            self._apply_ttls()
 
-    def _finish(self, number: int, keys: int, done: Future[int], tell: Tell) -> None:
-        if done.result() != self._begin + number and not self._is_forced:
-            raise BackupFailed(
-                "another client writes to this cluster: stop all clients, then restore into a new"
-                " cluster, or use --force to overwrite what they have written"
+    def _wait(self, number: int, keys: int, future: Future[int], on_progress: OnProgress) -> None:
+        if future.result() != self._base + number and not self._force:
+            raise BackupError(
+                "another client is writing to this cluster: stop all clients, then restore into a"
+                " new cluster, or use --force to overwrite their changes"
             )
-        tell(keys)
+        on_progress(keys)
 
-    def _find_done(self) -> int:
-        """How many blocks of this backup are all that the cluster has."""
-        found, spaces = self._clerk.call(op.page(limit=1)), self._clerk.spaces()
-        if not found.items and not spaces and found.revision <= self._begin:
+    def _apply_ttls(self) -> None:
+        for revision, block in enumerate(self._backup.blocks(), self._base + 1):
+            if ttls := _ttls(block):
+                is_pending = op.mod_revision(ttls[0][0]) == revision
+                expirations = [op.expire(key, seconds) for key, seconds in ttls]
+                self._clerk.space(block.space).txn([is_pending], expirations)
+
+    def _count_restored_blocks(self) -> int:
+        page, spaces = self._clerk.call(op.page(limit=1)), self._clerk.spaces()
+        if not page.items and not spaces and page.revision <= self._base:
             return 0
-        done = found.revision - self._begin
-        if 0 < done <= self._backup.blocks_count:
-            block = next(self._backup.blocks(done - 1))
-            with suppress(NoSuchSpace):
-                if self._clerk.call(in_space(_place_of(block), _created(block))) == found.revision:
+        done = page.revision - self._base
+        with suppress(NoSuchSpace):
+            if 0 < done <= self._backup.block_count:
+                block = next(self._backup.blocks(done - 1))
+                if self._clerk.call(_read_create_revision(block)) == page.revision:
                     return done
-        raise BackupFailed(
-            "the cluster has keys or spaces already: restore into a new cluster, or use --force"
-            " to add the backup to them; it overwrites keys that are in both"
+            elif done > 0 and self._has_pending_ttls():
+                return self._backup.block_count
+        raise BackupError(
+            "the cluster is not empty: restore into a new cluster, or use --force to merge the"
+            " backup into it, overwriting keys that exist in both"
         )
 
+    def _has_pending_ttls(self) -> bool:
+        """Whether the second pass was interrupted before it reached the last block with TTLs."""
+        last = None
+        for revision, block in enumerate(self._backup.blocks(), self._base + 1):
+            if ttls := _ttls(block):
+                last = block.space, ttls[0][0], revision
+        if last is None:
+            return False
+        space, key, revision = last
+        item = self._clerk.space(space).lookup(key)
+        return item is not None and item.mod_revision == revision
 
-def _restored(block: BackupBlock, *, is_forced: bool) -> Request[int]:
-    """Restore a block, if that was not done; returns the revision in which it was.
 
-    A restore that was killed may have sent the same block a moment ago.
+def _ttls(block: BackupBlock) -> list[tuple[bytes, float]]:
+    return [(key, ttl_ms / 1000) for key, _, ttl_ms in block.items if ttl_ms]
+
+
+def _write_block(block: BackupBlock, *, force: bool) -> Request[int]:
+    """Build a transaction that writes a block and returns the revision at which it was written.
+
+    It is idempotent, because a restore that was just killed may have sent the same block.
     """
     space, options, items = block
-    create_revision = _created(block)
-    when: list[Compare] = []
-    writes: list[Request[Any]] = []
+    read_revision = _read_create_revision(block)
+    writes: list[Request[Any]]
     if options:
-        writes = [create_space(space, history=options[0], value_bytes_max=options[1])]
+        when = []
+        writes = [op.create_space(space, history=options[0], value_bytes_max=options[1])]
     else:
-        when = [] if is_forced else [missing(items[0][0])]
-        writes = [op.put(key, value) for key, value in items]
-    request = transaction(when, [*writes, create_revision], [create_revision])
-
-    def result(told: Any, _: object) -> int:  # noqa: ANN401 - as transaction() gets it
-        revision: int = request.returns(told).results[-1]
-        return revision
-
-    return in_space(_place_of(block), Request(request.command, parse=result))
+        when = [] if force else [op.missing(items[0][0])]
+        ttls = dict(_ttls(block)) if force else {}  # a forced restore does not count revisions
+        writes = [op.put(key, value, ttl=ttls.get(key)) for key, value, _ in items]
+    txn = op.txn(when, [*writes, read_revision], [read_revision])
+    request: Request[int] = Request(txn.command, parse=lambda raw, _: txn.returns(raw).results[-1])
+    return op.in_space(DEFAULT_SPACE.name if options else space, request)
 
 
-def _created(block: BackupBlock) -> Request[int]:
-    """The revision that created the block's space or its first key; 0: it is not there."""
+def _read_create_revision(block: BackupBlock) -> Request[int]:
+    """Build a read of the revision that created the block's space or first key; 0 if missing."""
     if block.options:
-        return SPACES._replace(
+        return LIST_SPACES._replace(
             parse=lambda rows, _: next((row[1] for row in rows if row[0] == block.space), 0)
         )
-    first, _ = block.items[0]
-    request = page(first, first + b"\0", keys_only=True)
+    key = block.items[0][0]
+    page = op.in_space(block.space, op.page(key, key + b"\0", keys_only=True))
 
-    def result(told: Any, _: object) -> int:  # noqa: ANN401 - as page() gets it
-        items = request.returns(told).items
+    def parse(raw: object, _codec: object) -> int:
+        items = page.returns(raw).items
         return items[0].create_revision if items else 0
 
-    return Request(request.command, None, request.consistency, result)
-
-
-def _place_of(block: BackupBlock) -> bytes:
-    """The space in which to look at it: one that is to be created cannot be entered."""
-    return DEFAULT_SPACE.name if block.options else block.space
+    return Request(page.command, None, page.consistency, parse)

@@ -9,9 +9,9 @@ from threading import Thread
 
 import click
 
-from ...backup.file import BackupFailed, BackupHeader, BackupReader, BackupSummary
+from ...backup.create import Backup
+from ...backup.file import BackupError, BackupHeader, BackupReader, BackupSummary
 from ...backup.restore import Restore
-from ...backup.take import Backup
 from ...client.clerk import Clerk
 from ...client.errors import KvorumError
 from ...cluster.handle import OperationError, Selector
@@ -53,7 +53,7 @@ def create(
     """
     started = time.monotonic()
     with _as_failure(), Clerk(client_target(selector, connection)) as clerk, KeyCounter() as bar:
-        job = Backup(clerk, [os.fsencode(space) for space in without], is_fast=fast)
+        job = Backup(clerk, [os.fsencode(space) for space in without], fast=fast)
 
         def count_keys() -> None:
             with suppress(KvorumError):  # the bar works without a total
@@ -85,9 +85,7 @@ def restore(selector: Selector, connection: ConnectionOptions, file: Path, *, fo
             pass  # verify first, so that a corrupt backup changes nothing
         job = Restore(clerk, reader, force=force)
         if job.blocks_done:
-            warn(
-                f"resuming: {job.blocks_done:,} of {reader.blocks_count:,} blocks already restored"
-            )
+            warn(f"resuming: {job.blocks_done:,} of {reader.block_count:,} blocks already restored")
         with KeyCounter(reader.summary.keys) as bar:
             job.run(bar.advance)
     _report("restored", reader.header, reader.summary, started)
@@ -135,7 +133,7 @@ def verify(file: Path) -> None:
 def _as_failure() -> Iterator[None]:
     try:
         yield
-    except BackupFailed as error:
+    except BackupError as error:
         raise OperationError(str(error)) from None
 
 

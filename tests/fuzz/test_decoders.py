@@ -19,12 +19,12 @@ from hypothesis import strategies as st
 from kvorum.actors.host.members_file import KnownMembers, read_members_file, write_members_file
 from kvorum.actors.net.keys import make_key, read_key
 from kvorum.backup.file import (
-    _HEAD,
-    FAMILY,
-    FORMAT,
+    _FRAME_HEADER,
     HEADER,
+    MAGIC,
+    VERSION,
     BackupBlock,
-    BackupFailed,
+    BackupError,
     BackupHeader,
     BackupReader,
     BackupWriter,
@@ -110,8 +110,8 @@ def valid_backup() -> bytes:
     """Return a valid backup with one key."""
     output = io.BytesIO()
     writer = BackupWriter(output, BackupHeader("id", "kvorum", 5, "2026"))
-    writer.add(BackupBlock(b"", None, ((b"a", b"1"),)))
-    writer.end(0)
+    writer.add(BackupBlock(b"", None, ((b"a", b"1", 0),)))
+    writer.finish(0)
     return output.getvalue()
 
 
@@ -201,7 +201,7 @@ DECODERS = {
     "snapshot chunk": Decoder(
         _split, (SnapshotCorrupt,), struct.pack(">BHI", 0, 1, 2) + b"abc" + bytes(9)
     ),
-    "backup": Decoder(backup, (BackupFailed,), valid_backup()),
+    "backup": Decoder(backup, (BackupError,), valid_backup()),
     "members.json": Decoder(
         partial(read_from_file, "members.json", read_members_file),
         (ConfigError,),
@@ -255,7 +255,7 @@ def test_corpus_raises_only_documented_errors(name):
 
 
 REGRESSIONS = {
-    "backup": FAMILY + FORMAT + _HEAD.pack(HEADER, 0, _crc(HEADER, b"")),
+    "backup": MAGIC + VERSION + _FRAME_HEADER.pack(HEADER, 0, _crc(HEADER, b"")),
     "JSON body": b"5",
     "user key file": b"[" * 5_000,
     "gRPC headers": b"content-type application/grpc",

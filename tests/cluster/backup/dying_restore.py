@@ -1,4 +1,4 @@
-"""A restore that is killed when so many keys are restored.
+"""Runs a restore that kills itself after KEYS keys.
 
 python -m tests.cluster.backup.dying_restore FILE ENDPOINT KEYS
 """
@@ -14,14 +14,14 @@ from kvorum.backup.restore import Restore
 
 if __name__ == "__main__":
     path, endpoint, count = sys.argv[1:]
-    left = int(count)
+    remaining = int(count)
 
-    def tell(keys: int) -> None:
-        """Count them."""
-        global left  # noqa: PLW0603 - a script
-        left -= keys
-        if left <= 0:
+    def count_down(keys: int) -> None:
+        """Kill this process once enough keys are restored."""
+        global remaining  # noqa: PLW0603 - a script
+        remaining -= keys
+        if remaining <= 0:
             os.kill(os.getpid(), signal.SIGKILL)
 
     with Path(path).open("rb") as file, Clerk(endpoint) as clerk:
-        Restore(clerk, BackupReader(file)).run(tell)
+        Restore(clerk, BackupReader(file)).run(count_down)

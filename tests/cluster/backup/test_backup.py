@@ -11,9 +11,10 @@ from pathlib import Path
 import pytest
 
 from kvorum import Clerk, Compacted, op
+from kvorum.backup.file import BackupBlock, BackupHeader, BackupReader, BackupWriter
+from kvorum.backup.restore import Restore
 from kvorum.cli.kvorum import main as launcher
 from kvorum.cluster.testing import LAUNCHER
-from kvorum.kv.client.op import in_space
 from tests import ROOT
 from tests.cluster.harness.cluster import Cluster, until
 
@@ -21,8 +22,7 @@ KEYS = 20_000
 DYING = "tests.cluster.backup.dying_restore"
 
 
-def test_a_backup_is_of_one_revision_while_clients_write(make_cluster, tmp_path, capsys):
-    """Three keys far from each other always change together."""
+def test_backup_is_consistent_while_clients_write(make_cluster, tmp_path, capsys):
     old, new = make_cluster(3), make_cluster(1)
     with (
         Clerk(old.endpoints(), timeout=60) as clerk,
@@ -30,9 +30,9 @@ def test_a_backup_is_of_one_revision_while_clients_write(make_cluster, tmp_path,
     ):
         clerk.create_space("elsewhere", value_bytes_max=5_000)
         fill(clerk)
-        clerk.put("job", "of a worker", ttl=600)
+        clerk.put("job", "claimed", lease=clerk.grant(600))
         clerk.append("long", "x" * 1_000_000)
-        clerk.append("long", "y" * 800_000)
+        clerk.append("long", "y" * 500_000)
         with writing(clerk) as count:
             until(lambda: count() > 10, what="writes")
             assert run("create", old, tmp_path) == 0
@@ -55,8 +55,7 @@ def test_a_backup_is_of_one_revision_while_clients_write(make_cluster, tmp_path,
     assert json.loads(capsys.readouterr().out)["leased"] == 1
 
 
-def test_a_restore_that_was_killed_goes_on(make_cluster, tmp_path, capsys):
-    """What it had sent before is not done twice, and everything is there in the end."""
+def test_killed_restore_resumes(make_cluster, tmp_path, capsys):
     old, new = make_cluster(1), make_cluster(1)
     with (
         Clerk(old.endpoints(), timeout=60) as clerk,
@@ -65,8 +64,8 @@ def test_a_restore_that_was_killed_goes_on(make_cluster, tmp_path, capsys):
         fill(clerk)
         assert run("create", old, tmp_path) == 0
         command = [sys.executable, "-m", DYING, str(tmp_path / "backup"), *new.endpoints(), "3000"]
-        ended = subprocess.run(command, cwd=ROOT, check=False)
-        assert ended.returncode == -signal.SIGKILL
+        process = subprocess.run(command, cwd=ROOT, check=False)
+        assert process.returncode == -signal.SIGKILL
         assert restored.count() >= 3_000
 
         assert run("restore", new, tmp_path) == 0
@@ -77,8 +76,7 @@ def test_a_restore_that_was_killed_goes_on(make_cluster, tmp_path, capsys):
         assert max(revisions) - min(revisions) + 1 == len(revisions) == KEYS // 1_000
 
 
-def test_a_cluster_with_keys_is_not_overwritten(make_cluster, tmp_path, capsys):
-    """Unless --force says so; what the backup does not have stays."""
+def test_non_empty_cluster_is_overwritten_only_with_force(make_cluster, tmp_path, capsys):
     cluster = make_cluster(1)
     with Clerk(cluster.endpoints(), timeout=60) as clerk:
         clerk.put("a", "old")
@@ -88,14 +86,13 @@ def test_a_cluster_with_keys_is_not_overwritten(make_cluster, tmp_path, capsys):
 
         assert run("restore", cluster, tmp_path) == 1
 
-        assert "has keys or spaces already" in capsys.readouterr().err
+        assert "is not empty" in capsys.readouterr().err
         assert clerk.get("a") == b"new"
         assert run("restore", cluster, tmp_path, "--force") == 0
         assert (clerk.get("a"), clerk.get("b")) == (b"old", b"new")
 
 
-def test_a_piped_backup_is_intact_and_goes_to_no_wrong_cluster(make_cluster, tmp_path, capsys):
-    """A mistyped --data, or that of another cluster, leads to the same ports."""
+def test_backup_can_be_piped_and_a_wrong_data_directory_is_rejected(make_cluster, tmp_path, capsys):
     cluster, other = make_cluster(1), tmp_path / "other"
     command = [sys.executable, str(LAUNCHER), "backup", "create", "-"]
     command += ["--config", str(cluster.config_file(1)), "--data", str(cluster.directory)]
@@ -112,8 +109,7 @@ def test_a_piped_backup_is_intact_and_goes_to_no_wrong_cluster(make_cluster, tmp
     assert "a different cluster" in capsys.readouterr().err
 
 
-def test_a_space_without_history_can_be_left_out(make_cluster, tmp_path, capsys):
-    """A backup of it would not be of one revision."""
+def test_space_without_history_can_be_excluded(make_cluster, tmp_path, capsys):
     cluster = make_cluster(1)
     with Clerk(cluster.endpoints(), timeout=60) as clerk:
         clerk.create_space("queue", history=0)
@@ -121,7 +117,7 @@ def test_a_space_without_history_can_be_left_out(make_cluster, tmp_path, capsys)
         with writing(clerk, "queue") as count:
             until(lambda: count() > 10, what="writes")
             assert run("create", cluster, tmp_path) == 1
-            assert "--without queue leaves it out" in capsys.readouterr().err
+            assert "exclude it with --without queue" in capsys.readouterr().err
             assert list(tmp_path.glob("backup*")) == []
 
             assert run("create", cluster, tmp_path, "--without", "queue") == 0
@@ -129,8 +125,71 @@ def test_a_space_without_history_can_be_left_out(make_cluster, tmp_path, capsys)
         assert run("verify", cluster, tmp_path) == 0
 
 
+def test_ttls_are_restored_with_their_remaining_time(make_cluster, tmp_path):
+    old, new = make_cluster(1), make_cluster(1)
+    with (
+        Clerk(old.endpoints(), timeout=60) as clerk,
+        Clerk(new.endpoints(), timeout=60) as restored,
+    ):
+        clerk.create_space("sessions")
+        clerk.put("permanent", "1")
+        clerk.space("sessions").put("ann", "1", ttl=600)
+
+        def remaining_s() -> float:
+            return clerk.space("sessions").ttl("ann") or 0
+
+        until(lambda: remaining_s() < 600, what="the clock to advance")
+        before = remaining_s()
+        assert run("create", old, tmp_path) == 0
+        after = remaining_s()
+        with (tmp_path / "backup").open("rb") as file:
+            *_, last_block = BackupReader(file).blocks()
+        ((_, _, ttl_ms),) = last_block.items
+        assert after <= ttl_ms / 1000 <= before
+
+        for options in ((), ("--force",)):
+            clock_ms = restored.call(op.clock())
+            assert run("restore", new, tmp_path, *options) == 0
+
+            (item,) = restored.space("sessions").scan()
+            assert clock_ms <= item.deadline_ms - ttl_ms <= restored.call(op.clock()) + 1
+            assert restored.ttl("permanent") is None
+
+
+def test_restore_resumes_although_restored_keys_have_expired(make_cluster, tmp_path, monkeypatch):
+    cluster = make_cluster(1)
+    with (tmp_path / "backup").open("wb") as file:
+        writer = BackupWriter(file, BackupHeader("id", "kvorum", 5, "2026"))
+        for entry in ((b"a", b"", 1), (b"b", b"", 600_000), (b"c", b"", 600_000), (b"d", b"", 0)):
+            writer.add(BackupBlock(b"", None, (entry,)))
+        writer.finish(leased=0)
+    expire = op.expire
+
+    def interrupt_at_c(key, ttl):
+        if key == b"c":
+            raise InterruptedError
+        return expire(key, ttl)
+
+    with Clerk(cluster.endpoints(), timeout=60) as clerk:
+        with monkeypatch.context() as patch, (tmp_path / "backup").open("rb") as file:
+            patch.setattr(op, "expire", interrupt_at_c)
+            with pytest.raises(InterruptedError):
+                Restore(clerk, BackupReader(file)).run(lambda _: None)
+        until(lambda: not clerk.exists("a"), what="the key to expire")
+        restored_earlier = clerk.lookup("b")
+
+        assert run("restore", cluster, tmp_path) == 0
+
+        assert [(item.key, item.deadline_ms > 0) for item in clerk.scan()] == [
+            (b"b", True),
+            (b"c", True),
+            (b"d", False),
+        ]
+        assert clerk.lookup("b") == restored_earlier
+        assert run("restore", cluster, tmp_path) == 1
+
+
 def fill(clerk):
-    """Some pages of keys."""
     with clerk.pipeline() as pipeline:
         for number in range(KEYS):
             pipeline.submit(op.put(f"key{number:05}", f"value {number}"))
@@ -138,14 +197,14 @@ def fill(clerk):
 
 @contextmanager
 def writing(clerk, space="elsewhere"):
-    """Write three keys at once, again and again; tells how often."""
+    """Keep writing three distant keys atomically, and yield a function that counts the writes."""
     is_done, written = threading.Event(), 0
 
     def write():
         nonlocal written
         while not is_done.is_set():
             value = str(written + 1)
-            puts = [op.put("a", value), op.put("z", value), in_space(space, op.put("m", value))]
+            puts = [op.put("a", value), op.put("z", value), op.in_space(space, op.put("m", value))]
             clerk.txn(then=puts)
             written += 1
 
@@ -158,8 +217,8 @@ def writing(clerk, space="elsewhere"):
         writer.join()
 
 
-def run(verb: str, cluster: Cluster, directory: Path, *options: str) -> int:
-    """The exit code of a command line."""
+def run(command: str, cluster: Cluster, directory: Path, *options: str) -> int:
+    """Run a `kvorum backup` command and return its exit code."""
     selected = ["--config", str(cluster.config_file(1)), "--data", str(cluster.directory)]
-    selected = [] if verb in {"inspect", "verify"} else selected
-    return launcher.main(["backup", verb, str(directory / "backup"), *selected, *options])
+    selected = [] if command in {"inspect", "verify"} else selected
+    return launcher.main(["backup", command, str(directory / "backup"), *selected, *options])

@@ -1,0 +1,152 @@
+"""Creates a backup of a running cluster."""
+
+import time
+from collections.abc import Callable, Collection, Iterable, Iterator
+from datetime import UTC, datetime
+from typing import Any, BinaryIO
+
+from ..client import Clerk, Compacted, FutureRevision, NoSuchSpace, Page, Request, op
+from .file import (
+    DEFAULT_SPACE,
+    BackupBlock,
+    BackupError,
+    BackupHeader,
+    BackupSummary,
+    BackupWriter,
+    Entry,
+    SpaceSummary,
+)
+
+BLOCK_KEYS, BLOCK_BYTES = 1_000, 262_144
+"""The size of a block. Each is restored in one transaction, during which other clients wait."""
+
+CATCH_UP_S, CATCH_UP_POLL_S = 10.0, 0.05
+"""How long to wait for a follower to reach the backup's revision, and how often to retry."""
+
+THROTTLE_RATIO = 6
+"""While clients write, the backup sleeps this many times as long as each page took to read.
+
+At full speed it would halve the write throughput of a host that has no idle core.
+"""
+
+THROTTLE_S_MAX = 120.0
+"""The limit on the total sleep, so that the backup ends before its revision is compacted."""
+
+LIST_SPACES: Request[Any] = op.spaces()._replace(parse=None)
+"""Lists the spaces with their names as bytes, which need not be valid UTF-8."""
+
+OnProgress = Callable[[int], object]
+"""Called with the number of keys in each completed block."""
+
+
+class Backup:
+    """A snapshot of all keys at one revision. It is read from followers, to spare the leader."""
+
+    def __init__(
+        self, clerk: Clerk, without: Collection[bytes] = (), *, fast: bool = False
+    ) -> None:
+        """Pin the snapshot to the cluster's current revision.
+
+        Args:
+            clerk: A client that may read all spaces.
+            without: The names of spaces to exclude.
+            fast: Do not throttle the backup while clients are writing.
+
+        Raises:
+            BackupError: An excluded space does not exist, or no node reports its status.
+        """
+        reads: list[Request[Any]] = [op.page(limit=1, keys_only=True), LIST_SPACES, op.clock()]
+        page, spaces, self._clock_ms = clerk.txn(then=reads).results
+        if unknown := set(without).difference(space[0] for space in spaces):
+            names = ", ".join(name.decode(errors="replace") for name in sorted(unknown))
+            raise BackupError(f"no such space: {names}")
+        self._spaces = [DEFAULT_SPACE]
+        self._spaces += [
+            SpaceSummary(name, *limits) for name, _, *limits in spaces if name not in without
+        ]
+        nodes = {address: status for address, status in clerk.admin.statuses().items() if status}
+        if not nodes:
+            raise BackupError("no node reported its status in time: try again")
+        node = next(iter(nodes.values()))
+        created_at = datetime.now(UTC).isoformat(timespec="milliseconds")
+        self.header = BackupHeader(node.cluster_id, node.cluster, page.revision, created_at)
+        followers = [address for address, status in nodes.items() if status.role == "follower"]
+        self._target = clerk.target._replace(endpoints=followers or list(nodes))
+        self._throttle_budget_s = 0.0 if fast else THROTTLE_S_MAX
+        self._leased = 0
+
+    def count(self) -> int:
+        """Estimate the number of keys. It counts the current ones, which is faster than history."""
+        with Clerk(self._target) as clerk:
+            return sum(clerk.space(space.name).count(consistency="stale") for space in self._spaces)
+
+    def write(self, output: BinaryIO, on_progress: OnProgress) -> BackupSummary:
+        """Write the snapshot to a file, skipping keys that are attached to a lease.
+
+        Raises:
+            BackupError: The snapshot's revision was compacted before the backup finished.
+        """
+        writer = BackupWriter(output, self.header)
+        with Clerk(self._target) as clerk:
+            for name, history, value_bytes_max, *_ in self._spaces:
+                if name:
+                    writer.add(BackupBlock(name, (history, value_bytes_max), ()))
+                for entries in _split_into_blocks(self._entries(clerk, name)):
+                    writer.add(BackupBlock(name, None, entries))
+                    on_progress(len(entries))
+        return writer.finish(self._leased)
+
+    def _entries(self, clerk: Clerk, space: bytes) -> Iterator[Entry]:
+        pages = op.Paginator(revision=self.header.revision, consistency="stale")
+        while (request := pages.next()) is not None:
+            started, revision = time.monotonic(), clerk.revision
+            for item in pages.take(self._read_page(clerk, space, request)):
+                if item.lease:
+                    self._leased += 1
+                else:
+                    # An overdue key that has not been deleted yet must still get a TTL.
+                    ttl_ms = item.deadline_ms and max(1, item.deadline_ms - self._clock_ms)
+                    yield item.key, item.value, ttl_ms
+            if clerk.revision > revision:
+                delay = min(self._throttle_budget_s, THROTTLE_RATIO * (time.monotonic() - started))
+                self._throttle_budget_s -= delay
+                time.sleep(delay)
+
+    def _read_page(self, clerk: Clerk, space: bytes, request: Request[Page]) -> Page:
+        deadline = time.monotonic() + CATCH_UP_S
+        while True:
+            try:
+                return clerk.call(op.in_space(space, request))
+            except Compacted:
+                raise BackupError(_compacted_message(space, self.header.revision)) from None
+            except (FutureRevision, NoSuchSpace):  # the follower is lagging
+                if time.monotonic() >= deadline:
+                    raise
+                time.sleep(CATCH_UP_POLL_S)
+
+
+def _split_into_blocks(entries: Iterable[Entry]) -> Iterator[tuple[Entry, ...]]:
+    block: list[Entry] = []
+    size = 0
+    for entry in entries:
+        length = len(entry[0]) + len(entry[1])
+        if block and (len(block) == BLOCK_KEYS or size + length > BLOCK_BYTES):
+            yield tuple(block)
+            block, size = [], 0
+        block.append(entry)
+        size += length
+    if block:
+        yield tuple(block)
+
+
+def _compacted_message(space: bytes, revision: int) -> str:
+    if space:
+        name = space.decode(errors="replace")
+        return (
+            f"space {name} can no longer be read at revision {revision}: its history is too"
+            f" short, or it was recreated; exclude it with --without {name}"
+        )
+    return (
+        f"revision {revision} was compacted during the backup: use --fast, or raise"
+        " storage.history_ms and storage.history_bytes in the config"
+    )
