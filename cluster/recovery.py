@@ -13,7 +13,6 @@ from ..kv.commands import encode
 from ..kv.commands.compact import RaiseRevision
 from ..kv.region.region import load_machine
 from ..kv.state.machine import INITIAL_FEATURE_LEVEL, StateMachine
-from ..kv.state.sessions import SESSION_IDLE_MS
 from ..messages.access import OPERATOR
 from ..messages.codec import INTEGER_MAX, encode_membership
 from ..messages.hello import MemberStage, node_of, server_of
@@ -113,8 +112,8 @@ def _copy(directory: NodeDirectory, name: str, node: int, into: Path, known: Kno
 def _force_single_voter(copy: NodeDirectory, server: int) -> None:
     """Commit the whole log, and make this server the only voter.
 
-    The other members remain as learners, so that their nodes can rejoin. The clock jumps past the
-    session timeout, because clients may have received responses to writes that are now lost.
+    The other members remain as learners, so that their nodes can rejoin. All sessions end,
+    because clients may have received responses to writes that are now lost.
     """
     log, state = LogStore(copy.log), StateStore(copy.state)
     saved = load_region(log, state, SYSTEM_REGION)
@@ -125,9 +124,8 @@ def _force_single_voter(copy: NodeDirectory, server: int) -> None:
     )
     membership = Membership((server,), learners=learners)
     write = _recovery_write(state, saved, node_of(server))
-    payload = Payload(
-        INITIAL_FEATURE_LEVEL, SESSION_IDLE_MS + 1, 0, (SessionOpen(SESSION, INTEGER_MAX), write)
-    )
+    requests = (SessionOpen(SESSION, INTEGER_MAX), write)
+    payload = Payload(INITIAL_FEATURE_LEVEL, 0, 0, requests, ends_sessions=True)
     term, (last_index, _) = hard_state.current_term, _last_position(saved)
     added = (
         Entry(term, MEMBERSHIP, encode_membership(membership)),

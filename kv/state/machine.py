@@ -223,6 +223,8 @@ class StateMachine:
             self.compact(payload.compact, keep_events=False)
         if payload.is_over_quota and not self.catalog.is_out_of_space:
             self.catalog = self.catalog._replace(alarms=(QUOTA_ALARM, *self.catalog.alarms))
+        if payload.ends_sessions:
+            self.sessions.evict_all()
         budget, deadlines_before = EntryBudget(), self.expirations.added
         responses = [
             self._open(request)

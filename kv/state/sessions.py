@@ -144,6 +144,12 @@ class Sessions:
         while self._sessions and next(iter(self._sessions.values())).used_at_ms < cutoff_ms:
             self._remove_oldest()
 
+    def evict_all(self) -> None:
+        """Remove all sessions, and refuse the delayed requests that could reopen them."""
+        self._sessions.clear()
+        self.result_bytes = 0
+        self._evicted_at_ms = self.clock_ms
+
     def dump(self) -> tuple[Any, ...]:
         """Return the table as plain values, identical on every replica at the same index."""
         rows = tuple(

@@ -17,16 +17,16 @@ FEATURE_LEVEL = 3
 PUT = (1, b"k", b"v")
 
 GOLDEN = [
-    (Payload(FEATURE_LEVEL, 0, 0, ()), "96030000 90 ce001c0000 c2"),
+    (Payload(FEATURE_LEVEL, 0, 0, ()), "97030000 90 ce001c0000 c2 c2"),
     (
         Payload(FEATURE_LEVEL, 60_000, 300, (SessionOpen(INTEGER_MAX, 9),)),
-        "9603cdea60cd012c 91 9301cf7fffffffffffffff09 ce001c0000 c2",
+        "9703cdea60cd012c 91 9301cf7fffffffffffffff09 ce001c0000 c2 c2",
     ),
     (
         Payload(
             FEATURE_LEVEL, 5, 0, (SessionWrite(7, 2, 1, (PUT, (0,)), b"u"),), 9, is_over_quota=True
         ),
-        "96030500 91 9602070201 92 9301c4016bc40176 9100 c40175 09 c3",
+        "97030500 91 9602070201 92 9301c4016bc40176 9100 c40175 09 c3 c2",
     ),
 ]
 
@@ -51,12 +51,12 @@ MALFORMED = {
     "empty array": msgpack.packb([]),
     "bytes feature level": msgpack.packb([b"", 0, 0, []]),
     "missing fields": msgpack.packb([FEATURE_LEVEL, 0, 0]),
-    "requests not an array": msgpack.packb([FEATURE_LEVEL, 0, 0, 5, 9, False]),
-    "request not an array": msgpack.packb([FEATURE_LEVEL, 0, 0, [5], 9, False]),
-    "unknown request tag": msgpack.packb([FEATURE_LEVEL, 0, 0, [[99, 7, 9]], 9, False]),
-    "short SessionOpen": msgpack.packb([FEATURE_LEVEL, 0, 0, [[1, 7]], 9, False]),
+    "requests not an array": msgpack.packb([FEATURE_LEVEL, 0, 0, 5, 9, False, False]),
+    "request not an array": msgpack.packb([FEATURE_LEVEL, 0, 0, [5], 9, False, False]),
+    "unknown request tag": msgpack.packb([FEATURE_LEVEL, 0, 0, [[99, 7, 9]], 9, False, False]),
+    "short SessionOpen": msgpack.packb([FEATURE_LEVEL, 0, 0, [[1, 7]], 9, False, False]),
     "long SessionWrite": msgpack.packb(
-        [FEATURE_LEVEL, 0, 0, [[2, 7, 1, 1, [PUT], None, 5]], 9, False]
+        [FEATURE_LEVEL, 0, 0, [[2, 7, 1, 1, [PUT], None, 5]], 9, False, False]
     ),
     "trailing bytes": encode_payload(Payload(FEATURE_LEVEL, 0, 0, ())) + b"\x00",
 }
@@ -70,4 +70,4 @@ def test_a_malformed_payload_raises_codec_error(name):
 
 def test_a_request_without_a_tag_raises_codec_error():
     with pytest.raises(CodecError):
-        decode_payload(msgpack.packb([FEATURE_LEVEL, 0, 0, [[]], 9, False]), FEATURE_LEVEL)
+        decode_payload(msgpack.packb([FEATURE_LEVEL, 0, 0, [[]], 9, False, False]), FEATURE_LEVEL)

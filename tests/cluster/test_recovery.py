@@ -1,0 +1,22 @@
+"""The state that `kvorum recover` produces."""
+
+from kvorum import Cluster
+from kvorum.actors.net.keys import read_key
+from kvorum.cluster.recovery import SESSION, recover_cluster
+from kvorum.kv.commands.ttl import Ttl
+from tests.storage.formats.contents import opened_node
+
+
+def test_recovery_ends_sessions_but_does_not_expire_keys_early(tmp_path):
+    recovered = tmp_path / "recovered"
+    with Cluster(nodes=1) as cluster, cluster.clerk(timeout=30) as clerk:
+        clerk.put("session/42", "ann", ttl=600)
+        cluster.kill("node1")
+
+        recover_cluster(cluster.directory, "node1", 1, recovered)
+
+    with opened_node(recovered / "node1", read_key(recovered).cluster) as machine:
+        remaining_ms = Ttl(b"session/42").apply(machine.read_view(b""))  # type: ignore[arg-type]
+        assert remaining_ms is not None and remaining_ms > 500_000
+        assert [session.id for session in machine.sessions.most_recent(9)] == [SESSION]
+        assert not machine.sessions.open(7, machine.sessions.open_before_ms)
