@@ -5,6 +5,7 @@ import os
 import sys
 from collections.abc import Mapping, Sequence
 from importlib import import_module
+from itertools import pairwise
 from typing import Any
 
 import click
@@ -26,9 +27,18 @@ CONTEXT_SETTINGS = {"help_option_names": ["-h", "--help"], "max_content_width": 
 GLOBAL_OPTIONS = {
     **dict.fromkeys(("--config", "--data", "--nodes", "--base-port"), 1),
     **dict.fromkeys(("--endpoints", "--user", "--login", "--public-key"), 1),
+    **dict.fromkeys(("--space", "--timeout", "-w", "--write-out"), 1),
     **dict.fromkeys(("--json", "--password-stdin"), 0),
 }
 """Options that may also precede the command's name, with the number of values each takes."""
+
+
+class CommandError(click.ClickException):
+    """Ends a command with a one-line message and a specific exit code."""
+
+    def __init__(self, message: str, code: ExitCode) -> None:
+        super().__init__(message)
+        self.code = code
 
 
 class Command(click.Command):
@@ -46,12 +56,12 @@ class Command(click.Command):
         Args:
             *args: See `click.Command`.
             examples: Complete command lines.
-            exit_codes: Descriptions that replace those in `EXIT_CODES`.
+            exit_codes: Descriptions that extend or replace those in `EXIT_CODES`.
             **kwargs: See `click.Command`.
         """
         super().__init__(*args, **kwargs)
         self.examples = examples
-        self.exit_codes = {**EXIT_CODES, **(exit_codes or {})}
+        self.exit_codes = dict(sorted({**EXIT_CODES, **(exit_codes or {})}.items()))
         self.params.append(
             click.Option(
                 ["--json"],
@@ -79,6 +89,7 @@ class Group(click.Group):
         self,
         *args: Any,  # noqa: ANN401 - passed on to click
         lazy_commands: Mapping[str, str] | None = None,
+        aliases: Mapping[str, str] | None = None,
         **kwargs: Any,  # noqa: ANN401
     ) -> None:
         """Create a group.
@@ -86,10 +97,12 @@ class Group(click.Group):
         Args:
             *args: See `click.Group`.
             lazy_commands: Maps each command's name to the module that defines it under that name.
+            aliases: Maps alternative names, which the help omits, to command names.
             **kwargs: See `click.Group`.
         """
         super().__init__(*args, **kwargs)
         self._lazy_commands = lazy_commands or {}
+        self._aliases = aliases or {}
 
     def list_commands(self, ctx: click.Context) -> list[str]:  # noqa: ARG002
         return [*self._lazy_commands, *self.commands]
@@ -98,7 +111,7 @@ class Group(click.Group):
         if module := self._lazy_commands.get(cmd_name):
             command: click.Command = vars(import_module(module))[cmd_name]
             return command
-        return super().get_command(ctx, cmd_name)
+        return super().get_command(ctx, self._aliases.get(cmd_name, cmd_name))
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         """Move leading `GLOBAL_OPTIONS` behind the command's name, where click expects them."""
@@ -161,13 +174,16 @@ def run(
     program, args = str(root.name), list(sys.argv[1:] if argv is None else argv)
     if instruction := os.environ.get(variable := _completion_variable(program)):
         return shell_complete(root, {}, program, variable, instruction)
-    as_json = "--json" in args  # parsing may fail before click has seen the flag
+    as_json = _requests_json(args)  # parsing may fail before click has seen the flag
     expected: tuple[type[Exception], ...] = (*failures, ConfigError, OSError)
     try:
         with root.make_context(program, args) as ctx:
             root.invoke(ctx)
     except click.exceptions.Exit as request:
         return int(request.exit_code)
+    except CommandError as error:
+        _report_error(program, error.message, as_json=as_json)
+        return error.code
     except click.ClickException as error:
         error.show()
         if as_json:
@@ -179,14 +195,29 @@ def run(
     except BrokenPipeError:  # the reader exited early, as `head` does
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
     except expected as error:
-        message = str(error)
-        if isinstance(error, OSError) and error.filename:
-            message = f"{error.filename}: {error.strerror}"
-        if as_json:
-            print_json({"done": False, "message": message})
-        print(f"{program}: {message}", file=sys.stderr)
+        _report_error(program, describe_error(error), as_json=as_json)
         return ExitCode.FAILED if isinstance(error, failures) else ExitCode.INVALID
     return ExitCode.OK
+
+
+def describe_error(error: Exception) -> str:
+    """Return the message of an expected error."""
+    if isinstance(error, click.ClickException):
+        return error.format_message()
+    if isinstance(error, OSError) and error.filename:
+        return f"{error.filename}: {error.strerror}"
+    return str(error)
+
+
+def _report_error(program: str, message: str, *, as_json: bool) -> None:
+    if as_json:
+        print_json({"done": False, "message": message})
+    print(f"{program}: {message}", file=sys.stderr)
+
+
+def _requests_json(args: Sequence[str]) -> bool:
+    flags = {*args, *(f"{option}={value}" for option, value in pairwise(args))}
+    return not flags.isdisjoint({"--json", "-w=json", "-wjson", "--write-out=json"})
 
 
 def _completion_variable(program: str) -> str:

@@ -5,6 +5,7 @@ import os
 import sys
 from collections.abc import Callable
 from functools import wraps
+from io import TextIOWrapper
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -34,11 +35,16 @@ class ConnectionOptions(NamedTuple):
             ConfigError: An endpoint, the key file or the public key is invalid.
         """
         try:
-            servers = parse_endpoints(self.endpoints) if self.endpoints else default()
+            servers = self._parse_endpoints(self.endpoints) if self.endpoints else default()
         except ValueError as error:
             raise ConfigError(str(error)) from None
         key_file = Path("/dev/stdin") if self.login == Path("-") else self.login
         return resolve_target(servers, key_file or self._credentials(), self.public_key)
+
+    def _parse_endpoints(self, endpoints: str) -> Target | list[str]:
+        if "://" in endpoints:
+            return resolve_target(endpoints, public_key=self.public_key)
+        return parse_endpoints(endpoints)
 
     def _credentials(self) -> tuple[str, str] | None:
         if not self.user:
@@ -68,7 +74,7 @@ def _with_connection(command: Callable[..., Any], *, hide_endpoints: bool) -> Ca
         metavar="HOST:PORT,...",
         envvar="KVORUM_ENDPOINTS",
         show_envvar=True,
-        help="Connect to these nodes instead of those in the config file.",
+        help="Connect to these nodes, or to a kvorum:// URL, instead of using the config file.",
     )
     @click.option(
         "--user",
@@ -117,7 +123,9 @@ def read_new_password(name: str) -> str:
 
 
 def _read_password_line() -> str:
-    if password := sys.stdin.readline().rstrip("\r\n"):
+    # The text layer would read ahead, and swallow a value or a file that follows the password.
+    stdin = sys.stdin.buffer if isinstance(sys.stdin, TextIOWrapper) else sys.stdin
+    if password := os.fsdecode(stdin.readline()).rstrip("\r\n"):
         return password
     raise ConfigError("expected a password on standard input")
 

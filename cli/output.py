@@ -21,6 +21,8 @@ class ExitCode(IntEnum):
     OK = 0
     FAILED = 1  # the operation failed, or has not finished
     INVALID = 2  # invalid arguments, config or data; retrying will not help
+    UNKNOWN = 3  # a write timed out, and may or may not have been applied
+    NOT_FOUND = 4  # the key, lease or space does not exist
     INTERRUPTED = 130
 
 

@@ -39,9 +39,9 @@ def status_bar(description: str) -> Iterator[Callable[[str, int, int], None]]:
 class KeyCounter:
     """A progress bar that counts keys. Use it as a context manager."""
 
-    def __init__(self, total: int | None = None) -> None:
+    def __init__(self, total: int | None = None, *, hidden: bool = False) -> None:
         columns = BarColumn(), TextColumn("{task.completed:,} keys"), TimeRemainingColumn()
-        self._progress = _progress(*columns)
+        self._progress = _progress(*columns, hidden=hidden)
         self._task = self._progress.add_task("", total=total)
 
     def __enter__(self) -> Self:
@@ -65,11 +65,11 @@ class KeyCounter:
         self._progress.advance(self._task, keys)
 
 
-def _progress(*columns: ProgressColumn) -> Progress:
+def _progress(*columns: ProgressColumn, hidden: bool = False) -> Progress:
     return Progress(
         *columns,
         console=Console(stderr=True),
-        disable=not sys.stderr.isatty(),
+        disable=hidden or not sys.stderr.isatty(),
         transient=True,
         redirect_stdout=False,  # it may carry a backup
     )

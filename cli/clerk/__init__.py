@@ -1,1 +1,1 @@
-"""What the command `clerk` does, verb by verb."""
+"""The `clerk` command, which reads and writes keys from a shell."""

@@ -1,75 +1,111 @@
-"""`clerk lease`: the verbs that are more than one operation."""
+"""`clerk lease` and `clerk attach`."""
 
-import argparse
 import time
 
-from ...client.clerk import Clerk
+import click
+
+from ...client import Consistency, op
 from ...client.lease import RENEWALS_PER_TTL
-from ...kv.client.op import leases, time_to_live
-from .operations import FAILURES, ShownResult, add_arguments, given_to, show
-from .output import DONE, as_json, encode_json, say
+from ..commands import Command, Group
+from ..output import ExitCode
+from .output import Result, json_field
+from .ranges import consistency_option
+from .session import BYTES, WRITE_EXIT_CODES, Session, pass_session
+from .writes import write, write_key
+
+MISSING_LEASE = {ExitCode.NOT_FOUND: "The lease does not exist or has expired."}
+
+lease_argument = click.argument("lease_id", type=click.IntRange(0), metavar="ID")
 
 
-def add_keep_alive(parser: argparse.ArgumentParser) -> None:
-    """Its arguments."""
-    add_arguments(parser.add_argument, time_to_live, {"consistency"})
-    parser.add_argument("--once", action="store_true", help="renew it, and end")
-    parser.set_defaults(run=keep_alive)
+@click.group(cls=Group, aliases={"ttl": "timetolive"})
+def lease() -> None:
+    """Grant, renew, inspect and revoke leases."""
 
 
-def add_ttl(parser: argparse.ArgumentParser) -> None:
-    """Its arguments."""
-    add_arguments(parser.add_argument, time_to_live)
-    parser.add_argument("--keys", action="store_true", help="also the keys that end with it")
-    parser.set_defaults(run=ttl)
+@lease.command(
+    examples=["clerk lease grant 60", 'clerk put workers/7 up --lease "$(clerk lease grant 60)"'],
+    exit_codes=WRITE_EXIT_CODES,
+)
+@click.argument("seconds", type=float)
+@click.option(
+    "lease_id", "--lease", type=int, default=0, metavar="ID", help="Use this ID, not a new one."
+)
+@pass_session
+def grant(session: Session, seconds: float, lease_id: int) -> None:
+    """Grant a lease with a TTL of SECONDS, and print its ID."""
+
+    def render(granted: int, revision: int) -> Result:
+        fields = {"lease": granted, "ok": bool(granted), "revision": revision}
+        if not granted:
+            return Result(fields, b"", f"lease {lease_id} already exists", ExitCode.FAILED)
+        return Result(fields, b"%d\n" % granted)
+
+    session.execute(op.grant(seconds, lease=lease_id), render)
 
 
-def add_leases(parser: argparse.ArgumentParser) -> None:
-    """Its arguments."""
-    add_arguments(parser.add_argument, leases, {"after"})
-    parser.set_defaults(run=list_leases)
+@lease.command(examples=["clerk lease revoke 17"], exit_codes=WRITE_EXIT_CODES | MISSING_LEASE)
+@lease_argument
+@pass_session
+def revoke(session: Session, lease_id: int) -> None:
+    """Revoke a lease, and delete its keys."""
+    write(session, op.revoke(lease_id), {"lease": lease_id}, _missing(lease_id))
 
 
-def keep_alive(clerk: Clerk, arguments: argparse.Namespace) -> int:
-    """Renew a lease three times in each of its times to live, until it has ended."""
-    lease = arguments.lease
-    found = clerk.time_to_live(lease)
-    while found is not None:
-        (is_alive,) = clerk.keep_alive(lease, timeout=max(found.ttl, arguments.timeout))
-        if not is_alive:
-            break
-        facts = {"lease": lease, "ttl": found.ttl}
-        say(encode_json(facts) if arguments.json else f"lease {lease} has {found.ttl:g} s again")
-        if arguments.once:
-            return DONE
-        time.sleep(found.ttl / RENEWALS_PER_TTL)
-    return show(_ended(lease), arguments)
+@lease.command(examples=["clerk lease timetolive 17 --keys"], exit_codes=MISSING_LEASE)
+@lease_argument
+@click.option("--keys", is_flag=True, help="Also list the attached keys.")
+@consistency_option
+@pass_session
+def timetolive(session: Session, lease_id: int, consistency: Consistency, *, keys: bool) -> None:
+    """Print the remaining time of a lease."""
+    info = session.clerk.time_to_live(lease_id, consistency=consistency)
+    if info is None:
+        session.finish(_missing(lease_id))
+        return
+    fields: dict[str, object] = {"lease": lease_id, "ttl": info.ttl, "remaining": info.remaining}
+    lines = [b"%.1f of %g s remaining" % (info.remaining, info.ttl)]
+    if keys:
+        fields["keys"] = [json_field("key", key) for key in info.keys]
+        lines += info.keys
+    session.finish(Result(fields, b"\n".join(lines) + b"\n"))
 
 
-def ttl(clerk: Clerk, arguments: argparse.Namespace) -> int:
-    """Print how much time a lease has left."""
-    lease = arguments.lease
-    found = clerk.time_to_live(**given_to(time_to_live, arguments))
-    if found is None:
-        return show(_ended(lease), arguments)
-    facts = {"lease": lease, "ttl": found.ttl, "left": found.remaining}
-    lines = [b"%.1f of %g s left" % (found.remaining, found.ttl)]
-    if arguments.keys:
-        facts["keys"] = [as_json("key", key) for key in found.keys]
-        lines += found.keys
-    return show(ShownResult(facts, b"\n".join([*lines, b""])), arguments)
+@lease.command(examples=["clerk lease keep-alive 17"], exit_codes=WRITE_EXIT_CODES | MISSING_LEASE)
+@lease_argument
+@click.option("--once", is_flag=True, help="Renew the lease once, and exit.")
+@pass_session
+def keep_alive(session: Session, lease_id: int, *, once: bool) -> None:
+    """Keep renewing a lease until Ctrl-C."""
+    clerk = session.clerk
+    info = clerk.time_to_live(lease_id)
+    while info and all(clerk.keep_alive(lease_id, timeout=max(info.ttl, session.timeout))):
+        text = b"lease %d renewed for %g s\n" % (lease_id, info.ttl)
+        session.finish(Result({"lease": lease_id, "ttl": info.ttl}, text))
+        if once:
+            return
+        time.sleep(info.ttl / RENEWALS_PER_TTL)
+    session.finish(_missing(lease_id))
 
 
-def list_leases(clerk: Clerk, arguments: argparse.Namespace) -> int:
-    """Print the numbers of all leases."""
-    after = 0
-    while some := clerk.call(leases(after, **given_to(leases, arguments))):
-        for lease in some:
-            say(encode_json({"lease": lease}) if arguments.json else str(lease))
-        after = some[-1]
-    return DONE
+@lease.command("list", examples=["clerk lease list"])
+@consistency_option
+@pass_session
+def list_leases(session: Session, consistency: Consistency) -> None:
+    """Print the IDs of all leases."""
+    for lease_id in session.clerk.leases(consistency=consistency):
+        session.finish(Result({"lease": lease_id}, b"%d\n" % lease_id))
 
 
-def _ended(lease: int) -> ShownResult:
-    sentence, code = FAILURES["revoke"]
-    return ShownResult({"lease": lease, "ok": False}, b"", f"lease {lease} {sentence}", code)
+@click.command(cls=Command, examples=["clerk attach color 17"], exit_codes=WRITE_EXIT_CODES)
+@click.argument("key", type=BYTES)
+@lease_argument
+@pass_session
+def attach(session: Session, key: bytes, lease_id: int) -> None:
+    """Attach a key to a lease, or detach it with ID 0."""
+    write_key(session, key, op.attach(key, lease_id))
+
+
+def _missing(lease_id: int) -> Result:
+    message = f"lease {lease_id} does not exist or has expired"
+    return Result({"lease": lease_id, "ok": False}, b"", message, ExitCode.NOT_FOUND)

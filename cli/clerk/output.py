@@ -1,108 +1,120 @@
-"""What `clerk` prints: a sentence for an error, JSON for programs, columns for people."""
+"""Formats keys and values: raw bytes for pipes, JSON for programs, and columns for terminals."""
 
 import base64
+import os
 import shutil
 import sys
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
 from itertools import islice
 from json import JSONEncoder
-from typing import Any
+from typing import Any, NamedTuple
 
-from ...kv.client.op import Item
+from ...client import Item
+from ..output import ExitCode, warn
 
-DONE, NOT_APPLIED, USAGE, UNKNOWN, MISSING = range(5)
-"""Exit codes."""
-
-INTERRUPTED = 130
-"""That of Ctrl-C."""
-
-ALIGNED_KEYS = 100
-"""So many keys at a time decide how wide their column is."""
+ALIGNMENT_BATCH = 100
+"""The number of keys that are read ahead to choose the width of the key column."""
 
 GAP = "  "
 
 encode_json = JSONEncoder(ensure_ascii=False).encode
 
 
-def say(line: str) -> None:
-    """One line, at once."""
-    say_bytes(line.encode(errors="surrogateescape") + b"\n")
+class Result(NamedTuple):
+    """The outcome of a command, in both output formats."""
+
+    fields: dict[str, Any]
+    text: bytes = b""
+    warning: str = ""  # accompanies `text`, on standard error
+    exit_code: ExitCode = ExitCode.OK
+
+    def show(self, *, as_json: bool) -> None:
+        """Print the result."""
+        if as_json:
+            write_line(encode_json(self.fields))
+            return
+        write(self.text)
+        if self.warning:
+            warn(self.warning)
 
 
-def say_bytes(content: bytes) -> None:
-    """Exactly these, at once."""
-    sys.stdout.buffer.write(content)
+def missing_key(key: bytes, fields: dict[str, Any]) -> Result:
+    """Return the result for a key that does not exist."""
+    return Result(fields, b"", f"key {os.fsdecode(key)} does not exist", ExitCode.NOT_FOUND)
+
+
+def write(data: bytes) -> None:
+    """Write bytes to standard output, and flush it."""
+    sys.stdout.buffer.write(data)
     sys.stdout.buffer.flush()
 
 
-def fail(sentence: str, code: int) -> int:
-    """Complain in one line; gives the code to exit with."""
-    sys.stderr.write(f"clerk: {sentence}\n")
-    return code
+def write_line(line: str) -> None:
+    """Write a line to standard output, and flush it."""
+    write(line.encode(errors="surrogateescape") + b"\n")
 
 
-def sentence_of(error: Exception) -> str:
-    """What an error says to a person."""
-    if isinstance(error, OSError):
-        return f"{error.filename or 'output'}: {error.strerror}"
-    return str(error)
+def value_text(value: bytes, *, is_nested: bool) -> bytes:
+    """Add a newline to a value, unless it goes to a pipe or a file, which gets the exact bytes."""
+    return value + b"\n" if is_nested or sys.stdout.isatty() else value
 
 
-def as_json(what: str, content: bytes | None) -> dict[str, Any]:
-    """As text if it is text."""
-    if content is None:
-        return {what: None}
+def json_field(name: str, data: bytes | None) -> dict[str, Any]:
+    """Return `{name: text}`, or `{name_base64: ...}` if the data is not valid UTF-8."""
+    if data is None:
+        return {name: None}
     try:
-        return {what: content.decode()}
+        return {name: data.decode()}
     except UnicodeDecodeError:
-        return {f"{what}_base64": base64.b64encode(content).decode()}
+        return {f"{name}_base64": base64.b64encode(data).decode()}
 
 
-def say_table(rows: Iterable[Sequence[object]]) -> None:
-    """A line each, the titles first; columns with numbers are aligned to the right."""
-    columns = [_aligned(column) for column in zip(*rows, strict=True)]
-    for row in zip(*columns, strict=True):
-        say(GAP.join(row).rstrip())
+def item_fields(item: Item, *, keys_only: bool = False) -> dict[str, Any]:
+    """Return the JSON object for a key."""
+    return {
+        **json_field("key", item.key),
+        **({} if keys_only else json_field("value", item.value)),
+        "version": item.version,
+        "create_revision": item.create_revision,
+        "mod_revision": item.mod_revision,
+        **({"lease": item.lease} if item.lease else {}),
+    }
 
 
-def say_row(*cells: bytes) -> None:
-    """As much of them as fits on a line of the terminal."""
+def write_row(*cells: bytes) -> None:
+    """Write one row: truncated to fit a terminal, and otherwise complete and tab-separated."""
+    if not sys.stdout.isatty():
+        write(b"\t".join(cells) + b"\n")
+        return
     columns = shutil.get_terminal_size().columns
-    say(_cut(GAP.join(_printable(cell, columns) for cell in cells), columns))
+    write_line(_truncate(GAP.join(_escape(cell, columns) for cell in cells), columns))
 
 
-def say_columns(items: Iterable[Item]) -> None:
-    """Keys and the beginnings of their values, one line each, for the width of the terminal."""
-    from rich.cells import cell_len  # noqa: PLC0415 - takes longer to import than most verbs run
+def write_columns(items: Iterable[Item]) -> None:
+    """Write keys and values in two columns, truncated to fit the terminal."""
+    from rich.cells import cell_len  # noqa: PLC0415 - slower to import than most commands run
 
     columns = shutil.get_terminal_size().columns
     width = 0
     remaining = iter(items)
-    while some := list(islice(remaining, ALIGNED_KEYS)):
-        keys = [_printable(item.key, columns) for item in some]
+    while batch := list(islice(remaining, ALIGNMENT_BATCH)):
+        keys = [_escape(item.key, columns) for item in batch]
         width = max(width, *map(cell_len, keys))
-        for key, item in zip(keys, some, strict=True):
+        for key, item in zip(keys, batch, strict=True):
             padding = " " * (min(width, columns // 2) - cell_len(key))
-            say(_cut(key + padding + GAP + _printable(item.value, columns), columns))
+            write_line(_truncate(key + padding + GAP + _escape(item.value, columns), columns))
 
 
-def _aligned(column: Sequence[object]) -> list[str]:
-    width = max(len(str(cell)) for cell in column)
-    align = str.rjust if any(isinstance(cell, int) for cell in column) else str.ljust
-    return [align(str(cell), width) for cell in column]
-
-
-def _printable(content: bytes, columns: int) -> str:
-    """As text on one line, as far as it can be seen; control characters would act on a terminal."""
-    text = content[: 4 * (columns + 1)].decode(errors="backslashreplace")
+def _escape(data: bytes, columns: int) -> str:
+    """Decode the visible part of the data, escaping characters that would control the terminal."""
+    text = data[: 4 * (columns + 1)].decode(errors="backslashreplace")
     return "".join(
-        sign if sign.isprintable() else sign.encode("unicode_escape").decode() for sign in text
+        char if char.isprintable() else char.encode("unicode_escape").decode() for char in text
     )
 
 
-def _cut(line: str, columns: int) -> str:
-    """What fits, with a mark if that is not all."""
-    from rich.cells import cell_len, set_cell_size  # noqa: PLC0415 - as above
+def _truncate(line: str, columns: int) -> str:
+    from rich.cells import cell_len, set_cell_size  # noqa: PLC0415 - slow to import
 
     line = line.rstrip()
     return line if cell_len(line) <= columns else set_cell_size(line, columns - 1) + "…"

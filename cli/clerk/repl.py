@@ -1,95 +1,99 @@
-"""`clerk repl`: reads one command a line, with a prompt on a terminal."""
+"""`clerk repl`: runs one command per line on a single connection."""
 
-import argparse
 import os
 import shlex
 import sys
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 
-from ...client.clerk import Clerk
-from ...client.errors import KvorumError
-from .operations import run_verb
-from .output import DONE, NOT_APPLIED, fail, say, sentence_of
+import click
 
-COMPLETIONS = 100
-"""So many keys are offered at most."""
+from ...client import Clerk, KvorumError
+from ..commands import Command, describe_error
+from ..output import warn
+from .output import write_line
+from .session import Session, pass_session
 
-COMPLETION_S = 0.5
+COMPLETIONS_MAX = 100
+COMPLETION_TIMEOUT_S = 0.5
 
-GREETING = "Tab completes, help lists what there is, quit or Ctrl-D leaves."
+GREETING = "Type help for a list of commands, Tab to complete, and quit or Ctrl-D to exit."
 
 
-def repl(clerk: Clerk, arguments: argparse.Namespace) -> int:
-    """One command a line, until `quit` or the end; Tab completes verbs and keys."""
-    _complete(clerk, arguments.verbs)
+@click.command(cls=Command, examples=["clerk repl", "clerk repl < commands.txt"])
+@pass_session
+def repl(session: Session) -> None:
+    """Run commands interactively, one per line.
+
+    A failed command prints its error, and the REPL continues.
+    """
+    if session.is_nested:
+        raise ValueError("repl cannot be used in a REPL or a transaction")
     is_terminal = sys.stdin.isatty()
     if is_terminal:
-        say(GREETING)
+        _enable_completion(session.clerk)
+        write_line(GREETING)
     while True:
         try:
             line = input("clerk> " if is_terminal else "")
             if line.strip() in {"quit", "exit"}:
-                return DONE
-            _do(clerk, line, arguments)
+                return
+            _run_line(session, line)
         except EOFError:
             if is_terminal:
-                say("")  # so that the shell's prompt begins on a new line
-            return DONE
-        except KeyboardInterrupt:  # at a prompt it cancels the line, not the session
+                write_line("")  # so that the shell's prompt starts on a new line
+            return
+        except KeyboardInterrupt:  # on a terminal it cancels only the current line
             if not is_terminal:
                 raise
-            say("")
+            write_line("")
 
 
-def _do(clerk: Clerk, line: str, arguments: argparse.Namespace) -> None:
-    """Run one line as the shell would; an error is printed, and the session goes on."""
+def _run_line(session: Session, line: str) -> None:
     try:
         words = shlex.split(line, comments=True)
-        if not words:
-            return
-        if words == ["help"]:
-            words = ["--help"]
-        found = arguments.parse(words, argparse.Namespace(json=arguments.json, lines=True))
-        if found.run is not repl:
-            run_verb(clerk, found)
-    except SystemExit:
-        return  # the parser has said what is wrong
+        if words:
+            session.run_line([*words[1:], "--help"] if words[0] == "help" else words)
+    except click.exceptions.Exit:
+        pass  # the command has printed its result
     except BrokenPipeError:
         raise
-    except (KvorumError, ValueError, OSError) as error:
-        fail(sentence_of(error), NOT_APPLIED)
+    except (click.ClickException, ValueError, OSError) as error:
+        warn(describe_error(error))
 
 
-def _complete(clerk: Clerk, verbs: Sequence[str]) -> None:
-    """Let Tab complete words, if this Python has readline."""
+def _enable_completion(clerk: Clerk) -> None:
+    root = click.get_current_context().find_root()
+    assert isinstance(root.command, click.Group)
     with suppress(ImportError):
-        import readline  # noqa: PLC0415 - importing it changes the terminal
+        import readline  # noqa: PLC0415 - importing it changes the terminal's settings
 
-        readline.set_completer(_completer(clerk, verbs, readline.get_begidx))
+        commands = root.command.list_commands(root)
+        readline.set_completer(_completer(clerk, commands, readline.get_begidx))
         readline.set_completer_delims(" ")
         readline.parse_and_bind("tab: complete")
 
 
 def _completer(
-    clerk: Clerk, verbs: Sequence[str], begins: Callable[[], int]
+    clerk: Clerk, commands: Sequence[str], word_offset: Callable[[], int]
 ) -> Callable[[str, int], str | None]:
-    """The function that readline calls for completions: verbs first, then keys of the cluster."""
-    found: list[str] = []
+    """Build a readline completer: commands for the first word, and keys for the others."""
+    matches: list[str] = []
 
     def complete(text: str, state: int) -> str | None:
-        if state == 0:
-            found[:] = [word for word in (*verbs, "help", "quit") if word.startswith(text)]
-            if begins():
-                found[:] = _keys(clerk, text)
-        return found[state] + " " if state < len(found) else None
+        if state == 0 and word_offset():
+            matches[:] = _matching_keys(clerk, text)
+        elif state == 0:
+            matches[:] = [word for word in (*commands, "help", "quit") if word.startswith(text)]
+        return matches[state] + " " if state < len(matches) else None
 
     return complete
 
 
-def _keys(clerk: Clerk, prefix: str) -> list[str]:
-    """Some keys that begin so; none, if the cluster does not answer at once."""
+def _matching_keys(clerk: Clerk, prefix: str) -> list[str]:
     with suppress(KvorumError):
-        some = clerk.scan(prefix, limit=COMPLETIONS, keys_only=True, timeout=COMPLETION_S)
-        return [shlex.quote(os.fsdecode(item.key)) for item in some]
+        items = clerk.scan(
+            prefix, limit=COMPLETIONS_MAX, keys_only=True, timeout=COMPLETION_TIMEOUT_S
+        )
+        return [shlex.quote(os.fsdecode(item.key)) for item in items]
     return []

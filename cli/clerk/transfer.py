@@ -1,9 +1,5 @@
-"""`clerk export` and `clerk import`: keys and values as JSON lines, one object a line.
+"""`clerk export` and `clerk import`: keys and values as JSON Lines."""
 
-An export is of one revision. An import puts key by key, so it may end early and be done again.
-"""
-
-import argparse
 import base64
 import json
 import os
@@ -15,177 +11,186 @@ from contextlib import contextmanager, suppress
 from itertools import islice
 from pathlib import Path
 from threading import Thread
-from typing import TYPE_CHECKING, BinaryIO, NamedTuple
+from typing import Any, BinaryIO, NamedTuple
 
-from ...client.clerk import Clerk
-from ...client.errors import KvorumError
-from ...kv.client import op
-from ...kv.client.op import Item, Paginator, encode_key
-from ...messages.client import KEY_BYTES_LIMIT, VALUE_BYTES_LIMIT
-from ..files import atomic_output
-from .operations import add_arguments, count, given_to
-from .output import DONE, as_json, encode_json, fail, say
+import click
 
-if TYPE_CHECKING:
-    from rich.progress import Progress
+from ...client import KEY_BYTES_LIMIT, VALUE_BYTES_LIMIT, Item, KvorumError, op
+from ..commands import Command
+from ..files import FILE, STANDARD_STREAM, atomic_output, is_standard_output
+from ..output import ExitCode, print_json, warn
+from .output import encode_json, json_field
+from .ranges import Query, prefix_or_bounds, snapshot_options
+from .session import WRITE_EXIT_CODES, Session, pass_session
 
 LINE_BYTES_MAX = 6 * (KEY_BYTES_LIMIT + VALUE_BYTES_LIMIT) + 1_024
-"""JSON may take six characters for a byte."""
+"""A JSON escape takes up to six characters per byte."""
 
 CHUNK_KEYS, CHUNK_BYTES = 5_000, 4 * 1024 * 1024
-"""An import has so much on its way to the cluster at a time."""
+"""The most that an import has in flight."""
 
 PROGRESS_KEYS = 1_000
-"""The bar moves after so many."""
-
-UNUSED = {"reverse", "keys_only", "limit"}
-"""What a scan takes and an export does not."""
+"""The number of exported keys between updates of the progress bar."""
 
 
 class Chunk(NamedTuple):
-    """Some lines of a file."""
+    """The keys and values of consecutive lines."""
 
     pairs: list[tuple[bytes, bytes]]
-    end: int  # where they end in the file
+    end_offset: int
 
 
-def add_export(parser: argparse.ArgumentParser) -> None:
-    """The arguments of a scan, and a file."""
-    add_arguments(parser.add_argument, Paginator, UNUSED)
-    about = "a file, which is replaced when the export is complete; default: standard output"
-    parser.add_argument("--output", "-o", type=Path, metavar="FILE", help=about)
-    parser.set_defaults(run=export_keys)
+@click.command(
+    "export",
+    cls=Command,
+    examples=["clerk export users/ --output users.jsonl", "clerk export | gzip > all.jsonl.gz"],
+)
+@prefix_or_bounds
+@click.option(
+    "-o",
+    "--output",
+    type=FILE,
+    default="-",
+    metavar="FILE",
+    help="Replace this file once the export is complete. Default: standard output.",
+)
+@snapshot_options
+@pass_session
+def export_keys(
+    session: Session,
+    prefix: bytes | None,
+    start: bytes,
+    end: bytes,
+    output: Path,
+    **options: Any,  # noqa: ANN401 - the fields of Query
+) -> None:
+    """Export keys and values as JSON Lines.
+
+    All keys are read at one revision. TTLs and leases are not exported; see `kvorum backup`.
+    """
+    from ..progress import KeyCounter  # noqa: PLC0415 - slower to import than most commands run
+
+    clerk, query = session.clerk, Query(*op.key_range(prefix, start, end), **options)
+    started, keys, is_stdout = time.monotonic(), 0, is_standard_output(output)
+    with atomic_output(output) as file, KeyCounter(hidden=is_stdout and sys.stdout.isatty()) as bar:
+
+        def count_keys() -> None:
+            with suppress(KvorumError):  # the bar works without a total
+                bar.set_total(query.count(clerk))
+
+        if bar.is_visible:  # in the background, since counting a million keys takes a while
+            Thread(target=count_keys, daemon=True).start()
+        items = query.scan(clerk)
+        while batch := list(islice(items, PROGRESS_KEYS)):
+            file.writelines(map(_format_line, batch))
+            keys += len(batch)
+            bar.advance(len(batch))
+    _summarize(session, "exported", keys, started, stderr=is_stdout)
 
 
-def add_import(parser: argparse.ArgumentParser) -> None:
-    """Its arguments."""
-    about = "lines as export writes them; default: standard input"
-    parser.add_argument("file", nargs="?", type=Path, metavar="FILE", help=about)
-    parser.set_defaults(run=import_keys)
+@click.command(
+    "import",
+    cls=Command,
+    examples=["clerk import users.jsonl", "zcat all.jsonl.gz | clerk import"],
+    exit_codes=WRITE_EXIT_CODES | {ExitCode.FAILED: "Not all keys were imported."},
+)
+@click.argument("file", type=FILE, default="-")
+@pass_session
+def import_keys(session: Session, file: Path) -> None:
+    """Import the keys and values of an export.
+
+    FILE defaults to standard input. The import is not atomic, but it is safe to run again.
+    """
+    from ..progress import KeyCounter  # noqa: PLC0415 - slower to import than most commands run
+
+    clerk, started, keys = session.clerk, time.monotonic(), 0
+    with _open_input(file) as lines:
+        try:
+            size = _file_size(lines)
+            with KeyCounter() as bar, clerk.pipeline() as pipeline:
+                for pairs, end_offset in read_chunks(lines):
+                    for key, value in pairs:
+                        pipeline.submit(op.put(key, value))
+                    pipeline.wait()
+                    keys += len(pairs)
+                    bar.advance(len(pairs))
+                    if size and end_offset:
+                        bar.set_total(keys * size // end_offset)  # an estimate
+        except BaseException:
+            warn(f"stopped after at least {_count(keys)}; it is safe to run the import again")
+            raise
+    _summarize(session, "imported", keys, started)
 
 
-def export_keys(clerk: Clerk, arguments: argparse.Namespace) -> int:
-    """Write a range, as it is at one revision."""
-    began, keys = time.monotonic(), 0
-    is_shown = arguments.output is None and sys.stdout.isatty()
-    with atomic_output(arguments.output) as output, progress_bar(is_hidden=is_shown) as bar:
-        task = bar.add_task("", total=None, keys=0)
-
-        def find_total() -> None:
-            with suppress(KvorumError):  # the bar does without
-                bar.update(task, total=clerk.count(**given_to(count, arguments)))
-
-        if not bar.disable:  # beside the export, since it takes a while for a million keys
-            Thread(target=find_total, daemon=True).start()
-        items = clerk.scan(**given_to(Paginator, arguments))
-        while some := list(islice(items, PROGRESS_KEYS)):
-            output.writelines(map(_line, some))
-            keys += len(some)
-            bar.update(task, completed=keys, keys=keys)
-    is_json = arguments.json and arguments.output is not None
-    return _conclude("exported", keys, time.monotonic() - began, is_json=is_json)
-
-
-def import_keys(clerk: Clerk, arguments: argparse.Namespace) -> int:
-    """Put all that a file has; if it ends early, what was put stays."""
-    began, keys = time.monotonic(), 0
-    try:
-        with _read(arguments.file) as file, progress_bar() as bar, clerk.pipeline() as pipeline:
-            task = bar.add_task("", total=_size(file), keys=0)
-            for pairs, end in _chunks(file):
-                for key, value in pairs:
-                    pipeline.submit(op.put(key, value))
-                pipeline.wait()
-                keys += len(pairs)
-                bar.update(task, completed=end, keys=keys)
-    except BaseException:
-        fail(f"at least {keys:,} of the keys are imported; to import all again does no harm", DONE)
-        raise
-    return _conclude("imported", keys, time.monotonic() - began, is_json=arguments.json)
-
-
-def _conclude(what: str, keys: int, seconds: float, *, is_json: bool) -> int:
-    """Tell how many and how long, where no data goes."""
-    if is_json:
-        say(encode_json({"keys": keys, "seconds": round(seconds, 3)}))
-    else:
-        sys.stderr.write(f"{what} {keys:,} key{'s' * (keys != 1)} in {seconds:,.1f} s\n")
-    return DONE
-
-
-def _line(item: Item) -> bytes:
-    found = as_json("key", item.key) | as_json("value", item.value)
-    return encode_json(found).encode() + b"\n"
-
-
-def _chunks(file: BinaryIO) -> Iterator[Chunk]:
-    """The lines of a file; ValueError for a broken one, after all lines before it."""
+def read_chunks(file: BinaryIO) -> Iterator[Chunk]:
+    """Parse an export. At an invalid line, yield the lines before it and raise ValueError."""
     pairs: list[tuple[bytes, bytes]] = []
-    begin = end = 0
+    start = end = 0
     for number, line in enumerate(iter(lambda: file.readline(LINE_BYTES_MAX), b""), 1):
         try:
             if line.strip():
-                pairs.append(_pair(line))
+                pairs.append(_parse_line(line))
         except (ValueError, RecursionError) as error:
             yield Chunk(pairs, end)
             raise ValueError(f"line {number}: {error}") from None
         end += len(line)
-        if len(pairs) == CHUNK_KEYS or end - begin > CHUNK_BYTES:
+        if len(pairs) == CHUNK_KEYS or end - start > CHUNK_BYTES:
             yield Chunk(pairs, end)
-            pairs, begin = [], end
+            pairs, start = [], end
     yield Chunk(pairs, end)
 
 
-def _pair(line: bytes) -> tuple[bytes, bytes]:
-    """The key and the value of a line."""
+def _summarize(
+    session: Session, action: str, keys: int, started: float, *, stderr: bool = False
+) -> None:
+    elapsed = time.monotonic() - started
+    if session.as_json:
+        print_json({"keys": keys, "seconds": round(elapsed, 3)}, stderr=stderr)
+    else:
+        print(f"{action} {_count(keys)} in {elapsed:,.1f} s", file=sys.stderr)
+
+
+def _count(keys: int) -> str:
+    return "1 key" if keys == 1 else f"{keys:,} keys"
+
+
+def _format_line(item: Item) -> bytes:
+    fields = json_field("key", item.key) | json_field("value", item.value)
+    return encode_json(fields).encode() + b"\n"
+
+
+def _parse_line(line: bytes) -> tuple[bytes, bytes]:
     if len(line) == LINE_BYTES_MAX:
-        raise ValueError("it is longer than any key and value")
+        raise ValueError("the line is too long for any valid key and value")
     try:
-        found = json.loads(line)
+        fields = json.loads(line)
     except json.JSONDecodeError as error:
-        raise ValueError(f"it is no JSON: {error.msg} at character {error.colno}") from None
-    return encode_key(_content(found, "key")), _content(found, "value")
+        raise ValueError(f"invalid JSON: {error.msg} at column {error.colno}") from None
+    return op.encode_key(_parse_field(fields, "key")), _parse_field(fields, "value")
 
 
-def _content(found: object, what: str) -> bytes:
-    """As as_json() wrote it."""
-    if isinstance(found, dict):
-        if isinstance(text := found.get(what), str):
+def _parse_field(fields: object, name: str) -> bytes:
+    if isinstance(fields, dict):
+        if isinstance(text := fields.get(name), str):
             return text.encode()
-        if isinstance(encoded := found.get(f"{what}_base64"), str):
+        if isinstance(encoded := fields.get(f"{name}_base64"), str):
             return base64.b64decode(encoded, validate=True)
-    raise ValueError(f"it has no {what}")
+    raise ValueError(f'expected an object with a string "{name}" or "{name}_base64"')
 
 
 @contextmanager
-def _read(file: Path | None) -> Iterator[BinaryIO]:
-    if file is not None:
-        with file.open("rb") as opened:
-            yield opened
+def _open_input(path: Path) -> Iterator[BinaryIO]:
+    if path != STANDARD_STREAM:
+        with path.open("rb") as file:
+            yield file
         return
     if sys.stdin.isatty():
-        sys.stderr.write("type JSON lines; Ctrl-D ends them\n")
+        print("Type one JSON object per line, and press Ctrl-D to finish.", file=sys.stderr)
     yield sys.stdin.buffer
 
 
-def _size(file: BinaryIO) -> int | None:
-    """How long it is; None for a pipe."""
-    with suppress(OSError):  # it is no file at all
-        found = os.fstat(file.fileno())
-        return found.st_size if stat.S_ISREG(found.st_mode) else None
+def _file_size(file: BinaryIO) -> int | None:
+    with suppress(OSError):  # it has no file descriptor
+        status = os.fstat(file.fileno())
+        return status.st_size if stat.S_ISREG(status.st_mode) else None
     return None
-
-
-def progress_bar(*, is_hidden: bool = False) -> "Progress":
-    """Shown on a terminal only."""
-    from rich.console import Console  # noqa: PLC0415 - takes longer to import than most verbs run
-    from rich.progress import BarColumn, Progress, TextColumn, TimeRemainingColumn  # noqa: PLC0415
-
-    return Progress(
-        BarColumn(),
-        TextColumn("{task.fields[keys]:,} keys"),
-        TimeRemainingColumn(),
-        console=Console(stderr=True),
-        disable=is_hidden or not sys.stderr.isatty(),
-        transient=True,
-    )

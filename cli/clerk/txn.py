@@ -1,10 +1,5 @@
-"""`clerk txn`: a transaction in three parts with an empty line between them, as in etcdctl.
+"""`clerk txn`: reads a transaction in etcdctl's format, and runs it."""
 
-What must hold, one compare a line; what is done if all of it holds; what is done if not. The last
-two are lines as the command line takes them.
-"""
-
-import argparse
 import itertools
 import os
 import re
@@ -13,166 +8,164 @@ import sys
 from collections.abc import Callable, Iterator
 from operator import eq, gt, lt, ne
 from pathlib import Path
-from typing import Any, NamedTuple, TypeVar
+from typing import TypeVar
 
-from ...client.clerk import Clerk
-from ...kv.client.op import Request, encode_key, in_space
-from ...kv.client.op import txn as transaction
-from ...kv.commands.transaction import (
-    CREATE_REVISION,
-    LEASE,
-    MOD_REVISION,
-    RELATIONS,
-    VALUE,
-    VERSION,
-    Compare,
-)
-from ...kv.commands.validate import LIST_LENGTH_MAX
-from .etcdctl import translate
-from .operations import answer_of, perform, request_of, tell
-from .output import DONE, NOT_APPLIED, USAGE, encode_json, fail, say
+import click
+
+from ...client import LIST_LENGTH_MAX, Compare, op
+from ..commands import Command, CommandError, describe_error
+from ..files import FILE, STANDARD_STREAM
+from ..output import ExitCode, warn
+from .output import encode_json, write_line
+from .session import WRITE_EXIT_CODES, Operation, Session, pass_session
 
 T = TypeVar("T")
 
-FIELDS = {
-    **dict.fromkeys(("value", "val"), VALUE),
-    **dict.fromkeys(("version", "ver"), VERSION),
-    **dict.fromkeys(("create", "create_revision", "c"), CREATE_REVISION),
-    **dict.fromkeys(("mod", "mod_revision", "m"), MOD_REVISION),
-    "lease": LEASE,
+TARGETS = {
+    **dict.fromkeys(("value", "val"), op.value),
+    **dict.fromkeys(("version", "ver"), op.version),
+    **dict.fromkeys(("create", "create_revision", "c"), op.create_revision),
+    **dict.fromkeys(("mod", "mod_revision", "m"), op.mod_revision),
+    "lease": op.lease,
 }
-"""What is compared, by etcdctl's names and ours."""
 
-SIGNS = {"=": eq, "!=": ne, "<": lt, ">": gt}
+OPERATORS = {"=": eq, "!=": ne, "<": lt, ">": gt}
 
 WORD = r"""("(?:[^"\\]|\\.)*"|'[^']*'|[^\s"'()]+)"""
-
 COMPARE = re.compile(rf"(\w+)\s*\(\s*{WORD}\s*\)\s*(!=|=|<|>)\s*{WORD}")
 
-TITLES = (
-    'what must hold, such as value("colour") = "red"; an empty line ends it:',
-    "what to do then, such as put colour blue:",
-    "what to do otherwise:",
+PROMPTS = (
+    'compares, such as value("color") = "red" (end each section with an empty line):',
+    "success requests, such as put color blue:",
+    "failure requests:",
 )
 
-Lines = Iterator[tuple[int, str]]
-"""With their numbers."""
+NumberedLines = Iterator[tuple[int, str]]
 
 
-class OperationLine(NamedTuple):
-    """A line of the last two parts."""
+@click.command(
+    cls=Command,
+    examples=[
+        r"""printf 'value("color") = "red"\n\nput color blue\n\nget color\n' | clerk txn""",
+        "clerk txn transfer.txt",
+    ],
+    exit_codes=WRITE_EXIT_CODES | {ExitCode.OK: "One of the two branches ran."},
+)
+@click.argument("file", type=FILE, default="-")
+@click.option(
+    "-i",
+    "--interactive",
+    is_flag=True,
+    expose_value=False,
+    help="Accepted as in etcdctl. On a terminal, txn always prompts.",
+)
+@pass_session
+def txn(session: Session, file: Path) -> None:
+    """Run several requests in one transaction.
 
-    arguments: argparse.Namespace
-    request: Request[Any]
+    FILE (default: standard input) has three sections, separated by empty lines: the compares, the
+    requests to run if all compares hold, and the requests to run otherwise.
 
-
-def add_txn(parser: argparse.ArgumentParser) -> None:
-    """Its arguments."""
-    about = "three parts, with an empty line between them; default: the standard input"
-    parser.add_argument("file", nargs="?", type=Path, metavar="FILE", help=about)
-    about = "changes nothing: on a terminal it always asks for each part"
-    parser.add_argument("-i", "--interactive", action="store_true", help=about)
-    parser.set_defaults(run=txn)
-
-
-def txn(clerk: Clerk, arguments: argparse.Namespace) -> int:
-    """Do one transaction; print which part was done, and what each of its operations returned."""
+    A compare is value, version, create, mod or lease of a key, followed by =, !=, < or >. Requests
+    are written as on the command line. The first line of the output is SUCCESS or FAILURE.
+    """
+    clerk = session.clerk
     try:
-        compares, then, otherwise = _parts(arguments)
+        compares, then, otherwise = _read_transaction(session, file)
     except EOFError:
-        return fail("the transaction was not finished: nothing is done", NOT_APPLIED)
-    wanted = transaction(compares, [at.request for at in then], [at.request for at in otherwise])
-    succeeded, results = clerk.call(wanted)
-    answers = [
-        answer_of(*operation, result, clerk.revision)
-        for operation, result in zip(then if succeeded else otherwise, results, strict=True)
+        raise CommandError("the transaction was cancelled", ExitCode.FAILED) from None
+    request = op.txn(compares, [one.request for one in then], [one.request for one in otherwise])
+    revision, (succeeded, outcomes) = clerk.call(op.with_revision(request))
+    results = [
+        operation.render(outcome, revision)
+        for operation, outcome in zip(then if succeeded else otherwise, outcomes, strict=True)
     ]
-    if arguments.json:
-        found = {"succeeded": succeeded, "revision": clerk.revision}
-        say(encode_json(found | {"results": [answer.found for answer in answers]}))
+    if session.as_json:
+        objects = [result.fields for result in results]
+        write_line(encode_json({"succeeded": succeeded, "revision": revision, "results": objects}))
     else:
-        say("SUCCESS" if succeeded else "FAILURE")
-        for answer in answers:
-            tell(answer)
-    return DONE
+        write_line("SUCCESS" if succeeded else "FAILURE")
+        for result in results:
+            result.show(as_json=False)
 
 
-def compare_of(line: str) -> Compare:
-    """What must hold, as in etcdctl: value("colour") = "red"."""
-    found = COMPARE.fullmatch(line)
-    if found is None or found[1] not in FIELDS:
-        raise ValueError(
-            f'{line} is no compare such as value("colour") = "red" or version("colour") > 0'
-        )
-    what, sign = FIELDS[found[1]], SIGNS[found[3]]
-    key, operand = (os.fsencode("".join(shlex.split(found[place]))) for place in (2, 4))
-    if what != VALUE and not operand.isdigit():
-        raise ValueError(f"{line} compares a number with something else")
-    wanted = operand if what == VALUE else int(operand)
-    return Compare(what, RELATIONS.index(sign), encode_key(key), key + b"\0", wanted)
+def parse_compare(line: str) -> Compare:
+    """Parse a compare such as `value("color") = "red"`, or raise ValueError."""
+    match = COMPARE.fullmatch(line)
+    if match is None or match[1] not in TARGETS:
+        raise ValueError('expected a compare such as value("color") = "red" or version("a") > 0')
+    target, operator = TARGETS[match[1]], OPERATORS[match[3]]
+    key, operand = (os.fsencode("".join(shlex.split(match[group]))) for group in (2, 4))
+    if target is not op.value and not operand.isdigit():
+        raise ValueError(f"{match[1]} must be compared with a number, not {match[4]}")
+    compare: Compare = operator(target(key), operand if target is op.value else int(operand))
+    return compare
 
 
-def _parts(
-    arguments: argparse.Namespace,
-) -> tuple[list[Compare], list[OperationLine], list[OperationLine]]:
-    """What the file says, or the standard input; a person is asked for each part."""
+def _parse_request(session: Session, line: str) -> Operation:
+    branch: list[Operation] = []
+    words = shlex.split(line)
+    try:
+        session._replace(branch=branch).run_line(words)
+    except click.exceptions.Exit:
+        pass  # it printed its help
+    except click.ClickException as error:
+        raise ValueError(describe_error(error)) from None
+    if not branch:
+        raise ValueError("expected a request such as put color blue")
+    return branch[0]
 
-    def operation(line: str) -> OperationLine:
-        words = shlex.split(line)
-        given = argparse.Namespace(json=arguments.json, lines=True)
-        found: argparse.Namespace = arguments.parse(words, given)
-        if found.run is not perform:
-            raise ValueError(f"{words[0]} cannot be a part of a transaction")
-        if (found := translate(found)).operation == "count":
-            raise ValueError("a count cannot be a part of a transaction")
-        request = request_of(found)
-        in_other = found.space is not None
-        return OperationLine(found, in_space(found.space, request) if in_other else request)
 
-    is_asking = arguments.file is None and sys.stdin.isatty()
-    titles = TITLES if is_asking else ("", "", "")
-    lines = _typed(is_asking=is_asking) if arguments.file is None else _written(arguments.file)
-    compares = _part(lines, compare_of, titles[0])
-    then, otherwise = (_part(lines, operation, title) for title in titles[1:])
-    if arguments.file is not None or not (is_asking or arguments.lines):
-        for number, line in lines:  # in the repl the next command may follow
+def _read_transaction(
+    session: Session, file: Path
+) -> tuple[list[Compare], list[Operation], list[Operation]]:
+    is_stdin = file == STANDARD_STREAM
+    is_interactive = is_stdin and sys.stdin.isatty()
+    prompts = PROMPTS if is_interactive else ("", "", "")
+    lines = _input_lines(is_interactive=is_interactive) if is_stdin else _file_lines(file)
+    compares = _read_section(lines, parse_compare, prompts[0])
+    then, otherwise = (
+        _read_section(lines, lambda line: _parse_request(session, line), prompt)
+        for prompt in prompts[1:]
+    )
+    if not (is_interactive or (is_stdin and session.is_nested)):  # a REPL's next command follows
+        for number, line in lines:
             if line.strip():
-                raise ValueError(f"line {number}: a transaction has three parts, this is a fourth")
+                raise ValueError(f"line {number}: a transaction has only three sections")
     return compares, then, otherwise
 
 
-def _part(lines: Lines, parse: Callable[[str], T], title: str) -> list[T]:
-    """The lines up to an empty one; a person may correct a wrong one."""
-    sys.stderr.write(title and title + "\n")
-    found: list[T] = []
+def _read_section(lines: NumberedLines, parse: Callable[[str], T], prompt: str) -> list[T]:
+    """Parse up to the next empty line. With a prompt, an invalid line can be typed again."""
+    if prompt:
+        print(prompt, file=sys.stderr)
+    parsed: list[T] = []
     for number, line in lines:
         if not line.strip():
             break
-        if len(found) == LIST_LENGTH_MAX:
-            raise ValueError(
-                f"line {number}: a part of a transaction has up to {LIST_LENGTH_MAX} lines"
-            )
+        if line.lstrip().startswith("#"):
+            continue
+        if len(parsed) == LIST_LENGTH_MAX:
+            raise ValueError(f"line {number}: a section can have at most {LIST_LENGTH_MAX} lines")
         try:
-            if not line.lstrip().startswith("#"):
-                found.append(parse(line.strip()))
+            parsed.append(parse(line.strip()))
         except ValueError as error:
-            if not title:
+            if not prompt:
                 raise ValueError(f"line {number}: {error}") from None
-            fail(str(error), USAGE)
-    return found
+            warn(str(error))
+    return parsed
 
 
-def _typed(*, is_asking: bool) -> Lines:
-    """The standard input, with the editing that input() has; Ctrl-D ends nothing but a file."""
+def _input_lines(*, is_interactive: bool) -> NumberedLines:
     for number in itertools.count(1):
         try:
             yield number, input()
         except EOFError:
-            if is_asking:
+            if is_interactive:  # Ctrl-D cancels, rather than running half a transaction
                 raise
             return
 
 
-def _written(file: Path) -> Lines:
+def _file_lines(file: Path) -> NumberedLines:
     with file.open(errors="surrogateescape") as lines:
         yield from enumerate(lines, 1)

@@ -1,121 +1,161 @@
-"""`clerk watch`: prints each change of some keys, or runs a command for it."""
+"""`clerk watch`: prints changes to keys, or runs a command for each."""
 
-import argparse
 import os
 import select
 import signal
 import subprocess
 import sys
 from collections.abc import Iterator
-from typing import Any
 
-from ...client import op
-from ...client.clerk import Clerk
-from ...client.watch import Watch
-from ...kv.client.op import Event
-from ...kv.client.watch import WatchLoop
-from .operations import add_arguments, given_to
-from .output import DONE, NOT_APPLIED, as_json, encode_json, fail, say, say_bytes, say_row
+import click
 
-READER_CHECK_S = 1.0
-"""How often to look whether the reader of a pipe is still there, while nothing is written."""
+from ...client import Event, Watch, op
+from ..commands import Command, CommandError
+from ..output import ExitCode
+from .output import encode_json, json_field, write_line, write_row
+from .ranges import etcdctl_range, select_range
+from .session import BYTES, Session, pass_session
+
+PIPE_CHECK_S = 1.0
+"""How often an idle watch checks whether its output pipe has been closed."""
 
 VARIABLE_BYTES_MAX = 100_000
-"""Linux takes 128 KiB for a variable and its name."""
+"""Linux limits an environment variable, including its name, to 128 KiB."""
 
 
-def add_watch(parser: argparse.ArgumentParser) -> None:
-    """Its arguments."""
-    add_arguments(parser.add_argument, WatchLoop, without={"key"})
-    parser.add_argument("--key", type=os.fsencode, help="only this key")
-    about = "changes nothing: PREFIX always is one"
-    parser.add_argument("--prefix", dest="is_prefix", action="store_true", help=about)
-    parser.add_argument("--rev", type=int, help="begin with the changes of that revision")
-    about = "run this for each change, with KVORUM_KEY, KVORUM_VALUE, ... in its environment"
-    parser.add_argument("--exec", metavar="COMMAND", help=about)
-    parser.set_defaults(run=watch)
+@click.command(
+    cls=Command,
+    examples=[
+        "clerk watch config/color",
+        "clerk watch --prefix users/ --rev 1000 --prev-kv --json",
+        "clerk watch --prefix config/ --exec 'echo \"$KVORUM_KEY is $KVORUM_VALUE\"'",
+    ],
+    exit_codes={ExitCode.FAILED: "The revision was compacted, or the --exec command failed."},
+)
+@click.argument("key", type=BYTES, required=False)
+@etcdctl_range
+@click.option("--rev", type=click.IntRange(0), metavar="N", help="Start at this revision.")
+@click.option("--after", type=click.IntRange(0), metavar="N", help="Start after this revision.")
+@click.option(
+    "previous", "--prev-kv", "--previous", is_flag=True, help="Also print the previous value."
+)
+@click.option("--no-puts", is_flag=True, help="Skip puts.")
+@click.option("--no-deletes", is_flag=True, help="Skip deletions.")
+@click.option(
+    "--progress",
+    type=float,
+    metavar="SECONDS",
+    help="Print the revision after this long without an event. SIGUSR1 prints it at once.",
+)
+@click.option(
+    "command",
+    "--exec",
+    metavar="COMMAND",
+    help="Run a shell command for each event, with KVORUM_EVENT, KVORUM_REVISION, KVORUM_KEY,"
+    " KVORUM_VALUE and KVORUM_PREVIOUS set, and the value on its standard input.",
+)
+@pass_session
+def watch(  # noqa: PLR0913
+    session: Session,
+    key: bytes | None,
+    end: bytes | None,
+    *,
+    prefix: bool,
+    from_key: bool,
+    rev: int | None,
+    after: int | None,
+    previous: bool,
+    no_puts: bool,
+    no_deletes: bool,
+    progress: float | None,
+    command: str | None,
+) -> None:
+    """Stream the changes to a key or a range until Ctrl-C.
+
+    With END, the range is [KEY, END). Without KEY, it watches all keys.
+    """
+    if rev and after is not None:
+        raise ValueError("pass either --rev or --after, not both")
+    start, end = b"", end or b""
+    if key is not None:
+        bounds = select_range(key, end, prefix=prefix, from_key=from_key)
+        start, end = bounds or (op.encode_key(key), key + b"\0")
+    # Fail at once if the cluster is unreachable. The watch itself would retry forever.
+    current = session.clerk.call(op.changes(start, end)).revision
+    if after is None:
+        after = rev - 1 if rev else current
+    with session.clerk.watch(
+        start=start,
+        end=end,
+        after=after,
+        previous=previous,
+        puts=not no_puts,
+        deletes=not no_deletes,
+        progress=progress,
+    ) as events:
+        signal.signal(signal.SIGUSR1, lambda *_: events.request_progress())
+        for event in _until_pipe_closes(events):
+            if event.is_progress:
+                _print_progress(event.revision, as_json=session.as_json)
+            elif command is None:
+                _print_event(event, as_json=session.as_json, previous=previous)
+            elif code := _run_command(command, event):
+                raise CommandError(
+                    f"the command exited with code {code} at revision {event.revision};"
+                    f" resume with --rev {event.revision}",
+                    ExitCode.FAILED,
+                )
 
 
-def watch(clerk: Clerk, arguments: argparse.Namespace) -> int:
-    """Until Ctrl-C, until nobody reads any more, or until a command fails."""
-    if arguments.rev:
-        if arguments.after is not None:
-            raise ValueError("a watch begins at --rev or behind --after, and not both")
-        arguments.after = arguments.rev - 1
-    clerk.call(op.changes())  # a cluster that does not answer is an error; later it is waited for
-    events = clerk.watch(**given_to(WatchLoop, arguments))
-    signal.signal(signal.SIGUSR1, lambda *_: events.request_progress())
-    for event in _while_read(events):
-        if event.is_progress:
-            _tell_mark(event.revision, arguments)
-        elif arguments.exec is None:
-            _tell(event, arguments)
-        elif code := _execute(arguments.exec, event):
-            about = f"the command ended with {code} at revision {event.revision}"
-            return fail(f"{about}; --after {event.revision - 1} begins there again", NOT_APPLIED)
-    return DONE
-
-
-def _while_read(events: Watch) -> Iterator[Event]:
-    """Yield events until the reader of standard output closes its pipe."""
-    reader = select.poll()
-    reader.register(sys.stdout, 0)  # only for errors: the other end is closed
+def _until_pipe_closes(events: Watch) -> Iterator[Event]:
+    output = select.poll()
+    output.register(sys.stdout, 0)  # reports only errors, such as a closed pipe
     while True:
-        if event := events.poll(READER_CHECK_S):
+        if event := events.poll(PIPE_CHECK_S):
             yield event
-        elif reader.poll(0):
+        elif output.poll(0):
             raise BrokenPipeError
 
 
-def _tell_mark(revision: int, arguments: argparse.Namespace) -> None:
-    if arguments.json:
-        say(encode_json({"event": "progress", "revision": revision}))
+def _print_progress(revision: int, *, as_json: bool) -> None:
+    if as_json:
+        write_line(encode_json({"event": "progress", "revision": revision}))
     else:
-        _tell_cells([b"%d" % revision, b"progress"])
+        write_row(b"%d" % revision, b"progress")
 
 
-def _tell(event: Event, arguments: argparse.Namespace) -> None:
-    what = "delete" if event.is_delete else "put"
-    if arguments.json:
-        found: dict[str, Any] = {"event": what, "revision": event.revision}
-        found |= as_json("key", event.key) | as_json("value", event.value)
-        say(
-            encode_json(
-                found | (as_json("previous", _previous(event)) if arguments.previous else {})
-            )
-        )
+def _print_event(event: Event, *, as_json: bool, previous: bool) -> None:
+    kind = "delete" if event.is_delete else "put"
+    if as_json:
+        fields = {"event": kind, "revision": event.revision}
+        fields |= json_field("key", event.key) | json_field("value", event.value)
+        if previous:
+            fields |= json_field("previous", _previous_value(event))
+        write_line(encode_json(fields))
         return
-    cells = [b"%d" % event.revision, what.encode(), event.key, event.value or b""]
-    if arguments.previous:
-        cells.append(_previous(event) or b"")
-    _tell_cells(cells)
+    cells = [b"%d" % event.revision, kind.encode(), event.key, event.value or b""]
+    if previous:
+        cells.append(_previous_value(event) or b"")
+    write_row(*cells)
 
 
-def _previous(event: Event) -> bytes | None:
+def _previous_value(event: Event) -> bytes | None:
     return event.previous.value if event.previous else None
 
 
-def _tell_cells(cells: list[bytes]) -> None:
-    if sys.stdout.isatty():
-        say_row(*cells)
-    else:
-        say_bytes(b"\t".join(cells) + b"\n")
-
-
-def _execute(command: str, event: Event) -> int:
-    """Run it; the value is its standard input, too, as an environment does not take every one."""
+def _run_command(command: str, event: Event) -> int:
     variables = {
         b"KVORUM_EVENT": b"delete" if event.is_delete else b"put",
         b"KVORUM_REVISION": b"%d" % event.revision,
         b"KVORUM_KEY": event.key,
         b"KVORUM_VALUE": event.value,
-        b"KVORUM_PREVIOUS": _previous(event),
+        b"KVORUM_PREVIOUS": _previous_value(event),
     }
     environment = dict(os.environb) | {
-        name: content
-        for name, content in variables.items()
-        if content is not None and b"\0" not in content and len(content) <= VARIABLE_BYTES_MAX
+        name: data
+        for name, data in variables.items()
+        if data is not None and b"\0" not in data and len(data) <= VARIABLE_BYTES_MAX
     }
-    shell, value = ["/bin/sh", "-c", command], event.value or b""
-    done = subprocess.run(shell, env=environment, input=value, check=False)  # noqa: S603 - theirs
-    return done.returncode
+    return subprocess.run(  # noqa: S603 - the user's own command
+        ["/bin/sh", "-c", command], env=environment, input=event.value or b"", check=False
+    ).returncode

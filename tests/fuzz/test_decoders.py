@@ -30,7 +30,7 @@ from kvorum.backup.file import (
     BackupWriter,
     _crc,
 )
-from kvorum.cli.clerk.transfer import _chunks
+from kvorum.cli.clerk.transfer import read_chunks
 from kvorum.client.target import resolve_target
 from kvorum.config import ConfigError, load, local_nodes
 from kvorum.gateways.etcd.calls import CallFailed
@@ -154,7 +154,7 @@ DECODERS = {
         client_codec.encode(WriteResponse(1, 2, 3, (BatchResult(2, 3, (Result(3, 0, b"v"),)),))),
     ),
     "export file": Decoder(
-        lambda data: list(_chunks(io.BytesIO(data))),
+        lambda data: list(read_chunks(io.BytesIO(data))),
         (ValueError,),
         b'{"key": "a", "value_base64": "YQ=="}',
     ),

@@ -12,7 +12,7 @@ __all__ = ["clerk", "cluster"]
 
 @pytest.fixture
 def run(cluster, capfdbinary):
-    """Runs a command line; returns exit code, output and error."""
+    """Run a command line, and return its exit code, standard output and standard error."""
 
     def run(*words: str):
         code = main(["--endpoints", ",".join(cluster.endpoints), "--timeout", "30", *words])
@@ -23,7 +23,7 @@ def run(cluster, capfdbinary):
 
 @pytest.fixture
 def stdin(monkeypatch):
-    """Sets the standard input."""
+    """Replace standard input with the given bytes."""
 
     def stdin(content: bytes) -> None:
         monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(content)))

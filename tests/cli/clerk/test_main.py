@@ -1,64 +1,63 @@
-"""The command line `clerk`: what it prints, and its exit codes."""
+"""The output and exit codes of the `clerk` command, and its REPL."""
 
 import json
 import os
 import pty
 import select
-import shlex
 import subprocess
 import sys
 from unittest.mock import ANY
 
-import pytest
-
 from kvorum import op
-from kvorum.cli.clerk.help import EXAMPLES
-from kvorum.cli.clerk.main import _parser, main
-from kvorum.cli.clerk.output import DONE, MISSING, NOT_APPLIED, USAGE
+from kvorum.cli.clerk.main import main
 from kvorum.cli.clerk.repl import GREETING, _completer
+from kvorum.cli.output import ExitCode
 from tests import ROOT
 
 DEADLINE_S = 20.0
 
 
 def test_values_are_printed_unchanged(run, stdin):
-    """Whether they came from the command line or the standard input."""
-    assert run("put", "cli", "grün ") == (DONE, b"", b"")
+    assert run("put", "cli", "grün ") == (ExitCode.OK, b"", b"")
     stdin(b"\x00\xff\n")
-    assert run("append", "cli", "-") == (DONE, b"", b"")
+    assert run("append", "cli", "-") == (ExitCode.OK, b"", b"")
 
-    assert run("get", "cli") == (DONE, "grün ".encode() + b"\x00\xff\n", b"")
+    assert run("get", "cli") == (ExitCode.OK, "grün ".encode() + b"\x00\xff\n", b"")
 
 
-def test_a_missing_key_has_its_own_exit_code(run):
-    """So that a script can distinguish it from an empty value."""
-    assert run("get", "cli-missing") == (MISSING, b"", b"clerk: cli-missing has no value\n")
+def test_missing_key_has_its_own_exit_code(run):
+    assert run("get", "cli-missing") == (
+        ExitCode.NOT_FOUND,
+        b"",
+        b"clerk: key cli-missing does not exist\n",
+    )
     run("put", "cli-empty", "")
-    assert run("get", "cli-empty") == (DONE, b"", b"")
+    assert run("get", "cli-empty") == (ExitCode.OK, b"", b"")
 
 
-def test_json_has_the_value_or_the_revision(run):
-    """Values that are not UTF-8 are in base64."""
+def test_json_has_the_value_and_the_revision(run):
     revisions = []
-    for verb in ("put", "append"):
-        code, told, _ = run("--json", verb, "cli-json", "x")
-        found = json.loads(told)
-        revisions.append(found.pop("revision"))
-        assert (code, found) == (DONE, {"key": "cli-json", "ok": True})
+    for command in ("put", "append"):
+        code, output, _ = run("--json", command, "cli-json", "x")
+        fields = json.loads(output)
+        revisions.append(fields.pop("revision"))
+        assert (code, fields) == (ExitCode.OK, {"key": "cli-json", "ok": True})
     assert revisions[1] == revisions[0] + 1 > 1
-    _, told, _ = run("--json", "get", "cli-json")
-    assert json.loads(told) == {"key": "cli-json", "value": "xx", "revision": revisions[1]}
+    _, output, _ = run("--json", "get", "cli-json")
+    assert json.loads(output) == {"key": "cli-json", "value": "xx", "revision": revisions[1]}
     run("put", "cli-json", "\udcff")
     now = {"revision": revisions[1] + 1}
-    _, told, _ = run("--json", "get", "cli-json")
-    assert json.loads(told) == {"key": "cli-json", "value_base64": "/w=="} | now
-    code, told, _ = run("get", "cli-json-missing", "--json")
-    assert (code, json.loads(told)) == (MISSING, {"key": "cli-json-missing", "value": None} | now)
+    _, output, _ = run("--json", "get", "cli-json")
+    assert json.loads(output) == {"key": "cli-json", "value_base64": "/w=="} | now
+    code, output, _ = run("get", "cli-json-missing", "--json")
+    assert (code, json.loads(output)) == (
+        ExitCode.NOT_FOUND,
+        {"key": "cli-json-missing", "value": None} | now,
+    )
     assert json.loads(run("count", "cli-json", "--json")[1]) == {"count": 1} | now
 
 
-def test_a_range_may_be_sorted(run, stdin):
-    """Also by `get --prefix`, as in etcdctl, and within a transaction."""
+def test_range_can_be_sorted(run, stdin):
     for key in "213":
         run("put", f"cli-sort/{key}", f"v{key}")
     latest = b"cli-sort/3\tv3\ncli-sort/1\tv1\n"
@@ -70,81 +69,90 @@ def test_a_range_may_be_sorted(run, stdin):
         1
     ] == (b"cli-sort/2\ncli-sort/1\ncli-sort/3\n")
     stdin(b"\nscan cli-sort/ --sort mod_revision --reverse --limit 2\n")
-    assert run("txn") == (DONE, b"SUCCESS\n" + latest, b"")
+    assert run("txn") == (ExitCode.OK, b"SUCCESS\n" + latest, b"")
 
 
-def test_keys_may_be_any_bytes(run):
-    """JSON has them in base64 if they are not UTF-8."""
-    assert run("put", "cli\udcff", "x") == (DONE, b"", b"")
-    _, told, _ = run("--json", "get", "cli\udcff")
-    assert json.loads(told) == {"key_base64": "Y2xp/w==", "value": "x", "revision": ANY}
+def test_keys_can_be_arbitrary_bytes(run):
+    assert run("put", "cli\udcff", "x") == (ExitCode.OK, b"", b"")
+    _, output, _ = run("--json", "get", "cli\udcff")
+    assert json.loads(output) == {"key_base64": "Y2xp/w==", "value": "x", "revision": ANY}
 
 
-def test_a_range_is_printed_line_by_line(run):
-    """As text, or as JSON with the revisions; only the keys, or only their number."""
+def test_range_is_printed_one_key_per_line(run):
     for number in (1, 2, 3):
         run("put", f"cli-range/{number}", f"v{number}")
 
-    code, told, _ = run("scan", "cli-range/", "--limit", "2", "--reverse")
-    assert (code, told) == (DONE, b"cli-range/3\tv3\ncli-range/2\tv2\n")
+    code, output, _ = run("scan", "cli-range/", "--limit", "2", "--reverse")
+    assert (code, output) == (ExitCode.OK, b"cli-range/3\tv3\ncli-range/2\tv2\n")
     assert run("scan", "cli-range/", "--keys-only", "--limit", "1")[1] == b"cli-range/1\n"
-    _, told, _ = run("--json", "scan", "--start", "cli-range/3", "--end", "cli-range/4")
-    found = json.loads(told)
-    assert (found["key"], found["value"], found["version"]) == ("cli-range/3", "v3", 1)
-    assert found["create_revision"] == found["mod_revision"] > 1
+    _, output, _ = run("--json", "scan", "--start", "cli-range/3", "--end", "cli-range/4")
+    fields = json.loads(output)
+    assert (fields["key"], fields["value"], fields["version"]) == ("cli-range/3", "v3", 1)
+    assert fields["create_revision"] == fields["mod_revision"] > 1
     assert run("count", "cli-range/")[1] == b"3\n"
-    assert run("delete_range", "cli-range/")[1] == b"3\n"
-    assert run("count", "cli-range/") == (DONE, b"0\n", b"")
+    assert run("delete-range", "cli-range/")[1] == b"3\n"
+    assert run("count", "cli-range/") == (ExitCode.OK, b"0\n", b"")
 
 
-def test_a_number_is_counted_up_and_down(run):
-    """A shell wants to know the sum."""
-    assert run("increment", "cli-number") == (DONE, b"1\n", b"")
-    assert run("increment", "cli-number", "5") == (DONE, b"6\n", b"")
+def test_incr_prints_the_new_value(run):
+    assert run("increment", "cli-number") == (ExitCode.OK, b"1\n", b"")
+    assert run("increment", "cli-number", "5") == (ExitCode.OK, b"6\n", b"")
+    assert run("incr", "cli-number", "-16") == (ExitCode.OK, b"-10\n", b"")
+    assert run("incr", "--typo")[0] == ExitCode.INVALID
+    run("put", "cli-number", "text")
+    assert run("incr", "cli-number")[0] == ExitCode.FAILED
 
 
-def test_a_change_that_was_not_made_has_a_sentence_and_a_code(run):
-    """Else a script would take it for done."""
-    assert run("create", "cli-once", "a")[0] == DONE
-    taken = b"clerk: cli-once has a value already\n"
-    assert run("create", "cli-once", "b") == (NOT_APPLIED, b"", taken)
-    other = b"clerk: cli-once has another value\n"
-    assert run("compare_and_set", "cli-once", "b", "c") == (NOT_APPLIED, b"", other)
-    assert run("compare_and_set", "cli-once", "a", "c")[0] == DONE
-    assert run("delete", "cli-once")[0] == DONE
-    assert run("delete", "cli-once") == (MISSING, b"", b"clerk: cli-once has no value\n")
+def test_rejected_write_has_a_message_and_an_exit_code(run):
+    assert run("create", "cli-once", "a")[0] == ExitCode.OK
+    taken = b"clerk: key cli-once already exists\n"
+    assert run("create", "cli-once", "b") == (ExitCode.FAILED, b"", taken)
+    other = b"clerk: key cli-once does not have the expected value\n"
+    assert run("cas", "cli-once", "b", "c") == (ExitCode.FAILED, b"", other)
+    assert run("cas", "cli-once", "a", "c")[0] == ExitCode.OK
+    assert run("delete", "cli-once")[0] == ExitCode.OK
+    assert run("delete", "cli-once") == (
+        ExitCode.NOT_FOUND,
+        b"",
+        b"clerk: key cli-once does not exist\n",
+    )
 
 
-def test_users_of_etcdctl_find_their_verbs(run):
-    """Short names, and --prefix before or after the key."""
+def test_command_aliases_and_prefix_flag(run):
+    before = json.loads(run("put", "cli-before", "", "--json")[1])["revision"]
     for number in (1, 2):
-        assert run("put", f"cli-etcd/{number}", "1")[0] == DONE
+        assert run("put", f"cli-etcd/{number}", "1")[0] == ExitCode.OK
     assert run("incr", "cli-etcd/1")[1] == b"2\n"
-    assert run("cas", "cli-etcd/2", "1", "3")[0] == DONE
-    assert run("compare-and-set", "cli-etcd/2", "3", "4")[0] == DONE
+    assert run("cas", "cli-etcd/2", "1", "3")[0] == ExitCode.OK
+    assert run("compare-and-set", "cli-etcd/2", "3", "4")[0] == ExitCode.OK
     both = b"cli-etcd/1\t2\ncli-etcd/2\t4\n"
     assert run("get", "--prefix", "cli-etcd/")[1] == both
     assert run("get", "cli-etcd/", "--prefix", "--keys-only", "--limit", "1")[1] == b"cli-etcd/1\n"
-    assert run("get", "cli-etcd/2", "--rev", "1") == (
-        *(MISSING, b"", b"clerk: cli-etcd/2 has no value\n"),
+    assert run("get", "cli-etcd/2", "--rev", str(before)) == (
+        *(ExitCode.NOT_FOUND, b"", b"clerk: key cli-etcd/2 does not exist\n"),
     )
-    assert run("del", "cli-etcd/1") == (DONE, b"", b"")
+    assert run("del", "cli-etcd/1") == (ExitCode.OK, b"", b"")
     assert run("del", "--prefix", "cli-etcd/")[1] == b"1\n"
 
 
-def test_a_write_tells_what_was_there_before(run):
-    """--previous, or etcdctl's --prev-kv."""
-    assert run("put", "cli-prev", "a", "--previous") == (DONE, b"", b"")
+def test_write_can_print_the_previous_value(run):
+    assert run("put", "cli-prev", "a", "--previous") == (ExitCode.OK, b"", b"")
     assert run("put", "--prev-kv", "cli-prev", "7")[1] == b"a"
-    _, told, _ = run("incr", "cli-prev", "--previous", "--json")
-    found = json.loads(told)
-    assert (found["ok"], found["previous"]["value"], found["previous"]["version"]) == (True, "7", 2)
+    _, output, _ = run("incr", "cli-prev", "--previous", "--json")
+    fields = json.loads(output)
+    assert (fields["ok"], fields["previous"]["value"], fields["previous"]["version"]) == (
+        True,
+        "7",
+        2,
+    )
     assert run("del", "cli-prev", "--previous")[1] == b"8"
-    assert run("del", "cli-prev", "--previous")[::2] == (MISSING, b"clerk: cli-prev has no value\n")
+    assert run("del", "cli-prev", "--previous")[::2] == (
+        ExitCode.NOT_FOUND,
+        b"clerk: key cli-prev does not exist\n",
+    )
 
 
-def test_a_terminal_shows_a_scan_in_columns(run, clerk, monkeypatch):
-    """Values are cut to its width, and control characters do nothing there."""
+def test_terminal_shows_a_scan_in_escaped_columns(run, clerk, monkeypatch):
     clerk.put("cli-wide/1", "x" * 100)
     clerk.put("cli-wide/long", "日本語" * 20)
     clerk.put("cli-wide/\udcff".encode(errors="surrogateescape"), "\x1b[31m\n")
@@ -158,40 +166,24 @@ def test_a_terminal_shows_a_scan_in_columns(run, clerk, monkeypatch):
     assert len(json.loads(run("scan", "cli-wide/1", "--json")[1])["value"]) == 100
 
 
-def test_the_examples_of_the_help_make_sense(capsys):
-    """The parser takes each of them."""
-    parser = _parser()
-    for name in EXAMPLES:
-        with pytest.raises(SystemExit):
-            main([name, "--help"])
-        assert "examples:\nclerk " in capsys.readouterr().out
-        commands = [line for line in EXAMPLES[name] if "clerk " in line]
-        for command in commands:
-            words = shlex.split(command.partition("clerk ")[2])
-            end = next((at for at, word in enumerate(words) if word[0] in "<|&"), None)
-            assert parser.parse_args(words[:end]).run
-
-
-def test_an_endless_value_is_refused(run, stdin):
-    """The command stops reading when the value is too long."""
+def test_oversized_value_is_rejected_without_reading_all_of_it(run, stdin):
     stdin(b"x" * 3_000_000)
-    code, _, complaint = run("put", "cli-endless", "-")
-    assert code == NOT_APPLIED
-    assert b"the value is larger than the cluster takes" in complaint
+    code, _, error = run("put", "cli-endless", "-")
+    assert code == ExitCode.FAILED
+    assert b"the value is too large" in error
     assert len(sys.stdin.buffer.read()) > 1_000_000
 
 
 def test_status_shows_every_node(run, cluster):
-    """In the table and in JSON."""
-    code, told, _ = run("status")
-    lines = told.decode().splitlines()
-    assert (code, lines[0].split()[:3]) == (DONE, ["node", "role", "term"])
+    code, output, _ = run("status")
+    lines = output.decode().splitlines()
+    assert (code, lines[0].split()[:3]) == (ExitCode.OK, ["NODE", "ROLE", "TERM"])
     assert [line.split()[0] for line in lines[1:]] == list(cluster.names)
-    assert "leader" in told.decode()
-    _, told, _ = run("--json", "status")
-    found = json.loads(told)
-    assert list(found) == ["cluster", "leader", "term", "nodes"]
-    assert list(found["nodes"][0]) == [
+    assert "leader" in output.decode()
+    _, output, _ = run("--json", "status")
+    fields = json.loads(output)
+    assert list(fields) == ["cluster", "leader", "term", "nodes"]
+    assert list(fields["nodes"][0]) == [
         *(
             "name",
             "id",
@@ -206,55 +198,53 @@ def test_status_shows_every_node(run, cluster):
             "client",
         )
     ]
-    assert (found["nodes"][0]["name"], found["nodes"][0]["client"]) == (
+    assert (fields["nodes"][0]["name"], fields["nodes"][0]["client"]) == (
         "node1",
         cluster.endpoints[0],
     )
 
 
-def test_without_a_server_the_exit_code_is_1(capfd):
-    """The call was not applied; also for status, since there is no leader."""
-    nobody = ["--endpoints", "127.0.0.1:1", "--timeout", "0.2"]
-    assert main([*nobody, "put", "k", "v"]) == NOT_APPLIED
-    assert capfd.readouterr().err.endswith("in time (key b'k'); asked 127.0.0.1:1\n")
-    assert main([*nobody, "status"]) == NOT_APPLIED
-    assert "no answer" in capfd.readouterr().out
-    assert main([*nobody, "status", "--json"]) == NOT_APPLIED
-    found = json.loads(capfd.readouterr().out)
-    assert (found["leader"], found["nodes"][0]["alive"]) == (None, False)
+def test_unreachable_cluster_exits_with_1(capfd):
+    options = ["--endpoints", "127.0.0.1:1", "--timeout", "0.2"]
+    assert main([*options, "put", "k", "v"]) == ExitCode.FAILED
+    assert "tried 127.0.0.1:1" in capfd.readouterr().err
+    assert main([*options, "status"]) == ExitCode.FAILED
+    assert "unreachable" in capfd.readouterr().out
+    assert main([*options, "status", "--json"]) == ExitCode.FAILED
+    fields = json.loads(capfd.readouterr().out)
+    assert (fields["leader"], fields["nodes"][0]["alive"]) == (None, False)
 
 
-def test_an_impossible_command_is_refused(run, tmp_path):
-    """With exit code 2 and one sentence."""
-    sentence = b"clerk: a key is empty: it must have at least one byte\n"
-    assert run("put", "", "v") == (USAGE, b"", sentence)
-    assert main(["--config", str(tmp_path / "none.yaml"), "status"]) == USAGE
-    for nowhere in ("nowhere", ""):
-        assert main(["--endpoints", nowhere, "status"]) == USAGE
+def test_invalid_arguments_exit_with_2(run, tmp_path):
+    message = b"clerk: a key must not be empty\n"
+    assert run("put", "", "v") == (ExitCode.INVALID, b"", message)
+    assert main(["--config", str(tmp_path / "none.yaml"), "status"]) == ExitCode.INVALID
+    for invalid in ("host:port", ""):
+        assert main(["--endpoints", invalid, "status"]) == ExitCode.INVALID
     for timeout in ("0", "-1", "nan", "inf"):
-        assert run("--timeout", timeout, "get", "k")[0] == USAGE
-    assert run("fly") == (USAGE, b"", b"clerk: there is no verb 'fly'; see `clerk --help`\n")
+        assert run("--timeout", timeout, "get", "k")[0] == ExitCode.INVALID
+    code, _, error = run("grant")
+    assert code == ExitCode.INVALID
+    assert b"Did you mean 'clerk lease grant'?" in error
 
 
-def test_the_repl_goes_on_after_errors(run, stdin):
-    """It reads one command a line, with quotes as in a shell."""
+def test_repl_continues_after_errors(run, stdin):
     lines = b"""put 'a key' "a value"\nget 'a key'\nget\nget none\nput '' x\nput 'open\n\nquit\n!"""
     stdin(lines)
-    code, told, complaints = run("repl")
+    code, output, errors = run("repl")
 
-    assert (code, told) == (DONE, b"ok\na value\n")
-    assert complaints.splitlines() == [
-        b"clerk: the following arguments are required: KEY; see `clerk get --help`",
-        b"clerk: none has no value",
-        b"clerk: a key is empty: it must have at least one byte",
+    assert (code, output) == (ExitCode.OK, b"ok\na value\n")
+    assert errors.splitlines() == [
+        b"clerk: Missing argument 'KEY'.",
+        b"clerk: key none does not exist",
+        b"clerk: a key must not be empty",
         b"clerk: No closing quotation",
     ]
     stdin(b"put repl 1\n")
-    assert run("repl")[0] == DONE
+    assert run("repl")[0] == ExitCode.OK
 
 
-def test_the_repl_has_a_prompt_on_a_terminal(cluster):
-    """Tab completes, and Ctrl-D ends it."""
+def test_repl_prompts_and_completes_on_a_terminal(cluster):
     command = [
         sys.executable,
         "-m",
@@ -284,42 +274,39 @@ def test_the_repl_has_a_prompt_on_a_terminal(cluster):
     wait_for(b"red apple\r\nclerk> ")
     os.write(terminal, b"\x04")
     wait_for(b"\r\n")
-    assert os.waitpid(pid, 0)[1] == DONE
+    assert os.waitpid(pid, 0)[1] == ExitCode.OK
     os.close(terminal)
 
 
-def test_ctrl_c_cancels_a_line_at_the_prompt_and_ends_a_script(run, monkeypatch):
-    """The test raises KeyboardInterrupt, since a signal may arrive too early."""
-    told: list[str | BaseException]
-    told = [KeyboardInterrupt(), "put repl-c 1", "get repl-c", EOFError(), KeyboardInterrupt()]
+def test_ctrl_c_cancels_a_line_at_the_prompt_but_ends_a_script(run, monkeypatch):
+    inputs: list[str | BaseException]
+    inputs = [KeyboardInterrupt(), "put repl-c 1", "get repl-c", EOFError(), KeyboardInterrupt()]
 
     def read(_prompt: str) -> str:
-        line = told.pop(0)
+        line = inputs.pop(0)
         if isinstance(line, BaseException):
             raise line
         return line
 
     monkeypatch.setattr("builtins.input", read)
     monkeypatch.setattr("sys.stdin.isatty", lambda: True)
-    assert run("repl") == (DONE, f"{GREETING}\n\nok\n1\n\n".encode(), b"")
+    assert run("repl") == (ExitCode.OK, f"{GREETING}\n\nok\n1\n\n".encode(), b"")
     monkeypatch.setattr("sys.stdin.isatty", lambda: False)
     assert run("repl") == (130, b"", b"")
 
 
-def test_tab_completes_verbs_and_keys(clerk):
-    """The first word is a verb, the others are keys of the cluster, quoted as a shell needs it."""
+def test_tab_completes_commands_and_keys(clerk):
     for key in ("tab-colour", "tab-count", "tab d"):
         clerk.put(key, "")
-    complete = _completer(clerk, ["get", "put"], lambda: begins)
-    begins = 0
+    complete = _completer(clerk, ["get", "put"], lambda: offset)
+    offset = 0
     assert [complete("g", 0), complete("g", 1)] == ["get ", None]
-    begins = 4
+    offset = 4
     assert [complete("tab-co", state) for state in range(3)] == ["tab-colour ", "tab-count ", None]
     assert complete("tab ", 0) == "'tab d' "
 
 
-def test_both_names_of_the_command_work(cluster):
-    """`python -m kvorum.cli.clerk.main` is the same as `clerk`."""
+def test_command_runs_as_a_module(cluster):
     command = [
         sys.executable,
         "-m",
@@ -327,27 +314,25 @@ def test_both_names_of_the_command_work(cluster):
         "--endpoints",
         cluster.endpoints[0],
     ]
-    done = subprocess.run([*command, "put", "m", "v"], capture_output=True, check=False)
-    assert (done.returncode, done.stderr) == (DONE, b"")
-    done = subprocess.run([*command, "get", "m"], capture_output=True, check=False)
-    assert (done.returncode, done.stdout) == (DONE, b"v")
+    process = subprocess.run([*command, "put", "m", "v"], capture_output=True, check=False)
+    assert (process.returncode, process.stderr) == (ExitCode.OK, b"")
+    process = subprocess.run([*command, "get", "m"], capture_output=True, check=False)
+    assert (process.returncode, process.stdout) == (ExitCode.OK, b"v")
 
 
-def test_no_option_is_ignored(run):
-    """An empty default is a default, and a count obeys the filters."""
+def test_empty_default_and_count_filters_take_effect(run):
     run("put", "cli-options/1", "")
     revision = json.loads(run("put", "cli-options/2", "", "--json")[1])["revision"]
     count = "get", "cli-options/", "--prefix", "--count-only"
 
-    assert run("get", "cli-options/3", "--default", "") == (DONE, b"", b"")
+    assert run("get", "cli-options/3", "--default", "") == (ExitCode.OK, b"", b"")
     assert run(*count, "--min-create-revision", str(revision))[1] == b"1\n"
 
 
-def test_a_transaction_says_that_a_scan_ends_before_its_limit(run, stdin, clerk):
-    """It returns one page."""
+def test_transaction_reports_a_truncated_scan(run, stdin, clerk):
     clerk.txn(then=[op.put(f"cli-cut/{number}", "") for number in range(1_001)])
     stdin(b"\nscan cli-cut/ --limit 1001\nscan cli-cut/ --limit 2\ndel cli-cut/ --prefix\n")
 
-    cut, whole, _ = json.loads(run("txn", "--json")[1])["results"]
+    truncated, complete, _ = json.loads(run("txn", "--json")[1])["results"]
 
-    assert (cut["more"], whole["more"]) == (True, False)
+    assert (truncated["more"], complete["more"]) == (True, False)

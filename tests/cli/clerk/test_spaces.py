@@ -1,25 +1,24 @@
-"""`clerk space`, and `--space` for every other verb."""
+"""`clerk space`, and `--space` on the other commands."""
 
 import json
 
 import pytest
 
-from kvorum.cli.clerk.output import DONE, MISSING, NOT_APPLIED
+from kvorum.cli.output import ExitCode
 
 
 @pytest.fixture
 def _jobs(clerk):
-    """A space, which is empty again after the test."""
+    """Create a space for the duration of a test."""
     clerk.create_space("jobs", history=50, value_bytes_max=1_000)
     yield
     clerk.drop_space("jobs")
 
 
 @pytest.mark.usefixtures("_jobs")
-def test_each_verb_takes_a_space(run, stdin):
-    """Before or after it."""
-    assert run("--space", "jobs", "put", "space-a", "1")[0] == DONE
-    assert run("get", "space-a")[0] == MISSING
+def test_space_can_precede_or_follow_the_command(run, stdin):
+    assert run("--space", "jobs", "put", "space-a", "1")[0] == ExitCode.OK
+    assert run("get", "space-a")[0] == ExitCode.NOT_FOUND
     assert run("get", "space-a", "--space", "jobs")[1] == b"1"
     assert run("scan", "--space", "jobs")[1] == b"space-a\t1\n"
     assert run("count", "--space", "jobs")[1] == b"1\n"
@@ -27,13 +26,12 @@ def test_each_verb_takes_a_space(run, stdin):
     assert exported == b'{"key": "space-a", "value": "1"}\n'
     assert run("del", "--prefix", "", "--space", "jobs")[1] == b"1\n"
     stdin(exported)
-    assert run("import", "--space", "jobs")[0] == DONE
+    assert run("import", "--space", "jobs")[0] == ExitCode.OK
     assert run("get", "space-a", "--space", "jobs")[1] == b"1"
 
 
 @pytest.mark.usefixtures("_jobs")
-def test_a_transaction_reaches_into_spaces(run, stdin, clerk):
-    """Each of its lines may name one; else it is about that of the transaction."""
+def test_transaction_lines_can_select_a_space(run, stdin, clerk):
     stdin(b'version("space-b") = 0\n\nput space-b 1\nput --space jobs space-b 2\n')
     assert run("txn")[1] == b"SUCCESS\nok\nok\n"
     stdin(b'value("space-b") = 2\n\nget space-b\n')
@@ -42,41 +40,39 @@ def test_a_transaction_reaches_into_spaces(run, stdin, clerk):
 
 
 @pytest.mark.usefixtures("_jobs")
-def test_a_line_of_the_repl_may_name_a_space(run, stdin):
-    """And the repl itself."""
+def test_repl_and_its_lines_can_select_a_space(run, stdin):
     stdin(b"put space-c 1 --space jobs\nget space-c\n")
-    assert run("repl") == (DONE, b"ok\n", b"clerk: space-c has no value\n")
+    assert run("repl") == (ExitCode.OK, b"ok\n", b"clerk: key space-c does not exist\n")
     stdin(b"get space-c\n")
     assert run("repl", "--space", "jobs")[1] == b"1\n"
 
 
 def test_spaces_are_created_listed_and_dropped(run, monkeypatch):
-    """With a table for a person, and names for a script."""
     options = ("--history", "7", "--value-bytes-max", "9")
-    _, told, _ = run("space", "create", "small", *options, "--json")
-    create_revision = json.loads(told)["revision"]
+    _, output, _ = run("space", "create", "small", *options, "--json")
+    create_revision = json.loads(output)["revision"]
     run("space", "create", "large")
-    taken = b"clerk: space small exists already\n"
-    assert run("space", "create", "small") == (NOT_APPLIED, b"", taken)
+    taken = b"clerk: space small already exists\n"
+    assert run("space", "create", "small") == (ExitCode.FAILED, b"", taken)
     too_long = run("put", "k", "0123456789", "--space", "small")
-    assert (too_long[0], b"at most 9 bytes" in too_long[2]) == (NOT_APPLIED, True)
+    assert (too_long[0], b"the limit is 9 bytes" in too_long[2]) == (ExitCode.FAILED, True)
 
     assert run("space", "list")[1] == b"small\nlarge\n"
-    found = json.loads(run("space", "list", "--json")[1].splitlines()[0])
-    assert found == {
+    fields = json.loads(run("space", "list", "--json")[1].splitlines()[0])
+    assert fields == {
         "space": "small",
         "create_revision": create_revision,
         "history": 7,
         "value_bytes_max": 9,
     }
     monkeypatch.setattr("sys.stdout.isatty", lambda: True)
-    titles, small, large = run("space", "list")[1].decode().splitlines()
-    assert titles.split() == ["space", "create_revision", "history", "value_bytes_max"]
-    assert small.split() == ["small", str(create_revision), "7", "9"]
-    assert (large.split()[2], len(large)) == ("all", len(titles))
+    header, small, large = run("space", "list")[1].decode().splitlines()
+    assert header.split() == ["SPACE", "CREATED", "HISTORY", "MAX", "VALUE"]
+    assert small.split() == ["small", f"{create_revision:,}", "7", "9"]
+    assert (large.split()[2], len(large)) == ("all", len(header))
 
     for name in ("small", "large"):
-        assert run("space", "drop", name)[0] == DONE
+        assert run("space", "drop", name)[0] == ExitCode.OK
     missing = b"clerk: space small does not exist\n"
-    assert run("space", "drop", "small") == (MISSING, b"", missing)
-    assert run("get", "k", "--space", "small")[0] == NOT_APPLIED
+    assert run("space", "drop", "small") == (ExitCode.NOT_FOUND, b"", missing)
+    assert run("get", "k", "--space", "small")[0] == ExitCode.FAILED

@@ -1,11 +1,11 @@
-"""`clerk txn`: how it reads a transaction, and what it prints."""
+"""`clerk txn`: its input format and its output."""
 
 import json
 
 import pytest
 
-from kvorum.cli.clerk.output import DONE, NOT_APPLIED, USAGE
-from kvorum.cli.clerk.txn import compare_of
+from kvorum.cli.clerk.txn import parse_compare
+from kvorum.cli.output import ExitCode
 from kvorum.kv.commands.transaction import (
     CREATE_REVISION,
     LEASE,
@@ -15,7 +15,7 @@ from kvorum.kv.commands.transaction import (
     Compare,
 )
 
-EQUAL, OTHER, LESS, MORE = range(4)
+EQUAL, NOT_EQUAL, LESS, GREATER = range(4)
 
 
 @pytest.mark.parametrize(
@@ -23,32 +23,29 @@ EQUAL, OTHER, LESS, MORE = range(4)
     [
         ('value("a") = "1"', (VALUE, EQUAL, b"a", b"1")),
         ("val(a)=1", (VALUE, EQUAL, b"a", b"1")),
-        ("value('a (b)') != \"it's\"", (VALUE, OTHER, b"a (b)", b"it's")),
+        ("value('a (b)') != \"it's\"", (VALUE, NOT_EQUAL, b"a (b)", b"it's")),
         (r'value("say \"a\"") = ""', (VALUE, EQUAL, b'say "a"', b"")),
         ('value("\udcff") = "\udcfe"', (VALUE, EQUAL, b"\xff", b"\xfe")),
-        ('version("a") > "0"', (VERSION, MORE, b"a", 0)),
+        ('version("a") > "0"', (VERSION, GREATER, b"a", 0)),
         ('create("a") = 0', (CREATE_REVISION, EQUAL, b"a", 0)),
         ('mod ( "a" ) < 12', (MOD_REVISION, LESS, b"a", 12)),
         ('lease("a") = 0', (LEASE, EQUAL, b"a", 0)),
     ],
 )
-def test_compares_are_written_as_in_etcdctl(line, compare):
-    """Quotes may be left out, and numbers may have them."""
-    what, relation, key, operand = compare
-    assert compare_of(line) == Compare(what, relation, key, key + b"\0", operand)
+def test_compares_use_etcdctl_syntax(line, compare):
+    target, relation, key, operand = compare
+    assert parse_compare(line) == Compare(target, relation, key, key + b"\0", operand)
 
 
 @pytest.mark.parametrize(
     "line", ["a = 1", 'size("a") = 1', 'value("a") == "1"', 'version("a") > x', 'value("") = ""']
 )
-def test_what_is_no_compare_is_refused(line):
-    """Each with a sentence."""
+def test_invalid_compare_is_rejected(line):
     with pytest.raises(ValueError, match=r"\w"):
-        compare_of(line)
+        parse_compare(line)
 
 
-def test_one_of_two_parts_is_done(run, stdin):
-    """The first word tells which one; then comes what its operations print in the repl."""
+def test_output_names_the_branch_and_lists_its_results(run, stdin):
     script = b"""# only the first time
 version("txn-a") = 0
 
@@ -60,22 +57,21 @@ get txn-none
 get txn- --prefix --limit 1
 """
     stdin(script)
-    assert run("txn") == (DONE, b"SUCCESS\nok\n5\n", b"")
+    assert run("txn", "-") == (ExitCode.OK, b"SUCCESS\nok\n5\n", b"")
     stdin(script)
-    complaint = b"clerk: txn-none has no value\n"
-    assert run("txn") == (DONE, b"FAILURE\na value\ntxn-a\ta value\n", complaint)
+    error = b"clerk: key txn-none does not exist\n"
+    assert run("txn") == (ExitCode.OK, b"FAILURE\na value\ntxn-a\ta value\n", error)
 
 
-def test_json_has_the_objects_of_all_operations(run, tmp_path):
-    """In their order; a transaction may lie in a file, and have no compares."""
+def test_json_lists_the_results_in_order(run, tmp_path):
     file = tmp_path / "transaction"
     file.write_bytes(b"\nput txn-\xff x\ndel txn-none\nget txn-\xff\nscan txn-\xff\n")
-    _, told, _ = run("txn", str(file), "--json")
-    found = json.loads(told)
-    revision, results = found["revision"], found["results"]
+    _, output, _ = run("txn", str(file), "--json")
+    fields = json.loads(output)
+    revision, results = fields["revision"], fields["results"]
     (item,) = results.pop()["items"]
     key = {"key_base64": "dHhuLf8="}
-    assert found["succeeded"]
+    assert fields["succeeded"]
     assert results == [
         key | {"ok": True, "revision": revision},
         {"key": "txn-none", "ok": False, "revision": revision},
@@ -90,27 +86,26 @@ def test_json_has_the_objects_of_all_operations(run, tmp_path):
 
 
 @pytest.mark.parametrize(
-    ("script", "sentence"),
+    ("script", "message"),
     [
-        (b"put txn-b 1\n", "line 1: put txn-b 1 is no compare such as "),
-        (b"\nput txn-b 1\nput txn-b\n", "line 3: the following arguments are required: VALUE"),
-        (b"\nput txn-b 1\nstatus\n", "line 3: status cannot be a part of a transaction"),
-        (b"\nput txn-b 1\n\n\nput txn-b 2", "line 5: a transaction has three parts"),
-        (b"\n" + b"put txn-b 1\n" * 1025, "line 1026: a part of a transaction has up to 1024"),
+        (b"put txn-b 1\n", "line 1: expected a compare such as "),
+        (b"\nput txn-b 1\nput txn-b\n", "line 3: missing argument VALUE"),
+        (b"\nput txn-b 1\nstatus\n", "line 3: status cannot be used in a transaction"),
+        (b"\nput txn-b 1\n\n\nput txn-b 2", "line 5: a transaction has only three sections"),
+        (b"\n" + b"put txn-b 1\n" * 1025, "line 1026: a section can have at most 1024"),
     ],
+    ids=["compare", "value", "command", "section", "length"],
 )
-def test_a_wrong_line_is_named_and_nothing_is_done(run, stdin, script, sentence):
-    """Whatever stands before it."""
+def test_invalid_line_is_reported_and_nothing_is_applied(run, stdin, script, message):
     stdin(script)
-    code, told, complaint = run("txn")
-    assert (code, told) == (USAGE, b"")
-    assert complaint.decode().startswith(f"clerk: {sentence}")
+    code, output, error = run("txn")
+    assert (code, output) == (ExitCode.INVALID, b"")
+    assert error.decode().startswith(f"clerk: {message}")
     stdin(b"")
     assert run("count", "txn-b")[1] == b"0\n"
 
 
-def test_a_person_is_asked_for_each_part(run, monkeypatch):
-    """And may correct a wrong line; Ctrl-D does nothing of what was typed."""
+def test_terminal_prompts_allow_corrections_and_ctrl_d_cancels(run, monkeypatch):
 
     def type_in(*lines: str) -> None:
         typed = iter(lines)
@@ -125,17 +120,16 @@ def test_a_person_is_asked_for_each_part(run, monkeypatch):
 
     monkeypatch.setattr("sys.stdin.isatty", lambda: True)
     type_in("", "putt txn-c 1", "put txn-c 1", "", "")
-    code, told, asked = run("txn")
-    assert (code, told) == (DONE, b"SUCCESS\nok\n")
-    assert [line.partition(b" ")[0] for line in asked.splitlines()] == [
-        *(b"what", b"what", b"clerk:", b"what")
+    code, output, prompts = run("txn")
+    assert (code, output) == (ExitCode.OK, b"SUCCESS\nok\n")
+    assert [line.partition(b" ")[0] for line in prompts.splitlines()] == [
+        *(b"compares,", b"success", b"clerk:", b"failure")
     ]
     type_in("", "put txn-c 2", "")
-    assert run("txn")[0] == NOT_APPLIED
+    assert run("txn")[0] == ExitCode.FAILED
     assert run("get", "txn-c")[1] == b"1"
 
 
-def test_in_a_script_of_the_repl_the_next_command_follows(run, stdin):
-    """An empty line ends the third part, as it ends the others."""
+def test_repl_script_continues_after_a_transaction(run, stdin):
     stdin(b"txn\n\nput txn-d 1\n\n\nget txn-d\n")
-    assert run("repl") == (DONE, b"SUCCESS\nok\n1\n", b"")
+    assert run("repl") == (ExitCode.OK, b"SUCCESS\nok\n1\n", b"")

@@ -1,4 +1,4 @@
-"""`clerk watch`: what it prints and runs, and how it ends."""
+"""`clerk watch`: its output, --exec, and how it exits."""
 
 import json
 import os
@@ -9,14 +9,14 @@ import sys
 
 import pytest
 
-from kvorum.cli.clerk.output import DONE, INTERRUPTED, NOT_APPLIED
+from kvorum.cli.output import ExitCode
 
 DEADLINE_S = 30.0
 
 
 @pytest.fixture
 def start(cluster):
-    """Starts `clerk watch`, which prints to a pipe or to the given descriptor."""
+    """Start `clerk watch`, with its output going to a pipe or to the given descriptor."""
     started = []
 
     def start(*words: str, stdout: int = subprocess.PIPE) -> subprocess.Popen[bytes]:
@@ -31,8 +31,7 @@ def start(cluster):
         process.communicate()
 
 
-def test_each_change_is_a_line_until_ctrl_c(start, clerk):
-    """The revision, what happened, the key, and the value."""
+def test_each_event_is_one_line_until_ctrl_c(start, clerk):
     revision = clerk.put("watch-a/1", "red")
     watch = start("--prefix", "watch-a/", "--rev", str(revision))
     assert watch.stdout.readline() == b"%d\tput\twatch-a/1\tred\n" % revision
@@ -41,27 +40,25 @@ def test_each_change_is_a_line_until_ctrl_c(start, clerk):
 
     assert watch.stdout.readline() == b"%d\tdelete\twatch-a/1\t\n" % (revision + 1)
     watch.send_signal(signal.SIGINT)
-    assert (watch.wait(DEADLINE_S), watch.stderr.read()) == (INTERRUPTED, b"")
+    assert (watch.wait(DEADLINE_S), watch.stderr.read()) == (ExitCode.INTERRUPTED, b"")
 
 
-def test_progress_marks_come_by_time_and_by_signal(start, clerk):
-    """They name revisions of other keys, too."""
+def test_progress_is_printed_on_a_timer_and_on_sigusr1(start, clerk):
     first = clerk.put("watch-f", "red")
     last = clerk.put("watch-f2", "")
-    timed = start("--key", "watch-f", "--progress", "0.05", "--json")
-    asked = start("--key", "watch-f", "--after", str(first - 1))
-    assert asked.stdout.readline() == b"%d\tput\twatch-f\tred\n" % first
+    timed = start("watch-f", "--progress", "0.05", "--json")
+    signalled = start("watch-f", "--after", str(first - 1))
+    assert signalled.stdout.readline() == b"%d\tput\twatch-f\tred\n" % first
 
-    asked.send_signal(signal.SIGUSR1)
+    signalled.send_signal(signal.SIGUSR1)
 
-    revision, what = asked.stdout.readline().split()
-    assert what == b"progress" and int(revision) >= last
+    revision, kind = signalled.stdout.readline().split()
+    assert kind == b"progress" and int(revision) >= last
     mark = json.loads(timed.stdout.readline())
     assert mark["event"] == "progress" and mark["revision"] >= last
 
 
-def test_a_pipe_that_nobody_reads_ends_it(start, clerk):
-    """Also where nothing changes any more."""
+def test_idle_watch_exits_when_its_pipe_is_closed(start, clerk):
     revision = clerk.put("watch-b", "\udcff".encode(errors="surrogateescape"))
     watch = start("watch-b", "--after", str(revision - 1), "--previous", "--json")
     assert json.loads(watch.stdout.readline()) == {
@@ -72,11 +69,10 @@ def test_a_pipe_that_nobody_reads_ends_it(start, clerk):
         "previous": None,
     }
     watch.stdout.close()
-    assert (watch.wait(DEADLINE_S), watch.stderr.read()) == (DONE, b"")
+    assert (watch.wait(DEADLINE_S), watch.stderr.read()) == (ExitCode.OK, b"")
 
 
-def test_a_terminal_shows_what_fits(start, clerk):
-    """Control characters do nothing there."""
+def test_terminal_output_is_escaped_and_truncated(start, clerk):
     revision = clerk.put("watch-c", "\x1b[31m" + "x" * 200)
     terminal, end = pty.openpty()
     start("watch-c", "--after", str(revision - 1), stdout=end)
@@ -87,34 +83,33 @@ def test_a_terminal_shows_what_fits(start, clerk):
     assert line.endswith("x…\r\n")
 
 
-def test_a_command_runs_for_each_change(run, clerk):
-    """It finds the change in its environment; one that fails ends the watch."""
+def test_exec_runs_for_each_event_until_it_fails(run, clerk):
     first = clerk.put("watch-d", "old")
+    clerk.put("watch-d2", "not watched, since there is no --prefix")
     clerk.put("watch-d", "a\0b")
     clerk.delete("watch-d")
     command = (
         'echo "$KVORUM_EVENT $KVORUM_KEY $KVORUM_REVISION'
         ' ${KVORUM_VALUE-none} ${KVORUM_PREVIOUS-none}" $(tr "\\0" 0); test $KVORUM_EVENT = put'
     )
-    code, told, complaint = run(
+    code, output, error = run(
         "watch", "watch-d", "--after", str(first - 1), "--previous", "--exec", command
     )
-    assert told.decode().splitlines() == [
+    assert output.decode().splitlines() == [
         f"put watch-d {first} old none old",
-        f"put watch-d {first + 1} none old a0b",  # an environment has no room for a zero byte
-        f"delete watch-d {first + 2} none none",
+        f"put watch-d {first + 2} none old a0b",  # a variable cannot contain a zero byte
+        f"delete watch-d {first + 3} none none",
     ]
-    again = f"revision {first + 2}; --after {first + 1} begins there again\n"
-    assert (code, complaint.decode()) == (
-        NOT_APPLIED,
-        f"clerk: the command ended with 1 at {again}",
+    hint = f"revision {first + 3}; resume with --rev {first + 3}\n"
+    assert (code, error.decode()) == (
+        ExitCode.FAILED,
+        f"clerk: the command exited with code 1 at {hint}",
     )
 
 
-def test_a_forgotten_revision_is_an_error(run, clerk):
-    """It names the oldest one left."""
+def test_compacted_revision_is_an_error(run, clerk):
     clerk.create_space("watch-e", history=0)
-    code, _, complaint = run("watch", "--space", "watch-e", "--after", "1")
+    code, _, error = run("watch", "--space", "watch-e", "--after", "1")
     clerk.drop_space("watch-e")
-    assert code == NOT_APPLIED
-    assert b"that revision is forgotten: the oldest that can be read is" in complaint
+    assert code == ExitCode.FAILED
+    assert b"compacted" in error

@@ -1,0 +1,160 @@
+"""The commands for spaces, cluster status, compaction and membership."""
+
+import os
+import sys
+
+import click
+
+from ...client import INTEGER_MAX, VALUE_BYTES_LIMIT, Consistency, leadership, op
+from ...client.status import status_fields
+from ..commands import Command, Group
+from ..output import ExitCode, format_table
+from .output import Result, json_field, write_line
+from .ranges import consistency_option
+from .session import BYTES, WRITE_EXIT_CODES, Session, pass_session
+from .writes import rejected, write
+
+STATUS_TIMEOUT_S = 1.0
+
+
+@click.group(cls=Group)
+def space() -> None:
+    """Create, list and drop spaces (separate sets of keys)."""
+
+
+@space.command(examples=["clerk space create jobs --history 1000"], exit_codes=WRITE_EXIT_CODES)
+@click.argument("name", type=BYTES)
+@click.option(
+    "--history",
+    type=int,
+    default=INTEGER_MAX,
+    metavar="N",
+    help="Keep only the last N revisions readable. Default: as many as the store keeps.",
+)
+@click.option(
+    "--value-bytes-max",
+    type=int,
+    default=VALUE_BYTES_LIMIT,
+    metavar="N",
+    help="Reject values larger than N bytes.",
+)
+@pass_session
+def create(session: Session, name: bytes, history: int, value_bytes_max: int) -> None:
+    """Create a space. Other commands select it with --space."""
+    request = op.create_space(name, history=history, value_bytes_max=value_bytes_max)
+    failure = rejected(f"space {os.fsdecode(name)} already exists")
+    write(session, request, json_field("space", name), failure)
+
+
+@space.command(
+    examples=["clerk space drop jobs"],
+    exit_codes=WRITE_EXIT_CODES | {ExitCode.NOT_FOUND: "The space does not exist."},
+)
+@click.argument("name", type=BYTES)
+@pass_session
+def drop(session: Session, name: bytes) -> None:
+    """Delete a space and all of its keys."""
+    failure = rejected(f"space {os.fsdecode(name)} does not exist", ExitCode.NOT_FOUND)
+    write(session, op.drop_space(name), json_field("space", name), failure)
+
+
+@space.command("list", examples=["clerk space list"])
+@consistency_option
+@pass_session
+def list_spaces(session: Session, consistency: Consistency) -> None:
+    """List the spaces. A terminal also shows their limits."""
+    spaces = session.clerk.spaces(consistency=consistency)
+    if sys.stdout.isatty() and not session.as_json:
+        rows = [
+            (name, create_revision, "all" if history == INTEGER_MAX else history, value_bytes_max)
+            for name, create_revision, history, value_bytes_max in spaces
+        ]
+        write_line(format_table(("SPACE", "CREATED", "HISTORY", "MAX VALUE"), rows))
+        return
+    for info in spaces:
+        fields = info._asdict()
+        session.finish(Result({"space": fields.pop("name"), **fields}, info.name.encode() + b"\n"))
+
+
+@click.command(
+    cls=Command,
+    examples=["clerk status --endpoints 127.0.0.1:7101"],
+    exit_codes={ExitCode.FAILED: "The cluster has no leader."},
+)
+@pass_session
+def status(session: Session) -> None:
+    """Show the status of each node."""
+    statuses = session.clerk.admin.statuses(timeout=min(session.timeout, STATUS_TIMEOUT_S))
+    reachable = [node for node in statuses.values() if node]
+    leader, term = leadership(reachable)
+    numbers = ("term", "commit", "applied", "pid")
+    nodes, rows = [], []
+    for address, node in statuses.items():
+        name, node_id, role = (node.name, node.node, node.role) if node else (None, None, None)
+        fields = status_fields(node)
+        nodes.append({"name": name, "id": node_id, **fields, "client": address})
+        cells = [str(fields[number] or "") for number in numbers]
+        rows.append((name or "?", role or "unreachable", *cells, address))
+    cluster = reachable[0].cluster if reachable else None
+    table = format_table(("NODE", "ROLE", *map(str.upper, numbers), "CLIENT"), rows)
+    session.finish(
+        Result(
+            {"cluster": cluster, "leader": leader, "term": term, "nodes": nodes},
+            table.encode() + b"\n",
+            exit_code=ExitCode.OK if leader else ExitCode.FAILED,
+        )
+    )
+
+
+@click.command(cls=Command, examples=["clerk compact 1000"], exit_codes=WRITE_EXIT_CODES)
+@click.argument("revision", type=click.IntRange(0))
+@pass_session
+def compact(session: Session, revision: int) -> None:
+    """Discard the history before a revision."""
+    write(session, op.compact(revision), {})
+
+
+@click.group(cls=Group)
+def member() -> None:
+    """Edit the desired membership directly.
+
+    These commands neither start nor stop nodes. Prefer `kvorum member`, which does both.
+    """
+
+
+@member.command(
+    "set",
+    examples=["clerk member set 4 node4 10.0.0.4:7101 10.0.0.4:7201 --learner"],
+    exit_codes=WRITE_EXIT_CODES,
+)
+@click.argument("node", type=int, metavar="ID")
+@click.argument("name")
+@click.argument("client", metavar="CLIENT_ADDRESS")
+@click.argument("peer", metavar="PEER_ADDRESS")
+@click.option("--learner", is_flag=True, help="Make it a non-voting member.")
+@pass_session
+def set_member(
+    session: Session, node: int, name: str, client: str, peer: str, *, learner: bool
+) -> None:
+    """Add a member, or update its addresses."""
+    build = op.set_learner if learner else op.set_member
+    write(session, build(node, name, client, peer), {"node": node})
+
+
+@member.command(examples=["clerk member remove 4"], exit_codes=WRITE_EXIT_CODES)
+@click.argument("node", type=int, metavar="ID")
+@pass_session
+def remove(session: Session, node: int) -> None:
+    """Remove a member."""
+    write(session, op.remove_member(node), {"node": node})
+
+
+@click.command(cls=Command, examples=["clerk move-leader 2"], exit_codes=WRITE_EXIT_CODES)
+@click.argument("node", type=int, default=0, metavar="[ID]")
+@pass_session
+def move_leader(session: Session, node: int) -> None:
+    """Request a leadership transfer.
+
+    Without ID, the most up-to-date voter becomes the leader.
+    """
+    write(session, op.transfer_leadership(node), {"node": node})

@@ -1,0 +1,186 @@
+"""The arguments that select a range of keys, and the options for reading it."""
+
+from collections.abc import Callable, Iterator, Mapping
+from typing import Any, NamedTuple, TypeVar
+
+import click
+
+from ...client import PAGE_KEYS, Clerk, Consistency, Item, Page, Request, SortOrder, op
+from .session import BYTES
+
+F = TypeVar("F", bound=Callable[..., Any])
+
+KeyRange = tuple[bytes, bytes]
+"""`[start, end)`. An empty bound is open."""
+
+
+class AliasedChoice(click.Choice[str]):
+    """A case-insensitive choice that also accepts etcdctl's spellings."""
+
+    def __init__(self, choices: list[str], aliases: Mapping[str, str]) -> None:
+        super().__init__(choices, case_sensitive=False)
+        self._aliases = aliases
+
+    def convert(self, value: str, param: click.Parameter | None, ctx: click.Context | None) -> str:
+        """Resolve an alias, and check the choice."""
+        return super().convert(self._aliases.get(value.lower(), value), param, ctx)
+
+
+def _combine(*decorators: Callable[[Any], Any]) -> Callable[[F], F]:
+    def apply(command: F) -> F:
+        for decorator in reversed(decorators):
+            command = decorator(command)
+        return command
+
+    return apply
+
+
+def _revision_option(*names: str, description: str) -> Callable[[F], F]:
+    return click.option(*names, type=click.IntRange(0), default=0, metavar="N", help=description)
+
+
+etcdctl_range = _combine(
+    click.argument("end", type=BYTES, required=False),
+    click.option("--prefix", is_flag=True, help="Select all keys that start with KEY."),
+    click.option("--from-key", is_flag=True, help="Select all keys from KEY onwards."),
+)
+"""Extends a KEY argument to a range. See `select_range`."""
+
+prefix_or_bounds = _combine(
+    click.argument("prefix", type=BYTES, required=False),
+    click.option("--start", type=BYTES, default="", metavar="KEY", help="Inclusive lower bound."),
+    click.option("--end", type=BYTES, default="", metavar="KEY", help="Exclusive upper bound."),
+)
+"""The arguments of `op.key_range`."""
+
+consistency_option = click.option(
+    "--consistency",
+    type=AliasedChoice(["linearizable", "lease", "stale"], {"l": "linearizable", "s": "stale"}),
+    default="linearizable",
+    show_default=True,
+    help="The read consistency. Also accepts etcdctl's l and s.",
+)
+
+snapshot_options = _combine(
+    _revision_option("revision", "--rev", "--revision", description="Read at this revision."),
+    consistency_option,
+    _revision_option(
+        *("min_create_revision", "--min-create-rev", "--min-create-revision"),
+        description="Skip keys created before this revision.",
+    ),
+    _revision_option(
+        *("max_create_revision", "--max-create-rev", "--max-create-revision"),
+        description="Skip keys created after this revision.",
+    ),
+    _revision_option(
+        *("min_mod_revision", "--min-mod-rev", "--min-mod-revision"),
+        description="Skip keys last modified before this revision.",
+    ),
+    _revision_option(
+        *("max_mod_revision", "--max-mod-rev", "--max-mod-revision"),
+        description="Skip keys last modified after this revision.",
+    ),
+)
+"""The options of a `Query` that decide which keys match."""
+
+listing_options = _combine(
+    click.option(
+        "--limit",
+        type=click.IntRange(0),
+        default=0,
+        metavar="N",
+        help="Print at most N keys. 0 means no limit.",
+    ),
+    click.option(
+        "sort_by",
+        "--sort-by",
+        "--sort",
+        type=AliasedChoice(
+            ["key", "value", "version", "create_revision", "mod_revision"],
+            {"create": "create_revision", "modify": "mod_revision"},
+        ),
+        default="key",
+        help=f"The sort order. Any order except key prints at most {PAGE_KEYS:,} keys.",
+    ),
+    click.option(
+        "--order",
+        type=click.Choice(["ascend", "descend"], case_sensitive=False),
+        default="ascend",
+        help="The sort direction.",
+    ),
+    click.option("--reverse", is_flag=True, help="The same as --order descend."),
+    click.option("--keys-only", is_flag=True, help="Print keys without their values."),
+    click.option("--print-value-only", is_flag=True, help="Print values without their keys."),
+)
+"""The options of a `Query` that decide how the keys are listed."""
+
+
+def select_range(key: bytes, end: bytes | None, *, prefix: bool, from_key: bool) -> KeyRange | None:
+    """Return the range that etcdctl's arguments select, or None if they select only KEY."""
+    if bool(end) + prefix + from_key > 1:
+        raise ValueError("pass at most one of END, --prefix and --from-key")
+    if prefix:
+        return op.key_range(key)
+    if from_key:
+        return key, b""
+    # Empty arguments may be unset shell variables, so they must not widen the range.
+    return (op.encode_key(key), end) if end else None
+
+
+class Query(NamedTuple):
+    """A range with the values of `snapshot_options` and `listing_options`."""
+
+    start: bytes
+    end: bytes
+    revision: int
+    consistency: Consistency
+    min_create_revision: int
+    max_create_revision: int
+    min_mod_revision: int
+    max_mod_revision: int
+    limit: int = 0
+    sort_by: SortOrder = "key"
+    order: str = "ascend"
+    reverse: bool = False
+    keys_only: bool = False
+    print_value_only: bool = False
+
+    @property
+    def has_filters(self) -> bool:
+        """Whether keys are filtered by their revisions."""
+        create = self.min_create_revision or self.max_create_revision
+        return bool(create or self.min_mod_revision or self.max_mod_revision)
+
+    def scan(self, clerk: Clerk) -> Iterator[Item]:
+        """Iterate over all matching keys in key order."""
+        return clerk.scan(limit=self.limit or None, **self._arguments())
+
+    def count(self, clerk: Clerk) -> int:
+        """Count the matching keys, ignoring the limit."""
+        if self.has_filters:  # which only a scan supports
+            return sum(1 for _ in self._replace(limit=0, keys_only=True).scan(clerk))
+        return clerk.count(
+            start=self.start, end=self.end, revision=self.revision, consistency=self.consistency
+        )
+
+    def first_page(self) -> Request[Page]:
+        """Build a request for the first page in key order."""
+        return op.page(limit=min(self.limit or PAGE_KEYS, PAGE_KEYS), **self._arguments())
+
+    def sorted(self) -> Request[list[Item]]:
+        """Build a request for the first keys in the order of `sort_by`."""
+        return op.sort(by=self.sort_by, limit=self.limit or PAGE_KEYS, **self._arguments())
+
+    def _arguments(self) -> dict[str, Any]:
+        return {
+            "start": self.start,
+            "end": self.end,
+            "revision": self.revision,
+            "consistency": self.consistency,
+            "min_create_revision": self.min_create_revision,
+            "max_create_revision": self.max_create_revision,
+            "min_mod_revision": self.min_mod_revision,
+            "max_mod_revision": self.max_mod_revision,
+            "reverse": self.reverse or self.order == "descend",
+            "keys_only": self.keys_only,
+        }

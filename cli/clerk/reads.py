@@ -1,0 +1,191 @@
+"""The commands that read keys: `get`, `scan`, `count` and `ttl`."""
+
+import sys
+from collections.abc import Iterable
+from typing import Any
+
+import click
+
+from ...client import PAGE_KEYS, Consistency, Item, Page, op
+from ..commands import Command
+from ..output import ExitCode, warn
+from .output import (
+    Result,
+    encode_json,
+    item_fields,
+    json_field,
+    missing_key,
+    value_text,
+    write_columns,
+)
+from .ranges import (
+    Query,
+    consistency_option,
+    etcdctl_range,
+    listing_options,
+    prefix_or_bounds,
+    select_range,
+    snapshot_options,
+)
+from .session import BYTES, MISSING_KEY, Session, pass_session
+
+
+@click.command(
+    cls=Command,
+    examples=["clerk get color", "clerk get --prefix users/ --limit 10", "clerk get a c"],
+    exit_codes={ExitCode.NOT_FOUND: "The key does not exist. An empty range is not an error."},
+)
+@click.argument("key", type=BYTES)
+@etcdctl_range
+@click.option("--default", type=BYTES, metavar="VALUE", help="Print this if KEY does not exist.")
+@click.option("--count-only", is_flag=True, help="Print only the number of keys.")
+@listing_options
+@snapshot_options
+@pass_session
+def get(
+    session: Session,
+    key: bytes,
+    end: bytes | None,
+    default: bytes | None,
+    *,
+    prefix: bool,
+    from_key: bool,
+    count_only: bool,
+    **options: Any,  # noqa: ANN401 - the fields of Query
+) -> None:
+    """Print the value of a key, or the keys in a range.
+
+    With END, the range is [KEY, END). A single value is written to a pipe or a file exactly as it
+    is stored, without a trailing newline.
+    """
+    bounds = select_range(key, end, prefix=prefix, from_key=from_key)
+    query = Query(*(bounds or (op.encode_key(key), key + b"\0")), **options)
+
+    def render(value: bytes | None, revision: int) -> Result:
+        fields = json_field("key", key) | json_field("value", value) | {"revision": revision}
+        if value is None:
+            return missing_key(key, fields)
+        return Result(fields, value_text(value, is_nested=session.is_nested))
+
+    if count_only:
+        _print_count(session, query)
+    elif bounds or query.keys_only or query.has_filters:
+        _print_range(session, query)
+    else:
+        request = op.get(key, default, revision=query.revision, consistency=query.consistency)
+        session.execute(request, render)
+
+
+@click.command(
+    cls=Command,
+    examples=[
+        "clerk scan users/ --keys-only",
+        "clerk scan --start a --end c --reverse --json",
+        "clerk scan users/ --sort-by mod_revision --reverse --limit 10",
+    ],
+)
+@prefix_or_bounds
+@listing_options
+@snapshot_options
+@pass_session
+def scan(
+    session: Session,
+    prefix: bytes | None,
+    start: bytes,
+    end: bytes,
+    **options: Any,  # noqa: ANN401 - the fields of Query
+) -> None:
+    """Print all keys, or those with a prefix or in a range."""
+    _print_range(session, Query(*op.key_range(prefix, start, end), **options))
+
+
+@click.command(cls=Command, examples=["clerk count users/"])
+@prefix_or_bounds
+@snapshot_options
+@pass_session
+def count(
+    session: Session,
+    prefix: bytes | None,
+    start: bytes,
+    end: bytes,
+    **options: Any,  # noqa: ANN401 - the fields of Query
+) -> None:
+    """Count all keys, or those with a prefix or in a range."""
+    _print_count(session, Query(*op.key_range(prefix, start, end), **options))
+
+
+@click.command(cls=Command, examples=["clerk ttl session/42"], exit_codes=MISSING_KEY)
+@click.argument("key", type=BYTES)
+@consistency_option
+@pass_session
+def ttl(session: Session, key: bytes, consistency: Consistency) -> None:
+    """Print the seconds until a key expires.
+
+    It prints `none` if the key has no TTL.
+    """
+    clerk = session.clerk
+    remaining = clerk.ttl(key, consistency=consistency)
+    fields = json_field("key", key) | {"ttl": remaining, "revision": clerk.revision}
+    if remaining is not None:
+        session.finish(Result(fields, b"%.3f\n" % remaining))
+    elif clerk.exists(key, consistency=consistency):
+        session.finish(Result(fields, b"none\n"))
+    else:
+        session.finish(missing_key(key, fields))
+
+
+def _print_count(session: Session, query: Query) -> None:
+    keys = query.count(session.clerk)
+    session.finish(Result({"count": keys, "revision": session.clerk.revision}, b"%d\n" % keys))
+
+
+def _print_range(session: Session, query: Query) -> None:
+    if session.branch is not None:
+        _add_to_transaction(session, query)
+    elif query.sort_by == "key":
+        _print_items(session, query, query.scan(session.clerk))
+    else:
+        items = session.clerk.call(query.sorted())
+        if len(items) == PAGE_KEYS != query.limit:
+            warn(f"only the first {PAGE_KEYS:,} keys of a sorted range are printed")
+        _print_items(session, query, items)
+
+
+def _add_to_transaction(session: Session, query: Query) -> None:
+    def render(items: list[Item], *, has_more: bool) -> Result:
+        is_truncated = has_more and len(items) != query.limit
+        objects = [item_fields(item, keys_only=query.keys_only) for item in items]
+        return Result(
+            {"items": objects, "more": is_truncated},
+            b"".join(_line(query, item) for item in items),
+            "the range has more keys than a transaction can return" if is_truncated else "",
+        )
+
+    def render_page(page: Page, _revision: int) -> Result:
+        return render(page.items, has_more=page.rest is not None)
+
+    if query.sort_by == "key":
+        session.execute(query.first_page(), render_page)
+    else:
+        session.execute(
+            query.sorted(), lambda items, _: render(items, has_more=len(items) == PAGE_KEYS)
+        )
+
+
+def _print_items(session: Session, query: Query, items: Iterable[Item]) -> None:
+    if sys.stdout.isatty() and not (session.as_json or query.print_value_only):
+        write_columns(items)
+        return
+    output = sys.stdout.buffer
+    for item in items:
+        if session.as_json:
+            output.write(encode_json(item_fields(item, keys_only=query.keys_only)).encode() + b"\n")
+        else:
+            output.write(_line(query, item))
+    output.flush()
+
+
+def _line(query: Query, item: Item) -> bytes:
+    if query.print_value_only:
+        return item.value + b"\n"
+    return item.key + (b"" if query.keys_only else b"\t" + item.value) + b"\n"

@@ -1,0 +1,197 @@
+"""The options that every `clerk` command shares, and the connection that they select."""
+
+import os
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from functools import wraps
+from pathlib import Path
+from typing import Any, NamedTuple, TypeVar
+
+import click
+from click.core import ParameterSource
+
+from ...client import (
+    Clerk,
+    KvorumError,
+    OutcomeUnknown,
+    Request,
+    Target,
+    load_target,
+    op,
+    operator_target,
+)
+from ...client.target import TIMEOUT_S
+from ...config import ConfigError, find_config, seconds
+from ..commands import CommandError
+from ..files import FILE
+from ..options import ConnectionOptions, connection_options
+from ..output import ExitCode, wants_json
+from .output import Result
+
+T = TypeVar("T")
+
+BYTES = click.types.FuncParamType(os.fsencode)
+"""The click type of keys and values: exactly the bytes that the shell passed."""
+
+WRITE_EXIT_CODES = {
+    ExitCode.FAILED: "The write was not applied.",
+    ExitCode.UNKNOWN: "The request timed out, and may or may not have been applied.",
+}
+MISSING_KEY = {ExitCode.NOT_FOUND: "The key does not exist."}
+
+CONNECTION_PARAMETERS = (*ConnectionOptions._fields, "config", "data", "timeout")
+
+
+class Operation(NamedTuple):
+    """A request, and a function that formats its result given the store's revision."""
+
+    request: Request[Any]
+    render: Callable[[Any, int], Result]
+
+
+class Session(NamedTuple):
+    """What a command runs in. The lines of a REPL or a transaction inherit it.
+
+    Attributes:
+        connection: The client, in the selected space.
+        timeout: The timeout of a request, in seconds.
+        as_json: Whether to print JSON.
+        is_nested: Whether the command is a line of a REPL or a transaction. It then leaves standard
+            input alone, and always prints a complete line.
+        branch: Within a transaction, collects the operations instead of running them.
+    """
+
+    connection: Clerk
+    timeout: float
+    as_json: bool = False
+    is_nested: bool = False
+    branch: list[Operation] | None = None
+
+    @property
+    def clerk(self) -> Clerk:
+        """The client, for a command that is more than one request."""
+        if self.branch is not None:
+            name = click.get_current_context().info_name
+            raise ValueError(f"{name} cannot be used in a transaction")
+        return self.connection
+
+    def execute(self, request: Request[T], render: Callable[[T, int], Result]) -> None:
+        """Send a request and print its result, or add it to the enclosing transaction."""
+        if self.branch is None:
+            revision, result = self.connection.call(op.with_revision(request))
+            self.finish(render(result, revision))
+        else:
+            in_space = op.in_space(self.connection.target.space, request)
+            self.branch.append(Operation(in_space, render))
+
+    def finish(self, result: Result) -> None:
+        """Print a result, and exit if it is a failure."""
+        result.show(as_json=self.as_json)
+        if result.exit_code:
+            raise click.exceptions.Exit(result.exit_code)
+
+    def run_line(self, words: Sequence[str]) -> None:
+        """Run another command on this session's connection."""
+        root = click.get_current_context().find_root().command
+        with root.make_context(root.name, list(words), obj=self._replace(is_nested=True)) as ctx:
+            root.invoke(ctx)
+
+
+def pass_session(command: Callable[..., None]) -> Callable[..., None]:
+    """Add the shared options to a command, which receives a `Session` as its first argument."""
+
+    @click.option("--space", type=BYTES, metavar="NAME", help="Use this space, not the default.")
+    @click.option(
+        "--config",
+        type=FILE,
+        metavar="FILE",
+        envvar="KVORUM_CONFIG",
+        show_envvar=True,
+        help="The cluster's config file. Default: ./config.yaml if it is Kvorum's.",
+    )
+    @click.option(
+        "--data",
+        type=click.Path(path_type=Path, readable=False),
+        metavar="DIR",
+        envvar="KVORUM_DATA",
+        show_envvar=True,
+        help="The data directory of a local cluster.",
+    )
+    @connection_options
+    @click.option(
+        "--timeout",
+        type=float,
+        metavar="SECONDS",
+        default=TIMEOUT_S,
+        show_default=True,
+        help="The timeout of each request.",
+    )
+    @click.option(
+        "-w",
+        "--write-out",
+        type=click.Choice(["simple", "json"]),
+        help="The output format. `-w json` is the same as --json.",
+    )
+    @wraps(command)
+    def wrapper(
+        space: bytes | None,
+        config: Path | None,
+        data: Path | None,
+        connection: ConnectionOptions,
+        timeout: float,
+        write_out: str | None,
+        **kwargs: Any,  # noqa: ANN401 - the command's own parameters
+    ) -> None:
+        with _exit_codes(), _open_session(connection, config, data, timeout) as session:
+            clerk = session.connection if space is None else session.connection.space(space)
+            as_json = wants_json() or (write_out == "json" if write_out else session.as_json)
+            command(session._replace(connection=clerk, as_json=as_json), **kwargs)
+
+    return wrapper
+
+
+@contextmanager
+def _exit_codes() -> Iterator[None]:
+    try:
+        yield
+    except OutcomeUnknown as error:
+        raise CommandError(str(error), ExitCode.UNKNOWN) from None
+    except KvorumError as error:
+        raise CommandError(str(error), ExitCode.FAILED) from None
+    except ValueError as error:
+        raise CommandError(str(error), ExitCode.INVALID) from None
+
+
+@contextmanager
+def _open_session(
+    options: ConnectionOptions, config: Path | None, data: Path | None, timeout: float
+) -> Iterator[Session]:
+    ctx = click.get_current_context()
+    explicit = {
+        name
+        for name in CONNECTION_PARAMETERS
+        if ctx.get_parameter_source(name) is ParameterSource.COMMANDLINE
+    }
+    if isinstance(ctx.obj, Session):
+        if explicit:
+            option = min(explicit).replace("_", "-")
+            raise ValueError(f"--{option} cannot be changed here: pass it when starting clerk")
+        yield ctx.obj
+        return
+    if "endpoints" in explicit and not options.endpoints:
+        raise ConfigError("--endpoints is empty: pass at least one host:port")
+    if "endpoints" not in explicit and explicit & {"config", "data"}:
+        options = options._replace(endpoints=None)  # options take priority over KVORUM_ENDPOINTS
+    target = options.target(lambda: _local_target(config, data))
+    with Clerk(target, timeout=seconds("--timeout", timeout)) as clerk:
+        yield Session(clerk, timeout)
+
+
+def _local_target(config: Path | None, data: Path | None) -> Target:
+    if data is None:
+        return load_target(config or find_config())
+    # Imported on demand, because cluster/ would slow down the start of every command.
+    from ...cluster.handle import Selector  # noqa: PLC0415
+    from ..kvorum.selection import select_existing  # noqa: PLC0415
+
+    return operator_target(select_existing(Selector(config, data)).config)

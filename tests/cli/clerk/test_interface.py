@@ -1,0 +1,153 @@
+"""Conventions that hold across the `clerk` command: help, completion, environment and passwords."""
+
+import json
+import shlex
+import subprocess
+import sys
+from itertools import takewhile
+
+import click
+import pytest
+
+from kvorum import Clerk, OutcomeUnknown
+from kvorum.cli.clerk.main import main, root
+from kvorum.cli.commands import Command
+from kvorum.cli.output import ExitCode
+from kvorum.client import USERS
+from tests.cli.kvorum.test_interface import leaf_commands
+
+
+@pytest.fixture
+def bob(clerk):
+    """Enable authentication, with one user: bob, whose password is sesame."""
+    clerk.admin.grant_permission("root", "admin")
+    clerk.admin.add_user("bob", "sesame", roles=["root"])
+    with clerk.as_user(("bob", "sesame")) as bob:
+        bob.admin.enable_auth()
+        yield
+        bob.admin.disable_auth()
+    clerk.admin.delete_user("bob")
+    clerk.admin.delete_role("root")
+    clerk.drop_space(USERS)
+
+
+@pytest.mark.parametrize("words", list(leaf_commands(root)), ids=" ".join)
+def test_help_has_json_exit_codes_and_valid_examples(words, capsys):
+    assert main([*words, "--help"]) == 0
+    options, _, rest = capsys.readouterr().out.partition("Examples:")
+    assert "--json" in options
+    assert "130" in rest.partition("Exit codes:")[2]
+
+    command: click.Command = root
+    for word in words:
+        assert isinstance(command, click.Group)
+        command = command.commands[word]
+    assert isinstance(command, Command)
+    name = shlex.join(("clerk", *words))
+    assert name in command.examples[0]
+    for example in command.examples:
+        if name in example and "$(" not in example:
+            arguments = shlex.split(example.partition(name)[2])
+            command.make_context(
+                name, list(takewhile(lambda word: word[0] not in "<>|&", arguments))
+            )
+
+
+@pytest.mark.parametrize("shell", ["bash", "zsh", "fish"])
+def test_completion_script_is_available(shell, capsys):
+    assert main(["completion", shell]) == 0
+    assert "_CLERK_COMPLETE" in capsys.readouterr().out
+
+
+@pytest.mark.parametrize(
+    ("typed", "expected"), [("clerk lease ti", "timetolive"), ("clerk get --from", "--from-key")]
+)
+def test_commands_and_options_are_completed(typed, expected, monkeypatch, capfd):
+    monkeypatch.setenv("_CLERK_COMPLETE", "bash_complete")
+    monkeypatch.setenv("COMP_WORDS", typed)
+    monkeypatch.setenv("COMP_CWORD", "2")
+    assert main([]) == 0
+    assert capfd.readouterr().out.split() == [f"plain,{expected}"]
+
+
+def test_write_out_json_is_the_same_as_json(run):
+    assert run("-w", "json", "get", "none") == run("get", "none", "--json")
+    assert json.loads(run("put", "", "v", "--write-out=json")[1])["done"] is False
+
+
+def test_unknown_outcome_exits_with_3(run, monkeypatch):
+    def time_out(*_: object) -> None:
+        raise OutcomeUnknown("timed out")
+
+    monkeypatch.setattr(Clerk, "call", time_out)
+    assert run("put", "k", "v") == (ExitCode.UNKNOWN, b"", b"clerk: timed out\n")
+
+
+def test_endpoints_variable_can_be_a_url_with_a_space(cluster, clerk, monkeypatch):
+    clerk.create_space("from-url")
+    monkeypatch.setenv("KVORUM_ENDPOINTS", f"kvorum://{cluster.endpoints[0]}/from-url")
+    assert main(["put", "k", "v", "--timeout", "30"]) == ExitCode.OK
+    assert clerk.space("from-url").get("k") == b"v"
+    clerk.drop_space("from-url")
+
+
+def test_config_is_selected_by_option_variable_or_stdin(tmp_path, stdin, monkeypatch, capsys):
+    def contacted(*options: str) -> str:
+        main(["status", "--json", "--timeout", "0.05", *options])
+        return str(json.loads(capsys.readouterr().out)["nodes"][0]["client"])
+
+    config = "nodes: [{name: a, id: 1, host: 127.0.0.1, client_port: 1, peer_port: 2}]"
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "config.yaml").write_text("database: {url: postgres://db}")
+    (tmp_path / "shop.yaml").write_text(config)
+    assert contacted() == "127.0.0.1:7101"  # the unrelated config.yaml is ignored
+    monkeypatch.setenv("KVORUM_CONFIG", "shop.yaml")
+    assert contacted() == "127.0.0.1:1"
+    monkeypatch.setenv("KVORUM_ENDPOINTS", "127.0.0.1:3")
+    assert contacted() == "127.0.0.1:3"
+    stdin(config.encode())
+    assert contacted("--config", "-") == "127.0.0.1:1"
+
+
+def test_mistyped_data_directory_is_rejected(tmp_path, monkeypatch, capsys):
+    monkeypatch.setenv("KVORUM_DATA", str(tmp_path / "typo"))
+    assert main(["get", "k"]) == ExitCode.INVALID
+    assert "no cluster.key" in capsys.readouterr().err
+
+
+@pytest.mark.usefixtures("bob")
+def test_password_in_the_user_option_is_never_printed(run, stdin, monkeypatch):
+    stdin(b"put pw-a 1\nget pw-a --user bob:sesame\n")
+    monkeypatch.setattr("sys.stdin.isatty", lambda: True)
+    code, output, errors = run("--user", "bob:sesame", "repl")
+    assert (code, b"clerk> ok\n" in output) == (ExitCode.OK, True)
+    assert b"--user cannot be changed here" in errors
+    assert b"sesame" not in output + errors
+
+
+@pytest.mark.usefixtures("bob")
+def test_password_comes_from_stdin_or_the_environment(run, stdin, monkeypatch):
+    monkeypatch.setenv("KVORUM_USER", "bob")
+    monkeypatch.setenv("KVORUM_PASSWORD", "not sesame")
+    code, output, errors = run("put", "pw-b", "1")
+    assert (code, b"sesame" in output + errors) == (ExitCode.FAILED, False)
+
+    stdin(b"sesame\nthe value")
+    assert run("put", "pw-b", "-", "--password-stdin")[0] == ExitCode.OK
+
+    monkeypatch.setenv("KVORUM_PASSWORD", "sesame")
+    assert run("get", "pw-b")[1] == b"the value"
+
+
+def test_administrative_commands_reach_the_cluster(run, clerk):
+    assert run("move-leader", "1")[0] == ExitCode.OK
+    revision = clerk.put("compacted", "1")
+    clerk.put("compacted", "2")
+    assert run("compaction", str(revision + 1))[0] == ExitCode.OK
+    assert run("get", "compacted", "--rev", str(revision))[0] == ExitCode.FAILED
+
+
+def test_startup_imports_neither_the_terminal_ui_nor_the_server():
+    program = "import sys, kvorum.cli.clerk.main; print(*sys.modules)"
+    modules = subprocess.check_output([sys.executable, "-c", program], text=True).split()
+    assert not {"rich", "lmdb", "kvorum.cluster.handle"} & set(modules)
