@@ -178,8 +178,11 @@ class BackupReader:
         frame = self._read_frame()
         if frame.kind != SUMMARY or self._file.read(1):
             raise self._corrupt(f"unexpected data after block {count}")
-        spaces, *counts = _decode(self._decompress(frame)[_DIGEST_BYTES:])
-        return count, BackupSummary(tuple(map(SpaceSummary._make, spaces)), *counts)
+        try:
+            spaces, leased, expiring = _decode(self._decompress(frame)[_DIGEST_BYTES:])
+            return count, BackupSummary(tuple(map(SpaceSummary._make, spaces)), leased, expiring)
+        except (TypeError, ValueError):
+            raise self._corrupt("the summary is malformed") from None
 
     def _read_frame_header(self) -> tuple[int, int, int]:
         data = self._file.read(_FRAME_HEADER.size)
