@@ -9,6 +9,7 @@ from random import Random
 from typing import Any, get_args, get_origin, get_type_hints
 
 from kvorum.kv.commands import COMMANDS, Kind
+from kvorum.kv.commands.alarms import SetAlarm
 from kvorum.kv.commands.command import Bound, Key, Name, Signed, SpaceName, Value
 from kvorum.kv.commands.members import MoveLeader, RemoveMember
 from kvorum.messages.client import (
@@ -43,7 +44,7 @@ NESTING_MAX = 3
 FRAMES = 200
 """The average number of frames per connection."""
 
-HARMFUL: set[type[Any]] = {MoveLeader, RemoveMember}
+HARMFUL: set[type[Any]] = {MoveLeader, RemoveMember, SetAlarm}
 """Admin commands that would succeed, and disrupt the cluster, with authentication disabled."""
 
 ZMTP_SIGNATURE = b"\xff" + bytes(7) + b"\x01\x7f"
