@@ -76,8 +76,8 @@ def test_an_older_version_refuses_newer_data(make_cluster, is_flushed):
 
     assert cluster.nodes[1].wait() == REFUSED_CODE
     last = cluster.log_file(1).read_text().splitlines()[-1]
-    source = "state" if is_flushed else "log"
-    assert f" refused reason=the {source} needs feature level {NEWER}, and this program" in last
+    source = "stored state" if is_flushed else "log"
+    assert f" refused reason=the {source} requires feature level {NEWER}, but this version" in last
 
     cluster.module = NEWER_NODE
     cluster.start()
