@@ -47,7 +47,7 @@ reconnect.
 
 
 class BootstrapActor(Actor):
-    """Serves the peer and client ports until the node knows whether to bootstrap or join.
+    """Serves a new node's ports until it has decided to form a new cluster or to join one.
 
     Clients are redirected in the meantime.
     """
@@ -63,7 +63,11 @@ class BootstrapActor(Actor):
         save: Callable[[MemberState], None],
         log: EventLog,
     ) -> None:
-        """`save` must make the decision durable before it returns."""
+        """Open the client port.
+
+        `save` is called with the node's decision to form or join a cluster, and must write it to
+        disk before it returns.
+        """
         self._config = config
         self._address = address
         self._key = key
@@ -95,7 +99,7 @@ class BootstrapActor(Actor):
         }
 
     def tick(self) -> None:
-        """Repeat the bootstrap requests, and log why the node is waiting."""
+        """Ask the other nodes again whether a cluster exists, and log why this node is waiting."""
         for listener in (self._listener, self._transport.listener):
             if listener.end_flood():
                 self.has_new_sockets = True
@@ -122,7 +126,7 @@ class BootstrapActor(Actor):
         self._log.report_growth("peer_frames_refused", self._transport.refused)
 
     def flush(self) -> None:
-        """Make a decision durable before any other node learns of it."""
+        """Save the decision to form or join a cluster before any other node learns of it."""
         if self._bootstrap.decision and self._listen_ticks <= 0:
             self._save(self._bootstrap.decision)
             self._bootstrap.on_saved(self._bootstrap.decision)
@@ -172,10 +176,10 @@ class BootstrapActor(Actor):
 
 
 class MemberSearch:
-    """Asks the configured nodes for the addresses of nodes that were added or moved.
+    """Asks the nodes in the config file for the addresses of members that were added or moved.
 
-    A joining node must reach the leader, which may be one of those, and has no state yet that
-    contains their addresses.
+    A joining node must reach the leader, which may be missing from its config file, and it has no
+    replicated member list of its own yet.
     """
 
     def __init__(self, context: Context, config: Config, key: ClusterKey) -> None:
@@ -201,7 +205,9 @@ def why_waiting(
     foreign: Collection[str] = (),
     running: Collection[str] = (),
 ) -> str:
-    """Explain why the node is waiting, or return "". Problems that need fixing come first.
+    """Explain why a new node cannot form or join a cluster yet, or return "".
+
+    If there are several reasons, one that the operator must fix is preferred.
 
     Args:
         bootstrap: The node's bootstrap state.
@@ -235,6 +241,9 @@ def join_names(names: Iterable[str]) -> str:
 
 
 def config_digest(config: Config) -> int:
-    """Return a digest of the nodes' IDs and names. Addresses may differ between hosts."""
+    """Hash the configured node IDs and names, so that nodes can check that their configs agree.
+
+    Addresses are left out because they may differ between hosts.
+    """
     nodes = sorted((node.node_id, node.name) for node in config.nodes)
     return crc32("".join(f"{node_id} {name}\n" for node_id, name in nodes).encode())

@@ -79,7 +79,7 @@ class KVServerActor(Actor):
         }
 
     def tick(self) -> None:
-        """Start the flushes that are due, and log changes in the node's health."""
+        """Run periodic work, such as flushing state to disk, and log changes in node health."""
         server = self._server
         server.tick(time.monotonic())
         if self._listener.end_flood():
@@ -120,7 +120,7 @@ class KVServerActor(Actor):
         self._metrics.on_turn_end(time.monotonic_ns())
 
     def wait_ms(self, until_tick_ms: int) -> int:
-        """Return how long to poll: until the next tick, or less if work is pending."""
+        """Return how long to wait for a message: until the next timer tick, or less if busy."""
         if self._server.needs_turn:
             return min(1, until_tick_ms)
         if self._large_responses:

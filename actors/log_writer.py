@@ -8,7 +8,7 @@ from .net.sockets import INPROC_LOGWRITER, Context, Socket, local_router
 
 
 class LogWriterActor(Actor):
-    """Commits all writes that arrived during the previous sync as one batch."""
+    """Writes the Raft log to disk. Writes that arrive during one fsync share the next one."""
 
     def __init__(self, context: Context, writer: LogWriter) -> None:
         self._writer = writer
@@ -21,7 +21,7 @@ class LogWriterActor(Actor):
         return {self._socket: self._on_raft}
 
     def tick(self) -> None:
-        """Report free disk space to Raft, and retry the writes that were waiting for space."""
+        """Report free disk space to Raft, and retry log writes that a full disk has delayed."""
         if self._raft:
             self._respond(self._writer.tick())
 

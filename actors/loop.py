@@ -24,7 +24,7 @@ Drain = Callable[[], list[list[bytes]]]
 """Receives the messages waiting on one socket."""
 
 DRAIN_BYTES_MAX = 2_097_152
-"""The most that one turn receives from one socket.
+"""The most that one loop iteration receives from one socket.
 
 The rest stays queued in libzmq, which serves its connections round-robin.
 """
@@ -58,17 +58,20 @@ class Actor:
         raise NotImplementedError
 
     def tick(self) -> None:
-        """Handle the passing of one tick."""
+        """Do periodic work. Called on a timer with a fixed interval."""
 
     def flush(self) -> None:
         """Send the buffered output. Called once per loop iteration, after the message handlers."""
 
     def wait_ms(self, until_tick_ms: int) -> int:
-        """Return how long to wait for a message. Ticks that pass are delivered together."""
+        """Return how long to wait for a message, given the time until the next timer tick.
+
+        An actor may wait longer than that. The ticks it missed are then delivered together.
+        """
         return until_tick_ms
 
     def can_stop(self) -> bool:
-        """Return whether the actor may stop now. Called every turn once a stop is requested."""
+        """Return whether the actor may stop now. Called repeatedly once a stop is requested."""
         return True
 
     def close(self) -> None:
@@ -148,7 +151,7 @@ def now_s() -> float:
 
 
 def _poll_set(actor: Actor) -> tuple[dict[Any, Handler], dict[Any, Drain], list[tuple[Any, int]]]:
-    """Return each socket's handler and drain function, and the argument for `zmq_poll`."""
+    """Return each socket's message handler and receive function, and the list to poll."""
     handlers = actor.sockets()
     drains = {socket: _drain_function(socket) for socket in handlers}
     return dict(handlers), drains, [(socket, _READABLE) for socket in handlers]

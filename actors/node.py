@@ -135,7 +135,7 @@ Plan = tuple[str, Callable[[], Actor], float]
 
 
 class Node:
-    """The actors of one node."""
+    """One server process: its threads for Raft, the state machine and disk writes."""
 
     def __init__(
         self,
@@ -165,7 +165,7 @@ class Node:
     def run(self) -> int:
         """Run until a signal or a failure, and return the exit code.
 
-        An empty node first runs the bootstrap protocol.
+        A node without data first agrees with the others whether to form a cluster or join one.
         """
         for number in (signal.SIGTERM, signal.SIGINT):
             signal.signal(number, self._on_signal)
@@ -189,10 +189,10 @@ class Node:
         self._events.put("signal")
 
     def _run_actors(self, plans: Callable[[], list[Plan]]) -> tuple[str, int]:
-        """Run actors until one ends or a signal arrives. Return that event and the exit code.
+        """Run one thread per actor until one of them ends or a signal arrives.
 
-        Each set of actors gets its own context, because ports are released only when it is
-        destroyed.
+        Returns what ended the run, and the exit code. Each call creates its own ZeroMQ context,
+        because ports are released only when the context is destroyed.
         """
         self._context: Context = zmq.Context(IO_THREADS)
         self._events = queue.SimpleQueue()  # discards the events of earlier actors
@@ -225,7 +225,7 @@ class Node:
         )
 
     def _exit_code(self, threads: list[ActorThread]) -> int:
-        """Log the failures, with a traceback only for unexpected ones."""
+        """Log why any of the threads failed, and return the process's exit code."""
         failures = {thread.name: thread.failure for thread in threads if thread.failure}
         if isinstance(failures.get("raft"), LogRegressionError):
             self._log.event("stale_data", "warning", reason=failures["raft"])
@@ -244,7 +244,7 @@ class Node:
         return FAILED if failures else CLEAN
 
     def _write_initial_membership(self) -> None:
-        """Start an initial member's empty log with all initial members as voters."""
+        """Write a new cluster's first Raft configuration, with all initial members as voters."""
         saved = self._saved
         if self._directory.member.state.stage is not MemberStage.INITIAL:
             return
@@ -259,7 +259,7 @@ class Node:
         return [("zap", self._zap, 0.1), ("bootstrap", self._bootstrap_actor, BOOTSTRAP_TICK_S)]
 
     def _plans(self) -> list[Plan]:
-        """Return the actors to create, ordered so that each starts after those it connects to."""
+        """Return each actor thread's name, factory and tick interval, in startup order."""
         tick_s = self._config.raft.tick_ms / 1000
         return [
             ("zap", self._zap, 0.1),

@@ -33,7 +33,7 @@ SLEEP_MS_MAX = 250
 
 
 class RaftActor(Actor):
-    """Runs the Raft groups of all regions on one thread."""
+    """Runs all of this node's Raft groups on one thread."""
 
     def __init__(
         self,
@@ -59,7 +59,7 @@ class RaftActor(Actor):
         self._ticks = 0
 
     def sockets(self) -> dict[Socket, Handler]:
-        """Return the sockets in priority order: acknowledgements come before new proposals."""
+        """Return the sockets to poll, so that acknowledgements are handled before new proposals."""
         return {
             self._log_writer: self._on_log_writer,
             self._transport.listener.router: self._on_peers,
@@ -67,7 +67,7 @@ class RaftActor(Actor):
         }
 
     def tick(self) -> None:
-        """Advance the store's clock, and log problems with peers."""
+        """Advance Raft's election and heartbeat timers, and log problems with other nodes."""
         store, transport = self._store, self._transport
         store.tick()
         if store.knows_members:
@@ -83,7 +83,7 @@ class RaftActor(Actor):
         self._log.report_growth("flooded_by_peers", {"floods": transport.listener.floods})
 
     def flush(self) -> None:
-        """Send the buffered output, starting with the network and the disk, which take longest."""
+        """Send Raft's buffered output. Network messages and log writes are slowest, so go first."""
         to_peers, to_kvserver, to_log_writer, endpoints, requests_join = self._store.turn()
         if endpoints is not None:
             self._transport.set_endpoints(endpoints)
@@ -102,7 +102,7 @@ class RaftActor(Actor):
         self._store.end_turn()
 
     def wait_ms(self, until_tick_ms: int) -> int:
-        """Return how long to poll, skipping ticks in which no Raft timer can fire."""
+        """Return how long to wait for a message, which is until a Raft timer can next fire."""
         return until_tick_ms + min(self._store.idle_ticks() * self._tick_ms, SLEEP_MS_MAX)
 
     def close(self) -> None:

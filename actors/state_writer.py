@@ -9,7 +9,7 @@ from .net.sockets import INPROC_STATEWRITER, Context, Socket, local_router
 
 
 class StateWriterActor(Actor):
-    """Writes the state stores to disk. See storage/state.py for how the KVServer shares them."""
+    """The thread that writes the key-value state to disk. See storage/state.py for the design."""
 
     def __init__(self, context: Context, writer: StateWriter[StateStore]) -> None:
         self._writer = writer
@@ -21,7 +21,7 @@ class StateWriterActor(Actor):
         return {self._socket: self._on_kvserver}
 
     def tick(self) -> None:
-        """Close idle snapshots, and retry installs that were waiting for disk space."""
+        """Close idle snapshots, and retry snapshot installations that a full disk has delayed."""
         self._respond(self._writer.tick())
 
     def close(self) -> None:

@@ -133,8 +133,8 @@ class Admin:
 
         Args:
             node: The node.
-            after: Return only trace rows with a later timestamp.
-            every: Trace one message for this many entries or read rounds.
+            after: Return only messages recorded after this timestamp.
+            every: The sampling rate: record one message per this many log entries or read rounds.
             timeout: How long to wait, in seconds.
         """
         build = partial(RaftViewRequest, after=after, every=every)
@@ -147,7 +147,7 @@ class Admin:
         return response.rows
 
     def clients(self, node: Node, *, timeout: float = STATUS_TIMEOUT_S) -> ClientList:
-        """Return the most recently used sessions, and the ranges that are watched on a node."""
+        """Return the most recently active client sessions, and the key ranges watched on a node."""
         endpoint = self._resolve(node, timeout)
         if credentials := self._transport.target.credentials:
             if not credentials.secret:
@@ -192,7 +192,7 @@ class Admin:
         learner: bool = False,
         timeout: float | None = None,
     ) -> None:
-        """Add a node to the desired membership, or update it.
+        """Add a node to the cluster's target membership, or update its addresses or role.
 
         The leader applies the change in the background. Unlike `kvorum member add`, this does not
         check that the cluster keeps its quorum.
@@ -209,7 +209,7 @@ class Admin:
         self._call(build(node, name, client, peer, timeout=timeout))
 
     def remove_member(self, node: int, *, timeout: float | None = None) -> None:
-        """Remove a node from the desired membership, without checking for a quorum."""
+        """Ask the leader to remove a node. This does not check that a quorum remains."""
         self._call(op.remove_member(node, timeout=timeout))
 
     def transfer_leadership(self, node: int = 0, *, timeout: float | None = None) -> None:
@@ -222,7 +222,7 @@ class Admin:
     # Maintenance
 
     def compact(self, revision: int, *, timeout: float | None = None) -> None:
-        """Discard the history before a revision. The revision itself stays readable.
+        """Discard key versions from before a revision. The revision itself stays readable.
 
         Raises:
             Compacted: The history is already compacted that far.
@@ -231,7 +231,7 @@ class Admin:
         self._call(op.compact(revision, timeout=timeout))
 
     def raise_revision(self, revision: int, *, timeout: float | None = None) -> bool:
-        """Advance the store to `revision` and compact all history.
+        """Advance the store's revision to `revision`, and discard all older key versions.
 
         Returns False, and changes nothing, if the store has already reached that revision.
         """
@@ -278,7 +278,9 @@ class Admin:
         return users
 
     def add_user(self, name: str, password: str = "", *, roles: Iterable[str] = ()) -> bytes:
-        """Add a user, and return its secret. Without a password, the secret is a random key.
+        """Add a user, and return the secret with which it logs in.
+
+        Without a password, the secret is a random login key.
 
         Raises:
             ValueError: The user already exists.
@@ -302,7 +304,7 @@ class Admin:
         self._update_user(name, lambda _: None)
 
     def set_password(self, name: str, password: str) -> None:
-        """Set a user's password, and revoke all of its keys."""
+        """Set a user's password, and revoke all of the user's login keys."""
 
         def update(user: User) -> User:
             return user._replace(digests=(digest_of(password_secret(password, user.salt)),))
@@ -310,7 +312,7 @@ class Admin:
         self._update_user(name, update)
 
     def add_key(self, name: str) -> bytes:
-        """Give a user another random key, and return it. Earlier keys stay valid.
+        """Create another random login key for a user, and return it. Earlier keys stay valid.
 
         Raises:
             ValueError: The user already has the maximum number of keys.
@@ -326,7 +328,7 @@ class Admin:
         return secret
 
     def revoke_key(self, name: str, fingerprint: str) -> None:
-        """Revoke one of a user's keys. Connections that logged in with it lose access at once.
+        """Revoke one of a user's login keys. Connections that used it lose access at once.
 
         Raises:
             LookupError: The user has no key with this fingerprint.
@@ -407,7 +409,7 @@ class Admin:
             prefix: The keys with this prefix. The default is all keys.
             start: The start of an explicit range, inclusive.
             end: Its end, exclusive.
-            space: The space; "" is the default space, and None means all spaces.
+            space: The named keyspace; "" is the default one, and None means all keyspaces.
         """
         if access == "admin" and (prefix or start or end or space is not None):
             raise ValueError(

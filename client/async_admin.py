@@ -132,8 +132,8 @@ class AsyncAdmin:
 
         Args:
             node: The node.
-            after: Return only trace rows with a later timestamp.
-            every: Trace one message for this many entries or read rounds.
+            after: Return only messages recorded after this timestamp.
+            every: The sampling rate: record one message per this many log entries or read rounds.
             timeout: How long to wait, in seconds.
         """
         build = partial(RaftViewRequest, after=after, every=every)
@@ -148,7 +148,7 @@ class AsyncAdmin:
         return response.rows
 
     async def clients(self, node: Node, *, timeout: float = STATUS_TIMEOUT_S) -> ClientList:
-        """Return the most recently used sessions, and the ranges that are watched on a node."""
+        """Return the most recently active client sessions, and the key ranges watched on a node."""
         endpoint = await self._resolve(node, timeout)
         if credentials := self._transport.target.credentials:
             if not credentials.secret:
@@ -193,7 +193,7 @@ class AsyncAdmin:
         learner: bool = False,
         timeout: float | None = None,
     ) -> None:
-        """Add a node to the desired membership, or update it.
+        """Add a node to the cluster's target membership, or update its addresses or role.
 
         The leader applies the change in the background. Unlike `kvorum member add`, this does not
         check that the cluster keeps its quorum.
@@ -210,7 +210,7 @@ class AsyncAdmin:
         await self._call(build(node, name, client, peer, timeout=timeout))
 
     async def remove_member(self, node: int, *, timeout: float | None = None) -> None:
-        """Remove a node from the desired membership, without checking for a quorum."""
+        """Ask the leader to remove a node. This does not check that a quorum remains."""
         await self._call(op.remove_member(node, timeout=timeout))
 
     async def transfer_leadership(self, node: int = 0, *, timeout: float | None = None) -> None:
@@ -223,7 +223,7 @@ class AsyncAdmin:
     # Maintenance
 
     async def compact(self, revision: int, *, timeout: float | None = None) -> None:
-        """Discard the history before a revision. The revision itself stays readable.
+        """Discard key versions from before a revision. The revision itself stays readable.
 
         Raises:
             Compacted: The history is already compacted that far.
@@ -232,7 +232,7 @@ class AsyncAdmin:
         await self._call(op.compact(revision, timeout=timeout))
 
     async def raise_revision(self, revision: int, *, timeout: float | None = None) -> bool:
-        """Advance the store to `revision` and compact all history.
+        """Advance the store's revision to `revision`, and discard all older key versions.
 
         Returns False, and changes nothing, if the store has already reached that revision.
         """
@@ -279,7 +279,9 @@ class AsyncAdmin:
         return users
 
     async def add_user(self, name: str, password: str = "", *, roles: Iterable[str] = ()) -> bytes:
-        """Add a user, and return its secret. Without a password, the secret is a random key.
+        """Add a user, and return the secret with which it logs in.
+
+        Without a password, the secret is a random login key.
 
         Raises:
             ValueError: The user already exists.
@@ -303,7 +305,7 @@ class AsyncAdmin:
         await self._update_user(name, lambda _: None)
 
     async def set_password(self, name: str, password: str) -> None:
-        """Set a user's password, and revoke all of its keys."""
+        """Set a user's password, and revoke all of the user's login keys."""
 
         def update(user: User) -> User:
             return user._replace(digests=(digest_of(password_secret(password, user.salt)),))
@@ -311,7 +313,7 @@ class AsyncAdmin:
         await self._update_user(name, update)
 
     async def add_key(self, name: str) -> bytes:
-        """Give a user another random key, and return it. Earlier keys stay valid.
+        """Create another random login key for a user, and return it. Earlier keys stay valid.
 
         Raises:
             ValueError: The user already has the maximum number of keys.
@@ -327,7 +329,7 @@ class AsyncAdmin:
         return secret
 
     async def revoke_key(self, name: str, fingerprint: str) -> None:
-        """Revoke one of a user's keys. Connections that logged in with it lose access at once.
+        """Revoke one of a user's login keys. Connections that used it lose access at once.
 
         Raises:
             LookupError: The user has no key with this fingerprint.
@@ -408,7 +410,7 @@ class AsyncAdmin:
             prefix: The keys with this prefix. The default is all keys.
             start: The start of an explicit range, inclusive.
             end: Its end, exclusive.
-            space: The space; "" is the default space, and None means all spaces.
+            space: The named keyspace; "" is the default one, and None means all keyspaces.
         """
         if access == "admin" and (prefix or start or end or space is not None):
             raise ValueError(

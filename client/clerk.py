@@ -577,7 +577,7 @@ class Clerk(Generic[V]):
             timeout: How long to wait for each page, in seconds.
 
         Raises:
-            Compacted: The scan took so long that its revision left the history.
+            Compacted: The scan took so long that the revision it reads was compacted.
         """
         paginator = op.Paginator(
             prefix,
@@ -742,7 +742,7 @@ class Clerk(Generic[V]):
         """Stream the changes to a range of keys, in order and without gaps or duplicates.
 
         The watch survives leader changes and reconnects by itself. Iterating over it raises
-        `Compacted` if it falls behind the history; then read the range again and start a new watch.
+        `Compacted` if unread changes were compacted; then reread the range and start a new watch.
 
         Example:
             >>> with db.watch("config/") as events:
@@ -758,7 +758,7 @@ class Clerk(Generic[V]):
             previous: Include the key's previous item in each event.
             puts: Whether to report writes.
             deletes: Whether to report deletions and expirations.
-            progress: Emit a progress mark after this many seconds without an event.
+            progress: Emit a progress notification after this many seconds without an event.
         """
         loop = WatchLoop(
             prefix,
@@ -861,7 +861,9 @@ class Clerk(Generic[V]):
         ttl: Duration = 10.0,
         timeout: float | None = None,
     ) -> "Election[V]":
-        """Return a candidate in a leader election. It leads for the length of its block.
+        """Return a candidate for a leader election, for use in a `with` block.
+
+        Entering the block waits until the candidate is elected, and leaving it resigns.
 
         `value` is what others see while this candidate leads, such as its address. The other
         arguments are those of `lock`.
@@ -908,7 +910,9 @@ class Clerk(Generic[V]):
         value_bytes_max: int = VALUE_BYTES_LIMIT,
         timeout: float | None = None,
     ) -> bool:
-        """Create a space, which is a separate set of keys. Return False if it already exists.
+        """Create a named keyspace (a "space"). Return False if it already exists.
+
+        Its keys are separate from those of every other keyspace, like a Redis database.
 
         Args:
             name: Up to 64 bytes.
@@ -922,22 +926,22 @@ class Clerk(Generic[V]):
         )
 
     def drop_space(self, name: Text, *, timeout: float | None = None) -> bool:
-        """Atomically delete a space and all of its keys. Return whether it existed."""
+        """Atomically delete a named keyspace and all of its keys. Return whether it existed."""
         return self._call(op.drop_space(name, timeout=timeout))
 
     def spaces(
         self, *, consistency: Consistency = "linearizable", timeout: float | None = None
     ) -> list[op.SpaceInfo]:
-        """List the named spaces."""
+        """List the cluster's named keyspaces."""
         return self._call(op.spaces(consistency=consistency, timeout=timeout))
 
     # Derived clerks
 
     def space(self, name: Text) -> Self:
-        """Return a clerk for the keys of a space; "" is the default space. Spaces do not nest.
+        """Return a client whose requests use a named keyspace; "" is the default keyspace.
 
-        It shares this clerk's connections, so it is cheap and closing it does nothing. Its requests
-        raise `NoSuchSpace` until the space has been created.
+        It shares this client's connections, so it is cheap and closing it does nothing. Its
+        requests raise `NoSuchSpace` until the keyspace has been created. Keyspaces do not nest.
         """
         return self._derive(op.space_name(name) if name else b"", self._codec)
 
@@ -950,11 +954,11 @@ class Clerk(Generic[V]):
     @overload
     def with_codec(self, codec: Codec[T]) -> "Clerk[T]": ...
     def with_codec(self, codec: str | Codec[Any]) -> "Clerk[Any]":
-        """Return a clerk with another codec. Like `space`, it shares this clerk's connections."""
+        """Return a client that encodes values with another codec and shares these connections."""
         return self._derive(self._space, resolve_codec(codec))
 
     def as_user(self, login: LoginArgument) -> "Clerk[V]":
-        """Return a clerk for the same cluster, space and codec that logs in as another user.
+        """Return a client for the same cluster, keyspace and codec, logged in as another user.
 
         A login belongs to a connection, so the new clerk has its own and must be closed separately.
         With None it is anonymous. Passing `Credentials` with a secret avoids hashing a password.
@@ -965,7 +969,7 @@ class Clerk(Generic[V]):
     # Requests built with `op`
 
     def call(self, request: Request[T]) -> T:
-        """Execute a request from `op`, and return its result.
+        """Execute a request built with the `op` module, and return its result.
 
         Example:
             >>> revision, value = db.call(op.with_revision(op.get("key")))
@@ -974,7 +978,7 @@ class Clerk(Generic[V]):
         return self._call(request)
 
     def submit(self, request: Request[T]) -> Future[T]:
-        """Send a request from `op` without waiting, and return a future for its result.
+        """Send a request built with the `op` module, and return a future for its result.
 
         Writes are applied in the order of submission, but a read may overtake an unfinished write.
         The future fails with `Overloaded` if 65,536 writes or reads are already pending.
@@ -983,7 +987,7 @@ class Clerk(Generic[V]):
         return self._transport.submit(op.bind(request, self._space, self._codec))
 
     def batch(self, requests: Iterable[Request[Any]]) -> list[Any]:
-        """Send many independent requests from `op` together, and return their results in order.
+        """Send many independent requests together, and return their results in order.
 
         Unlike `txn`, it is not atomic and has no size limit.
 
@@ -1023,7 +1027,7 @@ class Clerk(Generic[V]):
 
     @property
     def admin(self) -> Admin:
-        """Node status, membership, compaction, alarms, users and roles."""
+        """The administrative API: node status, membership, compaction, alarms, users and roles."""
         return Admin(self._transport)
 
     @property
@@ -1039,12 +1043,15 @@ class Clerk(Generic[V]):
 
     @property
     def target(self) -> Target:
-        """The resolved connection settings. Pass them as `endpoints` to create an equal clerk."""
+        """The resolved connection settings. Pass them as `endpoints` to create another client."""
         return self._transport.target._replace(space=self._space)
 
     @property
     def credentials(self) -> Credentials | None:
-        """The login. After the first successful login, a password is replaced by its secret."""
+        """The user name and password or key that this client logs in with.
+
+        After the first successful login, a password is replaced by the secret derived from it.
+        """
         credentials, router = self._transport.target.credentials, self._transport.router
         if credentials and router and router.secret:
             return Credentials(credentials.user, secret=router.secret)
@@ -1105,7 +1112,7 @@ class Pipeline:
         self._error: Exception | None = None
 
     def submit(self, request: Request[T]) -> PendingCall[T]:
-        """Send a request from `op`, first waiting if too many are unfinished.
+        """Send a request, first waiting if too many earlier ones are unfinished.
 
         Returns:
             An object whose `result()` has the outcome once the pipeline has been waited for.

@@ -116,7 +116,7 @@ class TooLarge(NotApplied):
 
 
 class Compacted(NotApplied):
-    """The revision is no longer in the history. `limit` is the first available revision.
+    """The requested revision has been compacted. `limit` is the oldest available revision.
 
     Attributes:
         revision: If this error ends a watch, all events up to this revision were delivered.
@@ -134,7 +134,7 @@ class KeyNotFound(NotApplied, LookupError):
 
 
 class NoSuchSpace(NotApplied):
-    """The space was never created, or has been dropped."""
+    """The named keyspace was never created, or has been dropped."""
 
 
 class LeaseExpired(NotApplied):
@@ -231,7 +231,11 @@ def make_error(
 
 
 def _exceeded_limit(command: Iterable[Any], limit: int, limits: SizeLimits) -> tuple[str, str]:
-    """Return what is too large, and its limit. `limit` is 0 unless the state machine named it."""
+    """Work out which size limit a rejected command exceeded, for the error message.
+
+    Returns what was too large, such as "key", and the limit as text. `limit` is the limit that the
+    server reported, or 0 if it reported none.
+    """
     if limit:
         is_result = limit == RESULT_BYTES_MAX and isinstance(command, Transaction)
         return "result" if is_result else "value", f"{limit} bytes"

@@ -40,7 +40,7 @@ class BaseLease:
 
     @property
     def is_lost(self) -> bool:
-        """Whether the lease has ended, or may have because no renewal was confirmed for `ttl`.
+        """Whether the lease has ended, or may have: no renewal succeeded within its TTL.
 
         It is always True in a forked child, because the lease belongs to the parent.
         """
@@ -74,7 +74,7 @@ class BaseLease:
 
 
 class RenewalSchedule:
-    """When each lease has to be renewed."""
+    """Tracks when each of a client's leases is due for its next keep-alive request."""
 
     def __init__(self) -> None:
         self._renew_at: dict[BaseLease, float] = {}

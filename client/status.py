@@ -35,7 +35,10 @@ def leadership(statuses: Iterable[Status]) -> Leadership:
 
 
 def is_from(status: Status, cluster: str, cluster_id: str, node: NodeAddress) -> bool:
-    """Return whether the status came from this node. An empty `cluster_id` matches any."""
+    """Return whether a status response is from this node of this cluster.
+
+    An empty `cluster_id` matches any cluster.
+    """
     is_same_cluster = cluster_id in ("", status.cluster_id)
     return is_same_cluster and (status.cluster, status.name, status.node) == (cluster, *node[:2])
 

@@ -50,10 +50,10 @@ class KeyFile(NamedTuple):
 def resolve_target(
     endpoints: Endpoints = None, login: LoginArgument = None, public_key: str | None = None
 ) -> Target:
-    """Resolve the connection arguments of `Clerk`, which documents them.
+    """Combine a client's arguments, URL and environment variables into connection settings.
 
-    Arguments take precedence over the URL, and the URL over environment variables. A Target is
-    taken as it is, without looking at the environment.
+    Arguments take precedence over the URL, and the URL over environment variables. If `endpoints`
+    is already a `Target`, the environment is not consulted.
     """
     if isinstance(endpoints, Target):
         target = endpoints
@@ -79,7 +79,7 @@ def resolve_target(
 
 
 def operator_target(config: Config) -> Target:
-    """Return the nodes of a config, with the operator's login if the cluster key is readable."""
+    """Return connection settings for a config's nodes, as admin if cluster.key is readable."""
     credentials = None
     with suppress(ConfigError):
         credentials = Credentials(secret=operator_secret(read_key(config.data_directory).secret))
@@ -87,7 +87,7 @@ def operator_target(config: Config) -> Target:
 
 
 def load_target(path: Path | None) -> Target:
-    """Return the cluster of a config file, including members that were added since."""
+    """Return connection settings for a config file's nodes and any members added since."""
     config = load(path)
     with suppress(ConfigError, OSError):  # only the operator can read the data directory
         config = config.with_nodes(read_members_file(config.data_directory).nodes(config.nodes))

@@ -13,7 +13,7 @@ _BOOLEAN_FIELDS = {"voteGranted", "success", "done"}
 
 
 class Rpc(NamedTuple):
-    """A type of traced message, named as in the Raft paper."""
+    """A type of Raft message, such as AppendEntries, as it appears in a node's message trace."""
 
     name: str
     fields: tuple[str, ...]  # those after the term
@@ -25,7 +25,7 @@ class Rpc(NamedTuple):
         return self.name in ("RequestVote", "PreVote")
 
     def decode(self, values: TraceRow) -> dict[str, int]:
-        """Return a message's fields by name, given their values starting with the term."""
+        """Map a traced message's values, which start with the term, to their field names."""
         return {
             name: bool(value) if name in _BOOLEAN_FIELDS else value
             for name, value in zip(("term", *self.fields), values, strict=False)

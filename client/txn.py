@@ -32,7 +32,7 @@ class Transaction(Generic[V]):
         self._codec = codec
 
     def space(self, name: Text) -> "Transaction[V]":
-        """Return a view of this transaction on another space; "" is the default space."""
+        """Return a view of this transaction on another named keyspace; "" is the default one."""
         space = op.space_name(name) if name else b""
         return Transaction(self._transport, self._buffer, space, self._codec)
 

@@ -45,10 +45,12 @@ class BaseWatch(Generic[V]):
         return self._loop.revision
 
     def request_progress(self, revision: int = 0) -> None:
-        """Request a progress mark, which follows the events of all writes completed so far.
+        """Request a progress notification, as in etcd.
+
+        It is an event without a key, delivered after the events of all writes completed so far.
 
         Args:
-            revision: If given, the mark follows the events up to this revision instead. That saves
+            revision: If given, it follows the events up to this revision instead. That saves
                 a read if you already know the store's revision.
         """
         self._loop.want_mark(revision)
@@ -74,7 +76,7 @@ class BaseWatch(Generic[V]):
         raise NotImplementedError
 
     def _advance(self) -> bool:
-        """Process responses and send requests. Return False if the consumer has to wait."""
+        """Turn responses into events and request more. Return False if none are ready yet."""
         while self._responses:
             self._process_response(*self._responses.pop(0))
         if self._events or self._is_closed:
@@ -114,7 +116,10 @@ class BaseWatch(Generic[V]):
             self._error = error
 
     def _forget_requests(self) -> None:
-        """Start over after a fork or on a new event loop, where old responses cannot arrive."""
+        """Forget the requests in flight, so that they are sent again.
+
+        Needed after a fork or a change of event loop, when their responses can no longer arrive.
+        """
         self._in_flight, self._responses = set(), []
         self._loop.forget_requests()
 
@@ -335,7 +340,10 @@ class AsyncWatch(BaseWatch[V]):
         return not self._is_closed
 
     async def _receive_directly(self) -> None:
-        """Await the response itself, which saves a third of the time if many watches share it."""
+        """Send the next long-poll read and await its future directly.
+
+        This fast path saves a third of the time per event when many watches share one read.
+        """
         future: asyncio.Future[Any] = self._submit(self._loop.next())
         self._wakeup = future
         try:

@@ -19,7 +19,7 @@ from ..client import (
 
 
 class AsyncLeaseHolder:
-    """Holds a lock or a job through a key whose lease is renewed in the background."""
+    """The base of locks and claimed jobs: owns a key whose lease is renewed in the background."""
 
     def __init__(self, key: bytes = b"", lease: AsyncLease | None = None) -> None:
         self._key = key
@@ -43,7 +43,7 @@ class AsyncLeaseHolder:
 
     @property
     def fence(self) -> Compare:
-        """A compare that holds only while this client is the holder.
+        """A transaction condition that is true only while this client holds the lock or job.
 
         Pass it in `when` of a transaction, which is then safe even if this process was paused.
         """
@@ -61,7 +61,7 @@ def check_clerk(clerk: object, recipe: str) -> None:
 
 
 def key_prefix(name: Text, kind: bytes) -> bytes:
-    """Return the prefix of a recipe's keys, which never overlaps that of another name or kind."""
+    """Return the key prefix for a named lock, election or queue. No two prefixes overlap."""
     encoded = op.to_bytes(name)
     if b"//" in encoded + b"/":
         raise ValueError(f"a name must not contain // or end with /: {name!r}")

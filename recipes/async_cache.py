@@ -27,7 +27,7 @@ logger = logging.getLogger("kvorum")
 
 
 class _Snapshot(NamedTuple):
-    """The range at one revision. It is never modified, so readers need no lock."""
+    """The cached keys at one revision. It is never modified, so readers need no lock."""
 
     revision: int
     values: dict[bytes, bytes]
@@ -43,7 +43,7 @@ class _Snapshot(NamedTuple):
 
 
 class AsyncCache(Mapping[Any, V]):
-    """A mapping of the keys under a prefix, read without a request; see `AsyncClerk.cache`.
+    """A local, read-only mapping of the keys under a prefix, kept up to date by a watch.
 
     Keys include the prefix. Reading raises `UsageError` before `open`, and `ClerkClosed` once the
     cache has stopped following changes, so that it never passes off old data as current.
@@ -94,11 +94,11 @@ class AsyncCache(Mapping[Any, V]):
             self._watch.close()
 
     def items(self) -> ItemsView[bytes, V]:
-        """Return the keys and values of a single revision."""
+        """Return the cached keys and values, all as of the same revision."""
         return self._decode_all().items()
 
     def values(self) -> ValuesView[V]:
-        """Return the values of a single revision."""
+        """Return the cached values, all as of the same revision."""
         return self._decode_all().values()
 
     def __getitem__(self, key: Text) -> V:

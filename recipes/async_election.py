@@ -34,7 +34,7 @@ class AsyncElection(AsyncLock, Generic[V]):
         await self.release()
 
     async def proclaim(self, value: V | Text) -> None:
-        """Publish a new value without another election.
+        """As the leader, publish a new value to observers without another election.
 
         Raises:
             LeaseExpired: This candidate is no longer the leader.

@@ -35,7 +35,7 @@ class Election(Lock, Generic[V]):
         self.release()
 
     def proclaim(self, value: V | Text) -> None:
-        """Publish a new value without another election.
+        """As the leader, publish a new value to observers without another election.
 
         Raises:
             LeaseExpired: This candidate is no longer the leader.

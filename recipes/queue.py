@@ -148,7 +148,10 @@ class Queue(Generic[V]):
         return revision, unclaimed
 
     def _claim_one(self, keys: list[bytes]) -> Job[V] | None:
-        """Try the oldest job, then the others in random order so that competing workers spread."""
+        """Try to claim one of these jobs: the oldest first, then the others in random order.
+
+        The random order keeps competing workers from all trying the same job.
+        """
         oldest, *others = keys
         lease, job = self._clerk.lease(self._ttl), None
         try:

@@ -37,7 +37,7 @@ AsyncPendingCall = Future
 
 
 class AsyncTransport:
-    """Sends requests for the tasks of any event loop.
+    """Sends a client's requests to the cluster from asyncio tasks, on any event loop.
 
     It connects on first use. When a loop closes, the next loop takes over its connections and its
     session; loops that exist at the same time each get their own, and so does a forked child.
@@ -62,14 +62,14 @@ class AsyncTransport:
 
     @property
     def router(self) -> Router | None:
-        """The `Router` that tracks this client's requests, or None before the first request."""
+        """The object that routes and retries this client's requests; None before the first one."""
         return self._latest.router if self._latest else None
 
     def submit(self, request: Request[T] | NodeRequest[T]) -> Future[T]:
-        """Send a request with the loop's next batch, and return a future for its result.
+        """Queue a request for sending, and return a future for its result.
 
-        Cancelling the future of a waiting read cancels it on the server. Any other request may
-        still be executed.
+        Cancelling the future of a long-poll read, as used by watches, also cancels it on the
+        server. Any other request may still be executed.
         """
         runner = self._runners.get(get_running_loop()) or self._attach(request)
         return runner.submit(request)
@@ -77,11 +77,14 @@ class AsyncTransport:
     call = start = submit
 
     def wait(self, call: Future[T]) -> Future[T]:
-        """Return the awaitable for a call from `start`."""
+        """Return the future unchanged. This mirrors the blocking transport's `wait` method."""
         return call
 
     def submit_shared(self, request: Request[T]) -> Future[T]:
-        """Like `submit`, but identical waiting reads share one call and one result object."""
+        """Send a request and return a future. Identical long-poll reads are sent only once.
+
+        All of their callers receive the same result object.
+        """
         runner = self._runners.get(get_running_loop()) or self._attach(request)
         return runner.submit_shared(request)
 
@@ -171,7 +174,7 @@ class AsyncRunner:
         return shared.join()
 
     def on_readable(self, descriptors: Iterable[int] | None) -> None:
-        """Receive frames. The tasks that they wake can add requests to the same batch."""
+        """Read responses from the readable sockets, and wake the tasks that await them."""
         self.deliver(self.connections.receive(descriptors))
         self._batcher.schedule_after_tasks(self)
 
@@ -258,9 +261,10 @@ class _SharedRead:
 
 
 class _Waiter(Future[Any]):
-    """One watch's future for a shared read.
+    """The future through which one watch awaits a long-poll read shared with other watches.
 
-    It overrides `cancel`, because a done callback would cost every watch a loop iteration.
+    It overrides `cancel` to leave the shared read immediately. A done callback would run one event
+    loop iteration later.
     """
 
     def __init__(self, shared: _SharedRead) -> None:
@@ -276,7 +280,7 @@ class Batcher:
     """Batches the socket I/O of all clients on one event loop into a single callback.
 
     Attributes:
-        scheduled: The clients' runners that take part in the next batch, in order.
+        scheduled: The connections of each client that has I/O to do in the next callback.
     """
 
     def __init__(self, loop: AbstractEventLoop) -> None:
@@ -294,7 +298,10 @@ class Batcher:
             self._queue_batch()
 
     def schedule_after_tasks(self, runner: AsyncRunner) -> None:
-        """Schedule a runner for after the tasks that it has woken, which may send more requests."""
+        """Schedule a client's socket I/O to run after the tasks that its responses just woke.
+
+        Any new requests from those tasks are then sent together.
+        """
         self.scheduled[runner] = None
         if not self._woken_runners:
             self._loop.call_soon(self._after_tasks)
@@ -339,7 +346,10 @@ class Batcher:
         self._timer = self._loop.call_later(delay_s, self._on_timer)
 
     def _on_timer(self) -> None:
-        """Handle the shared timer. It often fires early, which is cheaper than rescheduling it."""
+        """Process the clients whose timeout or retry is due, and set the timer for the next one.
+
+        All clients on the event loop share one timer, so it may fire when nothing is due.
+        """
         self._timer, self._timer_at = None, NEVER
         now = time.monotonic()
         for runner in [runner for runner, due in self._due.items() if due <= now]:

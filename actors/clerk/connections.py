@@ -41,7 +41,7 @@ from ..net.sockets import (
 logger = logging.getLogger("kvorum")
 
 RECEIVE_FRAMES_MAX = 1_024
-"""The most frames received from one connection per turn."""
+"""The most frames received from one connection per loop iteration."""
 
 UNSENT_FRAMES_MAX = CALLS_MAX
 """A server with more queued frames counts as unreachable. Each watched range is one frame, and all
@@ -96,7 +96,7 @@ class Connection:
         return option_of(self.socket, EVENTS)
 
     def needs_attention(self) -> bool:
-        """Return whether a frame is waiting, or the connection went up or down."""
+        """Return whether a received message is unread, or the connection went up or down."""
         events = self.events()
         return bool(events & READABLE) or bool(events & WRITABLE) is not self.is_up
 
@@ -156,7 +156,7 @@ class Connections:
         return list(self._by_descriptor)
 
     def receive(self, descriptors: Iterable[int] | None) -> list[Completion]:
-        """Receive from these descriptors, or from all if None. Return the completed calls."""
+        """Read responses from these sockets (all if None), and return the finished requests."""
         now = time.monotonic()
         if descriptors is None and self._probe and self._by_endpoint:
             with suppress(zmq.ZMQError):  # out of descriptors, or an invalid address
@@ -171,7 +171,10 @@ class Connections:
         return self.router.take_completed()
 
     def step(self) -> list[Completion]:
-        """Advance the router and encode its messages. Return the completed calls."""
+        """Process timeouts and retries, and encode the messages to send.
+
+        Returns the requests that have finished.
+        """
         if self._is_closed:
             return []
         now = time.monotonic()
@@ -190,7 +193,10 @@ class Connections:
             self._send(endpoint, frame)
 
     def recheck(self) -> bool:
-        """Handle socket events that ZeroMQ will not signal again. Return whether to loop again."""
+        """Check recently used sockets for input, and return whether there is more work to do.
+
+        ZeroMQ's descriptors are edge-triggered, so polling would not report this input.
+        """
         unchecked, self._unchecked = self._unchecked, set()
         active = [connection for connection in unchecked if connection.needs_attention()]
         for connection in active:
@@ -198,7 +204,7 @@ class Connections:
         return bool(active) or self.router.has_completed
 
     def due(self) -> float:
-        """Return the time at which to call `step` again if no socket becomes readable."""
+        """Return the time of the next timeout or retry, when `step` must be called again."""
         now = time.monotonic()
         return now if self._backlogged else self.router.due(now)
 

@@ -42,7 +42,7 @@ _ANY_READ = (encode(op.get("-").command),)
 
 
 class NodeReport(NamedTuple):
-    """What is known about a node from its latest responses."""
+    """A node's latest status, write rate, member list and counters, as collected by polling."""
 
     status: Status
     received_at: float
@@ -52,7 +52,7 @@ class NodeReport(NamedTuple):
 
 
 class StatusPoller:
-    """Polls nodes for their status, and keeps the latest report of each.
+    """Polls nodes for their status in a loop that the caller drives, and keeps the latest.
 
     Args:
         endpoints: The nodes' client addresses, by name.
@@ -90,7 +90,7 @@ class StatusPoller:
         self._is_closed = False
 
     def set_endpoints(self, endpoints: Mapping[str, str]) -> None:
-        """Replace the set of nodes. Reports are kept for those whose address is unchanged."""
+        """Replace the nodes to poll. A node's last status is kept if its address is unchanged."""
         for endpoint in endpoints.values():
             self._encryption.check(endpoint)
         old, self._nodes = self._nodes, {}
@@ -111,18 +111,19 @@ class StatusPoller:
             self._poll.poll(max(0, math.ceil((until - now) * 1000)))
 
     def report(self, name: str) -> NodeReport | None:
-        """Return a node's latest report, or None if it has not responded recently."""
+        """Return a node's latest status and metrics, or None if it has not responded recently."""
         report = self._nodes[name].report
         return report if report and time.monotonic() - report.received_at < STALE_S else None
 
     def reports(self) -> dict[str, NodeReport]:
-        """Return the reports of all nodes that have responded recently, by name."""
+        """Return the latest status and metrics of each node that responded recently, by name."""
         return {name: report for name in self._nodes if (report := self.report(name))}
 
     def has_majority(self, name: str) -> bool:
-        """Return whether a node has served a linearizable read, which needs a majority.
+        """Return whether a node has served a linearizable read, which proves it has a quorum.
 
-        The first call only sends the read, so call it again after a turn.
+        This does not block. The first call only sends the read, so poll for responses and call it
+        again.
         """
         node = self._nodes[name]
         if not node.has_served_read and "read" not in node.in_flight:
@@ -209,7 +210,7 @@ def _write_rate(status: Status, previous: NodeReport | None, now: float) -> floa
 def poll_once(
     endpoints: Mapping[str, str], timeout_s: float, encryption: Encryption = WITHOUT_KEY
 ) -> dict[str, NodeReport]:
-    """Return the reports of the nodes that respond within the timeout, by name."""
+    """Request each node's status once, and return the responses that arrive in time, by name."""
     interval_s = timeout_s / 4
     poller = StatusPoller(endpoints, interval_s, encryption)
     deadline = time.monotonic() + timeout_s

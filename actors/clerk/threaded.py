@@ -55,7 +55,7 @@ class _Call(Protocol):
     def request(self) -> AnyRequest: ...
 
     def complete(self, outcome: Ok | Exception) -> None:
-        """Deliver the outcome. A second delivery is ignored."""
+        """Hand the result or error to the waiting caller. Only the first call has any effect."""
 
 
 class PendingCall(Generic[T]):
@@ -106,7 +106,7 @@ class _FutureCall(Future[T]):
         super().__init__()
         self.request = request
         if request.consistency != WAIT:
-            self.set_running_or_notify_cancel()  # only a waiting read can be cancelled
+            self.set_running_or_notify_cancel()  # only a long-poll read can be cancelled
 
     def complete(self, outcome: Ok | Exception) -> None:
         with suppress(InvalidStateError):  # cancelled, or already completed
@@ -122,7 +122,7 @@ class _FutureCall(Future[T]):
 
 
 class Transport:
-    """Sends requests for any number of threads.
+    """Sends a blocking client's requests to the cluster. Any number of threads may share it.
 
     It connects on first use. After a fork, the child gets new connections and a new session.
 
@@ -141,7 +141,7 @@ class Transport:
 
     @property
     def router(self) -> Router | None:
-        """The router, for reading its properties; None before the first request."""
+        """The object that routes and retries this client's requests; None before the first one."""
         return self._runner.router if self._runner else None
 
     def call(self, request: Request[T] | NodeRequest[T]) -> T:
@@ -162,7 +162,7 @@ class Transport:
         return call
 
     def wait(self, call: PendingCall[T]) -> T:
-        """Wait for a call from `start`."""
+        """Wait for a request that was sent earlier, and return its result or raise its error."""
         assert self._runner is not None
         return self._runner.wait(call)
 
@@ -177,7 +177,7 @@ class Transport:
         return future
 
     def check_may_block(self) -> None:
-        """Raise RuntimeError if this thread is running a future's callback."""
+        """Raise RuntimeError inside a future's callback, where waiting for a request deadlocks."""
         if self._runner is not None:
             self._runner.check_may_block()
 
@@ -243,7 +243,7 @@ class Runner:
         self._thread.start()
 
     def submit(self, call: _Call) -> ReadCall | None:
-        """Queue a call. Return the handle for cancelling it, if it is a read."""
+        """Queue a request for the I/O loop. For a read, return a handle that can cancel it."""
         request = call.request
         if self._is_closing:
             raise self._connections.error(self._make_error, Failed(ErrorCode.CLOSED), request)
@@ -403,7 +403,11 @@ class Runner:
                 call.complete(self._connections.error(self._make_error, closed, call.request))
 
     def _deliver(self) -> None:
-        """Deliver before dequeuing: after Ctrl-C a duplicate is harmless, but a loss would hang."""
+        """Hand finished requests' results to their callers.
+
+        Each result is removed from the queue only afterwards. If Ctrl-C interrupts this, the result
+        is delivered twice, which is harmless; losing it would block its caller forever.
+        """
         undelivered = self._undelivered
         while undelivered:
             call, outcome = undelivered[0]

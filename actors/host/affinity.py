@@ -59,7 +59,7 @@ class ThreadTimes(NamedTuple):
 
 
 def start(node_id: int) -> None:
-    """Manage this process's CPU affinity on a daemon thread."""
+    """Start a daemon thread that periodically chooses which CPU core to pin this process to."""
     affinity = CpuAffinity(node_id)
 
     def run() -> None:
@@ -71,7 +71,7 @@ def start(node_id: int) -> None:
 
 
 class CpuAffinity:
-    """Chooses this process's core. It is available only on Linux with several cores."""
+    """Pins this process to a CPU core chosen by load. Needs Linux and several cores."""
 
     def __init__(self, number: int) -> None:
         """`number` selects the preferred core, so that nodes on one machine spread out."""
@@ -104,9 +104,11 @@ class CpuAffinity:
             self.core = core
 
     def _preferred_core(self) -> int:
-        """Prefer a separate core while writing, so that nodes sync in parallel.
+        """Return the CPU core to use if it is not busy.
 
-        Nodes that only read share the last core, because a read passes from one node to the next.
+        While writing to disk, the nodes on one machine prefer different cores, so that they can
+        sync in parallel. Otherwise they all prefer the last core: a read is handled by one node
+        after another, so it gains nothing from several cores.
         """
         written, before = blocks_written(), self._written
         self._written = written
@@ -139,7 +141,10 @@ def choose_core(
 
 
 def waits_for_cores(before: ThreadTimes | None, now: ThreadTimes | None, elapsed_s: float) -> bool:
-    """Return whether the threads waited for a core. Assume so if it is not measured."""
+    """Return whether this process's threads had to queue for a CPU between two readings.
+
+    Returns True if the kernel does not provide the measurement.
+    """
     if before is None or now is None:
         return True
     waited_s, ran_s = now.waited_s - before.waited_s, now.ran_s - before.ran_s
@@ -152,7 +157,10 @@ def blocks_written() -> int:
 
 
 def idle_shares(before: Mapping[int, CoreTimes], now: Mapping[int, CoreTimes]) -> dict[int, float]:
-    """Return each core's idle share between two readings, omitting stalled cores."""
+    """Return the fraction of time that each CPU core was idle between two readings.
+
+    Cores whose counters did not advance are omitted.
+    """
     shares = {}
     for core, (total, idle) in now.items():
         if core in before and total > before[core].total:

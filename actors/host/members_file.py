@@ -23,14 +23,14 @@ Nodes = tuple[NodeAddress, ...]
 
 
 class KnownMembers(NamedTuple):
-    """The differences between the configured nodes and the members of one cluster."""
+    """The membership changes (added, moved and removed nodes) that the config file lacks."""
 
     cluster_id: str
     updated: Nodes = ()  # added or moved
     removed: Nodes = ()
 
     def nodes(self, configured: Nodes) -> Nodes:
-        """Apply the differences to the configured nodes and return the current members."""
+        """Return the current members: the configured nodes with the recorded changes applied."""
         updated = {node.node_id: node for node in self.updated}
         updated_names = {node.name for node in self.updated}
         removed_ids = {node.node_id for node in self.removed}
@@ -43,7 +43,10 @@ class KnownMembers(NamedTuple):
         return tuple((remaining | updated).values())
 
     def merge(self, members: Iterable[ListedMember], nodes: Nodes) -> "KnownMembers":
-        """Return a copy updated from a member list. `nodes` are the members known so far."""
+        """Return a copy that includes the changes in a member list reported by the cluster.
+
+        `nodes` are the members known so far.
+        """
         updated = {node.node_id: node for node in self.updated}
         removed = {node.node_id: node for node in self.removed}
         addresses = {node.node_id: node for node in nodes}
@@ -62,7 +65,9 @@ class KnownMembers(NamedTuple):
 
 
 def read_members_file(data: Path) -> KnownMembers:
-    """Read the file. A missing file, or one from a previous cluster, means no differences.
+    """Read the membership changes recorded in a data directory's members.json.
+
+    A missing file, or one from a previous cluster, means that there are none.
 
     Raises:
         ConfigError: The file is corrupt. Ignoring it would be unsafe: config.yaml may list only
@@ -90,7 +95,7 @@ def read_members_file(data: Path) -> KnownMembers:
 
 
 def write_members_file(data: Path, members: KnownMembers) -> None:
-    """Write the file atomically and durably."""
+    """Record membership changes in the data directory's members.json, atomically and durably."""
     temporary = data / f"{FILE}.new"
     with temporary.open("w") as file:
         file.write(json.dumps([*members, _checksum(members)], indent=1) + "\n")

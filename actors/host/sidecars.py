@@ -24,9 +24,10 @@ STOP_S = 1.0
 
 
 class Gateway(NamedTuple):
-    """A port, and the module whose `serve(listener, stopping, settings)` function serves it.
+    """An extra service of a node, such as the web page: its port and the module that serves it.
 
-    `serve` must return when the socket `stopping` becomes readable.
+    The module's `serve(listener, stopping, settings)` function must return when the socket
+    `stopping` becomes readable.
     """
 
     name: str
@@ -39,7 +40,7 @@ class Gateway(NamedTuple):
 
 @contextmanager
 def run_sidecars(gateways: Iterable[Gateway], log: EventLog) -> Iterator[None]:
-    """Run these gateways for the duration of the `with` block."""
+    """Run a node's extra services, such as the web page, during the `with` block."""
     stopping, stop = socket.socketpair()
     threads = []
     for gateway in gateways:

@@ -57,9 +57,10 @@ class Encryption(NamedTuple):
             )
 
     def key_for_clients(self, endpoints: Iterable[str]) -> str | None:
-        """Return the public key that a client needs for these endpoints.
+        """Return the `public_key` setting that a client needs to connect to these endpoints.
 
-        That is `NONE` if encryption is disabled, and None if the client needs no setting.
+        That is the cluster's key in hex, "none" if the cluster has encryption disabled, or None if
+        these endpoints need no setting.
         """
         if self.mode == NEVER:
             return NONE
@@ -98,7 +99,7 @@ def encryption_of(config: Config) -> Encryption:
 
 
 def encryption_by(public_key: str) -> Encryption:
-    """Return settings that encrypt all connections with this key; `NONE` disables encryption."""
+    """Return settings that encrypt all connections with this key, or none if it is "none"."""
     if public_key == NONE:
         return Encryption(NEVER)
     return Encryption(ALWAYS, bytes.fromhex(parse_public_key(public_key)))

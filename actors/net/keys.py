@@ -93,7 +93,7 @@ def make_key(data: Path) -> ClusterKey:
 
 
 def renew_key(data: Path) -> None:
-    """Rotate the secret. The cluster ID and the member keys stay the same."""
+    """Replace the secret in cluster.key. The cluster ID and each node's own key are kept."""
     key, before = read_key(data), (data / FILE).stat()
     _write(data, key._replace(secret=_new_secret()), os.replace)
     os.chown(data / FILE, before.st_uid, -1)  # root may be rotating a service's key

@@ -64,7 +64,7 @@ class Listener:
         self.router = self._open()
 
     def end_flood(self) -> bool:
-        """Disconnect everyone if memory has grown too much or descriptors are running out.
+        """Defend against a flood: drop all connections if memory or file descriptors run low.
 
         Returns:
             True if it did, in which case `router` is a new socket.

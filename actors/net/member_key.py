@@ -26,7 +26,11 @@ days.
 
 
 def create_member_key(directory: Path) -> int:
-    """Create a directory's key, readable only by its owner, and return its incarnation."""
+    """Create a node's private key in its data directory, and return the node's incarnation.
+
+    The incarnation is a number derived from the key. It distinguishes this data directory from
+    earlier ones of the same node that were wiped. Only the file's owner can read the key.
+    """
     public, secret = zmq.curve_keypair()
     descriptor = os.open(directory / MEMBER_KEY, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600)
     with os.fdopen(descriptor, "wb") as file:
@@ -40,7 +44,7 @@ def read_member_keys(directory: Path, incarnation: int, cluster_key: ClusterKey)
     """Return the keys with which this node connects to the others.
 
     Raises:
-        StorageUnusable: The key file is missing, damaged, or does not match the incarnation.
+        StorageUnusable: The key file is missing, damaged, or belongs to other data.
     """
     port = peer_port_keys(cluster_key)
     file = directory / MEMBER_KEY
@@ -56,6 +60,9 @@ def read_member_keys(directory: Path, incarnation: int, cluster_key: ClusterKey)
 
 @lru_cache(maxsize=256)
 def incarnation_of_key(public: bytes) -> int:
-    """Return the incarnation that belongs to a 32-byte public key."""
+    """Hash a node's 32-byte public key to its incarnation, the ID of its data directory.
+
+    A node gets a new key, and so a new incarnation, whenever its data is wiped.
+    """
     digest = hashlib.scrypt(public, salt=b"incarnation", n=SCRYPT_COST, r=8, p=1, dklen=8)
     return int.from_bytes(digest) % INCARNATION_MAX + 1

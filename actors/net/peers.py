@@ -42,7 +42,7 @@ class PeerTransport:
         node: This node's ID.
         bind: The host and port to listen on.
         endpoints: The configured addresses of the other nodes, by node ID.
-        bootstrap: Answers hellos, and knows the initial members.
+        bootstrap: Answers other nodes' startup handshakes, and knows the initial members.
         partitioned: While this is set, all traffic is dropped, to simulate a network partition.
     """
 
@@ -79,7 +79,7 @@ class PeerTransport:
         self.set_endpoints({})
 
     def set_endpoints(self, endpoints: Mapping[int, str]) -> None:
-        """Connect to these addresses, and to the seed addresses for all other nodes."""
+        """Connect to these node addresses. Other nodes are reached at their configured address."""
         desired = {**self._seeds, **endpoints}
         desired.pop(self._node, None)
         for connections in (self._connections, self._snapshot_connections):
@@ -90,16 +90,16 @@ class PeerTransport:
         self._endpoints = desired
 
     def add_seeds(self, endpoints: Mapping[int, str]) -> None:
-        """Add to the configured addresses. They take effect at the next `set_endpoints`."""
+        """Add fallback addresses for nodes. They are used from the next `set_endpoints` call."""
         self._seeds.update(endpoints)
 
     def receive(self, frames: list[bytes]) -> tuple[list[PeerMessage], int]:
         """Decode a received frame. An invalid one is counted in `refused` and dropped.
 
-        A `PeerHello` is answered immediately.
+        Another node's startup handshake (`PeerHello`) is answered immediately.
 
         Args:
-            frames: The incarnation that the connection authenticated as (see zap.py), and the
+            frames: The sender's authenticated identity (its incarnation, see zap.py), and the
                 frame.
 
         Returns:
@@ -140,7 +140,7 @@ class PeerTransport:
         return lost
 
     def send_hellos(self, hellos: Iterable[PeerHello]) -> None:
-        """Send bootstrap hellos. Losses are not reported, because the sender retries anyway."""
+        """Send the handshakes with which new nodes form or join a cluster. Losses are ignored."""
         for hello in hellos if not self._partitioned.is_set() else ():
             if connection := self._connections.get(hello.target):
                 send(connection, [pack_hello(self._cluster, hello)])
@@ -168,11 +168,12 @@ class PeerTransport:
         return self._bootstrap.take_join_request()
 
     def _unpack(self, envelope: Envelope) -> list[PeerMessage]:
-        """Return the messages, if both nodes descend from the same bootstrap.
+        """Return the envelope's messages, after checking that the sender is in the same cluster.
 
-        Empty directories can bootstrap a second cluster with the same key. If a directory of the
-        first one came back, its node could overwrite writes that the second has acknowledged.
-        Messages for an earlier incarnation of this node are dropped.
+        The cluster key does not prove that: wiped nodes can form a second cluster with the same
+        key. A node that returned with data from the first cluster could then overwrite writes that
+        the second has acknowledged. Messages addressed to this node from before its data was wiped
+        are dropped.
         """
         if self._state.stage is MemberStage.WAITING or envelope.target != self._server:
             self._note_member(envelope)
@@ -187,7 +188,11 @@ class PeerTransport:
         return unpack_messages(envelope)
 
     def _note_member(self, envelope: Envelope) -> None:
-        """Discover added members from messages addressed to this node's ID from before a wipe."""
+        """Learn a member's existence and address from a message that is otherwise dropped.
+
+        After this node's data is wiped, members still send to its old identity. That is how it
+        discovers members that are not in its config file.
+        """
         node = node_of(envelope.source)
         is_unknown = node not in self._connections and len(self._seeds) < MEMBERS_MAX
         if is_unknown and self._state.stage is not MemberStage.INITIAL:

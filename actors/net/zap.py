@@ -41,7 +41,10 @@ class ZapActor(Actor):
         self._log.report_growth("authentication_failed", {"connections": self._unauthenticated})
 
     def _on_request(self, frames: list[bytes]) -> None:
-        """RFC 27: version, request id, domain, address, identity, mechanism, credentials."""
+        """Accept or refuse a new connection, as a ZeroMQ authentication (ZAP, RFC 27) handler.
+
+        The frames are: version, request ID, domain, address, identity, mechanism, credentials.
+        """
         source, _, version, request_id, domain, _, _, *credentials = frames
         incarnation = self._authenticate(credentials) if domain == PEER_DOMAIN else 0
         is_allowed = version == VERSION and (incarnation > 0 or domain == CLIENT_DOMAIN)
@@ -54,7 +57,7 @@ class ZapActor(Actor):
         send(self._socket, reply)  # lost if the connection closed during its handshake
 
     def _authenticate(self, credentials: list[bytes]) -> int:
-        """Return the incarnation of the connection's key, or 0 if it has none."""
+        """Return the node identity (incarnation) derived from a connection's key, or 0 if none."""
         match credentials:
             case [b"CURVE", public]:
                 return incarnation_of_key(public)
