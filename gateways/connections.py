@@ -90,7 +90,10 @@ class ConnectionTracker:
             self.is_empty.set()
 
     def set_buffered(self, connection: TrackedConnection, size: int) -> None:
-        """Record how many bytes a connection buffers; over budget, abort the largest consumer."""
+        """Record how many bytes a connection has buffered.
+
+        If all connections together exceed the memory limit, the one with the most is aborted.
+        """
         if connection not in self._buffered:
             return
         self._buffered_total += size - self._buffered[connection]

@@ -9,8 +9,8 @@ UNAPPLIED_MAX = 1_000
 def why_not_healthy(status: Status | None) -> str:
     """Return why the node should be restarted, or an empty string if it is healthy.
 
-    `status` is None if the node did not respond. Producing a status involves both the KVServer and
-    the Raft actor, so any response shows that both are running.
+    `status` is None if the node did not respond. Producing a status involves both the state machine
+    thread and the Raft thread, so any response shows that both are running.
     """
     return "" if status else "the node does not respond on its client port"
 

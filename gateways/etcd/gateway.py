@@ -37,9 +37,10 @@ def exit_on_stop_signals() -> None:
 
 
 def cluster_at(endpoints: list[str], url: str, encryption: Encryption) -> ServedCluster:
-    """Identify the nodes at `endpoints` for a standalone gateway, advertising `url` for each.
+    """Look up the names and IDs of the nodes at `endpoints`, for a standalone gateway.
 
-    A node that does not respond gets its endpoint as its name and a placeholder ID of at most 0.
+    `url` is advertised to etcd clients as every node's address. A node that does not respond gets
+    its endpoint as its name, and a placeholder ID of at most 0.
     """
     responses = poll_once(
         {endpoint: endpoint for endpoint in endpoints}, DISCOVERY_TIMEOUT_S, encryption

@@ -134,7 +134,10 @@ class KeyBrowser:
     async def _list(
         self, remaining: KeyRange | None, limit: int
     ) -> tuple[list[dict[str, Any]], KeyRange | None]:
-        """Return up to `limit` items, fewer if the values are large, and the unread range."""
+        """Read up to `limit` keys from a range, and return them with the range still unread.
+
+        Fewer keys are returned if their values are large.
+        """
         items: list[dict[str, Any]] = []
         for _ in range(LIST_PAGES_MAX):
             if remaining is None or len(items) >= limit:

@@ -29,7 +29,7 @@ T = TypeVar("T")
 
 
 class LiveCluster:
-    """Keeps one `ClusterModel` up to date for all viewers. Polling stops when the last one leaves.
+    """Polls the nodes on behalf of all viewers of the web page, until the last one leaves.
 
     Args:
         settings: The gateway's settings.
@@ -145,7 +145,7 @@ class LiveCluster:
         self._tasks[-1].add_done_callback(self._on_task_done)
 
     def _on_task_done(self, task: Task[None]) -> None:
-        """End all streams if a task crashed. The pages reconnect, which restarts polling."""
+        """End all viewers' streams if a polling task crashed. Reconnecting restarts polling."""
         if not task.cancelled():
             context = {"message": "polling for the web page failed", "exception": task.exception()}
             task.get_loop().call_exception_handler(context)
@@ -153,7 +153,7 @@ class LiveCluster:
                 _end_stream(queue)
 
     async def _tick(self) -> None:
-        """Apply responses, send a frame and poll again, all in one step to minimize wake-ups."""
+        """Process the nodes' responses, send an update to all viewers, and poll the nodes again."""
         views, self._views = self._views, []
         for name, view, requested_at, received_at in views:
             if view is None:

@@ -13,7 +13,7 @@ SupervisorRequest = Callable[[str, str, float], Report | None]
 
 
 class PageSettings(NamedTuple):
-    """The cluster, the node that serves the page, and its supervisor if it has one."""
+    """Settings for the web page: the cluster, the serving node, and its supervisor if any."""
 
     config: Config
     node: NodeAddress

@@ -75,10 +75,11 @@ def request_span(request: RangeRequest) -> Span:
 
 
 def mid_txn_spans(span: Span, written: Iterable[tuple[bytes, bytes]]) -> Iterator[Span]:
-    """Split a span so that it shows the state partway through the transaction at its revision.
+    """Split a key range into subranges that together show the state midway through a txn.
 
-    An etcd transaction never writes a key twice. The ranges already `written` therefore look as
-    they do after the transaction, and all other keys as they did before it.
+    `span.revision` is the transaction's revision, and `written` lists the ranges that it had
+    written by that point. Those are read at that revision, and all other keys at the one before.
+    This is exact because an etcd transaction never writes a key twice.
     """
     position, end, revision = span.start, span.end or _AFTER_ALL_KEYS, span.revision
     for written_start, written_end in sorted(written):
@@ -201,7 +202,7 @@ class RangeReader:
         spans: Sequence[Span],
         consistency: Consistency,
     ) -> WithRevision[RangeResponse]:
-        """Like `read`, but assemble the range from spans that may differ in revision."""
+        """Build a range response from several key ranges, each read at its own revision."""
         items: list[Item] = []
         revision = count = 0
         with self._memory.reservation() as reserve:
@@ -221,7 +222,11 @@ class RangeReader:
         consistency: Consistency,
         reserve: Reserve,
     ) -> tuple[int, list[Item], int]:
-        """Return the store's revision, the items that the response needs, and the span's size."""
+        """Read one key range page by page.
+
+        Returns the store's revision, the items needed for the response, and the number of keys in
+        the range.
+        """
         start, end, revision = span
         rest: tuple[bytes, bytes] | None = start, end
         needed, keys_only = _keys_needed(request), not needs_values(request)
@@ -252,7 +257,7 @@ class RangeReader:
 
 
 def _keys_needed(request: RangeRequest) -> int:
-    """Return how many keys to read. One more than the limit determines the `more` flag."""
+    """Return how many keys to read: one over the request's limit, to tell if there are more."""
     if request.count_only:
         return 0
     if request.limit > 0 and _is_in_key_order(request) and not _has_filters(request):

@@ -157,7 +157,7 @@ def _compare(compare: pb.Compare) -> Compare:
 
 
 def _requests(operation: pb.RequestOp, defer_reads: bool) -> Iterator[Request[Any]]:  # noqa: FBT001
-    """Yield the requests for one operation. `prev_kv` adds a read before the write."""
+    """Translate one etcd operation to Kvorum requests. `prev_kv` adds a read before a write."""
     match operation.WhichOneof("request"):
         case "request_txn":
             yield translate(operation.request_txn, defer_reads=defer_reads)
@@ -202,7 +202,7 @@ class DeferredRead(NamedTuple):
     fill: Callable[[pb.RangeResponse], None]  # copies the result into the transaction's response
 
     def spans(self, revision: int, *, has_written: bool) -> list[ranges.Span]:
-        """Return the spans to read, given the store's revision after the transaction."""
+        """Return the key ranges to read and their revisions, given the revision after commit."""
         span = ranges.request_span(self.request)
         if span.revision:
             return [span]
@@ -211,7 +211,7 @@ class DeferredRead(NamedTuple):
 
 
 class ResponseBuilder:
-    """Builds the response to an etcd transaction from the result of its translation.
+    """Builds the response to an etcd transaction from the result of the Kvorum transaction.
 
     Attributes:
         response: The response. It is complete once the deferred reads have been filled in.

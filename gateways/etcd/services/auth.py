@@ -149,7 +149,7 @@ class AuthService:
         return pb.AuthRoleListResponse(header=self._header(), roles=await self._admin.roles())
 
     async def role(self, request: pb.AuthRoleGetRequest, _: Context) -> pb.AuthRoleGetResponse:
-        """Return a role's permissions in the default space. Users may look up their own roles."""
+        """Return a role's permissions in the default keyspace. Users may read their own roles."""
         is_own = await self._callers.user() and request.role in await self._own_roles()
         admin = self._callers.privileged_clerk.admin if is_own else self._admin
         granted = (await admin.roles()).get(request.role)

@@ -31,7 +31,7 @@ _login: ContextVar[str] = ContextVar("login", default="")
 
 
 class Callers:
-    """Identifies the user of the current call and provides a clerk logged in as that user.
+    """Identifies the user of the current etcd call, and provides a Kvorum client for them.
 
     Args:
         operator: The gateway's own clerk. If it has the operator's credentials, they derive the
@@ -48,7 +48,7 @@ class Callers:
         self._watch_clerks: dict[str, Counter[AsyncClerk]] = {}  # by login, with their watch counts
 
     def enter(self, context: Context) -> None:
-        """Identify the caller for the current task and the tasks that it starts."""
+        """Record who is making this call, for the current asyncio task and those it starts."""
         metadata = context.metadata
         token = metadata.get("token") or metadata.get("authorization", "")
         if token:
@@ -65,7 +65,7 @@ class Callers:
 
     @property
     def clerk(self) -> AsyncClerk:
-        """The clerk for the current call's user."""
+        """The Kvorum client that is logged in as the current call's user."""
         login = _login.get()
         if not login:
             return self._anonymous
@@ -77,7 +77,7 @@ class Callers:
 
     @property
     def privileged_clerk(self) -> AsyncClerk:
-        """The operator's clerk, or the caller's if the gateway has no credentials of its own."""
+        """The gateway's own admin client, or the caller's client if the gateway has no login."""
         return self._operator if self._operator_secret else self.clerk
 
     @property
@@ -87,7 +87,7 @@ class Callers:
 
     @contextmanager
     def watch_clerk(self) -> Iterator[AsyncClerk]:
-        """Borrow a clerk of the current user for one watch. It stays open while it is borrowed."""
+        """Lend a watch a client logged in as the current user, and keep it open meanwhile."""
         login = _login.get()
         counts = self._watch_clerks.setdefault(login, Counter())
         available = (clerk for clerk, count in counts.items() if count < WATCHES_PER_CLERK_MAX)
@@ -119,7 +119,7 @@ class Callers:
         return self._tokens.issue(login, time())
 
     def close(self) -> None:
-        """Close the clerks of all users."""
+        """Close the Kvorum clients of all users."""
         watch_clerks = [clerk for counts in self._watch_clerks.values() for clerk in counts]
         for clerk in (self._anonymous, *self._users.values(), *watch_clerks):
             clerk.close()

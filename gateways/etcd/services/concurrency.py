@@ -35,13 +35,13 @@ class Candidate(NamedTuple):
 
 
 class Candidates:
-    """Operations on the queue of candidates under a name."""
+    """Manages the queue of clients that hold or wait for a named lock or election."""
 
     def __init__(self, kv: KeyValueService, leases: LeaseService, watches: WatchService) -> None:
         self._kv, self._leases, self._watches = kv, leases, watches
 
     async def join(self, name: bytes, lease: int, value: bytes = b"") -> Candidate:
-        """Join the end of the queue. A lease that is already queued keeps its position."""
+        """Add a client to a lock's or election's queue. A lease already in it keeps its place."""
         if not lease:
             granted = await self._leases.grant(pb.LeaseGrantRequest(TTL=DEFAULT_TTL_S), NO_CONTEXT)
             lease = granted.ID
@@ -64,7 +64,7 @@ class Candidates:
         return await self._kv.txn(txn, NO_CONTEXT)
 
     async def wait_until_first(self, name: bytes, candidate: Candidate) -> pb.ResponseHeader:
-        """Wait for all older candidates to leave. If the call is cancelled, leave the queue.
+        """Wait until this client is first in the queue. If the call is cancelled, leave it.
 
         Raises:
             CallFailed: The candidate's lease expired while it was waiting.
@@ -86,18 +86,21 @@ class Candidates:
         return own.header
 
     async def leave(self, key: bytes, create_revision: int) -> pb.ResponseHeader:
-        """Remove a candidate from its queue."""
+        """Delete a client's key, which removes it from a lock's or election's queue."""
         delete = pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(key=key))
         return (await self.if_created_at(key, create_revision, delete)).header
 
     async def first(
         self, name: bytes, revision: int = 0
     ) -> tuple[pb.ResponseHeader, KeyValue | None]:
-        """Return the oldest candidate at `revision`, or None if the queue is empty."""
+        """Return the lock holder or election leader at `revision`, or None if there is none."""
         return await self._find(name, pb.RangeRequest.ASCEND, revision=revision)
 
     async def wait_for_change(self, key: bytes, range_end: bytes, after: int) -> int:
-        """Return the revision of the first change after a revision, or 0 if that is compacted."""
+        """Wait for a key range to change after revision `after`, and return the new revision.
+
+        Returns 0 if `after` has been compacted.
+        """
         if self._watches.is_full:
             raise failed(TOO_MANY_REQUESTS)
         with ExitStack() as stack:

@@ -162,7 +162,10 @@ class MaintenanceService:
 
 
 def _ttls_to_leases(items: list[Item], leases: dict[int, int], now_ms: int) -> list[Item]:
-    """Attach each key with a TTL, which etcd lacks, to a new lease that is added to `leases`."""
+    """Convert per-key TTLs, which etcd lacks, to leases for an etcd snapshot.
+
+    Each key with a TTL is attached to a new lease, which is added to `leases`.
+    """
     free_ids = (lease for lease in count(1) if lease not in leases)
     lease_by_ttl: dict[int, int] = {}
 

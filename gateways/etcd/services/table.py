@@ -46,7 +46,7 @@ async def serving(
     txn_ops_max: int = TXN_OPS_MAX,
     progress_s: float = PROGRESS_S,
 ) -> AsyncIterator[list[Method]]:
-    """Run the services for the duration of the block, and yield their methods.
+    """Run the etcd API services during the block, and yield their RPC methods.
 
     Args:
         clerk: The gateway's own clerk, from which the clerks of its users are derived.

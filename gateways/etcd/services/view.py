@@ -127,7 +127,7 @@ class ClusterView:
             self._leader_lost.discard(lost)
 
     async def until(self, condition: Callable[[], object], timeout_s: float | None = None) -> bool:
-        """Wait for an update that makes the condition true. Return False on timeout."""
+        """Wait until the polled node statuses satisfy a condition. Return False on timeout."""
         with suppress(TimeoutError):
             async with asyncio.timeout(timeout_s):
                 while not condition():
@@ -209,9 +209,10 @@ class ClusterView:
 
 
 def current_leader(statuses: Mapping[int, Status], own: int | None) -> int:
-    """Return the leader as the gateway's node sees it, so that clients leave a partitioned node.
+    """Return the leader ID to report to etcd clients, or 0 if there is none.
 
-    A standalone gateway uses the leader of the highest term, which may not be a known member yet.
+    A gateway next to a node reports that node's view, so that clients notice when the node is
+    partitioned and move to another. A standalone gateway reports the leader of the highest term.
     """
     if own is not None:
         return statuses[own].leader if own in statuses else 0

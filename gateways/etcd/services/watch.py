@@ -105,9 +105,10 @@ class WatchService:
         return watch
 
     async def recent_revision(self) -> int:
-        """Return a recent revision that is at least that of this gateway's last response.
+        """Return the store's revision from a short-lived cache, for starting a watch.
 
-        Caching it lets a client create thousands of watches quickly. An etcd member can lag too.
+        It is never older than this gateway's last response. The cache lets a client create
+        thousands of watches quickly, and etcd's members can be slightly behind too.
         """
         now_s = asyncio.get_running_loop().time()
         if now_s - self._revision_read_at > REVISION_CACHE_S:
@@ -121,7 +122,7 @@ class WatchService:
 
 
 class WatchStream:
-    """The watches of one stream.
+    """The watches that a client has created on one gRPC Watch stream.
 
     Attributes:
         service: The service that owns the stream.
@@ -270,7 +271,7 @@ class Watcher:
             await self._stream.on_watch_error(self._watch_id, error)
 
     async def _with_backlog(self, batch: list[Event]) -> list[mvcc.Event]:
-        """Convert a batch. If it is a full page, add the pages that are waiting behind it."""
+        """Convert events to etcd's messages, adding further pending ones if the watch is behind."""
         events = _convert(batch)
         size = sum(event.ByteSize() for event in events)
         if size >= PAGE_BYTES:
@@ -313,7 +314,7 @@ def _watched_range(request: WatchCreateRequest) -> tuple[bytes, bytes]:
 
 
 def _convert(events: list[Event]) -> list[mvcc.Event]:
-    """Convert events to etcd's messages, dropping progress marks."""
+    """Convert events to etcd's messages, dropping progress notifications."""
     messages = []
     for event in events:
         previous = event.previous and ranges.key_value(event.previous)

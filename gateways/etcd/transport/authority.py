@@ -26,7 +26,10 @@ FRAME_BYTES_MAX = 16_384
 
 
 class AuthorityRewriter:
-    """Filters a connection's input, rewriting `:authority` in the first HEADERS frame."""
+    """Overwrites the `:authority` header of an HTTP/2 connection's first request.
+
+    Some etcd clients send an invalid value, which the nghttp2 parser would reject.
+    """
 
     def __init__(self) -> None:
         self._received = b""
@@ -64,7 +67,10 @@ class Varint(NamedTuple):
 
 
 def _rewrite_frame(header: bytes, block: bytes) -> bytes:
-    """Rebuild a HEADERS frame. Padded and fragmented frames (Go sends none) are unchanged."""
+    """Return an HTTP/2 HEADERS frame with its `:authority` value overwritten.
+
+    Padded and fragmented frames, which Go clients never send, are returned unchanged.
+    """
     if header[4] & (END_HEADERS | PADDED | PRIORITY) == END_HEADERS:
         block = with_plain_authority(block)
     return len(block).to_bytes(3, "big") + header[3:] + block

@@ -89,10 +89,10 @@ class _NodeState:
         return self.status.reason if self.status else ""
 
     def estimate_offset(self, node_clock: int, requested_at: int, now: int) -> int:
-        """Update and return the clock offset.
+        """Estimate and return the offset between this node's clock and the gateway's.
 
         The node read its clock between request and response, so the fastest round trip gives the
-        best estimate. An offset within the error is taken as zero, which is exact on one machine.
+        best estimate. An offset smaller than the measurement error is taken as zero.
         """
         offset, error = (requested_at + now) // 2 - node_clock, (now - requested_at) // 2 + 1
         self.clock_error += DRIFT_US
@@ -133,7 +133,7 @@ class ClusterModel:
         self._resumed_at = now
 
     def on_raft_view(self, name: str, view: RaftView, requested_at: int, now: int) -> None:
-        """Record a node's Raft state and trace."""
+        """Record a node's Raft state and the messages that it recently sent and received."""
         state = self._states[name]
         offset = state.estimate_offset(view.clock_us, requested_at, now)
         state.raft, state.seen_at = dict(view.state), now
@@ -201,7 +201,7 @@ class ClusterModel:
         return added
 
     def on_report(self, processes: Report) -> None:
-        """Record the supervisor's report on the local node processes, keyed by node name."""
+        """Record the state of each local node's process, as reported by the supervisor."""
         for name, state in self._states.items():
             state.process = processes.get(name)
 
@@ -214,11 +214,11 @@ class ClusterModel:
         return self._states[name].role
 
     def trace_cursor(self, name: str) -> int:
-        """Return the `after` argument for the next `raft_view` request to a node."""
+        """Return the timestamp after which to request a node's traced Raft messages next."""
         return self._states[name].trace_cursor
 
     def next_frame(self, now: int) -> dict[str, Any]:
-        """Return the page's next update, with the new Raft messages but not the event list."""
+        """Return the next update for the web page: node states and new Raft messages."""
         messages = self._matcher.take(now)
         for message in messages:
             (self._votes if message.is_vote else self._other_messages).append(message)
@@ -239,7 +239,9 @@ class ClusterModel:
         }
 
     def replay(self, event_id: int | None, now: int) -> dict[str, Any] | None:
-        """Return the messages and role changes around an event, or in the last few seconds.
+        """Return the Raft messages and role changes around an event such as an election.
+
+        Without an event, it returns those of the last few seconds.
 
         Returns None if the event is no longer kept.
         """
@@ -278,7 +280,7 @@ class ClusterModel:
         return is_removed and self._liveness(node.name, now) != "up"
 
     def _node_json(self, node: NodeAddress, now: int) -> dict[str, Any]:
-        """Return an element of a frame's `nodes`. docs/web.md describes the fields."""
+        """Return one node's state as JSON for the web page. docs/web.md describes the fields."""
         state = self._states[node.name]
         status, raft, counters = state.status, state.raft, state.counters
         lag_us = self._lag.lag(state.seen_at or now, raft["applied"]) if raft else None
@@ -344,10 +346,10 @@ class ClusterModel:
         )
 
     def _adjust_sampling(self, now: int, progress: int) -> None:
-        """Adapt the trace sampling rate to the load.
+        """Choose what fraction of Raft messages the nodes trace, so that it falls as load rises.
 
-        It is a power of two, so that the pages served by different nodes usually choose the same
-        rate.
+        One in N messages is traced. N is a power of two, so that the web gateways of different
+        nodes usually choose the same value.
         """
         since, previous = self._last_progress
         if now - since >= 1_000_000:

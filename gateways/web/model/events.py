@@ -27,7 +27,7 @@ MEMBER_TEXTS = {
 
 
 class ClusterEvent(NamedTuple):
-    """An entry in the event list."""
+    """An event listed on the web page, such as an election or a node going down."""
 
     id: int
     at: float  # Unix time in milliseconds
@@ -70,7 +70,7 @@ class ClusterEvents:
             self._add(at, node, "follower", f"{node} stepped down", details)
 
     def on_started(self, at: float, node: str) -> None:
-        """Record that a node started while the page had no viewers."""
+        """Record that a node started while nobody had the web page open."""
         self._add(at, node, "started", f"{node} was started")
 
     def on_state(self, at: float, node: str, state: str, behind: int) -> None:
@@ -95,7 +95,10 @@ class ClusterEvents:
         self._add(at, node, "member", MEMBER_TEXTS[kind].format(node))
 
     def on_condition(self, at: float, node: str, kind: str, value: object, text: str) -> None:
-        """Add an event if `value` changed for this node and kind, unless `text` is empty."""
+        """Add an event with this text if a monitored value of a node has changed.
+
+        `kind` names the value. An empty `text` records the new value without adding an event.
+        """
         previous = self._conditions.get((node, kind), value)
         self._conditions[node, kind] = value
         if value != previous and text:

@@ -57,7 +57,7 @@ class LagTracker:
 
 
 class Sample(NamedTuple):
-    """A row from `admin.samples()`. The counters start at 0 when the node starts."""
+    """A node's metrics for one second. The counters start at 0 when the node starts."""
 
     ago_ms: int
     term: int
@@ -83,7 +83,7 @@ class _NodeMetrics(NamedTuple):
 def history(
     samples: Mapping[str, Sequence[TraceRow]], names: Mapping[int, str], now_ms: float
 ) -> list[dict[str, Any]]:
-    """Merge the nodes' samples into one row per second, oldest first.
+    """Merge the nodes' metrics into one chart row per second, oldest first.
 
     Args:
         samples: Each node's samples, by node name.

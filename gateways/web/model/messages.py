@@ -68,7 +68,7 @@ class _Record:
 
 
 class MessageMatcher:
-    """Turns the trace records of all nodes into messages."""
+    """Pairs the sender's and the receiver's record of each Raft message, for the web page."""
 
     def __init__(self) -> None:
         self._finished: list[Message] = []
@@ -76,7 +76,10 @@ class MessageMatcher:
         self._pending: deque[_Record] = deque()  # in the order reported
 
     def add(self, node: int, row: TraceRow, now: int, offset: int) -> None:
-        """Add a row of a node's trace. `offset` converts that node's clock to the gateway's."""
+        """Add a node's record of sending or receiving a Raft message.
+
+        `offset` converts that node's clock to the gateway's.
+        """
         time, direction, peer, *rest = row
         ends = (node, node_of(peer)) if direction == SENT else (node_of(peer), node)
         record = _Record(time + offset, now, direction, (*ends, *rest))
@@ -91,7 +94,10 @@ class MessageMatcher:
             self._pending.append(record)
 
     def take(self, now: int) -> list[Message]:
-        """Remove and return the messages that were matched or timed out, in sending order."""
+        """Remove and return the messages that are ready to display, in sending order.
+
+        A message is ready once both ends have reported it, or the wait for one of them timed out.
+        """
         while self._pending:
             record = self._pending[0]
             if now - record.reported_at < MATCH_TIMEOUT_US and len(self._pending) <= PENDING_MAX:
