@@ -455,10 +455,10 @@ def parse_node(label: str, raw: object) -> NodeAddress:
 
 
 def member_address(member: ListedMember) -> NodeAddress | None:
-    """Return a member's address, or None if the cluster has no valid address for it.
+    """Convert an entry of the cluster's member list to an address, or None if it is invalid.
 
-    A client may have written the record and its name becomes a directory, so it is validated as
-    strictly as the config file.
+    Clients can write these entries, and a member's name is used as a directory name, so they are
+    validated as strictly as the config file.
     """
     host, _, client_port = member.client.rpartition(":")
     peer_port = member.peer.rpartition(":")[2]

@@ -59,7 +59,7 @@ OnProgress = Callable[[int], object]
 
 
 class LoadPlan(NamedTuple):
-    """The load of one process."""
+    """The workload that one load generator process runs."""
 
     op: str
     clients: int
@@ -299,7 +299,7 @@ def _renewals(clerk: AsyncClerk) -> Call:
 
 
 class WatchRounds:
-    """Runs rounds of puts under one prefix. A round ends when all clients have its events."""
+    """Benchmarks watches: writes keys, waits until all watchers have seen them, and repeats."""
 
     def __init__(self, plan: LoadPlan, clerks: Sequence[AsyncClerk], recorder: Recorder) -> None:
         self._plan = plan
@@ -310,7 +310,7 @@ class WatchRounds:
         self._clients: list[asyncio.Task[None]] = []
 
     async def warm_up(self) -> None:
-        """Start the watches and complete a warm-up round."""
+        """Start the watches, and deliver one set of writes to them before measuring begins."""
         after = await self._clerks[0].put("watch", b"")
         for number in range(self._plan.clients):
             clerk = self._clerks[number % self._plan.conns]
@@ -318,7 +318,7 @@ class WatchRounds:
         await self._round(1)
 
     async def run(self) -> None:
-        """Run rounds until the deadline. A process with no puts of its own only watches."""
+        """Write keys and await their events until the deadline, or only watch if not a writer."""
         while (left_s := self._recorder.deadline - time.perf_counter()) > 0:
             if self._plan.round_puts:
                 await self._round(self._plan.round_puts)

@@ -26,7 +26,7 @@ class Recorder:
         self.minute: Latencies = Counter()
 
     def start(self, now: float, seconds: float) -> None:
-        """Start the clock. An earlier call to `end()` stays in effect."""
+        """Start measuring for `seconds`. If the run was already told to end, it stays ended."""
         self.started = self.ended = now
         self.deadline = min(self.deadline, now + seconds)
 
@@ -40,7 +40,7 @@ class Recorder:
         self.deadline = -math.inf
 
     def finish(self, now: float) -> None:
-        """Stop the clock. The time since the last success counts as a pause."""
+        """Stop measuring. The time since the last success counts towards the longest stall."""
         self.longest_pause_s = max(self.longest_pause_s, now - self.ended)
 
     def end_minute(self) -> None:

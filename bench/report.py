@@ -30,7 +30,7 @@ class Goal(NamedTuple):
     system: str = "kvorum"
 
     def verdict(self, actual: float, baseline: float) -> str:
-        """Return whether the requirement and the stretch goal are met, as text for the table."""
+        """Return table text saying whether a result meets the required and stretch targets."""
         ratio = actual / baseline
         higher_is_better = self.metric == "per_s"
         is_met = ratio >= self.required if higher_is_better else ratio <= self.required
@@ -40,7 +40,7 @@ class Goal(NamedTuple):
         return "NOT MET" if not is_met else "stretch met" if is_stretch_met else "met"
 
     def limits(self) -> list[str]:
-        """Return the requirement and the stretch goal as table cells."""
+        """Return the required and the stretch ratio to etcd's result, as table cells."""
         stretch = (
             f"{self.stretch:.2g} x" if self.stretch_ms is None else f"{self.stretch_ms:,.0f} ms"
         )
@@ -104,7 +104,7 @@ LOAD_METRICS = ("per_s", "p50_ms", "p99_ms", "cpu_s_per_10k", "client_cpu_s_per_
 
 
 def medians(results: Sequence[LoadResult]) -> dict[str, float]:
-    """Return the median over the rounds of each reported metric."""
+    """Return each metric's median across the repeated runs of a benchmark."""
     present = (metric for metric in METRICS if results and metric in results[0])
     return {metric: median(result[metric] for result in results) for metric in present}
 

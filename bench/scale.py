@@ -37,7 +37,7 @@ SavedSweeps = dict[str, dict[str, Any]]
 
 
 def main() -> int:
-    """Run the sweeps and plot them. Returns 1 if a sweep produced no results."""
+    """Run the scaling benchmarks and plot them. Returns 1 if one of them produced no results."""
     arguments = _arguments()
     signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that the cluster is stopped
     overrides = {name: getattr(arguments, name) for name in ("seconds", "hours")}
@@ -94,7 +94,7 @@ def _read_saved(into: Path) -> SavedSweeps:
 
 
 def _save(saved: SavedSweeps, results: Mapping[str, Sequence[Point]], into: Path) -> None:
-    """Save these sweeps, and keep the earlier results of the others."""
+    """Save these benchmarks' results, keeping the saved results of those that were not rerun."""
     into.mkdir(parents=True, exist_ok=True)
     command = " ".join(["python -m kvorum.bench.scale", *sys.argv[1:]])
     notes = [*describe_machine(), f"kvorum {git_commit(CHECKOUT)}", command]

@@ -77,7 +77,7 @@ def _log_writes(directory: Path, batch: int, writes: int) -> list[float]:
 
 
 def _state(directory: Path, keys: int) -> None:
-    """Fill a state, then overwrite a random tenth of its keys and flush again."""
+    """Time filling an on-disk key-value store, then overwriting a random tenth of its keys."""
     node = open_node(directory, Identity("bench", 1))
     state = StateStore(node.state)
     random = Random(2)
@@ -105,7 +105,7 @@ def _open(directory: Path) -> None:
 
 
 def _snapshot(directory: Path) -> None:
-    """Read a snapshot of one state, then stage and install it in another one."""
+    """Time reading a snapshot from one on-disk store and installing it in another."""
     source = open_node(directory / "state", Identity("bench", 1))
     target = open_node(directory / "target", Identity("bench", 2))
     sending, receiving = StateStore(source.state), StateStore(target.state)

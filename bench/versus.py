@@ -36,7 +36,7 @@ Systems = dict[str, Callable[[], System]]
 
 
 def main() -> int:
-    """Run the benchmark and print the tables. Returns 1 if a row was not measured."""
+    """Compare Kvorum with other systems and print tables. Returns 1 if a result is missing."""
     arguments = _arguments()
     size = QUICK if arguments.quick else FULL
     size = size._replace(
@@ -124,7 +124,7 @@ def _systems(arguments: argparse.Namespace) -> Systems:
 
 
 def _by_value_size(rows: list[str]) -> list[list[str]]:
-    """Group rows by value size. Each group runs on fresh clusters."""
+    """Group the named workloads by value size. Each group runs on fresh clusters."""
     sizes = sorted({LOADS[row][2] for row in rows}, key=lambda size: (size != VALUE_BYTES, size))
     return [[row for row in rows if LOADS[row][2] == size] for size in sizes]
 
@@ -157,7 +157,7 @@ def _run_fault_rows(rows: list[str], systems: Systems, size: Size, results: Resu
 
 
 def _schedule(rows: list[str], names: list[str], rounds: int) -> Iterator[tuple[int, str, str]]:
-    """Yield (round, row, system). Even rounds reverse the order of the systems."""
+    """Yield (repetition, workload, system) in run order, alternating the order of the systems."""
     for number in range(1, rounds + 1):
         for row in rows:
             for name in names if number % 2 else reversed(names):

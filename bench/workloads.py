@@ -53,7 +53,7 @@ In the watch rows, one operation is one event delivered to one client.
 
 
 def row_load(row: str, size: Size) -> Load:
-    """Return the load for a row of `LOADS`."""
+    """Return the load generator's parameters for a named workload (a row of the results table)."""
     op, clients, value_bytes = LOADS[row]
     conns = min(clients, CONNS_MAX)
     return Load(op, clients, conns, value_bytes, size.keys, seconds=size.seconds)

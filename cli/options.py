@@ -26,7 +26,7 @@ class ConnectionOptions(NamedTuple):
     public_key: str | None = None
 
     def target(self, default: Callable[[], Target]) -> Target:
-        """Build the client's target, asking for the password if necessary.
+        """Build the client's connection settings, prompting for the password if necessary.
 
         Args:
             default: Returns the target to use if there are no endpoints.
@@ -63,7 +63,7 @@ def connection_options(command: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def login_options(command: Callable[..., Any]) -> Callable[..., Any]:
-    """Like `connection_options`, for a command that rejects endpoints and does not list them."""
+    """Add the connection options for a command that takes a login but no --endpoints."""
     return _with_connection(command, hide_endpoints=True)
 
 

@@ -61,7 +61,7 @@ class KeyCounter:
         self._progress.update(self._task, total=total)
 
     def advance(self, keys: int) -> None:
-        """Count more keys."""
+        """Advance the progress bar by this number of keys."""
         self._progress.advance(self._task, keys)
 
 

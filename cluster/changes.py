@@ -34,7 +34,7 @@ REMOVAL_TIMEOUT_S = 60.0
 
 
 class ChangeResult(NamedTuple):
-    """The result of a change. If it is not `done`, `message` says what is still pending."""
+    """The outcome of a membership change. If it is not `done`, `message` says what is pending."""
 
     message: str
     node: NodeAddress | None
@@ -42,10 +42,10 @@ class ChangeResult(NamedTuple):
 
 
 class ChangeListener(Protocol):
-    """Receives updates while a change waits for a node."""
+    """Receives progress updates while a membership change waits for a node to catch up."""
 
     def on_notice(self, message: str) -> None:
-        """Tell the operator about something they need to do for the change to complete."""
+        """Tell the operator what they must do for the membership change to complete."""
 
     def on_progress(self, progress: CatchUpProgress) -> None:
         """Report how far the node has caught up."""
@@ -55,7 +55,10 @@ class ChangeListener(Protocol):
 def change_members(
     cluster: ClusterHandle, target: Target, listener: ChangeListener, *, force: bool = False
 ) -> Iterator["MemberChanges"]:
-    """Lock out other changes from this data directory, and yield the available operations.
+    """Yield an object that adds, removes and moves members of a running cluster.
+
+    A file lock keeps other commands that use this data directory from changing the membership at
+    the same time.
 
     Args:
         cluster: The cluster to change.
@@ -241,7 +244,7 @@ class MemberChanges:
         return ChangeResult(f"{node.name} is a voter", node) if is_done else _pending(node)
 
     def _register(self, node: NodeAddress, *, voter: bool) -> None:
-        """Record the node's address and role in the desired membership."""
+        """Store a node's address and role in the cluster, for the leader to apply to Raft."""
         others = self._snapshot.statuses.keys() - {node.node_id}
         with self._clerk(excluding=node.node_id if others else 0) as clerk:
             clerk.admin.set_member(

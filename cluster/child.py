@@ -57,7 +57,10 @@ class RestartPolicy(NamedTuple):
 
 
 class Child:
-    """Manages one node's process. Methods that return a string return an event to log, or ""."""
+    """One node's process, as managed by the supervisor.
+
+    Its methods return a message for the supervisor's log, or "" if there is nothing to log.
+    """
 
     def __init__(self, name: str, command: Sequence[str], log: Path, policy: RestartPolicy) -> None:
         self.name = name
@@ -80,7 +83,7 @@ class Child:
         return self._process.pid if self._process else None
 
     def start(self, now: float) -> str:
-        """Start the node and reset its backoff."""
+        """Start the node's process, and reset the delay for restarting it after a crash."""
         if self._process:
             self._start_again = True  # in case it is stopping
             return f"{self.name} is already running, or will start again once it has stopped"
@@ -108,7 +111,7 @@ class Child:
         return f"restarting {self.name}"
 
     def allows(self, action: str) -> bool:
-        """Whether the action is allowed in the current state."""
+        """Whether an action, such as "pause" or "start", is valid in the process's state."""
         return self.state in ALLOWED_STATES.get(action, ChildState)
 
     def kill(self) -> str:
@@ -131,7 +134,7 @@ class Child:
         return f"{self.name} is partitioned from its peers"
 
     def heal(self) -> str:
-        """End a partition. A restart also ends it."""
+        """Reconnect a node that was isolated from its peers. Restarting it does so too."""
         self._send("heal")
         self._is_partitioned = False
         self.state = ChildState.RUNNING

@@ -16,7 +16,7 @@ Report = dict[str, Any]
 
 
 class ControlRequest(NamedTuple):
-    """An action for the supervisor. `node` is empty if it applies to the whole cluster."""
+    """A command for the supervisor, such as "stop". An empty `node` means the whole cluster."""
 
     sender: bytes
     action: str
@@ -24,7 +24,10 @@ class ControlRequest(NamedTuple):
 
 
 class ControlSocket:
-    """The supervisor's end. Access is controlled by the permissions of the socket's directory."""
+    """The Unix socket on which the supervisor receives commands from the CLI.
+
+    Access is controlled by the permissions of the socket's directory.
+    """
 
     def __init__(self, endpoint: str) -> None:
         self._context: Context = zmq.Context()

@@ -30,7 +30,7 @@ LOCK_RETRY_S = 0.3
 
 
 class LauncherRecord(NamedTuple):
-    """The options of the last `kvorum up` in this directory, so that other commands need none."""
+    """The saved options of the last `kvorum up`, so that later commands need not repeat them."""
 
     pid: int  # of the supervisor
     endpoint: str  # of its control socket
@@ -93,14 +93,14 @@ def _is_locked(file: Path) -> bool:
 
 
 def write_record(data: Path, record: LauncherRecord) -> None:
-    """Write the record atomically."""
+    """Atomically save the options of this `kvorum up` in the data directory."""
     temporary = data / f"{RECORD}.new"
     temporary.write_text(json.dumps(record._asdict(), indent=2) + "\n")
     temporary.replace(data / RECORD)
 
 
 def read_record(data: Path) -> LauncherRecord | None:
-    """Return the record, or None if it is missing or corrupt."""
+    """Return the saved options of the last `kvorum up`, or None if missing or corrupt."""
     try:
         return LauncherRecord(**json.loads((data / RECORD).read_text()))
     except (OSError, ValueError, TypeError):

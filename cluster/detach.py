@@ -46,7 +46,10 @@ def start_detached(command: Sequence[str], log: Path) -> tuple[int, str]:
 
 
 def result_writer(descriptor: int) -> Callable[[str], None]:
-    """Return a function, to be called once, that reports "" for success or why startup failed."""
+    """Return a function that tells the waiting parent process whether the cluster started.
+
+    Call it once, with "" for success or with the reason for the failure.
+    """
 
     def write(reason: str) -> None:
         try:

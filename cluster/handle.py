@@ -23,7 +23,7 @@ class NoSupervisorError(OperationError):
 
 
 class Selector(NamedTuple):
-    """The options that select a cluster. See `config.load` for their meaning."""
+    """The command-line options that say which cluster to use, such as --config and --data."""
 
     config: Path | None = None
     data: Path | None = None
@@ -103,11 +103,11 @@ class ClusterHandle(NamedTuple):
         return [node for node in self.config.nodes if is_local(node.host)]
 
     def known_members(self) -> KnownMembers:
-        """Read members.json again."""
+        """Read the membership changes recorded in the data directory's members.json."""
         return read_members_file(self.data)
 
     def record(self, pid: int, endpoint: str) -> LauncherRecord:
-        """Build the `LauncherRecord` that tells other commands how this cluster was started."""
+        """Describe how this cluster was started, to be saved for later commands."""
         selector = self.selector
         file = str(selector.config) if selector.config else None
         return LauncherRecord(
@@ -115,7 +115,7 @@ class ClusterHandle(NamedTuple):
         )
 
     def request(self, action: str, node: str = "") -> Report:
-        """Send an action to the supervisor and return its reports, keyed by node name.
+        """Send a command to the supervisor, and return the nodes' process states by name.
 
         Raises:
             NoSupervisorError: No supervisor is running, or it did not respond.
@@ -136,7 +136,7 @@ class ClusterHandle(NamedTuple):
         return reports
 
     def reports(self) -> Report:
-        """Return the supervisor's reports by node name, or {} if there is no supervisor."""
+        """Return each node's process state by name, or {} if no supervisor is running."""
         try:
             return self.request("report")
         except NoSupervisorError:

@@ -110,7 +110,7 @@ class MembersPoller:
         self._poller.close()
 
     def poll(self) -> MembersSnapshot:
-        """Wait briefly for responses and return the latest snapshot."""
+        """Wait briefly for responses, and return the current membership and node statuses."""
         self._poller.turn(wait_s=POLL_INTERVAL_S)
         _, listed = latest_members(filter(None, map(self._response, self._nodes)))
         self._known = self._known.merge(listed, self._nodes)
@@ -125,13 +125,13 @@ class MembersPoller:
         )
 
     def poll_for(self, duration_s: float) -> Iterator[MembersSnapshot]:
-        """Yield snapshots until `duration_s` has elapsed."""
+        """Yield the current membership and node statuses repeatedly for `duration_s` seconds."""
         deadline = time.monotonic() + duration_s
         while time.monotonic() < deadline:
             yield self.poll()
 
     def poll_all(self) -> MembersSnapshot:
-        """Return a snapshot once every member has responded or timed out."""
+        """Return the membership and node statuses once all members respond or time out."""
         for snapshot in self.poll_for(FIRST_POLL_TIMEOUT_S):
             members = set(filter(snapshot.is_member, snapshot.listed))
             if members and members <= snapshot.statuses.keys():
@@ -139,7 +139,11 @@ class MembersPoller:
         return self.poll()
 
     def persistent(self, problem: Callable[[MembersSnapshot], str]) -> str:
-        """Return the problem's description if it holds throughout `GRACE_S`, otherwise ""."""
+        """Run a check repeatedly for a few seconds, to ignore problems that are only brief.
+
+        `problem` returns a description of what is wrong, or "". The result is its last description,
+        or "" as soon as the check passes once.
+        """
         description = ""
         for snapshot in self.poll_for(GRACE_S):
             if not (description := problem(snapshot)):

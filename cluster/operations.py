@@ -65,7 +65,7 @@ def apply_action(cluster: ClusterHandle, action: str, name: str) -> ChildState:
 
 
 def describe_failure(name: str, report: Report) -> str:
-    """Explain why a node is not running, from its supervisor's report."""
+    """Explain why a node is not running, given the process state that the supervisor reported."""
     state, reason = report["state"], report["reason"]
     summary = "refused to start" if state == ChildState.REFUSED.value else f"is {state}"
     return f"{name} {summary}: {reason}" if reason else f"{name} {summary}"

@@ -33,7 +33,7 @@ def kvorum_cluster(
     pytestconfig: pytest.Config,
     monkeypatch: pytest.MonkeyPatch,
 ) -> Iterator["Cluster"]:
-    """A running local Kvorum cluster without keys, spaces or leases.
+    """A running local Kvorum cluster that contains no keys, named keyspaces or leases.
 
     `KVORUM_ENDPOINTS` points to it, so a plain `Clerk()` connects to it. Tests may kill and pause
     its nodes. It is reused between tests where possible, so revisions do not start at 1.
@@ -58,7 +58,11 @@ def kvorum_clerk(kvorum_cluster: "Cluster") -> Iterator["Clerk"]:
 
 
 def _reset(cluster: "Cluster") -> bool:
-    """Delete a test's data. Return False if the test changed more than that."""
+    """Delete all keys, keyspaces and leases, so that the next test can reuse the cluster.
+
+    Returns False if it cannot be reused: a node is down, or the test changed the membership,
+    authentication or alarms.
+    """
     from ..client import KvorumError, op  # noqa: PLC0415
 
     try:

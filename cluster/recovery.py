@@ -87,7 +87,7 @@ def _last_position(saved: RecoveredState) -> tuple[int, int]:
 
 
 def _copy(directory: NodeDirectory, name: str, node: int, into: Path, known: KnownMembers) -> None:
-    """Copy under a temporary name, so that a partial copy can never be started.
+    """Copy a node's data for recovery, using a temporary name until the copy is complete.
 
     The final rename is synced. Otherwise a power failure could hide the new cluster's writes.
     """
@@ -136,10 +136,11 @@ def _force_single_voter(copy: NodeDirectory, server: int) -> None:
 
 
 def _recovery_write(state: StateStore, saved: RecoveredState, node: int) -> SessionWrite:
-    """Build the write that raises the revision and makes the node a voter.
+    """Build the write that a cluster commits when it is recovered from a single node.
 
-    It runs as the operator, in case authentication is enabled. The log is applied in memory first,
-    because it may contain an earlier restore or recovery that raised the revision.
+    The write makes that node a voter and skips the revision far ahead, so that revisions of lost
+    writes are not reused. It runs as the administrator, in case authentication is enabled. The
+    node's log is first replayed in memory to find the current revision.
     """
     machine = load_machine(StateMachine, state, saved.base)
     for entry in saved.entries[machine.applied_index - saved.base.last_included_index :]:

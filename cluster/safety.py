@@ -8,9 +8,10 @@ from .members import MembersSnapshot
 
 
 def promotion_risk(snapshot: MembersSnapshot, node: NodeAddress) -> str:
-    """Check that the existing voters can form the larger quorum if the new voter fails.
+    """Return why promoting this node to a voter would be unsafe, or "" if it is safe.
 
-    A single-node cluster cannot, but must be allowed to grow.
+    It is safe if the existing healthy voters can form the larger quorum without it. A single-node
+    cluster is exempt, or it could never grow.
     """
     voters = snapshot.voters - {node.node_id}
     healthy = voters & snapshot.active
@@ -24,7 +25,7 @@ def promotion_risk(snapshot: MembersSnapshot, node: NodeAddress) -> str:
 
 
 def removal_risk(snapshot: MembersSnapshot, node_id: int, name: str) -> str:
-    """Check that a majority of the remaining voters is healthy."""
+    """Return a warning if removing this node would leave no healthy majority, or else ""."""
     remaining = snapshot.voters - {node_id}
     healthy = remaining & snapshot.active
     if node_id not in snapshot.voters or 2 * len(healthy) > len(remaining):
@@ -36,7 +37,7 @@ def removal_risk(snapshot: MembersSnapshot, node_id: int, name: str) -> str:
 
 
 def restart_risk(snapshot: MembersSnapshot, node_id: int, name: str) -> str:
-    """Check that the other voters form a quorum while this node is down."""
+    """Return a warning if the cluster would have no quorum while this node restarts, or ""."""
     voters = snapshot.voters
     healthy = voters & snapshot.active - {node_id}
     if node_id not in voters or 2 * len(healthy) > len(voters):
@@ -53,7 +54,10 @@ def restart_risk(snapshot: MembersSnapshot, node_id: int, name: str) -> str:
 
 
 def rebuild_risk(snapshot: MembersSnapshot, node_id: int, name: str) -> str:
-    """Check that the other voters form a quorum, which a wiped node needs in order to rejoin."""
+    """Return a warning if the other voters have no quorum, which a wiped node needs to rejoin.
+
+    Returns "" if it is safe to wipe the node.
+    """
     return restart_risk(snapshot, node_id, name) and (
         f"too few voters are healthy to continue without {name}, and the quorum is lost"
         " permanently unless the others return with their data: start them first, or use --force"

@@ -46,7 +46,7 @@ ACTIONS: dict[str, Callable[[Child, float], str]] = {
 
 
 class Observer(Protocol):
-    """Receives a supervisor's events and views."""
+    """Receives events and cluster status updates from the supervisor, to display them."""
 
     wants_counters: bool
     """Whether views should include the nodes' counters, which are more expensive to poll."""
@@ -55,7 +55,7 @@ class Observer(Protocol):
         """Handle a human-readable event, such as "node1 stopped"."""
 
     def on_view(self, view: ClusterView) -> None:
-        """Handle the current state. Called several times a second."""
+        """Handle the cluster's current status. Called several times a second."""
 
 
 class StartupWaiter(NamedTuple):
@@ -203,7 +203,7 @@ class Supervisor:
         return {"error": "", "nodes": reports}
 
     def _track_members(self, now: float) -> None:
-        """Start, restart and stop children as nodes are added, moved and removed."""
+        """Start, restart and stop node processes as members are added, moved and removed."""
         responses = filter(None, map(self._response, self._config.nodes))
         applied_index, members = latest_members(responses)
         if applied_index < self._members_index:
@@ -281,7 +281,7 @@ class Supervisor:
             self._emit(f"no leader yet in term {term}")
 
     def _track_waiting_reasons(self) -> None:
-        """Log why nodes are waiting. Each reason is logged once, since nodes often share one."""
+        """Log why nodes cannot form or join the cluster yet. Each reason is logged once."""
         reasons = {waiting_reason(status) for status in self._statuses() if status.reason}
         for reason in sorted(reasons - self._waiting_reasons):
             self._emit(reason)
@@ -304,7 +304,10 @@ class Supervisor:
             self._give_up(1, f"timed out waiting for a leader: {details}")
 
     def _stragglers_settled(self, now: float) -> bool:
-        """Wait briefly for every node to respond or exit, so that startup can report failures."""
+        """Return whether every node has responded or exited, or a short grace period is over.
+
+        Startup is reported only after that, so that the report can name the nodes that failed.
+        """
         self._serving_since = min(self._serving_since, now)
         return now - self._serving_since >= STRAGGLER_WAIT_S or all(
             child.state not in SERVING_STATES or self._poller.report(name)
@@ -312,7 +315,10 @@ class Supervisor:
         )
 
     def _is_serving(self) -> bool:
-        """Whether the cluster accepts writes or, if we host only a minority, our nodes are up."""
+        """Whether the cluster accepts writes.
+
+        If this machine hosts only a minority of the nodes, it is enough that those are up.
+        """
         if len(self._children) < self._quorum():
             return all(map(self._is_up, self._local_nodes()))
         leader, term = self._leadership
@@ -325,7 +331,7 @@ class Supervisor:
         return followers >= self._quorum() and self._poller.has_majority(leader)
 
     def _is_up(self, node: NodeAddress) -> bool:
-        """Whether the node is an active member, or has reported what it is waiting for."""
+        """Whether the node is an active member, or has responded with why it cannot join yet."""
         response = self._response(node)
         return response is not None and (
             response.status.role != MemberStage.WAITING or bool(response.status.reason)

@@ -85,7 +85,7 @@ class Cluster:
 
     @property
     def _target(self) -> Target:
-        """The target for a client that does not log in."""
+        """The connection settings for a client that does not log in."""
         try:
             config = load(self._config, data=self.directory)
         except ConfigError as error:

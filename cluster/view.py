@@ -28,7 +28,7 @@ NON_MEMBER = "non-member"
 
 
 class NodeView(NamedTuple):
-    """What is known about one node."""
+    """One node's address, process state and Raft status, as shown by `kvorum status`."""
 
     address: NodeAddress
     state: ChildState | None  # None unless this machine's supervisor manages the node
@@ -38,7 +38,7 @@ class NodeView(NamedTuple):
 
 
 class ClusterView(NamedTuple):
-    """What is known about a cluster."""
+    """The status of all nodes of a cluster, as shown by `kvorum status`."""
 
     cluster: str
     leadership: Leadership
@@ -89,7 +89,7 @@ class ClusterView(NamedTuple):
 
 
 class StatusReader:
-    """Builds views of a cluster, including members that are missing from the local config."""
+    """Queries the status of a cluster's nodes, including those missing from the local config."""
 
     def __init__(
         self, name: str, nodes: Nodes, encryption: Encryption, local: ClusterHandle | None
@@ -138,7 +138,7 @@ class StatusReader:
         return self._view(reports, responses)
 
     def watch(self, interval_s: float, *, with_counters: bool) -> Iterator[ClusterView]:
-        """Yield a new view every `interval_s` seconds, forever."""
+        """Yield the cluster's status every `interval_s` seconds, forever."""
         poller = StatusPoller({}, interval_s, self._encryption, with_counters=with_counters)
         try:
             while True:
@@ -179,7 +179,10 @@ class StatusReader:
 def query_nodes(
     cluster: ClusterHandle, timeout_s: float = STATUS_TIMEOUT_S
 ) -> dict[str, NodeReport]:
-    """Return the responses from the cluster's client ports by node name, whoever sent them."""
+    """Request the status from each node's client port, and return the responses by node name.
+
+    This does not check that the process that responded belongs to this cluster.
+    """
     return poll_once(_endpoints(cluster.config.nodes, {}), timeout_s, encryption_of(cluster.config))
 
 
@@ -195,7 +198,7 @@ def check_identity(cluster: ClusterHandle) -> None:
 
 
 def waiting_reason(status: Status) -> str:
-    """Return why a node is not participating, with a leading "it" replaced by its name."""
+    """Return a sentence that names the node and says why it is not taking part in the cluster."""
     subject, _, rest = status.reason.partition(" ")
     return f"{status.name} {rest}" if subject == "it" else status.reason
 

@@ -16,7 +16,7 @@ COLOUR, COLOUR_OF_REST = "tab:blue", "lightgrey"
 
 
 def draw(profiles: Sequence[Profile], notes: str, file: Path) -> None:
-    """Save the figure as SVG, with the notes below it."""
+    """Plot where a put's latency is spent, and save the chart as SVG with the notes below it."""
     mpl.rcParams["svg.hashsalt"] = "kvorum"  # the same data makes the same file
     figure = Figure(figsize=(INCHES_WIDE, INCHES_HIGH * len(profiles)), layout="constrained")
     panels = figure.subplots(len(profiles), 1, squeeze=False)
@@ -27,7 +27,7 @@ def draw(profiles: Sequence[Profile], notes: str, file: Path) -> None:
 
 
 def _panel(axes: Axes, profile: Profile) -> None:
-    """Draw the stages as a waterfall chart."""
+    """Draw the time that a put spends in each processing step, as a waterfall chart."""
     names = [stage.name for stage in profile.stages]
     widths = [stage.us for stage in profile.stages]
     starts = [0.0, *accumulate(widths[:-1])]

@@ -21,14 +21,14 @@ Counts = Mapping[str, int]
 
 
 class Stage(NamedTuple):
-    """One of `STAGES`, and its mean duration per put in microseconds."""
+    """One step in processing a put, such as the log write, and its mean time in microseconds."""
 
     name: str
     us: float
 
 
 class NodeCost(NamedTuple):
-    """One node's cost per put. Actor times include waiting for a CPU."""
+    """The time that one node spends per put. Thread times include waiting for a CPU."""
 
     name: str
     kvserver_us: float
@@ -39,7 +39,7 @@ class NodeCost(NamedTuple):
 
 
 class Profile(NamedTuple):
-    """The stages of a put under one load."""
+    """A breakdown of a put's latency into processing steps, measured under one load."""
 
     clients: int
     per_s: float
@@ -50,10 +50,10 @@ class Profile(NamedTuple):
 
 
 def compute_stages(leader: Counts, clerk_us: float, mean_us: float) -> list[Stage]:
-    """Compute the stages from the leader's counters. The last stage is the remainder.
+    """Split a put's mean latency into processing steps, using the leader's timing counters.
 
-    The KVServer counts a batch once per frame in it, while Raft counts it once. Raft's fraction of
-    a put's batch is therefore estimated from the mean batch.
+    The last step is whatever time the others do not explain. Raft times its steps per batch rather
+    than per request, so their share of a put's latency is estimated from the mean batch.
     """
     batch_us = _us(leader, "frames_batch_ns", "frames_batched")
     mean_batch_us = _us(leader, "batches_ns", "batches")

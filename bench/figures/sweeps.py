@@ -17,7 +17,7 @@ MINUTE_S = 60.0
 
 
 class Point(NamedTuple):
-    """The measurement at one value of the varied parameter."""
+    """One point of a scaling plot: the results at one value of the parameter being varied."""
 
     x: float
     put: LoadResult
@@ -27,7 +27,7 @@ class Point(NamedTuple):
 
 
 class Range(NamedTuple):
-    """The values of each parameter, and the duration of each load."""
+    """The values to benchmark for each parameter (keys, nodes, ...), and each run's duration."""
 
     keys: Sequence[int]
     values: Sequence[int]
@@ -59,7 +59,7 @@ QUICK = Range(
 
 
 def by_keys(ranges: Range) -> Iterator[Point]:
-    """Vary the number of keys."""
+    """Benchmark the cluster with increasing numbers of keys."""
     with Kvorum(NODES) as system:
         for keys in ranges.keys:
             system.run(fill_load(keys))
@@ -67,7 +67,7 @@ def by_keys(ranges: Range) -> Iterator[Point]:
 
 
 def by_value_bytes(ranges: Range) -> Iterator[Point]:
-    """Vary the value size."""
+    """Benchmark the cluster with increasing value sizes."""
     with Kvorum(NODES) as system:
         for value_bytes in ranges.values:
             keys = max(1, min(KEYS, PAYLOAD_BYTES_MAX // value_bytes))
@@ -76,14 +76,14 @@ def by_value_bytes(ranges: Range) -> Iterator[Point]:
 
 
 def by_nodes(ranges: Range) -> Iterator[Point]:
-    """Vary the number of nodes."""
+    """Benchmark clusters with increasing numbers of nodes."""
     for nodes in ranges.nodes:
         with Kvorum(nodes) as system:
             yield _point(nodes, system, _load(ranges))
 
 
 def by_clients(ranges: Range) -> Iterator[Point]:
-    """Vary the number of clients."""
+    """Benchmark the cluster with increasing numbers of clients."""
     with Kvorum(NODES) as system:
         for clients in ranges.clients:
             load = _load(ranges, clients=clients, conns=min(clients, CONNS))
@@ -91,7 +91,7 @@ def by_clients(ranges: Range) -> Iterator[Point]:
 
 
 def by_conns(ranges: Range) -> Iterator[Point]:
-    """Vary the number of connections, with a fixed number of clients."""
+    """Benchmark increasing numbers of connections, with a fixed number of clients."""
     clients = max(CLIENTS, *ranges.conns)
     with Kvorum(NODES) as system:
         for conns in ranges.conns:

@@ -170,7 +170,7 @@ class System(ABC):
                 process.kill()
 
     def wait_until_idle(self) -> None:
-        """Wait `background_s` after the last write, so that background flushes can finish."""
+        """Sleep until the system has had time to flush its last writes in the background."""
         time.sleep(max(0.0, self._written_at + self.background_s - time.monotonic()))
 
     def kill(self, *names: str) -> None:

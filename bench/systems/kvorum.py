@@ -71,7 +71,7 @@ class Kvorum(System):
         ]
 
     def load_command(self, load: Load, *, nodes_fail: bool = False) -> Command:  # noqa: ARG002
-        """Return the `bench.load` command. Clerks handle failover on their own."""
+        """Return the load generator's command. Its clients handle failover on their own."""
         endpoints = (node.client for node in self.nodes)
         processes = max(1, min(load.clients // PROCESS_CLIENTS, load.conns, os.cpu_count() or 1))
         command = [sys.executable, "-m", "kvorum.bench.load", "--processes", str(processes)]

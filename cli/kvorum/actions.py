@@ -11,7 +11,7 @@ from .selection import report_node
 
 
 class CatchUpDisplay:
-    """Shows a node's catch-up progress on a `status_bar`."""
+    """Shows a progress bar while a node catches up with the leader."""
 
     def __init__(self, update: Callable[[str, int, int], None]) -> None:
         self._update = update
@@ -28,7 +28,7 @@ class CatchUpDisplay:
 
 
 def run_action(selector: Selector, action: str, name: str) -> None:
-    """Apply an action to a node and print its new state."""
+    """Apply an action such as stop, kill or pause to a node, and print its new state."""
     cluster = ClusterHandle.select(selector)
     node = cluster.config.node(name)
     with spinner(f"Waiting to {action} {name}"):

@@ -12,7 +12,10 @@ from .selection import select_existing
 
 
 def effective(connection: ConnectionOptions) -> ConnectionOptions:
-    """Drop KVORUM_ENDPOINTS if the command line selects a cluster, since options take priority."""
+    """Return the connection options, ignoring KVORUM_ENDPOINTS if an option selects a cluster.
+
+    Command-line options such as --config and --data take priority over the environment.
+    """
     source = click.get_current_context().get_parameter_source
     is_selected = any(
         source(name) is ParameterSource.COMMANDLINE
@@ -24,7 +27,7 @@ def effective(connection: ConnectionOptions) -> ConnectionOptions:
 
 
 def client_target(selector: Selector, connection: ConnectionOptions) -> Target:
-    """Return the target for a client. By default it logs in as the operator, using cluster.key."""
+    """Return a client's endpoints and login. The default is the admin login from cluster.key."""
 
     def local_target() -> Target:
         cluster = select_existing(selector)

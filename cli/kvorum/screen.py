@@ -64,7 +64,7 @@ def console() -> Console:
 
 
 class EventPrinter:
-    """A supervisor observer that prints one line per event, in the format of the nodes' logs."""
+    """Prints one line per supervisor event, such as a node starting, in the nodes' log format."""
 
     wants_counters = False
 
@@ -80,11 +80,11 @@ class EventPrinter:
         print(line, flush=True)
 
     def on_view(self, view: ClusterView) -> None:
-        """Ignore the view, since a log contains only events."""
+        """Ignore updates of the cluster's status, since this printer shows only events."""
 
 
 class LiveScreen:
-    """A supervisor observer that redraws the terminal. Use it as a context manager."""
+    """Shows the cluster's live status and recent events in the terminal. A context manager."""
 
     wants_counters = True
 

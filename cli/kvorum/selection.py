@@ -81,7 +81,7 @@ def node_argument(*, required: bool = True) -> Callable[[Callable[..., Any]], Ca
 
 
 def select_to_start(selector: Selector) -> ClusterHandle:
-    """Select a cluster to start, ignoring the options saved by the last `kvorum up`."""
+    """Load the cluster to start, ignoring the options saved by the last `kvorum up`."""
     if selector.config == STANDARD_STREAM:
         raise ConfigError("--config cannot be `-` here: nodes read the file again on every restart")
     if wants_json() and not selector.log_format:
@@ -113,7 +113,7 @@ def require_etcd_extra() -> None:
 
 
 def selector_arguments(selector: Selector) -> list[str]:
-    """Convert a selector back to command-line options."""
+    """Return the command-line options (--config, --data, ...) that select the same cluster."""
     options = {
         "--data": selector.data,
         "--config": selector.config,

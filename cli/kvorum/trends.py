@@ -28,14 +28,14 @@ Sample = Mapping[str, float]
 
 
 class Trends:
-    """The recent samples of each node. A node that does not respond leaves a gap."""
+    """Each node's recent metrics, for sparklines. A node that does not respond leaves a gap."""
 
     def __init__(self) -> None:
         self._points: dict[str, deque[Sample]] = defaultdict(lambda: deque(maxlen=POINTS_MAX))
         self._next_sample = float("-inf")
 
     def add(self, nodes: Mapping[str, Sample], now: float) -> None:
-        """Record the samples, unless the previous ones are less than `POINT_S` old."""
+        """Record each node's current metrics, at most once a second."""
         if now < self._next_sample:
             return
         self._next_sample = now + POINT_S
@@ -69,7 +69,10 @@ class Trends:
 
 
 def samples_by_node(responses: Mapping[int, NodeReport]) -> Mapping[int, Sample]:
-    """Extract samples by node ID. The leader reports the lag even of nodes that are down."""
+    """Extract each node's metrics from status responses, by node ID.
+
+    Replication lag comes from the leader, so it is known even for nodes that are down.
+    """
     samples: dict[int, dict[str, float]] = defaultdict(dict)
     for node, (status, _, writes_per_s, _, counters) in responses.items():
         if writes_per_s is not None:
