@@ -100,7 +100,7 @@ class Authorizer:
         return self.guard(None) is not None
 
     def invalidate(self) -> None:
-        """Drop the caches after the users space may have changed."""
+        """Drop the cached users and permissions, because the stored ones may have changed."""
         self._guards.clear()
         self._users.clear()
 

@@ -21,7 +21,10 @@ INCARNATION_MAX = 2**47 - 1
 
 
 class MemberStage(StrEnum):
-    """How a node entered the cluster. It starts as WAITING and changes exactly once."""
+    """Whether a node is an initial member of the cluster or joined it later.
+
+    It starts as WAITING, while that is undecided, and changes exactly once.
+    """
 
     WAITING = "waiting"  # empty, and it is not yet known whether the cluster exists
     INITIAL = "initial"  # took part in the bootstrap, so the node is a voter from the start
@@ -43,8 +46,8 @@ class MemberState(NamedTuple):
 def server_of(node: int, member_state: MemberState) -> int:
     """Return a node's server ID in Raft. For an initial member, it equals the node ID.
 
-    A node that joins later gets an ID that includes its incarnation, because it has lost the votes
-    and acknowledgements of any earlier ID.
+    For a node that joins later, it includes the random ID of its data directory (its incarnation).
+    A wiped node has lost its votes and log, so Raft must treat it as a new server.
     """
     return (
         node
@@ -64,7 +67,7 @@ def incarnation_of(server: int, initial_members: InitialMembers) -> int | None:
 
 
 class PeerHello(NamedTuple):
-    """A bootstrap request, or the response to one."""
+    """A message that nodes exchange at startup to agree on the cluster's initial members."""
 
     nodes: int  # a digest of the node list in the sender's configuration
     source: int
@@ -77,7 +80,7 @@ class PeerHello(NamedTuple):
 
 
 def encode_hello(hello: PeerHello) -> bytes:
-    """Encode a hello as a message for an envelope."""
+    """Encode a bootstrap handshake message for sending to another node."""
     data: bytes = msgpack.packb((TAG, *hello))
     return data
 

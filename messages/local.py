@@ -155,7 +155,7 @@ class SnapshotUnavailable(NamedTuple):
 
 
 class StageChunk(NamedTuple):
-    """Store a chunk of the leader's snapshot, and verify the snapshot after the last chunk.
+    """Write a chunk of the leader's snapshot to disk, and verify the snapshot after the last one.
 
     The response is `ChunkStaged` or `StagingFailed`.
     """
@@ -182,7 +182,7 @@ class StagingFailed(NamedTuple):
 
 
 class InstallState(NamedTuple):
-    """Durably replace the state with the staged snapshot. The response is `StateInstalled`."""
+    """Durably replace the state with the received snapshot. The response is `StateInstalled`."""
 
     region: int
     snapshot: Snapshot
@@ -216,7 +216,7 @@ class LogWritten(NamedTuple):
 
 
 class DiskSpace(NamedTuple):
-    """Whether the node's disk has free space beyond its reserve (see storage/reserve.py)."""
+    """Whether the node's disk has free space, not counting the space reserved for emergencies."""
 
     has_space: bool
     has_space_for_deletions: bool = True  # commands that free space may use the reserve

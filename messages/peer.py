@@ -262,7 +262,7 @@ class StateHashReply(NamedTuple):
 
 
 class SupportedLevel(NamedTuple):
-    """Tells the leader the highest feature level that the sender supports.
+    """Tells the leader the highest feature level (log format version) that the sender supports.
 
     It is sent in a separate frame, because a version that cannot decode it drops the whole frame.
     """

@@ -32,7 +32,7 @@ def checked(
 def check(raft: Raft) -> None:
     """Assert that the indexes are ordered and monotonic, and that the state matches the role.
 
-    This runs 17 times per write, and splitting it into three functions would double its cost.
+    The checks are in one function for speed: it runs 17 times per client write.
     """
     log, role = raft.log, raft.role
     truncated, stable, last = log.truncated_index, log.stable_index, log.last_index

@@ -102,7 +102,8 @@ def on_heartbeat_reply(raft: Raft, message: HeartbeatReply) -> None:
 def forward(raft: Raft) -> None:
     """Send the leader one ReadIndex request, with a fresh ID, for all queued reads.
 
-    Waits until the term is durable, because until then `send` keeps only the latest request.
+    Nothing is sent until the current term is on disk. Messages are held back until then, and a
+    second held request would replace the first.
     """
     if not raft.hard_state_is_durable:
         return

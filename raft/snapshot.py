@@ -94,10 +94,10 @@ def snapshot_failed(raft: Raft, peer: int) -> None:
 
 
 def on_install_snapshot_reply(raft: Raft, message: InstallSnapshotReply) -> None:
-    """Slide the window past the acknowledged bytes.
+    """Record the snapshot bytes that a follower acknowledged, so that more chunks can be sent.
 
-    Any other offset is left to `on_tick`. Rewinding immediately would retransmit a whole window for
-    every delayed reply.
+    A reply that acknowledges nothing new does not trigger a resend; the retransmission timer does.
+    Otherwise every delayed reply would resend all chunks in flight.
     """
     progress = raft.progress[message.source]
     install = progress.install
@@ -124,8 +124,8 @@ def on_tick(raft: Raft) -> None:
 def on_install_snapshot(raft: Raft, message: InstallSnapshot) -> None:
     """Accept the next chunk in sequence (Figure 13), or reply with the offset expected instead.
 
-    A chunk is acknowledged only once it is staged, so the leader's window also bounds the
-    follower's disk queue.
+    A chunk is acknowledged only once it is written to disk, so the leader's send window also bounds
+    the follower's disk queue.
     """
     index, term = message.last_included_index, message.last_included_term
     if raft.receiving is not None and raft.receiving.verified:
@@ -145,9 +145,9 @@ def on_install_snapshot(raft: Raft, message: InstallSnapshot) -> None:
 
 
 def snapshot_staged(raft: Raft, source: int, last_included_index: int, next_offset: int) -> None:
-    """Report that all bytes before `next_offset` are staged on disk.
+    """Tell Raft that an incoming snapshot is written to disk up to `next_offset`.
 
-    After the last chunk, this also means that the driver has verified the snapshot.
+    After the last chunk, this also means that the caller has verified the snapshot.
     """
     receiving = _unverified_snapshot(raft, source, last_included_index)
     if receiving and receiving.staged_offset <= next_offset <= receiving.next_offset:

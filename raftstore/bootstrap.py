@@ -33,7 +33,7 @@ ROUND_NUMBER_BITS = 62
 
 
 class Bootstrap:
-    """One node's side of the bootstrap protocol.
+    """One node's side of the startup handshake that decides the cluster's initial members.
 
     When `decision` is set, the caller must make it durable and then call `on_saved`. The node stays
     silent in between.
@@ -106,10 +106,10 @@ class Bootstrap:
         return self._on_response(hello)
 
     def on_member(self, node: int) -> None:
-        """Note a Raft message from `node`, and poll it too if it is not in the configuration.
+        """Record a Raft message from `node`, and include that node in the bootstrap handshake.
 
-        The cluster has grown in that case. Otherwise a wiped node that once bootstrapped alone
-        would do so again.
+        A sender that is missing from the configuration was added to the cluster later. Unless it is
+        asked too, a wiped node that started as a single-node cluster would create a second cluster.
         """
         is_unlisted = self.state.stage is MemberStage.WAITING and node not in self._others
         if is_unlisted and len(self._others) < MEMBERS_MAX:
@@ -118,7 +118,7 @@ class Bootstrap:
             self.decision = None
 
     def on_saved(self, state: MemberState) -> None:
-        """Adopt the decision, now that it is durable."""
+        """Act on the decision to bootstrap or join the cluster, now that it is stored on disk."""
         assert state == self.decision
         self.state, self.decision = state, None
 
@@ -156,9 +156,10 @@ class Bootstrap:
             self._begin_round(members)
 
     def _restart_for(self, members: InitialMembers) -> None:
-        """Restart polling if another node proposes initial members that this one has not seen.
+        """Poll all nodes again if one proposes a list of initial members that is new to this node.
 
-        That node may bootstrap with `members`, which would make the earlier responses outdated.
+        That node may create the cluster with `members`, so responses collected before now may no
+        longer be true.
         """
         if members not in ((), self._previous_round, self._restarted_for):
             self._restarted_for = members

@@ -88,7 +88,7 @@ ERROR_CODES = {
 
 
 class PeerTurn(NamedTuple):
-    """A peer's output for other nodes, the KVServer and the LogWriter."""
+    """What one Raft replica has to send after an event loop iteration, grouped by recipient."""
 
     to_peers: list[PeerMessage]
     to_server: list[ToServer]
@@ -458,12 +458,12 @@ def _awaited(raft: Raft) -> tuple[int | None, int | None]:
 def _prompt_followers(
     raft: Raft, previous: frozenset[int], sent_to_all: int | None
 ) -> frozenset[int]:
-    """Choose enough followers for a quorum, or none during a membership change.
+    """Choose the followers that get messages without delay: just enough for a quorum.
 
-    On a tick, choose those that have acknowledged the most. A delayed follower is ahead only if a
-    prompt one did not respond for a tick. On a heartbeat, prefer the leader's neighbors by ID if
-    they have acknowledged everything sent with the last heartbeat, because on a single machine they
-    run on different cores (decision 0010).
+    The result is empty during a membership change. Normally the followers that have acknowledged
+    the most are chosen. At a heartbeat, the leader's neighbors by ID are preferred if they have
+    acknowledged `sent_to_all`, because on a single machine they run on different cores (decision
+    0010).
     """
     voters = raft.membership.voters
     is_enabled = raft.config.majority_first and not raft.membership.outgoing

@@ -43,7 +43,7 @@ ANNOUNCEMENT_TTL_TICKS = 4 * ANNOUNCE_TICKS
 
 
 class StoreTurn(NamedTuple):
-    """The messages and requests that one call to `Store.turn` produced."""
+    """The messages and disk requests that a node's Raft groups produced in one loop iteration."""
 
     to_peers: list[PeerMessage]
     to_server: list[ToServer]
@@ -92,10 +92,10 @@ class Store:
         }
 
     def tick(self) -> None:
-        """Advance time by one tick.
+        """Advance the clock of every Raft group on this node by one tick.
 
-        After a pause, many ticks arrive before the messages that were waiting, and one of those
-        may be a heartbeat. So a peer campaigns only if its election is still due a turn later.
+        After a process pause, many ticks arrive before the queued messages, which may include a
+        heartbeat. So an election starts only if it is still due in the next event loop iteration.
         """
         for region, peer in self.peers.items():
             if region in self._elections_due or not peer.would_campaign:
@@ -177,7 +177,7 @@ class Store:
         return turn
 
     def end_turn(self) -> None:
-        """Update the metrics and the trace. Call it after sending the output of `turn`."""
+        """Update the metrics and the message trace, after this loop iteration's output was sent."""
         raft = self.system.raft
         last_index = raft.log.last_index if raft.role is LEADER else 0
         self._counters.on_turn_end(self._clock_ns(), last_index, raft.applying_index)
@@ -231,9 +231,9 @@ class AddressBook:
         self._announced.clear()
 
     def on_announcement(self, message: PeerAddress) -> None:
-        """Accept a node's announced address if it has applied more than we have committed.
+        """Accept the address that a node announces, if that node is ahead of our commit index.
 
-        Otherwise a delayed message could restore an old address.
+        Without this condition, a delayed announcement could restore an old address.
         """
         node, endpoint = node_of(message.source), message.endpoint.decode(errors="replace")
         is_ahead = message.applied_index > self._raft.commit_index

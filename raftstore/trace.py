@@ -108,7 +108,7 @@ class MessageTrace:
             self._rare.append((self._time(), ROLE_CHANGED, *state, *indexes))
 
     def view(self, request: RaftViewRequest, raft: Raft) -> RaftView:
-        """Return the server's state, and the rows after the last one that the client has seen."""
+        """Return the Raft state for the dashboard, with the traced messages new to this client."""
         self._is_watched = True
         self._watched_until = raft.clock + WATCHED_TICKS
         self._every = max(1, request.every)
@@ -199,7 +199,7 @@ def _terms(log: Log) -> tuple[TraceRow, ...]:
 
 
 class RaftCounters:
-    """Counts the Raft actor's turns, log writes and commits, and how long they take.
+    """Counts the Raft thread's loop iterations, log writes and commits, and how long they take.
 
     All counters start at 0 with the node and only grow. Times are in nanoseconds, and the caller
     passes the current time. Commits are sampled: one append of the system region is timed at a

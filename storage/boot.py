@@ -57,7 +57,7 @@ def _contains(loaded: LoadedLog, snapshot: Snapshot) -> bool:
 
 
 def _hard_state_after(hard_state: HardState, snapshot: Snapshot) -> HardState:
-    """Advance the hard state to the snapshot, whose log write was lost.
+    """Advance the term and commit index to an installed snapshot, after a crash lost that write.
 
     Clearing the vote is safe: had this server voted in the snapshot's term, that term would be
     durable already.

@@ -32,7 +32,7 @@ IncarnationFactory = Callable[[Path], int]
 
 
 class NodeDirectory(NamedTuple):
-    """An open data directory: both LMDB environments and the locked `member` file."""
+    """A node's open data directory: its log and state databases, and its locked identity file."""
 
     log: lmdb.Environment
     state: lmdb.Environment
@@ -51,7 +51,7 @@ class NodeDirectory(NamedTuple):
 
 
 def random_incarnation(_: Path) -> int:
-    """Choose an incarnation for a directory that has no member key."""
+    """Return a random incarnation: the ID that tells this data directory from earlier ones."""
     return secrets.randbelow(INCARNATION_MAX) + 1
 
 
@@ -126,7 +126,10 @@ def set_aside(
 def copy_node(
     source: NodeDirectory, path: Path, identity: Identity, new_incarnation: IncarnationFactory
 ) -> None:
-    """Copy a node's log and state to `path`, under a new identity and a new incarnation."""
+    """Copy a node's log and state to `path`, under a new identity and a new incarnation.
+
+    The incarnation is the ID of a data directory. It tells the copy apart from the original.
+    """
     for name, environment in (("log", source.log), ("state", source.state)):
         (path / name).mkdir(parents=True)
         copy_environment(environment, path / name, identity)
@@ -176,7 +179,7 @@ def _create_environments(path: Path, identity: Identity) -> None:
 
 
 def _check_unused(environment: lmdb.Environment) -> None:
-    """Until the member file is written, an environment may contain only its identity."""
+    """Check that a database whose setup was interrupted holds nothing but its owner's identity."""
     if environment.stat()["entries"] > 1:
         raise StorageUnusable(
             f"{environment.path()} contains data, but the `{MEMBER_FILE}` file is missing or"

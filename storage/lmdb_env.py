@@ -152,9 +152,11 @@ def free_bytes(path: Path | str) -> int:
 
 
 def open_log(path: Path, identity: Identity, *, must_exist: bool = False) -> lmdb.Environment:
-    """Open the log's environment, and replay any appends that a power failure has hidden.
+    """Open the Raft log's LMDB environment, and recover appends after a power failure.
 
-    See `open_environment` for the arguments and errors, and storage/tail.py for the replay.
+    A small append is acknowledged before LMDB has synced the page that points to it, so it may have
+    to be restored from its recovery copy (see storage/tail.py). The arguments and errors are those
+    of `open_environment`.
     """
     environment = open_environment(path, identity, must_exist=must_exist, metasync=False)
     try:
@@ -169,7 +171,7 @@ def open_log(path: Path, identity: Identity, *, must_exist: bool = False) -> lmd
 
 
 def _replay_using_reserve(environment: lmdb.Environment, reserve: Path) -> None:
-    """Replay lost appends, releasing the reserve file if the disk is full."""
+    """Recover the last log appends. If the disk is full, free the emergency space file first."""
     try:
         replay_lost_appends(environment)
     except (OSError, lmdb.Error) as error:

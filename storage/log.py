@@ -133,10 +133,10 @@ class LogStore:
         self.write_all([LogWrite(region, hard_state, base, first_index, entries)])
 
     def write_all(self, writes: Sequence[LogWrite]) -> None:
-        """Apply the writes of several regions in one transaction.
+        """Apply the log writes of several regions in one transaction.
 
-        Commands are refused before the disk is completely full, so that terms, votes, membership
-        changes and compactions still fit into the reserve.
+        Entries with client commands are refused before the disk is completely full. The remaining
+        space is kept for terms, votes, membership changes and compactions.
         """
         if any(entry.kind == COMMAND for write in writes for entry in write.entries):
             self._disk.check_space()
@@ -194,7 +194,7 @@ class LogStore:
         cached: EntryRange | None,
         tail: list[Row] | None,
     ) -> EntryRange:
-        """Apply one region's write, and add the same rows to `tail` if there is one.
+        """Apply one region's write, and add its rows to `tail`, the copy kept for crash recovery.
 
         The common case, a plain append, takes only two calls into LMDB. That matters because each
         call releases the GIL and must then wait for it.
@@ -247,9 +247,10 @@ class LogStore:
 
 
 def _fits_tail(writes: Sequence[LogWrite], ranges: Mapping[int, EntryRange]) -> bool:
-    """Return whether the writes are appends small enough for the single-sync path (tail.py).
+    """Return whether the writes are small appends, which need only one fsync instead of two.
 
-    A tail omits the deletion of compacted entries, because later writes repeat it.
+    Such a write also stores a copy of itself for crash recovery (see tail.py). The copy omits the
+    deletion of compacted entries, because later writes repeat that.
     """
     size = 0
     for region, _, base, first_index, entries in writes:

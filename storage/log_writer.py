@@ -35,7 +35,7 @@ class Log(Protocol):
 
 
 class DiskReserve(Protocol):
-    """The part of `Reserve` that the writer uses."""
+    """The interface to the disk space that is held back for when the disk fills up."""
 
     def has_space(self, unused: int, /) -> bool:
         """Return whether there is enough free disk space to accept client writes."""

@@ -26,9 +26,11 @@ class Reserve:
         )
 
     def has_space(self, unused: int = 0) -> bool:
-        """Return whether clients may write: five eighths of the reserve are left, file included.
+        """Return whether there is enough free disk space to accept client writes.
 
-        After a release, twice the reserve must be free. Otherwise two nodes on one disk would each
+        Normally, 5/8 of the emergency space (`size`) must be left, counting its preallocated file.
+
+        After freeing that file, twice `size` must be free, or two nodes on one disk would each
         take the space that the other released. A quarter is enough if it is inside the log file,
         where no other process can take it.
 
@@ -45,7 +47,7 @@ class Reserve:
         return self._free_bytes + unused >= self._size // 4
 
     def refill(self) -> None:
-        """Allocate the file again if the whole reserve is free."""
+        """Preallocate the emergency space file again, once the disk has enough free space."""
         required = 2 * self._size if self._was_released else self._size
         if self._file_bytes or self._free_bytes < required:
             return

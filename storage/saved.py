@@ -48,7 +48,9 @@ EMPTY = StateHeader(0, installed=False, snapshot=Snapshot(0, 0, Membership()), r
 
 
 def open_slots(disk: Disk) -> tuple[Slot, Slot]:
-    """Open the databases of both slots, creating them for a new state.
+    """Open both sets of LMDB databases (slots), creating them for a new node.
+
+    One slot holds the active state, and the other receives incoming snapshots.
 
     Raises:
         StorageUnusable: A database or the header is missing from an existing state.
@@ -68,7 +70,7 @@ def open_slots(disk: Disk) -> tuple[Slot, Slot]:
 
 
 def read_header(txn: "lmdb.Transaction[bytes]") -> StateHeader:
-    """Read the state's header.
+    """Read the header record, which holds the stored state machine's log position and metadata.
 
     Raises:
         StorageUnusable: The header is damaged.
@@ -93,7 +95,7 @@ def write_header(txn: "lmdb.Transaction[bytes]", saved: StateHeader) -> None:
 
 
 def encode_position(snapshot: Snapshot, revision: int, meta: bytes) -> bytes:
-    """Encode the part of the header that a snapshot carries."""
+    """Encode a state machine's log position, revision and metadata for a snapshot stream."""
     index, term, membership = snapshot
     raw = encode_membership(membership)
     return _POSITION.pack(index, term, revision, len(raw)) + raw + meta

@@ -189,7 +189,7 @@ class SnapshotReader:
 
 
 class SnapshotWriter:
-    """Stages a snapshot in the inactive slot, chunk by chunk, and then installs it.
+    """Writes an incoming snapshot to spare databases, chunk by chunk, and then switches to them.
 
     Not thread-safe. Chunks left over from a crash are deleted when the next transfer starts.
     """
@@ -224,7 +224,7 @@ class SnapshotWriter:
         self.is_complete = done
 
     def install(self) -> None:
-        """Durably make the staged state the active one, unless the active one is as recent.
+        """Durably switch to the received snapshot, unless the current state is at least as recent.
 
         Read transactions that are already open keep seeing the old state.
         """
@@ -261,7 +261,7 @@ class SnapshotWriter:
             _clear(txn, self._slots[self._slot])
 
     def _stage_block(self, block: bytes) -> None:
-        """Write the block's records to the inactive slot, and advance only if that succeeds."""
+        """Write a chunk's records to the spare databases, and advance only if that succeeds."""
         rows, rest = _split(self._rest + block)
         position = self._position
         if rows and not self._records:

@@ -155,7 +155,7 @@ class StateStore:
 
     @property
     def is_flushing(self) -> bool:
-        """Whether a frozen memtable is waiting for flush() or release()."""
+        """Whether a memtable has been set aside for a flush and has not been dropped yet."""
         return self._frozen is not None
 
     def has_space(self, times: int = 1) -> bool:
@@ -186,13 +186,11 @@ class StateStore:
             self._frozen = None
 
     def flush(self) -> None:
-        """Durably write the frozen changes. This runs on the StateWriter's thread.
+        """Durably write the changes that `freeze` set aside. This runs on a background thread.
 
-        It may use the reserve, because deletions free space only once they are flushed. A snapshot
-        that was installed in the meantime is newer than the frozen changes, and is kept.
-
-        Raises:
-            OutOfSpace: Nothing was written. The flush may be retried.
+        It may use the disk space reserved for emergencies, because deletions free space only once
+        they are flushed. If a snapshot was installed in the meantime, it is newer and is kept. If
+        the disk is full, this raises `OutOfSpace`, writes nothing and may be retried.
         """
         frozen = self._frozen
         if frozen is None:

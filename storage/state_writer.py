@@ -66,14 +66,14 @@ class Stager(Protocol):
         """Store a chunk, or raise `SnapshotCorrupt` or `OutOfSpace`."""
 
     def install(self) -> None:
-        """Make the staged state the active one, or raise `OutOfSpace`."""
+        """Switch to the snapshot that was received, or raise `OutOfSpace`."""
 
 
 StateT = TypeVar("StateT", bound=State)
 
 
 class StateWriter(Generic[StateT]):
-    """Handles the KVServer's requests for disk work, one at a time.
+    """Flushes memtables, and reads and stores snapshot chunks, one request at a time.
 
     Args:
         states: The state store of each region, by region ID.

@@ -68,7 +68,10 @@ class Tails:
         self._last_committed = self._last_used = _NO_TAIL
 
     def put(self, txn: "lmdb.Transaction[bytes]", rows: Iterable[Row]) -> None:
-        """Add a tail to the transaction. Its number is never reused, even if the write fails."""
+        """Add a crash-recovery copy of `rows` (a tail) to the transaction.
+
+        Tails are numbered, and a number is never reused, even if the write fails.
+        """
         if not self._prefix:
             self._begin(txn)
         self._last_used += 1
@@ -91,7 +94,7 @@ class Tails:
 
 
 def row_size(row: Row) -> int:
-    """Return the space that a row takes in a tail."""
+    """Return the bytes that a row takes in the recovery copy of a log write."""
     return _ROW.size + len(row.key) + len(row.value)
 
 
@@ -108,7 +111,10 @@ def sync_meta_pages(environment: lmdb.Environment) -> None:
 
 
 def replay_lost_appends(environment: lmdb.Environment) -> None:
-    """Replay the appends whose meta page was lost. Call this before any other write.
+    """Restore the log appends that reached the disk but that LMDB lost in a power failure.
+
+    LMDB loses a commit if its meta page was not synced. Each append also stores a recovery copy of
+    itself (a tail), from which it is replayed. Call this before any other write.
 
     Raises:
         ValueError: The tail that LMDB shows is damaged.
@@ -136,7 +142,7 @@ def _replay(environment: lmdb.Environment, prefix: bytes, lost: list[Tail]) -> N
 
 
 def _find_lost(directory: Path, prefix: bytes, visible: Tail) -> list[Tail]:
-    """Return the chain of tails written after `visible`, the last one that LMDB knows of.
+    """Return the recovery copies of the log writes after `visible`, the last one that LMDB shows.
 
     If a write was retried, the last attempt counts.
     """
@@ -156,7 +162,7 @@ def _find_lost(directory: Path, prefix: bytes, visible: Tail) -> list[Tail]:
 
 
 def _tails_in(file: BinaryIO, prefix: bytes, visible: int) -> Iterator[Tail]:
-    """Scan a file for intact tails that follow tail number `visible` or a later one."""
+    """Scan a file for intact recovery copies of the log writes that follow number `visible`."""
     start, overlap = 0, len(prefix) - 1
     while len(block := os.pread(file.fileno(), _BLOCK_BYTES, start)) > overlap:
         offset = block.find(prefix)
@@ -174,7 +180,7 @@ def _tails_in(file: BinaryIO, prefix: bytes, visible: int) -> Iterator[Tail]:
 
 
 def _write_replay_file(directory: Path, raw: bytes) -> None:
-    """Atomically write the replay file."""
+    """Atomically save the recovered log writes to a file, because replaying may overwrite them."""
     temporary = directory / f"{REPLAY_FILE}.new"
     with temporary.open("wb") as file:
         file.write(raw)
@@ -205,7 +211,7 @@ def _encode(prefix: bytes, tail: Tail) -> bytes:
 
 
 def _decode(raw: bytes) -> Tail | None:
-    """Decode a tail without its prefix, or return None if it is incomplete."""
+    """Decode the recovery copy of a log write, or return None if it is incomplete."""
     if len(raw) < _HEADER.size:
         return None
     *header, size, crc = _HEADER.unpack_from(raw)

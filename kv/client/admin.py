@@ -43,7 +43,7 @@ class _Call:
 
 
 class NodeCalls:
-    """The pending per-node requests of one client."""
+    """One client's pending requests that address a specific node, such as status requests."""
 
     def __init__(self, id_base: int, completed: list[Completion]) -> None:
         self.pending: dict[int, _Call] = {}  # by request ID

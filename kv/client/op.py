@@ -295,7 +295,7 @@ class TxnResult(NamedTuple):
 
 
 class Event(NamedTuple, Generic[V]):
-    """A change to one key, or a progress mark (like etcd's progress notification).
+    """A change to one key, or a progress notification as in etcd (a "progress mark").
 
     Attributes:
         key: The key; empty for a progress mark.
@@ -334,7 +334,7 @@ class Event(NamedTuple, Generic[V]):
 
     @property
     def item(self) -> Item[V] | None:
-        """The key after the change, or None for a deletion or a progress mark."""
+        """The key after the change, or None for a deletion or a progress notification."""
         if not self.version:
             return None
         value: Any = self.value
@@ -939,7 +939,7 @@ def in_space(name: Text, request: Request[T]) -> Request[T]: ...
 @overload
 def in_space(name: Text, request: Compare) -> Compare: ...
 def in_space(name: Text, request: Request[T] | Compare) -> Request[T] | Compare:
-    """Direct a request or compare to a space instead of the clerk's; "" is the default space."""
+    """Run a request or compare in the named keyspace instead of the client's; "" is the default."""
     space = to_bytes(name)
     if isinstance(request, Compare):
         if isinstance(request, _ValueCompare):
@@ -954,7 +954,7 @@ def in_space(name: Text, request: Request[T] | Compare) -> Request[T] | Compare:
 
 
 def bind(request: Request[T], space: bytes, codec: Codec[Any]) -> Request[T]:
-    """Apply a clerk's space and codec to a request."""
+    """Return the request with a client's keyspace and value codec filled in."""
     command = request.command if request.recode is None else request.recode(codec)
     if space:
         command = _set_space(command, space)
@@ -989,7 +989,7 @@ def _set_space(command: Any, space: bytes) -> Any:  # noqa: ANN401 - any command
 
 
 class _ValueCompare(Compare):
-    """A compare that remembers its operand, so that the clerk's codec can encode it."""
+    """A value comparison that keeps its operand unencoded until the client's codec is known."""
 
     value: object
 

@@ -43,7 +43,7 @@ class SentRequest:
     values: dict[int, Any] | None = None  # by position, if the response comes in several parts
 
     def add_part(self, response: ReadResponse) -> Sequence[Any]:
-        """Store part of a response. Return all values once they are complete, otherwise none."""
+        """Store one message of a split response. Return all values once complete, else nothing."""
         values = self.values = self.values or {}
         remaining = len(self.calls) - response.offset
         values.update(enumerate(islice(response.values, max(0, remaining)), response.offset))
@@ -114,7 +114,8 @@ class ReadQueue:
     def requests(self, first_id: int, calls_max: int, lost_at: float = NEVER) -> list[ReadRequest]:
         """Return the requests to send, keeping at most `calls_max` reads in flight.
 
-        A resent read gets a new request ID, so that a response is never older than its request.
+        A resent read gets a new request ID, so that a late response to the earlier attempt cannot
+        be mistaken for the current one.
         """
         requests = self._waiting_read_requests(first_id, lost_at)
         for consistency, unsent in self._unsent.items():
@@ -129,7 +130,7 @@ class ReadQueue:
         return requests
 
     def is_stale(self, response: ReadResponse, revision: int) -> bool:
-        """Return whether the response is older than `revision`, unless its request allows that."""
+        """Return whether a response is from before `revision`, although it was not a stale read."""
         request = self._sent.get(response.request_id)
         return request is not None and request.consistency != STALE and response.revision < revision
 

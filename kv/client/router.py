@@ -83,7 +83,7 @@ class Router:
 
     @property
     def revision(self) -> int:
-        """The highest revision of the system region seen in any response."""
+        """The highest revision seen in any response from the system region (Raft group 0)."""
         return self.session().revision
 
     @property

@@ -144,7 +144,7 @@ class Observer:
 
 
 class SharedState(NamedTuple):
-    """What the sessions of one client have in common."""
+    """The client state that is shared by its sessions, of which there is one per Raft group."""
 
     authenticator: Authenticator
     completed: list[Completion]  # sessions append, the router drains
@@ -401,10 +401,11 @@ class Writer:
         return reply.session != 0 or reply.number == self._open_request_id
 
     def on_error(self, endpoint: str, reply: ErrorResponse, *, is_current: bool) -> bool:
-        """Fail the writes that cannot succeed. Return whether to redirect or back off.
+        """Handle a server's error for a write, failing the writes that cannot succeed.
 
-        That is needed only if the current server refused the latest transmission. A late error for
-        an earlier one refers to writes that have already been resent.
+        Return True if the caller should redirect or back off. That is needed only if the current
+        server refused the latest attempt: an error for an earlier one refers to writes that have
+        already been resent.
         """
         if not reply.session:
             self._open_request_id = None
@@ -747,10 +748,10 @@ class Session:
         self._selector.learn(member.client for member in members if member.client)
 
     def _on_error(self, endpoint: str, reply: ErrorResponse) -> None:
-        """Redirect, log in or back off.
+        """Handle an error response by following a redirect, logging in or backing off.
 
-        Errors for requests that were already resent are ignored. Otherwise each would resend
-        everything, and those requests would be refused in turn.
+        Errors for requests that were already resent are ignored. Otherwise each of them would
+        trigger another resend of all requests, causing a retry storm.
         """
         is_current = endpoint == self.endpoint
         if self._on_session_error(reply, is_current=is_current):

@@ -67,9 +67,10 @@ class WatchLoop:
 
     @property
     def is_simple(self) -> bool:
-        """Whether the fast path of `next` and `take` can be used instead of `requests`.
+        """Whether the watch needs only plain long polling, one request after another.
 
-        That is so if no request is in flight and no progress mark can be due.
+        That is so if no request is in flight and no progress notification can be due. The caller
+        may then use `next` and `take`, which are faster than `requests`.
         """
         in_flight = self._waiting_request or self._mark_request
         wants_mark = self._is_mark_wanted or self._wanted_revision or self._mark_revision
@@ -100,14 +101,17 @@ class WatchLoop:
         return events
 
     def want_mark(self, revision: int = 0) -> None:
-        """Request a progress mark at or after `revision`; by default the store's current one."""
+        """Request a progress notification at or after `revision`; by default the current one."""
         if revision:
             self._wanted_revision = max(self._wanted_revision, revision)
         else:
             self._is_mark_wanted = True
 
     def requests(self, now: float) -> list[WatchRequest]:
-        """Return the requests to send once `events` is empty. It may also emit a progress mark."""
+        """Return the requests to send, once the application has consumed all buffered events.
+
+        This may also add a progress notification to `events`.
+        """
         requests = []
         if self._waiting_request is None:
             self._waiting_request = self.next()
@@ -120,7 +124,7 @@ class WatchLoop:
         return requests
 
     def on_response(self, request: WatchRequest, response: WatchResponse) -> None:
-        """Add the response's events to `events`, followed by a progress mark if one is complete."""
+        """Buffer the response's events, followed by a progress notification if one is now due."""
         if request is self._waiting_request:
             self._waiting_request, self._is_compacted = None, False
             self.events += self.take(response)

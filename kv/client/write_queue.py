@@ -98,14 +98,14 @@ class WriteQueue:
 
     @property
     def has_unacknowledged(self) -> bool:
-        """Whether servers still cache results that no pending write will acknowledge."""
+        """Whether servers hold results for deduplication that no pending write will acknowledge."""
         return self._servers_keep_results and not self.pending
 
     def acknowledgement(self) -> WriteRequest:
-        """Return an empty request that acknowledges all results.
+        """Return a request with no writes, which tells servers to drop their cached write results.
 
-        It carries the last write's number, so that an error for it cannot be mistaken for proof
-        that the next write was not executed.
+        It reuses the last write's sequence number. With the next number, an error for this request
+        could be mistaken for an error for the next write.
         """
         return WriteRequest(self.session, self._first - 1, self._first, (), self._region)
 
@@ -187,16 +187,12 @@ class WriteQueue:
         return completed
 
     def on_refused(self, endpoint: str, sequence: int, *, is_certain: bool) -> Refusal:
-        """Record that a server refused the transmission containing `sequence`.
+        """Record that the server at `endpoint` refused the request containing write `sequence`.
 
-        If several transmissions to that server contain it, the error is attributed to the oldest
-        unanswered one, but no doubt is cleared: another of them may have been executed. TCP
-        guarantees that no transmission arrives twice.
-
-        Args:
-            endpoint: The server that sent the error.
-            sequence: The sequence number in the error.
-            is_certain: Whether the error proves that the transmission was not executed.
+        `is_certain` says whether the error proves that the request was not executed. If the write
+        was sent to that server several times, the error is attributed to the oldest unanswered
+        attempt, and the write's outcome stays unknown because another attempt may have been
+        executed.
         """
         if sequence < self._first:
             return Refusal([], is_latest=False)

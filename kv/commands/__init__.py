@@ -107,7 +107,7 @@ _new: Any = tuple.__new__  # three times as fast as calling a NamedTuple class
 
 
 def encode(command: Command) -> Operation:
-    """Convert a command to its operation."""
+    """Convert a command object to an operation: the tuple form that is sent and logged."""
     if type(command) is not Transaction:
         return OPCODES[type(command)], *command
     compares, then, otherwise = command
@@ -116,7 +116,7 @@ def encode(command: Command) -> Operation:
 
 
 def decode(operation: Operation) -> Command:
-    """Convert a validated operation back to its command.
+    """Convert an operation (a validated tuple that starts with an opcode) to a command object.
 
     Raises:
         UnsupportedFeatureLevel: Only a newer version knows the opcode.
@@ -138,7 +138,7 @@ def is_write(operation: Operation) -> bool:
 
 
 def specs_in(operation: Operation) -> Iterator[Spec]:
-    """Yield the spec of an operation or, for a transaction, of every command it may run."""
+    """Yield the properties of an operation's command, or of every command in a transaction."""
     if operation[0] != TRANSACTION:
         yield COMMANDS[operation[0]]
         return

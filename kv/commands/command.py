@@ -90,7 +90,7 @@ class Keys(KeyReader, Protocol):
         """Return whether any key in the range was written or deleted after revision `since`."""
 
     def put(self, key: bytes, value: bytes, expiry: int = 0) -> None:
-        """Set the value, and replace the key's lease or TTL with `expiry` (see `Record`)."""
+        """Set the value. `expiry` is a lease ID, a negated deadline in ms, or 0 for neither."""
 
     def append(self, key: bytes, value: bytes) -> None:
         """Append to the value, creating the key if it does not exist."""
@@ -227,14 +227,17 @@ class ScanInterrupted(Rejected):
 
 
 def charge(view: View, steps: int) -> None:
-    """Count work done by a transaction, and reject it once the total exceeds STEPS_MAX."""
+    """Add `steps` to the work that a transaction has done, and reject it above STEPS_MAX.
+
+    A step is the unit of work: about the cost of visiting one small key.
+    """
     view.steps += steps
     if view.steps > STEPS_MAX:
         raise Rejected(ErrorCode.TOO_MANY_KEYS, STEPS_MAX)
 
 
 def expiry_after(view: View, ttl_ms: int) -> int:
-    """Return the `Record.expiry` for a key that expires `ttl_ms` from now; 0 for a TTL of 0."""
+    """Return the stored expiry (the negated deadline) for a TTL of `ttl_ms`; 0 for no TTL."""
     return -min(view.now_ms + ttl_ms, DEADLINE_MS_MAX) if ttl_ms else 0
 
 

@@ -116,7 +116,8 @@ class Scan(NamedTuple):
 class Count(NamedTuple):
     """Count keys in `[start, end)` and return (revision, next key, count).
 
-    Counting stops after PAGE_STEPS steps. The next key is empty once the range is exhausted.
+    One request does a bounded amount of work, and the client continues from the next key. That key
+    is empty once the whole range is counted.
     """
 
     start: Bound

@@ -15,7 +15,10 @@ REPORT_TTL_MS = 3 * REPORT_INTERVAL_MS
 
 
 class FeatureLevelNegotiation:
-    """Tracks each member's supported feature level: followers report it to the leader."""
+    """Tracks the feature level (log format version) that each member supports.
+
+    Followers report theirs to the leader, which enables a level once all members support it.
+    """
 
     def __init__(self, region: int, server_id: int) -> None:
         self._region = region
@@ -25,11 +28,11 @@ class FeatureLevelNegotiation:
         self._reported_at_ms = 0
 
     def on_report(self, message: SupportedLevel, now_ms: int) -> None:
-        """Record the level that another member supports."""
+        """Record the highest feature level (log format version) that another member supports."""
         self._reports[message.source] = message.level, now_ms
 
     def turn(self, now_ms: int, machine: StateMachine, leader: int) -> list[SupportedLevel]:
-        """Return a message telling the leader this node's supported level, if one is due.
+        """Return a message telling the leader which log format version this node supports, if due.
 
         A new leader is told immediately.
         """
@@ -41,7 +44,10 @@ class FeatureLevelNegotiation:
         return [SupportedLevel(self._region, self._server_id, leader, machine.supported_level)]
 
     def agreed_level(self, now_ms: int, machine: StateMachine) -> int:
-        """Return the level that all members support; the current one if a report is missing."""
+        """Return the highest feature level (log format version) that all members support.
+
+        If a member has not reported its level, return the level that is currently in use.
+        """
         if machine.supported_level <= machine.feature_level:
             return machine.feature_level
         levels = [machine.supported_level]

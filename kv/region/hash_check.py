@@ -18,7 +18,7 @@ class StateMismatch(Exception):  # noqa: N818 - names the condition, like Corrup
 
 
 class HashCheck:
-    """Runs one replica's comparisons and answers those of the other replicas.
+    """Detects diverged replicas by periodically comparing state machine hashes with the others.
 
     Attributes:
         disagreement: A warning for operators while replicas differ and no majority agrees.
@@ -37,7 +37,7 @@ class HashCheck:
         self._requests: dict[int, int] = {}  # the index that each server is waiting for
 
     def on_request(self, message: StateHashRequest) -> None:
-        """Queue a request. Its sender may be ahead, so we reply once we apply that index."""
+        """Queue another replica's request for our state hash, to answer once we apply its index."""
         self._requests[message.source] = message.log_index
 
     def on_reply(self, message: StateHashReply, machine: StateMachine) -> None:
@@ -63,7 +63,7 @@ class HashCheck:
             )
 
     def turn(self, now_ms: int, machine: StateMachine) -> list[StateHashRequest | StateHashReply]:
-        """Return the replies that are ready, and the requests of a new check if one is due."""
+        """Return the state hash replies that are ready, plus our own requests if a check is due."""
         messages: list[StateHashRequest | StateHashReply] = []
         for server, index in list(self._requests.items()) if self._requests else ():
             if index <= machine.applied_index:

@@ -110,8 +110,8 @@ class ResponseBudget:
 class DiskStatus:
     """Whether the node's disk has free space, and which requests it accepts when it does not.
 
-    A full disk accepts only requests that free space, whose entries go into the reserve. LMDB
-    reuses the freed pages, so other writes are accepted again once enough has been deleted.
+    With a full disk, only requests that free space are accepted, using disk space that was reserved
+    for them. Other writes are accepted again once enough has been deleted.
     """
 
     def __init__(self) -> None:

@@ -272,7 +272,10 @@ class BatchDelay:
         self._started_ms = self._last_request_ms = 0
 
     def start(self, answered: set[bytes], queued: Collection[bytes], now_ms: int) -> None:
-        """Start waiting for the `answered` clients, except those with a request in `queued`."""
+        """Start delaying the next batch until the clients that were just `answered` write again.
+
+        Clients that already have a request in `queued` are not waited for.
+        """
         previous, before_previous = self._recent
         self._recent = answered, previous
         self._is_waiting = False
@@ -290,7 +293,7 @@ class BatchDelay:
         self._started_ms = self._last_request_ms = now_ms
 
     def on_request(self, client: bytes) -> None:
-        """Stop waiting for this client."""
+        """Stop delaying the next batch for this client, whose request has arrived."""
         if client in self._missing:
             self._missing.remove(client)
             self._slow.pop(client, None)

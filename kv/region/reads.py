@@ -125,7 +125,7 @@ class Reads:
                 self._serve_watches()
 
     def _serve(self, client: bytes, request: ReadRequest) -> int:
-        """Execute a request, send the response, and return its cost in scan steps."""
+        """Execute a read, send the response, and return the work done, roughly in keys visited."""
         region = self._region
         view = region.machine.read_view(self._host.user_of(client), region.unlogged_ms)
         values: list[Any] = []
@@ -258,9 +258,10 @@ class ReadQueue:
         return reads
 
     def serve(self, applied_index: int, execute: Callable[[bytes, ReadRequest], int]) -> None:
-        """Pass the ready reads to `execute`, which returns the cost of each in scan steps.
+        """Run the reads whose read index has been applied, by passing them to `execute`.
 
-        If they exceed the work limit of one loop iteration, each client gets an equal share of it.
+        `execute` returns the work that a read did, roughly in keys visited. If the reads exceed the
+        work limit of one event loop iteration, each client gets an equal share of it.
         """
         ready: deque[WaitingRead] = deque()
         while self._indexed and self._indexed[0][0] <= applied_index:
@@ -309,7 +310,7 @@ def split_values(values: tuple[Any, ...], size: int) -> Iterator[tuple[int, tupl
 
 
 def _execute(command: Command, view: View) -> Any:  # noqa: ANN401 - any command's result
-    """Run a read and return its wire form, in which an array starts with an error code."""
+    """Run a read and return its result as sent to clients: an array starts with an error code."""
     try:
         value = command.apply(view)
     except Rejected as rejected:

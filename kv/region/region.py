@@ -125,9 +125,10 @@ class _Parked(NamedTuple):
 
 
 class LeaderClock:
-    """Measures the time that the leader adds to the replicated clock with its next entry.
+    """Measures the elapsed time that the leader records in its next log entry.
 
-    When in doubt it drops time, so leases and TTLs may expire late but never early.
+    Replicas add up these times to get the replicated clock, on which leases and TTLs expire. Time
+    that is in doubt is dropped, so they may expire late but never early.
     """
 
     def __init__(self) -> None:
@@ -147,9 +148,10 @@ class LeaderClock:
         return self._last_taken[1]
 
     def on_refused(self, proposal: int) -> None:
-        """Count a refused proposal's elapsed time again, for the next proposal to carry.
+        """Carry the elapsed time recorded in a refused proposal over to the next log entry.
 
-        This is skipped if a later proposal may already have set deadlines.
+        The time is dropped if a later proposal exists: that one may have started TTLs, which would
+        then expire early.
         """
         number, elapsed_ms = self._last_taken
         if number == proposal:
@@ -285,7 +287,10 @@ class Region:
         self._host.outbox.to_raft.append(proposal)
 
     def _exceeds_quota(self, batch: Batch) -> bool:
-        """As in etcd, the size is local to this node, but the alarm it raises is replicated."""
+        """Return whether this batch of writes would exceed the storage quota.
+
+        As in etcd, the size is measured on this node, but the resulting alarm is replicated.
+        """
         added_bytes = sum(pending.size for pending, request in batch if _adds_data(request))
         total_bytes = self.state.data_bytes + added_bytes
         return added_bytes > 0 and total_bytes > self._host.limits.quota_bytes
@@ -377,10 +382,10 @@ class Region:
             self._host.outbox.to_state_writer.append(FlushState(self.id))
 
     def on_flushed(self) -> None:
-        """Release the flushed memtables and let Raft compact its log.
+        """Drop the memtables that were written to disk, and let Raft compact its log.
 
-        If a snapshot was installed in the meantime, nothing is released. Raft must learn of it only
-        through StateInstalled, because its log does not reflect the snapshot yet (Figure 13).
+        This does nothing if a snapshot was installed during the flush. Raft has not reset its log
+        for that snapshot yet, so it must not be told to compact up to it (Figure 13).
         """
         was_flushing = self.state.is_flushing
         self.state.release()

@@ -95,7 +95,7 @@ class Watches:
         self._count_by_client[client] += 1
 
     def cancel(self, client: bytes, request_id: int) -> None:
-        """Remove a poll without responding, if it is still waiting."""
+        """Remove a watch's long-poll request without responding, if it is still pending."""
         if watch := self._by_request.get((client, request_id)):
             self.remove(watch)
 
@@ -148,7 +148,7 @@ class Watches:
     def _affected(
         self, index: "RangeIndex", name: bytes, machine: StateMachine
     ) -> Iterator[WaitingWatch]:
-        """Return the polls whose keys changed since the last `wake`, or all if that is unknown."""
+        """Return the watches whose keys changed since the last check, or all if that is unknown."""
         space = machine.catalog.spaces.get(name)
         if space is None or space.create_revision > self._revision:
             return index.all()

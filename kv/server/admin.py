@@ -127,7 +127,7 @@ class Admin:
             self._system.refuse(client, 0, request.request_id, ErrorCode.OVERLOADED)
 
     def on_raft(self, message: LogStatus | RaftView) -> None:
-        """Complete the requests that were waiting for this message."""
+        """Answer the status requests that were waiting for this information from Raft."""
         if isinstance(message, RaftView):
             self._reply(self._raft_view_client, message)
             self._raft_view_client = b""

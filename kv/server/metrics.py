@@ -31,7 +31,7 @@ class _TimedBatch(NamedTuple):
 
 
 class ServerMetrics:
-    """Times the stages of write batches, following one batch at a time.
+    """Measures how long write batches take from arrival to response, one batch at a time.
 
     Attributes:
         latency: The time from receiving a batch's first request to sending its responses.
@@ -79,7 +79,7 @@ class ServerMetrics:
         )
 
     def on_local_message(self, now: int) -> None:
-        """Record that a message from another actor arrived."""
+        """Record the arrival time of a message from another thread of this node, such as Raft's."""
         self._turn_started_at = self._turn_started_at or now
 
     def on_frame(self, clock: Callable[[], int]) -> None:

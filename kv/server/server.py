@@ -55,7 +55,7 @@ class Backlog(NamedTuple):
 
 
 class Server:
-    """The KVServer of one node.
+    """The key-value server of one node: it handles client requests and applies committed entries.
 
     Args:
         info: The node's identity.
@@ -112,7 +112,7 @@ class Server:
 
     @property
     def needs_turn(self) -> bool:
-        """Whether work is pending, so that `turn` must be called again within a millisecond."""
+        """Whether work is pending, so the event loop must run again within a millisecond."""
         for region in self.regions.values():
             if region.proposals.is_delayed or region.reads.has_work:
                 return True

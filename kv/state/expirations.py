@@ -15,7 +15,7 @@ _NUMBER_BYTES = 8
 
 
 class Expiration(NamedTuple):
-    """One entry of the index."""
+    """One entry of the TTL index: a key and the time at which it expires."""
 
     deadline_ms: int
     space_id: int
@@ -23,7 +23,7 @@ class Expiration(NamedTuple):
 
 
 class Expirations:
-    """Maintains the index. Times are on the replicated clock.
+    """An index of the keys that have a TTL, ordered by deadline on the replicated clock.
 
     Args:
         index: The keyspace that holds the entries.
@@ -77,7 +77,7 @@ class Expirations:
         return entries
 
     def dump(self) -> tuple[Any, ...]:
-        """Return the counters as plain values, identical on every replica at the same index."""
+        """Return the TTL index's entry counts for storage, identical on every replica."""
         return self.earliest_ms, dict(sorted(self.counts.items()))
 
     def _write(self, revision: int, entry: Expiration, value: bytes | None) -> Callable[[], None]:

@@ -29,7 +29,10 @@ RECENT_MAX = 4_096
 
 
 class HashChain:
-    """The state hash after the last applied entry and after the most recent ones before it.
+    """A running hash of the state machine, and its recent values, used to compare replicas.
+
+    It covers every applied change. Stored keys are also rehashed a few at a time (scrubbing), to
+    detect corruption on disk.
 
     Args:
         scrub_interval_ms: See SCRUB_INTERVAL_MS.
@@ -67,10 +70,10 @@ class HashChain:
         self.value = extend_hash(self.value, (counters, changes))
 
     def is_scrub_due(self, clock_ms: int, elapsed_ms: int, changes: int) -> bool:
-        """Return whether it is time to hash another slice of the stored keys.
+        """Return whether it is time to add the next few stored keys to the state hash.
 
-        That is so if the current entry, with this many changes, moved the clock into a new
-        interval.
+        This happens periodically: whenever the entry being applied moves the replicated clock into
+        a new interval.
         """
         interval_ms = self._scrub_interval_ms * (BUSY_INTERVALS if changes > BUSY_CHANGES else 1)
         return clock_ms % interval_ms < elapsed_ms

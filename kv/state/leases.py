@@ -114,7 +114,7 @@ class LeaseTable:
         return undo
 
     def renew(self, lease: int, now_ms: int) -> Undo:
-        """Restart a lease's TTL. `next_expired` reschedules it when its old deadline comes."""
+        """Restart a lease's TTL. Its place in the expiry queue is updated at its old deadline."""
         undo = partial(self._store, lease, self.get(lease))
         self._renewed[lease] = now_ms
         return undo
@@ -126,7 +126,11 @@ class LeaseTable:
         return undo
 
     def attach(self, lease: int, attachment: Attachment) -> Undo | None:
-        """Attach a key to a lease. If a key limit is reached, return None and schedule pruning."""
+        """Attach a key to a lease, and return a function that undoes this.
+
+        If too many keys are attached, return None and schedule a cleanup of those that have since
+        been deleted or detached.
+        """
         keys, size = self._keys[lease], _size([attachment])
         if len(keys) >= KEYS_MAX or self.key_bytes > KEY_BYTES_MAX:
             self._full_lease = self._full_lease or lease

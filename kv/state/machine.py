@@ -169,10 +169,10 @@ class StateMachine:
         return self.revision > max(self._history_start, INITIAL_REVISION)
 
     def oldest_retained(self, space: Space) -> int:
-        """Return the oldest revision at which storage can reconstruct a space.
+        """Return the oldest revision of a keyspace that storage must still be able to read.
 
-        After an explicit compaction this is one below `compacted`, because a watch that starts with
-        the events of the compacted revision needs the state before them.
+        After a client's compaction at revision R, this is R - 1: a watch may still start with the
+        events of R, and needs the values before them.
         """
         return max(self._history_start, space.create_revision, self.revision - space.history)
 
@@ -194,7 +194,7 @@ class StateMachine:
         return ReadView(self, self.auth.guard(user), self.sessions.clock_ms + unlogged_ms)
 
     def take_leader_transfer(self) -> int | None:
-        """Return and clear the target of the last applied MoveLeader, if there is one."""
+        """Return and clear the node to which an applied command asked to transfer leadership."""
         target, self._leader_transfer = self._leader_transfer, None
         return target
 

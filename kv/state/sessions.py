@@ -73,9 +73,9 @@ class Sessions:
 
     @property
     def open_before_ms(self) -> int:
-        """The replicated-clock time after which an OpenSession request sent now is refused.
+        """The deadline, on the replicated clock, that a client must put in its OpenSession request.
 
-        It is well before the session could expire.
+        It is well before the new session could expire, so a delayed duplicate cannot reopen it.
         """
         return self.clock_ms + self._idle_ms // 2
 
@@ -175,7 +175,10 @@ class Sessions:
         return table
 
     def _evict_largest(self, keep: Session) -> None:
-        """Free an eighth of the total limit at once, because sorting the sessions is slow."""
+        """Evict the sessions that cache the most results, except `keep`, to free memory.
+
+        An eighth of the memory limit is freed at once, because sorting the sessions is slow.
+        """
         for session in sorted(self._sessions.values(), key=lambda each: -each.result_bytes):
             if self.result_bytes <= TOTAL_RESULT_BYTES_MAX * 7 // 8:
                 return

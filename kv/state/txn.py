@@ -164,13 +164,13 @@ class WriteTxn(ReadView):
         self._undo_log.append(undo)
 
     def on_value_measured(self, size: int) -> None:
-        """Record a read that counts toward the work limit only if the transaction rolls back."""
+        """Record that a value's size was read. This counts as work only if the write rolls back."""
         self._reread_bytes += size
 
     def update_catalog(self, catalog: Catalog) -> None:
-        """Replace this transaction's copy of the catalog.
+        """Replace this transaction's copy of the keyspace list, membership and alarms.
 
-        Creating or dropping a space creates a revision.
+        Creating or dropping a keyspace creates a revision.
         """
         self._makes_revision |= catalog.spaces is not self.catalog.spaces
         self.catalog = catalog
@@ -203,10 +203,11 @@ class WriteTxn(ReadView):
             raise Rejected(ErrorCode.QUOTA_EXCEEDED)
 
     def changed_keys(self, space: Space, since: int) -> list[bytes] | None:
-        """Return the sorted keys that changed after a revision, or None beyond CHANGES_MAX.
+        """Return the sorted keys changed after revision `since`, or None if there are too many.
 
-        The cost of searching the history depends on a replica's flushes, but this list is the same
-        on every replica. Transactions therefore read history through it (decision 0038).
+        Transactions read old revisions through this list because it is the same on every replica.
+        The cost of searching storage directly depends on when a replica flushed, so replicas could
+        disagree on whether a transaction hit its work limit (decision 0038).
         """
         keyspace = self.machine.keyspaces[space.database]
         if self._changed_keys is None:
@@ -424,10 +425,10 @@ class SpaceWriter(SpaceReader):
         txn.on_lease_written(undo)
 
     def _check_may_share_lease(self, guard: Guard, lease: int, first: Attachment) -> None:
-        """Keep users from attaching keys to another user's lease, which would block its revocation.
+        """Reject attaching a key to a lease that holds keys which the user may not write.
 
-        Permission for the lease's first key is enough. Checking all of its keys on every put would
-        be too slow, so that happens only if the first one fails.
+        Otherwise the lease's owner could no longer revoke it, for lack of permission on the new
+        key. For speed, permission for the lease's first key is accepted as enough.
         """
         space_id, key = first
         space = self._view.catalog.space_by_id(space_id)

@@ -43,7 +43,7 @@ class OutgoingSnapshot:
     backoff: int = 1  # retransmission timeout, in units of snapshot_retry_ticks
 
     def on_acknowledged(self, next_offset: int) -> None:
-        """Record that the follower has staged all bytes before `next_offset`."""
+        """Record that the follower has stored all snapshot bytes before `next_offset`."""
         self.acked_offset = next_offset
         self.idle_ticks = 0
         self.backoff = 1

@@ -337,10 +337,10 @@ def send(raft: Raft, message: Message) -> None:
 
 
 def send_when_durable(raft: Raft, message: Message) -> None:
-    """Queue a message to be sent after the next write, which persists the current state.
+    """Queue a message to be sent after the next disk write, which persists the current state.
 
     Only the latest message of each type is kept per target, so a slow disk cannot build up a
-    backlog. A newer reply or vote request supersedes older ones, and dropped reads are retried.
+    backlog. That is safe because Raft tolerates lost messages.
     """
     raft.after_write[type(message), message.target] = message
 

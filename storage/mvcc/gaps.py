@@ -14,7 +14,7 @@ GAPS_MAX = 10_000
 
 
 class Gaps:
-    """A set of disjoint `[start, end)` ranges that contain no live key."""
+    """Key ranges known to contain only deleted keys, so that scans can skip them."""
 
     def __init__(self) -> None:
         self.edges: list[bytes] = []  # sorted: the start of a gap, its end, the next start, ...
@@ -27,7 +27,7 @@ class Gaps:
         return bisect_right(self.edges, key) % 2 == 1
 
     def remove(self, key: bytes) -> None:
-        """Remove a key from its gap, because it may be live again."""
+        """Stop treating a key as deleted, because it may have been written again."""
         if key in self:
             self._mark(key, key + b"\0", is_gap=False)
 
@@ -40,7 +40,7 @@ class Gaps:
         return (start, end) if start < end else None
 
     def _mark(self, start: bytes, end: bytes, *, is_gap: bool) -> None:
-        """Mark or unmark a range as a gap, merging it with adjacent ranges."""
+        """Mark or unmark a range as containing only deleted keys, merging adjacent ranges."""
         low, high = bisect_left(self.edges, start), bisect_right(self.edges, end)
         sides = (start, low), (end, high)
         self.edges[low:high] = [edge for edge, index in sides if index % 2 != is_gap]

@@ -71,7 +71,10 @@ Source = Callable[..., Iterator[KeyHistory]]
 
 
 class WatchedFlush(NamedTuple):
-    """A cache of one flush's decoded histories: a watch may need the same ones for many pages."""
+    """A cache of the decoded key changes that one memtable flush wrote to disk.
+
+    A watch that is catching up may need the same changes for many pages of events.
+    """
 
     query: tuple[int, bytes, bytes | None]  # (flush, start, end)
     histories: dict[bytes, KeyHistory]
@@ -79,7 +82,7 @@ class WatchedFlush(NamedTuple):
 
 
 class Keyspace:
-    """Versioned storage for one space's keys. `revision` is the last revision on disk."""
+    """Multi-version storage for one keyspace. `revision` is the last revision on disk."""
 
     def __init__(self, rows: Rows, revision: int) -> None:
         self.rows = rows
@@ -279,7 +282,7 @@ class Keyspace:
     def _flushed_transitions(
         self, flush: int, start: bytes, end: bytes | None, after: int
     ) -> Iterator[Transition]:
-        """Yield the transitions of one flush, decoding histories only as they are needed."""
+        """Yield the changes to a range that one memtable flush wrote, decoding them lazily."""
         _, histories, cached_order = self._watched_flush(flush, start, end)
         if cached_order is None:
             order = self._order(flush, start, end, after)
@@ -304,7 +307,7 @@ class Keyspace:
                 yield Transition(revision, key, record, before)
 
     def _watched_flush(self, flush: int, start: bytes, end: bytes | None) -> WatchedFlush:
-        """Return the cached history of this flush and key range, evicting any other."""
+        """Return the cache of the changes that one flush wrote to a range, replacing any other."""
         query = flush, start, end
         if self._watched is None or self._watched.query != query:
             batch, is_complete = _take(read_histories(self.rows, *query), NARROW_KEYS)
@@ -328,7 +331,11 @@ class Keyspace:
             yield from _sorted_changes(read_histories(self.rows, flush, start, end), after)
 
     def _record_at(self, key: bytes, revision: int) -> Record | None:
-        """Return a key's record at a flushed revision, from the history of its next change."""
+        """Return a key's record as of a past revision that is already on disk.
+
+        Each flush stores the previous record of every key that it changed, so this looks for the
+        first flush that changed the key after `revision`.
+        """
         record = self._record_on_disk(key)
         if record is None or record.mod_revision > revision:
             for flush in flushes_after(self.rows, revision):
@@ -377,9 +384,10 @@ class Keyspace:
     def _chunk(
         self, start: bytes, end: bytes | None, revision: int, keys_max: int, *, reverse: bool
     ) -> tuple[dict[bytes, Record | None], bytes, bytes | None]:
-        """Return the next chunk of records, and the range that it covers completely.
+        """Read the next batch of a scan at `revision`. Return it and the key range that it covers.
 
-        If a source has more keys than fit, the range shrinks, so later sources read less.
+        The batch is merged from disk and the memtables. If one of them has more than `keys_max`
+        keys in the range, the range is narrowed.
         """
         parts: list[list[KeyHistory]] = []
         for source in self._sources(revision):
@@ -404,7 +412,7 @@ class Keyspace:
         return records, start, end
 
     def _sources(self, revision: int) -> list[Source]:
-        """Return the sources for a scan at `revision`, starting with the records on disk."""
+        """Return the readers that a scan at `revision` must merge, the on-disk records first."""
         if revision < self.revision:
             flushes = flushes_after(self.rows, revision)
             return [
@@ -416,7 +424,7 @@ class Keyspace:
     def _records(
         self, start: bytes, end: bytes | None, *, reverse: bool = False
     ) -> Iterator[KeyHistory]:
-        """Yield each record on disk as a history without changes."""
+        """Yield each current on-disk record in a range, as a `KeyHistory` with no changes."""
         for key, raw in self._on_disk(start, end, reverse=reverse):
             yield KeyHistory(key, raw, ())
 
@@ -436,7 +444,7 @@ def _state_before(history: KeyHistory, revision: int) -> tuple[int, Record | Non
 def _changes(
     layer: Memtable, start: bytes, end: bytes | None, *, reverse: bool
 ) -> Iterator[KeyHistory]:
-    """Yield a memtable's changes in a range as histories."""
+    """Yield each key of a range that the memtable changed, together with its changes."""
     for key in layer.keys(start, end, reverse=reverse):
         yield KeyHistory(key, None, tuple(layer.key_changes(key)))
 

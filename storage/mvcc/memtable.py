@@ -112,9 +112,10 @@ class Memtable:
     def _resume(
         self, key: bytes, base: Callable[[bytes], Record | None]
     ) -> tuple[int, Record | None]:
-        """Return and cache the index and the record at which a key's last undo left it.
+        """Return the index of a key's last change that survived a rollback, and its record then.
 
-        Otherwise each rejected transaction would replay all changes of a hot key.
+        The result is cached. Otherwise each rejected transaction would replay all changes of a hot
+        key.
         """
         index, record = self._undo_cache.get(key) or (-1, base(key))
         through = self._undo_points[key]

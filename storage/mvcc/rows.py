@@ -68,7 +68,7 @@ class Rows(Protocol):
 
 
 class FlushPart(NamedTuple):
-    """The rows to write and delete for one part of a flush, each list in key order."""
+    """The database rows to write and delete for one batch of a memtable's keys, in key order."""
 
     rows: list[Row]
     deleted: list[bytes]
@@ -136,13 +136,13 @@ def order_rows(memtable: Memtable, flush: int, compacted: int) -> Iterator[Row]:
 
 
 def obsolete_rows(rows: Rows, compacted: int, count: int) -> list[bytes]:
-    """Return the keys of up to `count` order and history rows that compaction has made obsolete."""
+    """Return the keys of up to `count` rows that only describe compacted revisions."""
     obsolete = (rows.keys(kind, _row_key(kind, compacted + 1)) for kind in (ORDER, HISTORY))
     return list(islice(chain.from_iterable(obsolete), count))
 
 
 def flushes_after(rows: Rows, revision: int) -> Iterator[int]:
-    """Yield, in order, the flushes that contain changes after `revision`."""
+    """Yield the ID (last revision) of each memtable flush with changes after `revision`."""
     while key := next(rows.keys(_row_key(HISTORY, revision + 1), HISTORY_END), None):
         revision = _flush_revision(key)
         yield revision
@@ -151,7 +151,7 @@ def flushes_after(rows: Rows, revision: int) -> Iterator[int]:
 def read_histories(
     rows: Rows, flush: int, start: bytes, end: bytes | None, *, reverse: bool = False
 ) -> Iterator[KeyHistory]:
-    """Yield one flush's history of each key in `[start, end)`."""
+    """Yield the changes that one memtable flush recorded for each key in `[start, end)`."""
     prefix = _row_key(HISTORY, flush)
     # The preceding row starts with a smaller key, but may extend into the range.
     low = next(rows.keys(prefix, prefix + start + b"\0", reverse=True), prefix + start)
@@ -163,12 +163,15 @@ def read_histories(
 
 
 def read_history(rows: Rows, flush: int, key: bytes) -> KeyHistory | None:
-    """Return one flush's history of a key, or None if it did not change the key."""
+    """Return the changes that one memtable flush recorded for a key, or None if there are none."""
     return next(read_histories(rows, flush, key, key + b"\0"), None)
 
 
 def order_after(rows: Rows, flush: int, revision: int) -> ChangedKeys | None:
-    """Return the flush's revision-index row that covers `revision + 1`, or None."""
+    """Return the stored list of changed keys that covers `revision + 1`, or None.
+
+    Each memtable flush writes such lists, so that watches can read its changes in revision order.
+    """
     for key, raw in rows.between(_row_key(ORDER, flush, revision + 1), _row_key(ORDER, flush + 1)):
         check(key, raw)
         changed = decode_changed_keys(raw[CRC_BYTES:])
@@ -177,7 +180,7 @@ def order_after(rows: Rows, flush: int, revision: int) -> ChangedKeys | None:
 
 
 def history_bytes(history: KeyHistory) -> int:
-    """Return the total size of the values in a history."""
+    """Return the total size of the values in one key's recorded changes."""
     size = len(history.before or b"")
     for _, mutation in history.changes:
         size += len(mutation_bytes(mutation))
@@ -185,7 +188,7 @@ def history_bytes(history: KeyHistory) -> int:
 
 
 def _history_rows(histories: list[KeyHistory], revision: int) -> Iterator[Row]:
-    """Pack the histories into rows; each row is named by the flush and its first key."""
+    """Pack per-key change lists into rows, each keyed by the flush's revision and its first key."""
     prefix = _row_key(HISTORY, revision)
     block: list[KeyHistory] = []
     size = 0
