@@ -86,7 +86,7 @@ class Authorizer:
     """Looks up users and their permissions, and caches them until `invalidate` is called.
 
     Args:
-        read: Returns the value of a key in the users space, or None.
+        read: Returns the value of a key in the users keyspace, or None.
     """
 
     def __init__(self, read: Callable[[bytes], bytes | None]) -> None:

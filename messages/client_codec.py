@@ -253,7 +253,7 @@ _READERS: dict[object, _Reader] = {
 
 
 def _schema(message_type: type) -> tuple[type, int, list[int], list[tuple[int, _Reader]]]:
-    """Return a type, its field count, the indexes of its integers, and readers for the rest."""
+    """Return how to decode a message: its type, field count, integer fields and other readers."""
     hints = list(enumerate(get_type_hints(message_type).values()))
     integers = [index for index, hint in hints if hint is int]
     others = [(index, _READERS[hint]) for index, hint in hints if hint is not int]

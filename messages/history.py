@@ -55,7 +55,7 @@ Change = tuple[int, Mutation]
 
 
 class KeyHistory(NamedTuple):
-    """One key's changes between two flushes, oldest first."""
+    """One key's changes between two memtable flushes, oldest first."""
 
     key: bytes
     before: bytes | None  # the encoded record before these changes; None if there was none

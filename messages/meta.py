@@ -25,7 +25,7 @@ NOSPACE, CORRUPT = 1, 2
 
 
 class Space(NamedTuple):
-    """A named, independent set of keys."""
+    """A keyspace: a named, independent set of keys."""
 
     name: bytes
     id: int  # never reused

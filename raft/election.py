@@ -183,7 +183,7 @@ def _is_quorum_active(raft: Raft) -> bool:
 
 
 def _must_honor_lease(raft: Raft) -> bool:
-    """Return whether a leader's lease may still depend on this server not voting."""
+    """Return whether this server must withhold its vote because a leader lease may be valid."""
     return raft.config.lease_reads and raft.clock < raft.no_vote_before
 
 

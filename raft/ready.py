@@ -10,7 +10,7 @@ from .state.record import LEADER, CommittedEntries, Raft, Ready, Role, SoftState
 def ready(raft: Raft) -> Ready:
     """Return the work that has accumulated since the previous call.
 
-    Each item is returned exactly once, so the driver must act on every `Ready`.
+    Each item is returned exactly once, so the caller must act on every `Ready`.
     """
     chunks_to_send: list[InstallSnapshot] = []
     if raft.role is LEADER:

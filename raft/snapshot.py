@@ -49,7 +49,7 @@ def begin_sending(raft: Raft, progress: Progress) -> None:
 def chunks_to_send(raft: Raft) -> list[InstallSnapshot]:
     """Return a chunk request for each follower whose send window is not full.
 
-    The driver fills in each chunk's data.
+    The caller fills in each chunk's data.
     """
     chunks = []
     for server, progress in raft.progress.items():
@@ -244,7 +244,7 @@ def _receiving_for(raft: Raft, message: InstallSnapshot) -> IncomingSnapshot | N
 def _unverified_snapshot(
     raft: Raft, source: int, last_included_index: int
 ) -> IncomingSnapshot | None:
-    """Return the incoming snapshot if it matches a driver's report and is not yet verified."""
+    """Return the unverified incoming snapshot with this sender and index, if there is one."""
     receiving = raft.receiving
     if receiving is None or receiving.verified or receiving.source != source:
         return None
@@ -252,7 +252,7 @@ def _unverified_snapshot(
 
 
 def _on_verified(raft: Raft, receiving: IncomingSnapshot) -> None:
-    """Schedule the install for the next write, unless the log has caught up in the meantime."""
+    """Schedule a verified snapshot for installation, unless the log has caught up with it."""
     index, last_included_term, _ = receiving.snapshot
     if index <= raft.commit_index or raft.log.term_at(index) == last_included_term:
         raft.receiving = None

@@ -72,7 +72,7 @@ class Bootstrap:
 
     @property
     def silent(self) -> set[int]:
-        """The nodes that have not responded in the current round."""
+        """The nodes that have not responded in the current round of the startup handshake."""
         return set(self._others - self._responses.keys())
 
     def requests(self, added: Iterable[int] = ()) -> list[PeerHello]:
@@ -147,7 +147,7 @@ class Bootstrap:
         return [] if self._responses else self.requests()
 
     def _end_rounds(self) -> None:
-        """Once all others have responded, decide or start the next round."""
+        """Once all nodes have responded, decide to bootstrap or join, or poll them again."""
         while not (self.silent or self.decision):
             members = tuple(sorted({**self._responses, self._node: self.state.incarnation}.items()))
             if members == self._previous_round:

@@ -189,10 +189,10 @@ class Peer:
 
     @property
     def _may_change_members(self) -> bool:
-        """Whether this server leads, and has applied everything from earlier terms.
+        """Return whether this server is the leader and has applied all entries of earlier terms.
 
-        A new leader's state may lag behind its log. It could then remove a node that was removed
-        once and has been added again since.
+        Until then its list of desired members may be outdated, and it could remove a node that has
+        since been added again.
         """
         raft = self.raft
         return raft.role is LEADER and raft.log.term_at(raft.last_applied) == raft.current_term
@@ -403,7 +403,7 @@ class DelayedSends:
         return outgoing + others
 
     def _on_tick(self, raft: Raft) -> bool:
-        """Return whether to send everything, because a heartbeat is due or a quorum is late.
+        """Return whether to send all delayed messages: a heartbeat is due or a quorum is late.
 
         After a pause, several ticks arrive at once, and any of them may be the heartbeat.
         """
@@ -418,10 +418,7 @@ class DelayedSends:
         return is_heartbeat or any(now is not None and now == previous for now, previous in pairs)
 
     def _delay(self, message: PeerMessage) -> bool:
-        """Hold an append or a heartbeat.
-
-        Return False for other messages, which are never delayed.
-        """
+        """Hold back an append or heartbeat for a later send. Return False for other messages."""
         peer = message.target
         if type(message) is AppendEntries:
             if peer in self._heartbeats and not self._heartbeats[peer].read_round:
@@ -437,7 +434,7 @@ class DelayedSends:
         return True
 
     def _delayed_followers(self, raft: Raft) -> frozenset[int]:
-        """Return the followers that the quorum does not need, or none during a probe."""
+        """Return the followers whose messages can wait, as the others form a quorum."""
         if not self._prompt or raft.role is not LEADER or raft.transferee:
             return NONE
         progress = raft.progress

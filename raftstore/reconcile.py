@@ -38,7 +38,10 @@ def has_quorum_without(raft: Raft, without: int) -> bool:
 def admit_server(
     raft: Raft, joining: int, silent: set[int], *, is_added: bool, votes: bool
 ) -> None:
-    """Propose the next step for a server that wants to join. See `next_changes`."""
+    """Propose the next membership change needed to add a server that wants to join.
+
+    The arguments are those of `next_changes`.
+    """
     changes = next_changes(raft, joining, silent, is_added=is_added, votes=votes)
     if changes:
         propose_membership(raft, changes)  # refused while the server lags; it will ask again

@@ -18,7 +18,7 @@ SERVERS_MAX = 9
 
 
 class Swarm(NamedTuple):
-    """One seed's configuration. A unit of simulated time is a thousandth of a tick."""
+    """The randomly chosen settings of one simulation run. Times are in thousandths of a tick."""
 
     config: RaftConfig
     voters: int
@@ -77,7 +77,7 @@ REQUESTS = {
 
 
 def draw(random: Random) -> Swarm:
-    """Draw the configuration of one seed."""
+    """Randomly choose the cluster and fault settings for one simulation run."""
     config = _config(random)
     swarm = Swarm(
         config=config,
@@ -110,10 +110,11 @@ def draw(random: Random) -> Swarm:
 
 
 def _for_leases(random: Random, swarm: Swarm) -> Swarm:
-    """Keep clocks within the lease's drift bound, and make a lease bug likely to show.
+    """Adjust the settings so that leader leases are valid, but a bug in them is likely to show.
 
-    A faulty lease is unsafe for only a tick or two, and only if the leader is partitioned and the
-    others immediately elect a new one that commits something.
+    Clock drift stays within the configured bound. A faulty lease is unsafe for only a tick or two,
+    and only if the leader is partitioned and the others immediately elect a new one that commits
+    something.
     """
     return swarm._replace(
         delay_spread_units=random.choice((50, 50, 100, swarm.delay_spread_units)),

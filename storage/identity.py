@@ -98,7 +98,7 @@ class MemberFile:
         self._append(state)
 
     def advance(self, state: MemberState) -> None:
-        """Durably record the outcome of bootstrapping."""
+        """Durably record whether this node is an initial member or joins the cluster later."""
         assert self.state.stage is MemberStage.WAITING, "the bootstrap outcome is final"
         self._append(state)
 

@@ -43,7 +43,7 @@ class Reserve:
         return free + unused >= 5 * eighth
 
     def has_space_for_deletions(self, unused: int = 0) -> bool:
-        """Return whether a quarter of the reserve is left for commands that free space."""
+        """Return whether deletes are accepted: a quarter of the emergency space is left."""
         return self._free_bytes + unused >= self._size // 4
 
     def refill(self) -> None:

@@ -34,7 +34,7 @@ _CRC = Struct(">I")
 
 
 class StateHeader(NamedTuple):
-    """The state's header. It is written in the same transaction as the keys."""
+    """The stored state machine's log position, revision and metadata, saved with its keys."""
 
     slot: int
     installed: bool  # the state came from a snapshot, so it may be ahead of the log

@@ -64,7 +64,7 @@ class UnknownOffset(Exception):
 
 
 class _Row(NamedTuple):
-    """A key and value, and the space they belong to."""
+    """A key and value, and the keyspace they belong to."""
 
     space: int
     key: bytes
@@ -284,7 +284,7 @@ class SnapshotWriter:
                 raise SnapshotCorrupt("the keys are not in ascending order")
 
     def _check_position(self, first: _Row) -> tuple[int, bytes]:
-        """Check that the first record matches the announced snapshot. Return revision and meta."""
+        """Check the stream's header against the expected snapshot. Return revision and meta."""
         _, key, raw = first
         try:
             snapshot, revision, meta = decode_position(raw)

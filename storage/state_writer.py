@@ -149,7 +149,7 @@ class StateWriter(Generic[StateT]):
         return ChunkRead(region, chunk._replace(data=data, done=done), expected_bytes)
 
     def _reader_for(self, region: int, chunk: InstallSnapshot) -> Reader:
-        """Return the follower's open snapshot, or open the latest state if it wants another."""
+        """Return a follower's snapshot reader, reopening it if another index is needed."""
         key, index = (region, chunk.target), chunk.last_included_index
         reader, _ = self._readers.get(key, (None, 0.0))
         if reader is None or reader.index != index:

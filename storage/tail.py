@@ -79,7 +79,7 @@ class Tails:
         txn.put(KEY, _encode(self._prefix, tail))
 
     def _begin(self, txn: "lmdb.Transaction[bytes]") -> None:
-        """Continue the existing chain of tails, or start a new one if the last write left none."""
+        """Continue the numbering of log recovery copies, or restart it if none is stored."""
         raw = txn.get(KEY)
         visible = _decode_visible(raw) if raw else None
         if raw and visible and visible.txn_id == txn.id() - 1:
@@ -89,7 +89,7 @@ class Tails:
             self._prefix = _MAGIC + os.urandom(_FILE_ID_BYTES)
 
     def on_committed(self) -> None:
-        """Record that the last write is durable, so that the next tail follows it."""
+        """Record that the last log write is durable, so the next recovery copy links to it."""
         self._last_committed = self._last_used
 
 

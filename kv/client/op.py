@@ -113,7 +113,7 @@ def encode_key(key: Text) -> Key:
 
 
 def space_name(name: Text) -> Name:
-    """Convert the name of a space to bytes, and check its length."""
+    """Convert the name of a keyspace to bytes, and check its length."""
     encoded = to_bytes(name)
     if not 0 < len(encoded) <= NAME_BYTES_MAX:
         raise ValueError(f"a space name must have 1 to {NAME_BYTES_MAX} bytes, not {len(encoded)}")
@@ -364,7 +364,7 @@ class LeaseInfo(NamedTuple):
 
 
 class SpaceInfo(NamedTuple):
-    """The name and the limits of a space; see `Clerk.create_space`."""
+    """The name and the limits of a keyspace; see `Clerk.create_space`."""
 
     name: str
     create_revision: int
@@ -845,19 +845,19 @@ def create_space(
     value_bytes_max: int = VALUE_BYTES_LIMIT,
     timeout: float | None = None,
 ) -> Request[bool]:
-    """Create a space. The result is False if it already exists."""
+    """Create a keyspace. The result is False if it already exists."""
     return Request(CreateSpace(space_name(name), history, value_bytes_max), timeout)
 
 
 def drop_space(name: Text, *, timeout: float | None = None) -> Request[bool]:
-    """Delete a space and all of its keys. The result is whether it existed."""
+    """Delete a keyspace and all of its keys. The result is whether it existed."""
     return Request(DropSpace(space_name(name)), timeout)
 
 
 def spaces(
     *, consistency: Consistency = "linearizable", timeout: float | None = None
 ) -> Request[list[SpaceInfo]]:
-    """List the named spaces."""
+    """List the named keyspaces."""
 
     def parse(rows: "tuple[tuple[Any, ...], ...]", _: "Codec[Any]") -> "list[SpaceInfo]":
         return [SpaceInfo(name.decode(errors="replace"), *fields) for name, *fields in rows]

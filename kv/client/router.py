@@ -175,12 +175,12 @@ class Router:
         return completed
 
     def take_unresponsive(self) -> set[str]:
-        """Return the nodes that let a per-node request time out and that no session is using."""
+        """Return and clear the endpoints that timed out and that no session is using."""
         in_use = {session.endpoint for session in self._id_ranges if session.has_work}
         return self._node_calls.take_timed_out() - in_use
 
     def due(self, now: float) -> float:
-        """Return when `turn` must be called again if nothing arrives."""
+        """Return when to check for timeouts and resends next, if no message arrives."""
         due = self._node_calls.due(now) if self._node_calls.pending else NEVER
         for session in self._id_ranges:
             due = min(due, session.due(now))

@@ -336,7 +336,7 @@ class Writer:
 
     @property
     def needs_welcome(self) -> bool:
-        """Whether writes must wait for the server's Welcome, which is needed to open a session."""
+        """Whether writes must wait for the server's handshake, needed to open a session."""
         return bool(self.queue.pending) and not self.queue.session and self._open_before_ms is None
 
     @property
@@ -610,7 +610,7 @@ class Session:
         return messages
 
     def due(self, now: float) -> float:
-        """Return when `turn` must be called again if nothing arrives."""
+        """Return when to check for timeouts and resends next, if no message arrives."""
         due = self._writer.acknowledge_at
         if not self.has_work:
             return due
@@ -780,7 +780,7 @@ class Session:
             self._read_flow_control.back_off(self._now, ErrorCode.OVERLOADED)
 
     def _on_session_error(self, reply: ErrorResponse, *, is_current: bool) -> bool:
-        """Handle an error that affects all calls. Return False for any other error."""
+        """Handle an error that affects all pending requests. Return False for other errors."""
         if reply.code in FATAL:
             if is_current:
                 self._shared.authenticator.on_refused()

@@ -61,7 +61,9 @@ class OneKey:
 
 
 class TxnBuffer:
-    """One attempt at a transaction. Values are raw bytes, and b"" names the default space.
+    """The reads and buffered writes of one attempt at an optimistic transaction.
+
+    Values are raw bytes, and b"" names the default keyspace.
 
     Attributes:
         committed: The result of `commit`, or None while the transaction is open.

@@ -153,7 +153,7 @@ class WriteQueue:
         self.bytes_in_flight = sum(call.size for call in islice(self._calls, self.in_flight))
 
     def write_off(self, endpoint: str) -> None:
-        """Stop expecting errors for the requests sent to `endpoint`, which are presumed lost."""
+        """Treat the requests sent to `endpoint` as lost, and stop expecting errors for them."""
         for transmission in self._transmissions:
             if transmission.endpoint == endpoint:
                 transmission.may_be_refused = False

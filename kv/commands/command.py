@@ -71,11 +71,11 @@ class KeyReader(Protocol):
 
 
 class Keys(KeyReader, Protocol):
-    """Read and write access to the keys of one space. Reads see the transaction's own writes."""
+    """Read and write access to the keys of one keyspace. Reads see the transaction's own writes."""
 
     @property
     def value_bytes_max(self) -> int:
-        """The size limit for values in this space; the same on every replica."""
+        """The size limit for values in this keyspace; the same on every replica."""
 
     def exists(self, key: bytes) -> bool:
         """Return whether the key exists. Requires only write permission."""
@@ -116,10 +116,10 @@ class Admin(Protocol):
     """The operations that only administrators may use."""
 
     def create_space(self, name: bytes, history: int, value_bytes_max: int) -> bool:
-        """Create a space. Return False if it already exists."""
+        """Create a keyspace. Return False if it already exists."""
 
     def drop_space(self, name: bytes) -> bool:
-        """Delete a space and its keys. Return False if it does not exist."""
+        """Delete a keyspace and its keys. Return False if it does not exist."""
 
     def compact(self, revision: int) -> None:
         """Discard the history before `revision` when the transaction commits."""
@@ -153,14 +153,14 @@ class View(Protocol):
 
     @property
     def spaces(self) -> Mapping[bytes, Space]:
-        """The spaces that the user may see, by name, starting with the default space."""
+        """The keyspaces that the user may see, by name, starting with the default keyspace."""
 
     @property
     def alarms(self) -> tuple[Alarm, ...]:
         """The active alarms."""
 
     def keys(self, space: bytes | None) -> KeyReader:
-        """Return the keys of a space, or reject the command if the space does not exist."""
+        """Return the keys of a keyspace, or reject the command if the keyspace does not exist."""
 
     def lease_ids(self) -> Iterable[int]:
         """Return the IDs of all leases, in no particular order."""
@@ -173,7 +173,7 @@ class Txn(View, Protocol):
     """What a write command can see and change. Either all of its changes commit, or none."""
 
     def keys(self, space: bytes | None) -> Keys:
-        """Return the keys of a space, or reject the command if the space does not exist."""
+        """Return the keys of a keyspace, or reject the command if the keyspace does not exist."""
 
     def leases(self) -> Leases:
         """Return the lease operations."""
@@ -216,9 +216,9 @@ class Rejected(Exception):  # noqa: N818 - an expected outcome, not a fault
 
 
 class ScanInterrupted(Rejected):
-    """A scan of an old revision hit its work limit. Another request can resume at `key`.
+    """Raised when a scan of an old revision hits its work limit; it can resume at `key`.
 
-    This happens when it skips many keys that did not exist at that revision.
+    This happens when the scan skips many keys that did not exist at that revision.
     """
 
     def __init__(self, key: bytes, skipped: int) -> None:

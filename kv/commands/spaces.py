@@ -6,7 +6,7 @@ from .command import Name, Txn, View
 
 
 class CreateSpace(NamedTuple):
-    """Create an empty space. Returns False if it already exists."""
+    """Create an empty keyspace. Returns False if it already exists."""
 
     name: Name
     history: int  # how many revisions stay readable, unless they are compacted first
@@ -29,7 +29,7 @@ class DropSpace(NamedTuple):
 
 
 class ListSpaces(NamedTuple):
-    """Return (name, create_revision, history, value_bytes_max) for each named space."""
+    """Return (name, create_revision, history, value_bytes_max) for each named keyspace."""
 
     def apply(self, view: View) -> tuple[tuple[bytes, int, int, int], ...]:
         return tuple(

@@ -120,7 +120,7 @@ class DiskStatus:
         self._log_has_space = self._state_has_space = True
 
     def on_log_status(self, status: DiskSpace) -> None:
-        """Record the LogWriter's latest report."""
+        """Record the log writer's latest report on whether the disk has free space."""
         self._log_has_space, self.has_space_for_deletions = status
         self.has_space = self._log_has_space and self._state_has_space
 
@@ -140,7 +140,7 @@ class DiskStatus:
 
 
 class Host(NamedTuple):
-    """The services that a server provides to each of its regions."""
+    """The node-wide limits, budgets and outgoing queues shared by all regions (Raft groups)."""
 
     limits: Limits
     outbox: Outbox

@@ -115,7 +115,7 @@ class Proposals:
         self._new.append((pending, request))
 
     def on_request(self, client: bytes) -> None:
-        """Note that a client sent a request, so that the next batch no longer waits for it."""
+        """Note that a client sent a request, so the next batch need not be delayed for it."""
         self._delay.on_request(client)
 
     def is_batch_due(self, now_ms: int) -> bool:

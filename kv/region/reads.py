@@ -232,9 +232,10 @@ class ReadQueue:
         self._indexed.append((read_index, [read]))
 
     def start_batches(self, now_ms: int) -> list[tuple[int, bool]]:
-        """Batch the new reads and return (context, lease) for each read index to request.
+        """Group the new reads into batches, and return the ReadIndex requests to make for them.
 
-        Nothing is returned while an earlier batch is outstanding, unless that one is overdue.
+        Each is a pair of the batch's ID and whether the leader lease may be used. Nothing is
+        returned while an earlier batch is outstanding, unless that one is overdue.
         """
         if self._batches and now_ms - self._batch_started_ms < BATCH_MS_MAX:
             return []

@@ -84,7 +84,7 @@ class DurableState(Protocol):
     def freeze(
         self, meta: bytes, snapshot: Snapshot, revision: int, compacted: Mapping[int, int], /
     ) -> None:
-        """Set the memtables aside for the StateWriter to flush, and start new ones."""
+        """Set the memtables aside for a background flush, and start new ones."""
 
     def has_space(self, times: int = 1, /) -> bool:
         """Return whether `times` * the unflushed size fits on disk without using reserved space."""
@@ -96,7 +96,7 @@ class DurableState(Protocol):
         """Drop the frozen memtables if their flush has completed."""
 
     def adopt(self) -> None:
-        """Switch to the snapshot that the StateWriter has installed."""
+        """Switch to the leader's snapshot, which has just been installed on disk."""
 
 
 def load_machine(factory: MachineFactory, state: DurableState, base: Snapshot) -> StateMachine:
@@ -143,7 +143,7 @@ class LeaderClock:
         self._now_ms = now_ms
 
     def take(self, proposal: int) -> int:
-        """Return and reset the time elapsed since the last proposal, for the next one to carry."""
+        """Return and reset the time since the last proposal, to record in the next entry."""
         self._last_taken, self.unlogged_ms = (proposal, self.unlogged_ms), 0
         return self._last_taken[1]
 
@@ -253,10 +253,10 @@ class Region:
         to_raft += self._feature_level.turn(now_ms, machine, self.role.leader_id)
 
     def _needs_empty_entry(self) -> bool:
-        """Whether the leader must append an entry although no client writes.
+        """Return whether the leader must append a log entry even though no client is writing.
 
-        That is the case when something is due to expire, when all members support a higher feature
-        level, or when history takes up space on a full disk. An idle cluster appends nothing.
+        That is the case when a lease, key or session is due to expire, when all members support a
+        newer log format, or when old revisions can be compacted to free a full disk.
         """
         machine, disk = self.machine, self._host.disk
         if not (self.is_leader and self.proposals.is_idle):

@@ -46,7 +46,7 @@ class WaitingWatch:
 
     @property
     def space(self) -> bytes:
-        """The name of the watched space."""
+        """The name of the watched keyspace."""
         return self.command.space or b""
 
 
@@ -111,7 +111,7 @@ class Watches:
             del self._count_by_client[watch.client]
 
     def pop_due(self) -> WaitingWatch | None:
-        """Return the next poll to execute. The caller must then `suspend` or `remove` it."""
+        """Return the next watch request to run. The caller must `suspend` or `remove` it."""
         return self._due.popitem(last=False)[0] if self._due else None
 
     def suspend(self, watch: WaitingWatch) -> None:

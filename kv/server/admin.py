@@ -300,5 +300,5 @@ class Admin:
 
 
 def _valid_endpoint(endpoint: str) -> str:
-    """Return "" for a malformed address. A client may have stored one, and ZeroMQ would raise."""
+    """Return the endpoint, or "" if it is malformed and would make ZeroMQ raise an error."""
     return endpoint if ENDPOINT.fullmatch(endpoint) else ""

@@ -186,10 +186,11 @@ class Admission:
         return None
 
     def _first_denied(self, user: bytes, operations: tuple[Operation, ...]) -> int | None:
-        """Find a single-key write that is certain to be denied, to keep it out of the log.
+        """Return the index of the first single-key write that the user may not make, or None.
 
-        Only a leader that has applied an entry of its own term knows the latest roles. Everything
-        is checked again when it is applied.
+        This early check only keeps such writes out of the log; permissions are checked again when
+        an entry is applied. It is skipped until the leader has applied an entry of its own term,
+        because its roles may be outdated before that.
         """
         system, guard = self._regions[SYSTEM_REGION], self._auth.guard(user)
         is_current = system.machine.applied.last_included_term == system.role.term

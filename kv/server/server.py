@@ -175,7 +175,7 @@ class Server:
             self.regions[region_id].on_raft(message)
 
     def on_state_writer(self, message: FromStateWriter) -> None:
-        """Handle a message from the StateWriter. Those about snapshots are relayed to Raft."""
+        """Handle the result of a flush, or pass that of a snapshot operation on to Raft."""
         region = self.regions[message.region]
         if isinstance(message, FlushFailed):
             self._flush_policy.on_result(region, has_failed=True)

@@ -149,7 +149,7 @@ class LeaseTable:
         self._all_renewed_ms = now_ms
 
     def prune_if_due(self, now_ms: int, attached: Callable[[int], list[Attachment]]) -> None:
-        """Drop stale keys from a lease that hit a key limit, keeping only `attached(lease)`."""
+        """Drop deleted and detached keys from the list of a lease that hit its key limit."""
         lease = self._full_lease
         if not lease or now_ms - self._pruned_ms < PRUNE_INTERVAL_MS:
             return

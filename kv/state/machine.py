@@ -271,14 +271,17 @@ class StateMachine:
     # The effects of a committing WriteTxn.
 
     def publish(self, revision: int, catalog: Catalog) -> None:
-        """Make a committed transaction's revision, spaces, members and alarms visible."""
+        """Make a committed transaction's revision, keyspaces, members and alarms visible."""
         self.revision = revision
         if catalog is not self.catalog:
             self.catalog = catalog
             self.auth.invalidate()
 
     def compact(self, revision: int, *, keep_events: bool) -> None:
-        """Discard the history before `revision`, and its own events too unless `keep_events`."""
+        """Discard the key versions that are older than `revision`.
+
+        With `keep_events`, a watch can still receive the events of `revision` itself.
+        """
         self.compacted = max(self.compacted, revision)
         self._history_start = max(self._history_start, revision - keep_events)
 
@@ -288,7 +291,7 @@ class StateMachine:
         self.compact(self.revision, keep_events=False)
 
     def request_leader_transfer(self, node: int) -> None:
-        """Remember a MoveLeader for `take_leader_transfer`. This is not replicated state."""
+        """Remember that a command asked to make `node` the leader. This is not replicated."""
         self._leader_transfer = node
 
     def _open(self, request: SessionOpen) -> SessionOpened | ErrorResponse:

@@ -17,7 +17,7 @@ class Keyspace(Protocol):
 
     @property
     def changes(self) -> Sequence[Any]:
-        """The changes since the last flush began, oldest first; each starts with its revision."""
+        """The changes not yet handed to a flush, oldest first; each starts with its revision."""
 
     def get(self, key: bytes) -> bytes | None:
         """Return the key's value, or None if the key does not exist."""
@@ -74,4 +74,4 @@ class Keyspaces(Protocol):
     def __getitem__(self, database: int, /) -> Keyspace: ...
 
     def clear(self, database: int, /) -> None:
-        """Delete all keys and history in a database, so that a new space can use it."""
+        """Delete all keys and history in a database, so that a new keyspace can use it."""

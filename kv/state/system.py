@@ -24,7 +24,7 @@ ALARMS_MAX = 1_024
 
 
 class Catalog(NamedTuple):
-    """An immutable snapshot of the spaces, the desired membership and the alarms.
+    """An immutable snapshot of the keyspaces, the desired membership and the alarms.
 
     A transaction derives new catalogs as it goes and publishes the last one when it commits, so a
     rejected transaction has nothing to undo here.
@@ -41,7 +41,7 @@ class Catalog(NamedTuple):
         return any(alarm.kind == NOSPACE for alarm in self.alarms)
 
     def space_by_id(self, space_id: int) -> Space | None:
-        """Return the space with this ID, or None if it was dropped."""
+        """Return the keyspace with this ID, or None if it was dropped."""
         return next((space for space in self.spaces.values() if space.id == space_id), None)
 
     def with_space(
@@ -52,7 +52,10 @@ class Catalog(NamedTuple):
         value_bytes_max: int,
         reserved: Collection[int],
     ) -> "Catalog":
-        """Add a space under a new ID, in a database that is neither in use nor `reserved`."""
+        """Return a copy with a new keyspace.
+
+        It gets a new ID, and an LMDB database number that is neither in use nor in `reserved`.
+        """
         in_use = {space.database for space in self.spaces.values()}.union(reserved)
         database = next((index for index in range(SPACES_MAX) if index not in in_use), None)
         if database is None:
@@ -62,7 +65,7 @@ class Catalog(NamedTuple):
         return self._replace(spaces={**self.spaces, name: space}, last_space_id=space.id)
 
     def without_space(self, name: bytes) -> "Catalog":
-        """Remove a space."""
+        """Remove a keyspace."""
         return self._replace(spaces={key: s for key, s in self.spaces.items() if key != name})
 
     def with_member(self, node: int, member: MemberAddress | None) -> "Catalog":

@@ -176,7 +176,7 @@ class WriteTxn(ReadView):
         self.catalog = catalog
 
     def clear_on_commit(self, database: int) -> None:
-        """Delete the contents of a dropped space's database if the transaction commits."""
+        """Delete the contents of a dropped keyspace's database if the transaction commits."""
         self.dropped_databases += (database,)
         self.defer(partial(self.machine.keyspaces.clear, database))
 
@@ -221,7 +221,7 @@ class WriteTxn(ReadView):
 
 
 class SpaceReader:
-    """Implements `KeyReader` for one space of a view."""
+    """Implements `KeyReader` for one keyspace of a view."""
 
     __slots__ = ("_guard", "_keyspace", "_space", "_view")
 
@@ -311,7 +311,7 @@ class SpaceReader:
 
 
 class SpaceWriter(SpaceReader):
-    """Implements `Keys` for one space of a transaction."""
+    """Implements `Keys` for one keyspace of a transaction."""
 
     __slots__ = ()
 

@@ -208,7 +208,7 @@ class ProposedAt(NamedTuple):
 
 
 class Ready(NamedTuple):
-    """Work for the driver to perform in field order. No item depends on a later one."""
+    """The output of the Raft core, like etcd's Ready. The caller handles the fields in order."""
 
     soft_state: SoftState | None  # set when the role, leader or term has changed
     messages: tuple[Message, ...]  # send immediately, even while a write is in flight

@@ -12,7 +12,10 @@ from .server import SimulatedServer
 
 
 class Healing:
-    """The final phase of a simulation. A wait that times out is an invariant violation."""
+    """The last phase of a simulation, which checks that the cluster recovers once faults stop.
+
+    A wait that times out is reported as a liveness violation.
+    """
 
     def __init__(self, cluster: SimulatedCluster, clients: Clients, settling_units: int) -> None:
         self._settling = settling_units

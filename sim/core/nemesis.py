@@ -103,7 +103,7 @@ class Nemesis:
         self._separate([victim.server_id], others, units)
 
     def _hand_over(self, victim: SimulatedServer) -> None:
-        """Start a leadership transfer just before the leader is partitioned."""
+        """Start a leadership transfer just before the leader is cut off by a partition."""
         victim.call(core.transfer_leader, self._random.choice(sorted(self._cluster.disks)))
         victim.run_turn()
 

@@ -6,14 +6,14 @@ from ...raft.state.record import CommittedEntries, Ready, Write
 
 
 def count_steps(ready: Ready) -> int:
-    """Return the number of individual steps. A crash can come before any of them."""
+    """Count the actions (such as sends and writes) in a `Ready`; a crash may precede any."""
     _, messages, write, received, to_send, committed, reads = ready
     single = (write is not None) + (committed is not None)
     return len(messages) + len(received) + len(to_send) + len(reads) + single
 
 
 def first_steps(ready: Ready, count: int) -> Ready:
-    """Return a `Ready` with only the first `count` steps."""
+    """Return a `Ready` cut down to its first `count` actions, to simulate a crash partway."""
     remaining = count
     kept: list[Any] = [ready.soft_state]
     for item in ready[1:]:

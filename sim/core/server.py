@@ -30,7 +30,7 @@ R = TypeVar("R")
 
 
 class Read(NamedTuple):
-    """A client read. Like a message, it is queued until the server's next turn."""
+    """A client read, which is queued until the server's next event loop iteration."""
 
     context: int
     lease: bool
@@ -98,14 +98,14 @@ class SimulatedServer:
     # External events
 
     def receive(self, message: Message) -> None:
-        """Queue a message for the next turn."""
+        """Queue a message for the next event loop iteration."""
         self._inbox.append(message)
         self._wake()
 
     def call(
         self, event: Callable[Concatenate[Raft, P], R], *args: P.args, **kwargs: P.kwargs
     ) -> R:
-        """Call a function of the core, check the invariants, and schedule a turn."""
+        """Call a Raft function, check the invariants, and schedule an event loop iteration."""
         result = event(self.raft, *args, **kwargs)
         self._timeline.note(self.server_id, f"{event.__name__} {args} ->", result)
         self._invariants.observe(self.raft)
@@ -135,7 +135,10 @@ class SimulatedServer:
             self.call(core.snapshot_refused, receiving.source, index)
 
     def pause(self, *, in_turn: bool = False) -> None:
-        """Pause the process, now or in the middle of its next turn. Its disk keeps working."""
+        """Pause the process, now or in the middle of its next event loop iteration.
+
+        Its disk keeps working.
+        """
         if in_turn:
             self._pauses_in_turn = True
             return
@@ -159,7 +162,7 @@ class SimulatedServer:
         self._wake()
 
     def crash_after(self, steps: int) -> None:
-        """Crash just before the n-th next step (such as a send or a write), where n is `steps`."""
+        """Schedule a crash just before the `steps`-th next action, such as a send or a write."""
         self._crash_countdown = steps
 
     def heal(self) -> None:
@@ -195,7 +198,7 @@ class SimulatedServer:
             self._turn()
 
     def _turn(self) -> None:
-        """Collect messages, deliver elapsed ticks, then step, as raft/core.py requires."""
+        """Run one loop iteration: collect messages, deliver elapsed ticks, then the messages."""
         self._turn_due = False
         self._taken, self._inbox = self._inbox, []
         self._deliver_ticks()
@@ -267,7 +270,7 @@ class SimulatedServer:
             self.crash()
 
     def _crashes_instead(self) -> bool:
-        """Count one step. If the scheduled crash is due, crash and return True."""
+        """Count one send or write. If the scheduled crash is due, crash and return True."""
         if self._crash_countdown == 1:
             self.crash()
             return True

@@ -13,7 +13,7 @@ from .nemesis import Nemesis
 
 
 class Simulation:
-    """A cluster of Raft cores, with its clients and its nemesis."""
+    """A simulated Raft cluster, with its clients and its fault injector (the nemesis)."""
 
     def __init__(self, seed: int, transcript: Transcript) -> None:
         random = Random(seed)
@@ -46,7 +46,7 @@ class Simulation:
 
 
 def settling_time(swarm: Swarm) -> int:
-    """Return how long delayed messages and old transfers can have effects after healing."""
+    """Return how long delayed messages and leader transfers can still act after faults stop."""
     latest = swarm.delay_units + swarm.delay_spread_units
     slowest = latest * 10 if swarm.straggler else latest
     return slowest + swarm.config.transfer_ticks_max * TICK

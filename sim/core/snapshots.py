@@ -10,7 +10,7 @@ PINNED_MAX = 4
 
 
 class StagedChunk(NamedTuple):
-    """A staged chunk. `state` is set for the last chunk of a valid snapshot."""
+    """A received snapshot chunk. `state` is set for the last chunk of a valid snapshot."""
 
     chunk: InstallSnapshot
     next_offset: int

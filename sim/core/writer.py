@@ -51,7 +51,7 @@ class SimulatedWriter:
             self._timeline.after(1, self._on_durable, self._writing)
 
     def on_crash(self) -> None:
-        """Randomly keep the write in flight, lose it, or keep only its snapshot's state."""
+        """Simulate a crash: the pending write completes, is lost, or only installs its snapshot."""
         write, self._writing = self._writing, None
         if write is None:
             return

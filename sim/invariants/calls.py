@@ -30,7 +30,7 @@ STATES_MAX = 100_000
 
 @dataclass(slots=True, eq=False)
 class ClientCall:
-    """One call by one clerk. `called` and `returned` are logical times."""
+    """One call by one client. `called` and `returned` are logical times."""
 
     clerk: str
     number: int
@@ -52,7 +52,7 @@ class ClientCall:
 
 
 class ClientCalls:
-    """The call history of one region, and the model that its writes are replayed on.
+    """Records client calls to one Raft group, and checks them against a reference model.
 
     Args:
         stats: The simulation's event counts.
@@ -118,7 +118,7 @@ class ClientCalls:
             assert not changed, f"outcome: failed, but it was executed: {call}"
 
     def abandon(self, clerk: str) -> None:
-        """Stop waiting for the calls of a clerk that has exited."""
+        """Stop waiting for the calls of a client that has exited."""
         self.pending = {call for call in self.pending if call.clerk != clerk}
 
     def on_executed(
@@ -144,7 +144,11 @@ class ClientCalls:
             self._effects += _effects(call, before, self.model.state)
 
     def advance_clock(self, elapsed_ms: int) -> None:
-        """Advance the model's clock, and record each expired key as a delete that never returns."""
+        """Advance the reference model's clock, expiring keys.
+
+        For the linearizability check, each expiry is recorded as a delete that was called but never
+        returned, so it may take effect at any later time.
+        """
         before = self.model.state
         self.model.advance_clock(elapsed_ms)
         for key in before.keys() - self.model.state.keys():
@@ -179,7 +183,7 @@ class ClientCalls:
         assert value == expected, f"read: expected {expected} at revision {revision}, got {value}"
 
     def check_linearizable(self) -> None:
-        """Check that the outcomes that clerks observed are linearizable."""
+        """Check that the outcomes that clients observed are linearizable."""
         finding = linearizable.check(self._history(), STATES_MAX)
         stuck = "".join(f"\n  {operation}" for operation in finding.stuck)
         assert finding.verdict is Verdict.LINEARIZABLE, (

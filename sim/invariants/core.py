@@ -94,7 +94,7 @@ class Invariants:
         self._check_committed(raft)
 
     def observe(self, raft: Raft) -> None:
-        """Check any new leadership, leader entries or commit. Call this after every event."""
+        """Check the invariants for any new leader, log entry or commit. Call after every event."""
         view = self._views[raft.server_id]
         if raft.commit_index != view.commit_index:
             self._on_commit(raft, view)
@@ -199,7 +199,7 @@ class Invariants:
         self._check_committed(raft)
 
     def _check_counted(self, raft: Raft, view: ServerView) -> None:
-        """Check that the entry is from the leader's term and durable on a majority (§5.4.2)."""
+        """Check that a newly committed entry is of the leader's term and on a majority (§5.4.2)."""
         index, term = raft.commit_index, raft.current_term
         assert raft.log.term_at(index) == term, "commit: an entry of an earlier term was counted"
         self._check_majorities(
@@ -244,7 +244,7 @@ class Invariants:
     # Writes
 
     def on_write(self, server: int, write: Write, installed: SimulatedState | None) -> None:
-        """Check that a write that is about to become durable does not undo anything."""
+        """Check that a disk write does not roll back the term, the vote or committed entries."""
         disk = self._disks[server]
         old, new = disk.hard_state, write.hard_state
         assert new.current_term >= old.current_term, "monotonicity: durable term decreased"

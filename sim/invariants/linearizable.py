@@ -56,7 +56,7 @@ class ObservedOperation(NamedTuple):
 
 
 class Verdict(Enum):
-    """The result of a search."""
+    """The outcome of a linearizability check."""
 
     LINEARIZABLE = "linearizable"
     NOT_LINEARIZABLE = "not linearizable"
@@ -64,7 +64,7 @@ class Verdict(Enum):
 
 
 class Finding(NamedTuple):
-    """A verdict. For a violation, also the key and the operations at which the search got stuck."""
+    """A linearizability verdict and, for a violation, the key and operations that caused it."""
 
     verdict: Verdict
     key: bytes = b""
@@ -72,7 +72,7 @@ class Finding(NamedTuple):
 
 
 def check(history: Iterable[ObservedOperation], states_max: int = STATES_MAX) -> Finding:
-    """Check each key's history, and return the worst finding."""
+    """Check each key's operations for linearizability, and return the worst result."""
     by_key: dict[bytes, list[ObservedOperation]] = {}
     for operation in history:
         if not operation.is_read or operation.returned != NEVER:
@@ -112,7 +112,7 @@ class _Step(NamedTuple):
 
 
 class _Read(NamedTuple):
-    """A read, and the overwriting writes from which its result could derive."""
+    """A read, and the puts or deletes that could explain the value that it returned."""
 
     position: int
     value: bytes | None
@@ -130,17 +130,18 @@ class _Read(NamedTuple):
         return cls(index, read.result, tuple(origins))
 
     def is_possible(self, value: bytes | None, done: int) -> bool:
-        """Return whether the result can derive from `value`, or from a write that is not done."""
+        """Return whether `value`, or a write not yet linearized, could explain this read."""
         return _can_become(value, self.value) or not all(
             done >> position & 1 for position in self.origins
         )
 
 
 class _Search:
-    """A depth-first search. `done` is a bitset of the linearized operations.
+    """A depth-first search for a valid sequential order of one key's operations.
 
-    All operations before `first` are done. The next one must have been called before any pending
-    operation returned, so the window of candidates is short however long the history is.
+    `done` is a bitset of the operations ordered so far, including all before index `first`. The
+    next one must have been called before any remaining operation returned, so there are few
+    candidates however long the history is.
     """
 
     def __init__(self, operations: list[ObservedOperation], ranks: list[int]) -> None:
@@ -186,9 +187,10 @@ class _Search:
         return False
 
     def backtrack(self) -> bool:
-        """Undo the last write and move on to the next candidate. Return False if there is none.
+        """Undo the last linearized write to try another order. Return False if none is left.
 
-        Reads are undone too, but not retried, because postponing a matching read never helps.
+        Reads are undone too, but not retried: postponing a read that matches the current value
+        never helps.
         """
         while self._steps:
             index, self._done, self._value, self._first, self._first_read = self._steps.pop()

@@ -41,7 +41,7 @@ Attachments = tuple[tuple[int, bytes], ...]
 
 
 class Contents:
-    """Everything that a write can change. A write works on a copy, dropped on rejection."""
+    """The reference model's data. A write changes a copy, which is dropped if it is rejected."""
 
     def __init__(self) -> None:
         self.spaces: Mapping[bytes, Space] = {DEFAULT_SPACE.name: DEFAULT_SPACE}
@@ -83,7 +83,7 @@ class Model:
 
     @property
     def state(self) -> State:
-        """The keys of the default space."""
+        """The keys of the default keyspace."""
         return self.contents.states[DEFAULT_SPACE.id]
 
     def read(self, operation: Operation) -> Any:  # noqa: ANN401 - any command's result
@@ -117,7 +117,7 @@ class Model:
         self.history_start = max(self.history_start, revision)
 
     def advance_clock(self, elapsed_ms: int) -> None:
-        """Advance the clock and expire as many leases as one log entry does."""
+        """Advance the clock and expire leases, up to the real store's limit per log entry."""
         self.clock_ms += elapsed_ms
         if self._full_lease and self.clock_ms - self._pruned_ms >= PRUNE_INTERVAL_MS:
             lease, self._full_lease, self._pruned_ms = self._full_lease, 0, self.clock_ms
@@ -137,7 +137,11 @@ class Model:
         self._expire_keys(EXPIRED_KEYS_MAX)
 
     def end_entry(self) -> None:
-        """Finish a log entry by expiring one extra key for each TTL that its operations set."""
+        """Expire more overdue keys at the end of a log entry, as the real store does.
+
+        It expires one extra key for each TTL that the entry set, so that expiry keeps up with
+        writes.
+        """
         added, self.deadlines_added = self.deadlines_added, 0
         self._expire_keys(added)
 
@@ -341,7 +345,7 @@ class _Write:
 
 
 class ModelKeys:
-    """Implements `Keys` for one space of the model."""
+    """Implements `Keys` for one keyspace of the model."""
 
     def __init__(self, model: Model, space: Space) -> None:
         self._model = model

@@ -128,8 +128,8 @@ class RegionInvariants:
     def is_prefix(self, backup: LogDisk, log: LogDisk) -> bool:
         """Return whether a backup's log is a prefix of the current log.
 
-        Otherwise the backup ends with entries that were overwritten later, and its length does not
-        reveal that it is stale.
+        If it is not, the backup ends with entries that were later overwritten. A leader then cannot
+        detect from the log's length that the node was restored from a backup.
         """
         last, base = backup.last_index, log.base.last_included_index
         if last > log.last_index:

@@ -82,7 +82,7 @@ class BootstrappingNode(Process):
 
 
 class Roster:
-    """Owns the nodes' disks, runs their handshakes, and tracks which nodes a quorum can rely on.
+    """Tracks the simulated nodes' disks and startup handshakes, and which nodes count as voters.
 
     A node that lost its disk starts with an empty peer of every region, and each region's leader
     admits it separately. It counts as absent until it is a voter in all of them.
@@ -123,13 +123,13 @@ class Roster:
         return False
 
     def new_core(self, number: int) -> Bootstrap:
-        """Create a node's handshake core. Running nodes use one to respond to hellos."""
+        """Create a node's state machine for the startup handshake that forms the cluster."""
         others = set(self.disks) - {number}
         random = Random(self.timeline.random.getrandbits(32))
         return Bootstrap(number, others, 0, self.disks[number].member_state, random)
 
     def send(self, node: Process, hellos: list[PeerHello]) -> None:
-        """Send hellos over the peer network. The node may crash before each one."""
+        """Send startup handshake messages to other nodes. The node may crash before each one."""
         for hello in hellos:
             if node.crashes_now():
                 return
@@ -142,14 +142,14 @@ class Roster:
         self.send(node, self.new_core(node.number).requests())
 
     def receive(self, hello: PeerHello, node: SimulatedNode | None) -> None:
-        """Deliver a hello to its target, which is `node` if it runs Raft."""
+        """Deliver a startup handshake message. `node` is its target, if that already runs Raft."""
         if node is not None:
             node.after(0, lambda _: self._respond(hello, node))
         elif hello.target in self.bootstrapping:
             self.bootstrapping[hello.target].receive(hello)
 
     def is_voter(self, number: int) -> bool:
-        """Return whether every region has completed making this incarnation a voter."""
+        """Return whether this node, with its current disk, is a voter in every Raft group."""
         member_state = self.disks[number].member_state
         if member_state.stage is MemberStage.WAITING:
             return False
@@ -206,7 +206,7 @@ class Roster:
         disk.save_member_state(MemberState(incarnation, MemberStage.NEW, initial_members))
 
     def heal(self) -> None:
-        """End the faults of bootstrapping nodes."""
+        """Cancel the scheduled crashes and pauses of nodes that are still starting up."""
         self._is_healed = True
         for node in list(self.bootstrapping.values()):
             node.heal()

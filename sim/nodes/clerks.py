@@ -196,7 +196,7 @@ class SimulatedClerk:
 
     @property
     def session(self) -> int:
-        """The clerk's session ID, or 0 if it has none."""
+        """The client's session ID, or 0 if it has none."""
         return self._router.session(self._region).id
 
     def restart(self, *, gracefully: bool) -> None:
@@ -242,12 +242,12 @@ class SimulatedClerk:
         return call
 
     def cancel(self, call: ReadCall) -> None:
-        """Cancel a waiting read that `poll` returned."""
+        """Cancel a long-poll read that `poll` returned."""
         self._router.cancel(call, self._region)
         self._wake()
 
     def on_frame(self, name: str, node: int, frame: bytes) -> None:
-        """Handle a frame from a node, unless it is for an earlier run of this clerk."""
+        """Handle a frame from a node, unless it is for an earlier run of this client."""
         if name == self.name:
             reply = decode_reply(frame)
             self._timeline.note(0, f"{name} <- S{node}", reply)
@@ -283,7 +283,7 @@ class SimulatedClerk:
             self._turn(None)
 
     def _turn(self, _: object) -> None:
-        """Send the router's requests, and set a timer for its next turn."""
+        """Send the client's pending requests, and set a timer for its next timeout or retry."""
         self._is_turn_due = False
         if self._is_paused:
             return
@@ -324,9 +324,10 @@ class SimulatedClerk:
                 self._calls.check_read(operation, reply.revision, value)
 
     def _check_session_rate(self) -> None:
-        """Check that any three OpenSession requests span at least one round trip.
+        """Check that the client does not retry OpenSession in a tight loop.
 
-        Two may be sent back to back: a retry, and the reaction to an earlier refusal.
+        Any three requests must span at least one round trip. Two may be sent back to back: a retry,
+        and the reaction to an earlier refusal.
         """
         now, round_trip = self._timeline.now, 2 * self._timeline.swarm.delay_units
         self._timeline.stats["sessions requested"] += 1
@@ -345,11 +346,11 @@ class SimulatedClerk:
 
 
 class Workload:
-    """The clerks of one region, and the random calls that they make.
+    """The clients of one region, and the random calls that they make.
 
     Attributes:
         calls: The region's call history and model.
-        watch_clerk: A separate clerk for the watchers. The nemesis does not target it.
+        watch_clerk: A separate client for the watchers. The fault injector does not target it.
     """
 
     def __init__(self, env: Environment, region: int, keys: list[bytes]) -> None:
@@ -375,25 +376,25 @@ class Workload:
         self._calls_left = 0
 
     def resume(self) -> None:
-        """Resume all paused clerks."""
+        """Resume all paused clients."""
         for clerk in self.clerks:
             clerk.resume()
 
     def pick(self) -> SimulatedClerk:
-        """Return a random clerk."""
+        """Return a random client."""
         return self._random.choice(self.clerks)
 
     def renew_sessions(self) -> None:
-        """Restart the clerks if this seed uses a short session timeout.
+        """Restart the clients if this simulation uses a short session timeout.
 
-        A clerk assumes the production timeout, so it cannot tell when a short session has expired.
+        A client assumes the production timeout, so it cannot tell when a short session has expired.
         """
         if self._env.plan.session_idle_ms < SESSION_IDLE_MS:
             for clerk in self.clerks:
                 clerk.restart(gracefully=True)
 
     def call_everything(self) -> list[ClientCall]:
-        """Have each clerk call every command on every key."""
+        """Have each client call every command on every key."""
         return [
             clerk.call_random(command_type, key)
             for clerk in self.clerks

@@ -70,7 +70,7 @@ class NodeCluster:
         self.pick(leader=True).lose_connection(self.timeline.random.choice(sorted(self.disks)))
 
     def upgrade(self, number: int) -> None:
-        """Have a node support the next feature level from its next start on."""
+        """Simulate a software upgrade: after its next restart, the node supports a newer format."""
         self.timeline.stats["nodes upgraded"] += self._feature_levels[number] != UPGRADED_LEVEL
         self._feature_levels[number] = UPGRADED_LEVEL
 

@@ -73,16 +73,16 @@ class NodeDisk:
 
     @property
     def has_space(self) -> bool:
-        """Whether there is free space beyond the reserve."""
+        """Whether the disk has free space, not counting the space reserved for emergencies."""
         return all(state.has_space for state in self.states.values())
 
     @property
     def is_stale(self) -> bool:
-        """Whether any region is stale. See `is_region_stale`."""
+        """Whether any Raft group still lacks data that was lost by restoring an old backup."""
         return any(map(self.is_region_stale, self._before_restore))
 
     def is_region_stale(self, region: int) -> bool:
-        """Return whether a region still lacks a term or an entry that it had before `restore`."""
+        """Return whether a Raft group still lacks a term or entry lost by restoring a backup."""
         term, last_index = self._before_restore.get(region, (0, 0))
         log = self.logs[region]
         return log.hard_state.current_term < term or log.last_index < last_index
@@ -114,7 +114,7 @@ class NodeDisk:
         self._set_space(has_space=False)
 
     def free_space(self) -> None:
-        """Undo `fill`."""
+        """Make a simulated full disk have free space again."""
         self.is_full = False
         self._set_space(has_space=True)
 

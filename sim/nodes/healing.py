@@ -69,7 +69,10 @@ class Probe:
 
 
 class NodeHealing:
-    """The final phase of a simulation. A wait that times out is an invariant violation."""
+    """The last phase of a simulation, which checks that the nodes recover once faults stop.
+
+    A wait that times out is reported as a liveness violation.
+    """
 
     def __init__(
         self,
@@ -92,7 +95,7 @@ class NodeHealing:
             self._settling_units += REGION_DELAY_TICKS_MAX * TICK
 
     def run(self, *, change_members: bool = True) -> None:
-        """Check that the cluster recovers, then that it serves, converges and drains.
+        """Check that the cluster recovers, serves requests, converges and empties its queues.
 
         With `change_members`, one node is also replaced and one is wiped.
         """
@@ -227,10 +230,10 @@ class NodeHealing:
                 self.wait("return of a replaced node", self._roster.is_complete)
 
     def _reset_stale_disks(self) -> None:
-        """Wait until each restored node has detected its data loss or caught up.
+        """Wait until each node restored from an old backup has noticed its data loss or caught up.
 
-        One that has caught up may still lack a term or entries that no other node ever had. Nothing
-        can detect that, so the operator resets it.
+        A node that has caught up may still have lost a term or entries that no other node ever saw.
+        The cluster cannot detect that, so the simulated operator wipes the node.
         """
         disks, servers = self._cluster.disks, self._cluster.servers
 
@@ -290,7 +293,7 @@ class NodeHealing:
         return not any(any(node.server.backlog) for node in self._cluster.servers.values())
 
     def _are_results_released(self) -> bool:
-        """Return whether all cached write results were acknowledged, except killed clerks'."""
+        """Return whether servers have dropped all cached write results, except killed clients'."""
         for region, workload in self._workloads.items():
             live = {clerk.session for clerk in workload.clerks}
             for node in self._cluster.servers.values():

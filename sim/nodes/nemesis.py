@@ -20,7 +20,7 @@ REGION_DELAY_TICKS_MAX = 20
 
 
 class NodeNemesis(Nemesis):
-    """Injects faults into nodes, disks, regions, clerks and the links between them."""
+    """Injects faults into nodes, disks, regions, clients and the links between them."""
 
     def __init__(
         self, cluster: NodeCluster, workloads: Sequence[Workload], operator: Operator
@@ -51,7 +51,10 @@ class NodeNemesis(Nemesis):
         victim.disk.stall(until=self._timeline.now + self._fault_duration())
 
     def _disk_full(self) -> None:
-        """Fill a disk for a while, with or without its reserve. It stays full across restarts."""
+        """Fill a node's disk for a while, sometimes including the space reserved for emergencies.
+
+        The disk stays full across restarts.
+        """
         victim = self._nodes.pick(leader=self._random.random() < 0.5)
         victim.disk.fill(including_reserve=self._random.random() < 0.5)
         self._timeline.note(victim.number, "disk is full")
@@ -97,7 +100,7 @@ class NodeNemesis(Nemesis):
         self._timeline.after(self._fault_duration(), self._nodes.network.end_region_fault, fault)
 
     def _partition_clerk(self) -> None:
-        """Partition a clerk from one node, or from all."""
+        """Partition a client from one node, or from all."""
         clerk, network = self._pick_clerk().number, self._nodes.client_network
         nodes = [self._random.choice(list(self._nodes.disks))]
         if self._random.random() < 0.3:
@@ -115,7 +118,7 @@ class NodeNemesis(Nemesis):
         self._pick_clerk().restart(gracefully=self._random.random() < 0.3)
 
     def _status(self) -> None:
-        """Request a node's status in the name of a clerk, which ignores the response."""
+        """Request a node's status in the name of a client, which ignores the response."""
         request = StatusRequest(1, region=self._random.choice(list(self._nodes.invariants)))
         self._nodes.pick().on_client(self._pick_clerk().name.encode(), encode(request))
 

@@ -56,7 +56,7 @@ class PeerNetwork(Network):
 
 
 class ReceivingClerk(Protocol):
-    """The network's view of a clerk. `name` identifies one run of the clerk's process."""
+    """The network's view of a client. `name` identifies one run of the client's process."""
 
     def on_frame(self, name: str, node: int, frame: bytes, /) -> None:
         """Handle a frame from a node."""
@@ -69,14 +69,14 @@ class ReceivingNode(Protocol):
     """The network's view of a node."""
 
     def on_client(self, client: bytes, frame: bytes) -> None:
-        """Handle a frame from a clerk."""
+        """Handle a frame from a client."""
 
 
 class ClientNetwork:
-    """Carries frames between clerks and nodes, and delays, drops and duplicates them.
+    """Carries frames between clients and nodes, and delays, drops and duplicates them.
 
-    Clerks are addressed by name: C3.7 is the seventh run of clerk 3. A frame for a crashed node
-    is lost, and the clerk may be told that the connection failed.
+    Clerks are addressed by name: C3.7 is the seventh run of client 3. A frame for a crashed node
+    is lost, and the client may be told that the connection failed.
     """
 
     def __init__(
@@ -91,7 +91,7 @@ class ClientNetwork:
         self._last_arrival: dict[tuple[str, int, bool], int] = {}
 
     def attach(self, number: int, clerk: ReceivingClerk) -> None:
-        """Deliver the frames for this clerk number to `clerk`."""
+        """Deliver the frames for this client number to `clerk`."""
         self._clerks[number] = clerk
 
     def to_node(self, name: str, node: int, frame: bytes) -> None:
@@ -103,7 +103,7 @@ class ClientNetwork:
         self._send(client.decode(), node, frame, is_request=False)
 
     def partition(self, link: ClerkLink) -> None:
-        """Drop all frames between a clerk and a node."""
+        """Drop all frames between a client and a node."""
         self._partitions.append(link)
 
     def heal(self, link: ClerkLink) -> None:
@@ -112,7 +112,7 @@ class ClientNetwork:
             self._partitions.remove(link)
 
     def heal_all(self) -> None:
-        """End all partitions, and switch to the fault-free plan."""
+        """End all partitions, and stop dropping and duplicating frames."""
         self._partitions.clear()
         self.plan = self.plan.without_faults()
 

@@ -49,7 +49,7 @@ VOTE_MESSAGES = (PreVote, PreVoteReply, RequestVote, RequestVoteReply)
 
 
 class Environment(NamedTuple):
-    """What the nodes and clerks of a simulation share."""
+    """What the nodes and clients of a simulation share."""
 
     timeline: Timeline
     network: PeerNetwork
@@ -120,7 +120,7 @@ class SimulatedNode(Process):
 
     @property
     def server_id(self) -> int:
-        """The node's number, by which the nemesis identifies it."""
+        """The node's number, by which the fault injector identifies it."""
         return self.number
 
     @property
@@ -144,7 +144,7 @@ class SimulatedNode(Process):
         self._actor.raft.put(self.raft_store.on_join_request, server)
 
     def on_client(self, client: bytes, frame: bytes) -> None:
-        """Deliver a frame from a clerk."""
+        """Deliver a frame from a client."""
         self._checks.on_request(client, frame)
         self._actor.server.put(self._on_client, (client, frame))
 
@@ -276,7 +276,7 @@ class SimulatedNode(Process):
             self._reset_disk()
 
     def _on_log_writer(self, messages: list[Any]) -> None:
-        """Handle the LogWriter's messages, which are not ordered relative to the KVServer's."""
+        """Handle log write results, which may arrive in any order with the server's messages."""
         self._on_local(messages)
 
     def _on_local(self, messages: list[Any]) -> None:
@@ -307,7 +307,7 @@ class SimulatedNode(Process):
                 self.raft_store.on_unreachable(message.target)
 
     def _through_envelopes(self, messages: list[PeerMessage]) -> list[PeerMessage]:
-        """Pack and unpack the messages, and drop all those in a corrupted envelope."""
+        """Encode and decode messages as the network would, dropping those in corrupted frames."""
         delivered: list[PeerMessage] = []
         for target in sorted({message.target for message in messages}):
             batch = [message for message in messages if message.target == target]
@@ -387,7 +387,7 @@ class SimulatedNode(Process):
 
 
 class _ServerChecks:
-    """The invariants of one run of a KVServer."""
+    """Checks the invariants of a node's key-value server between one start and the next crash."""
 
     def __init__(self, env: Environment, disk: NodeDisk) -> None:
         self.commit_at_start = {
@@ -398,7 +398,7 @@ class _ServerChecks:
         self._read_regions: dict[tuple[bytes, int], int] = {}  # by client and request ID
 
     def on_request(self, client: bytes, frame: bytes) -> None:
-        """Record a request, and raise the checked memory bound if a single write exceeds it."""
+        """Record a client request. One oversized write may exceed the memory limit, so allow it."""
         request = decode_request(frame)
         if isinstance(request, ReadRequest):
             self._read_regions[client, request.request_id] = request.region

@@ -18,11 +18,13 @@ LEARNER_CHANCE = 0.3
 
 
 class Operator:
-    """Periodically compares the cluster with its goal, because requests may be lost or late.
+    """A simulated administrator who removes, wipes and re-adds nodes.
+
+    It periodically compares the membership with its goal, because its requests may be lost or late.
 
     Args:
         cluster: The nodes.
-        workload: The clerks of the system region, which send the operator's requests.
+        workload: The clients of the system region, which send the operator's requests.
     """
 
     def __init__(self, cluster: NodeCluster, workload: Workload) -> None:
@@ -47,7 +49,7 @@ class Operator:
             self._timeline.stats["nodes wiped"] += 1
 
     def raise_alarm(self) -> None:
-        """Raise an alarm, which the next reconciliation disarms."""
+        """Raise a cluster alarm, which the simulated operator disarms at its next check."""
         random = self._timeline.random
         kind, member = random.choice((NOSPACE, CORRUPT)), random.choice(list(self._roster.disks))
         self._workload.pick().call(SetAlarm(kind, Signed(member), active=1))

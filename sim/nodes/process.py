@@ -45,7 +45,7 @@ class Process:
         self.resume()
 
     def pauses_now(self) -> bool:
-        """Pause and return True if a mid-turn pause is scheduled. Actors call this in each turn."""
+        """Pause and return True if a pause is scheduled for the middle of this loop iteration."""
         if not self._pauses_in_turn:
             return False
         self._pauses_in_turn = False
@@ -53,7 +53,7 @@ class Process:
         return True
 
     def crashes_now(self) -> bool:
-        """Count one effect towards a scheduled crash, and return whether the process is dead."""
+        """Count a send or write toward a scheduled crash. Return whether the process is dead."""
         if self._crash_countdown:
             self._crash_countdown -= 1
             if self._crash_countdown == 0:
@@ -72,7 +72,7 @@ class Process:
             self._on_crash()
 
     def pause(self, *, in_turn: bool = False) -> None:
-        """Pause now, or in the middle of the next turn."""
+        """Pause the process now, or in the middle of its next event loop iteration."""
         if in_turn:
             self._pauses_in_turn = True
         else:
@@ -152,7 +152,11 @@ class SimulatedActor:
             self.wake()
 
     def _turn(self, _: object) -> None:
-        """Take the messages before counting ticks, so that none is treated as newer than it is."""
+        """Run one event loop iteration.
+
+        Messages are collected before elapsed ticks are counted. Otherwise a message could be
+        handled before ticks that passed before it arrived.
+        """
         self._turn_due = False
         self._taken += self._inbox
         self._inbox.clear()

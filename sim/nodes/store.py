@@ -90,7 +90,7 @@ class StateDisk:
         self.durable = self.durable._replace(rows=rows)
 
     def install(self, staged: Durable) -> None:
-        """Replace the state with a staged snapshot, if that is newer."""
+        """Replace the state with a fully received snapshot, if that is newer."""
         if self.durable.snapshot.last_included_index < staged.snapshot.last_included_index:
             self.durable = staged
 
@@ -151,7 +151,7 @@ class SimulatedStore:
         self._frozen = Frozen(self.keyspaces.freeze(), snapshot, revision, compacted, meta)
 
     def has_space(self, _: int = 1) -> bool:
-        """Return whether the disk has space beyond the reserve."""
+        """Return whether the disk has free space besides that reserved for emergencies."""
         return self._disk.has_space
 
     def thaw(self) -> None:

@@ -37,7 +37,7 @@ would not arrive in time."""
 
 
 class NodePlan(NamedTuple):
-    """One seed's settings for nodes and clerks."""
+    """One seed's settings for nodes and clients."""
 
     regions: tuple[int, ...]  # every node hosts all of them
     local_codec: bool  # pass messages between actors through the codec
@@ -79,7 +79,7 @@ class NodePlan(NamedTuple):
 
 
 def draw_nodes(random: Random) -> tuple[Swarm, NodePlan]:
-    """Draw the configuration of one seed."""
+    """Randomly choose the cluster, workload and fault settings for one simulation run."""
     swarm, plan = draw(random), _draw_plan(random)
     voters = random.choice((1, 3, 3, 3, 3, 3, 5))
     faults = choose_kinds(random, FAULTS | NODE_FAULTS, 0.4)

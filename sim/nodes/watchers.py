@@ -36,7 +36,7 @@ class SimulatedWatcher:
         self._turn(None)
 
     def finish(self) -> None:
-        """Request a final progress mark. When it arrives, check the events and set `is_done`."""
+        """Request a last progress notification; on arrival, check the events and set `is_done`."""
         self._is_finishing = True
 
     def _start_watch(self, after: int) -> None:

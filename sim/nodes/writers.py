@@ -87,25 +87,25 @@ class SimulatedLog:
 
 
 class SimulatedReserve:
-    """Stands in for `Reserve`. Only the nemesis changes how full the disk is."""
+    """Simulates the emergency disk space. Only fault injection changes how full the disk is."""
 
     def __init__(self, disk: NodeDisk) -> None:
         self._disk = disk
 
     def has_space(self, _unused: int) -> bool:
-        """Return whether the disk has space beyond the reserve."""
+        """Return whether the disk has free space besides that reserved for emergencies."""
         return self._disk.has_space
 
     def has_space_for_deletions(self, _unused: int) -> bool:
-        """Return whether any of the reserve is left."""
+        """Return whether any of the disk space reserved for emergencies is left."""
         return not self._disk.is_full
 
     def release(self) -> bool:
-        """Return False: a full disk has already used up its reserve."""
+        """Return False: a simulated full disk has no emergency space left to free."""
         return False
 
     def refill(self) -> None:
-        """Do nothing: the nemesis restores the reserve."""
+        """Do nothing: the fault injector restores the emergency disk space itself."""
 
 
 class LogWriterThread:
@@ -169,7 +169,7 @@ class LogWriterThread:
 
 
 class SimulatedState:
-    """Stands in for `StateStore` on the StateWriter's side."""
+    """Simulates the state store for the background thread that flushes it."""
 
     def __init__(self, disk: NodeDisk, region: int, store: SimulatedStore) -> None:
         self.disk = disk
@@ -208,7 +208,7 @@ class SimulatedReader:
 
 
 class SimulatedStager:
-    """Stands in for `SnapshotWriter`."""
+    """Simulates `SnapshotWriter`, which stores and installs an incoming snapshot."""
 
     def __init__(self, state: SimulatedState, snapshot: Snapshot) -> None:
         self.snapshot = snapshot
@@ -330,7 +330,7 @@ def _ignore_event(*_args: object, **_fields: object) -> None:
 
 
 def write_units(process: Process, disk: NodeDisk) -> int:
-    """Draw the duration of a synced transaction."""
+    """Return a random duration, in simulated time, for a disk write and its fsync."""
     swarm, timeline = process.timeline.swarm, process.timeline
     units = swarm.write_units + int(timeline.random.random() * swarm.write_spread_units)
     return units + max(0, disk.stalled_until - timeline.now)

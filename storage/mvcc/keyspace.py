@@ -122,7 +122,7 @@ class Keyspace:
         self.memtable.undo(len(self.changes) - 1)
 
     def thaw(self) -> None:
-        """Unfreeze the frozen memtable, and merge the later changes into it."""
+        """Take back the memtable set aside for a flush, and merge later changes into it."""
         if self.frozen is not None:
             for change in self.memtable.changes:
                 self.frozen.put(*change)
@@ -174,7 +174,7 @@ class Keyspace:
     def scan_history(
         self, start: bytes, end: bytes | None, revision: int, *, reverse: bool
     ) -> Iterator[ScanEntry]:
-        """Like `scan`, but also yield the visited keys that did not exist then, with None."""
+        """Scan a range as of `revision`, yielding None for keys that did not exist then."""
         if revision < self.revision and end == start + b"\0":
             yield start, self._record_at(start, revision)  # a chunk would decode all later flushes
             return
@@ -450,7 +450,7 @@ def _changes(
 
 
 def _take(histories: Iterator[KeyHistory], keys_max: int) -> tuple[list[KeyHistory], bool]:
-    """Take histories up to `keys_max` or CHUNK_BYTES. Also return whether neither was reached."""
+    """Take items up to `keys_max` or CHUNK_BYTES, and report whether the input ran out."""
     batch: list[KeyHistory] = []
     size = 0
     for history in histories:
