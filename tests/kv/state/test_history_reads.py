@@ -16,7 +16,7 @@ from kvorum.messages.errors import ErrorCode
 from kvorum.messages.history import decode_histories
 from kvorum.messages.payload import Payload, SessionOpen, encode_payload
 from kvorum.messages.peer import COMMAND, Entry
-from kvorum.sim.invariants import model
+from kvorum.sim.invariants import model as model_module
 from kvorum.storage.lmdb_env import open_environment
 from kvorum.storage.mvcc import keyspace, rows
 from kvorum.storage.state import StateStore
@@ -113,10 +113,10 @@ def random_transaction(random, oldest, revision):
 
 @pytest.mark.parametrize("has_order", [True, False])
 def test_flushes_change_neither_results_nor_steps(
-    keys, tmp_path, monkeypatch, transactions, has_order
+    model, tmp_path, monkeypatch, transactions, has_order
 ):
     monkeypatch.setattr(rows, "ORDER_CHANGES", 3)
-    for module in (txn, model):
+    for module in (txn, model_module):
         monkeypatch.setattr(module, "CHANGES_PER_STEP", 1)
         monkeypatch.setattr(module, "CHANGES_MAX", 16)
     if not has_order:
@@ -128,10 +128,10 @@ def test_flushes_change_neither_results_nor_steps(
     ):
         machine = StateMachine(state.keyspaces, INITIAL, b"")
         for _ in range(300):
-            request = random_transaction(random, keys.compacted, keys.revision)
+            request = random_transaction(random, model.compacted, model.revision)
 
-            assert do(machine, request) == keys.do(encode(request.command))
-            assert transactions[-1].steps == keys.steps
+            assert do(machine, request) == model.do(encode(request.command))
+            assert transactions[-1].steps == model.steps
 
             if state.is_flushing:
                 state.flush()
