@@ -97,14 +97,14 @@ def unpack_envelope(frame: bytes) -> Envelope:
     except ValueError as error:
         raise CodecError("invalid or oversized msgpack") from error
     if type(fields) is not tuple or len(fields) != FIELDS:
-        raise CodecError("not an envelope")
+        raise CodecError("the frame is not a peer message envelope")
     version, cluster, source, target, incarnations, messages = fields
     if version != VERSION or type(cluster) is not str or type(messages) is not tuple:
         raise CodecError("unsupported envelope version or layout")
     if type(source) is not int or type(target) is not int:
         raise CodecError("envelope has an invalid source or target")
     if type(incarnations) is not tuple or [type(value) for value in incarnations] != [int, int]:
-        raise CodecError("envelope has invalid incarnations")
+        raise CodecError("envelope has invalid incarnations (data directory IDs)")
     for message in messages:
         if type(message) is not bytes:
             raise CodecError("message is not a byte string")

@@ -99,7 +99,7 @@ def decode_hello(data: bytes) -> PeerHello:
     except ValueError as error:
         raise CodecError("invalid or oversized msgpack") from error
     if type(array) is not tuple or len(array) != 1 + len(PeerHello._fields) or array[0] != TAG:
-        raise CodecError("not a hello")
+        raise CodecError("the message is not a hello (bootstrap handshake)")
     _, nodes, source, target, number, is_response, incarnation, stage, initial_members = array
     for value, low, high in (
         (nodes, 0, GROUP_MAX),

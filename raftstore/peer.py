@@ -172,7 +172,7 @@ class Peer:
         self.raft.config = self.raft.config._replace(log_trailing_bytes=trailing)
 
     def on_join_request(self, server: int) -> None:
-        """As the leader, take the next step to admit a server that wants to join."""
+        """As the leader, propose the next membership change for a server that wants to join."""
         node, desired = node_of(server), self._desired
         if self._may_change_members and node not in desired.removed:
             is_added, votes = node in dict(desired.endpoints), node not in desired.learners

@@ -139,7 +139,7 @@ class Store:
                 self._deliver(peer, message, now)
 
     def on_join_request(self, server: int) -> None:
-        """Take the next step to admit a server, in each region that this node leads."""
+        """Propose the next change to add a joining server, in each Raft group led here."""
         for peer in self.peers.values():
             peer.on_join_request(server)
         self._active.update(self.peers)

@@ -366,4 +366,4 @@ def _strip_checksum(raw: bytes) -> bytes:
 
 _ROOT_BYTES = row_size(Row(*_hard_state_row(0, _NO_HARD_STATE), is_root=True))
 _ENTRY_BYTES = row_size(Row(*_encode_entry(0, 1, Entry(1, NOOP, b"")), is_root=False))
-"""The space in a tail for a hard state, and for an entry without its payload."""
+"""The bytes that a hard state, and an entry without its payload, take in a recovery copy."""

@@ -291,7 +291,7 @@ class SnapshotWriter:
         except ValueError as error:
             raise SnapshotCorrupt(str(error)) from error
         if key or snapshot != self.snapshot:
-            raise SnapshotCorrupt("the snapshot differs from the announced one")
+            raise SnapshotCorrupt("the snapshot's log position is not the one the leader announced")
         return revision, meta
 
     def _verify(self, trailer: bytes) -> None:
@@ -333,7 +333,7 @@ def _split(raw: bytes) -> tuple[list[_Row], bytes]:
         if value_length > META_BYTES_MAX:
             raise SnapshotCorrupt("a value is too long")
         if space >= DATABASES:
-            raise SnapshotCorrupt("a key has an invalid space")
+            raise SnapshotCorrupt("a key in the snapshot has an invalid keyspace number")
         middle = position + _RECORD.size + key_length
         end = middle + value_length
         if end > len(raw):

@@ -75,8 +75,11 @@ PROBE_S = 5.0
 """While only watches are pending, how often to check that the server is still alive."""
 
 WATCH_LOST_S = 65.0
-"""Servers answer a waiting read within a minute. After this long it counts as lost, for example
-because the connection broke and came back while this process was blocked."""
+"""Servers answer a long-poll read within a minute.
+
+After this long it counts as lost, for example because the connection broke and came back while this
+process was blocked.
+"""
 
 MEMBERS_S = 5.0
 """How often a busy client refreshes the member list, since every node it knows may be replaced."""

@@ -43,7 +43,7 @@ REWRITTEN_BYTES_PER_STEP = 256
 DEADLINE_MS_MAX = 2**62
 
 STEPS_MAX = 20_000
-"""The most steps that one transaction or read request may take. Other clients wait meanwhile."""
+"""The work limit of one transaction or read request, roughly in keys visited."""
 
 LeaseStatus = tuple[int, int, tuple[tuple[bytes, bytes], ...]]
 """A lease's granted and remaining time in milliseconds, and its keys as (space, key)."""

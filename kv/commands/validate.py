@@ -104,7 +104,7 @@ class Validator:
         if len(operations) > 1:
             costs = list(map(cost_of, operations))
             if Cost.HEAVY in costs:
-                raise CodecError("a heavy operation must be the only one in its request")
+                raise CodecError("an expensive operation must be sent in a request of its own")
             if costs.count(Cost.LARGE_RESULT) > LARGE_RESULTS_MAX:
                 raise CodecError(f"more than {LARGE_RESULTS_MAX} operations with large results")
         return None
@@ -160,7 +160,7 @@ def _compare_fits(compare: object) -> bool:
         raise CodecError("a compare has the wrong number of fields")
     target, relation, start, end, operand, space = compare
     if space is not None and not (type(space) is bytes and len(space) <= NAME_BYTES_MAX):
-        raise CodecError("a compare has an invalid space name")
+        raise CodecError("a compare has an invalid keyspace name")
     if type(target) is not int or not 0 <= target <= UNCHANGED:
         raise CodecError("a compare has an unknown target")
     if type(relation) is not int or not 0 <= relation < len(RELATIONS):

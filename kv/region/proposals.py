@@ -23,8 +23,8 @@ BATCH_MS_MAX = 50
 BATCH_COST_MAX = 1024 * 1024
 """The limit for the cost of all writes in flight; one more request may exceed it.
 
-An actor handles a whole batch in one turn. Batches of 64 MiB kept leaders from sending heartbeats
-for longer than an election timeout.
+A whole batch is handled in one event loop iteration. Batches of 64 MiB kept leaders from sending
+heartbeats for longer than an election timeout.
 """
 
 OPERATION_COST = 512

@@ -29,13 +29,13 @@ RESPONSE_BYTES_MAX = 16_777_216
 """The size limit for the results of one request. On TOO_LARGE, the client splits the request."""
 
 READS_PER_TURN = 4_096
-"""A turn ends after this many read operations or STEPS_MAX steps, so that other work can run."""
+"""The most read operations in one event loop iteration, so that other work can run."""
 
 HEAVY_COST = 100
 """In the fair queue, a range read costs as much as this many single-key reads."""
 
 POSTPONED_PER_CLIENT_MAX = 8_192
-"""The most requests of one client that may wait for a later turn."""
+"""The most requests of one client that may wait for a later event loop iteration."""
 
 LARGE_BYTES = 65_536
 """Responses of at least this size are charged to the response budget."""

@@ -41,8 +41,10 @@ APPLIED_REPORT_BYTES, APPLIED_REPORT_MS = 1_048_576, 10
 limits measured in megabytes, so a message per entry would be wasted."""
 
 PAUSE_MS = 1_000
-"""Turns are at most 50 ms apart, so a gap longer than this means that the process was paused. That
-time is not logged: a paused leader must not expire sessions and leases when it resumes."""
+"""The event loop runs at least every 50 ms, so a longer gap than this means a process pause.
+
+That time is not logged: a paused leader must not expire sessions and leases when it resumes.
+"""
 
 MachineFactory = Callable[[Keyspaces, Snapshot, bytes], StateMachine]
 

@@ -28,7 +28,7 @@ POLL_MS_MAX = 60_000
 """A poll is answered after this long even without events, because its client may be gone."""
 
 WATCHES_PER_TURN = 1_000
-"""The most polls that one turn executes, so that other requests are not starved."""
+"""The most watch requests run in one event loop iteration, so that others are not starved."""
 
 SAMPLED_MAX, RANGES_MAX = 10_000, 100
 """`top_ranges` examines at most SAMPLED_MAX watches and returns at most RANGES_MAX ranges."""
@@ -84,7 +84,7 @@ class Watches:
             CodecError: The request is not a single Changes command.
         """
         if [operation[0] for operation in request.operations] != [OPCODES[Changes]]:
-            raise CodecError("a waiting read must be a single Changes command")
+            raise CodecError("a long-poll read must be a single Changes command")
         command = decode(request.operations[0])
         assert isinstance(command, Changes)
         self.cancel(client, request.request_id)

@@ -14,11 +14,14 @@ from ...messages.meta import extend_hash
 from .stores import Keyspace
 
 SCRUB_INTERVAL_MS = 10_000
-"""A slice is scrubbed whenever the replicated clock enters a new interval. This is not a setting,
-because all replicas must agree on it. A million keys take three hours, while clients write."""
+"""How often, on the replicated clock, a few more stored keys are added to the state hash.
+
+This is not a setting, because all replicas must agree on it. A million keys take three hours, while
+clients write.
+"""
 
 SCRUB_KEYS, SCRUB_BYTES = 1_000, 1_048_576
-"""The size of one slice. Scrubbing it delays requests by about 4 ms."""
+"""How much stored data is added to the state hash at once. It delays requests by about 4 ms."""
 
 BUSY_CHANGES, BUSY_INTERVALS = 16, 30
 """An entry with more than BUSY_CHANGES changes indicates load. Sorting a large memtable for a scan

@@ -51,7 +51,7 @@ SESSION_STEPS_MAX = 20_000
 """One session's share of the work in one entry. The operation that exceeds it still completes."""
 
 _EXPIRATIONS_NAME = b"\xff" * (NAME_BYTES_MAX + 1)
-"""The TTL index's name while scrubbing. It is too long to be that of a space."""
+"""The TTL index's name in the state hash. It is too long to clash with a keyspace's name."""
 
 ENTRY_STEPS_MAX = 100_000
 """The most work in one entry. Clients resend the operations that did not fit."""

@@ -21,7 +21,7 @@ WATCHERS_PER_REGION = 2
 
 
 class NodeSimulation:
-    """Wires together the nodes, each region's clerks and watchers, an operator and a nemesis."""
+    """Simulates whole nodes, with clients, watchers, an operator and fault injection."""
 
     def __init__(self, seed: int, transcript: Transcript) -> None:
         random = Random(seed)

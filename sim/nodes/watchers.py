@@ -14,10 +14,10 @@ from ..timeline import Timeline
 from .clerks import Workload
 
 MARK_CHANCE = 0.2
-"""The chance per turn that a watcher requests a progress mark."""
+"""The chance that a watcher requests a progress notification each time it runs."""
 
 CANCEL_CHANCE = 0.03
-"""The chance per turn that a watcher cancels its watch and resumes with a new one."""
+"""The chance that a watcher cancels its watch and starts a new one each time it runs."""
 
 
 class SimulatedWatcher:
