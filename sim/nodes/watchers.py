@@ -89,7 +89,7 @@ class SimulatedWatcher:
         if not loop.on_compacted(request, outcome.limit):
             self._timeline.stats["watches ended by compaction"] += 1
             self._check()
-            self._start_watch(outcome.limit)
+            self._start_watch(outcome.limit - 1)  # `limit` is the first available revision
 
     def _on_events(self, events: list[Event]) -> None:
         self._report.responses.append(events)

@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 
+from tests.cluster.harness.clients import Workload
 from tests.cluster.harness.cluster import Cluster
 
 MakeCluster = Callable[..., Cluster]
@@ -44,5 +45,8 @@ def make_cluster(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[Mak
             cluster.close()
             cluster.remove_data()  # keep the logs and configs for debugging
     finally:
+        # Clients left over from a failed test would write to the next cluster on these ports.
+        for workload in list(Workload.running):
+            workload.abort()
         for cluster in clusters:
             cluster.close()

@@ -9,7 +9,7 @@ import time
 from collections.abc import Callable, Iterable, Sequence
 from itertools import pairwise
 from random import Random
-from typing import NamedTuple
+from typing import ClassVar, NamedTuple
 
 from kvorum import Clerk, KvorumError, NotApplied, OutcomeUnknown, op
 from kvorum.actors.net.keys import client_port_keys
@@ -108,6 +108,8 @@ Work = Callable[[Client, int, Random], None]
 class Workload:
     """Several concurrent clients, each with its own thread and Clerk."""
 
+    running: ClassVar[set["Workload"]] = set()
+
     def __init__(
         self, endpoints: Sequence[str], count: int, work: Work, timeout_s: float = TIMEOUT_S
     ) -> None:
@@ -120,6 +122,7 @@ class Workload:
             threading.Thread(target=self._run, args=(client, number, work), daemon=True)
             for number, client in enumerate(self.clients)
         ]
+        self.running.add(self)
         for thread in self._threads:
             thread.start()
 
@@ -147,11 +150,17 @@ class Workload:
         for thread in self._threads:
             thread.join(TIMEOUT_S * 2)
         assert not any(thread.is_alive() for thread in self._threads), "a call never returned"
-        for clerk in self._clerks:
-            clerk.close()
+        self.abort()
         if self._failures:
             raise self._failures[0]
         return [operation for client in self.clients for operation in client.history]
+
+    def abort(self) -> None:
+        """Stop the clients without waiting for their calls."""
+        self._stopping.set()
+        for clerk in self._clerks:
+            clerk.close()
+        self.running.discard(self)
 
     def attempts(self) -> dict[bytes, list[list[Attempt]]]:
         """Return, for each key, every client's append attempts in order."""
