@@ -231,8 +231,8 @@ class Config(Struct, frozen=True):
     def etcd_port(self, node: NodeAddress) -> int | None:
         """Return the port of the node's etcd gateway, or None if the gateway is disabled.
 
-        Nodes on 127.0.0.1 share that address, so they are offset by their IDs, which are never
-        reused. Any other node uses `etcd.port` itself. `etcd.node_ports` overrides both rules.
+        The port is normally `etcd.port`. Nodes on 127.0.0.1 cannot all use the same port, so each
+        gets an offset based on its node ID. An entry in `etcd.node_ports` overrides both rules.
         """
         if not self.etcd.port:
             return None
@@ -241,7 +241,7 @@ class Config(Struct, frozen=True):
         return port if port <= PORT_MAX else None
 
     def ports(self, node: NodeAddress) -> dict[str, int]:
-        """Return every port that the node listens on, keyed by purpose."""
+        """Return a dict from purpose, such as "client" or "peer", to the node's port for it."""
         ports = {
             "client": node.client_port,
             "peer": node.peer_port,
@@ -515,7 +515,10 @@ def _parse(text: str, directory: Path) -> Config:
 
 
 def _parse_fields(struct: type[Struct], prefix: str, raw: Mapping[Any, object]) -> dict[str, Any]:
-    """Convert one setting at a time, so that an error can name the key and the value."""
+    """Convert a config section's raw YAML values to the field types of `struct`.
+
+    Settings are converted one at a time, so that an error can name the invalid key and value.
+    """
     annotations = {setting.name: setting.type for setting in fields(struct)}
     values: dict[str, Any] = {}
     for key, value in raw.items():
@@ -593,7 +596,10 @@ def _decode_path(_: type, value: object) -> Path:
 
 
 def _describe(expected: inspect.Type) -> str:
-    """Describe the allowed values, to complete the sentence "it must be ..."."""
+    """Describe the values that a setting's type allows, for use in an error message.
+
+    The result completes the sentence "it must be ...".
+    """
     match expected:
         case inspect.Metadata(extra_json_schema={"description": description}):
             return str(description)

@@ -76,7 +76,10 @@ class Backup:
         self._leased = 0
 
     def count(self) -> int:
-        """Estimate the number of keys. It counts the current ones, which is faster than history."""
+        """Estimate the number of keys in the backup.
+
+        This counts the keys that exist now, which is faster than counting at the backup's revision.
+        """
         with Clerk(self._target) as clerk:
             return sum(clerk.space(space.name).count(consistency="stale") for space in self._spaces)
 

@@ -46,7 +46,7 @@ class BackupHeader(NamedTuple):
 
 
 class BackupBlock(NamedTuple):
-    """Either the definition of a space, or consecutive keys of one space."""
+    """One unit of a backup file: a keyspace's definition, or a batch of keys from one keyspace."""
 
     space: bytes  # empty for the default space
     options: tuple[int, int] | None  # history and value_bytes_max, if the block defines the space
@@ -54,7 +54,7 @@ class BackupBlock(NamedTuple):
 
 
 class SpaceSummary(NamedTuple):
-    """A space's limits, and the number and uncompressed size in bytes of its keys and values."""
+    """The size limits of one keyspace in a backup, its key count and its uncompressed size."""
 
     name: bytes
     history: int
@@ -102,7 +102,7 @@ class BackupWriter:
         self._write_frame(HEADER, msgpack.packb(header))
 
     def add(self, block: BackupBlock) -> None:
-        """Append a block. A named space must be defined before its keys."""
+        """Append a block to the file. A keyspace's definition must be added before its keys."""
         name, options, items = block
         if options:
             self._spaces[name] = SpaceSummary(name, *options)
@@ -113,7 +113,10 @@ class BackupWriter:
         self._write_frame(BLOCK, msgpack.packb(block))
 
     def finish(self, leased: int) -> BackupSummary:
-        """Complete the file by writing its summary, which records `leased` skipped keys."""
+        """Write the summary that ends the backup file, and return that summary.
+
+        `leased` is the number of keys that were left out because they are attached to a lease.
+        """
         summary = BackupSummary(tuple(self._spaces.values()), leased, self._expiring)
         self._write_frame(SUMMARY, self._digest.digest() + msgpack.packb(summary))
         return summary

@@ -48,7 +48,9 @@ class Restore:
         self.blocks_done = 0 if force else self._count_restored_blocks()
 
     def run(self, on_progress: OnProgress) -> None:
-        """Write the remaining blocks. Each TTL restarts with the time it had left in the backup.
+        """Write the backup's blocks to the cluster, skipping those that an earlier attempt wrote.
+
+        A key with a TTL gets the time that it had left when the backup was taken.
 
         Raises:
             BackupError: Another client wrote to the cluster during the restore.
@@ -99,7 +101,11 @@ class Restore:
         )
 
     def _has_pending_ttls(self) -> bool:
-        """Whether the second pass was interrupted before it reached the last block with TTLs."""
+        """Return whether an interrupted restore still has to set the TTLs of some keys.
+
+        A restore writes all keys first and sets their TTLs afterwards, in order. It is therefore
+        enough to check one key of the last block that has TTLs.
+        """
         last = None
         for revision, block in enumerate(self._backup.blocks(), self._base + 1):
             if ttls := _ttls(block):
@@ -116,9 +122,10 @@ def _ttls(block: BackupBlock) -> list[tuple[bytes, float]]:
 
 
 def _write_block(block: BackupBlock, *, force: bool) -> Request[int]:
-    """Build a transaction that writes a block and returns the revision at which it was written.
+    """Build a transaction that writes one block of a backup and returns the write's revision.
 
-    It is idempotent, because a restore that was just killed may have sent the same block.
+    The transaction is idempotent, because an interrupted restore may already have sent the same
+    block.
     """
     space, options, items = block
     read_revision = _read_create_revision(block)
@@ -136,7 +143,11 @@ def _write_block(block: BackupBlock, *, force: bool) -> Request[int]:
 
 
 def _read_create_revision(block: BackupBlock) -> Request[int]:
-    """Build a read of the revision that created the block's space or first key; 0 if missing."""
+    """Build a request that finds out at which revision a backup block was restored.
+
+    The request returns the create revision of the block's keyspace or first key, or 0 if that does
+    not exist.
+    """
     if block.options:
         return LIST_SPACES._replace(
             parse=lambda rows, _: next((row[1] for row in rows if row[0] == block.space), 0)

@@ -114,7 +114,10 @@ class Group(click.Group):
         return super().get_command(ctx, self._aliases.get(cmd_name, cmd_name))
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        """Move leading `GLOBAL_OPTIONS` behind the command's name, where click expects them."""
+        """Parse the arguments, allowing global options to come before the subcommand's name.
+
+        Click expects a subcommand's options after its name, so `GLOBAL_OPTIONS` are moved there.
+        """
         end = 0
         while end < len(args) and (option := args[end].partition("=")[0]) in GLOBAL_OPTIONS:
             end += 1 if "=" in args[end] else 1 + GLOBAL_OPTIONS[option]

@@ -36,9 +36,11 @@ def seekable_input(path: Path) -> Iterator[BinaryIO]:
 
 @contextmanager
 def atomic_output(path: Path | None) -> Iterator[BinaryIO]:
-    """Open a private file that replaces `path` only once it is complete and synced.
+    """Open an output file so that a failed command never leaves a partial file at `path`.
 
-    Standard output (`-` or None), devices and pipes are written to directly.
+    The data goes to a temporary file that only its owner can read. When the block ends, that file
+    is synced and renamed to `path`. Standard output (`-` or None), devices and pipes are written to
+    directly.
     """
     if path is None or path == STANDARD_STREAM:
         yield sys.stdout.buffer

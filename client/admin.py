@@ -122,7 +122,7 @@ class Admin:
         return leadership(filter(None, statuses.values())).leader
 
     def counters(self, node: Node, *, timeout: float = STATUS_TIMEOUT_S) -> dict[str, int]:
-        """Return a node's counters and gauges by name."""
+        """Return a dict from metric name to value, with all of a node's counters and gauges."""
         response: Counters = self._request(node, CountersRequest, timeout)
         return dict(response.counters)
 
@@ -167,8 +167,9 @@ class Admin:
         """List the members of the cluster.
 
         Args:
-            node: Return this node's own list unchanged. It includes removed members, lacks the
-                names of the initial members, and is available without a quorum.
+            node: If given, return the raw member list that this node stores, which works without a
+                quorum. A raw list includes removed members, and has no names for the initial
+                members.
             timeout: How long to wait for each request, in seconds.
         """
         if node is not None:
@@ -213,9 +214,10 @@ class Admin:
         self._call(op.remove_member(node, timeout=timeout))
 
     def transfer_leadership(self, node: int = 0, *, timeout: float | None = None) -> None:
-        """Ask the leader to hand over to a node ID; by default to the most up-to-date voter.
+        """Ask the leader to transfer leadership to the node with this ID.
 
-        It returns once the request is committed, which is before the transfer completes.
+        With the default ID of 0, the most up-to-date voter is chosen. The call returns once the
+        request is committed, before the transfer completes.
         """
         self._call(op.transfer_leadership(node, timeout=timeout))
 
@@ -253,7 +255,7 @@ class Admin:
     # Authentication. Users and roles are keys in a reserved space.
 
     def enable_auth(self) -> None:
-        """Require a login from every client, and enforce the permissions of its roles."""
+        """Enable authentication. Clients must then log in, and their roles limit their access."""
         self._call(op.create_space(USERS))
         self._call_users(op.put(AUTH_ENABLED, b""))
 
@@ -364,7 +366,7 @@ class Admin:
         self._update_user(name, update)
 
     def roles(self) -> dict[str, Permissions]:
-        """Return the permissions of every role, by name."""
+        """Return a dict from each role's name to that role's permissions."""
         return {name: decode_role(value) for name, value in self._list(ROLE_PREFIX)}
 
     def add_role(self, role: str) -> None:

@@ -121,7 +121,7 @@ class AsyncAdmin:
         return leadership(filter(None, statuses.values())).leader
 
     async def counters(self, node: Node, *, timeout: float = STATUS_TIMEOUT_S) -> dict[str, int]:
-        """Return a node's counters and gauges by name."""
+        """Return a dict from metric name to value, with all of a node's counters and gauges."""
         response: Counters = await self._request(node, CountersRequest, timeout)
         return dict(response.counters)
 
@@ -168,8 +168,9 @@ class AsyncAdmin:
         """List the members of the cluster.
 
         Args:
-            node: Return this node's own list unchanged. It includes removed members, lacks the
-                names of the initial members, and is available without a quorum.
+            node: If given, return the raw member list that this node stores, which works without a
+                quorum. A raw list includes removed members, and has no names for the initial
+                members.
             timeout: How long to wait for each request, in seconds.
         """
         if node is not None:
@@ -214,9 +215,10 @@ class AsyncAdmin:
         await self._call(op.remove_member(node, timeout=timeout))
 
     async def transfer_leadership(self, node: int = 0, *, timeout: float | None = None) -> None:
-        """Ask the leader to hand over to a node ID; by default to the most up-to-date voter.
+        """Ask the leader to transfer leadership to the node with this ID.
 
-        It returns once the request is committed, which is before the transfer completes.
+        With the default ID of 0, the most up-to-date voter is chosen. The call returns once the
+        request is committed, before the transfer completes.
         """
         await self._call(op.transfer_leadership(node, timeout=timeout))
 
@@ -254,7 +256,7 @@ class AsyncAdmin:
     # Authentication. Users and roles are keys in a reserved space.
 
     async def enable_auth(self) -> None:
-        """Require a login from every client, and enforce the permissions of its roles."""
+        """Enable authentication. Clients must then log in, and their roles limit their access."""
         await self._call(op.create_space(USERS))
         await self._call_users(op.put(AUTH_ENABLED, b""))
 
@@ -365,7 +367,7 @@ class AsyncAdmin:
         await self._update_user(name, update)
 
     async def roles(self) -> dict[str, Permissions]:
-        """Return the permissions of every role, by name."""
+        """Return a dict from each role's name to that role's permissions."""
         return {name: decode_role(value) for name, value in await self._list(ROLE_PREFIX)}
 
     async def add_role(self, role: str) -> None:

@@ -409,7 +409,10 @@ class AsyncClerk(Generic[V]):
     async def delete(
         self, key: Text, *, previous: bool = False, timeout: float | None = None
     ) -> object:
-        """Delete a key, and return whether it existed; with `previous`, its last `Item` or None."""
+        """Delete a key, and return whether it existed.
+
+        If `previous` is set, return the deleted `Item` instead, or None if the key did not exist.
+        """
         request: Request[Any] = op.delete(key, timeout=timeout)
         return await self._call(op.previous(request) if previous else request)
 
@@ -796,7 +799,11 @@ class AsyncClerk(Generic[V]):
         return await self._call(op.grant(ttl, lease=lease, timeout=timeout))
 
     async def keep_alive(self, *leases: SupportsIndex, timeout: float | None = None) -> list[bool]:
-        """Renew up to 1,024 leases once. The result has False for each that no longer exists."""
+        """Renew up to 1,024 leases once.
+
+        Returns:
+            One boolean per lease: True if it was renewed, False if it no longer exists.
+        """
         return await self._call(op.keep_alive(*leases, timeout=timeout))
 
     async def revoke(self, lease: SupportsIndex, *, timeout: float | None = None) -> bool:
@@ -1122,10 +1129,11 @@ class AsyncPipeline:
         self._error: Exception | None = None
 
     async def submit(self, request: Request[T]) -> AsyncPendingCall[T]:
-        """Send a request, first waiting if too many earlier ones are unfinished.
+        """Send a request without waiting for its result. Blocks while too many are in flight.
 
         Returns:
-            An object whose `result()` has the outcome once the pipeline has been waited for.
+            A handle for the request. Call its `result()` after `wait`, or after leaving the
+            pipeline's block.
         """
         op.check_request(request)
         if len(self._calls) >= IN_FLIGHT_MAX:

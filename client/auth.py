@@ -17,7 +17,10 @@ ACCESS_BITS: dict[Access, int] = {"read": READ, "write": WRITE, "admin": ADMIN}
 
 
 class UserInfo(NamedTuple):
-    """A user's name and roles, and the fingerprints of its password and keys, oldest first."""
+    """A user's name, roles and credential fingerprints.
+
+    There is one fingerprint for the password and one for each login key, oldest first.
+    """
 
     name: str
     roles: list[str]

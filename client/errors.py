@@ -254,7 +254,7 @@ def _exceeded_limit(command: Iterable[Any], limit: int, limits: SizeLimits) -> t
 
 
 def _flatten(command: Iterable[Any]) -> Iterator[Iterable[Any]]:
-    """Yield the compares and commands in a transaction, or the command itself."""
+    """Yield each compare and command inside a transaction. Yield any other command as it is."""
     if isinstance(command, Transaction):
         yield from command.compares
         for part in (*command.then, *command.otherwise):

@@ -40,9 +40,11 @@ class BaseLease:
 
     @property
     def is_lost(self) -> bool:
-        """Whether the lease has ended, or may have: no renewal succeeded within its TTL.
+        """Whether this client can no longer rely on the lease.
 
-        It is always True in a forked child, because the lease belongs to the parent.
+        This is True once the lease has been revoked or has expired, or when no renewal has
+        succeeded for a whole TTL. It is always True in a forked child, because the lease belongs to
+        the parent process.
         """
         return not self._is_held or time.monotonic() >= self._valid_until
 
@@ -151,7 +153,7 @@ class Lease(BaseLease):
 
 
 class LeaseKeeper:
-    """Renews the leases of a Clerk on a thread that runs only while there are any."""
+    """Renews a Clerk's leases on a background thread. The thread exits when no leases remain."""
 
     _process: int
     _is_running: bool
@@ -240,7 +242,7 @@ class AsyncLease(BaseLease):
 
 
 class AsyncLeaseGrant(Coroutine[Any, Any, AsyncLease]):
-    """A coroutine that returns an AsyncLease, and that `async with` also accepts directly."""
+    """The result of `AsyncClerk.lease()`. Use it with `await` or `async with` to get the lease."""
 
     def __init__(self, coroutine: Coroutine[Any, Any, AsyncLease]) -> None:
         self._coroutine = coroutine
@@ -266,7 +268,7 @@ class AsyncLeaseGrant(Coroutine[Any, Any, AsyncLease]):
 
 
 class AsyncLeaseKeeper:
-    """Renews the leases of an AsyncClerk, with one task for each event loop that has any."""
+    """Renews an AsyncClerk's leases, using one background task per event loop that has leases."""
 
     def __init__(self, transport: AsyncTransport) -> None:
         self._transport = transport

@@ -27,7 +27,10 @@ class Leadership(NamedTuple):
 
 
 def leadership(statuses: Iterable[Status]) -> Leadership:
-    """Find the leader of the highest term. A partitioned node may still claim an older one."""
+    """Return the current leader and term, given the statuses of several nodes.
+
+    Only the highest term counts, because a partitioned node may still claim to lead an older term.
+    """
     statuses = list(statuses)
     term = max((status.term for status in statuses), default=0)
     leaders = [each.name for each in statuses if each.role == "leader" and each.term == term]
@@ -44,7 +47,10 @@ def is_from(status: Status, cluster: str, cluster_id: str, node: NodeAddress) ->
 
 
 def status_fields(status: Status | None) -> dict[str, object]:
-    """Return a node's fields for `status --json`. They are None if it did not respond."""
+    """Return one node's JSON fields for `status --json`.
+
+    If the node did not respond, `alive` is False and all other fields are None.
+    """
     return {
         "alive": status is not None,
         "pid": status.pid if status else None,

@@ -79,7 +79,10 @@ def resolve_target(
 
 
 def operator_target(config: Config) -> Target:
-    """Return connection settings for a config's nodes, as admin if cluster.key is readable."""
+    """Return the settings for connecting to the nodes in a config.
+
+    The settings include the administrator's login if the file cluster.key is readable.
+    """
     credentials = None
     with suppress(ConfigError):
         credentials = Credentials(secret=operator_secret(read_key(config.data_directory).secret))

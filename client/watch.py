@@ -41,17 +41,21 @@ class BaseWatch(Generic[V]):
 
     @property
     def revision(self) -> int:
-        """The last fully consumed revision. Pass it as `after` to resume in a new watch."""
+        """The revision up to which all events have been delivered to the caller.
+
+        To resume from this point, pass it as `after` to a new watch.
+        """
         return self._loop.revision
 
     def request_progress(self, revision: int = 0) -> None:
         """Request a progress notification, as in etcd.
 
-        It is an event without a key, delivered after the events of all writes completed so far.
+        A progress notification is an event without a key. The watch delivers it after the events of
+        all writes that have completed so far.
 
         Args:
-            revision: If given, it follows the events up to this revision instead. That saves
-                a read if you already know the store's revision.
+            revision: If given, the notification is delivered after the events up to this revision
+                instead. Passing the store's current revision saves one read.
         """
         self._loop.want_mark(revision)
         self._wake()
@@ -76,7 +80,10 @@ class BaseWatch(Generic[V]):
         raise NotImplementedError
 
     def _advance(self) -> bool:
-        """Turn responses into events and request more. Return False if none are ready yet."""
+        """Process the responses received so far, and send new requests if no events are buffered.
+
+        Returns True if an event is ready or the watch is closed.
+        """
         while self._responses:
             self._process_response(*self._responses.pop(0))
         if self._events or self._is_closed:
@@ -340,9 +347,10 @@ class AsyncWatch(BaseWatch[V]):
         return not self._is_closed
 
     async def _receive_directly(self) -> None:
-        """Send the next long-poll read and await its future directly.
+        """Send the watch's next long-poll request, await the response and buffer its events.
 
-        This fast path saves a third of the time per event when many watches share one read.
+        This is a fast path. It saves a third of the time per event when many watches share one
+        request.
         """
         future: asyncio.Future[Any] = self._submit(self._loop.next())
         self._wakeup = future
@@ -356,7 +364,7 @@ class AsyncWatch(BaseWatch[V]):
             raise
 
     def _sleep(self, deadline: float) -> asyncio.Future[None]:
-        """Return a future that completes when the watch has something to do."""
+        """Return a future that completes when the watch should check again for new events."""
         if self._wakeup.done():
             self._wakeup = self._event_loop.create_future()
         if self._timer is not None:

@@ -244,7 +244,10 @@ class MemberChanges:
         return ChangeResult(f"{node.name} is a voter", node) if is_done else _pending(node)
 
     def _register(self, node: NodeAddress, *, voter: bool) -> None:
-        """Store a node's address and role in the cluster, for the leader to apply to Raft."""
+        """Write a node's address and role to the cluster's desired membership.
+
+        The leader then makes the corresponding Raft configuration change in the background.
+        """
         others = self._snapshot.statuses.keys() - {node.node_id}
         with self._clerk(excluding=node.node_id if others else 0) as clerk:
             clerk.admin.set_member(
@@ -252,7 +255,7 @@ class MemberChanges:
             )
 
     def _clerk(self, excluding: int = 0) -> Clerk:
-        """Connect to the responding nodes, except one that is joining or leaving."""
+        """Create a client for all responding nodes except the one with ID `excluding`."""
         node_ids = self._snapshot.statuses.keys() - {excluding}
         endpoints = [self._snapshot.nodes[node_id].client for node_id in node_ids]
         return Clerk(self._target._replace(endpoints=endpoints))
@@ -299,7 +302,7 @@ class MemberChanges:
         return node
 
     def _node_id(self, name: str) -> int:
-        """Resolve a name, or the ID of a member whose name is not known on this machine."""
+        """Return the node ID for a command-line argument, which is a node name or a numeric ID."""
         if not self._find(name) and name.isdecimal() and int(name) in self._snapshot.listed:
             return int(name)
         return self._node(name).node_id
@@ -343,7 +346,11 @@ class MemberChanges:
         return parse_node("node", entry)
 
     def _check_address(self, node: NodeAddress, replacing: int = 0) -> None:
-        """Reject a port that another member uses, or loopback mixed with remote addresses."""
+        """Raise `ConfigError` if a node's address cannot work alongside those of the members.
+
+        The node's ports must not clash with another member's. Nodes on different machines must not
+        use loopback addresses, because they could not reach each other.
+        """
         members = self._members()
         for other in members:
             is_same = other.node_id == node.node_id

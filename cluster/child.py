@@ -153,7 +153,11 @@ class Child:
         return f"{self.name} resumed"
 
     def turn(self, now: float) -> str:
-        """Reap the process if it has exited, and kill or restart it if that is due."""
+        """Check on the process; the supervisor calls this in each iteration of its loop.
+
+        This reaps a process that has exited, kills one that takes too long to stop, and restarts a
+        crashed one after its delay.
+        """
         if self._process and (code := self._process.poll()) is not None:
             self._close_input()
             self._process = None
@@ -223,7 +227,7 @@ class Child:
                 self._process.stdin.flush()
 
     def _signal(self, number: signal.Signals) -> None:
-        """Send a signal. Popen skips an exited process, so a reused PID is never signalled."""
+        """Send a signal to the node's process, unless the process has already exited."""
         if self._process:
             self._process.send_signal(number)
 

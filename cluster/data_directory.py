@@ -58,7 +58,10 @@ def acquire_supervisor_lock(data: Path) -> bool:
 
 @contextmanager
 def membership_lock(data: Path) -> Iterator[None]:
-    """Allow one membership change at a time, since each assumes that the other nodes stay up."""
+    """Hold a file lock that allows only one membership change at a time.
+
+    Concurrent changes could lose the quorum, because each one assumes that the other nodes stay up.
+    """
     if not os.access(data, os.R_OK):  # the command runs on a machine without nodes
         yield
         return
@@ -134,7 +137,7 @@ def cluster_files(data: Path, names: Iterable[str]) -> list[Path]:
 
 
 def _is_foreign(path: Path) -> bool:
-    """Whether this is somebody else's directory that happens to be named like a node."""
+    """Return whether a directory has a node's name but holds unrelated files, not node data."""
     member = path / "member"
     if not path.is_dir() or (member.exists() and member.stat().st_size):
         return False

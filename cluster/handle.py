@@ -107,7 +107,7 @@ class ClusterHandle(NamedTuple):
         return read_members_file(self.data)
 
     def record(self, pid: int, endpoint: str) -> LauncherRecord:
-        """Describe how this cluster was started, to be saved for later commands."""
+        """Return the startup options and supervisor address that `kvorum up` saves to disk."""
         selector = self.selector
         file = str(selector.config) if selector.config else None
         return LauncherRecord(
@@ -115,7 +115,7 @@ class ClusterHandle(NamedTuple):
         )
 
     def request(self, action: str, node: str = "") -> Report:
-        """Send a command to the supervisor, and return the nodes' process states by name.
+        """Send a command to the supervisor. Return a dict from node name to process state.
 
         Raises:
             NoSupervisorError: No supervisor is running, or it did not respond.
@@ -136,7 +136,7 @@ class ClusterHandle(NamedTuple):
         return reports
 
     def reports(self) -> Report:
-        """Return each node's process state by name, or {} if no supervisor is running."""
+        """Return a dict from node name to process state, or {} if no supervisor is running."""
         try:
             return self.request("report")
         except NoSupervisorError:

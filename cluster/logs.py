@@ -40,7 +40,10 @@ class LogTail:
         self._partial_line = b""
 
     def new_lines(self) -> Iterator[str]:
-        """Yield the complete lines written since the last call. Restarts after a truncation."""
+        """Yield the complete lines written since the last call.
+
+        If the file has been truncated, reading starts again at its beginning.
+        """
         try:
             with self._log.open("rb") as log:
                 if log.seek(0, os.SEEK_END) < self._position:

@@ -56,7 +56,7 @@ class MembersSnapshot(NamedTuple):
 
     @property
     def waiting(self) -> set[int]:
-        """The nodes that respond but are not active members, usually because they have no data."""
+        """The IDs of nodes that are running but not yet taking part in Raft, such as new nodes."""
         return {
             node
             for node, status in self.statuses.items()
@@ -139,10 +139,10 @@ class MembersPoller:
         return self.poll()
 
     def persistent(self, problem: Callable[[MembersSnapshot], str]) -> str:
-        """Run a check repeatedly for a few seconds, to ignore problems that are only brief.
+        """Return a problem's description only if the problem lasts for a few seconds.
 
-        `problem` returns a description of what is wrong, or "". The result is its last description,
-        or "" as soon as the check passes once.
+        `problem` is called with each new snapshot of the cluster, and returns a description or "".
+        This method returns "" as soon as `problem` does.
         """
         description = ""
         for snapshot in self.poll_for(GRACE_S):
@@ -156,7 +156,9 @@ class MembersPoller:
         condition: Callable[[MembersSnapshot], bool],
         on_progress: Callable[[CatchUpProgress], None],
     ) -> bool:
-        """Wait for a condition while a node catches up. Return False if the node stalls.
+        """Poll the cluster until `condition` is true, and report a node's catch-up progress.
+
+        Returns False if the node stops making progress before the condition is true.
 
         Raises:
             ConfigError: The node refused to start.
@@ -202,7 +204,11 @@ class MembersPoller:
         return {node.name: node.client for node in self._nodes}
 
     def _response(self, node: NodeAddress) -> NodeReport | None:
-        """Return the node's response, ignoring any other process that listens on its port."""
+        """Return a node's latest status response.
+
+        Returns None if there is no response, or if a different node or cluster responded on that
+        port.
+        """
         response, name = self._poller.report(node.name), self._cluster.config.cluster
         is_ours = response is not None and is_from(response.status, name, self._cluster_id, node)
         return response if is_ours else None

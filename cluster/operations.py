@@ -74,12 +74,13 @@ def describe_failure(name: str, report: Report) -> str:
 def rolling_restart(
     cluster: ClusterHandle, on_progress: Callable[[CatchUpProgress], None], *, force: bool
 ) -> Iterator[str]:
-    """Restart this machine's nodes one at a time, yielding each name once it has caught up.
+    """Restart this machine's nodes one at a time. Yield each node's name once it has caught up.
 
     The leader goes last, so that leadership changes only once.
 
     Raises:
-        ConfigError: Other nodes are down, so a restart would cost the quorum, and not `force`.
+        ConfigError: Other nodes are down, so a restart would lose the quorum. `force` skips this
+            check.
         OperationError: A node did not restart or did not catch up.
     """
     for name in _restart_order(cluster, force=force):

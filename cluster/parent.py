@@ -28,7 +28,10 @@ def exit_with_parent(parent: int) -> None:
 
 
 def listen_to_parent(partitioned: threading.Event, log: EventLog) -> None:
-    """Set and clear `partitioned` when the supervisor writes "partition" or "heal" to stdin."""
+    """Listen on standard input for the supervisor's commands to simulate a network partition.
+
+    The line "partition" sets the `partitioned` flag, and the line "heal" clears it.
+    """
     threading.Thread(target=_read_commands, args=(partitioned, log), daemon=True).start()
 
 

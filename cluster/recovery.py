@@ -110,10 +110,11 @@ def _copy(directory: NodeDirectory, name: str, node: int, into: Path, known: Kno
 
 
 def _force_single_voter(copy: NodeDirectory, server: int) -> None:
-    """Commit the whole log, and make this server the only voter.
+    """Rewrite a copy of a node's Raft log so that the node can form a cluster on its own.
 
-    The other members remain as learners, so that their nodes can rejoin. All sessions end,
-    because clients may have received responses to writes that are now lost.
+    All entries are marked as committed, and the node becomes the only voter. The other members
+    become learners, so that they can rejoin. All client sessions are closed, because clients may
+    have received responses to writes that are now lost.
     """
     log, state = LogStore(copy.log), StateStore(copy.state)
     saved = load_region(log, state, SYSTEM_REGION)

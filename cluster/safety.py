@@ -8,10 +8,11 @@ from .members import MembersSnapshot
 
 
 def promotion_risk(snapshot: MembersSnapshot, node: NodeAddress) -> str:
-    """Return why promoting this node to a voter would be unsafe, or "" if it is safe.
+    """Return a warning if promoting this node to a voter would be unsafe, or "" if it is safe.
 
-    It is safe if the existing healthy voters can form the larger quorum without it. A single-node
-    cluster is exempt, or it could never grow.
+    Adding a voter can raise the quorum size. The promotion is safe if the voters that are healthy
+    now are enough for that new quorum. A single-node cluster is exempt, because it could otherwise
+    never grow.
     """
     voters = snapshot.voters - {node.node_id}
     healthy = voters & snapshot.active
@@ -25,7 +26,7 @@ def promotion_risk(snapshot: MembersSnapshot, node: NodeAddress) -> str:
 
 
 def removal_risk(snapshot: MembersSnapshot, node_id: int, name: str) -> str:
-    """Return a warning if removing this node would leave no healthy majority, or else ""."""
+    """Return a warning if removing this node would lose the quorum, or "" if removal is safe."""
     remaining = snapshot.voters - {node_id}
     healthy = remaining & snapshot.active
     if node_id not in snapshot.voters or 2 * len(healthy) > len(remaining):
@@ -37,7 +38,7 @@ def removal_risk(snapshot: MembersSnapshot, node_id: int, name: str) -> str:
 
 
 def restart_risk(snapshot: MembersSnapshot, node_id: int, name: str) -> str:
-    """Return a warning if the cluster would have no quorum while this node restarts, or ""."""
+    """Return a warning if restarting this node would lose the quorum, or "" if it is safe."""
     voters = snapshot.voters
     healthy = voters & snapshot.active - {node_id}
     if node_id not in voters or 2 * len(healthy) > len(voters):
@@ -54,9 +55,9 @@ def restart_risk(snapshot: MembersSnapshot, node_id: int, name: str) -> str:
 
 
 def rebuild_risk(snapshot: MembersSnapshot, node_id: int, name: str) -> str:
-    """Return a warning if the other voters have no quorum, which a wiped node needs to rejoin.
+    """Return a warning if wiping this node would be unsafe, or "" if it is safe.
 
-    Returns "" if it is safe to wipe the node.
+    A wiped node can rejoin only if the other voters have a quorum without it.
     """
     return restart_risk(snapshot, node_id, name) and (
         f"too few voters are healthy to continue without {name}, and the quorum is lost"

@@ -257,7 +257,11 @@ class Supervisor:
         return NodeView(node, None, response.status.pid if response else None, response)
 
     def _response(self, node: NodeAddress) -> NodeReport | None:
-        """Return the node's response, unless it is from another cluster or an earlier process."""
+        """Return a node's latest status response.
+
+        Returns None if there is no response, or if the response came from another cluster or from
+        before the node's last restart.
+        """
         response, child = self._poller.report(node.name), self._children.get(node.name)
         cluster, cluster_id = self._config.cluster, self._known_members.cluster_id
         if response is None or not is_from(response.status, cluster, cluster_id, node):
@@ -304,9 +308,10 @@ class Supervisor:
             self._give_up(1, f"timed out waiting for a leader: {details}")
 
     def _stragglers_settled(self, now: float) -> bool:
-        """Return whether every node has responded or exited, or a short grace period is over.
+        """Return whether to stop waiting for slow nodes and report the result of startup.
 
-        Startup is reported only after that, so that the report can name the nodes that failed.
+        The supervisor waits until every node has responded or exited, so that it can name the nodes
+        that failed. The wait is limited to `STRAGGLER_WAIT_S`.
         """
         self._serving_since = min(self._serving_since, now)
         return now - self._serving_since >= STRAGGLER_WAIT_S or all(
@@ -315,9 +320,10 @@ class Supervisor:
         )
 
     def _is_serving(self) -> bool:
-        """Whether the cluster accepts writes.
+        """Return whether startup has succeeded, meaning that a quorum follows one leader.
 
-        If this machine hosts only a minority of the nodes, it is enough that those are up.
+        If this machine hosts too few nodes for a quorum, startup succeeds once the local nodes are
+        up.
         """
         if len(self._children) < self._quorum():
             return all(map(self._is_up, self._local_nodes()))
@@ -331,7 +337,10 @@ class Supervisor:
         return followers >= self._quorum() and self._poller.has_majority(leader)
 
     def _is_up(self, node: NodeAddress) -> bool:
-        """Whether the node is an active member, or has responded with why it cannot join yet."""
+        """Return whether a node has finished starting.
+
+        A node has finished once it has joined the cluster, or has reported why it cannot join yet.
+        """
         response = self._response(node)
         return response is not None and (
             response.status.role != MemberStage.WAITING or bool(response.status.reason)
@@ -349,7 +358,7 @@ class Supervisor:
         return "; ".join(f"{child.name} refused to start: {child.reason}" for child in refused)
 
     def _is_bootstrapping(self) -> bool:
-        """Whether all running nodes are waiting to bootstrap, which needs every initial member."""
+        """Return whether all local nodes are still waiting for other initial members."""
         responses = [
             self._response(node)
             for node in self._local_nodes()

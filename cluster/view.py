@@ -68,7 +68,10 @@ class ClusterView(NamedTuple):
         return max(0, max(commits, default=0) - node.response.status.applied_index)
 
     def config_differences(self) -> Iterator[str]:
-        """Describe each difference between the membership and the config file, with its fix."""
+        """Yield a message for each difference between the actual membership and the config file.
+
+        Each message tells the operator how to resolve the difference.
+        """
         for node in self.nodes:
             name, membership = node.address.name, self.membership(node)
             if membership == "removed":
@@ -179,7 +182,7 @@ class StatusReader:
 def query_nodes(
     cluster: ClusterHandle, timeout_s: float = STATUS_TIMEOUT_S
 ) -> dict[str, NodeReport]:
-    """Request the status from each node's client port, and return the responses by node name.
+    """Request every node's status. Return a dict from node name to that node's response.
 
     This does not check that the process that responded belongs to this cluster.
     """
@@ -204,7 +207,7 @@ def waiting_reason(status: Status) -> str:
 
 
 def _endpoints(nodes: Nodes, reports: Report) -> dict[str, str]:
-    """Return client endpoints by name, skipping nodes that are known to be down."""
+    """Return a dict from node name to client `host:port`, without nodes known to be down."""
     return {
         node.name: node.client
         for node in nodes

@@ -90,9 +90,10 @@ class ConnectionTracker:
             self.is_empty.set()
 
     def set_buffered(self, connection: TrackedConnection, size: int) -> None:
-        """Record how many bytes a connection has buffered.
+        """Record how many bytes a connection has buffered, and enforce the memory limit.
 
-        If all connections together exceed the memory limit, the one with the most is aborted.
+        If the total for all connections exceeds the limit, the connection with the largest buffer
+        is aborted.
         """
         if connection not in self._buffered:
             return

@@ -172,7 +172,11 @@ class HttpConnection:
         return sender.done() and not sender.cancelled() and self._start_next_cycle()
 
     async def reject(self, response: HttpResponse) -> None:
-        """Send an error response, then drain the socket so that a TCP reset cannot discard it."""
+        """Send an error response, then read and discard the rest of the client's request.
+
+        Closing a socket with unread data sends a TCP reset, which could make the client lose the
+        response.
+        """
         await self._send_response(response)
         self._writer.write_eof()
         async with asyncio.timeout(LINGER_S):

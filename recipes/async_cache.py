@@ -45,8 +45,8 @@ class _Snapshot(NamedTuple):
 class AsyncCache(Mapping[Any, V]):
     """A local, read-only mapping of the keys under a prefix, kept up to date by a watch.
 
-    Keys include the prefix. Reading raises `UsageError` before `open`, and `ClerkClosed` once the
-    cache has stopped following changes, so that it never passes off old data as current.
+    Keys include the prefix. Reading before `open` raises `UsageError`. Reading after the watch has
+    stopped raises `ClerkClosed`, instead of returning stale data.
     """
 
     def __init__(self, clerk: AsyncClerk[V], prefix: Text = "") -> None:

@@ -27,7 +27,11 @@ PAGE_KEYS = 100
 
 
 class AsyncJob(AsyncLeaseHolder, Generic[V]):
-    """A claimed job. Leaving its `async with` block completes it, and an exception requeues it."""
+    """A job that this worker has claimed from a queue.
+
+    Use it in an `async with` block. The job is completed if the block ends normally, and requeued
+    if the block raises an exception.
+    """
 
     def __init__(self, clerk: AsyncClerk[V], key: bytes, value: bytes, lease: AsyncLease) -> None:
         super().__init__(key + CLAIM_SUFFIX, lease)
@@ -130,7 +134,10 @@ class AsyncQueue(Generic[V]):
         return f"<{type(self).__name__} {self._name!r}>"
 
     async def _find_unclaimed(self) -> tuple[int, list[bytes]]:
-        """Return the revision that was read, and the keys of the first unclaimed jobs."""
+        """Find the oldest jobs that no worker has claimed.
+
+        Return the read's revision and their keys.
+        """
         revision, keys = 0, list[bytes]()
         rest: tuple[bytes, bytes] | None = op.key_range(self._prefix)
         unclaimed: list[bytes] = []

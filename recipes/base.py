@@ -20,7 +20,10 @@ from ..client import (
 
 
 class LeaseHolder:
-    """The base of locks and claimed jobs: owns a key whose lease is renewed in the background."""
+    """The base class of locks and claimed jobs.
+
+    An instance owns one key, which is attached to a lease that is renewed in the background.
+    """
 
     def __init__(self, key: bytes = b"", lease: Lease | None = None) -> None:
         self._key = key
@@ -35,18 +38,26 @@ class LeaseHolder:
 
     @property
     def is_lost(self) -> bool:
-        """Whether the lease has ended or may have, so that another client may have taken over."""
+        """Whether this client can no longer be sure that it holds the lock or job.
+
+        This is True if the lease has expired or could not be renewed in time. Another client may
+        then have acquired the lock or claimed the job.
+        """
         return self.lease.is_lost
 
     def check(self) -> None:
-        """Raise `LeaseExpired` if the lease is lost. To protect a write, use `fence` instead."""
+        """Raise `LeaseExpired` if this client may no longer hold the lock or job.
+
+        The lease can still expire right after this check. To guard a write, use `fence` instead.
+        """
         self.lease.check()
 
     @property
     def fence(self) -> Compare:
         """A transaction condition that is true only while this client holds the lock or job.
 
-        Pass it in `when` of a transaction, which is then safe even if this process was paused.
+        Add it to the `when` list of a transaction. The writes in `then` are then skipped if this
+        client has lost the lock or job, for example during a long pause.
         """
         lease_id = self.lease.id
         return op.lease(self._key) == lease_id
@@ -82,7 +93,11 @@ def wait_for_change(
     *,
     puts: bool = True,
 ) -> bool:
-    """Wait until a range may have changed after a revision. Return False at the deadline."""
+    """Wait for a key in `key_range` to change after revision `after`.
+
+    Returns False if the deadline passes first. Returns True after a change, and also if the watch
+    cannot tell, for example because the revision was compacted.
+    """
     start, end = key_range
     with clerk.watch(start=start, end=end, after=after, puts=puts) as watch:
         try:
@@ -92,6 +107,6 @@ def wait_for_change(
 
 
 def abandon(lease: Lease) -> None:
-    """Try to revoke a lease. If that fails it expires, because it is no longer renewed."""
+    """Revoke a lease, ignoring errors. If the request fails, the lease expires on its own."""
     with suppress(KvorumError):
         lease.revoke()

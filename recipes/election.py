@@ -50,9 +50,9 @@ class Election(Lock, Generic[V]):
         return self._decode(leaders[0]) if leaders else None
 
     def observe(self) -> Iterator[V]:
-        """Yield the leader's value, and again whenever the leader or its value changes.
+        """Yield the current leader's value, and then the new value after every change.
 
-        It never ends. A value that is replaced before it is read is skipped.
+        The iteration never ends. A slow consumer may miss intermediate values.
         """
         previous = None
         while True:

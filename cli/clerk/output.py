@@ -55,7 +55,11 @@ def write_line(line: str) -> None:
 
 
 def value_text(value: bytes, *, is_nested: bool) -> bytes:
-    """Add a newline to a value, unless it goes to a pipe or a file, which gets the exact bytes."""
+    """Return the bytes to print for a value.
+
+    A newline is appended in a terminal, a REPL or a transaction. Otherwise the value is returned
+    unchanged, so that a pipe or a file receives the exact bytes.
+    """
     return value + b"\n" if is_nested or sys.stdout.isatty() else value
 
 
@@ -82,7 +86,7 @@ def item_fields(item: Item, *, keys_only: bool = False) -> dict[str, Any]:
 
 
 def write_row(*cells: bytes) -> None:
-    """Write one row: truncated to fit a terminal, and otherwise complete and tab-separated."""
+    """Print one table row. In a terminal it is truncated to fit; elsewhere it is tab-separated."""
     if not sys.stdout.isatty():
         write(b"\t".join(cells) + b"\n")
         return
@@ -106,7 +110,10 @@ def write_columns(items: Iterable[Item]) -> None:
 
 
 def _escape(data: bytes, columns: int) -> str:
-    """Decode the visible part of the data, escaping characters that would control the terminal."""
+    """Convert bytes to text that is safe to print, by escaping control characters.
+
+    Only enough bytes to fill `columns` terminal columns are converted.
+    """
     text = data[: 4 * (columns + 1)].decode(errors="backslashreplace")
     return "".join(
         char if char.isprintable() else char.encode("unicode_escape").decode() for char in text

@@ -128,7 +128,7 @@ def select_range(key: bytes, end: bytes | None, *, prefix: bool, from_key: bool)
 
 
 class Query(NamedTuple):
-    """A range with the values of `snapshot_options` and `listing_options`."""
+    """A range read as given on the command line: its bounds, revision, filters and sort order."""
 
     start: bytes
     end: bytes

@@ -43,22 +43,25 @@ CONNECTION_PARAMETERS = (*ConnectionOptions._fields, "config", "data", "timeout"
 
 
 class Operation(NamedTuple):
-    """A request, and a function that formats its result given the store's revision."""
+    """A command's request, paired with the function that formats the response for printing."""
 
     request: Request[Any]
     render: Callable[[Any, int], Result]
 
 
 class Session(NamedTuple):
-    """What a command runs in. The lines of a REPL or a transaction inherit it.
+    """The connection and output settings with which a `clerk` command runs.
+
+    Commands inside a REPL or a transaction inherit the session of the enclosing command.
 
     Attributes:
-        connection: The client, in the selected space.
+        connection: The client, set to the selected keyspace.
         timeout: The timeout of a request, in seconds.
         as_json: Whether to print JSON.
-        is_nested: Whether the command is a line of a REPL or a transaction. It then leaves standard
-            input alone, and always prints a complete line.
-        branch: Within a transaction, collects the operations instead of running them.
+        is_nested: Whether the command runs inside a REPL or a transaction. Such a command never
+            reads standard input, and always ends its output with a newline.
+        branch: Inside a transaction, the list to which commands add their operations instead of
+            running them.
     """
 
     connection: Clerk
@@ -69,7 +72,11 @@ class Session(NamedTuple):
 
     @property
     def clerk(self) -> Clerk:
-        """The client, for a command that is more than one request."""
+        """The client, for commands that send their own requests instead of calling `execute`.
+
+        Raises:
+            ValueError: The command is inside a transaction, where only `execute` is allowed.
+        """
         if self.branch is not None:
             name = click.get_current_context().info_name
             raise ValueError(f"{name} cannot be used in a transaction")

@@ -251,7 +251,7 @@ def write_key(
     previous: bool = False,
     failure: Result | None = None,
 ) -> None:
-    """Like `write`, for one key. With `previous`, print the value that the write replaced."""
+    """Execute a write to one key. If `previous` is set, print the key's previous value."""
 
     def render(item: Item | None, revision: int) -> Result:
         fields = json_field("key", key) | {"previous": item and item_fields(item)}

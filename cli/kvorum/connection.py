@@ -12,9 +12,9 @@ from .selection import select_existing
 
 
 def effective(connection: ConnectionOptions) -> ConnectionOptions:
-    """Return the connection options, ignoring KVORUM_ENDPOINTS if an option selects a cluster.
+    """Return the connection options, dropping KVORUM_ENDPOINTS if --config or --data was given.
 
-    Command-line options such as --config and --data take priority over the environment.
+    Any command-line option that selects a cluster takes priority over the environment.
     """
     source = click.get_current_context().get_parameter_source
     is_selected = any(

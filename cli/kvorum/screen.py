@@ -156,7 +156,7 @@ def overview(view: ClusterView) -> RenderableType:
 
 
 def lags(view: ClusterView) -> Iterator[str]:
-    """Describe each member that has not applied all committed entries."""
+    """Yield a warning for each member that has not yet applied all committed entries."""
     for node in view.members:
         if lag := view.lag(node):
             yield f"{node.address.name} is {lag:,} {'entry' if lag == 1 else 'entries'} behind"

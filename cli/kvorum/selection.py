@@ -58,7 +58,10 @@ def cluster_options(command: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def startup_options(command: Callable[..., Any]) -> Callable[..., Any]:
-    """Add the options of commands that start nodes. They become part of `selector`."""
+    """Add the command-line options that apply only when starting nodes.
+
+    The command receives their values in its `selector` argument.
+    """
     log_format = click.option(
         "--log-format", metavar="human|json", help="The log format. Default: from the config."
     )
@@ -93,13 +96,16 @@ def select_to_start(selector: Selector) -> ClusterHandle:
 
 
 def warn_if_config_ignored(cluster: ClusterHandle) -> None:
-    """Point out a ./config.yaml that was skipped, in case it was meant for Kvorum."""
+    """Print a warning if ./config.yaml exists but was not recognized as a Kvorum config."""
     if cluster.selector.config is None and CONFIG_FILE.exists():
         warn(f"ignoring {CONFIG_FILE}, which is not a Kvorum config; pass --config to see why")
 
 
 def select_existing(selector: Selector) -> ClusterHandle:
-    """Select an existing cluster. A mistyped --data fails instead of using the default ports."""
+    """Load the cluster that the options select, and fail if --data does not contain one.
+
+    Without this check, a mistyped --data would connect to whichever cluster uses the default ports.
+    """
     cluster = ClusterHandle.select(selector)
     if selector.data and not (cluster.data / KEY_FILE).exists():
         raise ConfigError(f"there is no {KEY_FILE} in {cluster.data}: check --data")

@@ -69,9 +69,10 @@ class Trends:
 
 
 def samples_by_node(responses: Mapping[int, NodeReport]) -> Mapping[int, Sample]:
-    """Extract each node's metrics from status responses, by node ID.
+    """Return a dict from node ID to that node's metrics, taken from status responses.
 
-    Replication lag comes from the leader, so it is known even for nodes that are down.
+    The leader reports each follower's replication lag, so the lag is known even for a node that is
+    down.
     """
     samples: dict[int, dict[str, float]] = defaultdict(dict)
     for node, (status, _, writes_per_s, _, counters) in responses.items():

@@ -54,7 +54,11 @@ class KeyBrowser:
         self._clerk = AsyncClerk(target._replace(credentials=None), timeout=TIMEOUT_S)
 
     async def keys(self, query: Query) -> dict[str, Any]:
-        """Return up to `limit` keys under `prefix` that follow `after`, and the total count."""
+        """List one page of the keys under a prefix, together with their total count.
+
+        The query parameters are `prefix`, `limit` (the page size) and `after` (the last key of the
+        previous page).
+        """
         start, end = op.key_range(_bytes_parameter(query, "prefix"))
         after = _bytes_parameter(query, "after")
         limit = min(int(query.get("limit", "100")), LIMIT_MAX)
@@ -158,7 +162,10 @@ class KeyBrowser:
         return {"revision": revision, "count": count, "count_exact": remaining is None}
 
     async def _revisions(self, key: bytes) -> list[tuple[int, int | None]]:
-        """Return a key's latest revisions, each with the value's size or None for a deletion."""
+        """Return a key's recent history as `(revision, value size)` pairs.
+
+        The size is None for a revision that deleted the key.
+        """
         revisions: list[tuple[int, int | None]] = []
         after = 1
         for _ in range(HISTORY_PAGES_MAX):

@@ -29,7 +29,7 @@ T = TypeVar("T")
 
 
 class LiveCluster:
-    """Polls the nodes on behalf of all viewers of the web page, until the last one leaves.
+    """Polls the nodes for the web page. All viewers share it, and it stops when none are left.
 
     Args:
         settings: The gateway's settings.
@@ -145,7 +145,10 @@ class LiveCluster:
         self._tasks[-1].add_done_callback(self._on_task_done)
 
     def _on_task_done(self, task: Task[None]) -> None:
-        """End all viewers' streams if a polling task crashed. Reconnecting restarts polling."""
+        """If a polling task crashed, close every viewer's event stream.
+
+        The browsers then reconnect, which restarts the polling.
+        """
         if not task.cancelled():
             context = {"message": "polling for the web page failed", "exception": task.exception()}
             task.get_loop().call_exception_handler(context)

@@ -18,7 +18,7 @@ PLAIN_TEXT = "text/plain; charset=utf-8"
 
 
 class Monitoring:
-    """Serves the monitoring endpoints by querying one node: the only endpoint in `target`."""
+    """Serves one node's metrics and health checks over HTTP. `target` must list only that node."""
 
     def __init__(self, target: Target) -> None:
         (self._endpoint,) = target.endpoints

@@ -38,7 +38,10 @@ def allowed_hosts(host: str, port: int) -> frozenset[str]:
 
 
 def check_origin(request: HttpRequest, hosts: Collection[str]) -> str:
-    """Return why the request may come from another website, or an empty string if it cannot."""
+    """Check the Host and Origin headers, to block requests made by other websites.
+
+    Returns the reason for rejecting the request, or an empty string if the request is allowed.
+    """
     host = request.headers.get("host", "").lower()
     if host not in hosts:
         return f"unexpected Host header: {host}"

@@ -75,11 +75,12 @@ def request_span(request: RangeRequest) -> Span:
 
 
 def mid_txn_spans(span: Span, written: Iterable[tuple[bytes, bytes]]) -> Iterator[Span]:
-    """Split a key range into subranges that together show the state midway through a txn.
+    """Plan the reads that reconstruct what a key range contained partway through a transaction.
 
-    `span.revision` is the transaction's revision, and `written` lists the ranges that it had
-    written by that point. Those are read at that revision, and all other keys at the one before.
-    This is exact because an etcd transaction never writes a key twice.
+    `span.revision` is the revision at which the transaction committed. `written` lists the key
+    ranges that the transaction had written before the point of interest. Keys in those ranges are
+    read at the commit revision, and all other keys at the previous revision. The result is exact,
+    because an etcd transaction never writes a key twice.
     """
     position, end, revision = span.start, span.end or _AFTER_ALL_KEYS, span.revision
     for written_start, written_end in sorted(written):
@@ -102,12 +103,12 @@ def validate(request: RangeRequest) -> None:
 
 
 def is_lookup(request: RangeRequest) -> bool:
-    """Return whether a single-key lookup can serve the request."""
+    """Return whether a range request can be served by looking up one key instead of scanning."""
     return not (request.range_end or request.count_only) and len(request.key) <= KEY_BYTES_LIMIT
 
 
 def needs_values(request: RangeRequest) -> bool:
-    """Return whether the response contains values or is sorted by them."""
+    """Return whether values must be fetched, either to return them or to sort by them."""
     is_sorted_by_value = request.sort_target == RangeRequest.VALUE
     return not request.count_only and (is_sorted_by_value or not request.keys_only)
 
@@ -115,7 +116,10 @@ def needs_values(request: RangeRequest) -> bool:
 def build_response(
     request: RangeRequest, items: list[Item], count: int | None = None
 ) -> RangeResponse:
-    """Filter, sort and limit the items. Pass `count` if the range has more keys than `items`."""
+    """Build an etcd range response by applying the request's filters, sort order and limit.
+
+    `count` is the total number of keys in the range. It defaults to `len(items)`.
+    """
     matches = items
     if _has_filters(request):
         matches = [item for item in items if _passes_filters(request, item)]
@@ -153,9 +157,10 @@ class MemoryBudget:
 
     @contextmanager
     def reservation(self) -> Iterator[Reserve]:
-        """Yield a function that reserves memory for items until the block ends.
+        """Yield a function that charges the size of fetched items to the memory budget.
 
-        The function raises CallFailed once all reservations together exceed BYTES_MAX.
+        The memory is released when the block ends. The function raises CallFailed if the total for
+        all requests exceeds BYTES_MAX.
         """
         reserved_bytes = 0
 
@@ -188,7 +193,7 @@ class RangeReader:
     async def read(
         self, clerk: AsyncClerk, request: RangeRequest, consistency: Consistency
     ) -> WithRevision[RangeResponse]:
-        """Return the response without its header, and the store's revision."""
+        """Serve a range request. Return the store's revision and the response, without a header."""
         if not is_lookup(request):
             return await self.read_spans(clerk, request, [request_span(request)], consistency)
         lookup = op.lookup(request.key, revision=max(0, request.revision), consistency=consistency)
@@ -257,7 +262,10 @@ class RangeReader:
 
 
 def _keys_needed(request: RangeRequest) -> int:
-    """Return how many keys to read: one over the request's limit, to tell if there are more."""
+    """Return how many keys to fetch for a range request.
+
+    One more key than the request's limit is fetched, to find out whether the range has more keys.
+    """
     if request.count_only:
         return 0
     if request.limit > 0 and _is_in_key_order(request) and not _has_filters(request):

@@ -89,7 +89,10 @@ class _WriteSet(NamedTuple):
 
 
 def _write_set(operations: Iterable[pb.RequestOp]) -> _WriteSet:
-    """Return what a branch may write. Raise CallFailed if a put overlaps another write."""
+    """Return the keys and ranges that one branch of a transaction may write.
+
+    Raises CallFailed if a put overlaps another write in the branch, which etcd forbids.
+    """
     puts: set[bytes] = set()
     deletes: list[tuple[bytes, bytes]] = []
     for operation in operations:
@@ -157,7 +160,10 @@ def _compare(compare: pb.Compare) -> Compare:
 
 
 def _requests(operation: pb.RequestOp, defer_reads: bool) -> Iterator[Request[Any]]:  # noqa: FBT001
-    """Translate one etcd operation to Kvorum requests. `prev_kv` adds a read before a write."""
+    """Translate one operation of an etcd transaction into Kvorum requests.
+
+    A write with `prev_kv` becomes two requests: a read of the old value, and then the write.
+    """
     match operation.WhichOneof("request"):
         case "request_txn":
             yield translate(operation.request_txn, defer_reads=defer_reads)
@@ -202,7 +208,11 @@ class DeferredRead(NamedTuple):
     fill: Callable[[pb.RangeResponse], None]  # copies the result into the transaction's response
 
     def spans(self, revision: int, *, has_written: bool) -> list[ranges.Span]:
-        """Return the key ranges to read and their revisions, given the revision after commit."""
+        """Return the key ranges to fetch for this read, each with the revision at which to read it.
+
+        `revision` is the store's revision after the transaction committed. `has_written` says
+        whether the transaction changed any key.
+        """
         span = ranges.request_span(self.request)
         if span.revision:
             return [span]

@@ -96,7 +96,7 @@ class AuthService:
         return pb.AuthUserListResponse(header=self._header(), users=names)
 
     async def user(self, request: pb.AuthUserGetRequest, _: Context) -> pb.AuthUserGetResponse:
-        """Return a user's roles. Users may look up their own."""
+        """Return a user's roles. Only administrators may look up other users."""
         if request.name == await self._callers.user():
             roles = await self._own_roles()
         else:
@@ -222,7 +222,7 @@ class AuthService:
 
 @asynccontextmanager
 async def _translating_errors(error: EtcdError) -> AsyncIterator[None]:
-    """Convert a LookupError or ValueError in the block to this etcd error."""
+    """Catch a LookupError or ValueError raised in the block, and raise the etcd `error` instead."""
     try:
         yield
     except (LookupError, ValueError):

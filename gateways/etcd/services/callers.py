@@ -31,11 +31,12 @@ _login: ContextVar[str] = ContextVar("login", default="")
 
 
 class Callers:
-    """Identifies the user of the current etcd call, and provides a Kvorum client for them.
+    """Identifies the user of the current etcd call, and provides a Kvorum client for that user.
 
     Args:
-        operator: The gateway's own clerk. If it has the operator's credentials, they derive the
-            token key and vouch for users who are identified by a client certificate.
+        operator: The gateway's own Kvorum client. If this client has the administrator's secret,
+            the secret is used to encrypt auth tokens and to log in users who present a TLS client
+            certificate.
     """
 
     def __init__(self, operator: AsyncClerk) -> None:
@@ -48,7 +49,10 @@ class Callers:
         self._watch_clerks: dict[str, Counter[AsyncClerk]] = {}  # by login, with their watch counts
 
     def enter(self, context: Context) -> None:
-        """Record who is making this call, for the current asyncio task and those it starts."""
+        """Identify the user of a call from its auth token or TLS client certificate.
+
+        The identity applies to the current asyncio task and to any tasks that it starts.
+        """
         metadata = context.metadata
         token = metadata.get("token") or metadata.get("authorization", "")
         if token:
@@ -82,12 +86,19 @@ class Callers:
 
     @property
     def revision(self) -> int:
-        """The highest revision seen by the current user or by anonymous calls."""
+        """The latest store revision known for the current call.
+
+        This is the maximum of the revisions seen by two Kvorum clients: the calling user's client,
+        and the client that all anonymous calls share.
+        """
         return max(self._anonymous.revision, self.clerk.revision)
 
     @contextmanager
     def watch_clerk(self) -> Iterator[AsyncClerk]:
-        """Lend a watch a client logged in as the current user, and keep it open meanwhile."""
+        """Yield a Kvorum client for one watch, logged in as the calling user.
+
+        The client stays open until the block ends. Several watches of one user may share a client.
+        """
         login = _login.get()
         counts = self._watch_clerks.setdefault(login, Counter())
         available = (clerk for clerk, count in counts.items() if count < WATCHES_PER_CLERK_MAX)

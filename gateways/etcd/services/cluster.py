@@ -39,7 +39,11 @@ CHANGE_TIMEOUT_S = 5.0
 
 
 async def register_node(clerk: AsyncClerk, view: ClusterView, own: NodeAddress) -> None:
-    """Store this node's name and client address if MemberAdd added it by peer address only."""
+    """Fill in this node's name and client address in the cluster's member list, if missing.
+
+    etcd's MemberAdd call supplies only a peer address, so the new node adds the rest when it
+    starts.
+    """
 
     def is_registered() -> bool:
         record = view.record(own.node_id)
@@ -127,7 +131,11 @@ class ClusterService:
         return self._view.header(self._callers.revision)
 
     def _peer_address(self, urls: Sequence[str], node: int = 0) -> str:
-        """Return the host:port of the only URL. Fail if a member other than `node` uses it."""
+        """Validate the peer URLs in a member request, and return the peer's `host:port`.
+
+        Raises CallFailed unless there is exactly one valid URL, or if a member other than `node`
+        already has that address.
+        """
         (peer,) = map(_parse_address, urls) if len(urls) == 1 else ("",)
         if not peer:
             raise failed(MEMBER_BAD_URLS)

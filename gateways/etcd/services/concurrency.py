@@ -26,7 +26,7 @@ DEFAULT_TTL_S = 60
 
 
 class Candidate(NamedTuple):
-    """The key of a client that holds or is waiting for a lock or the leadership."""
+    """The key that represents one client in the queue for a lock or an election."""
 
     key: bytes
     create_revision: int
@@ -41,7 +41,11 @@ class Candidates:
         self._kv, self._leases, self._watches = kv, leases, watches
 
     async def join(self, name: bytes, lease: int, value: bytes = b"") -> Candidate:
-        """Add a client to a lock's or election's queue. A lease already in it keeps its place."""
+        """Add a client to the queue for a lock or an election, and return its queue entry.
+
+        Clients are identified by their lease. If the lease is already queued, the existing entry is
+        returned.
+        """
         if not lease:
             granted = await self._leases.grant(pb.LeaseGrantRequest(TTL=DEFAULT_TTL_S), NO_CONTEXT)
             lease = granted.ID
@@ -57,17 +61,22 @@ class Candidates:
     async def if_created_at(
         self, key: bytes, revision: int, then: pb.RequestOp, otherwise: pb.RequestOp | None = None
     ) -> pb.TxnResponse:
-        """Run `then` if the key was created at `revision`, where 0 means that it is missing."""
+        """Atomically run `then` if the key was created at `revision`, and `otherwise` if not.
+
+        A key that does not exist has a create revision of 0.
+        """
         compare = pb.Compare(key=key, target=pb.Compare.CREATE, create_revision=revision)
         failure = [otherwise] if otherwise else []
         txn = pb.TxnRequest(compare=[compare], success=[then], failure=failure)
         return await self._kv.txn(txn, NO_CONTEXT)
 
     async def wait_until_first(self, name: bytes, candidate: Candidate) -> pb.ResponseHeader:
-        """Wait until this client is first in the queue. If the call is cancelled, leave it.
+        """Wait until a client is first in the queue, and so holds the lock or wins the election.
+
+        If the wait is cancelled or fails, the client is removed from the queue.
 
         Raises:
-            CallFailed: The candidate's lease expired while it was waiting.
+            CallFailed: The client's lease expired during the wait.
         """
         try:
             while True:

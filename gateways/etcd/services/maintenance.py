@@ -137,7 +137,7 @@ class MaintenanceService:
             yield page
 
     async def _checksum(self, revision: int) -> tuple[int, int]:
-        """Return the revision that was read, and the checksum of all keys at it."""
+        """Compute a checksum of all keys at a revision. Return `(revision read, checksum)`."""
         checksum = 0
         async for page in self._pages(revision):
             revision = page.revision

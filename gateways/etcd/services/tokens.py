@@ -37,7 +37,10 @@ class Tokens:
         return self._cipher.encrypt(plaintext, None).hex()
 
     def use(self, token: str, now_s: float) -> str | None:
-        """Return the token's login and reset its idle timer, or None if invalid or expired."""
+        """Validate an auth token, reset its idle timer, and return the login that it contains.
+
+        Returns None if the token is invalid or has expired.
+        """
         try:
             ciphertext = bytes.fromhex(token)
             cached = self._cache.pop(ciphertext, None)

@@ -78,7 +78,7 @@ class ClusterView:
 
     @property
     def leader(self) -> int:
-        """The leader's ID as this member knows it, or 0 if there is none."""
+        """The ID of the Raft leader that this gateway reports to clients, or 0 if there is none."""
         return self._leader
 
     @property
@@ -96,14 +96,17 @@ class ClusterView:
         )
 
     def check_leader(self, context: Context) -> None:
-        """Raise CallFailed if the client requires a leader and there is none."""
+        """Raise CallFailed if the call has etcd's require-leader flag and there is no leader."""
         if not self._leader and context.metadata.get(REQUIRE_LEADER) == "true":
             raise failed(NO_LEADER)
 
     async def while_leader(
         self, messages: AsyncIterator[Message], context: Context
     ) -> AsyncIterator[Message]:
-        """Yield a client's messages. Raise CallFailed if it requires a leader and there is none."""
+        """Pass through a stream's request messages, enforcing etcd's require-leader flag.
+
+        If the client set the flag, CallFailed is raised as soon as the cluster has no leader.
+        """
         self.check_leader(context)
         if context.metadata.get(REQUIRE_LEADER) != "true":
             async for message in messages:
@@ -150,7 +153,10 @@ class ClusterView:
         return max((*self.nodes, *(member.node for member in self._listed()))) + 1
 
     def record(self, node: int) -> ListedMember | None:
-        """Return a member as it is stored in the cluster, without defaults from the config."""
+        """Return a node's entry in the cluster's member list, or None if it is not listed.
+
+        Unlike `members`, this does not fill in a missing name or address from the config.
+        """
         return next((member for member in self._listed() if member.node == node), None)
 
     def _listed(self) -> Sequence[ListedMember]:
@@ -171,7 +177,7 @@ class ClusterView:
         )
 
     def statuses(self) -> dict[int, Status]:
-        """Return the status of each responding node, by ID."""
+        """Return a dict from node ID to status, for the nodes that are responding."""
         return {report.status.node: report.status for report in self._poller.reports().values()}
 
     def _endpoints(self) -> dict[str, str]:

@@ -105,10 +105,11 @@ class WatchService:
         return watch
 
     async def recent_revision(self) -> int:
-        """Return the store's revision from a short-lived cache, for starting a watch.
+        """Return a recent store revision at which to start a new watch.
 
-        It is never older than this gateway's last response. The cache lets a client create
-        thousands of watches quickly, and etcd's members can be slightly behind too.
+        The revision is cached briefly, so that a client can create thousands of watches quickly. It
+        may therefore trail the leader slightly, as an etcd follower's revision can. It is never
+        older than a revision that this gateway has already returned to the caller.
         """
         now_s = asyncio.get_running_loop().time()
         if now_s - self._revision_read_at > REVISION_CACHE_S:
@@ -152,7 +153,10 @@ class WatchStream:
             self._fail(to_etcd_error(error))
 
     async def on_watch_error(self, watch_id: int, error: KvorumError) -> None:
-        """Cancel a watch after a permanent error, or fail the stream after a temporary one."""
+        """Handle an error from one watch.
+
+        A permanent error cancels only that watch. A temporary error fails the whole gRPC stream.
+        """
         if not isinstance(error, Compacted | PermissionDenied | TooLarge):
             # Clients resume the watches of a failed stream, but never a cancelled watch.
             self._fail(failed(TIMED_OUT))
@@ -214,7 +218,11 @@ class WatchStream:
         return WatchResponse(header=header, watch_id=watch_id, canceled=True)
 
     async def _report_progress(self) -> None:
-        """Report the current revision once every watch has sent its events up to it."""
+        """Answer a progress request by sending the store's current revision to the client.
+
+        The response is held back until every watch on the stream has sent its events up to that
+        revision.
+        """
         revision, _ = await self.service.callers.clerk.call(op.changes())
         await asyncio.gather(*[watcher.catch_up(revision) for watcher in self._watchers.values()])
         header = self.service.view.header(revision)
@@ -243,7 +251,10 @@ class Watcher:
         self._task = asyncio.create_task(self._run())
 
     def catch_up(self, revision: int) -> asyncio.Future[None]:
-        """Return a future that completes once all events up to `revision` are sent, or on close."""
+        """Return a future that completes once this watch has sent all events up to `revision`.
+
+        The future also completes if the watch is closed.
+        """
         future: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._catch_up = revision, future
         if not self._finish_catch_up(self._sent_revision):
@@ -271,7 +282,11 @@ class Watcher:
             await self._stream.on_watch_error(self._watch_id, error)
 
     async def _with_backlog(self, batch: list[Event]) -> list[mvcc.Event]:
-        """Convert events to etcd's messages, adding further pending ones if the watch is behind."""
+        """Convert a batch of events to etcd's protobuf messages.
+
+        A large batch suggests that the watch is behind. In that case more events are fetched and
+        appended, up to about `BACKLOG_BYTES_MAX`.
+        """
         events = _convert(batch)
         size = sum(event.ByteSize() for event in events)
         if size >= PAGE_BYTES:

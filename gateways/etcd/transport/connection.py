@@ -76,7 +76,10 @@ class RequestStream:
         return message
 
     def discard(self) -> None:
-        """Return unread bytes to the flow control window when the call ends."""
+        """Give the HTTP/2 flow control credit for unread request bytes back to the client.
+
+        This is called when the gRPC call ends.
+        """
         if unread_bytes := len(self._buffer):
             self._acknowledge(unread_bytes)
 
@@ -293,7 +296,10 @@ class GrpcConnection(asyncio.Protocol):
             call.task.cancel()
 
     def _close(self, stream: int) -> OpenCall | None:
-        """Remove a call and return it, if it was open. Its queued output is still sent."""
+        """Stop tracking the call on an HTTP/2 stream. Return the call, or None if there is none.
+
+        Response data that is already queued is still sent.
+        """
         self._flush_soon()
         call = self._calls.pop(stream, None)
         if call is None:
@@ -314,7 +320,10 @@ class GrpcConnection(asyncio.Protocol):
             self._loop.call_soon(self._flush)
 
     def _flush(self) -> None:
-        """Write as much as flow control allows, then resume handlers whose output has drained."""
+        """Write queued response data to the socket, as far as HTTP/2 flow control allows.
+
+        Handlers that were paused by backpressure resume once their data has been written.
+        """
         self._is_flush_scheduled = False
         if self._transport.is_closing():
             return
@@ -336,6 +345,6 @@ class GrpcConnection(asyncio.Protocol):
 
 
 def _common_name(certificate: Mapping[str, Any]) -> str:
-    """Return the subject's common name, or "" if it has none or was not verified."""
+    """Return the common name in a client's TLS certificate, or "" if there is no verified name."""
     names = (field for part in certificate.get("subject", ()) for field in part)
     return next((value for kind, value in names if kind == "commonName"), "")

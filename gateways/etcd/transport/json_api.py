@@ -76,7 +76,11 @@ class JsonApi:
         return _json(200, {"etcdserver": version, "etcdcluster": cluster})
 
     async def _health(self) -> HttpResponse:
-        """Check that a linearizable read succeeds or, if it needs a login, a leader exists."""
+        """Serve `/health` by attempting a linearizable read.
+
+        If authentication is enabled, the read is rejected for lack of a login. That rejection also
+        counts as healthy, because the gateway first checks that the cluster has a leader.
+        """
         try:
             await self._call(RANGE_PATH, {"key": "aGVhbHRo", "keys_only": True}, hasleader="true")
         except CallFailed as failure:

@@ -181,9 +181,12 @@ class ClusterModel:
     def on_members(
         self, name: str, members: Collection[ListedMember], now: int
     ) -> list[NodeAddress]:
-        """Record a node's member list, and return the new nodes that must be polled too.
+        """Update the membership from the member list that a node reported.
 
-        Once a list is known, only the leader's is accepted.
+        The first list may come from any node. After that, only the leader's list is used.
+
+        Returns:
+            The newly discovered nodes, which the caller must start polling.
         """
         if self._member_kinds and self.role(name) != LEADER:
             return []
@@ -214,7 +217,10 @@ class ClusterModel:
         return self._states[name].role
 
     def trace_cursor(self, name: str) -> int:
-        """Return the timestamp after which to request a node's traced Raft messages next."""
+        """Return the timestamp up to which a node's trace of Raft messages has been fetched.
+
+        The next poll requests only the messages after this timestamp.
+        """
         return self._states[name].trace_cursor
 
     def next_frame(self, now: int) -> dict[str, Any]:
@@ -239,11 +245,10 @@ class ClusterModel:
         }
 
     def replay(self, event_id: int | None, now: int) -> dict[str, Any] | None:
-        """Return the Raft messages and role changes around an event such as an election.
+        """Return the Raft messages and role changes around a cluster event, such as an election.
 
-        Without an event, it returns those of the last few seconds.
-
-        Returns None if the event is no longer kept.
+        If `event_id` is None, the result covers the last few seconds instead. If the event is too
+        old to be stored, the result is None.
         """
         if event_id is None:
             start, end = self.unix_ms(now) - REPLAY_LATEST_MS, self.unix_ms(now)
@@ -346,7 +351,7 @@ class ClusterModel:
         )
 
     def _adjust_sampling(self, now: int, progress: int) -> None:
-        """Choose what fraction of Raft messages the nodes trace, so that it falls as load rises.
+        """Adjust the sampling rate for tracing Raft messages, lowering it as the load rises.
 
         One in N messages is traced. N is a power of two, so that the web gateways of different
         nodes usually choose the same value.

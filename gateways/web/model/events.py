@@ -48,7 +48,7 @@ class ClusterEvents:
         self._leader_terms: dict[str, int] = {}
 
     def after(self, event_id: int) -> list[ClusterEvent]:
-        """Return the events with a higher ID, oldest first."""
+        """Return the events whose ID is greater than `event_id`, oldest first."""
         return [event for event in self._recent if event.id > event_id]
 
     def get(self, event_id: int) -> ClusterEvent | None:
@@ -74,7 +74,10 @@ class ClusterEvents:
         self._add(at, node, "started", f"{node} was started")
 
     def on_state(self, at: float, node: str, state: str, behind: int) -> None:
-        """Record a node's current state. `behind` counts committed entries it has not applied."""
+        """Add an event if a node has gone down or come back since the last call.
+
+        `behind` is the number of committed entries that the node has not yet applied.
+        """
         previous = self._states.get(node, state)
         if state == "starting":
             return  # reported when the node is up
@@ -91,7 +94,10 @@ class ClusterEvents:
             self._add(at, node, "recovered", headline, details)
 
     def on_member(self, at: float, node: str, kind: str) -> None:
-        """Record that a node is now a voter, joining, a learner or removed."""
+        """Add an event for a membership change.
+
+        `kind` is "voter", "joining", "learner" or "removed".
+        """
         self._add(at, node, "member", MEMBER_TEXTS[kind].format(node))
 
     def on_condition(self, at: float, node: str, kind: str, value: object, text: str) -> None:

@@ -27,7 +27,10 @@ NO_RATES = Rates()
 
 
 def rates_between(before: dict[str, int], after: dict[str, int], seconds: float) -> Rates:
-    """Return the rates between two readings of a node's counters, unless it restarted."""
+    """Compute a node's throughput and write latency from two readings of its counters.
+
+    The rates are unknown if the node restarted between the readings.
+    """
 
     def delta(name: str) -> int:
         return after.get(name, 0) - before.get(name, 0)
@@ -40,7 +43,7 @@ def rates_between(before: dict[str, int], after: dict[str, int], seconds: float)
 
 
 class LagTracker:
-    """Converts a node's applied index into the time by which it trails the leader."""
+    """Measures replication lag in time, by remembering when the leader committed each index."""
 
     def __init__(self) -> None:
         self._commits: deque[tuple[int, int]] = deque(maxlen=COMMITS_MAX)
@@ -51,7 +54,10 @@ class LagTracker:
             self._commits.append((now, index))
 
     def lag(self, now: int, applied: int) -> int:
-        """Return how long ago the first entry after `applied` was committed, in `now`'s unit."""
+        """Return the age of the oldest committed entry that a node has not yet applied.
+
+        `applied` is the node's applied index. The result has the same time unit as `now`.
+        """
         missed = bisect_right(self._commits, applied, key=itemgetter(1))
         return max(0, now - self._commits[missed][0]) if missed < len(self._commits) else 0
 

@@ -94,9 +94,10 @@ class MessageMatcher:
             self._pending.append(record)
 
     def take(self, now: int) -> list[Message]:
-        """Remove and return the messages that are ready to display, in sending order.
+        """Remove and return the traced Raft messages that are ready to display, in sending order.
 
-        A message is ready once both ends have reported it, or the wait for one of them timed out.
+        A message is ready once both its sender and its receiver have reported it. If only one of
+        them has, the message becomes ready after a timeout.
         """
         while self._pending:
             record = self._pending[0]
@@ -111,7 +112,10 @@ class MessageMatcher:
         return sorted(messages, key=lambda message: message.sent_at)
 
     def unmatched(self) -> list[Message]:
-        """Return the messages that only one end has reported so far, with zero transit time."""
+        """Return the Raft messages that only the sender or only the receiver has reported so far.
+
+        Their transit time is unknown, and is given as zero.
+        """
         records = (record for record in self._pending if record.is_unmatched)
         return [_message(record.key, record.time, record.time) for record in records]
 
