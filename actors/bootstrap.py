@@ -47,9 +47,9 @@ reconnect.
 
 
 class BootstrapActor(Actor):
-    """Serves a new node's ports until it has decided to form a new cluster or to join one.
+    """Runs on a new node until the node has decided to form a new cluster or to join one.
 
-    Clients are redirected in the meantime.
+    This actor exchanges handshakes with the other nodes, and redirects clients in the meantime.
     """
 
     def __init__(
@@ -176,10 +176,11 @@ class BootstrapActor(Actor):
 
 
 class MemberSearch:
-    """Asks the nodes in the config file for the addresses of members that were added or moved.
+    """Finds the addresses of members that are missing from this node's config file.
 
-    A joining node must reach the leader, which may be missing from its config file, and it has no
-    replicated member list of its own yet.
+    A joining node must reach the leader, but the leader may have been added or moved after the
+    config file was written. The joining node therefore asks the configured nodes for their member
+    lists.
     """
 
     def __init__(self, context: Context, config: Config, key: ClusterKey) -> None:
@@ -189,7 +190,7 @@ class MemberSearch:
         self._cluster_id = key.cluster
 
     def poll(self) -> dict[int, str]:
-        """Return the peer addresses reported so far, by node ID, without blocking."""
+        """Return a dict from node ID to peer address, from the responses received so far."""
         members = self._probe.members(self._cluster_id)
         return {node.node_id: node.peer for node in map(member_address, members) if node}
 
@@ -212,7 +213,7 @@ def why_waiting(
     Args:
         bootstrap: The node's bootstrap state.
         node: The node's ID.
-        names: The names of the configured nodes, by ID.
+        names: A mapping from node ID to name, for the configured nodes.
         foreign: The nodes that belong to another cluster.
         running: The nodes that have a leader.
     """

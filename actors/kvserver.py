@@ -128,7 +128,10 @@ class KVServerActor(Actor):
         return until_tick_ms
 
     def can_stop(self) -> bool:
-        """Begin the shutdown on the first call; return True once it is complete or overdue."""
+        """Return whether the graceful shutdown has finished or timed out.
+
+        The first call starts the shutdown.
+        """
         if self._stop_deadline is None:
             self._stop_deadline = time.monotonic() + self._stop_s_max
             self._server.begin_shutdown()

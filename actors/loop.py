@@ -146,12 +146,20 @@ class ActorThread:
 
 
 def now_s() -> float:
-    """Return monotonic time that includes system suspend, because leases expire then too."""
+    """Return the time in seconds on a monotonic clock that keeps running during suspend.
+
+    A lease must expire on time even if the machine was suspended.
+    """
     return time.clock_gettime(_CLOCK)
 
 
 def _poll_set(actor: Actor) -> tuple[dict[Any, Handler], dict[Any, Drain], list[tuple[Any, int]]]:
-    """Return each socket's message handler and receive function, and the list to poll."""
+    """Prepare an actor's sockets for polling.
+
+    Returns:
+        A dict from socket to message handler, a dict from socket to receive function, and the list
+        of sockets to poll.
+    """
     handlers = actor.sockets()
     drains = {socket: _drain_function(socket) for socket in handlers}
     return dict(handlers), drains, [(socket, _READABLE) for socket in handlers]

@@ -189,10 +189,13 @@ class Node:
         self._events.put("signal")
 
     def _run_actors(self, plans: Callable[[], list[Plan]]) -> tuple[str, int]:
-        """Run one thread per actor until one of them ends or a signal arrives.
+        """Run one thread per actor until an actor ends or a signal arrives.
 
-        Returns what ended the run, and the exit code. Each call creates its own ZeroMQ context,
-        because ports are released only when the context is destroyed.
+        Each call creates its own ZeroMQ context, because ports are released only when the context
+        is destroyed.
+
+        Returns:
+            The reason for stopping (such as "signal" or a thread's name), and the exit code.
         """
         self._context: Context = zmq.Context(IO_THREADS)
         self._events = queue.SimpleQueue()  # discards the events of earlier actors

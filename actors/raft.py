@@ -59,7 +59,10 @@ class RaftActor(Actor):
         self._ticks = 0
 
     def sockets(self) -> dict[Socket, Handler]:
-        """Return the sockets to poll, so that acknowledgements are handled before new proposals."""
+        """Return the sockets to poll, in priority order.
+
+        Acknowledgements are handled before new proposals.
+        """
         return {
             self._log_writer: self._on_log_writer,
             self._transport.listener.router: self._on_peers,
@@ -83,7 +86,10 @@ class RaftActor(Actor):
         self._log.report_growth("flooded_by_peers", {"floods": transport.listener.floods})
 
     def flush(self) -> None:
-        """Send Raft's buffered output. Network messages and log writes are slowest, so go first."""
+        """Send Raft's buffered output.
+
+        Network messages and log writes are sent first, because they take the longest to complete.
+        """
         to_peers, to_kvserver, to_log_writer, endpoints, requests_join = self._store.turn()
         if endpoints is not None:
             self._transport.set_endpoints(endpoints)
@@ -102,7 +108,7 @@ class RaftActor(Actor):
         self._store.end_turn()
 
     def wait_ms(self, until_tick_ms: int) -> int:
-        """Return how long to wait for a message, which is until a Raft timer can next fire."""
+        """Return how long the thread may sleep before a Raft timer could expire."""
         return until_tick_ms + min(self._store.idle_ticks() * self._tick_ms, SLEEP_MS_MAX)
 
     def close(self) -> None:

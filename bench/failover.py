@@ -23,7 +23,10 @@ WRITES_BETWEEN = 50
 
 
 class SteadyWriter:
-    """Appends increasing numbers to its own key on a thread, and records each outcome."""
+    """A client thread that keeps appending increasing numbers to one key.
+
+    It records which appends were acknowledged, so that lost writes can be detected afterwards.
+    """
 
     def __init__(self, number: int, endpoints: list[str]) -> None:
         self.key = f"failover/{number}"
@@ -42,7 +45,11 @@ class SteadyWriter:
         self._clerk.close()
 
     def violations(self, value: bytes) -> list[str]:
-        """Return a message for each lost, unexpected, duplicated or reordered append in `value`."""
+        """Compare the key's final `value` with the appends that this writer made.
+
+        Returns:
+            An error message for each append that was lost, unexpected, duplicated or reordered.
+        """
         stored = [int(word) for word in value.split()]
         missing = set(self.acknowledged) - set(stored)
         unexpected = set(stored) - set(self.acknowledged) - set(self.unknown)

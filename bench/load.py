@@ -177,7 +177,7 @@ def _plan(arguments: argparse.Namespace, index: int) -> LoadPlan:
 def _run_processes(
     plans: list[LoadPlan], on_progress: OnProgress, on_start: Callable[[], object]
 ) -> Measurement:
-    """Run each plan in its own process, with a synchronized start."""
+    """Run each load generator in its own process. All processes start at the same moment."""
     spawning = multiprocessing.get_context("spawn")
     barrier = spawning.Barrier(len(plans) + 1)
     done: dict[Connection, int] = {}
@@ -318,7 +318,11 @@ class WatchRounds:
         await self._round(1)
 
     async def run(self) -> None:
-        """Write keys and await their events until the deadline, or only watch if not a writer."""
+        """Run the watch benchmark until the deadline.
+
+        A writing process repeatedly writes keys and waits for the watch events. Any other process
+        only receives events.
+        """
         while (left_s := self._recorder.deadline - time.perf_counter()) > 0:
             if self._plan.round_puts:
                 await self._round(self._plan.round_puts)

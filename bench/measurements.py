@@ -26,7 +26,7 @@ class Recorder:
         self.minute: Latencies = Counter()
 
     def start(self, now: float, seconds: float) -> None:
-        """Start measuring for `seconds`. If the run was already told to end, it stays ended."""
+        """Start measuring for `seconds`. If `end` was already called, no operations will run."""
         self.started = self.ended = now
         self.deadline = min(self.deadline, now + seconds)
 
@@ -40,7 +40,7 @@ class Recorder:
         self.deadline = -math.inf
 
     def finish(self, now: float) -> None:
-        """Stop measuring. The time since the last success counts towards the longest stall."""
+        """Stop measuring, and update the longest interval without a successful operation."""
         self.longest_pause_s = max(self.longest_pause_s, now - self.ended)
 
     def end_minute(self) -> None:

@@ -37,7 +37,10 @@ BAR_COLUMNS = 36
 
 
 class CounterSnapshot(NamedTuple):
-    """The leader's name, and the counters of each responding node by name."""
+    """The cluster's counters at one moment.
+
+    Holds the leader's name, and a dict from node name to that node's counters.
+    """
 
     leader: str
     counters: dict[str, Counter[str]]

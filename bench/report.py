@@ -15,10 +15,10 @@ Metrics = Mapping[str, float]
 
 
 class Goal(NamedTuple):
-    """A target for the ratio of Kvorum's result to etcd's.
+    """A performance target, expressed as the ratio of Kvorum's result to etcd's result.
 
-    `required` and `stretch` are minimums for throughput and
-    maximums for every other metric.
+    `required` is the ratio that must be met, and `stretch` is a more ambitious one. Both are lower
+    bounds for throughput, and upper bounds for every other metric.
     """
 
     row: str
@@ -40,7 +40,7 @@ class Goal(NamedTuple):
         return "NOT MET" if not is_met else "stretch met" if is_stretch_met else "met"
 
     def limits(self) -> list[str]:
-        """Return the required and the stretch ratio to etcd's result, as table cells."""
+        """Format the required target and the stretch target as two table cells."""
         stretch = (
             f"{self.stretch:.2g} x" if self.stretch_ms is None else f"{self.stretch_ms:,.0f} ms"
         )
@@ -110,7 +110,10 @@ def medians(results: Sequence[LoadResult]) -> dict[str, float]:
 
 
 def results_table(results: Results) -> str:
-    """Format all results, with ratios to etcd or, without etcd, to the last system."""
+    """Format the benchmark results as a table that compares each system with a baseline.
+
+    The baseline is etcd. If etcd was not measured, the baseline is the last system.
+    """
     systems = list(dict.fromkeys(system for row in results.values() for system in row))
     reference = "etcd" if "etcd" in systems else systems[-1]
     titles = [METRICS[metric][0] for metric in LOAD_METRICS]

@@ -141,7 +141,7 @@ def _run_loads(rows: list[str], systems: Systems, size: Size, results: Results) 
 
 
 def _run_alone(name: str, running: Mapping[str, System], load: Load) -> LoadResult:
-    """Run a load once the other systems have finished their background work."""
+    """Benchmark one system, after waiting for the other systems to become idle."""
     for other, system in running.items():
         if other != name:
             system.wait_until_idle()

@@ -256,10 +256,14 @@ def _step_down_reason(raft: Raft, message: Message) -> RoleChangeReason:
 
 
 def _reject_stale(raft: Raft, message: Message) -> None:
-    """Reply to a stale leader or candidate with the current term (§5.1). Drop anything else.
+    """Handle a message from an older term (§5.1).
 
-    Without the reply, a server that lost an election in a higher term could never rejoin: it
-    rejects the leader's lower term, and no follower votes for it while that leader is active.
+    A stale leader or candidate gets a rejection that carries the current term. Other stale messages
+    are dropped.
+
+    The rejection lets this server rejoin after it lost an election in a higher term. It cannot
+    follow the leader of a lower term, and it cannot win votes while that leader is active. The
+    rejection forces that leader to step down.
     """
     if isinstance(message, FROM_LEADER):
         replication.reject_stale_leader(raft, message.source)

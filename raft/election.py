@@ -82,7 +82,7 @@ def on_request_vote(raft: Raft, message: RequestVote) -> None:
 
 
 def reject_stale_candidate(raft: Raft, message: RequestVote | PreVote) -> None:
-    """Reject a vote request from an older term, which tells the sender the current one (§5.1)."""
+    """Reject a vote request from an older term. The reply carries the current term (§5.1)."""
     reply = RequestVoteReply if isinstance(message, RequestVote) else PreVoteReply
     send(raft, reply(*header(raft, message.source), False))
 
@@ -102,9 +102,10 @@ def on_request_vote_reply(raft: Raft, message: RequestVoteReply) -> None:
 
 
 def on_durable_vote(raft: Raft) -> None:
-    """Count a candidate's own vote once it is durable.
+    """Count a candidate's vote for itself, now that the vote has been written to disk.
 
-    Counting it earlier is unsafe: after a crash, the server could vote again in the same term.
+    Counting the vote earlier is unsafe: after a crash, the server could vote again in the same
+    term.
     """
     if raft.role is Role.CANDIDATE and raft.hard_state_is_durable:
         raft.votes[raft.server_id] = True
@@ -123,7 +124,11 @@ def count_votes(raft: Raft) -> None:
 
 
 def forget_leader(raft: Raft) -> Refusal | None:
-    """Forget a leader that is known to be down, so that votes are granted without a timeout."""
+    """Make a follower forget its leader, because the caller knows that the leader is down.
+
+    The follower can then grant votes without waiting for an election timeout. The call is refused
+    if lease reads are enabled.
+    """
     if raft.config.lease_reads:
         return Refusal.LEASE_READS
     if raft.role is Role.FOLLOWER and raft.leader_id != NOBODY:
@@ -155,7 +160,9 @@ def _tick_leader(raft: Raft) -> None:
 
 
 def _handle_disk_stall(raft: Raft) -> bool:
-    """Transfer leadership away from a stalled disk, or step down if that takes too long.
+    """Give up leadership if this leader's disk writes have stalled.
+
+    The leader first tries a leadership transfer. If the stall continues, the leader steps down.
 
     Returns:
         True if this server stepped down.

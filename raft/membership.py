@@ -93,10 +93,11 @@ def propose_membership(raft: Raft, changes: Sequence[Change]) -> ProposedAt | Re
 
 
 def leave_joint(raft: Raft) -> None:
-    """Append the final membership once the joint one commits, whichever leader proposed it.
+    """Leave joint consensus by appending C_new, once the joint configuration has committed.
 
-    This waits during a leadership transfer: the transferee may already be campaigning, and would
-    lose for lack of the new entry. The next leader appends it, or this one if the transfer fails.
+    Nothing is appended during a leadership transfer. The transfer's target may already be
+    campaigning, and would lose the election if its log lacked the new entry. The next leader
+    appends C_new instead, or this leader does if the transfer fails.
     """
     if raft.transferee:
         return
@@ -124,7 +125,11 @@ def append(raft: Raft, entries: Sequence[Entry]) -> None:
 
 
 def truncate_from(raft: Raft, first: int) -> None:
-    """Delete the entries from index `first` on, with their memberships and unsent acks."""
+    """Delete the log entries from index `first` to the end.
+
+    Membership changes in those entries are rolled back. Queued acknowledgements of those entries
+    are dropped.
+    """
     assert first > raft.commit_index, "cannot truncate a committed entry"
     raft.log.truncate_from(first)
     raft.writing_last = min(raft.writing_last, first - 1)
@@ -136,7 +141,10 @@ def truncate_from(raft: Raft, first: int) -> None:
 
 
 def memberships_in(base: Snapshot, entries: Sequence[Entry]) -> list[tuple[int, Membership]]:
-    """Return every `(index, membership)` in a log, starting with that of its base snapshot."""
+    """List the cluster configurations in a log, as `(index, membership)` pairs.
+
+    The first pair comes from `base`, the snapshot that precedes the entries.
+    """
     first = base.last_included_index + 1
     return [(base.last_included_index, base.membership)] + [
         (index, decode_membership(entry.payload))
@@ -151,7 +159,10 @@ def membership_at(raft: Raft, index: int) -> Membership:
 
 
 def compact_to(raft: Raft, index: int) -> None:
-    """Discard memberships superseded at or before `index`, which no rollback can restore."""
+    """Trim the membership history when the log is compacted up to `index`.
+
+    The membership in effect at `index` is kept, along with all later ones.
+    """
     oldest_needed = max(since for since, _ in raft.memberships if since <= index)
     raft.memberships = [
         (since, membership) for since, membership in raft.memberships if since >= oldest_needed
@@ -159,14 +170,15 @@ def compact_to(raft: Raft, index: int) -> None:
 
 
 def restart_from(raft: Raft, snapshot: Snapshot) -> None:
-    """Reset the membership history to that of an installed snapshot."""
+    """Replace the membership history with the membership stored in an installed snapshot."""
     raft.memberships = [(snapshot.last_included_index, snapshot.membership)]
 
 
 def is_promotable(raft: Raft) -> bool:
-    """Return whether this server is a voter in the current or the last committed membership.
+    """Return whether this server may campaign for leadership.
 
-    A leader that removed itself may hold the only copy of that entry. It must remain electable
+    The server must be a voter in the latest membership or in the last committed one. A leader that
+    removed itself may hold the only copy of the removal entry. That server must remain electable
     until the entry commits, although its own vote does not count (thesis §4.2.2, Figure 4.6).
     """
     current = raft.membership
@@ -202,7 +214,10 @@ def _check_can_change(raft: Raft) -> Refusal | None:
 
 
 def _is_caught_up(raft: Raft, voter: int) -> bool:
-    """Return whether `voter` can count toward a quorum without stalling commits."""
+    """Return whether a server's log is recent enough for the server to become a voter.
+
+    Promoting a learner that lags far behind could stall commits.
+    """
     if voter in raft.membership.voters:
         return True
     progress = raft.progress.get(voter)
@@ -249,9 +264,9 @@ def _apply_change(
 def _simple_or_joint(
     old: Membership, voters: set[int], learners: set[int], removed: set[int]
 ) -> Membership:
-    """Build a simple membership if at most one voter changes, and a joint one otherwise.
+    """Build the next membership, using joint consensus if more than one voter changes.
 
-    In a joint membership, a demoted voter waits in `learners_next` until the transition ends.
+    During joint consensus, a voter that is being demoted to learner is listed in `learners_next`.
     """
     removed_ids = tuple(sorted(removed))
     if len(voters ^ set(old.voters)) <= 1:
@@ -267,7 +282,10 @@ def _simple_or_joint(
 
 
 def _update_progress(raft: Raft) -> None:
-    """Make the leader track exactly the current members, plus itself."""
+    """Update the leader's replication progress table after a membership change.
+
+    Afterwards the table has one entry for each member, and one for the leader itself.
+    """
     if raft.role is not Role.LEADER:
         return
     raft.lease_until = 0  # the lease was granted by the old majority

@@ -50,10 +50,10 @@ def has_lease(raft: Raft) -> bool:
 
 
 def begin_round(raft: Raft) -> None:
-    """Start one heartbeat round for all queued reads.
+    """Send one round of heartbeats to confirm leadership for all queued ReadIndex reads.
 
-    Does nothing until the leader has committed an entry in its own term, because until then its
-    commit index may lag behind that of an earlier leader (§8).
+    Nothing is sent until the leader has committed an entry in its own term. Before that, the
+    leader's commit index may lag behind that of an earlier leader (§8).
     """
     if not _has_committed_in_term(raft):
         return
@@ -81,9 +81,10 @@ def broadcast_heartbeat(raft: Raft) -> None:
 
 
 def send_heartbeat(raft: Raft, server: int, number: int) -> None:
-    """Send a heartbeat for round `number`. Round 0 asks for no reply.
+    """Send a heartbeat to one follower.
 
-    The commit index is capped at the follower's match index, since later entries may conflict.
+    The follower echoes `number` in its reply, or does not reply if `number` is 0. The commit index
+    is capped at the follower's match index, because its later entries may conflict.
     """
     progress = raft.progress[server]
     commit = min(progress.match_index, raft.commit_index)
@@ -92,7 +93,7 @@ def send_heartbeat(raft: Raft, server: int, number: int) -> None:
 
 
 def on_heartbeat_reply(raft: Raft, message: HeartbeatReply) -> None:
-    """Record a follower's acknowledgement of a round, and release any reads it confirms."""
+    """Record a heartbeat reply, and release the reads that a majority has now confirmed."""
     progress = raft.progress[message.source]
     if progress.read_round < message.read_round <= raft.round_number:
         progress.read_round = message.read_round
@@ -100,10 +101,10 @@ def on_heartbeat_reply(raft: Raft, message: HeartbeatReply) -> None:
 
 
 def forward(raft: Raft) -> None:
-    """Send the leader one ReadIndex request, with a fresh ID, for all queued reads.
+    """Forward this follower's queued reads to the leader, as a single ReadIndex request.
 
-    Nothing is sent until the current term is on disk. Messages are held back until then, and a
-    second held request would replace the first.
+    The reads stay queued until the current term is on disk. Before that, outgoing messages are
+    buffered, and the buffer keeps only the latest ReadIndex request.
     """
     if not raft.hard_state_is_durable:
         return
@@ -116,13 +117,19 @@ def forward(raft: Raft) -> None:
 
 
 def on_read_index(raft: Raft, message: ReadIndex) -> None:
-    """Queue a follower's request for the next round. If the queue is full, drop it."""
+    """Queue a follower's ReadIndex request until the leader's next round of heartbeats.
+
+    The request is dropped if the queue is full.
+    """
     if raft.role is Role.LEADER and _reads_pending(raft) < raft.config.reads_max:
         raft.reads_waiting.append((message.source, message.read_id))
 
 
 def on_read_index_reply(raft: Raft, message: ReadIndexReply) -> None:
-    """Release the forwarded reads, to be served once the read index is applied locally."""
+    """Handle the leader's reply to a ReadIndex request that this follower sent.
+
+    The waiting reads are returned to the caller, who serves them once the read index is applied.
+    """
     if message.read_id in raft.forwarded:
         contexts = _take_forwarded(raft, message.read_id)
         raft.read_states += [ReadState(context, message.read_index) for context in contexts]
@@ -157,13 +164,16 @@ def abandon(raft: Raft) -> None:
 
 
 def _confirm_single_voter(raft: Raft) -> None:
-    """Confirm rounds in a single-voter group, where no reply will arrive to do so."""
+    """Confirm pending reads immediately if this leader is the only voter.
+
+    Reads are normally confirmed by heartbeat replies, but a single voter needs none.
+    """
     if len(raft.membership.voters) == 1:
         _confirm(raft)
 
 
 def _confirm(raft: Raft) -> None:
-    """Release the reads of every round acknowledged by a majority, and extend the lease."""
+    """Release the reads whose heartbeat a majority has acknowledged, and extend the lease."""
     rounds = {server: progress.read_round for server, progress in raft.progress.items()}
     membership = raft.membership
     confirmed = joint_committed_index(membership.voters, membership.outgoing, rounds)

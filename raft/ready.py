@@ -46,9 +46,10 @@ def ready(raft: Raft) -> Ready:
 
 @checked
 def persisted(raft: Raft, write: Write) -> None:
-    """Report that `write` is durable and its messages have been sent.
+    """Tell Raft that `write` is on disk, and that the messages attached to it were sent.
 
-    Only now do its entries count toward a commit, and its vote toward an election.
+    Until this call, this server's new entries do not count toward a commit, and its vote does not
+    count toward an election.
     """
     assert raft.writing is write
     raft.writing = None

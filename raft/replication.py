@@ -26,7 +26,10 @@ class LogRegressionError(Exception):
 
 
 def send_appends(raft: Raft) -> None:
-    """Send each follower the entries it is missing, or else the new commit index."""
+    """Send each follower the log entries that it is missing.
+
+    A follower that has all entries is only told the new commit index.
+    """
     last, commit = raft.log.last_index, raft.commit_index
     for server, progress in raft.progress.items():
         if server == raft.server_id:
@@ -142,11 +145,11 @@ def _on_success(raft: Raft, progress: Progress, match_index: int) -> None:
 
 
 def on_heartbeat(raft: Raft, message: Heartbeat) -> None:
-    """Adopt the leader's commit index, and acknowledge the round if asked to.
+    """Handle a leader's heartbeat: advance the commit index, and reply if it asks for a reply.
 
     Raises:
         LogRegressionError: The commit index is past the end of the log. A heartbeat commits only
-            entries that this server has acknowledged, so it must have lost some.
+            entries that this server has acknowledged, so the server must have lost entries.
     """
     if message.leader_commit > raft.log.last_index:
         raise LogRegressionError(raft.log.last_index, message.leader_commit)
@@ -156,10 +159,11 @@ def on_heartbeat(raft: Raft, message: Heartbeat) -> None:
 
 
 def on_heartbeat_reply(raft: Raft, message: HeartbeatReply) -> None:
-    """Confirm reads, and probe a follower that is behind, in case an append was lost.
+    """Handle a follower's heartbeat reply, which may confirm pending reads.
 
-    An up-to-date follower in the PROBE state is probed too. Otherwise its next entry would have to
-    wait for another heartbeat.
+    If the follower's log is behind, an AppendEntries is scheduled in case an earlier one was lost.
+    An AppendEntries is also scheduled for an up-to-date follower in the PROBE state. Otherwise that
+    follower's next entry would have to wait for another heartbeat.
     """
     reads.on_heartbeat_reply(raft, message)
     progress = raft.progress[message.source]
@@ -194,7 +198,10 @@ def _step_down_removed(raft: Raft) -> None:
 
 
 def reject_stale_leader(raft: Raft, source: int) -> None:
-    """Reject a leader from an older term, which tells it the current one (§5.1)."""
+    """Reject a message from the leader of an older term.
+
+    The reply carries the current term, which makes that leader step down (§5.1).
+    """
     send(raft, AppendEntriesReply(*header(raft, source), False, 0, 0, 0))
 
 

@@ -36,7 +36,10 @@ def base(raft: Raft) -> Snapshot:
 
 
 def begin_sending(raft: Raft, progress: Progress) -> None:
-    """Start sending a snapshot to a follower that needs compacted entries, if it is active."""
+    """Start sending a snapshot to a follower whose next log entries have been compacted.
+
+    Does nothing if the follower has not responded recently.
+    """
     if progress.state is ProgressState.SNAPSHOT or not progress.recent_active:
         return
     index = raft.saved_index
@@ -47,9 +50,9 @@ def begin_sending(raft: Raft, progress: Progress) -> None:
 
 
 def chunks_to_send(raft: Raft) -> list[InstallSnapshot]:
-    """Return a chunk request for each follower whose send window is not full.
+    """Return the InstallSnapshot messages that flow control allows the leader to send now.
 
-    The caller fills in each chunk's data.
+    The messages have no data yet. The caller must read each chunk from disk and fill it in.
     """
     chunks = []
     for server, progress in raft.progress.items():
@@ -109,9 +112,10 @@ def on_install_snapshot_reply(raft: Raft, message: InstallSnapshotReply) -> None
 
 
 def on_tick(raft: Raft) -> None:
-    """Retransmit after a timeout, in case chunks were lost or the follower started over.
+    """Resend snapshot chunks that a follower has not acknowledged in time.
 
-    Inactive followers are skipped: they may be down, and each retry costs a whole window.
+    The chunks may have been lost, or the follower may have restarted. Unresponsive followers are
+    skipped, because they may be down and each retry sends many chunks.
     """
     for progress in raft.progress.values():
         install = progress.install
@@ -122,10 +126,11 @@ def on_tick(raft: Raft) -> None:
 
 
 def on_install_snapshot(raft: Raft, message: InstallSnapshot) -> None:
-    """Accept the next chunk in sequence (Figure 13), or reply with the offset expected instead.
+    """Handle one chunk of a snapshot from the leader (Figure 13).
 
-    A chunk is acknowledged only once it is written to disk, so the leader's send window also bounds
-    the follower's disk queue.
+    An out-of-order chunk is answered with the offset that this server expects. An accepted chunk is
+    acknowledged only once it is on disk. The leader's flow control therefore also limits the
+    follower's disk queue.
     """
     index, term = message.last_included_index, message.last_included_term
     if raft.receiving is not None and raft.receiving.verified:
@@ -188,10 +193,11 @@ def acknowledge(raft: Raft, leader: int, match_index: int) -> None:
 
 
 def _compactable_index(raft: Raft) -> int:
-    """Return how far the log can be compacted without forcing a snapshot on a follower.
+    """Return the highest index up to which the log should be compacted.
 
-    Followers more than `log_behind_bytes_max` behind are not waited for. Every server keeps some
-    trailing entries, because it may become leader before it knows how far behind its peers are.
+    Entries that an active follower still needs are kept, so that the follower does not need a
+    snapshot. At most `log_behind_bytes_max` bytes are kept for that purpose. Every server also
+    keeps some recent entries, because it may become leader and have to send them to others.
     """
     config = raft.config
     index = max(
@@ -207,7 +213,7 @@ def _compactable_index(raft: Raft) -> int:
 
 
 def _index_before_bytes(raft: Raft, last: int, bytes_max: int) -> int:
-    """Return the index that leaves about `bytes_max` bytes of entries between it and `last`."""
+    """Return the index at which the entries in `(index, last]` total about `bytes_max` bytes."""
     log = raft.log
     excess = log.bytes_between(log.truncated_index, last) - bytes_max
     if excess <= 0:
@@ -216,16 +222,17 @@ def _index_before_bytes(raft: Raft, last: int, bytes_max: int) -> int:
 
 
 def _drop_outdated(raft: Raft) -> None:
-    """Abandon an incoming snapshot if the log has caught up with it."""
+    """Stop receiving a snapshot if this server has already committed all that it contains."""
     receiving = raft.receiving
     if receiving and receiving.snapshot.last_included_index <= raft.commit_index:
         raft.receiving = None
 
 
 def _receiving_for(raft: Raft, message: InstallSnapshot) -> IncomingSnapshot | None:
-    """Return the incoming snapshot that a chunk belongs to. A first chunk starts a new one.
+    """Return the state of the snapshot transfer that this chunk belongs to, or None.
 
-    A delayed first chunk of an older snapshot is ignored, since it would discard newer progress.
+    A chunk at offset 0 starts a new transfer. A delayed chunk of an older snapshot does not,
+    because that would discard the progress of a newer transfer.
     """
     snapshot = Snapshot(message.last_included_index, message.last_included_term, message.membership)
     receiving = raft.receiving
@@ -244,7 +251,10 @@ def _receiving_for(raft: Raft, message: InstallSnapshot) -> IncomingSnapshot | N
 def _unverified_snapshot(
     raft: Raft, source: int, last_included_index: int
 ) -> IncomingSnapshot | None:
-    """Return the unverified incoming snapshot with this sender and index, if there is one."""
+    """Return the snapshot being received, if it has this sender and index.
+
+    Returns None if there is no such snapshot, or if it is already complete and verified.
+    """
     receiving = raft.receiving
     if receiving is None or receiving.verified or receiving.source != source:
         return None
@@ -252,7 +262,10 @@ def _unverified_snapshot(
 
 
 def _on_verified(raft: Raft, receiving: IncomingSnapshot) -> None:
-    """Schedule a verified snapshot for installation, unless the log has caught up with it."""
+    """Schedule the installation of a snapshot that was fully received and verified.
+
+    The snapshot is dropped if this server's log has caught up in the meantime.
+    """
     index, last_included_term, _ = receiving.snapshot
     if index <= raft.commit_index or raft.log.term_at(index) == last_included_term:
         raft.receiving = None

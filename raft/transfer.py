@@ -45,7 +45,10 @@ def try_timeout_now(raft: Raft) -> None:
 
 
 def hand_over_to_successor(raft: Raft) -> None:
-    """Send TimeoutNow to the best successor, even if it lacks uncommitted entries."""
+    """Ask the most up-to-date follower to start an election now, by sending it TimeoutNow.
+
+    Unlike a normal leadership transfer, this does not wait for the follower to catch up.
+    """
     successor = best_successor(raft)
     assert successor != NOBODY, "a commit implies at least one active follower"
     send(raft, TimeoutNow(*header(raft, successor)))

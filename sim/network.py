@@ -13,7 +13,10 @@ Link = tuple[int, int]
 
 
 def _link(message: PeerMessage) -> Link:
-    """Return the link by node number, so that it is stable when a node's server ID changes."""
+    """Return the node numbers of a message's sender and receiver.
+
+    Partitions use node numbers, because a node's Raft server ID changes when its disk is wiped.
+    """
     return node_of(message.source), node_of(message.target)
 
 

@@ -81,7 +81,10 @@ def main(arguments: Sequence[str] | None = None) -> int:
 
 
 def _replay(seed: int, kind: Kind, *, trace: bool) -> int:
-    """Run one seed, and print a digest of its transcript to compare two runs."""
+    """Run the simulation for one seed, and print a hash of its event log.
+
+    Two runs of the same seed must print the same hash.
+    """
     transcript = Transcript(keep=None, live=trace)
     code = _report(run_seed(each, transcript, kind) for each in [seed])
     print(f"transcript {transcript.digest()}")
@@ -89,7 +92,10 @@ def _replay(seed: int, kind: Kind, *, trace: bool) -> int:
 
 
 def _run_one_of_many(kind: Kind, seed: int) -> Outcome:
-    """Run one seed with the garbage collector off, since its objects all die together."""
+    """Run the simulation for one seed, with the garbage collector disabled for speed.
+
+    The simulation's objects stay alive until it ends, so collecting earlier would free little.
+    """
     gc.disable()
     outcome = run_seed(seed, Transcript(), kind)
     if seed % 16 == 0:

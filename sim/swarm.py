@@ -110,11 +110,11 @@ def draw(random: Random) -> Swarm:
 
 
 def _for_leases(random: Random, swarm: Swarm) -> Swarm:
-    """Adjust the settings so that leader leases are valid, but a bug in them is likely to show.
+    """Adjust a simulation's settings to make bugs in leader leases likely to show.
 
-    Clock drift stays within the configured bound. A faulty lease is unsafe for only a tick or two,
-    and only if the leader is partitioned and the others immediately elect a new one that commits
-    something.
+    Clock drift stays within the configured bound, so a correct implementation still passes. Lease
+    bugs are hard to hit by chance: the leader must be partitioned, and a new leader must commit a
+    write within a tick or two.
     """
     return swarm._replace(
         delay_spread_units=random.choice((50, 50, 100, swarm.delay_spread_units)),
@@ -127,7 +127,7 @@ def _for_leases(random: Random, swarm: Swarm) -> Swarm:
 
 
 def _config(random: Random) -> RaftConfig:
-    """Draw Raft settings, favoring small limits so that each one is reached."""
+    """Choose random Raft settings. Limits tend to be small, so that the simulation hits them."""
     choice = random.choice
     election_ticks_min = choice((6, 10, 15, 15))
     check_quorum = random.random() < 0.75
@@ -162,12 +162,16 @@ def _sometimes(random: Random, chance: float, strengths: tuple[float, ...]) -> f
 def choose_kinds(
     random: Random, kinds: dict[str, tuple[int, ...]], chance: float
 ) -> dict[str, int]:
-    """Choose a random subset of these event kinds, and a mean interval for each."""
+    """Choose at random which kinds of fault or request a simulation run will generate.
+
+    Returns:
+        A dict from each chosen kind to the mean number of ticks between its occurrences.
+    """
     return {kind: random.choice(ticks) for kind, ticks in kinds.items() if random.random() < chance}
 
 
 def units_until(random: Random, mean_ticks: int) -> int:
-    """Draw the time until the next random event of a kind."""
+    """Return a random delay, in simulated time units, that averages `mean_ticks` ticks."""
     return int(random.expovariate(1 / (mean_ticks * TICK))) + 1
 
 

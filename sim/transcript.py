@@ -25,7 +25,11 @@ class Note(NamedTuple):
 
 
 class Transcript:
-    """Keeps the last `keep` events (None: all). With `live`, also prints each one."""
+    """The event log of a simulation run.
+
+    Only the last `keep` events are kept, or all events if `keep` is None. If `live` is set, each
+    event is also printed as it happens.
+    """
 
     def __init__(self, *, keep: int | None = 60, live: bool = False) -> None:
         self._notes: deque[tuple[int, int, str, object]] = deque(maxlen=keep)

@@ -77,7 +77,10 @@ class AsyncTransport:
     call = start = submit
 
     def wait(self, call: Future[T]) -> Future[T]:
-        """Return the future unchanged. This mirrors the blocking transport's `wait` method."""
+        """Return the future unchanged, for the caller to await.
+
+        This method exists so that the async and the blocking transport have the same interface.
+        """
         return call
 
     def submit_shared(self, request: Request[T]) -> Future[T]:
@@ -263,8 +266,8 @@ class _SharedRead:
 class _Waiter(Future[Any]):
     """The future through which one watch awaits a long-poll read shared with other watches.
 
-    It overrides `cancel` to leave the shared read immediately. A done callback would run one event
-    loop iteration later.
+    `cancel` is overridden to unsubscribe the watch from the shared read immediately. A done
+    callback would unsubscribe it one event loop iteration later.
     """
 
     def __init__(self, shared: _SharedRead) -> None:
@@ -298,9 +301,10 @@ class Batcher:
             self._queue_batch()
 
     def schedule_after_tasks(self, runner: AsyncRunner) -> None:
-        """Schedule a client's socket I/O to run after the tasks that its responses just woke.
+        """Schedule a client's socket I/O to run after the tasks that have just been woken.
 
-        Any new requests from those tasks are then sent together.
+        Those tasks have received responses and may issue new requests, which are then sent
+        together.
         """
         self.scheduled[runner] = None
         if not self._woken_runners:
@@ -377,7 +381,10 @@ def _is_current(loop: AbstractEventLoop) -> bool:
 
 
 def _close_when_idle(runners: dict[AbstractEventLoop, AsyncRunner]) -> None:
-    """Close a garbage-collected transport's connections, but never while they are in use."""
+    """Close the connections of a client that was garbage-collected.
+
+    A running event loop may be using the connections, so that loop is asked to close them.
+    """
     for loop, runner in runners.items():
         if loop.is_running() and runner.process == os.getpid():
             loop.call_soon_threadsafe(runner.close)

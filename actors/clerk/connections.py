@@ -79,7 +79,10 @@ class Target(NamedTuple):
 
 
 class Connection:
-    """The socket for one server. Frames are buffered only until it first connects."""
+    """A client's socket to one server.
+
+    Outgoing frames are buffered only until the socket connects for the first time.
+    """
 
     def __init__(self, context: Context, endpoint: str, keys: CurveKeys | None, now: float) -> None:
         self.endpoint = endpoint
@@ -195,7 +198,8 @@ class Connections:
     def recheck(self) -> bool:
         """Check recently used sockets for input, and return whether there is more work to do.
 
-        ZeroMQ's descriptors are edge-triggered, so polling would not report this input.
+        ZeroMQ's file descriptors are edge-triggered, and using a socket can consume its
+        notification. `poll` alone could therefore miss a message.
         """
         unchecked, self._unchecked = self._unchecked, set()
         active = [connection for connection in unchecked if connection.needs_attention()]
@@ -211,7 +215,10 @@ class Connections:
     def error(
         self, make_error: ErrorFactory, outcome: Failed | Unknown, request: AnyRequest
     ) -> Exception:
-        """Return the exception for a failed call, with what is known about the servers."""
+        """Build the exception for a failed request.
+
+        If the cluster was unreachable, the message lists the servers that were tried.
+        """
         is_direct = isinstance(request, NodeRequest)
         diagnosis = ""
         if outcome.code is ErrorCode.UNAVAILABLE:
@@ -295,9 +302,9 @@ class Connections:
             self.router.on_unreachable(connection.endpoint, now)
 
     def _receive_all(self, connection: Connection, now: float) -> int:
-        """Receive waiting frames, and return the socket's events afterwards.
+        """Receive a batch of frames from one server, and return the socket's ZMQ_EVENTS flags.
 
-        It tries to receive before it checks the events, which saves a system call.
+        The first receive is attempted without checking the flags, which saves a system call.
         """
         for _ in range(RECEIVE_FRAMES_MAX):
             self._receive_one(connection, now)
@@ -398,7 +405,10 @@ def _release_context(shared: _SharedContext) -> None:
 
 
 def abandon(inherited: object) -> None:
-    """Keep an object from the parent process alive, so that no finalizer touches its sockets."""
+    """Keep an object that was inherited through `fork` from being garbage-collected.
+
+    The object's finalizer would otherwise close sockets that belong to the parent process.
+    """
     _inherited.append(inherited)
 
 

@@ -52,12 +52,14 @@ class NodeReport(NamedTuple):
 
 
 class StatusPoller:
-    """Polls nodes for their status in a loop that the caller drives, and keeps the latest.
+    """Polls nodes for their status, and remembers each node's latest response.
+
+    The poller has no thread of its own, so call `turn` repeatedly.
 
     Args:
-        endpoints: The nodes' client addresses, by name.
+        endpoints: A mapping from node name to client address.
         interval_s: How often to poll each node.
-        encryption: How to connect.
+        encryption: Which connections to encrypt, and with which key.
         operator_secret: Lets `has_majority` work when authentication is enabled.
         with_counters: Whether reports include the nodes' counters.
 
@@ -102,7 +104,7 @@ class StatusPoller:
             self._connections.disconnect(endpoint)
 
     def turn(self, wait_s: float = 0) -> None:
-        """Poll the nodes that are due, and receive responses, waiting up to `wait_s` for one."""
+        """Send the status requests that are due, and wait up to `wait_s` for a response."""
         deadline = time.monotonic() + wait_s
         for node in self._nodes.values():
             self._poll_if_due(node)
@@ -116,7 +118,7 @@ class StatusPoller:
         return report if report and time.monotonic() - report.received_at < STALE_S else None
 
     def reports(self) -> dict[str, NodeReport]:
-        """Return the latest status and metrics of each node that responded recently, by name."""
+        """Return a dict from node name to latest status, for nodes that responded recently."""
         return {name: report for name in self._nodes if (report := self.report(name))}
 
     def has_majority(self, name: str) -> bool:
@@ -210,7 +212,10 @@ def _write_rate(status: Status, previous: NodeReport | None, now: float) -> floa
 def poll_once(
     endpoints: Mapping[str, str], timeout_s: float, encryption: Encryption = WITHOUT_KEY
 ) -> dict[str, NodeReport]:
-    """Request each node's status once, and return the responses that arrive in time, by name."""
+    """Request each node's status once, and return a dict from node name to response.
+
+    Nodes that do not respond within the timeout are omitted.
+    """
     interval_s = timeout_s / 4
     poller = StatusPoller(endpoints, interval_s, encryption)
     deadline = time.monotonic() + timeout_s

@@ -55,7 +55,7 @@ class _Call(Protocol):
     def request(self) -> AnyRequest: ...
 
     def complete(self, outcome: Ok | Exception) -> None:
-        """Hand the result or error to the waiting caller. Only the first call has any effect."""
+        """Hand the result or error to the waiting caller. Repeated completions are ignored."""
 
 
 class PendingCall(Generic[T]):
@@ -177,7 +177,10 @@ class Transport:
         return future
 
     def check_may_block(self) -> None:
-        """Raise RuntimeError inside a future's callback, where waiting for a request deadlocks."""
+        """Raise RuntimeError if called from a future's callback.
+
+        Callbacks run inside the client's I/O loop, so a blocking request there would deadlock.
+        """
         if self._runner is not None:
             self._runner.check_may_block()
 
@@ -324,7 +327,10 @@ class Runner:
                 self._fail_inbox()
 
     def _run_turns(self, call: PendingCall[Any] | None) -> None:
-        """Run the I/O loop until this call completes or, with None, until no call is pending."""
+        """Run the I/O loop until `call` completes.
+
+        If `call` is None, run until no request is pending.
+        """
         self._running_thread = threading.get_ident()
         try:
             self._turn()
@@ -377,7 +383,11 @@ class Runner:
         self._is_mid_turn = False
 
     def _sleep(self) -> Iterable[int] | None:
-        """Wait for a frame, a call or a timer. Return the readable descriptors; None for all."""
+        """Block until a response arrives, a request is submitted or a timer expires.
+
+        Returns:
+            The readable file descriptors, or None if all sockets must be checked.
+        """
         wait_s = self._connections.due() - time.monotonic()
         self._is_asleep = True
         try:

@@ -74,7 +74,10 @@ class CpuAffinity:
     """Pins this process to a CPU core chosen by load. Needs Linux and several cores."""
 
     def __init__(self, number: int) -> None:
-        """`number` selects the preferred core, so that nodes on one machine spread out."""
+        """Prepare CPU pinning for this process.
+
+        `number` selects the preferred CPU core, so that nodes on one machine use different cores.
+        """
         self.core: int | None = None
         self._number = number
         self._cores = sorted(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else []
@@ -85,7 +88,7 @@ class CpuAffinity:
         self._thread_times = read_thread_times(TASKS)
 
     def update(self) -> None:
-        """Measure the load since the last call, and move if another core is better."""
+        """Measure the recent CPU load, and pin this process to another core if that is better."""
         core_times, now = read_core_times(_STAT), time.monotonic()
         thread_times = read_thread_times(TASKS)
         own_s, elapsed_s = time.process_time(), now - self._updated_at
@@ -104,11 +107,11 @@ class CpuAffinity:
             self.core = core
 
     def _preferred_core(self) -> int:
-        """Return the CPU core to use if it is not busy.
+        """Return the CPU core to pin this process to, provided that the core is not busy.
 
-        While writing to disk, the nodes on one machine prefer different cores, so that they can
-        sync in parallel. Otherwise they all prefer the last core: a read is handled by one node
-        after another, so it gains nothing from several cores.
+        Under a write load, the nodes on one machine prefer different cores, so that they can fsync
+        in parallel. Otherwise all nodes prefer the last core. The nodes handle a read one after
+        another, so reads gain nothing from several cores.
         """
         written, before = blocks_written(), self._written
         self._written = written
@@ -118,14 +121,17 @@ class CpuAffinity:
 def choose_core(
     core: int | None, idle: Mapping[int, float], own_use: float, preferred: int, *, is_waiting: bool
 ) -> int | None:
-    """Return the core to run on, or None for all cores.
+    """Choose the CPU core to pin this process to, based on the recent CPU load.
 
     Args:
-        core: The current choice.
-        idle: The idle share of each core.
-        own_use: The share of one core that this process used.
-        preferred: The core to choose if it has capacity.
-        is_waiting: Whether this process's threads wait for a core.
+        core: The core that the process is pinned to now, or None if it is not pinned.
+        idle: A mapping from each core to the fraction of time that the core was idle.
+        own_use: The CPU usage of this process, where 1.0 is one full core.
+        preferred: The core to choose if it is idle enough.
+        is_waiting: Whether the threads of this process have had to queue for a CPU.
+
+    Returns:
+        The core's number, or None if the process should not be pinned.
     """
     idle_share = sum(idle.values()) / len(idle)
     is_busy = idle_share < (IDLE_TO_BIND if core is None else IDLE_TO_STAY)
@@ -183,7 +189,10 @@ def read_core_times(stat: Path) -> dict[int, CoreTimes]:
 
 
 def read_thread_times(tasks: Path) -> ThreadTimes | None:
-    """Sum the threads' schedstat files, or return None if they are unavailable."""
+    """Return how long this process's threads have run, and have waited for a CPU, in total.
+
+    The times come from the schedstat files in /proc. Returns None if those are unavailable.
+    """
     ran_ns = waited_ns = 0
     try:
         for task in tasks.iterdir():
@@ -195,7 +204,10 @@ def read_thread_times(tasks: Path) -> ThreadTimes | None:
 
 
 def _bind_threads(cores: set[int]) -> bool:
-    """Pin all threads, which new threads inherit. Return False if they cannot be listed."""
+    """Pin every thread of this process to these CPU cores.
+
+    New threads inherit the pinning. Returns False if the threads cannot be listed.
+    """
     try:
         threads = list(TASKS.iterdir())
     except OSError:

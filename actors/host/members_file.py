@@ -23,7 +23,7 @@ Nodes = tuple[NodeAddress, ...]
 
 
 class KnownMembers(NamedTuple):
-    """The membership changes (added, moved and removed nodes) that the config file lacks."""
+    """The nodes that were added, moved or removed since the config file was written."""
 
     cluster_id: str
     updated: Nodes = ()  # added or moved

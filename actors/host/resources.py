@@ -52,9 +52,10 @@ def raise_descriptor_limit() -> None:
 
 
 def has_descriptors_for_clients(reserved: int = DESCRIPTORS_RESERVED) -> bool:
-    """Return whether more than `reserved` descriptors are free.
+    """Return whether this process has enough free file descriptors to accept more clients.
 
-    This relies on a newly opened file getting the lowest free number.
+    More than `reserved` must be free. The check opens a file and looks at its descriptor, because
+    the kernel always assigns the lowest free number.
     """
     try:
         lowest = os.open(os.devnull, os.O_RDONLY)
@@ -90,9 +91,9 @@ def _measure(data: Path, started_s: int) -> CounterList:
 
 
 def sizes(data: Path) -> tuple[int, int]:
-    """Return the process's resident bytes and its data's size on disk, in about 50 us.
+    """Return the process's resident memory and the data directory's disk usage, in bytes.
 
-    Both are 0 if the process is out of file descriptors.
+    The call takes about 50 us. Both values are 0 if the process is out of file descriptors.
     """
     with suppress(OSError):
         return _memory_bytes(), _disk_bytes(data)

@@ -24,10 +24,10 @@ STOP_S = 1.0
 
 
 class Gateway(NamedTuple):
-    """An extra service of a node, such as the web page: its port and the module that serves it.
+    """Describes an optional service of a node, such as the web UI.
 
-    The module's `serve(listener, stopping, settings)` function must return when the socket
-    `stopping` becomes readable.
+    A service has a port, and a module with a `serve(listener, stopping, settings)` function. That
+    function must return when the socket `stopping` becomes readable.
     """
 
     name: str

@@ -99,14 +99,20 @@ def encryption_of(config: Config) -> Encryption:
 
 
 def encryption_by(public_key: str) -> Encryption:
-    """Return settings that encrypt all connections with this key, or none if it is "none"."""
+    """Return settings that encrypt every connection with this public key.
+
+    The special value "none" disables encryption.
+    """
     if public_key == NONE:
         return Encryption(NEVER)
     return Encryption(ALWAYS, bytes.fromhex(parse_public_key(public_key)))
 
 
 class ConnectionAttempt:
-    """A connection made only to learn why it fails, which libzmq reports to a monitor socket."""
+    """A test connection that finds out why a server is unreachable.
+
+    libzmq reports the cause of the failure to a monitor socket.
+    """
 
     def __init__(self, context: Context, endpoint: str, encryption: Encryption) -> None:
         self._is_encrypted = encryption.covers(endpoint)
@@ -138,7 +144,7 @@ class ConnectionProbe:
     """Finds out why servers are unreachable, by connecting to one at a time without blocking.
 
     Attributes:
-        faults: Why the latest attempt failed, by endpoint.
+        faults: A dict from endpoint to the reason that its latest connection attempt failed.
     """
 
     def __init__(self, context: Context, encryption: Encryption) -> None:
@@ -156,7 +162,10 @@ class ConnectionProbe:
         return [endpoint for endpoint, fault in self.faults.items() if fault in _HANDSHAKE_FAULTS]
 
     def poll(self, endpoints: Sequence[str], now: float) -> None:
-        """Check the current attempt and, if it has ended, start one with the next server."""
+        """Continue diagnosing unreachable servers, without blocking.
+
+        Once the test connection to one server has a result, the next server is tried.
+        """
         if self._attempt:
             fault = self._attempt.fault()
             if not fault and now < self._deadline:

@@ -72,7 +72,10 @@ def client_port_keys(key: ClusterKey) -> CurveKeys:
 
 
 def peer_port_keys(key: ClusterKey) -> CurveKeys:
-    """Derive the key pair of the peer ports. Its public key is secret: it grants access."""
+    """Derive the key pair that encrypts traffic between nodes.
+
+    Even the public key must be kept secret, because it is enough to connect to a peer port.
+    """
     return _key_pair(hmac.digest(key.secret, b"ports for nodes", "sha256"))
 
 
@@ -119,7 +122,10 @@ def _key_pair(secret: bytes) -> CurveKeys:
 
 
 def _write(data: Path, key: ClusterKey, publish: Callable[[str, Path], None]) -> None:
-    """Write the file atomically. `publish` is os.replace to overwrite it, or os.link not to."""
+    """Write cluster.key atomically, through a temporary file.
+
+    Pass `os.replace` as `publish` to overwrite an existing key, or `os.link` to keep it.
+    """
     fields = {"cluster": key.cluster, "secret": key.secret.decode()}
     descriptor, temporary = tempfile.mkstemp(dir=data, prefix=f"{FILE}.")  # mode 600
     try:
@@ -137,8 +143,8 @@ def _parse(text: str) -> ClusterKey:
     fields = json.loads(text)
     cluster, secret = bytes.fromhex(fields["cluster"]), fields["secret"].encode()
     if len(cluster) != CLUSTER_BYTES:
-        raise ValueError("invalid cluster ID length")
+        raise ValueError("the cluster ID in cluster.key has the wrong length")
     zmq.curve_public(secret)  # raises if the key is invalid
     if fields.keys() - {"cluster", "secret"}:
-        raise ValueError("unknown field")
+        raise ValueError("cluster.key has a field other than cluster and secret")
     return ClusterKey(cluster.hex(), secret)

@@ -64,10 +64,12 @@ class Listener:
         self.router = self._open()
 
     def end_flood(self) -> bool:
-        """Defend against a flood: drop all connections if memory or file descriptors run low.
+        """Drop all connections if the process is running out of memory or file descriptors.
+
+        This protects the node against a flood of connections or messages.
 
         Returns:
-            True if it did, in which case `router` is a new socket.
+            True if the connections were dropped. `router` is then a new socket.
         """
         size = allocated_bytes()
         self._baseline_bytes = min(self._baseline_bytes, size)

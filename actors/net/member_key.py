@@ -60,9 +60,10 @@ def read_member_keys(directory: Path, incarnation: int, cluster_key: ClusterKey)
 
 @lru_cache(maxsize=256)
 def incarnation_of_key(public: bytes) -> int:
-    """Hash a node's 32-byte public key to its incarnation, the ID of its data directory.
+    """Derive a node's incarnation number by hashing its 32-byte public key.
 
-    A node gets a new key, and so a new incarnation, whenever its data is wiped.
+    The incarnation identifies one data directory. A node whose data is wiped generates a new key,
+    and therefore gets a new incarnation.
     """
     digest = hashlib.scrypt(public, salt=b"incarnation", n=SCRYPT_COST, r=8, p=1, dklen=8)
     return int.from_bytes(digest) % INCARNATION_MAX + 1

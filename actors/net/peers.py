@@ -41,7 +41,7 @@ class PeerTransport:
         own_keys: The keys with which this node connects to others.
         node: This node's ID.
         bind: The host and port to listen on.
-        endpoints: The configured addresses of the other nodes, by node ID.
+        endpoints: A mapping from node ID to configured address, for the other nodes.
         bootstrap: Answers other nodes' startup handshakes, and knows the initial members.
         partitioned: While this is set, all traffic is dropped, to simulate a network partition.
     """
@@ -79,7 +79,11 @@ class PeerTransport:
         self.set_endpoints({})
 
     def set_endpoints(self, endpoints: Mapping[int, str]) -> None:
-        """Connect to these node addresses. Other nodes are reached at their configured address."""
+        """Update the addresses of the other nodes, and reconnect where an address has changed.
+
+        `endpoints` maps node IDs to addresses. A node that is not in it is reached at the address
+        from the config file.
+        """
         desired = {**self._seeds, **endpoints}
         desired.pop(self._node, None)
         for connections in (self._connections, self._snapshot_connections):
@@ -153,27 +157,28 @@ class PeerTransport:
         self, frames: list[bytes], envelope: Envelope, hello: PeerHello | None
     ) -> None:
         if len(frames) != 2:
-            raise CodecError("multipart message")
+            raise CodecError("peer message has more than one frame")
         if envelope.cluster != self._cluster:
-            raise CodecError("wrong cluster")
+            raise CodecError("peer message is from another cluster")
         if node_of(envelope.target) != self._node or node_of(envelope.source) == self._node:
-            raise CodecError("wrong source or target")
+            raise CodecError("peer message has the wrong source or target node")
         if int(frames[0]) != (hello.incarnation if hello else envelope.incarnations[0]):
             raise CodecError("sender does not match its key")
 
     def _on_hello(self, hello: PeerHello) -> int:
         if hello.source not in self._connections:
-            raise CodecError("unknown node")
+            raise CodecError("handshake is from an unknown node")
         self.send_hellos(self._bootstrap.on_hello(hello))
         return self._bootstrap.take_join_request()
 
     def _unpack(self, envelope: Envelope) -> list[PeerMessage]:
         """Return the envelope's messages, after checking that the sender is in the same cluster.
 
-        The cluster key does not prove that: wiped nodes can form a second cluster with the same
-        key. A node that returned with data from the first cluster could then overwrite writes that
-        the second has acknowledged. Messages addressed to this node from before its data was wiped
-        are dropped.
+        A shared cluster key is not enough, because wiped nodes can form a second cluster with the
+        same key. A node that returned with data from the first cluster could then overwrite writes
+        that the second cluster has acknowledged.
+
+        Messages that were sent to this node before its data was wiped are dropped.
         """
         if self._state.stage is MemberStage.WAITING or envelope.target != self._server:
             self._note_member(envelope)
@@ -188,10 +193,11 @@ class PeerTransport:
         return unpack_messages(envelope)
 
     def _note_member(self, envelope: Envelope) -> None:
-        """Learn a member's existence and address from a message that is otherwise dropped.
+        """Record the sender of a message as a cluster member, along with its address.
 
-        After this node's data is wiped, members still send to its old identity. That is how it
-        discovers members that are not in its config file.
+        After this node's data is wiped, the other members keep sending messages to its old server
+        ID. Those messages are dropped, but they reveal members that are missing from the config
+        file.
         """
         node = node_of(envelope.source)
         is_unknown = node not in self._connections and len(self._seeds) < MEMBERS_MAX

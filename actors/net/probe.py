@@ -78,11 +78,13 @@ class NodeProbe:
 
 
 class ClusterProbe:
-    """Polls several nodes. It connects on first use, and again after `close`.
+    """Polls several nodes for their status and their member lists.
+
+    Connections are opened on first use, and reopened if the probe is used after `close`.
 
     Args:
         context: The ZeroMQ context.
-        endpoints: The nodes' client addresses, by name.
+        endpoints: A mapping from node name to client address.
         encryption: Which of the connections to encrypt.
     """
 
@@ -95,7 +97,10 @@ class ClusterProbe:
         self._probes: dict[str, NodeProbe] = {}
 
     def statuses(self) -> dict[str, Status]:
-        """Poll without blocking, and return the status of each responsive node by name."""
+        """Poll without blocking, and return a dict from node name to latest status.
+
+        Nodes that have not responded recently are omitted.
+        """
         if not self._probes:
             for name, endpoint in self._endpoints.items():
                 self._probes[name] = NodeProbe(self._context, endpoint, self._encryption)

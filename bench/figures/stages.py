@@ -52,8 +52,8 @@ class Profile(NamedTuple):
 def compute_stages(leader: Counts, clerk_us: float, mean_us: float) -> list[Stage]:
     """Split a put's mean latency into processing steps, using the leader's timing counters.
 
-    The last step is whatever time the others do not explain. Raft times its steps per batch rather
-    than per request, so their share of a put's latency is estimated from the mean batch.
+    Raft's steps are timed per batch of requests, so their share of one put is an estimate. Any time
+    that the counters do not cover is reported as "network and waiting".
     """
     batch_us = _us(leader, "frames_batch_ns", "frames_batched")
     mean_batch_us = _us(leader, "batches_ns", "batches")

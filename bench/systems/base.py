@@ -62,11 +62,17 @@ class Load(NamedTuple):
 
 
 class SystemFailed(SystemExit):
-    """A system or its load generator failed. If uncaught, exits with the message."""
+    """A benchmarked system or its load generator failed.
+
+    If the exception is not caught, the program prints the message and exits.
+    """
 
 
 class System(ABC):
-    """A local cluster. As a context manager, it starts the nodes and later deletes their data."""
+    """Base class for a local cluster of a system to benchmark, such as Kvorum or etcd.
+
+    As a context manager, it starts the nodes on entry and deletes their data on exit.
+    """
 
     name = ""
     ops: tuple[str, ...] = ("put", "get")  # the operations that are comparable
@@ -91,7 +97,11 @@ class System(ABC):
 
     @abstractmethod
     def load_command(self, load: Load, *, nodes_fail: bool = False) -> Command:
-        """Return the load generator's command. With `nodes_fail`, it must use all nodes."""
+        """Return the command line that runs the load generator.
+
+        `nodes_fail` means that the benchmark will kill nodes, so the load generator must be able to
+        fail over.
+        """
 
     @abstractmethod
     def leader(self) -> str:
@@ -154,7 +164,10 @@ class System(ABC):
     def running_load(
         self, load: Load, *, nodes_fail: bool = False
     ) -> Iterator[subprocess.Popen[str]]:
-        """Run a load in the background. SIGINT makes it stop early and print its result."""
+        """Run the load generator as a background process during a `with` block.
+
+        Send SIGINT to the process to make it stop early and print its result.
+        """
         command = self.load_command(load, nodes_fail=nodes_fail) + ["--announce"] * nodes_fail
         process = subprocess.Popen(  # noqa: S603 - our own command
             END_WITH_PARENT + command,

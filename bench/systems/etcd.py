@@ -57,7 +57,10 @@ class Etcd(System):
         return ["etcd", *(f"--{name}={value}" for name, value in options.items())]
 
     def load_command(self, load: Load, *, nodes_fail: bool = False) -> Command:
-        """Return the etcdload command. With `nodes_fail`, connections are spread over all nodes."""
+        """Return the command line for etcdload, the load generator that uses etcd's Go client.
+
+        If the benchmark will kill nodes (`nodes_fail`), connections are spread over all nodes.
+        """
         leader = [node for node in self.nodes if not nodes_fail and node.name == self.leader()]
         return [str(self._load), *load.arguments(node.client for node in leader or self.nodes)]
 

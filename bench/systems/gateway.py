@@ -36,7 +36,10 @@ class EtcdGateway(Kvorum):
         return [*super().command(node), "--etcd", str(self.nodes[0].client_port + PORT_OFFSET)]
 
     def load_command(self, load: Load, *, nodes_fail: bool = False) -> Command:
-        """Return the etcdload command. With `nodes_fail`, it uses every gateway."""
+        """Return the command line for etcdload, the load generator that uses etcd's Go client.
+
+        If the benchmark will kill nodes (`nodes_fail`), it connects to every node's gateway.
+        """
         names = self.names if nodes_fail else (self.leader(),)
         nodes = (node for node in self.nodes if node.name in names)
         endpoints = (f"{node.host}:{node.client_port + PORT_OFFSET}" for node in nodes)

@@ -52,11 +52,11 @@ class Kvorum(System):
 
     @property
     def environment(self) -> Mapping[str, str]:
-        """The environment, with `kvorum` resolving to the chosen checkout."""
+        """The environment variables that make `import kvorum` load the benchmarked checkout."""
         return ENVIRONMENT | {"PYTHONPATH": str(self._import_path)}
 
     def command(self, node: NodeAddress) -> Command:
-        """Return the command for a node that exits together with this process."""
+        """Return the command line that runs a node. The node exits when this process does."""
         return [*self._launcher("node", "run", node.name), "--supervisor", str(os.getpid())]
 
     def _launcher(self, *words: str) -> Command:
@@ -100,7 +100,10 @@ class SecuredKvorum(Kvorum):
         self.encryption = Encryption("always", client_port_keys(read_key(self.directory)).public)
 
     def run(self, load: Load) -> LoadResult:
-        """Run a load, after creating its user and enabling authentication the first time."""
+        """Run the load generator as an authenticated user.
+
+        The first call creates the user and enables authentication.
+        """
         if not self._login.exists():
             for words in (
                 ("role", "grant-permission", "load", "read"),

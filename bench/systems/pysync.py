@@ -30,7 +30,7 @@ class PySyncObj(System):
         return f"pysyncobj {version('pysyncobj')}, which never syncs its journal"
 
     def command(self, node: NodeAddress) -> Command:
-        """Return the command for a node that embeds the library and the load generator."""
+        """Return the command line for a PySyncObj node, which also contains the load generator."""
         peers = [other.peer for other in self.nodes if other is not node]
         journal = str(self.data_directory(node) / "journal")
         return [*NODE, str(node.client_port), journal, node.peer, *peers]

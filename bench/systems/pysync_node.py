@@ -16,7 +16,10 @@ Json = dict[str, Any]
 
 
 def main() -> None:
-    """Send a request (`PORT JSON`) or run a node (`PORT JOURNAL ADDRESS PEER...`)."""
+    """Run a PySyncObj node, or send one request to a running node.
+
+    The arguments are `PORT JOURNAL ADDRESS PEER...` to run a node, or `PORT JSON` for a request.
+    """
     port, *others = sys.argv[1:]
     if len(others) == 1:
         print(json.dumps(send(int(port), json.loads(others[0]), timeout_s=600.0)))

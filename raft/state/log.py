@@ -72,9 +72,9 @@ class Log:
         return tuple(self._entries[first - self.truncated_index - 1 : last - self.truncated_index])
 
     def last_within(self, first: int, last: int, bytes_max: int) -> int:
-        """Return the last index of the longest prefix of `[first, last]` within `bytes_max`.
+        """Return the last index of a batch that starts at `first` and fits in `bytes_max` bytes.
 
-        The prefix always includes at least one entry.
+        The batch never extends past `last`, and always includes at least one entry.
         """
         assert self.truncated_index < first <= last <= self.last_index
         if first == last:  # the common case with a single client
@@ -127,11 +127,11 @@ class Log:
         self.truncated_term = term
 
     def last_possible_match(self, index: int, term: int) -> int:
-        """Return the highest index, at most `index`, whose term is at most `term`.
+        """Find where this log could last agree with another log that has `term` at `index`.
 
-        No later entry can match a log that has `term` at `index`. The follower applies this to a
-        rejected append and the leader to the follower's hint, so that each round trip skips a whole
-        term (§5.3). A result below `truncated_index` means that no entry in this log can match.
+        The result is the highest index, up to `index`, whose term is no greater than `term`. Both
+        sides use it after a rejected AppendEntries, so that each round trip skips a whole term
+        (§5.3). A result below `truncated_index` means that no entry in this log can match.
         """
         if term < self.truncated_term:
             return min(index, self.truncated_index - 1)

@@ -49,10 +49,11 @@ class OutgoingSnapshot:
         self.backoff = 1
 
     def resume(self) -> None:
-        """Rewind to the follower's offset, and double the retransmission timeout.
+        """Prepare to resend the unacknowledged chunks, and double the retransmission timeout.
 
-        Backing off keeps duplicates from congesting a slow link. A follower that has every chunk
-        but has not reported the install may have crashed, so its transfer restarts from zero.
+        The backoff keeps duplicate chunks from congesting a slow link. If the follower acknowledged
+        every chunk but never reported the installation, it may have crashed. The transfer then
+        restarts from offset 0.
         """
         if self.next_offset == self.total_bytes:
             self.next_offset = 0
@@ -108,7 +109,10 @@ class Progress:
             self.inflight_bytes += size
 
     def on_match(self, index: int) -> bool:
-        """Record that the follower's log matches up to `index`. Return whether that is progress."""
+        """Record that the follower's log matches the leader's log up to `index`.
+
+        Returns True if `match_index` increased.
+        """
         while self.inflight and self.inflight[0][0] <= index:
             self.inflight_bytes -= self.inflight.popleft()[1]
         self.next_index = max(self.next_index, index + 1)

@@ -104,10 +104,11 @@ class RaftConfig(NamedTuple):
         assert 0 <= self.lease_drift_percent < 100
 
     def lease_ticks(self) -> int:
-        """Return the length of a leader lease, measured from when the heartbeat was sent.
+        """Return the duration of a leader lease in ticks, counted from when a heartbeat is sent.
 
-        It is two ticks shorter than the minimum election timeout, because either clock may be just
-        about to tick, and is then reduced by the allowed drift.
+        The lease must end before any follower's election timeout. The duration is therefore the
+        minimum election timeout, minus one tick of rounding error for each of the two clocks, minus
+        the allowed clock drift.
         """
         return (self.election_ticks_min - 2) * (100 - self.lease_drift_percent) // 100
 
@@ -136,7 +137,10 @@ class RoleChangeCause(Enum):
 
 
 class RoleChangeReason(NamedTuple):
-    """A role change's cause, with the duration and the peer involved where those apply."""
+    """Why a server changed its Raft role, for log messages.
+
+    Some causes also come with a duration, or with the ID of the peer involved.
+    """
 
     cause: RoleChangeCause
     ticks: int = 0
@@ -221,7 +225,11 @@ class Ready(NamedTuple):
 
 @dataclass(slots=True)
 class IncomingSnapshot:
-    """A snapshot being received. It survives a term change, as its sender may be re-elected."""
+    """The state of a snapshot that a follower is receiving.
+
+    The state is kept when the term changes, because the same leader may be re-elected and continue
+    the transfer.
+    """
 
     source: int
     snapshot: Snapshot
@@ -232,7 +240,7 @@ class IncomingSnapshot:
 
 
 class ReadRound(NamedTuple):
-    """A round of heartbeats and the reads that it will confirm."""
+    """One broadcast of heartbeats, and the reads that wait for a majority to acknowledge it."""
 
     read_round: int
     read_index: int
@@ -329,7 +337,10 @@ def header(raft: Raft, target: int) -> tuple[int, int, int, int]:
 
 
 def send(raft: Raft, message: Message) -> None:
-    """Queue a message, holding it back until the term and vote that it reveals are durable."""
+    """Queue a message for sending.
+
+    If the current term and vote are not on disk yet, the message waits until they are.
+    """
     if raft.hard_state_is_durable:
         raft.outbox.append(message)
     else:

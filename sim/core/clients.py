@@ -13,7 +13,7 @@ from .server import SimulatedServer
 
 
 class Clients:
-    """Sends random requests between `start` and `stop`."""
+    """Simulated clients that send random requests to the Raft servers."""
 
     def __init__(self, cluster: SimulatedCluster) -> None:
         self._cluster = cluster
@@ -99,7 +99,10 @@ class Clients:
         self._retire()
 
     def _retire(self) -> None:
-        """Shut down removed servers with odd IDs. The rest keep running, and may disrupt."""
+        """Shut down about half of the servers that were removed from the cluster.
+
+        Those with even IDs keep running, to test that a removed server cannot disrupt the cluster.
+        """
         _, membership = self._cluster.invariants.history.memberships[-1]
         for server_id in membership.removed:
             outgoing = server_id in membership.outgoing

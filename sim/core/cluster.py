@@ -64,7 +64,7 @@ class SimulatedCluster:
         self.timeline.note(server.server_id, "tick length is now", tick_units)
 
     def report_unreachable(self) -> None:
-        """Report a lost connection to a random server."""
+        """Tell a random server that its connection to a peer was lost."""
         server = self.pick(leader=True)
         server.call(core.unreachable, self.timeline.random.choice(sorted(self.disks)))
 

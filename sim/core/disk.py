@@ -38,7 +38,11 @@ class SimulatedDisk:
         return index <= self.base.last_included_index or self.term_at(index) == term
 
     def install(self, snapshot: Snapshot, state: SimulatedState) -> None:
-        """Run the first transaction of a snapshot install, which replaces the state."""
+        """Replace the saved state machine with a snapshot's state.
+
+        This is the first step of installing a snapshot. `store` then resets the log, and a
+        simulated crash may occur between the two steps.
+        """
         self.state = state
         self.installing = snapshot
 
@@ -56,10 +60,11 @@ class SimulatedDisk:
         self.hard_state = write.hard_state
 
     def load(self) -> PersistentState:
-        """Return the state to start from, after completing any interrupted install.
+        """Return the persistent state that a restarting server loads.
 
-        Raising the term here cannot lose a vote: if the server had voted in the snapshot's term,
-        that term would already be durable.
+        If a crash interrupted a snapshot installation, the installation is completed first. That
+        may raise the term and clear the vote. This is safe: had the server voted in the snapshot's
+        term, that term would already be on disk.
         """
         if self.installing is not None:
             index, term, _ = self.installing

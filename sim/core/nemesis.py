@@ -11,7 +11,10 @@ from .server import SimulatedServer
 
 
 class Nemesis:
-    """Injects the faults enabled for this seed between `start` and `stop`."""
+    """The fault injector: crashes, pauses and partitions the simulated servers at random.
+
+    The random seed determines which kinds of fault are enabled.
+    """
 
     def __init__(self, cluster: SimulatedCluster) -> None:
         self._cluster = cluster
@@ -58,7 +61,7 @@ class Nemesis:
         return units_until(self._random, self._random.choice((2, 10, 20, 50)))
 
     def _crash(self) -> None:
-        """Crash a server, either now or partway through its upcoming work."""
+        """Crash a server, either immediately or in the middle of its next few sends and writes."""
         victim = self._cluster.pick(leader=self._random.random() < 0.4)
         if self._random.random() < 0.4:
             victim.crash()
@@ -88,7 +91,10 @@ class Nemesis:
         self._separate(ids[:size], ids[size:], self._fault_duration())
 
     def _isolate_leader(self) -> None:
-        """Partition a leader for about one election, in a way that stresses its lease."""
+        """Cut the leader off from the other servers for about one election timeout.
+
+        This tests that the old leader serves no lease reads once a new leader is elected.
+        """
         if self._isolated_until > self._timeline.now:
             return
         victim = self._cluster.pick(leader=True)
@@ -115,13 +121,16 @@ class Nemesis:
             self._cluster.set_clock(server, TICK * (100 + skew) // 100)
 
     def _restart_others(self, victim: SimulatedServer) -> None:
-        """Restart the other servers, which forget the leader but must still honor its lease."""
+        """Restart every server except the leader, to test lease reads.
+
+        A restarted server does not remember the leader, but must not vote while its lease is valid.
+        """
         for server in self._cluster.running():
             if server is not victim:
                 server.crash()
 
     def _depose(self) -> None:
-        """Isolate a leader for a while, then crash its replacement as the partition heals.
+        """Partition the leader, and later crash the new leader just as the partition heals.
 
         This produces divergent logs, in which the outdated log may be the longer one.
         """

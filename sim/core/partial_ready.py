@@ -6,7 +6,10 @@ from ...raft.state.record import CommittedEntries, Ready, Write
 
 
 def count_steps(ready: Ready) -> int:
-    """Count the actions (such as sends and writes) in a `Ready`; a crash may precede any."""
+    """Count the actions, such as sends and disk writes, that a `Ready` asks for.
+
+    The simulation can crash a server before any one of these actions.
+    """
     _, messages, write, received, to_send, committed, reads = ready
     single = (write is not None) + (committed is not None)
     return len(messages) + len(received) + len(to_send) + len(reads) + single

@@ -37,7 +37,10 @@ class Read(NamedTuple):
 
 
 class SimulatedServer:
-    """The volatile state of one server: its core, state machine and driver."""
+    """A simulated Raft server process: its Raft state, state machine and event loop.
+
+    This object is lost in a crash. The server's disk is a separate object.
+    """
 
     def __init__(
         self,
@@ -113,7 +116,7 @@ class SimulatedServer:
         return result
 
     def read(self, context: int, *, lease: bool) -> None:
-        """Queue a read, which must observe everything committed so far."""
+        """Queue a linearizable read for the server's next event loop iteration."""
         self.service.expect(context)
         self._inbox.append(Read(context, lease))
         self._wake()
@@ -162,7 +165,7 @@ class SimulatedServer:
         self._wake()
 
     def crash_after(self, steps: int) -> None:
-        """Schedule a crash just before the `steps`-th next action, such as a send or a write."""
+        """Schedule a crash that happens after `steps - 1` more actions, such as sends or writes."""
         self._crash_countdown = steps
 
     def heal(self) -> None:
@@ -198,7 +201,11 @@ class SimulatedServer:
             self._turn()
 
     def _turn(self) -> None:
-        """Run one loop iteration: collect messages, deliver elapsed ticks, then the messages."""
+        """Run one iteration of the server's event loop.
+
+        The iteration takes the queued messages, advances Raft's clock, and then handles the
+        messages.
+        """
         self._turn_due = False
         self._taken, self._inbox = self._inbox, []
         self._deliver_ticks()
@@ -260,7 +267,7 @@ class SimulatedServer:
             self.service.on_read_state(*read_state)
 
     def _perform_until_crash(self, ready: Ready) -> None:
-        """Process a `Ready`, stopping at the scheduled crash if it falls within it."""
+        """Perform the sends and writes in a `Ready`, but stop partway if a crash is scheduled."""
         count = partial_ready.count_steps(ready)
         if self._crash_countdown > count:
             self._crash_countdown -= count
@@ -270,7 +277,10 @@ class SimulatedServer:
             self.crash()
 
     def _crashes_instead(self) -> bool:
-        """Count one send or write. If the scheduled crash is due, crash and return True."""
+        """Crash the server if a crash is scheduled for this send or write.
+
+        Returns True if the server crashed. The caller must then skip the send or write.
+        """
         if self._crash_countdown == 1:
             self.crash()
             return True
@@ -314,7 +324,7 @@ class SimulatedServer:
         self._wake()
 
     def _on_saved(self, state: SimulatedState) -> None:
-        """Complete a background save, unless a newer snapshot was installed meanwhile."""
+        """Finish saving the state machine to disk, unless a newer snapshot has been installed."""
         if not self.is_alive or state.last_applied <= self.disk.state.last_applied:
             return
         self.disk.state = state
@@ -332,7 +342,7 @@ class SimulatedServer:
             action(argument)
 
     def _when_running(self, action: Callable[[Any], None], argument: object) -> None:
-        """Run `action` now, or on resume if paused, or never if crashed."""
+        """Run `action` now. A paused server runs it on resuming, and a crashed server drops it."""
         if self.is_paused:
             self._backlog.append((action, argument))
         elif self.is_alive:

@@ -9,7 +9,7 @@ from .machine import SimulatedState, apply
 
 
 class Service:
-    """The in-memory state machine, its apply queue, and the reads waiting on it."""
+    """A simulated server's state machine, with the entries and reads that are waiting for it."""
 
     def __init__(self, timeline: Timeline, invariants: Invariants, state: SimulatedState) -> None:
         self.state = state
@@ -41,7 +41,10 @@ class Service:
         self._applying.clear()
 
     def expect(self, context: int) -> None:
-        """Register a new read, which must observe everything committed so far."""
+        """Record the cluster's commit index at the start of a read.
+
+        The read's result is later checked against that index, to detect stale reads.
+        """
         self._floors[context] = self._invariants.history.last_index
 
     def forget(self, context: int) -> None:

@@ -46,7 +46,7 @@ class Simulation:
 
 
 def settling_time(swarm: Swarm) -> int:
-    """Return how long delayed messages and leader transfers can still act after faults stop."""
+    """Return how long to wait, after faults stop, for delayed messages and transfers to end."""
     latest = swarm.delay_units + swarm.delay_spread_units
     slowest = latest * 10 if swarm.straggler else latest
     return slowest + swarm.config.transfer_ticks_max * TICK

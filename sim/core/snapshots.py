@@ -25,7 +25,7 @@ class SnapshotTransfers:
         self._staged = bytearray()
 
     def pin(self, state: SimulatedState, padding: int) -> None:
-        """Keep a copy of this state for sending, unaffected by later entries."""
+        """Serialize the state as a snapshot, and keep that copy for sending to followers."""
         self._pinned[state.last_applied] = as_bytes(state, padding)
         if len(self._pinned) > PINNED_MAX:
             del self._pinned[next(iter(self._pinned))]

@@ -51,7 +51,11 @@ class SimulatedWriter:
             self._timeline.after(1, self._on_durable, self._writing)
 
     def on_crash(self) -> None:
-        """Simulate a crash: the pending write completes, is lost, or only installs its snapshot."""
+        """Choose at random what a crash does to the disk write in progress.
+
+        The write may complete or be lost. If it contains a snapshot, it may also stop halfway, with
+        the snapshot installed but the log unchanged.
+        """
         write, self._writing = self._writing, None
         if write is None:
             return

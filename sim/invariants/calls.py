@@ -90,7 +90,10 @@ class ClientCalls:
                 assert existing is call, f"order: {existing} and {call} share a sequence number"
 
     def on_write_response(self, reply: WriteResponse) -> None:
-        """Check that a response reports the results of the original execution."""
+        """Check that a write response carries the result that the write had when it was applied.
+
+        This must also hold for the response to a retried write.
+        """
         self.acknowledged_revision = max(self.acknowledged_revision, reply.revision)
         for last_sequence, revision, results in reply.batches:
             call = self._by_sequence.get((reply.session, last_sequence))
@@ -124,7 +127,11 @@ class ClientCalls:
     def on_executed(
         self, session: int, sequence: int, operation: Operation, result: Result
     ) -> None:
-        """Check that an operation is executed once, in order, and with the model's result."""
+        """Check an operation that the state machine has just applied.
+
+        A client's operations must be applied exactly once and in order. The result must equal the
+        reference model's result.
+        """
         call = self._by_sequence.get((session, sequence))
         if operation == NOOP:
             return
@@ -191,7 +198,10 @@ class ClientCalls:
         )
 
     def _history(self) -> Iterator[linearizable.ObservedOperation]:
-        """Yield the observed operations, with the writes in log order as a hint for the search."""
+        """Yield the history of operations for the linearizability checker.
+
+        Writes are yielded in log order, because the checker tries that order first.
+        """
         for call, command, result in self._effects:
             if not isinstance(call.outcome, Failed):
                 yield linearizable.ObservedOperation(call.called, call.returned, command, result)

@@ -49,7 +49,7 @@ class ServerView:
 
 
 class LogEnd(NamedTuple):
-    """The end of a leader's log before a membership change."""
+    """A leader's last log index and latest membership, recorded before a membership change."""
 
     last_index: int
     membership_index: int
@@ -85,7 +85,10 @@ class Invariants:
     # State
 
     def on_start(self, raft: Raft) -> None:
-        """Check that a server starts with exactly the state on its disk, and a valid commit."""
+        """Check that a restarted server's term, vote and applied index match its disk.
+
+        Its commit index must not include uncommitted entries either.
+        """
         disk = self._disks[raft.server_id]
         assert raft.current_term == disk.hard_state.current_term, "restart: term differs from disk"
         assert raft.voted_for == disk.hard_state.voted_for, "restart: vote differs from disk"
@@ -165,7 +168,10 @@ class Invariants:
         return own or self._votes.get((term, voter)) == candidate
 
     def _scan(self, raft: Raft, view: ServerView, last: int | None = None) -> None:
-        """Check a leader's new entries, and Leader Append-Only (Figure 3)."""
+        """Check the entries that a leader has appended since the last check.
+
+        They must satisfy Log Matching, and the log must not have shrunk (Leader Append-Only).
+        """
         last = raft.log.last_index if last is None else last
         first = view.scanned_index + 1
         assert first <= last + 1, "leader append-only: the log became shorter"
@@ -187,7 +193,11 @@ class Invariants:
             prev_term = entry.term
 
     def _on_commit(self, raft: Raft, view: ServerView) -> None:
-        """Record a leader's new commits. Any other server may only learn of existing ones."""
+        """Check a server's commit index, and record newly committed entries in the global history.
+
+        Only a leader may commit new entries. A follower's commit index must stay within the
+        history.
+        """
         index = raft.commit_index
         assert index >= view.commit_index, "monotonicity: commit index decreased"
         if view.led_term == raft.current_term and index > self.history.last_index:
@@ -199,7 +209,10 @@ class Invariants:
         self._check_committed(raft)
 
     def _check_counted(self, raft: Raft, view: ServerView) -> None:
-        """Check that a newly committed entry is of the leader's term and on a majority (§5.4.2)."""
+        """Check that a leader was allowed to advance its commit index (§5.4.2).
+
+        The entry at that index must be from the leader's term, and on disk on a majority of voters.
+        """
         index, term = raft.commit_index, raft.current_term
         assert raft.log.term_at(index) == term, "commit: an entry of an earlier term was counted"
         self._check_majorities(
@@ -225,14 +238,14 @@ class Invariants:
     # Applied entries and reads
 
     def on_apply(self, state: SimulatedState, committed: CommittedEntries) -> None:
-        """Check State Machine Safety (§5.4.3): the same entries, in order, exactly once."""
+        """Check that every server applies the same entries, in order and exactly once (§5.4.3)."""
         first, entries = committed
         assert first == state.last_applied + 1, f"state machine safety: {first} is out of order"
         expected = self.history.entries[first : first + len(entries)]
         assert expected == list(entries), f"state machine safety: wrong entries from {first}"
 
     def check_state(self, state: SimulatedState) -> None:
-        """Assert that a state equals the committed history up to its index."""
+        """Assert that a state machine equals the result of replaying the committed entries."""
         same = self.history.digests[state.last_applied] == state.digest
         assert same, f"state machine safety: wrong state at {state.last_applied}"
 
@@ -267,7 +280,7 @@ class Invariants:
             self.history.check_base(write.base)
 
     def _on_entries(self, server: int, disk: SimulatedDisk, write: Write) -> None:
-        """Check that entries leave no gap, and replace none known to be committed."""
+        """Check that a log write leaves no gap in the log, and overwrites no committed entry."""
         first, entries = write.first_index, write.entries
         self._check_matching(first, disk.term_at(first - 1), entries)
         if first > disk.last_index:
@@ -283,7 +296,7 @@ class Invariants:
     # Messages
 
     def on_send(self, messages: Sequence[Message]) -> None:
-        """Check that everything a message reveals about its sender is already durable."""
+        """Check that a server has persisted its term, vote and entries before it reports them."""
         for message in messages:
             kind = type(message)
             if kind is PreVote or kind is PreVoteReply:
@@ -306,7 +319,10 @@ class Invariants:
             self._on_vote(message, disk, message.target)
 
     def _on_vote(self, message: Message, disk: SimulatedDisk, candidate: int) -> None:
-        """Check that the vote is durable, or superseded by a durable higher term."""
+        """Check that a server persisted its vote before sending it.
+
+        A higher term on disk is also acceptable, because the server cannot vote in this term again.
+        """
         term = message.term
         durable = disk.hard_state[:2] == (term, candidate) or disk.hard_state.current_term > term
         assert durable, f"durability: vote sent before it was durable: {message}"
@@ -351,7 +367,7 @@ class Invariants:
 
 
 def pending_effects(raft: Raft) -> object:
-    """Return the parts of a server's state and output that a tick could change."""
+    """Return a server's role, term and pending output, for comparing before and after a tick."""
     sending = [(item.state, item.probe_due) for item in raft.progress.values()]
     messages = [*raft.outbox, *raft.after_write.values()]
     return raft.role, raft.leader_id, raft.current_term, sending, messages, list(raft.read_states)

@@ -9,7 +9,10 @@ from ..core.machine import digest_after
 
 
 class History:
-    """The committed entries by index, with the state's digest and the membership after each."""
+    """The simulation's global record of all committed log entries.
+
+    For each index, it also records the expected state machine digest and the membership.
+    """
 
     def __init__(self, membership: Membership, stats: Counter[str]) -> None:
         self.entries: list[Entry | None] = [None]  # nothing is at index 0
@@ -39,7 +42,10 @@ class History:
         self.digests.append(digest_after(self.digests[-1], entry))
 
     def last_before(self, term: int) -> int:
-        """Return the last index committed before `term`, which that term's leader must have."""
+        """Return the last index that was committed in a term earlier than `term`.
+
+        The leader of `term` must have all entries up to that index (Leader Completeness).
+        """
         return bisect_left(self.committed_in, term) - 1
 
     def membership_at(self, index: int) -> tuple[int, Membership]:

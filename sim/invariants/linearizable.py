@@ -102,7 +102,7 @@ def check_key(operations: list[ObservedOperation], states_max: int) -> Finding:
 
 
 class _Step(NamedTuple):
-    """One linearized operation, and the state of the search before it."""
+    """One operation in the order being tried, with the state needed to backtrack from it."""
 
     position: int
     done: int
@@ -112,7 +112,7 @@ class _Step(NamedTuple):
 
 
 class _Read(NamedTuple):
-    """A read, and the puts or deletes that could explain the value that it returned."""
+    """A read in the history, with the writes that could have produced the value that it saw."""
 
     position: int
     value: bytes | None
@@ -120,7 +120,7 @@ class _Read(NamedTuple):
 
     @classmethod
     def at_index(cls, index: int, operations: Sequence[ObservedOperation]) -> "_Read":
-        """Create the entry for the read at this index."""
+        """Build a `_Read` for `operations[index]`, by finding the writes that it may have seen."""
         read = operations[index]
         origins = [
             position
@@ -130,7 +130,11 @@ class _Read(NamedTuple):
         return cls(index, read.result, tuple(origins))
 
     def is_possible(self, value: bytes | None, done: int) -> bool:
-        """Return whether `value`, or a write not yet linearized, could explain this read."""
+        """Return whether this read could still return the value that the client observed.
+
+        Either appends can turn the key's current `value` into the observed one, or a write that is
+        not yet linearized can produce it. If neither holds, the search backtracks early.
+        """
         return _can_become(value, self.value) or not all(
             done >> position & 1 for position in self.origins
         )
@@ -139,9 +143,9 @@ class _Read(NamedTuple):
 class _Search:
     """A depth-first search for a valid sequential order of one key's operations.
 
-    `done` is a bitset of the operations ordered so far, including all before index `first`. The
-    next one must have been called before any remaining operation returned, so there are few
-    candidates however long the history is.
+    `done` is a bitset of the operations that have been ordered. All operations before index `first`
+    are ordered. An operation can come next only if it started before every unordered operation
+    returned. That keeps the number of candidates small, even in a long history.
     """
 
     def __init__(self, operations: list[ObservedOperation], ranks: list[int]) -> None:
@@ -162,7 +166,10 @@ class _Search:
 
     @property
     def is_done(self) -> bool:
-        """Whether every operation that returned is linearized. The others are optional."""
+        """Whether the search has ordered every completed operation.
+
+        Operations that never returned may be left out, because they may not have taken effect.
+        """
         return self._returned == self._needed
 
     @property
@@ -171,7 +178,10 @@ class _Search:
         return len(self._seen)
 
     def advance(self) -> bool:
-        """Linearize one more operation. Return False if none leads to a new state."""
+        """Append one more operation to the order being tried.
+
+        Returns False at a dead end, where every candidate is invalid or has been explored before.
+        """
         window = self._window()
         if self._returned > self._deepest:
             self._deepest, self.furthest = self._returned, window
@@ -202,7 +212,10 @@ class _Search:
         return False
 
     def _window(self) -> list[int]:
-        """Return the candidates: pending operations called before any pending one returned."""
+        """Return the indexes of the operations that may come next in the linearization.
+
+        An operation qualifies if it started before every other unordered operation returned.
+        """
         candidates = []
         earliest_return = NEVER
         for index in range(self._first, len(self._operations)):
@@ -248,7 +261,11 @@ def _read_indexes(operations: Sequence[ObservedOperation]) -> Iterable[int]:
 
 
 def _may_originate(operation: ObservedOperation, later: bytes | None) -> bool:
-    """Return whether this write sets a value that appends can turn into `later`."""
+    """Return whether a later read of the value `later` could be explained by this write.
+
+    The write must overwrite the key, and zero or more appends must be able to turn the written
+    value into `later`.
+    """
     if operation.is_read:
         return False
     if type(operation.command) is Increment:
@@ -263,7 +280,11 @@ def _can_become(value: bytes | None, later: bytes | None) -> bool:
 
 
 def _effect(operation: ObservedOperation, value: bytes | None) -> tuple[bool, bytes | None]:
-    """Return whether the observed result is possible from `value`, and the value afterwards."""
+    """Replay one operation on a key that holds `value`.
+
+    Returns:
+        Whether the replay gives the result that the client observed, and the key's new value.
+    """
     key: Any = OneKey(value)
     try:
         returned = operation.command.apply(key)

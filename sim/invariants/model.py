@@ -41,7 +41,10 @@ Attachments = tuple[tuple[int, bytes], ...]
 
 
 class Contents:
-    """The reference model's data. A write changes a copy, which is dropped if it is rejected."""
+    """The keys, leases and other data of the reference model.
+
+    Each write modifies a copy, so that a rejected write can be rolled back by dropping the copy.
+    """
 
     def __init__(self) -> None:
         self.spaces: Mapping[bytes, Space] = {DEFAULT_SPACE.name: DEFAULT_SPACE}
@@ -112,12 +115,18 @@ class Model:
         return Result(self.revision, ErrorCode.OK, value)
 
     def discard_history(self, revision: int) -> None:
-        """Compact as the leader does automatically, without keeping that revision's events."""
+        """Compact the model's MVCC history up to `revision`, like the store's auto-compaction.
+
+        Watch events at `revision` itself are discarded too.
+        """
         self.compacted = max(self.compacted, revision)
         self.history_start = max(self.history_start, revision)
 
     def advance_clock(self, elapsed_ms: int) -> None:
-        """Advance the clock and expire leases, up to the real store's limit per log entry."""
+        """Advance the model's clock, and expire the leases and keys whose TTL has run out.
+
+        Like the real store, the model expires only a limited number of keys per log entry.
+        """
         self.clock_ms += elapsed_ms
         if self._full_lease and self.clock_ms - self._pruned_ms >= PRUNE_INTERVAL_MS:
             lease, self._full_lease, self._pruned_ms = self._full_lease, 0, self.clock_ms
@@ -146,7 +155,7 @@ class Model:
         self._expire_keys(added)
 
     def deadlines(self) -> list[Expiration]:
-        """Return what the TTL index must contain, in its order."""
+        """Return the entries that the real store's TTL index should contain, in index order."""
         entries = [entry for space_id in self.contents.states for entry in self._ttls(space_id)]
         return sorted([*self.contents.orphans, *entries], key=index_key)
 
@@ -255,7 +264,7 @@ class Model:
         return self.contents.leases[lease][0], remaining_ms, tuple(keys)
 
     def attach(self, lease: int, space: Space, key: bytes) -> None:
-        """Add a key to a lease's list, or reject the write if the list is full."""
+        """Attach a key to a lease. The write is rejected if the lease has too many keys."""
         ttl_ms, renewed_ms, keys = self.contents.leases[lease]
         if len(keys) >= KEYS_MAX:
             self._full_lease = self._full_lease or lease
@@ -336,7 +345,7 @@ class Model:
 
 
 class _Write:
-    """The bookkeeping of the write that is executing."""
+    """Tracks the write that the reference model is currently executing."""
 
     def __init__(self) -> None:
         self.dropped_spaces = 0

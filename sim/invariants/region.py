@@ -56,7 +56,10 @@ class RegionInvariants:
         return len(self._entries) - 1
 
     def expect_corruption(self, node: int) -> None:
-        """Exempt a node from state checks, and allow it to stop with a state mismatch."""
+        """Tell the checker that the simulation has corrupted this node's data on purpose.
+
+        The node's state may then differ from that of other nodes, and the node may stop itself.
+        """
         self._corrupt_node = node
 
     def on_leader(self, node: int, term: int) -> None:
@@ -65,7 +68,7 @@ class RegionInvariants:
         assert leader == node, f"election safety: S{leader} and S{node} both lead term {term}"
 
     def on_send(self, log: LogDisk, message: PeerMessage) -> None:
-        """Check that the term, vote or entries that a message reveals are durable."""
+        """Check that a node has persisted its term, vote and entries before it reports them."""
         if isinstance(message, PreVote | PreVoteReply | ServerMessage | PeerAddress):
             return  # these promise nothing about the sender's disk
         term, voted_for, _ = log.hard_state
@@ -81,12 +84,15 @@ class RegionInvariants:
             assert is_durable, f"durability: vote sent before it was written: {message}"
 
     def on_state_mismatch(self, node: int, reason: str) -> None:
-        """Check that a node that stops because of its state hash is really corrupt."""
+        """Check that a node that reports a state hash mismatch was corrupted by the simulation."""
         assert node == self._corrupt_node, f"hash check: S{node} stopped needlessly: {reason}"
         self._stats["corrupt states detected"] += 1
 
     def on_log_regression(self, node: int, reason: str, *, is_stale: bool) -> None:
-        """Check that a node that discards its data has really lost some."""
+        """Check that a node that reports lost log entries was really restored from an old backup.
+
+        Such a node wipes itself, so a false alarm would destroy good data.
+        """
         assert is_stale, f"stale disk: S{node} discarded data that was complete: {reason}"
         self._stats["stale disks detected"] += 1
 
@@ -173,7 +179,10 @@ class CheckedMachine(StateMachine):
         invariants.check_state(node, self.applied_index, self)
 
     def apply(self, index: int, entry: Entry) -> list[Response]:
-        """Apply an entry and check the result. The first node to do so also advances the model."""
+        """Apply a log entry, and check that the result is the same on every node.
+
+        The first node that applies an entry also applies it to the reference model.
+        """
         invariants, node, _ = self._replica
         self._is_first = invariants.on_apply(node, index, entry)
         if self._is_first and entry.kind == NOOP:

@@ -41,7 +41,7 @@ class BootstrappingNode(Process):
         return f"S{self.number} is bootstrapping: {self._core.state}"
 
     def receive(self, hello: PeerHello) -> None:
-        """Deliver a hello from another node."""
+        """Deliver a startup handshake message from another node."""
         self.after(self.timeline.swarm.turn_units, self._on_hello, hello)
 
     def _send_requests(self, _: object) -> None:
@@ -109,7 +109,11 @@ class Roster:
             timeline.after(units_until(timeline.random, mean_ticks), self._inject_fault, mean_ticks)
 
     def prepare_start(self, number: int) -> bool:
-        """Return True if a node may start Raft. Otherwise start its bootstrap handshake."""
+        """Return whether a starting node can run Raft right away.
+
+        A node with an empty disk must first form or join a cluster. In that case, this method
+        starts the handshake with the other nodes and returns False.
+        """
         disk = self.disks[number]
         views = {each.member_state.initial_members for each in self.disks.values()} - {()}
         assert len(views) <= 1, f"bootstrap: nodes disagree on the initial members: {sorted(views)}"
@@ -142,7 +146,10 @@ class Roster:
         self.send(node, self.new_core(node.number).requests())
 
     def receive(self, hello: PeerHello, node: SimulatedNode | None) -> None:
-        """Deliver a startup handshake message. `node` is its target, if that already runs Raft."""
+        """Deliver a startup handshake message to its target node.
+
+        `node` is the target if the target is already running Raft, and None otherwise.
+        """
         if node is not None:
             node.after(0, lambda _: self._respond(hello, node))
         elif hello.target in self.bootstrapping:
@@ -177,7 +184,7 @@ class Roster:
         return not any(map(self.is_absent, self.disks))
 
     def may_lose(self, number: int) -> bool:
-        """Return whether a majority of the nodes would keep their data if this one lost its own."""
+        """Return whether this node's disk can be wiped while a majority still keeps its data."""
         absent = set(filter(self.is_absent, self.disks))
         return 2 * len(absent | {number}) < len(self.disks)
 
@@ -198,7 +205,10 @@ class Roster:
         self.timeline.note(number, "has lost its disk")
 
     def reset_disk(self, number: int) -> None:
-        """Discard a node's stale data. It rejoins as a new member without a handshake."""
+        """Wipe the disk of a node that was restored from an old backup.
+
+        The node then rejoins the cluster as a new member, and skips the startup handshake.
+        """
         initial_members = self.disks[number].member_state.initial_members
         self.lose_disk(number)
         disk = self.disks[number]
@@ -212,7 +222,7 @@ class Roster:
             node.heal()
 
     def is_bootstrapped(self) -> bool:
-        """Return whether every node knows if it is an initial member."""
+        """Return whether every node has decided either to form the cluster or to join it later."""
         stages = {number: disk.member_state.stage for number, disk in self.disks.items()}
         new = {number for number, stage in stages.items() if stage is MemberStage.NEW}
         assert new <= self._lost, (

@@ -140,7 +140,11 @@ class CommandGenerator:
         return max(0, self._model.revision - self._random.randint(0, 5))
 
     def _transaction(self, key: bytes) -> Transaction:
-        """Draw random compares and branches, or a write that returns the previous item."""
+        """Generate a random transaction.
+
+        Most have random compares and branches. The rest are single writes that also return the
+        key's previous value.
+        """
         random = self._random
         if random.random() < 0.25:
             write = self._simple(random.choice((Put, Append, Increment, Delete)), key)
@@ -170,7 +174,10 @@ class CommandGenerator:
 
 
 class SimulatedClerk:
-    """A client process that uses one region. It gets a new name each time it restarts."""
+    """A simulated client process that sends requests to one Raft group.
+
+    The client gets a new name on each restart, so that responses to the old process are ignored.
+    """
 
     def __init__(
         self, env: Environment, region: int, commands: CommandGenerator, number: int
@@ -234,7 +241,7 @@ class SimulatedClerk:
         return call
 
     def poll(self, request: Request[Any], on_outcome: Callable[[Outcome], None]) -> ReadCall:
-        """Submit a watch's read, which has no timeout."""
+        """Submit a long-poll read on behalf of a watch. The read has no timeout."""
         consistency = WAIT if request.consistency == WAIT else LINEARIZABLE
         call = ReadCall(on_outcome, encode_operation(request.command), NEVER)
         self._router.read(consistency, call, self._region)
@@ -247,7 +254,7 @@ class SimulatedClerk:
         self._wake()
 
     def on_frame(self, name: str, node: int, frame: bytes) -> None:
-        """Handle a frame from a node, unless it is for an earlier run of this client."""
+        """Handle a response from a node, unless it was meant for this client before a restart."""
         if name == self.name:
             reply = decode_reply(frame)
             self._timeline.note(0, f"{name} <- S{node}", reply)
@@ -313,7 +320,10 @@ class SimulatedClerk:
             self._timeline.stats["reads cancelled"] += 1
 
     def _check_reply(self, reply: ClientReply) -> None:
-        """Check the results. A read must see every write acknowledged before it was sent."""
+        """Check a server's response against the reference model.
+
+        A read must also see every write that was acknowledged before the read was sent.
+        """
         if isinstance(reply, WriteResponse):
             self._calls.on_write_response(reply)
         elif isinstance(reply, ReadResponse):
@@ -326,8 +336,9 @@ class SimulatedClerk:
     def _check_session_rate(self) -> None:
         """Check that the client does not retry OpenSession in a tight loop.
 
-        Any three requests must span at least one round trip. Two may be sent back to back: a retry,
-        and the reaction to an earlier refusal.
+        Any three consecutive requests must span at least one network round trip. Two requests may
+        be close together, because a timed retry can coincide with the rejection of an earlier
+        attempt.
         """
         now, round_trip = self._timeline.now, 2 * self._timeline.swarm.delay_units
         self._timeline.stats["sessions requested"] += 1
@@ -385,9 +396,10 @@ class Workload:
         return self._random.choice(self.clerks)
 
     def renew_sessions(self) -> None:
-        """Restart the clients if this simulation uses a short session timeout.
+        """Restart the clients, so that they open new sessions in case the old ones have expired.
 
-        A client assumes the production timeout, so it cannot tell when a short session has expired.
+        This is needed only if the simulation has shortened the session timeout. Clients assume the
+        production timeout, so they would not notice the expiry.
         """
         if self._env.plan.session_idle_ms < SESSION_IDLE_MS:
             for clerk in self.clerks:

@@ -12,7 +12,7 @@ EMPTY_HARD_STATE = HardState(0, NOBODY, 0)
 
 
 class LogDisk:
-    """One region's rows in the log store. Each write is atomic."""
+    """The simulated on-disk Raft log of one Raft group. Each write is atomic."""
 
     def __init__(self) -> None:
         self.hard_state = EMPTY_HARD_STATE
@@ -78,11 +78,14 @@ class NodeDisk:
 
     @property
     def is_stale(self) -> bool:
-        """Whether any Raft group still lacks data that was lost by restoring an old backup."""
+        """Whether this disk was restored from an old backup and has not caught up yet."""
         return any(map(self.is_region_stale, self._before_restore))
 
     def is_region_stale(self, region: int) -> bool:
-        """Return whether a Raft group still lacks a term or entry lost by restoring a backup."""
+        """Return whether one Raft group's log is behind where it was before a backup was restored.
+
+        Both the term and the last index are compared.
+        """
         term, last_index = self._before_restore.get(region, (0, 0))
         log = self.logs[region]
         return log.hard_state.current_term < term or log.last_index < last_index
@@ -109,7 +112,7 @@ class NodeDisk:
         self.member_state = member_state
 
     def fill(self, *, including_reserve: bool) -> None:
-        """Use up the free space."""
+        """Make the simulated disk full, optionally including the space reserved for emergencies."""
         self.is_full = including_reserve
         self._set_space(has_space=False)
 
@@ -123,11 +126,11 @@ class NodeDisk:
         self.stalled_until = until
 
     def mark_corrupt(self) -> None:
-        """Keep the node from restarting."""
+        """Mark the disk as corrupt, which prevents the node from restarting."""
         self.is_corrupt = True
 
     def mark_for_reset(self) -> None:
-        """Have the data discarded when the node next stops."""
+        """Mark the disk to be wiped the next time that the node stops."""
         self.needs_reset = True
 
     def _set_space(self, *, has_space: bool) -> None:

@@ -65,7 +65,7 @@ class Probe:
             self.response = reply
 
     def on_unreachable(self, _name: str, _node: int) -> None:
-        """Do nothing: the caller retries."""
+        """Ignore a connection failure. The caller resends the request if no response arrives."""
 
 
 class NodeHealing:
@@ -177,7 +177,11 @@ class NodeHealing:
         self.wait("recovery of the stalled region", self._are_calls_complete)
 
     def check_corruption_is_detected(self, victim: SimulatedNode, region: int) -> None:
-        """Restart a node with a corrupt value and a valid checksum. Only that node must stop."""
+        """Corrupt a value on one node's disk, and check that the cluster detects the corruption.
+
+        The value gets a valid checksum, so only comparing state hashes between nodes can reveal it.
+        The corrupted node must stop, and the other nodes must keep serving.
+        """
         servers, disk, workload = self._cluster.servers, victim.disk, self._workloads[region]
         victim.crash()
         rows = disk.states[region].durable.rows.get(DEFAULT_SPACE.database, {})
@@ -221,7 +225,10 @@ class NodeHealing:
             workload.renew_sessions()
 
     def _remove_and_wipe(self) -> None:
-        """Replace one node and wipe one, unless the fault phase has already done so."""
+        """Make sure that every simulation exercises both node removal and disk wiping.
+
+        Each is done here once, unless it already happened during fault injection.
+        """
         actions = {"nodes removed": self._operator.remove, "nodes wiped": self._operator.wipe}
         for counter, action in actions.items():
             if len(self._cluster.disks) > 1 and not self._timeline.stats[counter]:
@@ -230,8 +237,9 @@ class NodeHealing:
                 self.wait("return of a replaced node", self._roster.is_complete)
 
     def _reset_stale_disks(self) -> None:
-        """Wait until each node restored from an old backup has noticed its data loss or caught up.
+        """Wait until every node that was restored from an old backup is safe to use again.
 
+        Such a node normally detects its data loss and wipes itself, or catches up with the leader.
         A node that has caught up may still have lost a term or entries that no other node ever saw.
         The cluster cannot detect that, so the simulated operator wipes the node.
         """
@@ -279,7 +287,7 @@ class NodeHealing:
         return bool(self._workloads[SYSTEM_REGION].calls.model.alarms)
 
     def _have_space(self) -> bool:
-        """Return whether all nodes accept writes again, which needs a successful flush."""
+        """Return whether every node has recovered from a full disk and accepts writes again."""
         return all(node.server.disk.has_space for node in self._cluster.servers.values())
 
     def _are_upgraded(self) -> bool:
@@ -293,7 +301,10 @@ class NodeHealing:
         return not any(any(node.server.backlog) for node in self._cluster.servers.values())
 
     def _are_results_released(self) -> bool:
-        """Return whether servers have dropped all cached write results, except killed clients'."""
+        """Return whether the servers have freed the write results that they cache for retries.
+
+        Sessions of killed clients are ignored, because those clients never acknowledge the results.
+        """
         for region, workload in self._workloads.items():
             live = {clerk.session for clerk in workload.clerks}
             for node in self._cluster.servers.values():

@@ -64,7 +64,11 @@ class NodeNemesis(Nemesis):
         self._operator.wipe(self._nodes.pick(leader=self._random.random() < 0.4).number)
 
     def _restore_backup(self) -> None:
-        """Back up a node's disk, or restore the backup that was taken last time."""
+        """Simulate an operator who restores a node from an outdated backup.
+
+        A random node is chosen. If it has no backup yet, one is taken. Otherwise the node is
+        crashed and its disk is rolled back to the backup.
+        """
         victim = self._nodes.pick()
         number, disk = victim.number, victim.disk
         backup = self._backups.pop(number, None)
@@ -118,7 +122,7 @@ class NodeNemesis(Nemesis):
         self._pick_clerk().restart(gracefully=self._random.random() < 0.3)
 
     def _status(self) -> None:
-        """Request a node's status in the name of a client, which ignores the response."""
+        """Send a status request to a random node, to exercise that code. The reply is ignored."""
         request = StatusRequest(1, region=self._random.choice(list(self._nodes.invariants)))
         self._nodes.pick().on_client(self._pick_clerk().name.encode(), encode(request))
 

@@ -13,7 +13,7 @@ ClerkLink = tuple[int, int]
 
 
 class RegionFault(NamedTuple):
-    """Affects all peer messages of one region, and no others."""
+    """A network fault that delays or drops the messages of one Raft group only."""
 
     region: int
     delay_units: int | None  # None drops the messages
@@ -56,7 +56,10 @@ class PeerNetwork(Network):
 
 
 class ReceivingClerk(Protocol):
-    """The network's view of a client. `name` identifies one run of the client's process."""
+    """The interface through which the simulated network delivers to a client.
+
+    `name` identifies the client process, and changes each time that the client restarts.
+    """
 
     def on_frame(self, name: str, node: int, frame: bytes, /) -> None:
         """Handle a frame from a node."""
@@ -66,7 +69,7 @@ class ReceivingClerk(Protocol):
 
 
 class ReceivingNode(Protocol):
-    """The network's view of a node."""
+    """The interface through which the simulated network delivers client requests to a node."""
 
     def on_client(self, client: bytes, frame: bytes) -> None:
         """Handle a frame from a client."""

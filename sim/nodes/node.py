@@ -149,7 +149,10 @@ class SimulatedNode(Process):
         self._actor.server.put(self._on_client, (client, frame))
 
     def transfer_leadership(self, target: int) -> None:
-        """Ask the node to hand over the regions that it leads, or all if it leads none."""
+        """Request a leadership transfer to `target` for each Raft group that this node leads.
+
+        If the node leads no group, the request is made for all groups.
+        """
         regions = self._led_regions() or self.server.regions
         self._actor.raft.put(self._on_local, [TransferLeadership(each, target) for each in regions])
 
@@ -167,10 +170,10 @@ class SimulatedNode(Process):
         self.tick_units = tick_units
 
     def reset_undetected_stale_disk(self) -> None:
-        """Act as an operator who discovers that the node runs on a restored backup.
+        """Wipe this node, which was restored from an old backup but has not noticed.
 
-        Kvorum guarantees nothing if such a node votes before a leader has detected the data loss,
-        so the simulation intervenes first.
+        This simulates an operator's intervention. Kvorum is not safe if such a node votes before a
+        leader has detected the data loss.
         """
         self.timeline.stats["stale disks reset by the operator"] += 1
         self._reset_disk()
@@ -276,7 +279,11 @@ class SimulatedNode(Process):
             self._reset_disk()
 
     def _on_log_writer(self, messages: list[Any]) -> None:
-        """Handle log write results, which may arrive in any order with the server's messages."""
+        """Handle the log writer's results on the Raft thread.
+
+        This is a separate handler so that the simulation can reorder these results relative to
+        messages from the key-value server.
+        """
         self._on_local(messages)
 
     def _on_local(self, messages: list[Any]) -> None:
@@ -380,7 +387,7 @@ class SimulatedNode(Process):
             self.after(UNITS_PER_MS, self._on_batch_timer)
 
     def _on_batch_timer(self, _: object) -> None:
-        """Run the server's loop, so that a delayed batch does not wait for the next tick."""
+        """Wake the key-value server to propose the writes that it held back for batching."""
         self._is_batch_timer_set = False
         self.timeline.stats["batch delays"] += 1
         self._actor.server.put(lambda _: None, None)
@@ -398,7 +405,11 @@ class _ServerChecks:
         self._read_regions: dict[tuple[bytes, int], int] = {}  # by client and request ID
 
     def on_request(self, client: bytes, frame: bytes) -> None:
-        """Record a client request. One oversized write may exceed the memory limit, so allow it."""
+        """Record the details of a client request that later invariant checks need.
+
+        For a read, that is the Raft group. For a write, it is the size: the server accepts a single
+        write that exceeds its memory limit, so the checked limit is raised to match.
+        """
         request = decode_request(frame)
         if isinstance(request, ReadRequest):
             self._read_regions[client, request.request_id] = request.region
@@ -407,7 +418,10 @@ class _ServerChecks:
         self._write_bytes_max = max(self._write_bytes_max, size)
 
     def check_reply(self, client: bytes, reply: ClientReply) -> None:
-        """Check that no read is older than what the node knew to be committed at startup."""
+        """Check that a read response is not stale after a restart.
+
+        The read must include every entry that the node knew to be committed when it started.
+        """
         if isinstance(reply, ReadResponse):
             region = self._read_regions[client, reply.request_id]
             revision = self._env.invariants[region].revisions.get(self.commit_at_start[region])
@@ -415,7 +429,7 @@ class _ServerChecks:
             assert is_current, f"stale read: revision {revision} was committed at startup: {reply}"
 
     def check_bounds(self, server: Server) -> None:
-        """Check the store's write budget and each region's queues."""
+        """Check that the server's pending writes and queued requests are within their limits."""
         assert server.backlog.write_bytes <= self._write_bytes_max, "bounds: pending writes"
         for region in server.regions.values():
             assert region.reads.waiting <= self._env.plan.reads_max, "bounds: waiting reads"

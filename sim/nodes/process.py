@@ -13,7 +13,7 @@ Handler = Callable[[Any], None]
 
 
 class Process:
-    """One run of a process. Its actors crash, pause and resume together."""
+    """A simulated OS process, from start to crash. Its threads pause and crash together."""
 
     def __init__(self, timeline: Timeline, number: int, on_crash: Callable[[], None]) -> None:
         self.timeline = timeline
@@ -36,7 +36,7 @@ class Process:
         self._actors.append(actor)
 
     def crash_after(self, effects: int) -> None:
-        """Schedule a crash just before the n-th next side effect, such as a send or a write."""
+        """Schedule a crash that happens after `effects - 1` more sends or disk writes."""
         self._crash_countdown = effects
 
     def heal(self) -> None:
@@ -45,7 +45,10 @@ class Process:
         self.resume()
 
     def pauses_now(self) -> bool:
-        """Pause and return True if a pause is scheduled for the middle of this loop iteration."""
+        """Pause the process if the fault injector asked for a pause in the middle of an iteration.
+
+        Returns True if the process is now paused.
+        """
         if not self._pauses_in_turn:
             return False
         self._pauses_in_turn = False
@@ -53,7 +56,10 @@ class Process:
         return True
 
     def crashes_now(self) -> bool:
-        """Count a send or write toward a scheduled crash. Return whether the process is dead."""
+        """Crash the process if a crash is scheduled for this send or disk write.
+
+        Call this before each send or write. It returns True if the process is dead.
+        """
         if self._crash_countdown:
             self._crash_countdown -= 1
             if self._crash_countdown == 0:
@@ -135,7 +141,7 @@ class SimulatedActor:
         self._on_arrival((handle, message))
 
     def on_tick(self) -> None:
-        """Count a tick. An idle actor may sleep through several."""
+        """Record a timer tick for this thread. An idle thread handles several ticks at once."""
         self._ticks_due += 1
         if self._process.is_running and self._ticks_due > self._idle_ticks():
             self._turn(None)
@@ -152,10 +158,10 @@ class SimulatedActor:
             self.wake()
 
     def _turn(self, _: object) -> None:
-        """Run one event loop iteration.
+        """Run one iteration of the simulated thread's event loop.
 
-        Messages are collected before elapsed ticks are counted. Otherwise a message could be
-        handled before ticks that passed before it arrived.
+        The thread takes its messages first and reads the clock second. In the opposite order, it
+        could handle a message with a clock that is older than the message's arrival.
         """
         self._turn_due = False
         self._taken += self._inbox

@@ -62,7 +62,11 @@ class DictRows:
         return ((key, self._rows[key]) for key in (reversed(keys) if reverse else keys))
 
     def around(self, start: bytes, *, reverse: bool = False) -> Iterator[Row]:
-        """Iterate from the last row below `start`, or in reverse from the first not below it."""
+        """Iterate over the rows, beginning one row before `start`.
+
+        Forward iteration begins at the last key that is less than `start`. Reverse iteration begins
+        at the first key that is greater than or equal to `start`.
+        """
         index = bisect_left(self._keys, start)
         keys = reversed(self._keys[: index + 1]) if reverse else self._keys[max(0, index - 1) :]
         return ((key, self._rows[key]) for key in keys)
@@ -96,7 +100,10 @@ class StateDisk:
 
 
 class SimulatedStore:
-    """Stands in for `StateStore` during one run of a node. Only flushed data survives it."""
+    """An in-memory replacement for `StateStore`, the on-disk key-value storage.
+
+    Data that has not been flushed is lost when the simulated node crashes.
+    """
 
     def __init__(self, disk: StateDisk) -> None:
         self._disk = disk
@@ -105,17 +112,20 @@ class SimulatedStore:
 
     @property
     def last_included(self) -> Snapshot:
-        """The log position of the durable state that reads use."""
+        """The Raft index, term and membership of the last entry in the flushed state."""
         return self._visible.snapshot
 
     @property
     def applied_index(self) -> int:
-        """The log index of the durable state that reads use."""
+        """The index of the last log entry that the flushed state includes."""
         return self._visible.snapshot.last_included_index
 
     @property
     def installed(self) -> bool:
-        """Whether the durable state came from a snapshot, with no flush since."""
+        """Whether the last change to the simulated disk was a snapshot installation.
+
+        It becomes False again with the next regular flush.
+        """
         return self._visible.installed
 
     @property
@@ -130,12 +140,12 @@ class SimulatedStore:
 
     @property
     def data_bytes(self) -> int:
-        """The size of the unflushed keys; the simulated disk is not measured."""
+        """The size of the data. The simulation counts only data that has not been flushed yet."""
         return self.keyspaces.unflushed_bytes
 
     @property
     def is_flushing(self) -> bool:
-        """Whether a frozen memtable is waiting for flush() or release()."""
+        """Whether a flush is in progress, from the call to `freeze` until its cleanup."""
         return self._frozen is not None
 
     def load(self) -> tuple[int, bytes]:
@@ -155,7 +165,7 @@ class SimulatedStore:
         return self._disk.has_space
 
     def thaw(self) -> None:
-        """Merge the frozen memtables back after their flush failed."""
+        """Undo `freeze` after a failed flush: merge the frozen memtables into the live ones."""
         if self._frozen is not None:
             self.keyspaces.thaw(self._frozen.changes)
             self._frozen = None
@@ -175,7 +185,10 @@ class SimulatedStore:
             )
 
     def release(self) -> None:
-        """Drop the frozen memtables if they are durable. After a snapshot, call `adopt` instead."""
+        """Free the frozen memtables after they have been flushed to the simulated disk.
+
+        Does nothing if a snapshot was installed in the meantime. Call `adopt` in that case.
+        """
         durable = self._disk.durable
         if self._frozen is None or durable.installed or durable.snapshot != self._frozen.snapshot:
             return
@@ -183,7 +196,7 @@ class SimulatedStore:
         self.keyspaces.release(durable.database_rows, durable.revision)
 
     def adopt(self) -> None:
-        """Switch to the durable state, and discard all memtables."""
+        """Start reading from a newly installed snapshot, and discard all unflushed writes."""
         self._visible, self._frozen = self._disk.durable, None
         self.keyspaces = Keyspaces(self._visible.database_rows, self._visible.revision)
 
@@ -219,7 +232,11 @@ def as_bytes(durable: Durable) -> bytes:
 
 
 def from_bytes(data: bytes, announced: Snapshot) -> Durable | None:
-    """Deserialize a state. Return None if it is corrupt or not the announced snapshot."""
+    """Deserialize a received snapshot.
+
+    Returns None if the checksum is wrong, or if the snapshot's index, term or membership differs
+    from `announced`.
+    """
     body = data[CRC_CHARACTERS:]
     if data[:CRC_CHARACTERS] != b"%08x" % crc32(body):
         return None

@@ -21,7 +21,10 @@ CANCEL_CHANCE = 0.03
 
 
 class SimulatedWatcher:
-    """Runs one watch after another. Each ends when it is cancelled or falls behind compaction."""
+    """A simulated client that watches random key ranges and verifies the events it receives.
+
+    When a watch is cancelled, or its revision is compacted, the client starts a new watch.
+    """
 
     def __init__(self, timeline: Timeline, workload: Workload, keys: list[bytes]) -> None:
         self.is_done = False
@@ -36,7 +39,11 @@ class SimulatedWatcher:
         self._turn(None)
 
     def finish(self) -> None:
-        """Request a last progress notification; on arrival, check the events and set `is_done`."""
+        """Start winding down the watcher at the end of the simulation.
+
+        The watcher requests a final progress notification. When that arrives, the watcher compares
+        the events it received with the reference model's history, and sets `is_done`.
+        """
         self._is_finishing = True
 
     def _start_watch(self, after: int) -> None:

@@ -55,7 +55,10 @@ class SimulatedLog:
         self._disk = disk
 
     def write_all(self, writes: Sequence[LogWrite]) -> None:
-        """Commit the writes, checking that no log is compacted past its durable state."""
+        """Store Raft log writes on the simulated disk.
+
+        Asserts that compaction removes only entries that the state machine has already flushed.
+        """
         has_commands = any(entry.kind == COMMAND for write in writes for entry in write.entries)
         if self._disk.is_full and has_commands:
             self._stats["writes that found the disk full"] += 1
@@ -130,7 +133,10 @@ class LogWriterThread:
         self._start_batch()
 
     def tick(self) -> None:
-        """Tick the writer. That takes simulated time only if it retries writes on a full disk."""
+        """Run the log writer's periodic work.
+
+        If writes are waiting because the disk was full, retrying them takes simulated time.
+        """
         if not self._writer.has_held_writes:
             self._deliver(self._writer.tick())
         elif self._job is None:
@@ -169,7 +175,7 @@ class LogWriterThread:
 
 
 class SimulatedState:
-    """Simulates the state store for the background thread that flushes it."""
+    """The part of the simulated key-value storage that the background flush thread uses."""
 
     def __init__(self, disk: NodeDisk, region: int, store: SimulatedStore) -> None:
         self.disk = disk
@@ -233,7 +239,7 @@ class SimulatedStager:
                 raise SnapshotCorrupt
 
     def install(self) -> None:
-        """Make the verified state the durable one."""
+        """Install the received and verified snapshot as the state on the simulated disk."""
         assert self._verified is not None, "installs a snapshot that is not verified"
         self._disk.states[self._region].install(self._verified)
 
@@ -273,7 +279,7 @@ class StateWriterThread:
         self._start_next()
 
     def tick(self) -> None:
-        """Tick the writer."""
+        """Run the state writer's periodic work."""
         self._deliver(self._writer.tick())
 
     def abort(self) -> None:
