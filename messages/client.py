@@ -131,8 +131,9 @@ class Result(NamedTuple):
 class BatchResult(NamedTuple):
     """The results of consecutive writes that were executed together, ending at `last_sequence`.
 
-    Empty `results` mean that every write succeeded, created one revision and returned nothing: the
-    last one created `revision`, the one before it `revision - 1`, and so on.
+    To save space, `results` is empty if every write succeeded, created one revision and returned no
+    value. In that case the last write created `revision`, the write before it created `revision -
+    1`, and so on.
     """
 
     last_sequence: int
@@ -172,7 +173,7 @@ class ReadResponse(NamedTuple):
 
 
 class CancelRead(NamedTuple):
-    """Discard a ReadRequest that waits for events. There is no response."""
+    """Cancel a watch's long-poll ReadRequest. The server does not respond."""
 
     request_id: int  # of the read to cancel
     region: int = SYSTEM_REGION
@@ -239,7 +240,7 @@ class CountersRequest(NamedTuple):
 
 
 class Counters(NamedTuple):
-    """The node's gauges, and its counters since it started. docs/wire.md lists them."""
+    """A node's metrics: current gauges, and counters since startup. docs/wire.md lists them."""
 
     request_id: int
     counters: CounterList
@@ -317,7 +318,10 @@ class Durations:
         self._buckets[duration_ns.bit_length()] += 1
 
     def counters(self, name: str) -> CounterList:
-        """Return the count, the sum, and each non-empty bucket n: [2^(n-1), 2^n) ns."""
+        """Return the histogram as counters: the count, the sum, and one for each non-empty bucket.
+
+        Bucket n counts the durations from 2^(n-1) up to, but not including, 2^n nanoseconds.
+        """
         buckets = ((f"{name}_ns_{n}", count) for n, count in enumerate(self._buckets) if count)
         return ((name, self.count), (f"{name}_ns", self.total_ns), *buckets)
 

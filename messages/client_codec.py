@@ -204,7 +204,10 @@ def _read_result(value: object) -> Result:
 
 
 def _check_code(code: object, *rest: object) -> None:
-    """Check an error code. Every code except OK must be followed by a number."""
+    """Validate the error code in a decoded result.
+
+    Every code except OK must be followed by a number in `rest`.
+    """
     if _read_integer(code) != ErrorCode.OK:
         _read_integer(rest[0] if rest else None)
 
@@ -253,7 +256,11 @@ _READERS: dict[object, _Reader] = {
 
 
 def _schema(message_type: type) -> tuple[type, int, list[int], list[tuple[int, _Reader]]]:
-    """Return how to decode a message: its type, field count, integer fields and other readers."""
+    """Return the information needed to decode one type of message.
+
+    The tuple holds the type, the number of fields, the positions of the integer fields, and the
+    position and validator of each other field.
+    """
     hints = list(enumerate(get_type_hints(message_type).values()))
     integers = [index for index, hint in hints if hint is int]
     others = [(index, _READERS[hint]) for index, hint in hints if hint is not int]

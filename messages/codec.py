@@ -158,10 +158,10 @@ def membership_error(membership: Membership) -> str:
 
 
 def _parse(data: bytes) -> object:
-    """Parse msgpack, with arrays as tuples, checking declared lengths before allocating.
+    """Parse untrusted msgpack data, with limits on how much memory the data can allocate.
 
-    Measured worst cases: 3 kB of nested array headers briefly take 32 MiB (1024 levels of 4096
-    pointers), and a full frame of single-integer arrays takes 350 MiB.
+    Arrays become tuples. In the worst measured cases, 3 kB of nested array headers briefly take 32
+    MiB (1024 levels of 4096 pointers), and a full frame of single-integer arrays takes 350 MiB.
     """
     if len(data) > FRAME_BYTES_MAX:
         raise CodecError(f"frame of {len(data)} bytes exceeds the limit of {FRAME_BYTES_MAX}")

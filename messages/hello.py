@@ -21,9 +21,9 @@ INCARNATION_MAX = 2**47 - 1
 
 
 class MemberStage(StrEnum):
-    """Whether a node is an initial member of the cluster or joined it later.
+    """Whether a node is an initial member of the cluster or joined the cluster later.
 
-    It starts as WAITING, while that is undecided, and changes exactly once.
+    A new node is WAITING until the startup handshake decides. The stage never changes after that.
     """
 
     WAITING = "waiting"  # empty, and it is not yet known whether the cluster exists
@@ -36,7 +36,10 @@ InitialMembers = tuple[tuple[int, int], ...]
 
 
 class MemberState(NamedTuple):
-    """The durable bootstrap state of a data directory. A wiped node gets a new one."""
+    """How a node became a cluster member, as stored in the node's data directory.
+
+    Wiping the data directory resets this state.
+    """
 
     incarnation: int  # a hash of the member key that was created with the directory
     stage: MemberStage
@@ -44,10 +47,11 @@ class MemberState(NamedTuple):
 
 
 def server_of(node: int, member_state: MemberState) -> int:
-    """Return a node's server ID in Raft. For an initial member, it equals the node ID.
+    """Return the server ID that a node uses in Raft.
 
-    For a node that joins later, it includes the random ID of its data directory (its incarnation).
-    A wiped node has lost its votes and log, so Raft must treat it as a new server.
+    An initial member uses its node ID. A node that joins later combines its node ID with the random
+    ID of its data directory (the incarnation). A wiped node thus gets a new server ID, which Raft
+    needs because the node has lost its votes and its log.
     """
     return (
         node
@@ -57,7 +61,7 @@ def server_of(node: int, member_state: MemberState) -> int:
 
 
 def node_of(server: int) -> int:
-    """Return the ID of the node that has, or had, this server ID."""
+    """Return the node ID that is contained in a Raft server ID."""
     return server % NODE_IDS
 
 

@@ -63,7 +63,7 @@ class KeyHistory(NamedTuple):
 
 
 class ChangedKeys(NamedTuple):
-    """The keys that the revisions in `(after, through]` changed, in order."""
+    """An ordered list of the keys that changed in the revision range `(after, through]`."""
 
     after: int
     through: int
@@ -128,7 +128,10 @@ def replay(
 
 
 def encode_record(key: bytes, record: Record) -> bytes:
-    """Encode a record for storage. Its checksum covers the key, which detects misplaced pages."""
+    """Encode a record for storage, with a checksum.
+
+    The checksum also covers the key, to detect a record that is stored under the wrong key.
+    """
     create_revision, mod_revision, version, value, expiry = record
     body = _HEADER.pack(0, create_revision, mod_revision, version, expiry)[_CRC_BYTES:] + value
     return crc32(body, crc32(key)).to_bytes(_CRC_BYTES, "big") + body
@@ -152,7 +155,10 @@ def encode_histories(histories: Sequence[KeyHistory]) -> bytes:
 
 
 def decode_histories(data: bytes, start: bytes, end: bytes | None) -> list[KeyHistory]:
-    """Decode the histories of the keys in `[start, end)` from a row with a verified checksum."""
+    """Decode a stored row of key histories, and return those for the keys in `[start, end)`.
+
+    The caller must have verified the row's checksum.
+    """
     return [
         KeyHistory(*fields)
         for fields in msgpack.unpackb(data, use_list=False)

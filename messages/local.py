@@ -79,7 +79,10 @@ class ReadIndexRequest(NamedTuple):
 
 
 class ReadIndexResponse(NamedTuple):
-    """The reads of `context` may be served once `read_index` is applied."""
+    """Raft's response to a `ReadIndexRequest`.
+
+    The batch of reads identified by `context` may be served once `read_index` has been applied.
+    """
 
     region: int
     context: int
@@ -130,9 +133,10 @@ class DesiredMembers(NamedTuple):
 
 
 class ReadChunk(NamedTuple):
-    """Fill in a snapshot chunk's `data` and `done`.
+    """Ask the state writer to read one chunk of a snapshot, to send to a follower.
 
-    The response is `ChunkRead` or `SnapshotUnavailable`.
+    The writer fills in the chunk's `data` and `done` fields. The response is `ChunkRead` or
+    `SnapshotUnavailable`.
     """
 
     region: int
@@ -165,7 +169,10 @@ class StageChunk(NamedTuple):
 
 
 class ChunkStaged(NamedTuple):
-    """The snapshot is stored up to `next_offset`, and verified if that is its end."""
+    """Confirms that an incoming snapshot is stored on disk up to byte `next_offset`.
+
+    After the last chunk, this also confirms that the whole snapshot was verified.
+    """
 
     region: int
     source: int
@@ -196,7 +203,10 @@ class StateInstalled(NamedTuple):
 
 
 class WriteLog(NamedTuple):
-    """Persist one of Raft's writes atomically. The response is `LogWritten`."""
+    """Ask the log writer to store Raft's new entries and hard state atomically.
+
+    The response is `LogWritten`.
+    """
 
     region: int
     number: int
@@ -208,7 +218,7 @@ class WriteLog(NamedTuple):
 
 
 class LogWritten(NamedTuple):
-    """The write with this number is durable."""
+    """Confirms that the `WriteLog` request with the same number is durable on disk."""
 
     region: int
     number: int

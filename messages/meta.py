@@ -51,7 +51,7 @@ QUOTA_ALARM = Alarm(NOSPACE, 0)
 
 
 class MemberAddress(NamedTuple):
-    """A node that was added or moved after the cluster was bootstrapped."""
+    """The addresses of a node that was added or readdressed after the cluster was created."""
 
     name: str
     client: str  # host:port for clients
@@ -98,9 +98,9 @@ def decode_meta(data: bytes) -> Meta:
 
 
 def extend_hash(state_hash: int, values: Any) -> int:  # noqa: ANN401 - any plain values
-    """Add `values` to a state hash.
+    """Return a new state hash that covers `state_hash` and `values`.
 
-    CRC-32 is invertible in its starting value, so two hashes that differ keep differing after the
-    same values are added to both.
+    The hash is a CRC-32. Two different hashes stay different when the same values are added to
+    both, so a divergence between replicas never disappears by chance.
     """
     return crc32(msgpack.packb(values), state_hash)

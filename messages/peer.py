@@ -167,7 +167,7 @@ class Heartbeat(NamedTuple):
 
 
 class HeartbeatReply(NamedTuple):
-    """Confirms that the sender knew of no higher term when it received this round's heartbeat."""
+    """Confirms that the follower knew of no higher term when the leader's heartbeat arrived."""
 
     group: int
     source: int
@@ -198,7 +198,7 @@ class ReadIndexReply(NamedTuple):
 
 
 class InstallSnapshot(NamedTuple):
-    """A snapshot chunk, for a follower that needs compacted entries (Figure 13)."""
+    """One chunk of a snapshot, sent to a follower that lags behind the leader's log (Figure 13)."""
 
     group: int
     source: int
@@ -264,7 +264,8 @@ class StateHashReply(NamedTuple):
 class SupportedLevel(NamedTuple):
     """Tells the leader the highest feature level (log format version) that the sender supports.
 
-    It is sent in a separate frame, because a version that cannot decode it drops the whole frame.
+    This message is sent in a frame of its own. A node that runs an older version drops any frame
+    with an unknown message, and would lose the other messages in that frame.
     """
 
     group: int
@@ -274,7 +275,10 @@ class SupportedLevel(NamedTuple):
 
 
 class PeerAddress(NamedTuple):
-    """Announces the sender's peer address as of `applied_index`. Sent in a separate frame."""
+    """Tells another node at which address the sender can be reached.
+
+    `applied_index` shows how recent the address is. The message is sent in a frame of its own.
+    """
 
     group: int
     source: int

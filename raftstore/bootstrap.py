@@ -76,14 +76,17 @@ class Bootstrap:
         return set(self._others - self._responses.keys())
 
     def requests(self, added: Iterable[int] = ()) -> list[PeerHello]:
-        """Return the requests to send. Call this periodically, because they may be lost.
+        """Return the handshake requests to send to the other nodes.
 
-        Nodes that have already responded are included: one of them may have decided since, and if a
-        third node is gone, only that decision can end the wait. For a node that is joining, these
-        requests ask the leader to admit it.
+        Call this periodically, because requests may be lost. If this node is joining an existing
+        cluster, the requests ask the leader to add this node.
+
+        Nodes that have already responded are asked again. One of them may have created the cluster
+        in the meantime, and then this node can stop waiting for nodes that are down.
 
         Args:
-            added: Nodes that were added since the configuration was written, and may be the leader.
+            added: Nodes that are missing from the configuration because they were added later. One
+                of them may be the leader.
         """
         if self.state.stage is MemberStage.INITIAL or self.decision:
             return []
@@ -106,10 +109,11 @@ class Bootstrap:
         return self._on_response(hello)
 
     def on_member(self, node: int) -> None:
-        """Record a Raft message from `node`, and include that node in the bootstrap handshake.
+        """Add `node` to the startup handshake, because a Raft message has arrived from that node.
 
-        A sender that is missing from the configuration was added to the cluster later. Unless it is
-        asked too, a wiped node that started as a single-node cluster would create a second cluster.
+        A sender that is missing from the configuration was added to the cluster later. This matters
+        when a cluster has grown from a single node and that first node is wiped. Without asking the
+        added nodes, the wiped node would create a second cluster.
         """
         is_unlisted = self.state.stage is MemberStage.WAITING and node not in self._others
         if is_unlisted and len(self._others) < MEMBERS_MAX:
@@ -123,7 +127,10 @@ class Bootstrap:
         self.state, self.decision = state, None
 
     def take_join_request(self) -> int:
-        """Return the server that has asked to join since the last call, or `NOBODY`."""
+        """Return the ID of the server that last asked to join the cluster, and clear the request.
+
+        Return `NOBODY` if no server has asked since the previous call.
+        """
         server, self._joining = self._joining, NOBODY
         return server
 
@@ -147,7 +154,11 @@ class Bootstrap:
         return [] if self._responses else self.requests()
 
     def _end_rounds(self) -> None:
-        """Once all nodes have responded, decide to bootstrap or join, or poll them again."""
+        """Finish the current round of the startup handshake, if every node has responded.
+
+        If two rounds in a row found the same nodes with the same data directories, those nodes
+        become the cluster's initial members. Otherwise another round begins.
+        """
         while not (self.silent or self.decision):
             members = tuple(sorted({**self._responses, self._node: self.state.incarnation}.items()))
             if members == self._previous_round:
@@ -156,10 +167,11 @@ class Bootstrap:
             self._begin_round(members)
 
     def _restart_for(self, members: InitialMembers) -> None:
-        """Poll all nodes again if one proposes a list of initial members that is new to this node.
+        """Restart the startup handshake if another node proposes different initial members.
 
-        That node may create the cluster with `members`, so responses collected before now may no
-        longer be true.
+        At startup, each node polls all other nodes to check that no cluster exists yet. The other
+        node may be about to create a cluster from `members`. The responses that this node has
+        collected so far could then be outdated, so they are discarded.
         """
         if members not in ((), self._previous_round, self._restarted_for):
             self._restarted_for = members

@@ -172,7 +172,10 @@ class Peer:
         self.raft.config = self.raft.config._replace(log_trailing_bytes=trailing)
 
     def on_join_request(self, server: int) -> None:
-        """As the leader, propose the next membership change for a server that wants to join."""
+        """Handle a server's request to join this Raft group.
+
+        The leader proposes the next membership change that is needed to add the server.
+        """
         node, desired = node_of(server), self._desired
         if self._may_change_members and node not in desired.removed:
             is_added, votes = node in dict(desired.endpoints), node not in desired.learners
@@ -189,10 +192,11 @@ class Peer:
 
     @property
     def _may_change_members(self) -> bool:
-        """Return whether this server is the leader and has applied all entries of earlier terms.
+        """Return whether this server may propose membership changes.
 
-        Until then its list of desired members may be outdated, and it could remove a node that has
-        since been added again.
+        The server must be the leader and must have applied all entries of earlier terms. Before
+        that, the leader could act on an outdated request and remove a node that an operator has
+        added back.
         """
         raft = self.raft
         return raft.role is LEADER and raft.log.term_at(raft.last_applied) == raft.current_term
@@ -264,7 +268,10 @@ class Peer:
         core.snapshot_sent(self.raft, message.chunk, message.expected_bytes)
 
     def _on_state_installed(self, _: StateInstalled) -> None:
-        """Reset the log once the snapshot is durable; any earlier, a crash could lose entries."""
+        """Reset the Raft log, now that the leader's snapshot is durable on disk.
+
+        If the log were reset first, a crash between the two steps could lose entries.
+        """
         write = self.raft.writing
         assert write is not None and write.snapshot is not None
         self._output.to_writer.append(self._log_request(write))
@@ -304,11 +311,11 @@ _HANDLERS: dict[type, Callable[[Peer, Any], None]] = {
 
 
 class SenderFilter:
-    """Admits only the messages of a region's members, and tracks which followers are silent.
+    """Drops Raft messages from non-members, and tracks which followers have stopped responding.
 
-    Raft trusts every message. A server with a leader knows the membership, and drops messages from
-    anyone else. A server without one may have missed the addition of servers that now lead or need
-    its vote (thesis §4.1), so after a while it also admits unknown servers.
+    The Raft core trusts every message, so it needs this filter. There is one exception. A server
+    that has had no leader for a while also accepts messages from unknown servers. The unknown
+    servers may be new members whose addition this server missed (thesis §4.1).
     """
 
     def __init__(self, raft: Raft) -> None:
@@ -358,16 +365,17 @@ class SenderFilter:
 
 
 class DelayedSends:
-    """Sends a leader's messages to a quorum at once, and to the rest with the next heartbeat.
+    """Saves work by sending a leader's messages immediately to only a quorum of the servers.
 
-    A delayed follower handles many appends in one turn and one sync. That yields 8% more puts per
-    second with 64 clients, and saves a fifth of the CPU time of a single put (decision 0009). The
-    `majority_first` setting turns it off.
+    The followers in that quorum are called prompt. The other followers get their messages with the
+    next heartbeat, and so handle many appends with one disk sync. To Raft, they just appear to have
+    a slower network. Raft's in-flight window limits how many messages are delayed.
 
-    The followers that get their messages at once are called prompt. To Raft, the others just look
-    like they are behind a slower network. If a write or read waits for its quorum for a whole tick,
-    a prompt follower may be stuck, so all delayed messages are sent. Each follower's in-flight
-    window bounds how many are held.
+    If a write or read waits for its quorum for a whole tick, a prompt follower may be stuck. All
+    delayed messages are then sent.
+
+    This yields 8% more puts per second with 64 clients, and saves a fifth of the CPU time of a
+    single put (decision 0009). The `majority_first` setting controls it.
     """
 
     def __init__(self) -> None:
@@ -383,7 +391,10 @@ class DelayedSends:
     def release(
         self, raft: Raft, messages: list[PeerMessage], *, has_ticked: bool
     ) -> list[PeerMessage]:
-        """Accept new outgoing messages, and return those to send now, including delayed ones."""
+        """Return the messages to send now, and hold back those for followers that can wait.
+
+        The result includes messages that were held back earlier and are now due.
+        """
         if raft.role is not LEADER and not self._appends and not self._heartbeats:
             return messages
         send_all = has_ticked and self._on_tick(raft)
@@ -403,9 +414,11 @@ class DelayedSends:
         return outgoing + others
 
     def _on_tick(self, raft: Raft) -> bool:
-        """Return whether to send all delayed messages: a heartbeat is due or a quorum is late.
+        """Handle a tick, and return whether all delayed messages must be sent now.
 
-        After a pause, several ticks arrive at once, and any of them may be the heartbeat.
+        They must be sent if a heartbeat is due, or if a write or read has waited a whole tick for a
+        quorum. After a process pause, one call covers several ticks, and the heartbeat may have
+        been due at any of them.
         """
         is_heartbeat = raft.clock - self._clock > raft.heartbeat_elapsed
         awaited = _awaited(raft)
@@ -434,7 +447,7 @@ class DelayedSends:
         return True
 
     def _delayed_followers(self, raft: Raft) -> frozenset[int]:
-        """Return the followers whose messages can wait, as the others form a quorum."""
+        """Return the followers whose messages can wait, because a quorum exists without them."""
         if not self._prompt or raft.role is not LEADER or raft.transferee:
             return NONE
         progress = raft.progress
@@ -443,9 +456,10 @@ class DelayedSends:
 
 
 def _awaited(raft: Raft) -> tuple[int | None, int | None]:
-    """Return what is waiting for a quorum: the commit index, and the oldest read round.
+    """Return the leader's progress on writes and reads, so that the caller can detect a stall.
 
-    The commit index is included only if there are uncommitted entries.
+    The first value is the commit index, or None if all entries are committed. The second value is
+    the oldest ReadIndex round that is waiting for a quorum, or None if there is no such round.
     """
     is_committed = raft.commit_index == raft.log.last_index
     oldest = raft.read_rounds[0].read_round if raft.read_rounds else None
@@ -455,12 +469,15 @@ def _awaited(raft: Raft) -> tuple[int | None, int | None]:
 def _prompt_followers(
     raft: Raft, previous: frozenset[int], sent_to_all: int | None
 ) -> frozenset[int]:
-    """Choose the followers that get messages without delay: just enough for a quorum.
+    """Choose the followers that get messages without delay: just enough to form a quorum.
 
-    The result is empty during a membership change. Normally the followers that have acknowledged
-    the most are chosen. At a heartbeat, the leader's neighbors by ID are preferred if they have
-    acknowledged `sent_to_all`, because on a single machine they run on different cores (decision
-    0010).
+    Normally the followers with the longest acknowledged logs are chosen. The result is empty during
+    a membership change.
+
+    At a heartbeat, the caller passes `sent_to_all`, a log index that every follower was sent. Among
+    the followers that acknowledged this index, those with IDs closest to the leader's are
+    preferred. If all nodes share one machine, those followers use other CPU cores than the leader
+    (decision 0010).
     """
     voters = raft.membership.voters
     is_enabled = raft.config.majority_first and not raft.membership.outgoing

@@ -14,9 +14,10 @@ from ..raft.state.record import Raft
 
 
 def remove_servers(raft: Raft, removed: Collection[int]) -> None:
-    """Propose the removal of one server that belongs to a removed node.
+    """Propose a membership change that removes one of the `removed` nodes from the Raft group.
 
-    A removal waits until a quorum of the remaining voters is active, or nothing could commit.
+    Nothing is proposed until a quorum of the remaining voters is active. Without that quorum, the
+    group could not commit anything after the removal.
     """
     for server in sorted(raft.membership.servers()):
         if node_of(server) in removed and has_quorum_without(raft, server):
@@ -25,7 +26,7 @@ def remove_servers(raft: Raft, removed: Collection[int]) -> None:
 
 
 def has_quorum_without(raft: Raft, without: int) -> bool:
-    """Return whether a quorum of the voters other than `without` is active."""
+    """Return whether enough voters are active to form a quorum if server `without` is removed."""
     remaining = set(raft.membership.voters) - {without}
     active = {
         voter

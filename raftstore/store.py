@@ -80,12 +80,15 @@ class Store:
 
     @property
     def knows_members(self) -> bool:
-        """Whether the node has learned the cluster's membership. A joining node starts without."""
+        """Whether this node knows the cluster's members.
+
+        A joining node does not know them at first.
+        """
         return bool(self.system.raft.membership.voters)
 
     @property
     def dropped(self) -> dict[str, int]:
-        """The number of messages dropped so far, by reason."""
+        """A dict from the reason for dropping a message to the number of messages dropped."""
         return {
             "non_member": sum(peer.senders.refused for peer in self.peers.values()),
             "unknown_region": self._unknown_region_messages,
@@ -94,8 +97,9 @@ class Store:
     def tick(self) -> None:
         """Advance the clock of every Raft group on this node by one tick.
 
-        After a process pause, many ticks arrive before the queued messages, which may include a
-        heartbeat. So an election starts only if it is still due in the next event loop iteration.
+        A tick that would start an election is postponed to the next event loop iteration. After a
+        process pause, the leader's heartbeat may already be queued, which makes the election
+        unnecessary.
         """
         for region, peer in self.peers.items():
             if region in self._elections_due or not peer.would_campaign:
@@ -110,7 +114,7 @@ class Store:
             self._announcements = self._addresses.announcements()
 
     def idle_ticks(self) -> int:
-        """Return how many ticks may be postponed and delivered together, if no message arrives."""
+        """Return how many ticks the node can sleep through, provided that no message arrives."""
         return min([idle_ticks(peer.raft) for peer in self.peers.values()])
 
     def on_remote(self, messages: Sequence[PeerMessage]) -> None:
@@ -139,13 +143,19 @@ class Store:
                 self._deliver(peer, message, now)
 
     def on_join_request(self, server: int) -> None:
-        """Propose the next change to add a joining server, in each Raft group led here."""
+        """Handle a server's request to join the cluster.
+
+        Each Raft group that this node leads proposes the next membership change to add the server.
+        """
         for peer in self.peers.values():
             peer.on_join_request(server)
         self._active.update(self.peers)
 
     def on_unreachable(self, server: int) -> None:
-        """Note that messages to a server were lost. Raft resends them when it is back."""
+        """Record that messages to a server were lost.
+
+        Raft sends the missing entries again once the server is reachable.
+        """
         for peer in self.peers.values():
             core.unreachable(peer.raft, server)
         self._active.update(self.peers)
@@ -211,11 +221,12 @@ class Store:
 
 
 class AddressBook:
-    """The addresses of nodes that were added or moved since the cluster was bootstrapped.
+    """The addresses of nodes that were added, or changed their address, after cluster creation.
 
-    Addresses are replicated in the system region. But a follower that was down when its leader was
-    added could never respond to that leader, and so would never receive the entry with the leader's
-    address. Such nodes therefore also announce their address directly.
+    These addresses are normally replicated through the Raft log. That is not enough for a follower
+    that was down while the current leader was added. The follower needs the leader's address to
+    respond, but must respond to receive the entry with that address. Nodes therefore also announce
+    their addresses directly to each other.
     """
 
     def __init__(self, system: Raft) -> None:
@@ -225,15 +236,16 @@ class AddressBook:
         self._announced: dict[int, tuple[str, int]] = {}  # (endpoint, expiry tick), by node
 
     def on_desired_members(self, desired: DesiredMembers) -> None:
-        """Take the addresses from the replicated state."""
+        """Update the address book from the member list in the replicated state."""
         self._replicated.update(desired.endpoints)
         self._removed = set(desired.removed)
         self._announced.clear()
 
     def on_announcement(self, message: PeerAddress) -> None:
-        """Accept the address that a node announces, if that node is ahead of our commit index.
+        """Store the address that another node has announced for itself.
 
-        Without this condition, a delayed announcement could restore an old address.
+        The announcement is ignored unless the sender has applied entries beyond this node's commit
+        index. Otherwise a delayed announcement could restore an old address.
         """
         node, endpoint = node_of(message.source), message.endpoint.decode(errors="replace")
         is_ahead = message.applied_index > self._raft.commit_index
@@ -242,7 +254,11 @@ class AddressBook:
             self._announced[node] = endpoint, self._raft.clock + ANNOUNCEMENT_TTL_TICKS
 
     def announcements(self) -> list[PeerAddress]:
-        """Return messages that tell peers this node's address, if it differs from the config."""
+        """Return messages that announce this node's address to the other members.
+
+        The list is empty unless this node was added, or changed its address, after cluster
+        creation.
+        """
         raft = self._raft
         endpoint = self._replicated.get(node_of(raft.server_id), "").encode()
         others = sorted(raft.membership.servers() - {raft.server_id}) if endpoint else []
@@ -252,7 +268,10 @@ class AddressBook:
         ]
 
     def endpoints(self) -> dict[int, str]:
-        """Return the addresses by node. A removed node stays until Raft has removed it too."""
+        """Return a dict from node ID to address.
+
+        A node that an operator has removed stays in the dict until Raft has committed the removal.
+        """
         raft = self._raft
         servers = raft.membership.servers() | membership_at(raft, raft.commit_index).servers()
         gone = self._removed - set(map(node_of, servers))
@@ -270,9 +289,10 @@ class AddressBook:
 
 
 def idle_ticks(raft: Raft) -> int:
-    """Return how many of the next ticks do nothing unless a message arrives, or 0 if unsure.
+    """Return how many upcoming ticks will have no effect, provided that no message arrives.
 
-    This lets an idle node sleep instead of waking up for every tick.
+    An idle node can sleep through these ticks instead of waking up for each one. The result is 0 if
+    the next tick may have an effect.
     """
     if raft.writing is not None or raft.after_write:
         return 0
@@ -284,7 +304,10 @@ def idle_ticks(raft: Raft) -> int:
 
 
 def _waits_for_followers(raft: Raft) -> bool:
-    """Return whether the leader awaits a follower, so that a tick could trigger a retry."""
+    """Return whether the leader is waiting for a response from any follower.
+
+    If so, the next tick may trigger a retry and must not be skipped.
+    """
     if raft.log.last_index > raft.commit_index or raft.read_rounds or raft.reads_waiting:
         return True
     if raft.transferee or raft.membership.outgoing:

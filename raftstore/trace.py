@@ -83,7 +83,7 @@ class MessageTrace:
         )
 
     def on_tick(self, raft: Raft) -> None:
-        """Track the election timer, and stop sampling when nobody is watching."""
+        """Record the state of the election timer, and stop tracing if no dashboard is open."""
         if self._is_watched:
             self._timeout_left = min(self._timeout_left, _timeout_permille(raft))
             self._is_watched = raft.clock < self._watched_until
@@ -108,7 +108,10 @@ class MessageTrace:
             self._rare.append((self._time(), ROLE_CHANGED, *state, *indexes))
 
     def view(self, request: RaftViewRequest, raft: Raft) -> RaftView:
-        """Return the Raft state for the dashboard, with the traced messages new to this client."""
+        """Return this node's Raft state for the dashboard.
+
+        The result includes the traced messages that the requesting client has not received yet.
+        """
         self._is_watched = True
         self._watched_until = raft.clock + WATCHED_TICKS
         self._every = max(1, request.every)
@@ -142,7 +145,10 @@ class MessageTrace:
         )
 
     def _row(self, direction: int, message: Any) -> TraceRow:  # noqa: ANN401 - any Raft message
-        """Flatten a message into a row. Entries, members and data are reduced to their length."""
+        """Convert a Raft message into one row of the message trace.
+
+        For log entries, member lists and snapshot data, the row contains only the length.
+        """
         peer = message.source if direction == RECEIVED else message.target
         kind, size = type(message), 0
         if kind is AppendEntries:
@@ -157,7 +163,10 @@ class MessageTrace:
         return self._latest
 
     def _is_in_sample(self, direction: int, message: Any) -> bool:  # noqa: ANN401 - any of SAMPLED
-        """Return whether to record a message. Sender and receiver must decide the same way."""
+        """Return whether a Raft message belongs to the sample that the message trace records.
+
+        The sender and the receiver reach the same decision, so that their records can be matched.
+        """
         kind = type(message)
         if kind is Heartbeat or kind is HeartbeatReply:
             read_round: int = message.read_round
@@ -181,14 +190,20 @@ class MessageTrace:
 
 
 def _timeout_permille(raft: Raft) -> int:
-    """Return the remaining part of the election timeout. A leader's is always 1000."""
+    """Return how much of the election timeout remains, from 0 (expired) to 1000 (all of it).
+
+    The result is always 1000 on a leader.
+    """
     if raft.role is Role.LEADER or not raft.election_timeout:
         return 1000
     return max(0, 1000 - 1000 * raft.election_elapsed // raft.election_timeout)
 
 
 def _terms(log: Log) -> tuple[TraceRow, ...]:
-    """Return the log's latest terms, each with its first index that is still in the log."""
+    """Return a (term, first index) pair for each of the most recent terms in the log.
+
+    Compacted entries are not considered.
+    """
     terms: list[TraceRow] = []
     last = log.last_index
     while last > log.truncated_index and len(terms) < TERMS_MAX:
@@ -218,7 +233,7 @@ class RaftCounters:
         self._snapshot_bytes = 0
 
     def counters(self) -> CounterList:
-        """Return all counters by name."""
+        """Return the name and value of every counter."""
         return (
             ("raft_turns", self._turns),
             ("raft_busy_ns", self._busy_ns),
@@ -230,7 +245,7 @@ class RaftCounters:
         )
 
     def on_message(self, now: int) -> None:
-        """Start timing this loop iteration, if this is its first message."""
+        """Start timing the current event loop iteration when its first message arrives."""
         if not self._turn_started:
             self._turn_started = now
 
@@ -245,13 +260,19 @@ class RaftCounters:
             self._entries += entries
 
     def on_written(self, now: int, region: int, duration_ns: int) -> None:
-        """Finish timing a log write, on which the LogWriter itself spent `duration_ns`."""
+        """Record the latency of a completed log write.
+
+        `duration_ns` is the part of that time that was spent in the log writer's thread.
+        """
         if started := self._write_started.pop(region, 0):
             self._writes.add(now - started)
             self._syncs.add(duration_ns)
 
     def on_turn_end(self, now: int, last_index: int, applying_index: int) -> None:
-        """Finish timing this loop iteration. `last_index` is a leader's last log index, or 0."""
+        """Update the loop duration and commit latency metrics after an event loop iteration.
+
+        `last_index` is the last log index if this node is the leader, and 0 otherwise.
+        """
         if self._turn_started:
             self._turns += 1
             self._busy_ns += now - self._turn_started

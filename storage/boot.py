@@ -9,7 +9,7 @@ from .state import StateStore
 
 
 class RecoveredState(NamedTuple):
-    """What a peer restarts from. It has the same fields as Raft's `PersistentState`."""
+    """The durable Raft state that a replica loads at startup. It mirrors `PersistentState`."""
 
     hard_state: HardState
     base: Snapshot
@@ -45,7 +45,10 @@ def load_region(log: LogStore, state: StateStore, region: int) -> RecoveredState
 
 
 def _contains(loaded: LoadedLog, snapshot: Snapshot) -> bool:
-    """Return whether the log contains the state's last entry, or starts right after it."""
+    """Return whether the Raft log matches the stored state machine, whose position is `snapshot`.
+
+    The log matches if it contains the last applied entry, or starts right after that entry.
+    """
     index, term, _ = snapshot
     first_index = loaded.base.last_included_index + 1
     if index == first_index - 1:
@@ -57,10 +60,11 @@ def _contains(loaded: LoadedLog, snapshot: Snapshot) -> bool:
 
 
 def _hard_state_after(hard_state: HardState, snapshot: Snapshot) -> HardState:
-    """Advance the term and commit index to an installed snapshot, after a crash lost that write.
+    """Return a hard state whose term and commit index have caught up with an installed snapshot.
 
-    Clearing the vote is safe: had this server voted in the snapshot's term, that term would be
-    durable already.
+    This is needed if the node crashed after installing the snapshot but before updating its hard
+    state. If the term advances, the vote is cleared. That is safe, because a vote in the snapshot's
+    term would already have made that term durable.
     """
     index, term, _ = snapshot
     if term > hard_state.current_term:

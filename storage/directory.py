@@ -51,7 +51,10 @@ class NodeDirectory(NamedTuple):
 
 
 def random_incarnation(_: Path) -> int:
-    """Return a random incarnation: the ID that tells this data directory from earlier ones."""
+    """Return a random ID (an incarnation) for a new data directory.
+
+    The ID distinguishes the directory from earlier directories of the same node.
+    """
     return secrets.randbelow(INCARNATION_MAX) + 1
 
 
@@ -166,7 +169,10 @@ def _check_no_foreign_files(path: Path) -> None:
 
 
 def _create_environments(path: Path, identity: Identity) -> None:
-    """Build missing environments under a temporary name, so a crash leaves no partial one."""
+    """Create the LMDB environments that are missing from a data directory.
+
+    Each is built under a temporary name and then renamed, so a crash cannot leave a partial one.
+    """
     temporary = path / _CREATING
     shutil.rmtree(temporary, ignore_errors=True)
     for name in _ENVIRONMENTS:
@@ -179,7 +185,10 @@ def _create_environments(path: Path, identity: Identity) -> None:
 
 
 def _check_unused(environment: lmdb.Environment) -> None:
-    """Check that a database whose setup was interrupted holds nothing but its owner's identity."""
+    """Raise StorageUnusable if a database contains data although the node's setup never finished.
+
+    An interrupted setup leaves at most one record, which identifies the node.
+    """
     if environment.stat()["entries"] > 1:
         raise StorageUnusable(
             f"{environment.path()} contains data, but the `{MEMBER_FILE}` file is missing or"

@@ -94,7 +94,7 @@ class MemberFile:
         return True
 
     def create(self, state: MemberState) -> None:
-        """Durably write the first state of a new directory."""
+        """Durably write the initial membership state of a new data directory."""
         self._append(state)
 
     def advance(self, state: MemberState) -> None:
@@ -103,7 +103,7 @@ class MemberFile:
         self._append(state)
 
     def quarantine(self, reason: str) -> None:
-        """Mark the data as incorrect, so that every later start fails with this reason."""
+        """Mark the data as corrupt, so that the node refuses to start and reports `reason`."""
         self._append(self.state, reason)
 
     def close(self) -> None:

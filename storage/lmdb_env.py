@@ -55,7 +55,10 @@ ReadFailed = lmdb.Error
 
 
 class Disk:
-    """Runs durable transactions on one environment, until one of them fails."""
+    """Runs durable write transactions on one LMDB environment.
+
+    After an I/O error, all further transactions are refused.
+    """
 
     def __init__(self, environment: lmdb.Environment, reserve_bytes: int = RESERVE_BYTES) -> None:
         self.environment = environment
@@ -83,7 +86,7 @@ class Disk:
         return free >= size or free + self.unused_bytes() >= size
 
     def preallocate(self, size: int) -> None:
-        """Preallocate `size` bytes at the end of the file, so that no other process takes them.
+        """Preallocate `size` bytes at the end of the database file, to reserve that disk space.
 
         Call this between transactions. It does nothing if the disk is nearly full.
         """
@@ -93,9 +96,10 @@ class Disk:
                 os.posix_fallocate(file.fileno(), end, size)
 
     def unused_bytes(self) -> int:
-        """Return the size of the file's free pages, which LMDB reuses but never gives back.
+        """Return the total size of the free pages inside the database file.
 
-        The free list itself counts as unused. It takes one page for every 500 that it lists.
+        LMDB reuses these pages but never shrinks the file. The result includes LMDB's list of free
+        pages, which takes one page per 500 free pages.
         """
         with self.environment.begin() as txn:
             stats = [txn.stat(), *(txn.stat(database) for database in self._databases)]
@@ -171,7 +175,10 @@ def open_log(path: Path, identity: Identity, *, must_exist: bool = False) -> lmd
 
 
 def _replay_using_reserve(environment: lmdb.Environment, reserve: Path) -> None:
-    """Recover the last log appends. If the disk is full, free the emergency space file first."""
+    """Restore the log appends that LMDB lost in a power failure.
+
+    If the disk is full, first make space by freeing the `reserve` file.
+    """
     try:
         replay_lost_appends(environment)
     except (OSError, lmdb.Error) as error:
@@ -253,10 +260,10 @@ def _open(path: Path, readers_max: int, *, metasync: bool) -> lmdb.Environment:
 
 
 def _check_length(environment: lmdb.Environment) -> None:
-    """Refuse a truncated file, because reading a missing page would raise SIGBUS.
+    """Raise StorageUnusable if the LMDB file is truncated.
 
-    A transaction may allocate the last pages and free them without writing them. LMDB reuses freed
-    pages first, so an intact file lacks only a few.
+    Reading a missing page would crash the process with SIGBUS. A few missing pages at the end are
+    normal, because a transaction can allocate pages and free them again without writing them.
     """
     file = Path(environment.path()) / "data.mdb"
     size, page = file.stat().st_size, environment.stat()["psize"]

@@ -48,7 +48,7 @@ _NO_BASE = Snapshot(0, 0, Membership())
 
 
 class LogWrite(NamedTuple):
-    """One region's part of a transaction. See `LogStore.write` for the fields."""
+    """One transaction's changes to one region's Raft log. See `LogStore.write` for the fields."""
 
     region: int
     hard_state: HardState
@@ -164,7 +164,10 @@ class LogStore:
         self._tails.on_committed()
 
     def delete_compacted(self) -> None:
-        """Delete compacted entries now instead of with later writes, to free space."""
+        """Free disk space by deleting the compacted log entries now.
+
+        Normally, each later write deletes a few of those entries.
+        """
         for region, (base_index, first_stored, _) in list(self._ranges.items()):
             if first_stored <= base_index:
                 with self._disk.transaction() as txn:
@@ -194,10 +197,11 @@ class LogStore:
         cached: EntryRange | None,
         tail: list[Row] | None,
     ) -> EntryRange:
-        """Apply one region's write, and add its rows to `tail`, the copy kept for crash recovery.
+        """Write one region's log changes in the transaction `txn`.
 
-        The common case, a plain append, takes only two calls into LMDB. That matters because each
-        call releases the GIL and must then wait for it.
+        The written rows are also added to `tail`, which becomes the copy kept for crash recovery. A
+        plain append takes only two calls into LMDB. That matters because each call releases the GIL
+        and must then wait to get it back.
         """
         region, hard_state, base, first_index, entries = write
         base_index, first_stored, last_index = cached or self._find_range(txn, region)
@@ -247,10 +251,10 @@ class LogStore:
 
 
 def _fits_tail(writes: Sequence[LogWrite], ranges: Mapping[int, EntryRange]) -> bool:
-    """Return whether the writes are small appends, which need only one fsync instead of two.
+    """Return whether all writes are small appends, which can commit with one fsync instead of two.
 
-    Such a write also stores a copy of itself for crash recovery (see tail.py). The copy omits the
-    deletion of compacted entries, because later writes repeat that.
+    Such a commit stores an extra copy of its rows for crash recovery (see tail.py). That copy does
+    not record the deletion of compacted entries, because later writes delete them again.
     """
     size = 0
     for region, _, base, first_index, entries in writes:
@@ -285,7 +289,10 @@ def _is_only_region(cursor: "lmdb.Cursor[bytes]", region: int) -> bool:
 
 
 def _delete_from(cursor: "lmdb.Cursor[bytes]", region: int, first_index: int) -> None:
-    """Delete the whole suffix at once, because an overwritten entry must never reappear."""
+    """Delete all log entries of a region from `first_index` on.
+
+    They are all deleted in one transaction, because an overwritten entry must never reappear.
+    """
     prefix = _KEY.pack(region, 0)[:8]
     cursor.set_range(_KEY.pack(region, first_index))
     while cursor.key().startswith(prefix):
@@ -295,7 +302,10 @@ def _delete_from(cursor: "lmdb.Cursor[bytes]", region: int, first_index: int) ->
 def _delete_until(
     cursor: "lmdb.Cursor[bytes]", region: int, last_index: int, deletions: int
 ) -> None:
-    """Delete at most `deletions` entries up to `last_index`. `load` skips any that remain."""
+    """Delete compacted log entries up to `last_index`, but no more than `deletions` of them.
+
+    Compacted entries that stay on disk are harmless, because `load` skips them.
+    """
     end = _KEY.pack(region, last_index)
     cursor.set_range(_KEY.pack(region, 0))
     while deletions and b"" < cursor.key() <= end:

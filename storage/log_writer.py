@@ -44,7 +44,7 @@ class DiskReserve(Protocol):
         """Return whether there is enough disk space for commands that delete data."""
 
     def release(self) -> bool:
-        """Give up the reserved space. Return False if there was none."""
+        """Free the reserved disk space for use. Return False if no space was reserved."""
 
     def refill(self) -> None:
         """Reserve the space again if it is available."""

@@ -13,7 +13,10 @@ MAPS = Path("/proc/self/maps")
 
 
 class Mapping:
-    """The address range of an open LMDB file. It never moves, because the map size is fixed."""
+    """The memory addresses at which an open LMDB file is mapped.
+
+    The addresses never change, because the map has a fixed size.
+    """
 
     def __init__(self, file: Path) -> None:
         self._start, self._end = _address_range(file)
@@ -28,7 +31,10 @@ class Mapping:
 
 
 def _address_range(file: Path) -> tuple[int, int]:
-    """Look up the file's address range by inode: the kernel may spell its path differently."""
+    """Return the range of memory addresses at which this process has mapped `file`.
+
+    The mapping is found by inode, because the kernel may list the file under a different path.
+    """
     inode = file.stat().st_ino
     if MAPS.exists():
         for line in MAPS.read_text(errors="replace").splitlines():

@@ -15,7 +15,10 @@ from .lmdb_env import free_bytes
 
 
 class Reserve:
-    """Keeps `size` bytes available for emergencies on the file system that contains `file`."""
+    """Reserves `size` bytes of disk space, so that a node with a full disk can still delete data.
+
+    The space is on the file system that contains `file`.
+    """
 
     def __init__(self, file: Path, size: int) -> None:
         self._file = file
@@ -28,11 +31,12 @@ class Reserve:
     def has_space(self, unused: int = 0) -> bool:
         """Return whether there is enough free disk space to accept client writes.
 
-        Normally, 5/8 of the emergency space (`size`) must be left, counting its preallocated file.
+        Normally, 5/8 of the reserve's `size` must be available, including the reserve file itself.
 
-        After freeing that file, twice `size` must be free, or two nodes on one disk would each
-        take the space that the other released. A quarter is enough if it is inside the log file,
-        where no other process can take it.
+        The rule is stricter after the reserve file was freed in an emergency: twice `size` must be
+        free. Otherwise two nodes on one disk would each use up the space that the other freed. A
+        quarter of `size` is enough if that space is inside the log file, where no other process can
+        take it.
 
         Args:
             unused: The reusable bytes inside the log file.
@@ -43,7 +47,10 @@ class Reserve:
         return free + unused >= 5 * eighth
 
     def has_space_for_deletions(self, unused: int = 0) -> bool:
-        """Return whether deletes are accepted: a quarter of the emergency space is left."""
+        """Return whether there is enough free disk space to accept commands that delete data.
+
+        At least a quarter of the reserve's `size` must be available.
+        """
         return self._free_bytes + unused >= self._size // 4
 
     def refill(self) -> None:

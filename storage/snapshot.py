@@ -72,7 +72,7 @@ class _Row(NamedTuple):
 
 
 class _Boundary(NamedTuple):
-    """The start of a chunk: its sequence number, first record, and offset into that record."""
+    """The position in the stored data at which one chunk of a snapshot starts."""
 
     sequence: int
     space: int
@@ -130,7 +130,10 @@ class SnapshotReader:
         return data, done
 
     def expected_bytes(self, offset: int) -> int:
-        """Estimate the stream's total size from the records before `offset`, or return 0."""
+        """Estimate the snapshot's total size in bytes, or return 0 if no estimate is possible yet.
+
+        The estimate extrapolates from the records in the first `offset` bytes.
+        """
         records_read = self._boundaries[offset].records
         return offset * self._records // records_read if records_read else 0
 
@@ -139,10 +142,11 @@ class SnapshotReader:
         self._txn.abort()
 
     def _forward_to(self, offset: int) -> _Boundary:
-        """Skip ahead to an offset that an earlier reader of the same state had reached.
+        """Skip to the chunk at `offset`, so that a follower can resume an interrupted transfer.
 
-        Restarting the transfer instead would loop, because the follower would ask for the same
-        offset again.
+        This reader does not know where that chunk starts yet, so it reads all chunks before it.
+        Restarting the transfer would not work, because the follower would ask for the same offset
+        again.
         """
         position = max(self._boundaries)
         while position < offset:
@@ -155,7 +159,11 @@ class SnapshotReader:
         return self._boundaries[offset]
 
     def _block(self, boundary: _Boundary) -> tuple[bytes, _Boundary]:
-        """Return the next raw block, which is empty at the end, and the boundary after it."""
+        """Read the uncompressed data of the snapshot chunk that starts at `boundary`.
+
+        Return the data and the start of the next chunk. The data is empty at the end of the
+        snapshot.
+        """
         parts: list[bytes] = []
         space, key, record = 0, b"", b""
         size = -boundary.skip
@@ -189,9 +197,10 @@ class SnapshotReader:
 
 
 class SnapshotWriter:
-    """Writes an incoming snapshot to spare databases, chunk by chunk, and then switches to them.
+    """Receives a snapshot from the leader chunk by chunk, and then installs the snapshot.
 
-    Not thread-safe. Chunks left over from a crash are deleted when the next transfer starts.
+    The chunks go into a spare set of LMDB databases, and installing makes that set the active one.
+    Chunks left over from a crash are deleted when the next transfer starts. Not thread-safe.
     """
 
     def __init__(self, state: StateStore, snapshot: Snapshot) -> None:
@@ -261,7 +270,10 @@ class SnapshotWriter:
             _clear(txn, self._slots[self._slot])
 
     def _stage_block(self, block: bytes) -> None:
-        """Write a chunk's records to the spare databases, and advance only if that succeeds."""
+        """Write the records of one received snapshot chunk to disk.
+
+        If the write fails, the transfer's position is unchanged, so the chunk can be retried.
+        """
         rows, rest = _split(self._rest + block)
         position = self._position
         if rows and not self._records:
@@ -284,7 +296,10 @@ class SnapshotWriter:
                 raise SnapshotCorrupt("the keys are not in ascending order")
 
     def _check_position(self, first: _Row) -> tuple[int, bytes]:
-        """Check the stream's header against the expected snapshot. Return revision and meta."""
+        """Check that a snapshot's first record has the log position that the leader announced.
+
+        Return the revision and the state machine metadata that the record contains.
+        """
         _, key, raw = first
         try:
             snapshot, revision, meta = decode_position(raw)

@@ -73,7 +73,10 @@ class LmdbRows:
             yield row
 
     def around(self, key: bytes, *, reverse: bool = False) -> Iterator[Row]:
-        """Iterate from the last row below `key`, or in reverse from the first row not below it.
+        """Iterate over the rows, starting one row before `key`.
+
+        A forward iteration starts at the last row below `key`. A reverse iteration starts at the
+        first row at or above `key`.
 
         Raises:
             CorruptRecord: The database's keys are out of order around `key`.
@@ -99,7 +102,10 @@ class LmdbRows:
             yield key
 
     def _cursor_at(self, key: bytes, *, reverse: bool) -> "lmdb.Cursor[bytes] | None":
-        """Seek to the first row at or after `key`, or in reverse to the last row before it."""
+        """Return a cursor on the first row at or after `key`, or None if there is no such row.
+
+        With `reverse`, the cursor is on the last row before `key` instead.
+        """
         cursor = self._txn.cursor(self._database)
         has_row = cursor.set_range(key)
         if reverse:
@@ -131,7 +137,11 @@ class StateStore:
 
     @property
     def installed(self) -> bool:
-        """Whether the state on disk came from a snapshot and has not been flushed since."""
+        """Whether the state on disk was last written by installing a snapshot from the leader.
+
+        The value is False if the last write was an ordinary memtable flush. Only an installed
+        snapshot can be ahead of this node's Raft log.
+        """
         return self._saved.installed
 
     @property
@@ -141,9 +151,10 @@ class StateStore:
 
     @property
     def memtable_bytes(self) -> int:
-        """An estimate of the memory that a flush needs for the changes and rewritten pages.
+        """An estimate of the memory that the next flush needs, in bytes.
 
-        A flush rewrites at most one leaf page per key, and LMDB keeps those buffers afterwards.
+        The estimate covers the memtables and LMDB's buffers for the rewritten pages. A flush
+        rewrites at most one leaf page per key.
         """
         rewritten = min(self.memtable_keys, self._leaf_pages)
         return self.keyspaces.memtable_bytes + rewritten * self._page_bytes
@@ -159,7 +170,10 @@ class StateStore:
         return self._frozen is not None
 
     def has_space(self, times: int = 1) -> bool:
-        """Return whether `times` * the unflushed size fits on disk without using reserved space."""
+        """Return whether the disk has enough free space to flush the memtables `times` times.
+
+        The space that is reserved for emergencies does not count as free.
+        """
         size = self.memtable_bytes + (self._frozen.size if self._frozen else 0)
         return self.disk.has_space(self._reserve_bytes + times * size)
 
@@ -170,7 +184,10 @@ class StateStore:
     def freeze(
         self, meta: bytes, snapshot: Snapshot, revision: int, compacted: Mapping[int, int]
     ) -> None:
-        """Freeze the changes up to `snapshot` for flush(); later ones go into new memtables."""
+        """Set the current memtables aside for `flush` to write, and start new memtables.
+
+        `snapshot` is the log position of the last change in the frozen memtables.
+        """
         assert self._frozen is None, "the previous frozen memtable was not released"
         assert snapshot.last_included_index > self.applied_index
         size = self.memtable_bytes
@@ -188,9 +205,12 @@ class StateStore:
     def flush(self) -> None:
         """Durably write the changes that `freeze` set aside. This runs on a background thread.
 
-        It may use the disk space reserved for emergencies, because deletions free space only once
-        they are flushed. If a snapshot was installed in the meantime, it is newer and is kept. If
-        the disk is full, this raises `OutOfSpace`, writes nothing and may be retried.
+        A flush may use the disk space reserved for emergencies, because deletions free space only
+        once they are flushed. The changes are skipped if a newer snapshot was installed after
+        `freeze`.
+
+        Raises:
+            OutOfSpace: The disk is full. Nothing was written, and the flush may be retried.
         """
         frozen = self._frozen
         if frozen is None:
@@ -212,10 +232,11 @@ class StateStore:
         self.disk.unmap_pages()
 
     def release(self) -> None:
-        """Drop the frozen memtable after its flush, and read its keys from disk from now on.
+        """Drop the frozen memtables once they are flushed, and read their keys from disk instead.
 
-        This does nothing until the flush is durable. A snapshot installed in the meantime stays
-        hidden until `adopt`, so that no reader sees a mixture of two states.
+        This does nothing until the flush is durable. It also does nothing if a snapshot was
+        installed during the flush. Readers see that snapshot only after `adopt`, so they never see
+        a mixture of two states.
         """
         if self._frozen is None:
             return
@@ -241,9 +262,10 @@ class StateStore:
         self._read.abort()
 
     def _reuse_freed_pages(self) -> None:
-        """Commit a dummy write, because freed pages become reusable only one commit later.
+        """Commit a dummy write, so that the next flush can reuse recently freed pages.
 
-        On a full disk, the next flush may need those pages.
+        LMDB reuses freed pages only after one more commit. On a full disk, the next flush may need
+        those pages.
         """
         with suppress(OutOfSpace), self.disk.transaction() as txn:
             txn.put(_FREED, b"")
@@ -283,7 +305,10 @@ class StateStore:
         revision: int,
         compacted: int,
     ) -> None:
-        """Write the keys in order, which is faster because LMDB searches its current page first."""
+        """Write a memtable's changes to an LMDB database.
+
+        The keys are written in sorted order, which is faster in LMDB.
+        """
         rows, cursor = LmdbRows(txn, database), txn.cursor(database)
         keys_max = FIRST_CHUNK_KEYS
         for part in memtable.parts(CHUNK_KEYS_MAX):

@@ -54,7 +54,7 @@ class Reader(Protocol):
         """Estimate the snapshot's total size, or return 0."""
 
     def close(self) -> None:
-        """Release the state."""
+        """Close the reader, and release its view of the stored state."""
 
 
 class Stager(Protocol):
@@ -116,7 +116,10 @@ class StateWriter(Generic[StateT]):
         return self._install(request)
 
     def tick(self) -> list[FromStateWriter]:
-        """Close idle snapshots, retry installs waiting for disk space, and return responses."""
+        """Do the periodic work, and return the responses of any requests that have now finished.
+
+        This closes idle snapshot readers, and retries snapshot installs that found the disk full.
+        """
         for key, (_, used_at) in list(self._readers.items()):
             if used_at + READER_IDLE_S_MAX < self._clock():
                 self._close_reader(key)
@@ -149,7 +152,11 @@ class StateWriter(Generic[StateT]):
         return ChunkRead(region, chunk._replace(data=data, done=done), expected_bytes)
 
     def _reader_for(self, region: int, chunk: InstallSnapshot) -> Reader:
-        """Return a follower's snapshot reader, reopening it if another index is needed."""
+        """Return the reader for the snapshot that is being sent to the follower `chunk.target`.
+
+        A new reader is opened if the follower has none, or if `chunk` belongs to a different
+        snapshot.
+        """
         key, index = (region, chunk.target), chunk.last_included_index
         reader, _ = self._readers.get(key, (None, 0.0))
         if reader is None or reader.index != index:

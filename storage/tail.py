@@ -44,7 +44,7 @@ _NO_TAIL = 0
 
 
 class Row(NamedTuple):
-    """A key and value in the root database or in the entries database."""
+    """One LMDB key and value that a log write stores, as recorded in the write's recovery copy."""
 
     key: bytes
     value: bytes
@@ -79,7 +79,11 @@ class Tails:
         txn.put(KEY, _encode(self._prefix, tail))
 
     def _begin(self, txn: "lmdb.Transaction[bytes]") -> None:
-        """Continue the numbering of log recovery copies, or restart it if none is stored."""
+        """Choose the starting number for the recovery copies of log writes.
+
+        If the last transaction stored a copy, the numbering continues from that copy. Otherwise a
+        new series begins.
+        """
         raw = txn.get(KEY)
         visible = _decode_visible(raw) if raw else None
         if raw and visible and visible.txn_id == txn.id() - 1:
@@ -89,7 +93,10 @@ class Tails:
             self._prefix = _MAGIC + os.urandom(_FILE_ID_BYTES)
 
     def on_committed(self) -> None:
-        """Record that the last log write is durable, so the next recovery copy links to it."""
+        """Record that the last log write is durable.
+
+        The recovery copy of the next write will name this write as its predecessor.
+        """
         self._last_committed = self._last_used
 
 
@@ -99,10 +106,10 @@ def row_size(row: Row) -> int:
 
 
 def sync_meta_pages(environment: lmdb.Environment) -> None:
-    """Rewrite both meta pages from the page cache, and sync them.
+    """Make sure that LMDB's two meta pages are on disk, by rewriting and syncing them.
 
-    After a failed sync, the page cache may show pages that are not on disk and that the kernel will
-    never write again.
+    A sync alone is not enough. After an earlier sync has failed, the kernel may keep a page in its
+    cache without ever writing the page to disk.
     """
     with (Path(environment.path()) / "data.mdb").open("r+b", buffering=0) as file:
         meta_pages = os.pread(file.fileno(), 2 * environment.stat()["psize"], 0)
@@ -142,9 +149,10 @@ def _replay(environment: lmdb.Environment, prefix: bytes, lost: list[Tail]) -> N
 
 
 def _find_lost(directory: Path, prefix: bytes, visible: Tail) -> list[Tail]:
-    """Return the recovery copies of the log writes after `visible`, the last one that LMDB shows.
+    """Search the data files for log writes that LMDB lost in a power failure.
 
-    If a write was retried, the last attempt counts.
+    `visible` is the last write that LMDB still has. Return the recovery copies of the later writes,
+    in order. If a write was retried, only the copy from the last attempt is returned.
     """
     successors: dict[int, Tail] = {}
     for name in ("data.mdb", REPLAY_FILE):
@@ -180,7 +188,11 @@ def _tails_in(file: BinaryIO, prefix: bytes, visible: int) -> Iterator[Tail]:
 
 
 def _write_replay_file(directory: Path, raw: bytes) -> None:
-    """Atomically save the recovered log writes to a file, because replaying may overwrite them."""
+    """Atomically save the recovered log writes to a separate file before they are replayed.
+
+    Replaying can overwrite the recovery copies in the LMDB file, so a second crash could otherwise
+    lose those writes.
+    """
     temporary = directory / f"{REPLAY_FILE}.new"
     with temporary.open("wb") as file:
         file.write(raw)

@@ -30,7 +30,10 @@ class Authenticator:
         self.is_required = False
 
     def require(self) -> bool:
-        """Log in on every connection from now on. Return False if there are no credentials."""
+        """Make the client log in on every connection from now on.
+
+        Return False if the client has no credentials to log in with.
+        """
         self.is_required = self._has_credentials
         return self._has_credentials
 
@@ -38,12 +41,19 @@ class Authenticator:
         return Login(request_id, self._user, self.secret.hex())
 
     def on_response(self, salt: str) -> bool:
-        """Return True if the login succeeded, or False if the response only carried the salt."""
+        """Handle a server's response to a Login request, and return whether the login succeeded.
+
+        The first response for a password only carries the salt. In that case, derive the login
+        secret from the salt and return False.
+        """
         if self.secret:
             return True
         self.secret = password_secret(self._password, salt)
         return False
 
     def on_refused(self) -> None:
-        """Send the next request without a login, in case authentication is disabled by then."""
+        """Handle a refused login by sending the next request without logging in.
+
+        That request succeeds if an operator has disabled authentication in the meantime.
+        """
         self.is_required = False

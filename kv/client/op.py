@@ -194,7 +194,7 @@ def decode_value(codec: Codec[V], key: bytes, value: bytes) -> V:
 
 
 def require_increment(codec: Codec[Any]) -> None:
-    """Raise TypeError if the codec could not read a counter back."""
+    """Raise TypeError if the codec cannot decode the decimal digits that `increment` stores."""
     if not codec.can_increment:
         raise TypeError(
             f"increment stores decimal digits, which the {codec.name} codec cannot read;"
@@ -223,7 +223,7 @@ class Request(NamedTuple, Generic[T]):
     wants_revision: bool = False
 
     def returns(self, raw: Any, revision: int = 0) -> Any:  # noqa: ANN401 - a T
-        """Convert the server's result to the caller's."""
+        """Convert the raw result from the server into the value that the caller receives."""
         result = raw if self.parse is None else self.parse(raw, self.codec)
         return WithRevision(revision, result) if self.wants_revision else result
 
@@ -580,7 +580,10 @@ def make_event(
 
 
 def _encode_now(value: Any) -> Value:  # noqa: ANN401 - anything that a codec accepts
-    """Encode text. Any other value stays as it is until the clerk applies its codec."""
+    """Convert a string or bytes-like value to bytes, and return any other value unchanged.
+
+    The client's codec encodes the other values later, when the request is submitted.
+    """
     if type(value) is bytes or not isinstance(value, str | bytes | bytearray | memoryview):
         return Value(value)
     return to_bytes(value)
@@ -954,7 +957,7 @@ def in_space(name: Text, request: Request[T] | Compare) -> Request[T] | Compare:
 
 
 def bind(request: Request[T], space: bytes, codec: Codec[Any]) -> Request[T]:
-    """Return the request with a client's keyspace and value codec filled in."""
+    """Return a copy of the request that uses a client's keyspace and value codec."""
     command = request.command if request.recode is None else request.recode(codec)
     if space:
         command = _set_space(command, space)
@@ -977,7 +980,10 @@ def _command(request: Request[Any], codec: Codec[Any]) -> Command:
 
 
 def _set_space(command: Any, space: bytes) -> Any:  # noqa: ANN401 - any command or compare
-    """Fill in `space` wherever a command, or a part of a transaction, does not name one."""
+    """Set `space` as the keyspace of a command, unless the command already names a keyspace.
+
+    For a transaction, do the same for each compare and command inside the transaction.
+    """
     if type(command) is Transaction:
         return Transaction(*(tuple([_set_space(one, space) for one in part]) for part in command))
     if command._fields[-1:] == ("space",) and command.space is None:
@@ -1007,9 +1013,10 @@ def _recode_compare(compare: Compare, codec: Codec[Any]) -> Compare:
 
 
 class Comparable:
-    """A property of a key, or of every key in a range. `==`, `!=`, `<` and `>` build a compare.
+    """One side of a transaction's condition, such as the value or the version of a key.
 
-    An empty range is compared like a missing key.
+    Apply `==`, `!=`, `<` or `>` to build the condition. A condition on a key range must hold for
+    every key in the range. An empty range is treated like a missing key.
     """
 
     __hash__: None  # type: ignore[assignment]
@@ -1134,7 +1141,7 @@ class Paginator:
         return self._page(*self._rest, revision=self._revision, limit=limit)
 
     def take(self, response: Page[V]) -> list[Item[V]]:
-        """Advance past a page, and return its items."""
+        """Return the items of a received page, and move the scan on to the next page."""
         self._revision, items, self._rest = response
         if self._remaining is not None:
             self._remaining -= len(items)

@@ -24,7 +24,11 @@ _HEAVY_OPCODES = {opcode for opcode, spec in COMMANDS.items() if spec.cost is Co
 
 @dataclass(slots=True)
 class ReadCall:
-    """One pending read. `token` identifies the caller, and is None once the caller gave up."""
+    """One pending read.
+
+    `token` identifies the caller that waits for the result. The token becomes None when the caller
+    stops waiting.
+    """
 
     token: Token | None
     operation: Operation
@@ -43,7 +47,11 @@ class SentRequest:
     values: dict[int, Any] | None = None  # by position, if the response comes in several parts
 
     def add_part(self, response: ReadResponse) -> Sequence[Any]:
-        """Store one message of a split response. Return all values once complete, else nothing."""
+        """Store one part of a response that the server split into several messages.
+
+        Return the values of the whole response once all parts have arrived. Until then, return an
+        empty sequence.
+        """
         values = self.values = self.values or {}
         remaining = len(self.calls) - response.offset
         values.update(enumerate(islice(response.values, max(0, remaining)), response.offset))
@@ -95,7 +103,11 @@ class ReadQueue:
         return True
 
     def cancel(self, call: ReadCall) -> None:
-        """Cancel a long-poll read, and also its request if no other read shares it."""
+        """Cancel a long-poll read.
+
+        Several reads can share one request to the server. That request is cancelled together with
+        the last of them.
+        """
         if call.token is None:
             return
         call.token = None
@@ -130,7 +142,11 @@ class ReadQueue:
         return requests
 
     def is_stale(self, response: ReadResponse, revision: int) -> bool:
-        """Return whether a response is from before `revision`, although it was not a stale read."""
+        """Return whether a response contains older data than its consistency level allows.
+
+        That is the case if the response is older than `revision` and the caller did not ask for a
+        stale read.
+        """
         request = self._sent.get(response.request_id)
         return request is not None and request.consistency != STALE and response.revision < revision
 
@@ -247,7 +263,10 @@ class ReadQueue:
 
 
 def _next_batch(calls: list[ReadCall]) -> list[ReadCall]:
-    """Return the leading reads that can share a request. An expensive read is sent alone."""
+    """Return the reads at the front of `calls` that can be sent together in one request.
+
+    An expensive read always gets a request of its own.
+    """
     for index, call in enumerate(calls):
         if call.operation[0] in _HEAVY_OPCODES:
             return calls[: index or 1]

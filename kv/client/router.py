@@ -88,7 +88,10 @@ class Router:
 
     @property
     def secret(self) -> bytes:
-        """The login secret. For a password it is empty until a server has sent the salt."""
+        """The secret that the client logs in with.
+
+        A secret that is derived from a password is empty until a server has sent the salt.
+        """
         return self._shared.authenticator.secret
 
     @property
@@ -175,19 +178,26 @@ class Router:
         return completed
 
     def take_unresponsive(self) -> set[str]:
-        """Return and clear the endpoints that timed out and that no session is using."""
+        """Return the endpoints whose connections seem dead, and forget their timeouts.
+
+        An endpoint is included if an admin request to it has timed out since the last call.
+        Endpoints with pending reads or writes are left out.
+        """
         in_use = {session.endpoint for session in self._id_ranges if session.has_work}
         return self._node_calls.take_timed_out() - in_use
 
     def due(self, now: float) -> float:
-        """Return when to check for timeouts and resends next, if no message arrives."""
+        """Return the time at which `turn` must run next to handle timeouts and retries."""
         due = self._node_calls.due(now) if self._node_calls.pending else NEVER
         for session in self._id_ranges:
             due = min(due, session.due(now))
         return due
 
     def close(self) -> list[Completion]:
-        """Complete every pending call as not applied or unknown."""
+        """Fail all pending calls, and return their results.
+
+        A write that a server may have executed is reported as having an unknown outcome.
+        """
         self._node_calls.fail(ErrorCode.CLOSED)
         for session in self._id_ranges:
             session.fail_all(ErrorCode.CLOSED)
@@ -215,7 +225,7 @@ class Router:
 
 
 def _validate(validator: Validator, operation: Operation) -> Failed | None:
-    """Return the outcome of an operation that every server would refuse, or None."""
+    """Check a write on the client. Return a failure if the write is invalid, or else None."""
     try:
         is_too_large = validator.first_too_large((operation,)) is not None
     except CodecError:

@@ -147,7 +147,7 @@ class Observer:
 
 
 class SharedState(NamedTuple):
-    """The client state that is shared by its sessions, of which there is one per Raft group."""
+    """The state that all sessions of one client share. A client has one session per Raft group."""
 
     authenticator: Authenticator
     completed: list[Completion]  # sessions append, the router drains
@@ -172,7 +172,10 @@ class FlowControl:
         self.reset()
 
     def reset(self) -> None:
-        """Start again with a small window, because the new server may not be the leader."""
+        """Reset the send window to its small initial size after switching to another server.
+
+        The new server may not be the leader, so sending it many requests could be wasteful.
+        """
         self.window = WINDOW_INITIAL
         self.not_before = -NEVER
         self.code = ErrorCode.UNAVAILABLE
@@ -184,11 +187,15 @@ class FlowControl:
         self._backoff_s = BACKOFF_S_MIN
 
     def shrink(self) -> None:
-        """Halve the window without pausing."""
+        """Halve the number of calls that may be in flight, but keep sending."""
         self.window = max(1, self.window // 2)
 
     def back_off(self, now: float, code: ErrorCode, size: int = 0) -> None:
-        """Pause after a server refused `size` bytes. Refusals during the pause do not extend it."""
+        """Pause sending and halve the send window, because a server refused a request.
+
+        The pause grows with `size`, the request's size in bytes. Further refusals during the pause
+        do not extend the pause.
+        """
         self.code = code
         if now < self.not_before:
             return
@@ -258,20 +265,29 @@ class ServerSelector:
         return Action.WAIT
 
     def is_overdue(self, now: float) -> bool:
-        """Return whether the server is so slow that other servers' leader hints should be used."""
+        """Return whether the current server has returned no result for SILENCE_S seconds.
+
+        If so, the client trusts other servers that name a different leader.
+        """
         return now - self._result_at >= SILENCE_S
 
     def due(self, now: float) -> float:
         return self.not_before if now < self.not_before else now + CHECK_S
 
     def search_targets(self, now: float) -> list[str]:
-        """Return the servers to ask who leads: the current one, and the others round-robin."""
+        """Return the servers to ask for the current leader's address.
+
+        The current server is always asked. The other servers take turns.
+        """
         self._searched_at = now
         self._cursor = (self._cursor + 1) % len(self.endpoints)
         return list(dict.fromkeys([self.endpoint, self.endpoints[self._cursor]]))
 
     def learn(self, members: Iterable[str]) -> None:
-        """Add the members' addresses. Configured addresses are kept, since they may be aliases."""
+        """Add the addresses of the cluster's members to the list of known servers.
+
+        The configured addresses stay in the list, because they may be aliases for the same servers.
+        """
         endpoints = dict.fromkeys([*self._configured, self.endpoint, *members])
         self.endpoints = list(endpoints)[:ENDPOINTS_MAX]
         self._cursor %= len(self.endpoints)
@@ -298,7 +314,7 @@ class ServerSelector:
         self._pause(now)
 
     def avoid(self, endpoint: str, until: float) -> None:
-        """Prefer other servers until that time, or until this one sends a message."""
+        """Avoid choosing `endpoint` until the time `until`, or until a message arrives from it."""
         self._avoid_until[endpoint] = until
 
     def _select(self, endpoint: str, now: float) -> None:
@@ -339,7 +355,10 @@ class Writer:
 
     @property
     def needs_welcome(self) -> bool:
-        """Whether writes must wait for the server's handshake, needed to open a session."""
+        """Whether writes are blocked until the server answers the client's Hello.
+
+        The answer (a Welcome) contains a deadline that the client needs to open a session.
+        """
         return bool(self.queue.pending) and not self.queue.session and self._open_before_ms is None
 
     @property
@@ -382,7 +401,10 @@ class Writer:
         self._open_before_ms = reply.open_before_ms
 
     def on_session_opened(self, reply: SessionOpened, now: float) -> bool:
-        """Start using the session. Return False if it is not the one being opened."""
+        """Start using the session that the server has opened.
+
+        Return False, and ignore the reply, if the client is not waiting for that session.
+        """
         if not self._new_session_id or reply.session != self._new_session_id:
             return False
         self._used_at = now
@@ -404,11 +426,11 @@ class Writer:
         return reply.session != 0 or reply.number == self._open_request_id
 
     def on_error(self, endpoint: str, reply: ErrorResponse, *, is_current: bool) -> bool:
-        """Handle a server's error for a write, failing the writes that cannot succeed.
+        """Handle an error response to a write, and fail the writes that can never succeed.
 
-        Return True if the caller should redirect or back off. That is needed only if the current
-        server refused the latest attempt: an error for an earlier one refers to writes that have
-        already been resent.
+        Return True if the caller should follow a redirect or back off. An error for an earlier
+        attempt returns False, because those writes have already been resent. `is_current` says
+        whether the error came from the server that the client is using now.
         """
         if not reply.session:
             self._open_request_id = None
@@ -613,7 +635,7 @@ class Session:
         return messages
 
     def due(self, now: float) -> float:
-        """Return when to check for timeouts and resends next, if no message arrives."""
+        """Return the time at which `turn` must run next to handle timeouts and retries."""
         due = self._writer.acknowledge_at
         if not self.has_work:
             return due
@@ -812,7 +834,10 @@ class Session:
             self._result_from = endpoint
 
     def _switch(self, cause: str, leader: str | None = None) -> None:
-        """Resend all pending calls to `leader`, or to the next server if there is no redirect."""
+        """Switch to another server, and resend all pending calls to that server.
+
+        The new server is `leader` if a redirect named one, and otherwise the next known server.
+        """
         if self.has_work:
             self._shared.observer.on_retry(self.endpoint, cause)
         if leader is None:

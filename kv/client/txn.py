@@ -115,7 +115,10 @@ class TxnBuffer:
         return sorted((key, value) for key, value in pairs if value is not None)
 
     def commit(self) -> Steps[bool]:
-        """Apply all writes atomically. Return False if something in the read set has changed."""
+        """Apply all buffered writes atomically.
+
+        Return False, and write nothing, if data that the transaction read has changed since.
+        """
         self.close()
         self.committed = True if not self._writes else (yield self._commit_request()).succeeded
         return bool(self.committed)
@@ -153,5 +156,8 @@ def _in_space(space: bytes, request: Any) -> Any:  # noqa: ANN401 - a request or
 
 
 def _is_unchanged(key: bytes, item: Item | None) -> Compare:
-    """Build a compare that holds if the key is unchanged, or was missing and is missing now."""
+    """Build a compare that holds if a key has not changed since it was read as `item`.
+
+    If `item` is None, the key did not exist, and the compare holds if the key is still missing.
+    """
     return op.missing(key) if item is None else op.mod_revision(key) == item.mod_revision

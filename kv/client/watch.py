@@ -67,10 +67,11 @@ class WatchLoop:
 
     @property
     def is_simple(self) -> bool:
-        """Whether the watch needs only plain long polling, one request after another.
+        """Whether the caller can run this watch with the faster `next` and `take` methods.
 
-        That is so if no request is in flight and no progress notification can be due. The caller
-        may then use `next` and `take`, which are faster than `requests`.
+        Those methods send one long poll after another and produce no progress notifications. They
+        can be used once the watch has started, if no request is in flight and no progress
+        notification was requested.
         """
         in_flight = self._waiting_request or self._mark_request
         wants_mark = self._is_mark_wanted or self._wanted_revision or self._mark_revision
@@ -86,13 +87,20 @@ class WatchLoop:
         return self.after if self.has_started else 0
 
     def next(self) -> WatchRequest:
-        """Return the next long-poll read, or a read of the starting revision if that is unknown."""
+        """Return the watch's next request.
+
+        This is normally a long poll for new events. If the watch has no starting revision yet, the
+        request reads the store's current revision instead.
+        """
         if self.after == NOW:
             return self._changes(NOW)
         return self._changes(self.after, consistency="wait", timeout=math.inf)
 
     def take(self, response: WatchResponse) -> list[Event]:
-        """Advance past a response, and return the events that no earlier response contained."""
+        """Return the new events in a response, and move the watch past the response's revision.
+
+        Events that an earlier response already contained are left out.
+        """
         after, events = self.after, response.events
         if response.revision > after or after == NOW:
             self.after = response.revision
@@ -101,7 +109,10 @@ class WatchLoop:
         return events
 
     def want_mark(self, revision: int = 0) -> None:
-        """Request a progress notification at or after `revision`; by default the current one."""
+        """Request a progress notification, to be delivered once the watch has reached `revision`.
+
+        A `revision` of 0 stands for the store's current revision.
+        """
         if revision:
             self._wanted_revision = max(self._wanted_revision, revision)
         else:

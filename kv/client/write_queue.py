@@ -32,7 +32,7 @@ _FIXED_COSTS = {opcode: spec.cost for opcode, spec in COMMANDS.items() if opcode
 
 
 class Bounds(NamedTuple):
-    """How much may be queued, and how many bytes may be in flight."""
+    """The limits on a client's queued writes, and on the bytes that it has in flight."""
 
     calls_max: int
     bytes_max: int
@@ -41,7 +41,11 @@ class Bounds(NamedTuple):
 
 @dataclass(slots=True)
 class QueuedWrite:
-    """One pending write. `token` identifies the caller, and is None once the caller gave up."""
+    """One pending write.
+
+    `token` identifies the caller that waits for the result. The token becomes None when the caller
+    stops waiting.
+    """
 
     token: Token | None
     operation: Operation
@@ -53,7 +57,7 @@ class QueuedWrite:
 
 @dataclass(slots=True)
 class Transmission:
-    """A write request sent to one server, and not yet known to be executed or refused."""
+    """One attempt to send a write request to a server, whose outcome is not known yet."""
 
     endpoint: str
     first_sequence: int
@@ -98,7 +102,11 @@ class WriteQueue:
 
     @property
     def has_unacknowledged(self) -> bool:
-        """Whether servers hold results for deduplication that no pending write will acknowledge."""
+        """Whether the client should tell the servers to drop their cached write results.
+
+        Servers cache results to deduplicate retries. The next write normally acknowledges those
+        results, so a separate message is needed only when no write is pending.
+        """
         return self._servers_keep_results and not self.pending
 
     def acknowledgement(self) -> WriteRequest:
@@ -142,13 +150,19 @@ class WriteQueue:
         return requests
 
     def resend_all(self) -> None:
-        """Resend every write, and treat errors for earlier transmissions as outdated."""
+        """Mark every pending write to be sent again.
+
+        Errors that still arrive for the earlier attempts are treated as outdated.
+        """
         for transmission in self._transmissions:
             transmission.is_latest = False
         self.resend()
 
     def resend(self, sequence: int = 0) -> None:
-        """Resend from this sequence number on; by default from the first pending write."""
+        """Mark the pending writes to be sent again, starting at sequence number `sequence`.
+
+        A `sequence` of 0 starts at the first pending write.
+        """
         self.in_flight = max(0, min(self.in_flight, sequence - self._first))
         self.bytes_in_flight = sum(call.size for call in islice(self._calls, self.in_flight))
 
@@ -189,10 +203,11 @@ class WriteQueue:
     def on_refused(self, endpoint: str, sequence: int, *, is_certain: bool) -> Refusal:
         """Record that the server at `endpoint` refused the request containing write `sequence`.
 
-        `is_certain` says whether the error proves that the request was not executed. If the write
-        was sent to that server several times, the error is attributed to the oldest unanswered
-        attempt, and the write's outcome stays unknown because another attempt may have been
-        executed.
+        `is_certain` is True if the error code proves that the request was not executed.
+
+        The client may have sent the write to that server several times. The error then counts for
+        the oldest unanswered attempt. The write's outcome stays unknown, because the server may
+        have executed another attempt.
         """
         if sequence < self._first:
             return Refusal([], is_latest=False)
@@ -220,7 +235,10 @@ class WriteQueue:
         return self._calls[index] if 0 <= index < self._ever_sent else None
 
     def abandon(self, calls: Sequence[QueuedWrite], code: ErrorCode) -> list[Completion]:
-        """Turn these writes into no-ops, and complete them as failed or as outcome unknown."""
+        """Give up on these writes, and return a failure or an unknown outcome for each.
+
+        Each write is replaced by a no-op, so that the session's sequence numbers have no gap.
+        """
         completed: list[Completion] = []
         for call in calls:
             if call.token is not None:
@@ -244,9 +262,10 @@ class WriteQueue:
         return completed
 
     def restart(self, session: int, code: ErrorCode) -> list[Completion]:
-        """Switch to a new session, and renumber the writes that were certainly not executed.
+        """Move the pending writes to a new session, and return the writes that cannot move.
 
-        The others complete with an unknown outcome.
+        A write that was certainly not executed gets a new sequence number and is sent again. Any
+        other write could be executed twice, so it completes with an unknown outcome.
         """
         completed = self.abandon([call for call in self._calls if call.doubts], code)
         self.session = session
@@ -258,7 +277,10 @@ class WriteQueue:
         return completed
 
     def _next_batch(self, calls_max: int) -> list[QueuedWrite]:
-        """Return the writes for one more request, or none if the window is full."""
+        """Return the writes to put in the next request.
+
+        The list is empty if too many writes are already in flight.
+        """
         calls: list[QueuedWrite] = []
         size = large_results = 0
         in_flight = self.in_flight

@@ -38,7 +38,7 @@ class Kind(Enum):
 
 
 class Cost(Enum):
-    """How many operations may share a request. This bounds the work that one request causes."""
+    """How expensive a command is, which limits how many such commands one request may contain."""
 
     LIGHT = auto()  # thousands
     LARGE_RESULT = auto()  # LARGE_RESULTS_MAX, because the session has to keep their results
@@ -148,7 +148,7 @@ def specs_in(operation: Operation) -> Iterator[Spec]:
 
 
 def cost_of(operation: Operation) -> Cost:
-    """Return the cost class of a validated operation. An unknown read counts as light."""
+    """Return how expensive a validated operation is. A read with an unknown opcode is LIGHT."""
     if operation[0] != TRANSACTION:
         spec = COMMANDS.get(operation[0])
         return spec.cost if spec else Cost.LIGHT

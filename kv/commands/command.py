@@ -125,13 +125,19 @@ class Admin(Protocol):
         """Discard the history before `revision` when the transaction commits."""
 
     def raise_revision(self, revision: int) -> bool:
-        """Skip to `revision` on commit. Return False if the store has already reached it."""
+        """Advance the store to `revision` when the transaction commits.
+
+        Return False if the store has already reached that revision.
+        """
 
     def set_member(self, node: int, member: MemberAddress | None) -> None:
         """Add or update a node in the desired membership; None removes it."""
 
     def transfer_leadership(self, node: int) -> None:
-        """Ask the leader to hand over to `node` on commit; 0 lets it pick a successor."""
+        """Ask the leader to transfer leadership to `node` when the transaction commits.
+
+        If `node` is 0, the leader picks its successor.
+        """
 
     def set_alarm(self, alarm: Alarm, *, active: bool) -> bool:
         """Raise or disarm an alarm. Return False if it was already in that state."""
@@ -153,7 +159,10 @@ class View(Protocol):
 
     @property
     def spaces(self) -> Mapping[bytes, Space]:
-        """The keyspaces that the user may see, by name, starting with the default keyspace."""
+        """A mapping from name to keyspace, for the keyspaces that the user may see.
+
+        The default keyspace comes first.
+        """
 
     @property
     def alarms(self) -> tuple[Alarm, ...]:
@@ -192,9 +201,10 @@ class Command(Protocol):
 
 
 class Noop(NamedTuple):
-    """Fills the sequence number of a write that the client abandoned.
+    """A write that does nothing. A client sends it in place of a write that it has abandoned.
 
-    A session executes its writes in order, so a gap would block all later ones.
+    A session executes its writes in order, so a missing sequence number would block all later
+    writes.
     """
 
     def apply(self, txn: Txn) -> None:
@@ -227,7 +237,7 @@ class ScanInterrupted(Rejected):
 
 
 def charge(view: View, steps: int) -> None:
-    """Add `steps` to the work that a transaction has done, and reject it above STEPS_MAX.
+    """Add `steps` to a transaction's work, and reject the transaction if it exceeds STEPS_MAX.
 
     A step is the unit of work: about the cost of visiting one small key.
     """
@@ -237,7 +247,10 @@ def charge(view: View, steps: int) -> None:
 
 
 def expiry_after(view: View, ttl_ms: int) -> int:
-    """Return the stored expiry (the negated deadline) for a TTL of `ttl_ms`; 0 for no TTL."""
+    """Convert a TTL into the `expiry` value that is stored with a key.
+
+    That value is the key's deadline as a negative number, or 0 if `ttl_ms` is 0.
+    """
     return -min(view.now_ms + ttl_ms, DEADLINE_MS_MAX) if ttl_ms else 0
 
 

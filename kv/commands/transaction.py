@@ -43,7 +43,10 @@ class Compare(NamedTuple):
     space: bytes | None = None
 
     def __bool__(self) -> bool:
-        """Reject `and`, `or` and `0 < version < 5`, which would silently drop a condition."""
+        """Raise TypeError, because a compare cannot be used as a Python boolean.
+
+        Otherwise `and`, `or` and `0 < version < 5` would silently drop a condition.
+        """
         raise TypeError("a compare has no truth value; pass each compare separately in `when`")
 
     def holds(self, txn: Txn) -> bool:
@@ -97,7 +100,7 @@ class Transaction(NamedTuple):
 
 
 class _Branch(NamedTuple):
-    """The commands that a transaction runs once all its compares are decided."""
+    """The branch of a transaction (`then` or `otherwise`) that its compares have selected."""
 
     succeeded: bool
     commands: list[Command]

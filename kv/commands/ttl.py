@@ -40,7 +40,7 @@ class Ttl(NamedTuple):
 
 
 class Clock(NamedTuple):
-    """Return the replicated clock in milliseconds, to which the deadlines of keys refer."""
+    """Return the cluster's replicated clock in milliseconds. Key deadlines use this clock."""
 
     def apply(self, view: View) -> int:
         return view.now_ms

@@ -50,7 +50,7 @@ class UnknownOperation(CodecError):  # noqa: N818 - mirrors ErrorCode.UNSUPPORTE
 
 
 class _Rule(NamedTuple):
-    """A field's exact type, and the range of its value or length."""
+    """The validation rule for one field: the required type, and the allowed values or lengths."""
 
     exact_type: type
     minimum: int
@@ -90,13 +90,14 @@ class Validator:
                 self._nested[opcode] = fields
 
     def first_too_large(self, operations: tuple[Operation, ...]) -> int | None:
-        """Return the index of the first operation that exceeds a size limit, or None.
+        """Validate a request, and return the index of its first oversized operation, or None.
 
-        An unknown read passes, so that it fails alone instead of with its whole request.
+        A read with an unknown opcode is accepted here. That read fails later, without affecting the
+        other reads in the request.
 
         Raises:
             UnknownOperation: A write has an unknown opcode.
-            CodecError: An operation is malformed, or the operations may not share a request.
+            CodecError: An operation is malformed, or the request has too many expensive operations.
         """
         for index, operation in enumerate(operations):
             if not self._fits(operation, self._top_level, index, 1):

@@ -24,7 +24,10 @@ NOW = INTEGER_MAX
 
 
 class Changes(NamedTuple):
-    """Return (revision, events): all changes to `[start, end)` in `(after, revision]`."""
+    """Read the changes to the keys in `[start, end)` that happened after revision `after`.
+
+    Returns (revision, events). The events include every change up to the returned revision.
+    """
 
     start: Bound
     end: Bound

@@ -32,9 +32,10 @@ class FeatureLevelNegotiation:
         self._reports[message.source] = message.level, now_ms
 
     def turn(self, now_ms: int, machine: StateMachine, leader: int) -> list[SupportedLevel]:
-        """Return a message telling the leader which log format version this node supports, if due.
+        """Return a message that tells the leader the newest log format that this node supports.
 
-        A new leader is told immediately.
+        The message is repeated periodically, and is sent at once when the leader changes. The list
+        is empty if no message is due or the cluster already uses that format.
         """
         if machine.supported_level <= machine.feature_level or leader in (NOBODY, self._server_id):
             return []

@@ -37,7 +37,10 @@ class HashCheck:
         self._requests: dict[int, int] = {}  # the index that each server is waiting for
 
     def on_request(self, message: StateHashRequest) -> None:
-        """Queue another replica's request for our state hash, to answer once we apply its index."""
+        """Queue another replica's request for this replica's state hash at a log index.
+
+        The reply is sent once this replica has applied the entry at that index.
+        """
         self._requests[message.source] = message.log_index
 
     def on_reply(self, message: StateHashReply, machine: StateMachine) -> None:
@@ -63,7 +66,11 @@ class HashCheck:
             )
 
     def turn(self, now_ms: int, machine: StateMachine) -> list[StateHashRequest | StateHashReply]:
-        """Return the state hash replies that are ready, plus our own requests if a check is due."""
+        """Return the messages to send for comparing state hashes between replicas.
+
+        These are the replies to other replicas' requests, and new requests if it is time for the
+        next periodic check.
+        """
         messages: list[StateHashRequest | StateHashReply] = []
         for server, index in list(self._requests.items()) if self._requests else ():
             if index <= machine.applied_index:
@@ -95,6 +102,9 @@ def _format_nodes(servers: set[int]) -> str:
 
 
 def _is_majority(servers: set[int], membership: Membership) -> bool:
-    """A joint configuration requires a majority of both voter sets."""
+    """Return whether `servers` form a majority of the voters.
+
+    During joint consensus, they must be a majority of both the old and the new voters.
+    """
     voters, outgoing, *_ = membership
     return all(2 * len(servers & set(group)) > len(group) for group in (voters, outgoing) if group)

@@ -108,10 +108,11 @@ class ResponseBudget:
 
 
 class DiskStatus:
-    """Whether the node's disk has free space, and which requests it accepts when it does not.
+    """Tracks whether the node's disk is full, and decides which writes the node accepts.
 
-    With a full disk, only requests that free space are accepted, using disk space that was reserved
-    for them. Other writes are accepted again once enough has been deleted.
+    While the disk is full, the node accepts only writes that free space, such as deletes. Some disk
+    space is reserved for those writes. Other writes are accepted again once enough data has been
+    deleted.
     """
 
     def __init__(self) -> None:
@@ -125,7 +126,7 @@ class DiskStatus:
         self.has_space = self._log_has_space and self._state_has_space
 
     def on_state_status(self, *, has_space: bool) -> None:
-        """Record whether the disk can take the unflushed state of all regions."""
+        """Record whether the disk has enough free space to flush the memtables of all regions."""
         self._state_has_space = has_space
         self.has_space = self._log_has_space and has_space
 

@@ -115,11 +115,15 @@ class Proposals:
         self._new.append((pending, request))
 
     def on_request(self, client: bytes) -> None:
-        """Note that a client sent a request, so the next batch need not be delayed for it."""
+        """Record that a client's request has arrived, so the next batch stops waiting for it."""
         self._delay.on_request(client)
 
     def is_batch_due(self, now_ms: int) -> bool:
-        """Return whether the previous batch has committed and the next one needs no delay."""
+        """Return whether it is time to propose the next batch of writes to Raft.
+
+        A batch waits for the previous batch to commit, for at most BATCH_MS_MAX. It may also wait
+        briefly for clients that are expected to write again (see `BatchDelay`).
+        """
         self.is_delayed = False
         if self._proposed or self._appended:
             return now_ms - self._proposed_at_ms >= BATCH_MS_MAX
@@ -131,7 +135,10 @@ class Proposals:
         return not self.is_delayed
 
     def take_batches(self, now_ms: int) -> Iterator[Batch]:
-        """Dequeue the requests to propose now, split into as few entries as the limits allow."""
+        """Dequeue the requests that should be proposed now, and yield them in batches.
+
+        Each batch becomes one log entry.
+        """
         requests = self._dequeue()
         if requests:
             self._proposed_at_ms = now_ms
@@ -163,9 +170,10 @@ class Proposals:
         return self._release(self._proposed.pop(number, ()))
 
     def on_committed(self, index: int, term: int) -> tuple[tuple[Pending, ...], bool]:
-        """Remove and return the requests appended at `index`, and whether that entry committed.
+        """Remove the requests that this node proposed at `index`, now that the index is committed.
 
-        It did not if the committed entry has another term.
+        Return the requests and a flag. The flag is False if another leader's entry replaced them,
+        which shows in a different `term`.
         """
         if index not in self._appended:
             return (), True
@@ -182,7 +190,10 @@ class Proposals:
         return self._release(tuple(pending for pending, _ in queued))
 
     def drop_in_flight(self) -> tuple[Pending, ...]:
-        """Remove and return the requests that were proposed, whose outcome is now unknown."""
+        """Remove and return all requests that were proposed to Raft but are not committed yet.
+
+        The outcome of these requests is unknown.
+        """
         groups = [*self._proposed.values(), *(group for _, group in self._appended.values())]
         self._proposed.clear()
         self._appended.clear()
@@ -212,11 +223,11 @@ class Proposals:
 
 
 class FairQueue(Generic[T]):
-    """A weighted fair queue that gives each client an equal share of the total cost.
+    """A weighted fair queue, which keeps one busy client from starving the others.
 
-    An item's rank is the total cost that its client will have been served once the item leaves, and
-    the lowest rank leaves first. Small items therefore overtake other clients' large ones. A client
-    that was idle starts at the current rank and earns no credit.
+    Each item has a cost. An item's rank is the rank of the same client's previous item plus that
+    cost, and the lowest rank is dequeued first. Small items therefore overtake other clients' large
+    items. A client that was idle starts at the current rank, so it cannot save up credit.
     """
 
     def __init__(self) -> None:
@@ -238,7 +249,10 @@ class FairQueue(Generic[T]):
         heappush(self._heap, (rank, self._arrivals, cost, item))
 
     def take(self, cost_max: int) -> list[T]:
-        """Dequeue items up to `cost_max`. The last may exceed it, so large items do not starve."""
+        """Dequeue items until their total cost reaches `cost_max`.
+
+        The last item may exceed the limit, so that large items do not starve.
+        """
         items: list[T] = []
         while self._heap and cost_max > 0:
             rank, _, cost, item = heappop(self._heap)
@@ -255,11 +269,12 @@ class FairQueue(Generic[T]):
 
 
 class BatchDelay:
-    """Delays a batch briefly for clients that were just answered and will likely write again.
+    """Delays a batch of writes briefly, so that more clients can join the batch.
 
-    Without it, closed-loop clients split into two groups that take turns, so each write waits for
-    two batches. With it, two clients get 50% more puts per second, and 16 clients 25% more
-    (decision 0017). A client is expected only if it was in two of the last three batches.
+    Many clients send their next write as soon as they get a response. Without the delay, such
+    clients split into two groups that take turns, and each write waits for two batches. The delay
+    gives 50% more puts per second with two clients, and 25% more with 16 (decision 0017). A batch
+    waits only for clients that were in two of the last three batches.
     """
 
     def __init__(self) -> None:
@@ -327,14 +342,17 @@ class BatchDelay:
 
 
 class SkipBackoff:
-    """Exponential backoff counted in attempts: skips 1, 2, 4, ... up to SKIPPED_MAX of them."""
+    """An exponential backoff that skips attempts instead of waiting for some time.
+
+    After each failure it skips twice as many attempts (1, 2, 4, ...), up to SKIPPED_MAX.
+    """
 
     def __init__(self) -> None:
         self._remaining_skips = 0
         self._next_skips = 1
 
     def should_try(self) -> bool:
-        """Consume one attempt and return whether to make it."""
+        """Return True if this attempt should be made, or False if the backoff skips it."""
         if self._remaining_skips:
             self._remaining_skips -= 1
             return False

@@ -75,7 +75,10 @@ class Reads:
 
     @property
     def waiting(self) -> int:
-        """The number of reads that wait for a read index or for it to be applied."""
+        """The number of reads that are waiting for Raft's ReadIndex protocol to finish.
+
+        This includes reads whose read index is known but has not been applied yet.
+        """
         return self._queue.waiting
 
     @property
@@ -145,7 +148,10 @@ class Reads:
         return view.steps
 
     def _serve_watches(self) -> None:
-        """Execute the watch requests that are due. Identical ones share one execution."""
+        """Check the ready long polls for new events, and respond to those that have events.
+
+        A poll without events is suspended until its deadline. Identical polls share one lookup.
+        """
         machine = self._region.machine
         no_events = _OK, machine.revision, ()
         results: dict[tuple[Guard | None, Command], tuple[Any, int]] = {}  # with their sizes
@@ -198,7 +204,11 @@ class Reads:
 
 
 class ReadQueue:
-    """Reads that wait for the next batch, for their read index, or for it to be applied."""
+    """Holds read requests until it is safe to serve them, following Raft's ReadIndex protocol.
+
+    A read first joins a batch. Raft then provides a read index for the batch. The read is served
+    once the state machine has applied that index.
+    """
 
     def __init__(self, reads_max: int) -> None:
         self.waiting = 0
@@ -232,10 +242,10 @@ class ReadQueue:
         self._indexed.append((read_index, [read]))
 
     def start_batches(self, now_ms: int) -> list[tuple[int, bool]]:
-        """Group the new reads into batches, and return the ReadIndex requests to make for them.
+        """Group the new reads into batches, and return the ReadIndex requests to send to Raft.
 
-        Each is a pair of the batch's ID and whether the leader lease may be used. Nothing is
-        returned while an earlier batch is outstanding, unless that one is overdue.
+        Each request is a pair: the batch's ID, and whether Raft may use the leader lease. The list
+        is empty while an earlier batch is waiting for Raft, for at most BATCH_MS_MAX.
         """
         if self._batches and now_ms - self._batch_started_ms < BATCH_MS_MAX:
             return []
@@ -249,11 +259,14 @@ class ReadQueue:
         return started
 
     def on_read_index(self, context: int, read_index: int) -> None:
-        """Let a batch be served once `read_index` is applied."""
+        """Record Raft's read index for the batch of reads whose ID is `context`.
+
+        The reads are served once the state machine has applied that index.
+        """
         self._indexed.append((read_index, self._batches.pop(context)))
 
     def on_refused(self, context: int) -> list[WaitingRead]:
-        """Remove and return a batch for which Raft has no read index."""
+        """Remove and return the reads of batch `context`, because Raft refused it a read index."""
         reads = self._batches.pop(context)
         self.waiting -= len(reads)
         return reads
@@ -296,7 +309,11 @@ class ReadQueue:
 
 
 def split_values(values: tuple[Any, ...], size: int) -> Iterator[tuple[int, tuple[Any, ...], int]]:
-    """Split results of `size` bytes into messages, and yield (offset, values, size) for each."""
+    """Split a large read response into several messages.
+
+    `size` is the total size of `values` in bytes. For each message, yield the index of its first
+    value, its values and its size.
+    """
     if size <= PART_BYTES_MAX:
         yield 0, values, size
         return
@@ -311,7 +328,11 @@ def split_values(values: tuple[Any, ...], size: int) -> Iterator[tuple[int, tupl
 
 
 def _execute(command: Command, view: View) -> Any:  # noqa: ANN401 - any command's result
-    """Run a read and return its result as sent to clients: an array starts with an error code."""
+    """Run a read command, and return its result in the format that is sent to clients.
+
+    A rejected read returns (error code, limit). A result that is itself a tuple gets the code OK
+    prepended, so that clients can tell the two apart.
+    """
     try:
         value = command.apply(view)
     except Rejected as rejected:

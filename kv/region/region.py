@@ -89,10 +89,13 @@ class DurableState(Protocol):
         """Set the memtables aside for a background flush, and start new ones."""
 
     def has_space(self, times: int = 1, /) -> bool:
-        """Return whether `times` * the unflushed size fits on disk without using reserved space."""
+        """Return whether the disk has enough free space to flush the memtables `times` times.
+
+        The space that is reserved for emergencies does not count as free.
+        """
 
     def thaw(self) -> None:
-        """Merge the frozen memtables back after their flush failed."""
+        """Merge the frozen memtables back into the active memtables, because the flush failed."""
 
     def release(self) -> None:
         """Drop the frozen memtables if their flush has completed."""
@@ -102,7 +105,10 @@ class DurableState(Protocol):
 
 
 def load_machine(factory: MachineFactory, state: DurableState, base: Snapshot) -> StateMachine:
-    """Load the state machine from disk. If nothing was flushed yet, it starts at the log's base."""
+    """Load the state machine from disk.
+
+    If no state was ever flushed, create an empty state machine at log position `base`.
+    """
     applied_index, meta = state.load()
     return factory(state.keyspaces, state.last_included if applied_index else base, meta)
 
@@ -129,8 +135,9 @@ class _Parked(NamedTuple):
 class LeaderClock:
     """Measures the elapsed time that the leader records in its next log entry.
 
-    Replicas add up these times to get the replicated clock, on which leases and TTLs expire. Time
-    that is in doubt is dropped, so they may expire late but never early.
+    Replicas add up the recorded times to get the replicated clock, which decides when leases and
+    TTLs expire. The leader does not record time that it is unsure about, such as a process pause.
+    Leases and TTLs may therefore expire late, but never early.
     """
 
     def __init__(self) -> None:
@@ -139,21 +146,24 @@ class LeaderClock:
         self._last_taken = (0, 0)  # the latest proposal's number, and the time that it carries
 
     def advance(self, now_ms: int, *, is_running: bool) -> None:
-        """Add the time since the last call, unless the clock is stopped or the process paused."""
+        """Add the time that has passed since the last call to `unlogged_ms`.
+
+        Nothing is added if `is_running` is False, or if a long gap suggests a process pause.
+        """
         if is_running and self._now_ms is not None and now_ms - self._now_ms <= PAUSE_MS:
             self.unlogged_ms += now_ms - self._now_ms
         self._now_ms = now_ms
 
     def take(self, proposal: int) -> int:
-        """Return and reset the time since the last proposal, to record in the next entry."""
+        """Return the milliseconds to record in the next log entry, and restart the count at 0."""
         self._last_taken, self.unlogged_ms = (proposal, self.unlogged_ms), 0
         return self._last_taken[1]
 
     def on_refused(self, proposal: int) -> None:
         """Carry the elapsed time recorded in a refused proposal over to the next log entry.
 
-        The time is dropped if a later proposal exists: that one may have started TTLs, which would
-        then expire early.
+        The time is dropped if a later proposal exists. That proposal may have started TTLs, and
+        adding the time now would make them expire early.
         """
         number, elapsed_ms = self._last_taken
         if number == proposal:
@@ -194,7 +204,7 @@ class Region:
 
     @property
     def unlogged_ms(self) -> int:
-        """The time that has passed on this leader since its last entry; 0 on a follower."""
+        """The milliseconds since this leader last recorded the time in the log; 0 on a follower."""
         return self._clock.unlogged_ms if self.is_leader else 0
 
     @property
@@ -336,9 +346,10 @@ class Region:
         self._unreported_bytes = (self._unreported_bytes or 0) + payload_bytes
 
     def on_role_changed(self, message: RoleChanged) -> None:
-        """Track the role. A deposed leader cannot know whether its proposals will commit.
+        """Handle a change of this node's Raft role, leader or term.
 
-        Their clients retry at the new leader, where sessions prevent a second execution.
+        A deposed leader cannot know whether its pending proposals will commit. The clients retry
+        those writes at the new leader, where their sessions prevent a second execution.
         """
         was_leader, self.role = self.is_leader, message
         if self.is_leader and not was_leader:
@@ -386,8 +397,8 @@ class Region:
     def on_flushed(self) -> None:
         """Drop the memtables that were written to disk, and let Raft compact its log.
 
-        This does nothing if a snapshot was installed during the flush. Raft has not reset its log
-        for that snapshot yet, so it must not be told to compact up to it (Figure 13).
+        This does nothing if a snapshot from the leader was installed during the flush. Raft must
+        first reset its log to that snapshot (Figure 13), and must not compact the log before then.
         """
         was_flushing = self.state.is_flushing
         self.state.release()

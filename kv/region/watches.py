@@ -55,7 +55,11 @@ OrderedSet = dict[WaitingWatch, None]
 
 
 class Watches:
-    """A region's pending long polls. Each is either due to run or suspended until a change."""
+    """The long-poll requests of a region's watches.
+
+    A poll is either due or suspended. A due poll is queued to be checked for new events. A
+    suspended poll found no events, and waits for a watched key to change.
+    """
 
     def __init__(self) -> None:
         self._revision = 0  # `wake` has examined the changes up to here
@@ -70,7 +74,7 @@ class Watches:
 
     @property
     def has_due(self) -> bool:
-        """Whether any long poll is due to run."""
+        """Whether any long poll is queued to be checked for new events."""
         return bool(self._due)
 
     def has_capacity(self, client: bytes) -> bool:
@@ -100,7 +104,7 @@ class Watches:
             self.remove(watch)
 
     def remove(self, watch: WaitingWatch) -> None:
-        """Remove a long poll, whether it is due or suspended."""
+        """Remove a watch's long-poll request."""
         del self._by_request[watch.client, watch.request_id]
         self._due.pop(watch, None)
         if watch in self._suspended:
@@ -111,16 +115,23 @@ class Watches:
             del self._count_by_client[watch.client]
 
     def pop_due(self) -> WaitingWatch | None:
-        """Return the next watch request to run. The caller must `suspend` or `remove` it."""
+        """Return the next long poll to check for new events, or None if no poll is queued.
+
+        The caller must then pass the poll to `suspend` or `remove`.
+        """
         return self._due.popitem(last=False)[0] if self._due else None
 
     def suspend(self, watch: WaitingWatch) -> None:
-        """Suspend a long poll that found no events until its range changes."""
+        """Suspend a long poll that found no events. A change to a watched key wakes the poll."""
         self._suspended[watch] = None
         self._indexes.setdefault(watch.space, RangeIndex()).add(watch)
 
     def wake(self, machine: StateMachine, now_ms: int) -> None:
-        """Mark long polls as due if their range has changed or their deadline has passed."""
+        """Wake the suspended long polls that may now need a response.
+
+        A poll wakes when a key that it watches was written or deleted, when the poll times out, or
+        when its start revision was compacted. `pop_due` then returns the poll.
+        """
         if machine.revision != self._revision:
             for space, index in self._indexes.items():
                 self._resume(list(self._affected(index, space, machine)))
@@ -136,7 +147,7 @@ class Watches:
             self._resume([watch])
 
     def oldest(self, count: int) -> list[WaitingWatch]:
-        """Return up to `count` long polls, starting with those that are due."""
+        """Return up to `count` long polls, listing the awake ones before the suspended ones."""
         return list(islice(chain(self._due, self._suspended), count))
 
     def top_ranges(self) -> tuple[WatchedRange, ...]:
@@ -148,7 +159,10 @@ class Watches:
     def _affected(
         self, index: "RangeIndex", name: bytes, machine: StateMachine
     ) -> Iterator[WaitingWatch]:
-        """Return the watches whose keys changed since the last check, or all if that is unknown."""
+        """Return the long polls on keyspace `name` that watch a key changed since the last `wake`.
+
+        If the changed keys cannot be determined, return all long polls on the keyspace.
+        """
         space = machine.catalog.spaces.get(name)
         if space is None or space.create_revision > self._revision:
             return index.all()

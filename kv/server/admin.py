@@ -141,7 +141,11 @@ class Admin:
                 self._reply(client, Counters(request.request_id, counters))
 
     def turn(self, now_ms: int) -> None:
-        """Record metrics if due, pass membership changes to Raft, and serve queued requests."""
+        """Do the administrative work of one event loop iteration.
+
+        This records the periodic metrics, passes membership changes to Raft, and serves queued
+        requests.
+        """
         if now_ms >= self._samples.due_ms:
             self._take_sample(now_ms)
         if self._system.machine.catalog.members != self._announced_members:
@@ -200,9 +204,9 @@ class Admin:
         )
 
     def _why_not_participating(self) -> str:
-        """Explain why this node is not an active member, or return "".
+        """Return the reason why this node is not an active cluster member, or "" if it is one.
 
-        A removed node keeps running, because the others need it until the removal has committed.
+        A removed node keeps running, because the other nodes need it to commit the removal.
         """
         machine, server_id = self._system.machine, self._info.server_id
         desired = machine.catalog.members.get(self._info.node, INITIAL_MEMBER)
@@ -270,7 +274,7 @@ class Admin:
             self._system.refuse(client, 0, request.request_id, ErrorCode.PERMISSION_DENIED)
 
     def _list_members(self) -> tuple[ListedMember, ...]:
-        """Combine the desired membership with Raft's actual one."""
+        """List the cluster's members, both those that operators requested and those in Raft."""
         membership, members = self._system.machine.membership, self._system.machine.catalog.members
         voting = {node_of(server) for server in (*membership.voters, *membership.outgoing)}
         in_raft = {node_of(server) for server in membership.servers()}

@@ -130,7 +130,10 @@ class Admission:
             region.submit(pending, SessionOpen(request.session, request.before_ms))
 
     def user_of(self, client: bytes) -> bytes | None:
-        """Return a connection's user, or None if it has not logged in or its secret was revoked."""
+        """Return the name of the user who is logged in on a connection.
+
+        Return None if the client has not logged in, or if the secret it used has been revoked.
+        """
         login = self._logins.get(client)
         if login is None:
             return None
@@ -168,7 +171,10 @@ class Admission:
     def _check_write(
         self, region: Region, user: bytes | None, operations: tuple[Operation, ...]
     ) -> tuple[int, ErrorCode] | None:
-        """Return the index of the first operation that must not enter the log, and the reason."""
+        """Find the first write in a request that must be refused before it enters the Raft log.
+
+        Return the write's index and the error code, or None if all writes are acceptable.
+        """
         if user is None and self._auth.is_enabled:
             return 0, ErrorCode.UNAUTHENTICATED
         try:
@@ -186,11 +192,13 @@ class Admission:
         return None
 
     def _first_denied(self, user: bytes, operations: tuple[Operation, ...]) -> int | None:
-        """Return the index of the first single-key write that the user may not make, or None.
+        """Return the index of the first single-key write that the user has no permission for.
 
-        This early check only keeps such writes out of the log; permissions are checked again when
-        an entry is applied. It is skipped until the leader has applied an entry of its own term,
-        because its roles may be outdated before that.
+        Return None if there is no such write. This early check only keeps forbidden writes out of
+        the log. Permissions are checked again when an entry is applied.
+
+        A new leader may have outdated permissions, so it skips the check until it has applied an
+        entry of its own term.
         """
         system, guard = self._regions[SYSTEM_REGION], self._auth.guard(user)
         is_current = system.machine.applied.last_included_term == system.role.term

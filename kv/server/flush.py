@@ -22,7 +22,7 @@ because several nodes may share the disk and every accepted write must fit."""
 
 
 class FlushLimits(NamedTuple):
-    """A flush starts when any of these is reached."""
+    """The thresholds for flushing memtables to disk. Reaching any one of them starts a flush."""
 
     bytes_max: int  # in all regions together
     keys_max: int  # in all regions together
@@ -30,7 +30,7 @@ class FlushLimits(NamedTuple):
 
 
 class FlushPolicy:
-    """Keeps a node's unflushed state within its limits, and tracks whether it fits on the disk."""
+    """Decides when to flush a node's memtables, and checks that the disk has space for them."""
 
     def __init__(
         self, regions: Mapping[int, Region], disk: DiskStatus, limits: FlushLimits, now_s: float

@@ -60,7 +60,7 @@ class ServerMetrics:
         return self._in_flight is not None
 
     def counters(self) -> CounterList:
-        """Return all counters by name."""
+        """Return the name and value of every counter."""
         return (
             ("kvserver_turns", self._turns),
             ("kvserver_busy_ns", self._busy_ns),
@@ -83,7 +83,10 @@ class ServerMetrics:
         self._turn_started_at = self._turn_started_at or now
 
     def on_frame(self, clock: Callable[[], int]) -> None:
-        """Count a client message. The clock is read only for the first one in a loop iteration."""
+        """Count a message from a client.
+
+        To save time, `clock` is called only for the first message of an event loop iteration.
+        """
         if not self._received:
             self._first_frame_at = clock()
             self._turn_started_at = self._turn_started_at or self._first_frame_at
@@ -113,7 +116,10 @@ class ServerMetrics:
         self._oldest_at = now  # for the requests that did not fit into the batch
 
     def on_applied(self, committed_at: int, now: int) -> None:
-        """Record that the timed batch was reported committed at `committed_at` and is applied."""
+        """Record how long the current batch of writes took to commit and to apply.
+
+        Raft reported the commit at time `committed_at`, and applying finished at time `now`.
+        """
         assert self._in_flight is not None
         proposed_at, frames, oldest_at = self._in_flight
         self._in_flight = None
@@ -128,7 +134,7 @@ class ServerMetrics:
         self._applied = _TimedBatch(now, frames, oldest_at)
 
     def discard_batch(self) -> None:
-        """Stop timing a batch that may never commit."""
+        """Stop measuring the latency of the current batch of writes, which may never commit."""
         self._in_flight = None
 
     def on_turn_end(self, now: int) -> None:

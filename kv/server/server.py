@@ -120,7 +120,7 @@ class Server:
 
     @property
     def can_stop(self) -> bool:
-        """Whether the node leads no region and has no flush in progress."""
+        """Whether a graceful shutdown can finish: the node leads no region and is not flushing."""
         return not any(each.is_leader or each.state.is_flushing for each in self.regions.values())
 
     def on_frame(self, client: bytes, frame: bytes) -> None:
@@ -175,7 +175,10 @@ class Server:
             self.regions[region_id].on_raft(message)
 
     def on_state_writer(self, message: FromStateWriter) -> None:
-        """Handle the result of a flush, or pass that of a snapshot operation on to Raft."""
+        """Handle a response from the thread that writes the state to disk.
+
+        The result of a flush is handled here. The result of a snapshot operation goes to Raft.
+        """
         region = self.regions[message.region]
         if isinstance(message, FlushFailed):
             self._flush_policy.on_result(region, has_failed=True)

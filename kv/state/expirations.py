@@ -47,7 +47,7 @@ class Expirations:
         return sum(self.counts.values())
 
     def add(self, revision: int, entry: Expiration) -> Callable[[], None]:
-        """Add an entry, and return a function that undoes this."""
+        """Add a key's deadline to the TTL index, and return a function that undoes the change."""
         self.added += 1
         value = entry.space_id.to_bytes(_NUMBER_BYTES, "big") + entry.key
         undo = self._write(revision, entry, value)
@@ -56,7 +56,10 @@ class Expirations:
         return undo
 
     def remove(self, revision: int, entry: Expiration) -> Callable[[], None]:
-        """Remove an entry that exists, and return a function that undoes this."""
+        """Remove a key's deadline from the TTL index, and return a function that undoes the change.
+
+        The entry must be in the index.
+        """
         return self._write(revision, entry, None)
 
     def due(self, now_ms: int, limit: int) -> list[Expiration]:
@@ -101,7 +104,10 @@ class Expirations:
 
 
 def index_key(entry: Expiration) -> bytes:
-    """Return an entry's key in the index. Hashing keeps it within LMDB's limit on key length."""
+    """Return the database key under which the TTL index stores an entry.
+
+    The user's key is hashed, so that the result stays within LMDB's limit on key length.
+    """
     salt = entry.space_id.to_bytes(_NUMBER_BYTES, "big")
     digest = blake2b(entry.key, digest_size=16, salt=salt).digest()
     return entry.deadline_ms.to_bytes(_NUMBER_BYTES, "big") + digest

@@ -58,7 +58,7 @@ class HashChain:
         self._recent = [0] * RECENT_MAX
 
     def remember(self, index: int) -> None:
-        """Keep the current value as the hash at `index`, before the next entry changes it."""
+        """Save the current state hash under log index `index`, so that `at` can return it later."""
         self._recent[index % RECENT_MAX] = self.value
 
     def at(self, index: int, applied_index: int) -> int | None:
@@ -69,7 +69,7 @@ class HashChain:
         return self._recent[index % RECENT_MAX] if is_kept else None
 
     def add(self, counters: tuple[int, ...], changes: Sequence[Any]) -> None:
-        """Add an entry's key changes and the state's counters after that entry."""
+        """Update the state hash with one log entry's key changes and the resulting counters."""
         self.value = extend_hash(self.value, (counters, changes))
 
     def is_scrub_due(self, clock_ms: int, elapsed_ms: int, changes: int) -> bool:
@@ -82,7 +82,10 @@ class HashChain:
         return clock_ms % interval_ms < elapsed_ms
 
     def scrub(self, keyspaces: Mapping[bytes, Keyspace]) -> None:
-        """Add the next slice of stored keys to the hash. `keyspaces` is indexed by space name."""
+        """Add the next few stored keys to the state hash, to detect corruption on disk.
+
+        `keyspaces` maps the name of each keyspace to its storage.
+        """
         names = sorted(keyspaces)
         space, start = self.scrub_position
         index = bisect_right(names, space) - 1  # the preceding space if this one was dropped

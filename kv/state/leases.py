@@ -114,7 +114,11 @@ class LeaseTable:
         return undo
 
     def renew(self, lease: int, now_ms: int) -> Undo:
-        """Restart a lease's TTL. Its place in the expiry queue is updated at its old deadline."""
+        """Restart a lease's TTL, and return a function that undoes the change.
+
+        The expiry queue is not updated here. `next_expired` reschedules the lease when the old
+        deadline arrives.
+        """
         undo = partial(self._store, lease, self.get(lease))
         self._renewed[lease] = now_ms
         return undo
@@ -126,10 +130,10 @@ class LeaseTable:
         return undo
 
     def attach(self, lease: int, attachment: Attachment) -> Undo | None:
-        """Attach a key to a lease, and return a function that undoes this.
+        """Attach a key to a lease, and return a function that undoes the change.
 
-        If too many keys are attached, return None and schedule a cleanup of those that have since
-        been deleted or detached.
+        Return None if the limit on attached keys is reached. Keys that were deleted or detached
+        still count toward that limit, so this also schedules a cleanup (see `prune_if_due`).
         """
         keys, size = self._keys[lease], _size([attachment])
         if len(keys) >= KEYS_MAX or self.key_bytes > KEY_BYTES_MAX:
@@ -145,11 +149,18 @@ class LeaseTable:
         return undo
 
     def renew_all(self, now_ms: int) -> None:
-        """Restart every TTL. A new leader does this, as clients could not renew without one."""
+        """Restart the TTL of every lease.
+
+        A new leader does this, because clients could not renew their leases during the election.
+        """
         self._all_renewed_ms = now_ms
 
     def prune_if_due(self, now_ms: int, attached: Callable[[int], list[Attachment]]) -> None:
-        """Drop deleted and detached keys from the list of a lease that hit its key limit."""
+        """Clean up the key list of the lease that recently reached the limit on attached keys.
+
+        The list still contains keys that were deleted or detached. `attached` returns the keys that
+        really belong to a lease. The cleanup runs at most once per PRUNE_INTERVAL_MS.
+        """
         lease = self._full_lease
         if not lease or now_ms - self._pruned_ms < PRUNE_INTERVAL_MS:
             return
@@ -176,7 +187,10 @@ class LeaseTable:
         return None
 
     def dump(self) -> tuple[Any, ...]:
-        """Return the table as plain values, identical on every replica at the same index."""
+        """Return all leases as plain values for storage.
+
+        Replicas that have applied the same log entries return identical values.
+        """
         header = (self._all_renewed_ms, self._last_id, self._full_lease, self._pruned_ms)
         return header, self._ttls, self._renewed, self._keys
 

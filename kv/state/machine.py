@@ -155,7 +155,11 @@ class StateMachine:
 
     @property
     def next_timeout_ms(self) -> int | None:
-        """The time until the next expiry, which needs a log entry to advance the clock; or None."""
+        """The milliseconds until the leader must append an entry to advance the replicated clock.
+
+        Leases, keys and sessions expire only when a log entry advances that clock. The value is
+        None if nothing is waiting to expire.
+        """
         timeout_ms, earliest_ms = self.sessions.clock_interval_ms, self.expirations.earliest_ms
         for due_ms in (self.leases.next_expiry_ms, earliest_ms and earliest_ms + 1):
             if due_ms is not None:
@@ -171,13 +175,13 @@ class StateMachine:
     def oldest_retained(self, space: Space) -> int:
         """Return the oldest revision of a keyspace that storage must still be able to read.
 
-        After a client's compaction at revision R, this is R - 1: a watch may still start with the
-        events of R, and needs the values before them.
+        After a client compacts at revision R, the result is R - 1. A watch may still start with the
+        events of R, and those events include each key's previous value.
         """
         return max(self._history_start, space.create_revision, self.revision - space.history)
 
     def retention_by_database(self) -> dict[int, int]:
-        """Return the oldest revision to keep in each LMDB database when flushing."""
+        """Return a dict from LMDB database number to the oldest revision that a flush must keep."""
         spaces = self.catalog.spaces.values()
         retention = {space.database: self.oldest_retained(space) for space in spaces}
         return retention | {EXPIRATIONS_DATABASE: self.revision}
@@ -187,14 +191,18 @@ class StateMachine:
         return self.hashes.at(index, self.applied_index)
 
     def read_view(self, user: bytes | None, unlogged_ms: int = 0) -> ReadView:
-        """Return a view for the reads of a user; None is a client that has not logged in.
+        """Return a read-only view of the state, restricted to what `user` may read.
 
-        `unlogged_ms` is the time that has passed on the leader since its last entry.
+        `user` is None for a client that has not logged in. `unlogged_ms` is the time that has
+        passed on the leader since the last log entry.
         """
         return ReadView(self, self.auth.guard(user), self.sessions.clock_ms + unlogged_ms)
 
     def take_leader_transfer(self) -> int | None:
-        """Return and clear the node to which an applied command asked to transfer leadership."""
+        """Return the target node of a requested leadership transfer, and clear the request.
+
+        Return None if no applied command has requested a transfer.
+        """
         target, self._leader_transfer = self._leader_transfer, None
         return target
 
@@ -291,7 +299,10 @@ class StateMachine:
         self.compact(self.revision, keep_events=False)
 
     def request_leader_transfer(self, node: int) -> None:
-        """Remember that a command asked to make `node` the leader. This is not replicated."""
+        """Record that an applied command asked to make `node` the leader.
+
+        The request is kept only in memory, until `take_leader_transfer` returns it.
+        """
         self._leader_transfer = node
 
     def _open(self, request: SessionOpen) -> SessionOpened | ErrorResponse:
@@ -300,7 +311,7 @@ class StateMachine:
         return ErrorResponse(0, 0, ErrorCode.SESSION_EXPIRED, "")
 
     def _write(self, request: SessionWrite, budget: "EntryBudget") -> WriteResponse | ErrorResponse:
-        """Execute the operations that the session has not executed yet, in order."""
+        """Execute a client's writes in order, skipping those that were already executed."""
         session_id, first_sequence, acknowledged_below, operations, user = request
         if user is None and self.auth.is_enabled:
             return ErrorResponse(session_id, first_sequence, ErrorCode.UNAUTHENTICATED, "")
@@ -332,7 +343,7 @@ class StateMachine:
         user: bytes | None,
         budget: "EntryBudget",
     ) -> None:
-        """Execute each operation in its own transaction, up to the entry's work limit."""
+        """Execute each write in its own transaction, until the entry's work `budget` runs out."""
         revision_before = self.revision
         values: list[Any] = []
         revisions: list[int] = []
@@ -384,9 +395,10 @@ class StateMachine:
 
 
 class EntryBudget:
-    """The work that each session has caused in the current entry. A plain put counts as none.
+    """Limits the work that applying one log entry may do, in total and for each session.
 
-    Size does not bound work: a request of a few bytes can ask to read thousands of keys.
+    A limit on the entry's size is not enough, because a request of a few bytes can read thousands
+    of keys. Plain puts are not counted.
     """
 
     def __init__(self) -> None:

@@ -40,7 +40,11 @@ results and blocks every thread while it does, for 10 ms per megabyte."""
 
 @dataclass(slots=True)
 class Session:
-    """One client's last executed sequence number and its unacknowledged results."""
+    """The state that deduplicates one client's retried writes.
+
+    It holds the sequence number of the last executed write, and the results that the client has not
+    acknowledged yet.
+    """
 
     id: int
     used_at_ms: int
@@ -68,14 +72,18 @@ class Sessions:
 
     @property
     def clock_interval_ms(self) -> int | None:
-        """How often the log must advance the clock, or None if there is no session to expire."""
+        """How often the leader must append an entry so that idle sessions can expire.
+
+        The value is None if there are no sessions.
+        """
         return self._idle_ms // CLOCK_UPDATES if self._sessions else None
 
     @property
     def open_before_ms(self) -> int:
-        """The deadline, on the replicated clock, that a client must put in its OpenSession request.
+        """The deadline that a client must put in its OpenSession request, on the replicated clock.
 
-        It is well before the new session could expire, so a delayed duplicate cannot reopen it.
+        The deadline passes long before the new session can expire. A delayed duplicate of the
+        request therefore cannot reopen the expired session.
         """
         return self.clock_ms + self._idle_ms // 2
 
@@ -84,10 +92,11 @@ class Sessions:
         return list(islice(reversed(self._sessions.values()), count))
 
     def open(self, session_id: int, before_ms: int) -> bool:
-        """Open a session, or return False if the request is too old and needs a new deadline.
+        """Open a session. Return False if the request's deadline, `before_ms`, has passed.
 
         Opening an existing session is harmless. But a delayed request must not reopen a session
-        that has expired or was evicted, because delayed writes behind it would execute twice.
+        that has expired or was evicted, because that session's delayed writes would then execute
+        twice.
         """
         if session_id in self._sessions:
             return True
@@ -151,7 +160,10 @@ class Sessions:
         self._evicted_at_ms = self.clock_ms
 
     def dump(self) -> tuple[Any, ...]:
-        """Return the table as plain values, identical on every replica at the same index."""
+        """Return all sessions as plain values for storage.
+
+        Replicas that have applied the same log entries return identical values.
+        """
         rows = tuple(
             (session.id, session.used_at_ms, session.last_sequence, tuple(session.results))
             for session in self._sessions.values()

@@ -17,7 +17,7 @@ class Keyspace(Protocol):
 
     @property
     def changes(self) -> Sequence[Any]:
-        """The changes not yet handed to a flush, oldest first; each starts with its revision."""
+        """The changes in the active memtable, oldest first. Each starts with its revision."""
 
     def get(self, key: bytes) -> bytes | None:
         """Return the key's value, or None if the key does not exist."""
@@ -36,9 +36,10 @@ class Keyspace(Protocol):
     def scan_history(
         self, start: bytes, end: bytes | None, revision: int, /, *, reverse: bool
     ) -> Iterator[tuple[bytes, Record | None]]:
-        """Like `scan`, but also yield (key, None) for each visited key that did not exist then.
+        """Iterate over a range as of `revision`, including keys that did not exist then.
 
-        Which missing keys are visited depends on when this replica flushed.
+        Such a key is yielded as (key, None). Replicas may yield different keys of this kind,
+        because they flush at different times.
         """
 
     def transitions(self, start: bytes, end: bytes | None, after: int, /) -> Iterator[Transition]:
@@ -61,11 +62,11 @@ class Keyspace(Protocol):
 
 
 class Keyspaces(Protocol):
-    """The keyspaces of a region, indexed by `Space.database`."""
+    """The keyspaces of a region, as a mapping from database number to keyspace."""
 
     @property
     def memtable_bytes(self) -> int:
-        """The estimated memory use of the changes that no flush has taken yet."""
+        """The estimated memory use of the active memtables, in bytes."""
 
     @property
     def stored_bytes(self) -> int:

@@ -52,9 +52,10 @@ class Catalog(NamedTuple):
         value_bytes_max: int,
         reserved: Collection[int],
     ) -> "Catalog":
-        """Return a copy with a new keyspace.
+        """Return a copy of the catalog that contains a new keyspace.
 
-        It gets a new ID, and an LMDB database number that is neither in use nor in `reserved`.
+        The keyspace gets a new ID and an unused LMDB database number. The numbers in `reserved` are
+        not used.
         """
         in_use = {space.database for space in self.spaces.values()}.union(reserved)
         database = next((index for index in range(SPACES_MAX) if index not in in_use), None)

@@ -91,7 +91,10 @@ class ReadView:
         return state.ttl_ms, max(0, remaining_ms), tuple(keys)
 
     def attached_keys(self, lease: int, permission: int) -> list[tuple[Space, bytes]]:
-        """Return the keys now attached to a lease. The user needs `permission` for all of them."""
+        """Return the keys that are attached to a lease.
+
+        The command is rejected unless the user has `permission` for every one of these keys.
+        """
         state = self.machine.leases.get(lease)
         if state is None:
             return []
@@ -155,7 +158,10 @@ class WriteTxn(ReadView):
         return AdminWriter(self)
 
     def on_key_written(self, undo: Undo) -> None:
-        """Record a change to a key. The transaction now creates a revision when it commits."""
+        """Record a change to a key, so that the commit increments the store's revision.
+
+        `undo` reverts the change if the transaction is rolled back.
+        """
         self._makes_revision = True
         self._undo_log.append(undo)
 
@@ -164,13 +170,16 @@ class WriteTxn(ReadView):
         self._undo_log.append(undo)
 
     def on_value_measured(self, size: int) -> None:
-        """Record that a value's size was read. This counts as work only if the write rolls back."""
+        """Record that the transaction looked up the size of a value of `size` bytes.
+
+        These bytes count toward the work limit only if the transaction is rolled back.
+        """
         self._reread_bytes += size
 
     def update_catalog(self, catalog: Catalog) -> None:
         """Replace this transaction's copy of the keyspace list, membership and alarms.
 
-        Creating or dropping a keyspace creates a revision.
+        If a keyspace was created or dropped, the commit increments the store's revision.
         """
         self._makes_revision |= catalog.spaces is not self.catalog.spaces
         self.catalog = catalog
@@ -205,9 +214,10 @@ class WriteTxn(ReadView):
     def changed_keys(self, space: Space, since: int) -> list[bytes] | None:
         """Return the sorted keys changed after revision `since`, or None if there are too many.
 
-        Transactions read old revisions through this list because it is the same on every replica.
-        The cost of searching storage directly depends on when a replica flushed, so replicas could
-        disagree on whether a transaction hit its work limit (decision 0038).
+        A transaction uses this list to read an old revision, because the list is the same on every
+        replica. Searching storage directly would cost a different amount of work on each replica.
+        The replicas could then disagree on whether the transaction hit its work limit (decision
+        0038).
         """
         keyspace = self.machine.keyspaces[space.database]
         if self._changed_keys is None:
@@ -371,7 +381,11 @@ class SpaceWriter(SpaceReader):
     def _scan_history(
         self, start: bytes, end: bytes, revision: int, *, reverse: bool
     ) -> Iterator[tuple[bytes, Record]]:
-        """Scan the current state, and look up the history of each key that changed since."""
+        """Yield the keys in `[start, end)` and their records as of the past `revision`.
+
+        This scans the current keys, and reads the history only for keys that changed after
+        `revision`.
+        """
         keyspace = self._keyspace
         if end == start + b"\0":
             yield from keyspace.scan(start, end, revision)
@@ -394,7 +408,10 @@ class SpaceWriter(SpaceReader):
                 yield key, record
 
     def _index_deadline(self, key: bytes, deadline_ms: int) -> None:
-        """Update the TTL index before a key's deadline changes; 0 means that it will have none."""
+        """Update the TTL index for a key that is about to get a new deadline.
+
+        A `deadline_ms` of 0 removes the key from the index.
+        """
         txn, index = self._view, self._view.machine.expirations
         record = self._keyspace.record(key)
         txn.on_value_measured(len(record.value) if record else 0)
@@ -425,10 +442,11 @@ class SpaceWriter(SpaceReader):
         txn.on_lease_written(undo)
 
     def _check_may_share_lease(self, guard: Guard, lease: int, first: Attachment) -> None:
-        """Reject attaching a key to a lease that holds keys which the user may not write.
+        """Reject the command unless the user may write the keys already attached to `lease`.
 
-        Otherwise the lease's owner could no longer revoke it, for lack of permission on the new
-        key. For speed, permission for the lease's first key is accepted as enough.
+        Revoking a lease requires write permission for all of its keys. Without this check, anyone
+        could attach a key to another user's lease and so prevent that user from revoking it. For
+        speed, permission for the lease's `first` key is accepted as enough.
         """
         space_id, key = first
         space = self._view.catalog.space_by_id(space_id)

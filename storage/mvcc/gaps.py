@@ -32,7 +32,10 @@ class Gaps:
             self._mark(key, key + b"\0", is_gap=False)
 
     def skip(self, start: bytes, end: bytes, *, reverse: bool) -> tuple[bytes, bytes] | None:
-        """Narrow a scan's range to skip the tombstones at its start; None if nothing is left."""
+        """Shrink a scan's range to skip the deleted keys that the scan would visit first.
+
+        Return the new range, or None if the whole range contains only deleted keys.
+        """
         edges = self.edges
         index = bisect_left(edges, end) if reverse else bisect_right(edges, start)
         if index % 2:

@@ -122,14 +122,20 @@ class Keyspace:
         self.memtable.undo(len(self.changes) - 1)
 
     def thaw(self) -> None:
-        """Take back the memtable set aside for a flush, and merge later changes into it."""
+        """Make the frozen memtable active again after its flush failed.
+
+        The changes that were made during the flush are added to that memtable.
+        """
         if self.frozen is not None:
             for change in self.memtable.changes:
                 self.frozen.put(*change)
             self.memtable, self.frozen = self.frozen, None
 
     def release(self, rows: Rows, revision: int) -> None:
-        """Drop the frozen memtable after its flush, and read from the new rows."""
+        """Drop the frozen memtable, which has been flushed.
+
+        From now on, reads use `rows`, a view of the database that includes the flushed changes.
+        """
         self.rows, self.revision, self.frozen = rows, revision, None
         self.gaps, self._watched = Gaps(), None
 
@@ -174,7 +180,7 @@ class Keyspace:
     def scan_history(
         self, start: bytes, end: bytes | None, revision: int, *, reverse: bool
     ) -> Iterator[ScanEntry]:
-        """Scan a range as of `revision`, yielding None for keys that did not exist then."""
+        """Scan a range as of `revision`. A key that did not exist then has None as its record."""
         if revision < self.revision and end == start + b"\0":
             yield start, self._record_at(start, revision)  # a chunk would decode all later flushes
             return
@@ -195,7 +201,10 @@ class Keyspace:
     def _scan_latest(
         self, start: bytes, end: bytes, *, reverse: bool
     ) -> Iterator[tuple[bytes, Record]]:
-        """Yield the current keys and records, noting long runs of tombstones for scans to skip."""
+        """Yield the current keys and records in `[start, end)`.
+
+        Long runs of deleted keys are remembered, so that later scans can skip them.
+        """
         edge, tombstones = end if reverse else start, 0  # the current run of tombstones
         part = self.gaps.skip(start, end, reverse=reverse)
         while part:
@@ -233,7 +242,7 @@ class Keyspace:
             changed_key = next(changed_keys, None)
 
     def _changed_keys(self, start: bytes, end: bytes | None, *, reverse: bool) -> Iterator[bytes]:
-        """Yield each key of a range that a memtable has changed, once."""
+        """Yield the keys in `[start, end)` that have unflushed changes, without duplicates."""
         if self.frozen is None:
             return self.memtable.keys(start, end, reverse=reverse)
         layers = [layer.keys(start, end, reverse=reverse) for layer in self._layers]
@@ -261,7 +270,11 @@ class Keyspace:
         yield from self.memtable.transitions(start, end, after, base)
 
     def keys_after(self, revision: int) -> Iterator[bytes] | None:
-        """Return the keys changed after `revision`, or None if it precedes the last flush."""
+        """Return the keys that changed after `revision`, using only the memtables.
+
+        Return None if `revision` is older than the last flush, because some changes may then be
+        only on disk.
+        """
         if revision < self.revision:
             return None
         return chain.from_iterable(layer.keys_after(revision) for layer in self._layers)
@@ -307,7 +320,10 @@ class Keyspace:
                 yield Transition(revision, key, record, before)
 
     def _watched_flush(self, flush: int, start: bytes, end: bytes | None) -> WatchedFlush:
-        """Return the cache of the changes that one flush wrote to a range, replacing any other."""
+        """Return a cache of the changes to `[start, end)` that one memtable flush wrote to disk.
+
+        Only one such cache is kept. A call with different arguments replaces the cache.
+        """
         query = flush, start, end
         if self._watched is None or self._watched.query != query:
             batch, is_complete = _take(read_histories(self.rows, *query), NARROW_KEYS)
@@ -320,7 +336,10 @@ class Keyspace:
     def _order(
         self, flush: int, start: bytes, end: bytes | None, after: int
     ) -> Iterator[tuple[int, bytes]]:
-        """Yield the `(revision, key)` pairs of a flush's changes in a range, in order."""
+        """Yield (revision, key) for each change to `[start, end)` that one memtable flush wrote.
+
+        Only changes after revision `after` are yielded, oldest first.
+        """
         high = KEYS_END if end is None else end
         while row := order_after(self.rows, flush, after):
             yield from sorted(
@@ -352,10 +371,14 @@ class Keyspace:
         return None if row is None else decode_record(*row)
 
     def _on_disk(self, start: bytes, end: bytes | None, *, reverse: bool = False) -> Iterator[Row]:
-        """Yield the raw records in a range, or raise `CorruptRecord` if one may be missing.
+        """Yield the undecoded records on disk in `[start, end)`.
 
-        A key with a flipped bit is out of order and can mislead a seek, which then lands next to
-        that key. So the rows on both sides of the range are verified too.
+        A corrupted key is out of order, and can make LMDB's search skip valid records. The search
+        then lands next to the corrupted key. To detect this, the rows just before and after the
+        range are verified too.
+
+        Raises:
+            CorruptRecord: The range may be incomplete because of corruption.
         """
         low, high = RECORD + start, RECORD_END if end is None else RECORD + end
         before = RECORD_END if reverse else b""
@@ -372,7 +395,10 @@ class Keyspace:
                 return
 
     def _check_neighbour(self, key: bytes, raw: bytes) -> None:
-        """Verify a row next to a range. Only its key matters, so a large row is verified once."""
+        """Verify the checksum of a row just outside a scanned range, to detect a corrupted key.
+
+        Large rows are slow to verify, so a large row that has passed is not verified again.
+        """
         if len(raw) < BLOCK_BYTES:
             check(key, raw)
         elif self._neighbours.get(key) != raw[:CRC_BYTES]:
@@ -384,10 +410,11 @@ class Keyspace:
     def _chunk(
         self, start: bytes, end: bytes | None, revision: int, keys_max: int, *, reverse: bool
     ) -> tuple[dict[bytes, Record | None], bytes, bytes | None]:
-        """Read the next batch of a scan at `revision`. Return it and the key range that it covers.
+        """Read the next batch of keys for a scan of `[start, end)` at `revision`.
 
-        The batch is merged from disk and the memtables. If one of them has more than `keys_max`
-        keys in the range, the range is narrowed.
+        Return a dict from key to record, followed by the start and end of the range that the batch
+        covers. That range is smaller than requested if the disk or a memtable has more than
+        `keys_max` keys in it.
         """
         parts: list[list[KeyHistory]] = []
         for source in self._sources(revision):
@@ -412,7 +439,11 @@ class Keyspace:
         return records, start, end
 
     def _sources(self, revision: int) -> list[Source]:
-        """Return the readers that a scan at `revision` must merge, the on-disk records first."""
+        """Return the data sources that a scan at `revision` must merge.
+
+        The first source reads the records on disk. The others read the memtables or, for an older
+        revision, the history on disk.
+        """
         if revision < self.revision:
             flushes = flushes_after(self.rows, revision)
             return [
@@ -435,7 +466,11 @@ def _sorted_changes(histories: Iterable[KeyHistory], after: int) -> list[tuple[i
 
 
 def _state_before(history: KeyHistory, revision: int) -> tuple[int, Record | None]:
-    """Return the number of changes before that revision, and the key's record after them."""
+    """Return a key's state just before `revision`, computed from the key's `history`.
+
+    The result is a pair: the number of changes older than `revision`, and the record that those
+    changes produce.
+    """
     key, raw, changes = history
     index = bisect_left(changes, revision, key=itemgetter(0))
     return index, replay(None if raw is None else decode_record(key, raw), changes[:index])
@@ -450,7 +485,10 @@ def _changes(
 
 
 def _take(histories: Iterator[KeyHistory], keys_max: int) -> tuple[list[KeyHistory], bool]:
-    """Take items up to `keys_max` or CHUNK_BYTES, and report whether the input ran out."""
+    """Take one batch from `histories`, limited to `keys_max` keys or about CHUNK_BYTES.
+
+    Return the batch, and whether the iterator is exhausted.
+    """
     batch: list[KeyHistory] = []
     size = 0
     for history in histories:

@@ -32,7 +32,7 @@ class NoRows:
 
 
 class Unflushed(NamedTuple):
-    """The changes that a flush has to write, by database number."""
+    """The changes that a flush has to write to each LMDB database."""
 
     emptied: frozenset[int]  # databases to truncate first, because their space was dropped
     memtables: dict[int, Memtable]
@@ -96,13 +96,17 @@ class Keyspaces:
         return changes
 
     def thaw(self, frozen: Unflushed) -> None:
-        """Unfreeze the memtables of all spaces."""
+        """Make the frozen memtables of all keyspaces active again after their flush failed."""
         self._emptied |= frozen.emptied
         for keyspace in self._keyspaces.values():
             keyspace.thaw()
 
     def release(self, rows: Callable[[int], Rows], revision: int) -> None:
-        """Drop the frozen memtables after their flush, and read from the new rows."""
+        """Drop the frozen memtables, which have been flushed.
+
+        From now on, reads use `rows`, which returns a view of a database that includes the flushed
+        changes.
+        """
         self._rows, self._revision = rows, revision
         for database, keyspace in self._keyspaces.items():
             if database not in self._emptied:

@@ -84,7 +84,10 @@ class Memtable:
                 self.newest[key] = self._undo_points[key] = before
 
     def key_changes(self, key: bytes, after: int = -1, through: int | None = None) -> list[Change]:
-        """Return a key's changes with an index in `(after, through]`, oldest first."""
+        """Return a key's changes, oldest first.
+
+        Only the changes at positions `(after, through]` of the memtable's change list are included.
+        """
         changes: list[Change] = []
         index = self.newest.get(key, -1) if through is None else through
         while index > after:
@@ -95,7 +98,10 @@ class Memtable:
         return changes
 
     def record(self, key: bytes, base: Callable[[bytes], Record | None]) -> Record | None:
-        """Return a key's current record. `base` returns its record before this memtable."""
+        """Return a key's current record, or None if the key does not exist.
+
+        `base` looks up the record that a key had before the changes in this memtable.
+        """
         newest = self.newest.get(key)
         if newest is None:
             return base(key)
@@ -112,10 +118,10 @@ class Memtable:
     def _resume(
         self, key: bytes, base: Callable[[bytes], Record | None]
     ) -> tuple[int, Record | None]:
-        """Return the index of a key's last change that survived a rollback, and its record then.
+        """Rebuild a key's record after a transaction that wrote the key was rolled back.
 
-        The result is cached. Otherwise each rejected transaction would replay all changes of a hot
-        key.
+        Return the index of the key's last remaining change, and the record after that change. The
+        result is cached, so that repeated rollbacks do not each replay all changes of a hot key.
         """
         index, record = self._undo_cache.get(key) or (-1, base(key))
         through = self._undo_points[key]
@@ -156,10 +162,10 @@ class Memtable:
                     yield Transition(revision, key, record, before)
 
     def _cache_for_watches(self, index: int, record: Record | None) -> None:
-        """Cache the record after a change, for other watches that will read it.
+        """Cache the record produced by the change at `index`, so that other watches can reuse it.
 
-        A put's record shares its value with the change. An append's record holds a copy of the
-        whole value, so only one such record is cached per key.
+        A put's record needs little memory, because it shares its value with the change. An append's
+        record holds a copy of the whole value, so only one such record is cached per key.
         """
         _, key, mutation = self.changes[index]
         if record is not None and record.value is not mutation_bytes(mutation):
@@ -185,8 +191,9 @@ class Memtable:
     def is_changed(self, start: bytes, end: bytes | None, since: int) -> bool:
         """Return whether any key in `[start, end)` was written or deleted after revision `since`.
 
-        Either the range's keys or the later changes are enough to decide, and either list may be
-        huge. So the loop walks both together and stops at the end of the shorter one.
+        There are two ways to find out: check every key in the range, or check every change after
+        `since`. Either list may be huge, so the loop walks both together and stops at the end of
+        the shorter list.
         """
         first_index = bisect_right(self.changes, since, key=itemgetter(0))
         later = range(first_index, len(self.changes))
@@ -248,9 +255,10 @@ class Memtable:
 
 
 def _change_size(key: bytes, mutation: Mutation, *, is_first: bool) -> int:
-    """Estimate a change's size.
+    """Estimate the size of one change to a key, in bytes.
 
-    A key's first append counts the whole value, as a flush rewrites it.
+    The first append to a key counts the size of the whole value, because a flush rewrites the whole
+    value.
     """
     if is_first and type(mutation) is tuple and type(mutation[1]) is int:
         return CHANGE_OVERHEAD_BYTES + len(key) + mutation[1]

@@ -61,7 +61,11 @@ class Rows(Protocol):
         """Iterate over the rows in `[start, end)`."""
 
     def around(self, key: bytes, *, reverse: bool = False) -> Iterator[Row]:
-        """Iterate from the last row below `key`, or in reverse from the first not below it."""
+        """Iterate over the rows, starting one row before `key`.
+
+        A forward iteration starts at the last row below `key`. A reverse iteration starts at the
+        first row at or above `key`.
+        """
 
     def keys(self, start: bytes, end: bytes, *, reverse: bool = False) -> Iterator[bytes]:
         """Iterate over the keys in `[start, end)`, without loading their values."""
@@ -136,13 +140,16 @@ def order_rows(memtable: Memtable, flush: int, compacted: int) -> Iterator[Row]:
 
 
 def obsolete_rows(rows: Rows, compacted: int, count: int) -> list[bytes]:
-    """Return the keys of up to `count` rows that only describe compacted revisions."""
+    """Return the keys of up to `count` history rows that compaction has made unnecessary."""
     obsolete = (rows.keys(kind, _row_key(kind, compacted + 1)) for kind in (ORDER, HISTORY))
     return list(islice(chain.from_iterable(obsolete), count))
 
 
 def flushes_after(rows: Rows, revision: int) -> Iterator[int]:
-    """Yield the ID (last revision) of each memtable flush with changes after `revision`."""
+    """Yield the ID of each memtable flush that wrote changes newer than `revision`.
+
+    A flush's ID is the last revision that the flush wrote.
+    """
     while key := next(rows.keys(_row_key(HISTORY, revision + 1), HISTORY_END), None):
         revision = _flush_revision(key)
         yield revision
@@ -168,9 +175,10 @@ def read_history(rows: Rows, flush: int, key: bytes) -> KeyHistory | None:
 
 
 def order_after(rows: Rows, flush: int, revision: int) -> ChangedKeys | None:
-    """Return the stored list of changed keys that covers `revision + 1`, or None.
+    """Return the index row that lists which keys changed next after `revision`, or None.
 
-    Each memtable flush writes such lists, so that watches can read its changes in revision order.
+    Each memtable flush writes such rows, so that watches can read the flushed changes in revision
+    order. Only the rows of the given `flush` are searched.
     """
     for key, raw in rows.between(_row_key(ORDER, flush, revision + 1), _row_key(ORDER, flush + 1)):
         check(key, raw)
@@ -188,7 +196,10 @@ def history_bytes(history: KeyHistory) -> int:
 
 
 def _history_rows(histories: list[KeyHistory], revision: int) -> Iterator[Row]:
-    """Pack per-key change lists into rows, each keyed by the flush's revision and its first key."""
+    """Pack the histories of many keys into a few database rows.
+
+    A row's database key consists of the flush's `revision` and the first user key in the row.
+    """
     prefix = _row_key(HISTORY, revision)
     block: list[KeyHistory] = []
     size = 0
