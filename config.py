@@ -34,6 +34,9 @@ PEER_PORT_OFFSET = 100
 LAG_MAX = 1_000
 """A learner has caught up, and can be promoted, once it is at most this many entries behind."""
 
+LAUNCHER_RECORD = "launcher.json"
+"""The file in the data directory in which `kvorum up` records how it started the cluster."""
+
 OLDER, DAMAGED = ".older", ".damaged"
 """Suffixes of a node directory that was moved aside because it was outdated or being rebuilt."""
 

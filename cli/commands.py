@@ -2,9 +2,11 @@
 
 import difflib
 import os
+import re
 import sys
 from collections.abc import Mapping, Sequence
 from importlib import import_module
+from io import StringIO
 from itertools import pairwise
 from typing import Any
 
@@ -27,7 +29,7 @@ CONTEXT_SETTINGS = {"help_option_names": ["-h", "--help"], "max_content_width": 
 GLOBAL_OPTIONS = {
     **dict.fromkeys(("--config", "--data", "--nodes", "--base-port"), 1),
     **dict.fromkeys(("--endpoints", "--user", "--login", "--public-key"), 1),
-    **dict.fromkeys(("--space", "--timeout", "-w", "--write-out"), 1),
+    **dict.fromkeys(("--space", "--timeout", "--command-timeout", "-w", "--write-out"), 1),
     **dict.fromkeys(("--json", "--password-stdin"), 0),
 }
 """Options that may also precede the command's name, with the number of values each takes."""
@@ -188,9 +190,10 @@ def run(
         _report_error(program, error.message, as_json=as_json)
         return error.code
     except click.ClickException as error:
-        error.show()
+        error.show(usage := StringIO())
+        print(_hide_passwords(usage.getvalue()), end="", file=sys.stderr)
         if as_json:
-            print_json({"done": False, "message": error.format_message()})
+            print_json({"done": False, "message": _hide_passwords(error.format_message())})
         return error.exit_code
     except (KeyboardInterrupt, click.Abort):
         exit_on_interrupt()  # in case of a second Ctrl-C during shutdown
@@ -212,7 +215,13 @@ def describe_error(error: Exception) -> str:
     return str(error)
 
 
+def _hide_passwords(message: str) -> str:
+    """Mask the password in any URL that an error quotes. A path has only one slash left."""
+    return re.sub(r"(:/+[^\s:/]*:)\S*@", r"\1***@", message)
+
+
 def _report_error(program: str, message: str, *, as_json: bool) -> None:
+    message = _hide_passwords(message)
     if as_json:
         print_json({"done": False, "message": message})
     print(f"{program}: {message}", file=sys.stderr)

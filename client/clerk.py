@@ -1,6 +1,7 @@
 # Generated from client/async_clerk.py by `python -m tests.unasync`. Do not edit.
 """Clerk, the client of a Kvorum cluster."""
 
+import math
 import random
 import time
 from collections import deque
@@ -80,7 +81,7 @@ class Clerk(Generic[V]):
             more `host:port` addresses, or the path of a config file. The default is
             `KVORUM_ENDPOINTS`, or else the local cluster that `kvorum up` starts.
         codec: "bytes", "text", "json", "msgpack", or your own `Codec`.
-        timeout: The default timeout of a request, in seconds.
+        timeout: The default timeout of a request, in seconds. None waits forever.
         login: A `(user, password)` pair or the path of a user's key file. The default is the URL's
             login, or else `KVORUM_USER` and `KVORUM_PASSWORD`.
         public_key: The cluster's public key, as printed by `kvorum key show`. It is required for
@@ -90,6 +91,8 @@ class Clerk(Generic[V]):
     Raises:
         ValueError: The URL, an address or the codec is invalid.
         ConfigError: A config or key file is invalid, or a required public key is missing.
+        Unavailable: There is no public key, and a host name cannot be resolved to check whether
+            one is required.
     """
 
     @overload
@@ -98,7 +101,7 @@ class Clerk(Generic[V]):
         endpoints: Endpoints = None,
         *,
         codec: Literal["bytes"] = "bytes",
-        timeout: float = TIMEOUT_S,
+        timeout: Duration | None = TIMEOUT_S,
         login: LoginArgument = None,
         public_key: str | None = None,
     ) -> None: ...
@@ -108,7 +111,7 @@ class Clerk(Generic[V]):
         endpoints: Endpoints = None,
         *,
         codec: Literal["text"],
-        timeout: float = TIMEOUT_S,
+        timeout: Duration | None = TIMEOUT_S,
         login: LoginArgument = None,
         public_key: str | None = None,
     ) -> None: ...
@@ -118,7 +121,7 @@ class Clerk(Generic[V]):
         endpoints: Endpoints = None,
         *,
         codec: Literal["json", "msgpack"],
-        timeout: float = TIMEOUT_S,
+        timeout: Duration | None = TIMEOUT_S,
         login: LoginArgument = None,
         public_key: str | None = None,
     ) -> None: ...
@@ -128,7 +131,7 @@ class Clerk(Generic[V]):
         endpoints: Endpoints = None,
         *,
         codec: Codec[V],
-        timeout: float = TIMEOUT_S,
+        timeout: Duration | None = TIMEOUT_S,
         login: LoginArgument = None,
         public_key: str | None = None,
     ) -> None: ...
@@ -137,14 +140,15 @@ class Clerk(Generic[V]):
         endpoints: Endpoints = None,
         *,
         codec: str | Codec[Any] = "bytes",
-        timeout: float = TIMEOUT_S,
+        timeout: Duration | None = TIMEOUT_S,
         login: LoginArgument = None,
         public_key: str | None = None,
     ) -> None:
         self._codec: Codec[V] = resolve_codec(codec)
         target = resolve_target(endpoints, login, public_key)
         self._space = target.space
-        self._transport = Transport(target, timeout, make_error)
+        seconds = math.inf if timeout is None else op.to_seconds(timeout, "timeout")
+        self._transport = Transport(target, seconds, make_error)
         self._lease_keeper = LeaseKeeper(self._transport)
         self._owns_transport = True
 
@@ -324,11 +328,21 @@ class Clerk(Generic[V]):
     ) -> bool:
         """Set a key only if its current value is `expected`. Return whether it was set.
 
-        Values are compared in encoded form. A missing key matches None and the codec's empty
-        value, so `compare_and_set(key, get(key), value)` also works for a missing key. Like `put`,
-        it clears the key's TTL or lease.
+        A missing key matches None and the codec's empty value, so
+        `compare_and_set(key, get(key), value)` also works for a missing key. Like `put`, it clears
+        the key's TTL or lease.
         """
-        return self._call(op.compare_and_set(key, expected, value, timeout=timeout))
+        if self._call(op.compare_and_set(key, expected, value, timeout=timeout)):
+            return True
+        if self._codec.name in ("bytes", "text"):
+            return False
+        # Equal values can have different encodings, such as JSON with other spacing or key order.
+        with suppress(DecodeError):
+            while (item := self.lookup(key, timeout=timeout)) and item.value == expected:
+                unchanged = op.mod_revision(key) == item.mod_revision
+                if (self.txn([unchanged], [op.put(key, value)], timeout=timeout)).succeeded:
+                    return True
+        return False
 
     @overload
     def append(

@@ -17,7 +17,7 @@ from ..actors.clerk.connections import Target
 from ..actors.host.members_file import read_members_file
 from ..actors.net.curve import NoPublicKey, encryption_by, encryption_of
 from ..actors.net.keys import read_key
-from ..config import Config, ConfigError, load
+from ..config import LAUNCHER_RECORD, Config, ConfigError, load
 from ..kv.client.login import Credentials
 from ..kv.client.op import space_name
 from ..messages.access import operator_secret
@@ -59,7 +59,7 @@ def resolve_target(
         target = endpoints
     else:
         if endpoints is None:
-            endpoints = os.environ.get("KVORUM_ENDPOINTS") or DEFAULT_ENDPOINTS
+            endpoints = os.environ.get("KVORUM_ENDPOINTS") or _local_endpoints()
         target = _apply_environment(_parse(endpoints))
     if isinstance(login, str | Path):
         login, key_in_file = read_key_file(Path(login))
@@ -69,12 +69,12 @@ def resolve_target(
         target = target._replace(credentials=Credentials(*login))
     if public_key is not None:
         target = target._replace(encryption=encryption_by(public_key))
-    for endpoint in target.endpoints:
-        try:
+    try:
+        for endpoint in target.endpoints:
             target.encryption.check(endpoint)
-        except NoPublicKey:
-            _check_host(endpoint)  # a misspelled host is the more helpful diagnosis
-            raise
+    except NoPublicKey:
+        _check_hosts(target.endpoints)  # a misspelled host is the more helpful diagnosis
+        raise
     return target
 
 
@@ -114,6 +114,8 @@ def read_key_file(path: Path) -> KeyFile:
 def parse_endpoints(addresses: str | Iterable[str]) -> list[str]:
     """Parse a non-empty list of `host:port` addresses. The port defaults to 7101."""
     parts = addresses.split(",") if isinstance(addresses, str) else list(addresses)
+    if not all(isinstance(part, str) for part in parts):
+        raise TypeError("endpoints must be a URL, a path, or host:port strings")
     if not parts:
         raise ValueError("no endpoints given; pass at least one host:port")
     if any("://" in part or "@" in part for part in parts):
@@ -174,9 +176,9 @@ def _parse_url(url: str) -> Target:
 
 
 def _apply_environment(target: Target) -> Target:
-    user = os.environ.get("KVORUM_USER")
+    user, _, password = os.environ.get("KVORUM_USER", "").partition(":")
     if user and not (target.credentials and target.credentials.user):
-        credentials = Credentials(user, os.environ.get("KVORUM_PASSWORD", ""))
+        credentials = Credentials(user, password or os.environ.get("KVORUM_PASSWORD", ""))
         target = target._replace(credentials=credentials)
     public_key = os.environ.get("KVORUM_PUBLIC_KEY")
     if public_key and target.encryption == Target([]).encryption:
@@ -184,9 +186,23 @@ def _apply_environment(target: Target) -> Target:
     return target
 
 
-def _check_host(endpoint: str) -> None:
-    try:
-        socket.getaddrinfo(endpoint.rpartition(":")[0], None)
-    except (OSError, UnicodeError):
+def _check_hosts(endpoints: Iterable[str]) -> None:
+    unknown = []
+    for endpoint in endpoints:
+        try:
+            socket.getaddrinfo(endpoint.rpartition(":")[0], None)
+        except (OSError, UnicodeError):
+            unknown.append(f"{endpoint} (unknown host)")
+    if unknown:
         code = ErrorCode.UNKNOWN_HOST
-        raise Unavailable(f"{code.message}; tried {endpoint} (unknown host)", code=code) from None
+        raise Unavailable(f"{code.message}; tried {', '.join(unknown)}", code=code) from None
+
+
+def _local_endpoints() -> str:
+    """Return the addresses of a running `kvorum up` in this directory, or the default ones."""
+    data = Path(os.environ.get("KVORUM_DATA") or "data")
+    with suppress(OSError, ValueError, TypeError, KeyError):
+        record = json.loads((data / LAUNCHER_RECORD).read_text())
+        os.kill(record["pid"], 0)  # raises if that supervisor has exited
+        return ",".join(record["client_endpoints"]) or DEFAULT_ENDPOINTS
+    return DEFAULT_ENDPOINTS

@@ -181,12 +181,20 @@ class Watch(BaseWatch[V]):
     ) -> Self:
         """Call a function for each event, on a new thread. Return the watch.
 
+        Like any thread, it runs only in this process and not in a forked child. To follow changes
+        in the workers of a prefork server, use `Clerk.cache` or start the watch after the fork.
+
         Args:
             callback: Called with each event. If it raises, the exception goes to the `kvorum`
                 logger and the watch continues.
             on_error: Called if the watch itself fails, for example with `Compacted`. By default
                 the error is logged.
+
+        Raises:
+            TypeError: The callback is a coroutine function, which needs an `AsyncClerk`.
         """
+        if inspect.iscoroutinefunction(callback):
+            raise TypeError("an async callback needs the watch of an AsyncClerk")
 
         def run() -> None:
             try:

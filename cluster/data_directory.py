@@ -6,16 +6,15 @@ import os
 import shutil
 import tempfile
 import time
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 from typing import NamedTuple
 
 from ..actors.host import members_file
 from ..actors.net import keys as cluster_key
-from ..config import DAMAGED, OLDER, ConfigError
+from ..config import DAMAGED, LAUNCHER_RECORD, OLDER, ConfigError
 
-RECORD = "launcher.json"
 LOCK = "launcher.lock"
 SOCKET = "launcher.ipc"
 
@@ -38,6 +37,7 @@ class LauncherRecord(NamedTuple):
     nodes: int | None
     base_port: int | None
     etcd_port: int | None
+    client_endpoints: Sequence[str] = ()  # where a `Clerk()` without arguments connects
 
 
 def acquire_supervisor_lock(data: Path) -> bool:
@@ -97,15 +97,15 @@ def _is_locked(file: Path) -> bool:
 
 def write_record(data: Path, record: LauncherRecord) -> None:
     """Atomically save the options of this `kvorum up` in the data directory."""
-    temporary = data / f"{RECORD}.new"
+    temporary = data / f"{LAUNCHER_RECORD}.new"
     temporary.write_text(json.dumps(record._asdict(), indent=2) + "\n")
-    temporary.replace(data / RECORD)
+    temporary.replace(data / LAUNCHER_RECORD)
 
 
 def read_record(data: Path) -> LauncherRecord | None:
     """Return the saved options of the last `kvorum up`, or None if missing or corrupt."""
     try:
-        return LauncherRecord(**json.loads((data / RECORD).read_text()))
+        return LauncherRecord(**json.loads((data / LAUNCHER_RECORD).read_text()))
     except (OSError, ValueError, TypeError):
         return None
 
@@ -132,7 +132,9 @@ def cluster_files(data: Path, names: Iterable[str]) -> list[Path]:
     files += [
         data / f"{name}.log{suffix}" for name in (*names, "launcher") for suffix in ("", ".1")
     ]
-    files += [data / name for name in (RECORD, SOCKET, LOCK, members_file.FILE, cluster_key.FILE)]
+    files += [
+        data / name for name in (LAUNCHER_RECORD, SOCKET, LOCK, members_file.FILE, cluster_key.FILE)
+    ]
     return [path for path in files if path.exists() and not _is_foreign(path)]
 
 

@@ -110,8 +110,9 @@ class ClusterHandle(NamedTuple):
         """Return the startup options and supervisor address that `kvorum up` saves to disk."""
         selector = self.selector
         file = str(selector.config) if selector.config else None
+        clients = [node.client for node in self.config.nodes]
         return LauncherRecord(
-            pid, endpoint, file, selector.nodes, selector.base_port, selector.etcd_port
+            pid, endpoint, file, selector.nodes, selector.base_port, selector.etcd_port, clients
         )
 
     def request(self, action: str, node: str = "") -> Report:

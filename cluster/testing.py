@@ -148,6 +148,9 @@ class Cluster:
         """Kill all nodes and delete their data. Safe to call more than once."""
         self._cleanup()
 
+    def __repr__(self) -> str:
+        return f"<Cluster {','.join(self.endpoints)} in {self.directory}>"
+
     def __enter__(self) -> Self:
         return self
 

@@ -131,9 +131,16 @@ class AsyncCache(Mapping[Any, V]):
                 "the cache is not open; use it in an `async with` block or call open()"
             )
         if self._process != os.getpid():  # background work does not survive a fork
-            self._publishing = threading.Lock()
-            self._start_following()
+            self._resume_after_fork()
         return self._snapshot
+
+    def _resume_after_fork(self) -> None:
+        # async-only: begin
+        raise UsageError("this cache belongs to the parent process; open one after the fork")
+        # async-only: end
+        # sync-only: self._publishing = threading.Lock()
+        # sync-only: self._load()  # the keys may have changed since the fork
+        # sync-only: self._start_following()
 
     def _decode_all(self) -> dict[bytes, V]:
         values = self._current().values

@@ -49,8 +49,11 @@ class AsyncLock(AsyncLeaseHolder):
         self._in_use = threading.Lock()  # held from the start of acquire until release
         self._is_held = False
 
-    async def acquire(self) -> int:
+    async def acquire(self, *, timeout: float | None = None) -> int:
         """Wait for the lock, and return the fencing token.
+
+        Args:
+            timeout: Seconds to wait, instead of the lock's own timeout. 0 tries only once.
 
         Raises:
             TimeoutError: Another client held the lock for the whole timeout.
@@ -59,7 +62,7 @@ class AsyncLock(AsyncLeaseHolder):
         """
         if not self._in_use.acquire(blocking=False):
             raise UsageError(f"{self!r} is already in use; create one lock for each holder")
-        deadline, lease = deadline_after(self._timeout), None
+        deadline, lease = deadline_after(self._timeout if timeout is None else timeout), None
         try:
             lease = await self._clerk.lease(self._ttl)
             key = self._prefix + b"%016x" % lease.id
@@ -123,4 +126,4 @@ class AsyncLock(AsyncLeaseHolder):
                 return token
             predecessor = older[0].key, older[0].key + b"\0"
             if not await wait_for_change(self._clerk, predecessor, revision, deadline, puts=False):
-                raise TimeoutError(f"could not acquire {self._name!r} within {self._timeout:g} s")
+                raise TimeoutError(f"could not acquire {self._name!r} before the timeout")

@@ -130,9 +130,13 @@ class Cache(Mapping[Any, V]):
         if not self._process:
             raise UsageError("the cache is not open; use it in a `with` block or call open()")
         if self._process != os.getpid():  # background work does not survive a fork
-            self._publishing = threading.Lock()
-            self._start_following()
+            self._resume_after_fork()
         return self._snapshot
+
+    def _resume_after_fork(self) -> None:
+        self._publishing = threading.Lock()
+        self._load()  # the keys may have changed since the fork
+        self._start_following()
 
     def _decode_all(self) -> dict[bytes, V]:
         values = self._current().values

@@ -50,8 +50,11 @@ class Lock(LeaseHolder):
         self._in_use = threading.Lock()  # held from the start of acquire until release
         self._is_held = False
 
-    def acquire(self) -> int:
+    def acquire(self, *, timeout: float | None = None) -> int:
         """Wait for the lock, and return the fencing token.
+
+        Args:
+            timeout: Seconds to wait, instead of the lock's own timeout. 0 tries only once.
 
         Raises:
             TimeoutError: Another client held the lock for the whole timeout.
@@ -60,7 +63,7 @@ class Lock(LeaseHolder):
         """
         if not self._in_use.acquire(blocking=False):
             raise UsageError(f"{self!r} is already in use; create one lock for each holder")
-        deadline, lease = deadline_after(self._timeout), None
+        deadline, lease = deadline_after(self._timeout if timeout is None else timeout), None
         try:
             lease = self._clerk.lease(self._ttl)
             key = self._prefix + b"%016x" % lease.id
@@ -124,4 +127,4 @@ class Lock(LeaseHolder):
                 return token
             predecessor = older[0].key, older[0].key + b"\0"
             if not wait_for_change(self._clerk, predecessor, revision, deadline, puts=False):
-                raise TimeoutError(f"could not acquire {self._name!r} within {self._timeout:g} s")
+                raise TimeoutError(f"could not acquire {self._name!r} before the timeout")

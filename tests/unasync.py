@@ -1,7 +1,8 @@
 """Generates the blocking twins of the async client and recipe modules: `python -m tests.unasync`.
 
 The substitutions are textual, so that they also convert the examples in docstrings. Lines between
-`# async-only: begin` and `# async-only: end` are left out.
+`# async-only: begin` and `# async-only: end` are left out, and `# sync-only:` lines are
+uncommented.
 """
 
 import re
@@ -23,6 +24,7 @@ TWINS = {
 
 SUBSTITUTIONS = [
     (r"(?s) *# async-only: begin\n.*?# async-only: end\n", ""),
+    (r"# sync-only: ", ""),
     (r"from asyncio import Future", "from concurrent.futures import Future"),
     (r"import asyncio\b", "import time"),
     (r"asyncio\.sleep", "time.sleep"),

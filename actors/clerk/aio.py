@@ -17,7 +17,7 @@ from functools import partial
 from typing import Any, TypeVar
 
 from ...kv.client.admin import NodeRequest
-from ...kv.client.op import Request
+from ...kv.client.op import Request, to_seconds
 from ...kv.client.outcomes import NEVER, Completion, Failed, Ok
 from ...kv.client.reads import ReadCall
 from ...kv.client.router import Router
@@ -152,8 +152,10 @@ class AsyncRunner:
 
     def submit(self, request: Request[T] | NodeRequest[T]) -> Future[T]:
         future: Future[T] = self.loop.create_future()
-        timeout = request.timeout
-        deadline = time.monotonic() + (self._timeout if timeout is None else timeout)
+        timeout = (
+            self._timeout if request.timeout is None else to_seconds(request.timeout, "timeout")
+        )
+        deadline = time.monotonic() + timeout
         if isinstance(request, NodeRequest):
             self.router.request((future, request), request, deadline)
         elif request.consistency is None:

@@ -20,7 +20,7 @@ from queue import Empty, SimpleQueue
 from typing import Any, Generic, Protocol, TypeVar
 
 from ...kv.client.admin import NodeRequest
-from ...kv.client.op import Request
+from ...kv.client.op import Request, to_seconds
 from ...kv.client.outcomes import Completion, Failed, Ok
 from ...kv.client.reads import ReadCall
 from ...kv.client.router import Router
@@ -250,8 +250,10 @@ class Runner:
         request = call.request
         if self._is_closing:
             raise self._connections.error(self._make_error, Failed(ErrorCode.CLOSED), request)
-        timeout = request.timeout
-        deadline = time.monotonic() + (self._timeout if timeout is None else timeout)
+        timeout = (
+            self._timeout if request.timeout is None else to_seconds(request.timeout, "timeout")
+        )
+        deadline = time.monotonic() + timeout
         if isinstance(request, NodeRequest):
             self._enqueue(call, self.router.request, (call, request, deadline))
         elif request.consistency is None:

@@ -21,7 +21,7 @@ from ...client import (
     operator_target,
 )
 from ...client.target import TIMEOUT_S
-from ...config import ConfigError, find_config, seconds
+from ...config import LAUNCHER_RECORD, ConfigError, find_config, load, seconds
 from ..commands import CommandError
 from ..files import FILE
 from ..options import ConnectionOptions, connection_options
@@ -104,6 +104,15 @@ class Session(NamedTuple):
             root.invoke(ctx)
 
 
+def _parse_duration(text: str | float) -> float:
+    """Convert a number of seconds, or a number with the unit ms, s or m, to seconds."""
+    text = str(text)
+    for unit, factor in (("ms", 0.001), ("s", 1), ("m", 60)):
+        if text.endswith(unit):
+            return float(text.removesuffix(unit)) * factor
+    return float(text)
+
+
 def pass_session(command: Callable[..., None]) -> Callable[..., None]:
     """Add the shared options to a command, which receives a `Session` as its first argument."""
 
@@ -127,11 +136,13 @@ def pass_session(command: Callable[..., None]) -> Callable[..., None]:
     @connection_options
     @click.option(
         "--timeout",
-        type=float,
+        "--command-timeout",
+        "timeout",
+        type=_parse_duration,
         metavar="SECONDS",
         default=TIMEOUT_S,
         show_default=True,
-        help="The timeout of each request.",
+        help="The timeout of each request, in seconds or with a unit: 500ms, 5s, 1m.",
     )
     @click.option(
         "-w",
@@ -195,8 +206,9 @@ def _open_session(
 
 
 def _local_target(config: Path | None, data: Path | None) -> Target:
-    if data is None:
-        return load_target(config or find_config())
+    file = config or find_config()
+    if data is None and not (load(file).data_directory / LAUNCHER_RECORD).is_file():
+        return load_target(file)
     # Imported on demand, because cluster/ would slow down the start of every command.
     from ...cluster.handle import Selector  # noqa: PLC0415
     from ..kvorum.selection import select_existing  # noqa: PLC0415

@@ -71,6 +71,9 @@ def export_keys(
     from ..progress import KeyCounter  # noqa: PLC0415 - slower to import than most commands run
 
     clerk, query = session.clerk, Query(*op.key_range(prefix, start, end), **options)
+    looks_like_file = prefix == b"-" or (prefix or b"").endswith((b".json", b".jsonl"))
+    if looks_like_file and not query.count(clerk):
+        raise ValueError("no key has this prefix; to name the output file, use --output")
     started, keys, is_stdout = time.monotonic(), 0, is_standard_output(output)
     with atomic_output(output) as file, KeyCounter(hidden=is_stdout and sys.stdout.isatty()) as bar:
 

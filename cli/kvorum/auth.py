@@ -66,19 +66,22 @@ def user() -> None:
         "kvorum user add shop --role writer --key shop.key",
     ],
 )
-@click.argument("name", metavar="USER")
+@click.argument("name", metavar="USER[:PASSWORD]")
 @click.option("--role", "roles", multiple=True, metavar="ROLE", help="Grant a role. Repeatable.")
 @click.option("--key", type=FILE, metavar="FILE", help="Write a key file instead of a password.")
 @with_admin
 def add_user(admin: Admin, name: str, roles: tuple[str, ...], key: Path | None) -> None:
     """Add a user with a password or a key file.
 
-    The password is read from KVORUM_NEW_PASSWORD, piped input or a prompt.
+    Without :PASSWORD, the password is read from KVORUM_NEW_PASSWORD, piped input or a prompt.
     """
+    name, _, password = name.partition(":")
+    if key and password:
+        raise ConfigError("pass either a password or --key, not both")
     if key:
         _write_key(key, name, partial(admin.add_user, name, roles=roles), admin.target)
     else:
-        admin.add_user(name, read_new_password(name), roles=roles)
+        admin.add_user(name, password or read_new_password(name), roles=roles)
     report(f"added user {name}", stderr=key == STANDARD_STREAM)
 
 

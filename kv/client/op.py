@@ -131,9 +131,18 @@ def key_range(prefix: Text | None, start: Text = b"", end: Text = b"") -> tuple[
     return start, stem[:-1] + bytes([stem[-1] + 1]) if stem else b""
 
 
+def to_seconds(duration: Duration, name: str) -> float:
+    """Convert a number of seconds or a timedelta to seconds. `name` appears in the TypeError."""
+    if isinstance(duration, timedelta):
+        return duration.total_seconds()
+    if isinstance(duration, bool) or not isinstance(duration, int | float):
+        raise TypeError(f"{name} must be a number of seconds or a timedelta, not {duration!r}")
+    return duration
+
+
 def to_milliseconds(ttl: Duration) -> int:
     """Check a TTL and round it up to milliseconds."""
-    seconds = ttl.total_seconds() if isinstance(ttl, timedelta) else ttl
+    seconds = to_seconds(ttl, "ttl")
     if not 0 < seconds <= TTL_S_MAX:
         raise ValueError(f"ttl must be more than 0 and at most {TTL_S_MAX} seconds, not {seconds}")
     return math.ceil(seconds * 1000)
@@ -657,7 +666,9 @@ def increment(
     key: Text, amount: int = 1, *, ttl: Duration | None = None, timeout: float | None = None
 ) -> Request[int]:
     """Add to a counter. The result is the new count."""
-    command = Increment(encode_key(key), Signed(amount), 0 if ttl is None else to_milliseconds(ttl))
+    command = Increment(
+        encode_key(key), Signed(index(amount)), 0 if ttl is None else to_milliseconds(ttl)
+    )
 
     def recode(codec: "Codec[Any]") -> Command:
         require_increment(codec)

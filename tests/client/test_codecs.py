@@ -112,3 +112,12 @@ def test_unsupported_codecs_and_values_say_what_to_do(space):
         Clerk(codec="pickle")  # type: ignore[call-overload]
     with pytest.raises(TypeError, match="create the clerk with codec='json'"):
         space.put("k", {"user": "ann"})
+
+
+def test_compare_and_set_matches_an_equal_value_with_another_encoding(space):
+    db = space.with_codec("json")
+    space.put("k", '{"b": 1,  "a": 2}')
+
+    assert not db.compare_and_set("k", {"a": 2}, "wrong")
+    assert db.compare_and_set("k", {"a": 2, "b": 1}, "new")
+    assert db.get("k") == "new"

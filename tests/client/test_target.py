@@ -1,9 +1,11 @@
 """Where a clerk connects to, and what it reports when it cannot."""
 
 import logging
+import math
 import pickle
 import socket
 import traceback
+from datetime import timedelta
 
 import pytest
 
@@ -55,6 +57,20 @@ def test_arguments_override_the_url_and_the_url_overrides_the_environment(monkey
     assert Clerk("kvorum://url@localhost").credentials == Credentials("url", "from-env")
     assert Clerk("kvorum://a:b@localhost", login=("c", "d")).credentials == Credentials("c", "d")
     assert Clerk().as_user(None).credentials is None
+
+
+def test_a_password_in_the_user_variable_is_used_and_hidden(monkeypatch):
+    monkeypatch.setenv("KVORUM_USER", "ann:sesame")
+
+    assert Clerk().credentials == Credentials("ann", "sesame")
+    assert "sesame" not in repr(Clerk())
+
+
+def test_the_default_timeout_may_be_a_timedelta_or_none():
+    assert Clerk(timeout=timedelta(minutes=1))._transport.timeout == 60
+    assert Clerk(timeout=None)._transport.timeout == math.inf
+    with pytest.raises(TypeError, match="timeout must be a number of seconds"):
+        Clerk(timeout="5")  # type: ignore[call-overload]
 
 
 def test_a_remote_url_without_a_public_key_does_not_fall_back_to_plaintext():

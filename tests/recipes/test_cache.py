@@ -1,6 +1,7 @@
 """The cache recipe."""
 
 import asyncio
+import os
 
 import pytest
 
@@ -72,3 +73,16 @@ def test_async_cache_is_read_without_await(cluster):
                 await clerk.get("async/key")
 
     asyncio.run(main())
+
+
+@pytest.mark.filterwarnings("ignore:.*fork.*:DeprecationWarning")
+def test_first_read_in_a_forked_child_is_current(clerk):
+    with clerk.cache("fork/") as cache:
+        if not (child := os.fork()):
+            status = 1
+            try:
+                clerk.put("fork/key", "child")
+                status = int(cache.get("fork/key") != b"child")
+            finally:
+                os._exit(status)
+        assert os.waitpid(child, 0)[1] == 0

@@ -111,6 +111,8 @@ def test_timeout_and_exception_both_leave_the_queue(clerk):
     with suppress(ZeroDivisionError), clerk.lock("busy"):
         with pytest.raises(TimeoutError):
             clerk.lock("busy", timeout=0.1).acquire()
+        with pytest.raises(TimeoutError):
+            clerk.lock("busy").acquire(timeout=0)
         assert clerk.count("busy//") == 1
         raise ZeroDivisionError
     assert clerk.count("busy//") == 0

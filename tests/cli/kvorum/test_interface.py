@@ -150,3 +150,17 @@ def test_passwords_come_from_stdin_or_the_environment_and_are_never_printed(
     finally:
         assert main(["auth", "disable", "--user", "ann:sesame2"]) == 0
     assert "sesame" not in "".join(capsys.readouterr())
+
+
+def test_errors_hide_the_password_of_a_misplaced_url(capsys):
+    url = "kvorum://ann:sesame@host:1"
+    assert main(["status", url, "--json"]) == main(["status", "--config", url]) == 2
+    output = "".join(capsys.readouterr())
+    assert "sesame" not in output and output.count("ann:***@host") == 3
+
+
+def test_user_add_accepts_a_password_after_a_colon(remote, capsys):
+    assert main(["user", "add", "bob:sesame"]) == 0
+    assert capsys.readouterr().out == "added user bob\n"
+    with Clerk(remote.endpoints, login=("bob", "sesame"), timeout=30) as clerk:
+        clerk.spaces()
