@@ -130,7 +130,7 @@ class FutureRevision(NotApplied):
 
 
 class KeyNotFound(NotApplied, LookupError):
-    """The request requires the key to exist."""
+    """A put with `must_exist` or `keep_value`, or an `attach`, named a key that does not exist."""
 
 
 class NoSuchSpace(NotApplied):

@@ -279,7 +279,7 @@ class Samples(NamedTuple):
 
 
 class ClientsRequest(NamedTuple):
-    """Request the node's `ClientList`."""
+    """Ask a node to list its client sessions and the key ranges that are being watched."""
 
     request_id: int
 

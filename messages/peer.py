@@ -277,7 +277,8 @@ class SupportedLevel(NamedTuple):
 class PeerAddress(NamedTuple):
     """Tells another node at which address the sender can be reached.
 
-    `applied_index` shows how recent the address is. The message is sent in a frame of its own.
+    Addresses are replicated in the log. The receiver accepts this one only if the sender's
+    `applied_index` is ahead of its own commit index, so a late message cannot undo a move.
     """
 
     group: int

@@ -159,7 +159,9 @@ class SnapshotReader:
         return self._boundaries[offset]
 
     def _block(self, boundary: _Boundary) -> tuple[bytes, _Boundary]:
-        """Read the uncompressed data of the snapshot chunk that starts at `boundary`.
+        """Read the data for one snapshot chunk, before compression.
+
+        `boundary` is the database row, and the offset within that row, at which the chunk starts.
 
         Return the data and the start of the next chunk. The data is empty at the end of the
         snapshot.

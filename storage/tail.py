@@ -170,7 +170,11 @@ def _find_lost(directory: Path, prefix: bytes, visible: Tail) -> list[Tail]:
 
 
 def _tails_in(file: BinaryIO, prefix: bytes, visible: int) -> Iterator[Tail]:
-    """Scan a file for intact recovery copies of the log writes that follow number `visible`."""
+    """Search the log's LMDB file for writes that a crash left synced but not visible in LMDB.
+
+    Each such write has a checksummed copy that starts with the marker `prefix`. Writes are numbered
+    in order, and `visible` is the number of the last one that LMDB shows.
+    """
     start, overlap = 0, len(prefix) - 1
     while len(block := os.pread(file.fileno(), _BLOCK_BYTES, start)) > overlap:
         offset = block.find(prefix)

@@ -40,6 +40,9 @@ SLOW = (
     "tests/cluster/tinykv/",
     "tests/cluster/upgrades/",
     "tests/etcd/",
+    "tests/sim/test_core.py",
+    "tests/sim/test_nodes.py::test_a_few_seeds",
+    "tests/sim/test_nodes.py::test_detects",
     "tests/sim/test_seeds.py",
     "tests/storage/crashes/",
 )

@@ -67,7 +67,10 @@ def read_key(data: Path) -> ClusterKey:
 
 
 def client_port_keys(key: ClusterKey) -> CurveKeys:
-    """Derive the key pair of the client ports. Its public key may be shared freely."""
+    """Derive the CurveZMQ server key pair that all nodes use for client connections.
+
+    Clients need the public key, which may be shared freely.
+    """
     return _key_pair(hmac.digest(key.secret, b"ports for clients", "sha256"))
 
 

@@ -87,6 +87,11 @@ class ReadQueue:
         return any(self._unsent.values())
 
     @property
+    def sent_ids(self) -> list[int]:
+        """The IDs of the requests that are in flight."""
+        return list(self._sent)
+
+    @property
     def all_stale(self) -> bool:
         """Whether there are reads, and all of them are stale reads that any node can serve."""
         unsent = {consistency for consistency, calls in self._unsent.items() if calls}

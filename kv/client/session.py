@@ -701,7 +701,8 @@ class Session:
         selector, now = self._selector, self._now
         if action is Action.FIND_LEADER:
             hello = Hello(self._next_id(), VERSION, self._region)
-            return [(endpoint, hello) for endpoint in selector.search_targets(now)]
+            return [(target, hello) for target in selector.search_targets(now)]
+        endpoint, long_polls = selector.endpoint, self._watches.sent_ids
         if action is Action.SWITCH:
             selector.avoid(selector.endpoint, now + AVOID_SILENT_S)
             self._switch("not responding")
@@ -712,7 +713,10 @@ class Session:
                 self._greeting.repeat()
             self._writes.write_off(selector.endpoint)
             self._resend_all()
-        return []
+        if selector.endpoint != endpoint:
+            return []
+        # A slow server still holds the old long polls, which count against its limit on watches.
+        return [(endpoint, CancelRead(each, self._region)) for each in long_polls]
 
     def _next_id(self) -> int:
         self._request_id += 1

@@ -84,7 +84,10 @@ class Keys(KeyReader, Protocol):
         """Return the value's length, or 0 for a missing key. Requires only write permission."""
 
     def names(self, start: bytes, end: bytes) -> Iterator[bytes]:
-        """Iterate over the keys of a range without their values. Requires only write permission."""
+        """Iterate over the keys of a range without their values.
+
+        Range deletes use this, so it checks for write permission instead of read permission.
+        """
 
     def is_changed(self, start: bytes, end: bytes, since: int) -> bool:
         """Return whether any key in the range was written or deleted after revision `since`."""

@@ -139,7 +139,8 @@ class RoleChangeCause(Enum):
 class RoleChangeReason(NamedTuple):
     """Why a server changed its Raft role, for log messages.
 
-    Some causes also come with a duration, or with the ID of the peer involved.
+    For a timeout, `ticks` is how long the server waited. If another server triggered the change,
+    `server` is its ID.
     """
 
     cause: RoleChangeCause

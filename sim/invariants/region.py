@@ -111,7 +111,7 @@ class RegionInvariants:
         return False
 
     def check_state(self, node: int, index: int, machine: StateMachine) -> None:
-        """Check that a state, including its sessions, equals every other node's at this index."""
+        """Check that this node has the same keys and sessions as all others at this log index."""
         if index == 0 or node == self._corrupt_node:
             return
         records = {

@@ -75,10 +75,12 @@ def request_span(request: RangeRequest) -> Span:
 
 
 def mid_txn_spans(span: Span, written: Iterable[tuple[bytes, bytes]]) -> Iterator[Span]:
-    """Plan the reads that reconstruct what a key range contained partway through a transaction.
+    """Plan how to repeat a transaction's range read after the transaction has committed.
+
+    This is needed when the result was too large to return from the transaction itself.
 
     `span.revision` is the revision at which the transaction committed. `written` lists the key
-    ranges that the transaction had written before the point of interest. Keys in those ranges are
+    ranges that the transaction had written before that range read. Keys in those ranges are
     read at the commit revision, and all other keys at the previous revision. The result is exact,
     because an etcd transaction never writes a key twice.
     """

@@ -101,9 +101,10 @@ class ClusterEvents:
         self._add(at, node, "member", MEMBER_TEXTS[kind].format(node))
 
     def on_condition(self, at: float, node: str, kind: str, value: object, text: str) -> None:
-        """Add an event with this text if a monitored value of a node has changed.
+        """Add an entry to the page's event list when a property of a node changes.
 
-        `kind` names the value. An empty `text` records the new value without adding an event.
+        For example, `kind` is "snapshot" and `value` is the follower that receives one. If `value`
+        differs from the last call's, `text` is added as an event, unless it is empty.
         """
         previous = self._conditions.get((node, kind), value)
         self._conditions[node, kind] = value

@@ -709,6 +709,14 @@ def test_a_waiting_read_is_cancelled_on_the_server_when_its_last_watcher_leaves(
     assert not client.router.has_work and client.completed == []
 
 
+def test_a_waiting_read_that_is_resent_to_the_same_server_cancels_the_old_one():
+    client = Harness(("a",))
+    client.router.read(WAIT, ReadCall("watch", encode(changes(after=1).command), NEVER))
+    (read,) = [request for _, request in client.turn() if isinstance(request, ReadRequest)]
+
+    assert ("a", CancelRead(read.request_id)) in client.turn(1.0)
+
+
 def test_a_waiting_read_that_is_cancelled_before_the_turn_is_never_sent():
     client = Harness()
     call = ReadCall("watch", encode(changes(after=1).command), NEVER)
