@@ -32,6 +32,7 @@ from kvorum.messages.peer import (
     Snapshot,
     StateHashRequest,
 )
+from kvorum.raft import core
 from kvorum.raft.core import start
 from kvorum.raft.state.record import LEADER, PersistentState, RaftConfig
 from kvorum.raftstore.store import (
@@ -228,6 +229,35 @@ def test_a_view_request_is_answered_for_the_system_region(leader):
     (view,) = leader.turn().to_server
 
     assert isinstance(view, RaftView) and view.request_id == 5
+
+
+def test_an_unreachable_server_is_reported_to_every_region(leader, monkeypatch):
+    reports = []
+    monkeypatch.setattr(core, "unreachable", lambda raft, to: reports.append((raft.group, to)))
+
+    leader.on_unreachable(2)
+
+    assert reports == [(region, 2) for region in REGIONS]
+
+
+def test_the_trace_records_a_new_leader_at_the_end_of_the_turn():
+    store = new_store()
+
+    def trace_rows():
+        store.on_local([RaftViewRequest(1, 0, 1)])
+        (view,) = [each for each in settle(store) if isinstance(each, RaftView)]
+        return view.trace
+
+    trace_rows()  # the first request enables tracing
+    store.end_turn()
+    store.on_remote([Heartbeat(SYSTEM_REGION, 2, 1, 9, 0, 0)])
+    settle(store)
+    before = trace_rows()
+
+    store.end_turn()
+
+    (row,) = trace_rows()[len(before) :]
+    assert row[3:5] == (9, 2)  # the term and the leader
 
 
 def test_only_an_added_or_moved_node_announces_its_address():
