@@ -207,7 +207,8 @@ def _open_session(
 
 def _local_target(config: Path | None, data: Path | None) -> Target:
     file = config or find_config()
-    if data is None and not (load(file).data_directory / LAUNCHER_RECORD).is_file():
+    was_started_here = not config and (load(file).data_directory / LAUNCHER_RECORD).is_file()
+    if data is None and not was_started_here:
         return load_target(file)
     # Imported on demand, because cluster/ would slow down the start of every command.
     from ...cluster.handle import Selector  # noqa: PLC0415

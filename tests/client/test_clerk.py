@@ -116,7 +116,7 @@ def test_every_request_of_a_batch_fails_on_a_closed_clerk(cluster):
 def test_an_invalid_argument_fails_only_its_own_call(clerk):
     for call in (
         lambda: clerk.get("k", revision=-1),
-        lambda: clerk.increment("k", "5"),
+        lambda: clerk.increment("k", -(2**64)),
         lambda: clerk.call(op.page(limit=-1)),
     ):
         with pytest.raises(NotApplied, match="invalid argument"):
