@@ -1,9 +1,9 @@
 """The etcd gateway process, which runs as a sidecar of a node or standalone."""
 
 import asyncio
+import os
 import signal
 import socket
-import sys
 from collections.abc import Callable
 from ssl import SSLContext
 from typing import NamedTuple
@@ -33,7 +33,9 @@ class ServedCluster(NamedTuple):
 def exit_on_stop_signals() -> None:
     """Exit with status 0 on SIGTERM or SIGINT, until `serve` installs its own handlers."""
     for number in STOP_SIGNALS:
-        signal.signal(number, lambda *_: sys.exit(0))
+        # There is nothing to clean up yet. SystemExit would be ignored if the signal interrupted a
+        # finalizer, and could leave a half-created socket that blocks the exit.
+        signal.signal(number, lambda *_: os._exit(0))
 
 
 def cluster_at(endpoints: list[str], url: str, encryption: Encryption) -> ServedCluster:
