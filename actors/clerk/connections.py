@@ -291,9 +291,9 @@ class Connections:
         if is_up:
             self._stop_probing()
         if is_up and connection.buffered is not None:
-            for frame in connection.buffered:
-                send_frame(connection.socket, frame, NO_BLOCK)
-            connection.buffered = None
+            buffered, connection.buffered = connection.buffered, None
+            for frame in buffered:
+                self._send(connection.endpoint, frame)  # the connection may be lost again by now
             self._unchecked.add(connection)
         elif was_up and not is_up:
             self.router.on_unreachable(connection.endpoint, now)

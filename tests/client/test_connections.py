@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from kvorum.actors.clerk.connections import Connections
+from kvorum.actors.clerk.connections import WRITABLE, Connections
 from kvorum.client import Target
 from kvorum.kv.client.reads import ReadCall
 from kvorum.kv.commands import encode
@@ -97,3 +97,19 @@ def test_running_out_of_file_descriptors_is_reported_at_once():
         check=False,
     )
     assert process.stdout.splitlines() == 3 * [ErrorCode.NO_DESCRIPTOR.message], process.stderr
+
+
+def test_a_connection_that_drops_right_after_connecting_counts_as_unreachable(monkeypatch):
+    connections = Connections(Target([NO_SERVER]), lambda _: None, lambda _: None, diagnose=False)
+    unreachable = []
+    monkeypatch.setattr(connections.router, "on_unreachable", lambda to, _: unreachable.append(to))
+    try:
+        connections._send(NO_SERVER, b"buffered until the socket connects")
+        (connection,) = connections._by_endpoint.values()
+        monkeypatch.setattr(connection, "events", lambda: WRITABLE)
+
+        connections.receive(None)
+    finally:
+        connections.close()
+
+    assert unreachable == [NO_SERVER]
