@@ -40,6 +40,9 @@ APPLIED_REPORT_BYTES, APPLIED_REPORT_MS = 1_048_576, 10
 """Raft is told the applied index after this many bytes or milliseconds. It needs the index only for
 limits measured in megabytes, so a message per entry would be wasted."""
 
+TIMER_INTERVAL_MS = 10
+"""Periodic work runs at most this often, so that it does not slow down every request."""
+
 PAUSE_MS = 1_000
 """The event loop runs at least every 50 ms, so a longer gap than this means a process pause.
 
@@ -187,7 +190,7 @@ class Region:
         self._feature_level = FeatureLevelNegotiation(setup.id, setup.server_id)
         self._compaction = AutoCompaction(host.limits.history_ms, host.limits.history_bytes)
         self._parked: list[_Parked] = []
-        self._now_ms = 0
+        self._now_ms = self._timers_due_ms = 0
         self._clock = LeaderClock()
         self._unreported_bytes: int | None = None  # None if Raft knows the applied index
         self._reported_at_ms = 0
@@ -227,7 +230,14 @@ class Region:
             self.proposals.add(pending, request)
 
     def refuse(self, client: bytes, session: int, number: int, code: int) -> None:
-        """Send an error response that includes the leader's address."""
+        """Send a client an error response, including the leader's address if it is known.
+
+        Args:
+            client: The ID of the client's connection.
+            session: The session of a refused write, or 0 for any other request.
+            number: The write's sequence number, or the request's ID.
+            code: An `ErrorCode`.
+        """
         self._host.outbox.refuse(client, ErrorResponse(session, number, code, self.leader_endpoint))
 
     def redirect(self, client: bytes, session: int, number: int) -> None:
@@ -238,7 +248,7 @@ class Region:
             self._parked.append(_Parked(self._now_ms, client, session, number))
 
     def turn(self, now_ms: int, *, may_propose: bool) -> None:
-        """Propose the next batch, serve the reads that are ready, and run the timers.
+        """Propose the next batch of writes, and serve the reads that are ready.
 
         Args:
             now_ms: A monotonic clock.
@@ -248,7 +258,8 @@ class Region:
         # The clock stops on a full disk, because leases cannot be renewed then.
         self._clock.advance(now_ms, is_running=self._host.disk.has_space)
         machine, proposals, to_raft = self.machine, self.proposals, self._host.outbox.to_raft
-        self._compaction.update(now_ms, machine.revision)
+        if now_ms >= self._timers_due_ms:
+            self._run_timers(now_ms)
         if proposals.is_batch_due(now_ms) and proposals.queued and may_propose:
             for batch in proposals.take_batches(now_ms):
                 self._propose(batch)
@@ -260,7 +271,13 @@ class Region:
         self.reads.turn(now_ms)
         while self._parked and self._parked[0].since_ms <= now_ms - PARKED_MS_MAX:
             self.refuse(*self._parked.pop(0)[1:], ErrorCode.NOT_LEADER)
-        self._report_applied()
+        if self._unreported_bytes is not None:
+            self._report_applied(self._unreported_bytes)
+
+    def _run_timers(self, now_ms: int) -> None:
+        self._timers_due_ms = now_ms + TIMER_INTERVAL_MS
+        machine, to_raft = self.machine, self._host.outbox.to_raft
+        self._compaction.update(now_ms, machine.revision)
         to_raft += self.hash_check.turn(now_ms, machine)
         to_raft += self._feature_level.turn(now_ms, machine, self.role.leader_id)
 
@@ -307,11 +324,9 @@ class Region:
         total_bytes = self.state.data_bytes + added_bytes
         return added_bytes > 0 and total_bytes > self._host.limits.quota_bytes
 
-    def _report_applied(self) -> None:
-        if self._unreported_bytes is None:
-            return
+    def _report_applied(self, unreported_bytes: int) -> None:
         is_overdue = self._now_ms - self._reported_at_ms >= APPLIED_REPORT_MS
-        if is_overdue or self._unreported_bytes >= APPLIED_REPORT_BYTES:
+        if is_overdue or unreported_bytes >= APPLIED_REPORT_BYTES:
             self._host.outbox.to_raft.append(Applied(self.id, self.machine.applied_index))
             self._unreported_bytes, self._reported_at_ms = None, self._now_ms
 
@@ -329,7 +344,7 @@ class Region:
         self._refuse_all(self.proposals.on_refused(message.number), message.code)
 
     def on_committed(self, message: Committed) -> None:
-        """Apply the entries and respond to the clients whose requests they contain."""
+        """Apply committed log entries, and respond to the write requests in those entries."""
         machine = self.machine
         payload_bytes, stored_before = 0, machine.keyspaces.stored_bytes
         for index, entry in enumerate(message.entries, message.first_index):

@@ -132,12 +132,12 @@ class Watches:
         A poll wakes when a key that it watches was written or deleted, when the poll times out, or
         when its start revision was compacted. `pop_due` then returns the poll.
         """
-        if machine.revision != self._revision:
+        if self._suspended and machine.revision != self._revision:
             for space, index in self._indexes.items():
                 self._resume(list(self._affected(index, space, machine)))
             for dropped in self._indexes.keys() - machine.catalog.spaces.keys():
                 del self._indexes[dropped]  # all of its polls have been resumed
-            self._revision = machine.revision
+        self._revision = machine.revision
         while self._suspended:
             watch = next(iter(self._suspended))
             if watch.deadline_ms > now_ms and watch.requested_after >= machine.compacted:

@@ -199,7 +199,7 @@ class Server:
     def turn(self, now_ms: int) -> Outgoing:
         """Process the input received since the last call, and return the messages to send."""
         self._now_ms = now_ms
-        may_propose = not self._flush_policy.is_behind()
+        may_propose = not (self._write_budget.used_bytes and self._flush_policy.is_behind())
         queued = 0
         for region in self.regions.values():
             region.turn(now_ms, may_propose=may_propose)

@@ -65,7 +65,10 @@ class Keyspaces:
     @property
     def memtable_bytes(self) -> int:
         """The estimated size of all active memtables."""
-        return sum(keyspace.memtable.bytes for keyspace in self._keyspaces.values())
+        size = 0
+        for keyspace in self._keyspaces.values():  # runs on every turn, and a generator is slower
+            size += keyspace.memtable.bytes
+        return size
 
     @property
     def stored_bytes(self) -> int:

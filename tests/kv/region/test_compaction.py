@@ -5,6 +5,7 @@ import pytest
 from kvorum.kv.client import op
 from kvorum.kv.commands import FEATURE_LEVEL, encode
 from kvorum.kv.region.compaction import CHECKPOINTS, AutoCompaction
+from kvorum.kv.region.region import TIMER_INTERVAL_MS
 from kvorum.messages.client import WriteRequest
 from kvorum.messages.local import Committed
 from kvorum.messages.payload import decode_payload
@@ -100,6 +101,7 @@ def test_retention_counts_the_bytes_that_a_write_stores(write, compacts):
     node.run(b"clerk", put(session, 1, value=bytes(1_000)))
 
     for number in range(2, 30):
+        node.now_ms += TIMER_INTERVAL_MS
         node.run(b"clerk", WriteRequest(session, number, number, (encode(write.command),)))
 
     assert bool(node.machine.compacted) is compacts
