@@ -183,7 +183,7 @@ class CancelRead(NamedTuple):
 
 
 class StatusRequest(NamedTuple):
-    """Request the node's `Status`."""
+    """Ask a node for its identity and Raft state. The response is `Status`."""
 
     request_id: int
     region: int = SYSTEM_REGION
@@ -211,7 +211,7 @@ class Status(NamedTuple):
 
 
 class MembersRequest(NamedTuple):
-    """Request the node's `MemberList`."""
+    """Ask a node to list the cluster's members. The response is `MemberList`."""
 
     request_id: int
 
@@ -234,7 +234,7 @@ class MemberList(NamedTuple):
 
 
 class CountersRequest(NamedTuple):
-    """Request the node's `Counters`."""
+    """Ask a node for its current metrics. The response is `Counters`."""
 
     request_id: int
 
@@ -247,7 +247,7 @@ class Counters(NamedTuple):
 
 
 class RaftViewRequest(NamedTuple):
-    """Request the node's `RaftView`. This also turns on message tracing for a few seconds."""
+    """Ask a node for its detailed Raft state, and turn on message tracing for a few seconds."""
 
     request_id: int
     after: int  # return only trace rows with a later timestamp
@@ -266,7 +266,7 @@ class RaftView(NamedTuple):
 
 
 class SamplesRequest(NamedTuple):
-    """Request the node's `Samples`."""
+    """Ask a node for its metrics of the last ten minutes. The response is `Samples`."""
 
     request_id: int
 

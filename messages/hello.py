@@ -36,9 +36,9 @@ InitialMembers = tuple[tuple[int, int], ...]
 
 
 class MemberState(NamedTuple):
-    """How a node became a cluster member, as stored in the node's data directory.
+    """Records whether a node bootstrapped the cluster or joined it later.
 
-    Wiping the data directory resets this state.
+    The record is stored in the node's data directory, so wiping the directory resets it.
     """
 
     incarnation: int  # a hash of the member key that was created with the directory

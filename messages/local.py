@@ -100,7 +100,7 @@ class RoleChanged(NamedTuple):
 
 
 class LogStatusRequest(NamedTuple):
-    """Request a `LogStatus`."""
+    """Ask Raft for its log indexes and counters. The response is `LogStatus`."""
 
     region: int
 
@@ -196,7 +196,7 @@ class InstallState(NamedTuple):
 
 
 class StateInstalled(NamedTuple):
-    """The snapshot is installed and durable."""
+    """Confirms that the leader's snapshot has durably replaced this node's state."""
 
     region: int
     last_included_index: int
@@ -239,7 +239,7 @@ class FlushState(NamedTuple):
 
 
 class StateFlushed(NamedTuple):
-    """The frozen memtable is durable."""
+    """Confirms that the frozen memtable has been durably written to disk."""
 
     region: int
 

@@ -43,7 +43,7 @@ _TAGS = {request_type: tag for tag, request_type in _TYPES.items()}
 
 
 class Payload(NamedTuple):
-    """The contents of one command entry."""
+    """The contents of one Raft log entry: a batch of client requests, and the leader's settings."""
 
     feature_level: int  # what a node must support to apply this entry
     elapsed_ms: int  # advances the replicated clock

@@ -128,7 +128,7 @@ class Disk:
             DiskFailed: This write or an earlier one failed.
         """
         if self._failed:
-            raise DiskFailed(f"{self.path}: an earlier write failed")
+            raise DiskFailed(f"cannot write to {self.path}, because an earlier write to it failed")
         assert not self._is_busy, "two threads are writing at once"
         self._is_busy = True
         is_committed = False

@@ -176,9 +176,8 @@ class LogStore:
                     self._tails.put(txn, ())
                 self._tails.on_committed()
                 self._ranges[region] = remaining
-                with (
-                    self._disk.transaction() as txn
-                ):  # freed pages become reusable one commit later
+                # Freed pages become reusable only after one more commit.
+                with self._disk.transaction() as txn:
                     self._tails.put(txn, ())
                 self._tails.on_committed()
 

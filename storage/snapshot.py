@@ -100,9 +100,7 @@ class SnapshotReader:
         self._boundaries = {0: _Boundary(0, 0, b"", 0, 0)}
         self._compressor = zstandard.ZstdCompressor(level=COMPRESSION_LEVEL)
         self._digest = blake2b(digest_size=32)
-        self._digested = (
-            0  # the number of chunks hashed; a chunk that is reread is not hashed again
-        )
+        self._digested = 0  # the number of chunks hashed; rereading one does not hash it again
 
     @property
     def index(self) -> int:

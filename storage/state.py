@@ -114,7 +114,10 @@ class LmdbRows:
 
 
 class StateStore:
-    """The keys of one state machine. The disk always holds a complete state at one index."""
+    """Stores the keys of one state machine in LMDB, with unflushed changes in memtables.
+
+    The data on disk is always a complete state as of one log index.
+    """
 
     def __init__(self, environment: lmdb.Environment, reserve_bytes: int = RESERVE_BYTES) -> None:
         self.disk = Disk(environment, reserve_bytes)

@@ -162,9 +162,9 @@ def _find_lost(directory: Path, prefix: bytes, visible: Tail) -> list[Tail]:
                 if attempt is None or tail.number > attempt.number:
                     successors[tail.follows] = tail
     chain = [visible]
-    while (following := successors.get(chain[-1].number)) and following.txn_id == chain[
-        -1
-    ].txn_id + 1:
+    while following := successors.get(chain[-1].number):
+        if following.txn_id != chain[-1].txn_id + 1:
+            break
         chain.append(following)
     return chain[1:]
 

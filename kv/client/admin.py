@@ -57,7 +57,7 @@ class NodeCalls:
         self.pending[self._request_id] = _Call(token, request.endpoint, message, deadline)
 
     def turn(self, now: float) -> list[tuple[str, ClientRequest]]:
-        """Time out expired calls, and return the messages to send."""
+        """Fail the requests whose deadline has passed, and return the messages to send."""
         messages = []
         for request_id, call in list(self.pending.items()):
             if now >= call.deadline:

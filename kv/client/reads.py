@@ -60,7 +60,7 @@ class SentRequest:
 
 
 class ReadQueue:
-    """Reads that are queued or in flight.
+    """A client's read requests that are waiting to be sent or waiting for a response.
 
     Attributes:
         due: No deadline passes before this time.

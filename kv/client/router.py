@@ -83,7 +83,7 @@ class Router:
 
     @property
     def revision(self) -> int:
-        """The highest revision seen in any response from the system region (Raft group 0)."""
+        """The highest revision that the system region has reported to this client."""
         return self.session().revision
 
     @property
@@ -178,7 +178,7 @@ class Router:
         return completed
 
     def take_unresponsive(self) -> set[str]:
-        """Return the endpoints whose connections seem dead, and forget their timeouts.
+        """Return the endpoints whose connections seem dead, so that the caller can reconnect.
 
         An endpoint is included if an admin request to it has timed out since the last call.
         Endpoints with pending reads or writes are left out.
@@ -225,7 +225,7 @@ class Router:
 
 
 def _validate(validator: Validator, operation: Operation) -> Failed | None:
-    """Check a write on the client. Return a failure if the write is invalid, or else None."""
+    """Check an operation before it is sent. Return a failure if it is invalid, or else None."""
     try:
         is_too_large = validator.first_too_large((operation,)) is not None
     except CodecError:

@@ -206,7 +206,7 @@ class FlowControl:
 
 
 class Action(Enum):
-    """What to do about overdue responses."""
+    """What a client does next while it waits for a server's responses."""
 
     WAIT = auto()
     FIND_LEADER = auto()
@@ -215,9 +215,10 @@ class Action(Enum):
 
 
 class ServerSelector:
-    """Chooses the server to talk to.
+    """Chooses the server that a client sends its requests to.
 
-    A silent server is abandoned, but a slow one is not: duplicate requests would slow it further.
+    The client switches servers if the current one stops responding. It stays with a server that is
+    merely slow, because resending the requests would only add load.
 
     Attributes:
         endpoint: The current server.
@@ -331,7 +332,7 @@ class ServerSelector:
 
 
 class Writer:
-    """Opens the server-side session, sends writes and handles their responses."""
+    """Sends a client's writes and handles their responses, opening a session first if needed."""
 
     def __init__(
         self, region: int, random: Random, now: float, completed: list[Completion]
@@ -490,7 +491,7 @@ class Writer:
 
 
 class Greeting:
-    """When to send a Hello to the current server: once after connecting, then as a liveness probe.
+    """Decides when a client sends a Hello: once after connecting, and then as a liveness probe.
 
     Attributes:
         is_sent: The current server has been greeted.
@@ -522,7 +523,7 @@ class Greeting:
 
 
 class Session:
-    """The pending calls of one client in one region.
+    """Tracks one client's pending requests to one region (Raft group), and retries them.
 
     Attributes:
         revision: The highest revision seen in any response.
@@ -614,7 +615,7 @@ class Session:
             self._switch("unreachable")
 
     def turn(self, now: float) -> list[Outgoing]:
-        """Time out expired calls, and return the messages to send."""
+        """Fail the requests whose deadline has passed, and return the messages to send."""
         self._now = now
         watches = self._watches
         if now >= self._writes.due:

@@ -68,9 +68,9 @@ class Transmission:
 
 
 class Refusal(NamedTuple):
-    """The effect of a server's error response on the pending writes."""
+    """Describes which pending writes a server's error response refers to."""
 
-    cleared: list[QueuedWrite]  # the writes whose `doubts` count was decremented
+    cleared: list[QueuedWrite]  # the writes of an attempt that certainly was not executed
     is_latest: bool  # it refers to the latest transmission of these writes
 
 
@@ -118,7 +118,7 @@ class WriteQueue:
         return WriteRequest(self.session, self._first - 1, self._first, (), self._region)
 
     def submit(self, token: Token, operation: Operation, deadline: float) -> bool:
-        """Queue a write. Return False if the queue is full."""
+        """Queue a write that times out at `deadline`. Return False if the queue is full."""
         size = approximate_size(operation)
         bounds = self._bounds
         if len(self._calls) >= bounds.calls_max or self._bytes + size > bounds.bytes_max:

@@ -131,7 +131,7 @@ class DiskStatus:
         self.has_space = self._log_has_space and has_space
 
     def accepts(self, request: LogRequest) -> bool:
-        """Return whether a request may enter the log."""
+        """Return whether a request may be appended to the Raft log, given the free disk space."""
         if self.has_space:
             return True
         if isinstance(request, SessionOpen):  # deleting keys requires a session

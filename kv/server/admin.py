@@ -52,7 +52,7 @@ AdminRequest = Hello | StatusRequest | CountersRequest | RaftViewRequest | Listi
 
 
 class NodeInfo(NamedTuple):
-    """A node's identity."""
+    """A node's name and IDs, the cluster that it belongs to, and the other nodes' addresses."""
 
     cluster: str
     node: int

@@ -18,7 +18,7 @@ SAMPLES_MAX = 600
 
 
 class HostProbe(NamedTuple):
-    """Callbacks that measure the node's process. The defaults report nothing."""
+    """Callbacks that report process metrics, such as memory and disk usage."""
 
     counters: Callable[[], CounterList] = tuple
     memory_and_disk_bytes: Callable[[], tuple[int, int]] = lambda: (0, 0)

@@ -240,8 +240,7 @@ class StateMachine:
             else self._write(request, budget)
             for request in payload.requests
         ]
-        # Expire one extra key for each TTL that this entry set, so that expiry keeps up with any
-        # load.
+        # Expire one extra key for each TTL that this entry set, so that expiry keeps up.
         if added := self.expirations.added - deadlines_before:
             self._expire_keys(added)
         self._update_hash(revision_before, payload.elapsed_ms)

@@ -119,9 +119,8 @@ def flush_part(
         elif raw is not None:
             deleted.append(RECORD + key)
         if readable:
-            last_revision, _ = readable[
-                -1
-            ]  # the record, or the next history, has this change's result
+            # The last change's value is left out: it is in the record, or in the next history.
+            last_revision, _ = readable[-1]
             histories.append(KeyHistory(key, before, (*readable[:-1], (last_revision, None))))
     return FlushPart(written, deleted, list(_history_rows(histories, revision)))
 

@@ -307,7 +307,7 @@ def test_no_write_follows_a_failed_write(directory):
     with pytest.raises(DiskFailed), disk.transaction() as txn:
         txn.put(b"", b"an error that is not a full disk")
 
-    with pytest.raises(DiskFailed, match="an earlier write failed"), disk.transaction():
+    with pytest.raises(DiskFailed, match="an earlier write to it failed"), disk.transaction():
         pass
     environment.close()
 
