@@ -169,7 +169,8 @@ def propose(raft: Raft, payloads: Sequence[bytes]) -> ProposedAt | Refusal:
 def unreachable(raft: Raft, peer: int) -> None:
     """Report that the connection to `peer` was lost.
 
-    Appends in flight were probably dropped, so the leader stops pipelining and probes the peer.
+    The appends in flight were probably dropped. The leader therefore stops pipelining to that peer,
+    and probes it to find where its log ends.
     """
     progress = raft.progress.get(peer)
     if progress and progress.state is ProgressState.REPLICATE:
@@ -189,7 +190,7 @@ def step(raft: Raft, message: Message) -> None:
         return
     if message.source == raft.server_id:
         return  # our own vote and entries count once they are durable, never via a message
-    if isinstance(message, CAMPAIGNS) and _is_disruptive(raft, message):
+    if isinstance(message, VOTE_REQUESTS) and _is_disruptive(raft, message):
         return
     if message.term > raft.current_term:
         if raft.role is not Role.FOLLOWER:
@@ -207,7 +208,7 @@ def step(raft: Raft, message: Message) -> None:
     HANDLERS[type(message)](raft, message)
 
 
-CAMPAIGNS = (RequestVote, PreVote)
+VOTE_REQUESTS = (RequestVote, PreVote)
 FROM_LEADER = (AppendEntries, Heartbeat, InstallSnapshot)
 TO_LEADER = (AppendEntriesReply, HeartbeatReply, InstallSnapshotReply)
 
@@ -232,13 +233,14 @@ HANDLERS: dict[type, Callable[[Raft, Any], None]] = {
 def _is_disruptive(raft: Raft, message: RequestVote | PreVote) -> bool:
     """Return whether to ignore a vote request without adopting its term (thesis §4.2.3).
 
-    A request is ignored while a leader is active, or if the candidate has been removed. A server
-    that never learned of its removal would otherwise keep disrupting the group.
+    A request is ignored while a leader is active, or if the candidate has been removed from the
+    group. A server that never learned of its removal would otherwise keep forcing elections.
     """
     if message.term < raft.current_term:
         return False
     committed = membership.membership_at(raft, raft.commit_index)
-    # An outgoing voter is exempt: it may be the only server that can win both majorities.
+    # An outgoing voter is exempt: during joint consensus, it may be the only server that can win a
+    # majority of both voter sets.
     if message.source in committed.removed and message.source not in committed.outgoing:
         return True
     if isinstance(message, RequestVote) and message.leadership_transfer:
@@ -261,13 +263,14 @@ def _reject_stale(raft: Raft, message: Message) -> None:
     A stale leader or candidate gets a rejection that carries the current term. Other stale messages
     are dropped.
 
-    The rejection lets this server rejoin after it lost an election in a higher term. It cannot
-    follow the leader of a lower term, and it cannot win votes while that leader is active. The
-    rejection forces that leader to step down.
+    The rejection matters when this server has raised its term in an election that it then lost.
+    This server cannot follow a leader with a lower term, and cannot win votes while that leader is
+    active. The rejection makes that leader step down, so that this server can rejoin in the next
+    term.
     """
     if isinstance(message, FROM_LEADER):
         replication.reject_stale_leader(raft, message.source)
-    elif isinstance(message, CAMPAIGNS):
+    elif isinstance(message, VOTE_REQUESTS):
         election.reject_stale_candidate(raft, message)
 
 

@@ -1,4 +1,13 @@
-"""Leader election: campaigning, voting and stepping down (§5.2, §5.4.1)."""
+"""Leader election: campaigning, voting and stepping down (§5.2, §5.4.1).
+
+A follower that reaches its election timeout becomes a candidate, and wins with the votes of a
+majority. Two optional extensions keep a network partition from causing needless elections:
+
+- PreVote (thesis §9.6): a server increments its term only after a majority has confirmed that it
+  could win. A partitioned server therefore cannot depose the leader when it reconnects.
+- CheckQuorum (thesis §6.2): a leader steps down if a majority stops responding. In return, servers
+  ignore vote requests while they are in contact with a leader (thesis §4.2.3).
+"""
 
 from ..messages.peer import NOBODY, PreVote, PreVoteReply, RequestVote, RequestVoteReply, TimeoutNow
 from . import membership, reads, snapshot, transfer
@@ -8,7 +17,11 @@ from .state.record import Raft, Refusal, Role, RoleChangeCause, RoleChangeReason
 
 
 def on_tick(raft: Raft) -> None:
-    """Advance the timers. A leader sends heartbeats; other servers campaign on timeout."""
+    """Advance the election and heartbeat timers by one tick.
+
+    A leader sends heartbeats and checks its quorum when those are due. Any other server starts an
+    election when its election timeout expires.
+    """
     raft.election_elapsed += 1
     if raft.role is Role.LEADER:
         _tick_leader(raft)
@@ -27,8 +40,8 @@ def campaign(raft: Raft, *, leadership_transfer: bool = False) -> None:
 
     Args:
         raft: The server that should campaign.
-        leadership_transfer: The leader requested this election, so skip PreVote and ignore its
-            lease.
+        leadership_transfer: Whether the leader requested this election with TimeoutNow. If so,
+            PreVote is skipped and the leader's lease is ignored.
     """
     if raft.role is Role.LEADER or not _may_campaign(raft):
         return
@@ -53,10 +66,11 @@ def on_timeout_now(raft: Raft, message: TimeoutNow) -> None:
 
 
 def has_active_leader(raft: Raft) -> bool:
-    """Return whether a leader made contact within the minimum election timeout.
+    """Return whether this server considers a leader active, and so must ignore vote requests.
 
-    Vote requests are ignored while this is true (thesis §4.2.3). A leader counts as active until
-    its own quorum check fails.
+    With CheckQuorum, a follower considers its leader active for the minimum election timeout after
+    each message from that leader (thesis §4.2.3). A leader considers itself active until it steps
+    down. Without CheckQuorum, the result is always False.
     """
     if _must_honor_lease(raft):
         return True  # even if a higher term has since cleared leader_id
@@ -66,7 +80,10 @@ def has_active_leader(raft: Raft) -> bool:
 
 
 def on_pre_vote(raft: Raft, message: PreVote) -> None:
-    """Reply whether this server would vote for the sender, changing no state (thesis §9.6)."""
+    """Tell a pre-candidate whether it could get this server's vote (thesis §9.6).
+
+    The reply is not a promise: no vote is recorded, and the election timer keeps running.
+    """
     granted = raft.role is not Role.LEADER and _is_up_to_date(raft, message)
     send(raft, PreVoteReply(*header(raft, message.source), granted))
 
@@ -88,14 +105,14 @@ def reject_stale_candidate(raft: Raft, message: RequestVote | PreVote) -> None:
 
 
 def on_pre_vote_reply(raft: Raft, message: PreVoteReply) -> None:
-    """Record a pre-vote, and start the real election once a majority has granted one."""
+    """Record a pre-vote, and start the real election once a majority has pre-voted yes."""
     if raft.role is Role.PRE_CANDIDATE:
         raft.votes.setdefault(message.source, message.vote_granted)
         _count_pre_votes(raft)
 
 
 def on_request_vote_reply(raft: Raft, message: RequestVoteReply) -> None:
-    """Record a vote, and become leader once a majority has granted one."""
+    """Record a vote, and become leader once a majority has voted for this server."""
     if raft.role is Role.CANDIDATE:
         raft.votes.setdefault(message.source, message.vote_granted)
         count_votes(raft)
@@ -113,7 +130,10 @@ def on_durable_vote(raft: Raft) -> None:
 
 
 def count_votes(raft: Raft) -> None:
-    """Become leader if the election is won, or follower if it is lost."""
+    """Tally the votes: become leader if the election is won, or follower if it is lost.
+
+    Even with a majority, a candidate waits until its vote for itself is durable.
+    """
     result = _tally(raft)
     if result is VoteResult.WON and raft.votes.get(raft.server_id):
         raft.role_change_reason = RoleChangeReason(RoleChangeCause.ELECTED)
@@ -126,8 +146,11 @@ def count_votes(raft: Raft) -> None:
 def forget_leader(raft: Raft) -> Refusal | None:
     """Make a follower forget its leader, because the caller knows that the leader is down.
 
-    The follower can then grant votes without waiting for an election timeout. The call is refused
-    if lease reads are enabled.
+    The follower can then grant votes without waiting for an election timeout.
+
+    Returns:
+        `Refusal.LEASE_READS` if lease reads are enabled, because an early vote could elect a new
+        leader while the old leader's lease is still valid. Otherwise None.
     """
     if raft.config.lease_reads:
         return Refusal.LEASE_READS
@@ -138,7 +161,7 @@ def forget_leader(raft: Raft) -> Refusal | None:
 
 def _tick_leader(raft: Raft) -> None:
     transfer.on_tick(raft)
-    membership.leave_joint(raft)  # in case it was held back by a transfer that has now failed
+    membership.leave_joint(raft)  # retry, in case a leadership transfer postponed it
     snapshot.on_tick(raft)
     if raft.election_elapsed >= raft.config.election_ticks_max:
         raft.election_elapsed = 0
@@ -180,7 +203,7 @@ def _handle_disk_stall(raft: Raft) -> bool:
 
 
 def _is_quorum_active(raft: Raft) -> bool:
-    """Return whether a majority has responded since the previous call."""
+    """Return whether the candidate's log is at least as up-to-date as ours (§5.4.1)."""
     active = {server: progress.recent_active for server, progress in raft.progress.items()}
     active[raft.server_id] = True
     for progress in raft.progress.values():
@@ -190,11 +213,16 @@ def _is_quorum_active(raft: Raft) -> bool:
 
 
 def _must_honor_lease(raft: Raft) -> bool:
-    """Return whether this server must withhold its vote because a leader lease may be valid."""
+    """Return whether a leader's lease may still depend on this server not voting or campaigning."""
     return raft.config.lease_reads and raft.clock < raft.no_vote_before
 
 
 def _may_campaign(raft: Raft) -> bool:
+    """Return whether this server is fit to lead, and so may start an election.
+
+    The server must be a voter, and must have applied every committed membership change. Its disk
+    must not be stalled, and it must not be installing a snapshot.
+    """
     if not membership.is_promotable(raft) or membership.has_unapplied_change(raft):
         return False
     stalled = raft.write_elapsed >= raft.config.disk_stall_ticks_max
@@ -203,6 +231,7 @@ def _may_campaign(raft: Raft) -> bool:
 
 
 def _is_up_to_date(raft: Raft, message: RequestVote | PreVote) -> bool:
+    """Return whether the candidate's log is at least as up-to-date as this server's (§5.4.1)."""
     candidate_log = (message.last_log_term, message.last_log_index)
     return candidate_log >= (raft.log.last_term, raft.log.last_index)
 

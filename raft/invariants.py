@@ -58,7 +58,7 @@ def check(raft: Raft) -> None:
 
 
 def _check_monotone(raft: Raft, previous: tuple[int, ...]) -> None:
-    """Assert that the term and indexes never decrease, and a vote is final within its term."""
+    """Assert that the term and indexes never decrease, and no vote changes within a term."""
     term, commit_index, last_applied, voted_for = previous
     assert raft.current_term >= term, "term decreased"
     assert raft.commit_index >= commit_index, "commit index decreased"

@@ -93,11 +93,11 @@ def propose_membership(raft: Raft, changes: Sequence[Change]) -> ProposedAt | Re
 
 
 def leave_joint(raft: Raft) -> None:
-    """Leave joint consensus by appending C_new, once the joint configuration has committed.
+    """Leave joint consensus by appending C_new, if the joint membership has committed.
 
-    Nothing is appended during a leadership transfer. The transfer's target may already be
-    campaigning, and would lose the election if its log lacked the new entry. The next leader
-    appends C_new instead, or this leader does if the transfer fails.
+    Nothing is appended during a leadership transfer. The transferee may already be campaigning, and
+    would lose the election if its log lacked the new entry. The next leader appends C_new instead,
+    or this leader does if the transfer fails.
     """
     if raft.transferee:
         return
@@ -107,7 +107,7 @@ def leave_joint(raft: Raft) -> None:
 
 
 def append_own(raft: Raft, kind: int, payloads: Sequence[bytes]) -> ProposedAt:
-    """Append new entries in the leader's current term (§5.3)."""
+    """Append new entries to the leader's own log, in its current term (§5.3)."""
     assert raft.role is Role.LEADER
     first = raft.log.last_index + 1
     append(raft, [Entry(raft.current_term, kind, payload) for payload in payloads])
@@ -141,7 +141,7 @@ def truncate_from(raft: Raft, first: int) -> None:
 
 
 def memberships_in(base: Snapshot, entries: Sequence[Entry]) -> list[tuple[int, Membership]]:
-    """List the cluster configurations in a log, as `(index, membership)` pairs.
+    """List the memberships in a log, as `(index, membership)` pairs.
 
     The first pair comes from `base`, the snapshot that precedes the entries.
     """
@@ -214,7 +214,7 @@ def _check_can_change(raft: Raft) -> Refusal | None:
 
 
 def _is_caught_up(raft: Raft, voter: int) -> bool:
-    """Return whether a server's log is recent enough for the server to become a voter.
+    """Return whether a proposed voter is either a voter already, or a learner that has caught up.
 
     Promoting a learner that lags far behind could stall commits.
     """
@@ -288,7 +288,7 @@ def _update_progress(raft: Raft) -> None:
     """
     if raft.role is not Role.LEADER:
         return
-    raft.lease_until = 0  # the lease was granted by the old majority
+    raft.lease_until = 0  # a majority of the previous membership granted the lease
     servers = raft.membership.servers() | {raft.server_id}
     for server in list(raft.progress):
         if server not in servers:

@@ -40,7 +40,10 @@ def read(raft: Raft, context: int, *, lease: bool = False) -> Refusal | None:
 
 
 def has_lease(raft: Raft) -> bool:
-    """Return whether the leader lease is valid, assuming clock drift within the set bound."""
+    """Return whether this leader holds a valid lease, and so can serve reads without a quorum.
+
+    The lease is safe only if clocks drift by no more than `lease_drift_percent`.
+    """
     return (
         raft.config.lease_reads
         and raft.clock < raft.lease_until
@@ -80,16 +83,17 @@ def broadcast_heartbeat(raft: Raft) -> None:
     _confirm_single_voter(raft)
 
 
-def send_heartbeat(raft: Raft, server: int, number: int) -> None:
+def send_heartbeat(raft: Raft, server: int, round_number: int) -> None:
     """Send a heartbeat to one follower.
 
-    The follower echoes `number` in its reply, or does not reply if `number` is 0. The commit index
-    is capped at the follower's match index, because its later entries may conflict.
+    The follower echoes `round_number` in its reply, or does not reply if `round_number` is 0. The
+    commit index is capped at the follower's match index, because the follower's entries beyond that
+    index may differ from the leader's.
     """
     progress = raft.progress[server]
     commit = min(progress.match_index, raft.commit_index)
     progress.commit_sent = max(progress.commit_sent, commit)
-    send(raft, Heartbeat(*header(raft, server), commit, number))
+    send(raft, Heartbeat(*header(raft, server), commit, round_number))
 
 
 def on_heartbeat_reply(raft: Raft, message: HeartbeatReply) -> None:
@@ -128,7 +132,8 @@ def on_read_index(raft: Raft, message: ReadIndex) -> None:
 def on_read_index_reply(raft: Raft, message: ReadIndexReply) -> None:
     """Handle the leader's reply to a ReadIndex request that this follower sent.
 
-    The waiting reads are returned to the caller, who serves them once the read index is applied.
+    The next `Ready` returns the waiting reads. The driver serves them once it has applied the read
+    index.
     """
     if message.read_id in raft.forwarded:
         contexts = _take_forwarded(raft, message.read_id)
@@ -136,7 +141,7 @@ def on_read_index_reply(raft: Raft, message: ReadIndexReply) -> None:
 
 
 def expire(raft: Raft) -> None:
-    """Fail forwarded reads that have timed out. A retry gets a new request ID."""
+    """Fail the forwarded reads that the leader has not answered within an election timeout."""
     cutoff = raft.clock - raft.config.election_ticks_max
     for read_id in [
         read_id for read_id, request in raft.forwarded.items() if request.sent_at <= cutoff
@@ -145,7 +150,10 @@ def expire(raft: Raft) -> None:
 
 
 def abandon(raft: Raft) -> None:
-    """Fail all pending reads and drop the lease, because leadership has changed."""
+    """Fail this server's pending reads and drop its lease, because its role or leader has changed.
+
+    Requests that followers forwarded to this server are dropped without a reply.
+    """
     for request in raft.forwarded.values():
         _fail(raft, request.contexts)
     _fail(raft, raft.reads_to_forward)

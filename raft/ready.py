@@ -1,4 +1,4 @@
-"""Hands pending work to the driver, and processes its reports that the work is complete."""
+"""Builds each `Ready` for the driver, and handles the driver's reports of completed work."""
 
 from ..messages.peer import HardState, InstallSnapshot, Message
 from . import election, reads, replication, snapshot
@@ -22,9 +22,9 @@ def ready(raft: Raft) -> Ready:
         reads.forward(raft)
     write = _next_write(raft)
     soft_state = (raft.role, raft.leader_id, raft.current_term)
-    # A follower persists before it applies, because the leader is waiting for the write while few
-    # clients wait for a follower's state. Applying is postponed at most once in a row, so it cannot
-    # starve under load.
+    # A follower writes new entries before it applies committed ones, because the leader is waiting
+    # for the write, whereas few clients read from a follower. Applying is never postponed twice in
+    # a row, so it cannot starve under load.
     may_postpone = write is not None and raft.role is not LEADER and not raft.apply_postponed
     has_committed = raft.applying_index < raft.commit_index
     raft.apply_postponed = has_committed and may_postpone
@@ -79,7 +79,10 @@ def applied(raft: Raft, index: int) -> None:
 
 
 def _next_write(raft: Raft) -> Write | None:
-    """Batch everything that is not yet durable into one write, unless one is already in flight."""
+    """Return one write for all state that is not durable yet.
+
+    Returns None if there is nothing to write, or if the previous write is still in flight.
+    """
     if raft.writing is not None:
         return None
     log = raft.log
@@ -88,7 +91,7 @@ def _next_write(raft: Raft) -> Write | None:
     dirty = installing or compacted or log.stable_index < log.last_index
     if not dirty and raft.hard_state_is_durable:
         if raft.after_write:
-            raft.outbox += _take_after_write(raft)  # the state they reveal is already durable
+            raft.outbox += _take_after_write(raft)  # these messages depend only on durable state
         return None
     entries = () if installing else log.between(log.stable_index + 1, log.last_index)
     raft.write_number += 1
@@ -112,10 +115,11 @@ def _take_after_write(raft: Raft) -> list[Message]:
 
 
 def _next_committed(raft: Raft) -> CommittedEntries | None:
-    """Return the next entries to apply: committed, durable locally and within apply_bytes_max.
+    """Return the next entries to apply, up to `apply_bytes_max`, or None if there are none.
 
-    Applying an entry before it is durable could leave the saved state ahead of the log after a
-    crash. Nothing is applied during a snapshot install, which is about to replace the state.
+    An entry must be committed and also durable on this server. Otherwise a crash could leave the
+    state machine ahead of the log. Nothing is applied while a snapshot is being installed, because
+    the snapshot is about to replace the state machine.
     """
     if raft.receiving is not None and raft.receiving.verified:
         return None

@@ -53,8 +53,8 @@ def _send_to(raft: Raft, server: int, progress: Progress) -> None:
         last = raft.log.last_within(progress.next_index, last, config.append_bytes_max)
         _send_append(raft, server, progress, last)
     if progress.probe_due and progress.state is not ProgressState.SNAPSHOT:
-        # Either there is nothing new, or the window is full and may have been lost. An empty append
-        # reveals where the follower's log ends.
+        # Either there are no new entries, or the in-flight window is full and its appends may have
+        # been lost. The reply to an empty append reveals where the follower's log ends.
         _send_append(raft, server, progress, progress.next_index - 1)
 
 
@@ -122,9 +122,9 @@ def on_append_entries_reply(raft: Raft, message: AppendEntriesReply) -> None:
     elif (
         progress.state is ProgressState.PROBE and message.prev_log_index == progress.next_index - 1
     ):
-        # Both sides skip terms (§5.3). The hint is the follower's last entry that could match our
-        # prev_log_term; from there, back up to our last entry that could match the hint's term. If
-        # that entry has been compacted, the follower gets a snapshot.
+        # Both sides skip whole terms (§5.3). In a rejection, match_index is a hint: the follower's
+        # last entry that could match our log. Back up from there to our last entry that could match
+        # the hint's term. If that entry has been compacted, the follower gets a snapshot.
         possible_match = raft.log.last_possible_match(message.match_index, message.hint_term)
         progress.next_index = max(progress.match_index, possible_match) + 1
         progress.probe_due = True
@@ -138,7 +138,7 @@ def _on_success(raft: Raft, progress: Progress, match_index: int) -> None:
     if matched and progress.state is not REPLICATE:
         progress.become_replicate()
     elif progress.install and progress.install.snapshot.last_included_index <= match_index:
-        progress.become_probe()  # it has the snapshot, but our log was compacted past it
+        progress.become_probe()  # the snapshot is installed, but our log is compacted past it
     if advanced:
         advance_commit(raft)
         transfer.try_timeout_now(raft)
@@ -174,8 +174,8 @@ def on_heartbeat_reply(raft: Raft, message: HeartbeatReply) -> None:
 def advance_commit(raft: Raft) -> None:
     """Commit the last entry stored on a majority, if it is from the current term (§5.4.2).
 
-    Counting replicas is not enough for an entry from an earlier term: Figure 8 shows how it can
-    still be overwritten.
+    An entry from an earlier term can be overwritten even after it has reached a majority (Figure
+    8). Such an entry commits only indirectly, together with a later entry of the current term.
     """
     index = min(membership.quorum_index(raft), raft.log.last_index)
     if index <= raft.commit_index or raft.log.term_at(index) != raft.current_term:
@@ -187,9 +187,10 @@ def advance_commit(raft: Raft) -> None:
 
 
 def _step_down_removed(raft: Raft) -> None:
-    """Step down now that this leader's own removal has committed (thesis §4.2.2).
+    """Step down, now that this leader's removal from the voters has committed (thesis §4.2.2).
 
-    Sending the commit index and a TimeoutNow first saves the group an election timeout.
+    The leader first sends out the new commit index and asks a successor to campaign, so that the
+    group does not have to wait for an election timeout.
     """
     send_appends(raft)
     transfer.hand_over_to_successor(raft)

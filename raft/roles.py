@@ -1,4 +1,8 @@
-"""Role transitions (Figure 4). No other module changes a server's role."""
+"""Transitions between follower, pre-candidate, candidate and leader (Figure 4).
+
+No other module changes a server's role. Every transition clears the votes received, the followers'
+progress and any leadership transfer. Pending reads fail if the role or the leader changes.
+"""
 
 from ..messages.peer import NOBODY, NOOP
 from . import membership, reads, transfer
@@ -11,10 +15,14 @@ TRANSITIONS = {
     Role.CANDIDATE: {Role.FOLLOWER, Role.PRE_CANDIDATE, Role.CANDIDATE, Role.LEADER},
     Role.LEADER: {Role.FOLLOWER},
 }
+"""The roles that a server may enter from each role."""
 
 
 def become_follower(raft: Raft, term: int, leader_id: int) -> None:
-    """Become a follower of `leader_id` (NOBODY if unknown). A higher term clears the vote."""
+    """Become a follower of `leader_id` in `term`. Pass `NOBODY` if the leader is unknown.
+
+    Moving to a higher term clears this server's vote.
+    """
     assert term >= raft.current_term
     keep_timer = raft.role is Role.FOLLOWER and term > raft.current_term
     elapsed, timeout = raft.election_elapsed, raft.election_timeout
@@ -23,8 +31,9 @@ def become_follower(raft: Raft, term: int, leader_id: int) -> None:
         raft.voted_for = NOBODY
     _become(raft, Role.FOLLOWER, leader_id)
     if keep_timer:
-        # Only a leader or a granted vote resets the election timer, not a higher term (§5.2).
-        # Otherwise a candidate that always times out first but cannot win would block all others.
+        # A higher term alone does not reset a follower's election timer (§5.2). If it did, a
+        # candidate that always times out first but cannot win would keep every other server from
+        # campaigning.
         raft.election_elapsed, raft.election_timeout = elapsed, timeout
 
 
@@ -34,13 +43,16 @@ def reset_to_follower(raft: Raft) -> None:
 
 
 def become_pre_candidate(raft: Raft) -> None:
-    """Start a pre-vote, which changes neither the term nor the vote (thesis §9.6)."""
+    """Become a pre-candidate, without changing the term or the vote (thesis §9.6)."""
     _become(raft, Role.PRE_CANDIDATE, NOBODY)
     raft.votes = {raft.server_id: True}
 
 
 def become_candidate(raft: Raft) -> None:
-    """Increment the term and vote for this server. The vote counts only once it is durable."""
+    """Become a candidate: increment the term and vote for this server (§5.2).
+
+    The vote is not counted until it is durable; see `election.on_durable_vote`.
+    """
     raft.current_term += 1
     raft.voted_for = raft.server_id
     _become(raft, Role.CANDIDATE, NOBODY)
@@ -48,7 +60,10 @@ def become_candidate(raft: Raft) -> None:
 
 
 def become_leader(raft: Raft) -> None:
-    """Become leader, and append a no-op entry to commit the entries of earlier terms (§8)."""
+    """Become leader, append a no-op entry and send the first heartbeats.
+
+    Committing the no-op also commits all entries from earlier terms (§8).
+    """
     assert raft.voted_for == raft.server_id and raft.hard_state_is_durable
     _become(raft, Role.LEADER, raft.server_id)
     for server in raft.membership.servers() | {raft.server_id}:

@@ -23,14 +23,14 @@ def state_saved(raft: Raft, index: int) -> None:
     if index <= raft.saved_index:
         return
     raft.saved_index = index
-    until = min(index, _compactable_index(raft))
-    if until > raft.log.truncated_index:
-        membership.compact_to(raft, until)
-        raft.log.compact_to(until)
+    compact_index = min(index, _compactable_index(raft))
+    if compact_index > raft.log.truncated_index:
+        membership.compact_to(raft, compact_index)
+        raft.log.compact_to(compact_index)
 
 
 def base(raft: Raft) -> Snapshot:
-    """Return the index, term and membership of the last compacted entry."""
+    """Return the log's base: the index, term and membership as of the last compacted entry."""
     index = raft.log.truncated_index
     return Snapshot(index, raft.log.truncated_term, membership.membership_at(raft, index))
 
@@ -45,7 +45,7 @@ def begin_sending(raft: Raft, progress: Progress) -> None:
     index = raft.saved_index
     term, members = raft.log.term_at(index), membership.membership_at(raft, index)
     assert term is not None and index >= raft.log.truncated_index
-    if members.voters:  # a server that joined empty must first save a state that has voters
+    if members.voters:  # a server that joined later may not have saved any membership yet
         progress.become_snapshot(Snapshot(index, term, members))
 
 
@@ -90,7 +90,10 @@ def snapshot_sent(raft: Raft, message: InstallSnapshot, expected_bytes: int = 0)
 
 
 def snapshot_failed(raft: Raft, peer: int) -> None:
-    """Report that the snapshot for `peer` can no longer be read, so that a newer one is sent."""
+    """Report that the snapshot being sent to `peer` can no longer be read.
+
+    The leader probes the peer again, and then sends it a newer snapshot.
+    """
     progress = raft.progress.get(peer)
     if progress and progress.state is ProgressState.SNAPSHOT:
         progress.become_probe()
@@ -163,7 +166,10 @@ def snapshot_staged(raft: Raft, source: int, last_included_index: int, next_offs
 
 
 def snapshot_refused(raft: Raft, source: int, last_included_index: int) -> None:
-    """Report that a snapshot could not be verified or stored, so that it is sent again."""
+    """Report that an incoming snapshot could not be verified or stored.
+
+    The partial snapshot is discarded, and the leader is asked to resend it from the start.
+    """
     if _unverified_snapshot(raft, source, last_included_index):
         raft.receiving = None
         _reply(raft, source, last_included_index, 0)
@@ -184,7 +190,7 @@ def finish_install(raft: Raft, snapshot: Snapshot) -> None:
 
 
 def acknowledge(raft: Raft, leader: int, match_index: int) -> None:
-    """Acknowledge the entries up to `match_index` as soon as they are durable."""
+    """Acknowledge the entries up to `match_index` to the leader, once they are durable."""
     reply = AppendEntriesReply(*header(raft, leader), True, match_index, match_index, 0)
     if match_index <= raft.log.stable_index:
         send(raft, reply)
@@ -213,7 +219,7 @@ def _compactable_index(raft: Raft) -> int:
 
 
 def _index_before_bytes(raft: Raft, last: int, bytes_max: int) -> int:
-    """Return the index at which the entries in `(index, last]` total about `bytes_max` bytes."""
+    """Return the index after which the entries up to `last` total about `bytes_max` bytes."""
     log = raft.log
     excess = log.bytes_between(log.truncated_index, last) - bytes_max
     if excess <= 0:
@@ -238,11 +244,11 @@ def _receiving_for(raft: Raft, message: InstallSnapshot) -> IncomingSnapshot | N
     receiving = raft.receiving
     if receiving and (receiving.source, receiving.snapshot) == (message.source, snapshot):
         return receiving
-    is_late = receiving is not None and (
+    is_stale = receiving is not None and (
         receiving.source == message.source
         and receiving.snapshot.last_included_index > message.last_included_index
     )
-    if message.offset or is_late:
+    if message.offset or is_stale:
         return None
     raft.receiving = IncomingSnapshot(message.source, snapshot)
     return raft.receiving

@@ -1,7 +1,8 @@
 """Leadership transfer (thesis §3.10).
 
-The leader stops accepting proposals, brings the transferee up to date, and sends it TimeoutNow. If
-the transfer times out, the leader resumes accepting proposals.
+The leader stops accepting proposals and brings the *transferee*, its chosen successor, up to date.
+It then sends TimeoutNow, which makes the transferee start an election without waiting for a
+timeout. If the transfer takes too long, the leader aborts it and accepts proposals again.
 """
 
 from ..messages.peer import NOBODY, TimeoutNow, TransferLeader
@@ -9,7 +10,7 @@ from .state.record import Raft, Refusal, Role, header, send
 
 
 def transfer_leader(raft: Raft, target: int) -> Refusal | None:
-    """Start transferring leadership to `target`. A follower forwards this to its leader.
+    """Start a leadership transfer to `target`. A follower forwards the request to its leader.
 
     Returns:
         None if the transfer was started or forwarded, otherwise the reason it was refused. Watch
@@ -34,12 +35,12 @@ def on_transfer_leader(raft: Raft, message: TransferLeader) -> None:
 
 
 def try_timeout_now(raft: Raft) -> None:
-    """Send TimeoutNow to the transferee if its log is up to date."""
+    """Send TimeoutNow if a transfer is in progress and the transferee's log has caught up."""
     progress = raft.progress.get(raft.transferee)
     if progress is None or progress.match_index != raft.log.last_index:
         return
-    # This message can be delayed arbitrarily, and the election it triggers overrides leases. No
-    # lease is safe for the rest of the term.
+    # TimeoutNow can be delayed for any length of time, and voters ignore the leader's lease in the
+    # election that it triggers. Lease reads are therefore unsafe for the rest of this term.
     raft.lease_disabled = True
     send(raft, TimeoutNow(*header(raft, raft.transferee)))
 
@@ -50,12 +51,12 @@ def hand_over_to_successor(raft: Raft) -> None:
     Unlike a normal leadership transfer, this does not wait for the follower to catch up.
     """
     successor = best_successor(raft)
-    assert successor != NOBODY, "a commit implies at least one active follower"
+    assert successor != NOBODY, "no active voter to hand leadership to"
     send(raft, TimeoutNow(*header(raft, successor)))
 
 
 def on_tick(raft: Raft) -> None:
-    """Abort a transfer that has timed out."""
+    """Advance the transfer timer by one tick, and abort the transfer if it has timed out."""
     if not raft.transferee:
         return
     raft.transfer_elapsed += 1
@@ -70,7 +71,11 @@ def abort(raft: Raft) -> None:
 
 
 def best_successor(raft: Raft) -> int:
-    """Return the active voter with the highest match index, or NOBODY if there is none."""
+    """Choose the follower to transfer leadership to, or return `NOBODY` if there is none.
+
+    The result is the recently active voter with the highest match index. The lowest ID breaks a
+    tie.
+    """
     candidates = [
         (progress.match_index, -server, server)
         for server, progress in raft.progress.items()

@@ -108,7 +108,7 @@ class Log:
         self.stable_index = min(self.stable_index, first - 1)
 
     def compact_to(self, index: int) -> None:
-        """Delete the entries up to index, which must be durable."""
+        """Delete the entries up to and including `index`. They must be durable."""
         assert self.truncated_index < index <= self.stable_index
         count = index - self.truncated_index
         self.truncated_term = self._entries[count - 1].term

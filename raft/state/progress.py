@@ -1,8 +1,10 @@
 """The leader's view of a follower: nextIndex, matchIndex and flow control.
 
+The leader keeps each follower in one of three states:
+
 PROBE      Send one append at a time, until the leader finds where the logs match.
 REPLICATE  Pipeline appends, limited by message count and bytes in flight.
-SNAPSHOT   The entries it needs are compacted, so send snapshot chunks, limited by bytes in flight.
+SNAPSHOT   Send snapshot chunks, because the entries that the follower needs are compacted.
 """
 
 from collections import deque
@@ -71,12 +73,12 @@ class Progress:
     match_index: int = 0
     state: ProgressState = ProgressState.PROBE
     probe_due: bool = True  # send an append even if it has no new entries
-    recent_active: bool = False  # it has responded since the last quorum check
-    commit_sent: int = 0
-    read_round: int = 0  # the latest heartbeat round it has acknowledged
+    recent_active: bool = False  # the follower has responded since the last quorum check
+    commit_sent: int = 0  # the highest commit index that the follower was sent
+    read_round: int = 0  # the latest heartbeat round that the follower has acknowledged
     inflight: deque[tuple[int, int]] = field(default_factory=deque)  # (last index, bytes)
     inflight_bytes: int = 0
-    install: OutgoingSnapshot | None = None
+    install: OutgoingSnapshot | None = None  # set in the SNAPSHOT state
 
     def become_probe(self) -> None:
         """Enter the PROBE state, starting from the last index known to match."""

@@ -1,7 +1,7 @@
 """Quorum arithmetic for commits and elections.
 
 Under joint consensus, a decision needs a majority of both voter sets (thesis §4.3). An empty set
-agrees to everything, so the same functions work when there are no outgoing voters.
+imposes no constraint, so the same functions work when there are no outgoing voters.
 """
 
 from collections.abc import Collection, Mapping
@@ -55,7 +55,7 @@ def joint_committed_index(
 def joint_vote_result(
     voters: Collection[int], outgoing: Collection[int], votes: Mapping[int, bool]
 ) -> VoteResult:
-    """Return WON if both voter sets are won, LOST if either is lost, and otherwise PENDING."""
+    """Return the outcome of an election that needs a majority of both voter sets."""
     results = {vote_result(voters, votes), vote_result(outgoing, votes)}
     if VoteResult.LOST in results:
         return VoteResult.LOST

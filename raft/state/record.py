@@ -72,7 +72,7 @@ class RaftConfig(NamedTuple):
     election_ticks_min: int = 15
     election_ticks_max: int = 30
     heartbeat_ticks: int = 5
-    majority_first: bool = True  # the driver delays sends that no quorum is waiting for
+    majority_first: bool = True  # the driver delays messages to followers beyond a quorum
     append_bytes_max: int = 1_048_576  # entry bytes per AppendEntries
     inflight_messages_max: int = 64  # unacknowledged appends per follower
     inflight_bytes_max: int = 8_388_608  # unacknowledged entry bytes per follower
@@ -158,14 +158,20 @@ class SoftState(NamedTuple):
 
 
 class Write(NamedTuple):
-    """A batch to persist. Make it durable, send `messages`, then call `persisted`.
+    """A batch of state to persist.
 
-    If `snapshot` is set, first install it in the state machine, in a separate transaction. A crash
-    at that point leaves the state ahead of the log, and recovery restarts the log from the state.
+    The driver makes the batch durable, sends `messages`, and then calls `persisted`.
 
-    Then, in one transaction: restart the log after `snapshot` if set, replace the log from
-    `first_index` on with `entries`, store `base` if set (entries up to it may be deleted), and
-    store `hard_state`.
+    If `snapshot` is set, the driver first installs it in the state machine, in a separate
+    transaction. A crash at that point leaves the state machine ahead of the log, and recovery then
+    restarts the log after the snapshot.
+
+    The driver then does the following in one transaction:
+
+    1. If `snapshot` is set, discard the log and restart it after the snapshot.
+    2. Replace the log from `first_index` onward with `entries`.
+    3. If `base` is set, store it. The entries up to `base` may then be deleted.
+    4. Store `hard_state`.
     """
 
     number: int
@@ -273,7 +279,7 @@ class Raft:
     applying_index: int  # committed entries up to here have been given to the driver
     saved_index: int  # the state machine is durable up to here
     # membership.py
-    memberships: list[tuple[int, Membership]]  # (index, membership); the last is current
+    memberships: list[tuple[int, Membership]]  # (log index, membership); the last is current
     # roles.py
     role: Role = Role.FOLLOWER
     leader_id: int = NOBODY
@@ -284,7 +290,7 @@ class Raft:
     election_elapsed: int = 0
     election_timeout: int = 0
     heartbeat_elapsed: int = 0
-    no_vote_before: int = 0  # a leader's lease may depend on this server until this tick
+    no_vote_before: int = 0  # until this tick, a leader's lease may rely on us not voting
     # transfer.py
     transferee: int = NOBODY
     transfer_elapsed: int = 0
@@ -292,15 +298,15 @@ class Raft:
     round_number: int = 0  # the latest heartbeat round; never reused within a term
     reads_waiting: list[tuple[int, int]] = field(default_factory=list)  # for the next round
     read_rounds: deque[ReadRound] = field(default_factory=deque)  # in flight
-    reads_in_rounds: int = 0
+    reads_in_rounds: int = 0  # the total number of reads in `read_rounds`
     rounds_sent: deque[tuple[int, int]] = field(default_factory=deque)  # (round, tick), for leases
     lease_until: int = 0
-    lease_disabled: bool = False  # for the rest of the term, once TimeoutNow was sent
+    lease_disabled: bool = False  # set for the rest of the term once TimeoutNow is sent
     # reads.py, on a follower
     read_number: int = 0  # the latest ReadIndex ID; starts at random to avoid reuse on restart
-    reads_to_forward: list[int] = field(default_factory=list)  # with the next ReadIndex
-    forwarded: dict[int, ForwardedReads] = field(default_factory=dict)  # by read_number
-    reads_forwarded: int = 0
+    reads_to_forward: list[int] = field(default_factory=list)  # for the next ReadIndex
+    forwarded: dict[int, ForwardedReads] = field(default_factory=dict)  # keyed by read ID
+    reads_forwarded: int = 0  # the total number of reads in `forwarded`
     # snapshot.py
     receiving: IncomingSnapshot | None = None
     # ready.py: the durable state, the write in flight, and output for the next Ready
@@ -310,9 +316,10 @@ class Raft:
     writing: Write | None = None
     writing_last: int = 0  # the last entry of that write that has not since been truncated
     write_number: int = 0
-    write_elapsed: int = 0
+    write_elapsed: int = 0  # ticks since that write was issued
     outbox: list[Message] = field(default_factory=list)
-    after_write: dict[tuple[type, int], Message] = field(default_factory=dict)  # by type and target
+    # Messages that wait for the next write, keyed by (message type, target).
+    after_write: dict[tuple[type, int], Message] = field(default_factory=dict)
     chunks_received: list[InstallSnapshot] = field(default_factory=list)
     read_states: list[ReadState] = field(default_factory=list)
     soft_state_reported: tuple[Role, int, int] | None = None

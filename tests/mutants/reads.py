@@ -135,7 +135,7 @@ MUTANTS = (
         "lease-survives-a-change",
         "leases",
         "raft/membership.py",
-        "raft.lease_until = 0  # the lease was granted by the old majority",
+        "raft.lease_until = 0  # a majority of the previous membership granted the lease",
         "",
         "The new majority may elect a leader without the servers that granted the lease.",
         "tests/paper/test_thesis_6_4_1_leases.py::test_membership_change_revokes_the_lease",
