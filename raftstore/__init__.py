@@ -1,1 +1,1 @@
-"""The sans-IO host of a node's Raft groups. The Raft actor and the simulator both run it."""
+"""Hosts a node's Raft groups, without I/O. The Raft actor and the simulator both drive it."""

@@ -1,21 +1,27 @@
 """Decides whether a node with an empty directory bootstraps a cluster or joins an existing one.
 
-An empty directory may be new, or its node may have lost its votes and its log. To tell the two
-apart, every directory has a random incarnation, and a cluster remembers the incarnations of its
-initial members. An empty node polls all other configured nodes in rounds, and counts only responses
-to the current round:
+A data directory may be empty because it is new, or because its node has lost its votes and its log.
+To tell the two apart, every directory has a random ID, its *incarnation*, and a cluster remembers
+the incarnations of its initial members.
 
-- All others are also waiting, with the same incarnations as in the previous round: the node is an
-  initial member. All these directories existed when the second round began and were still empty
-  after that, so no vote or write that still counts can be older than any of them.
-- Another node has decided, and its initial members include this incarnation: the node is one too.
-- Another node has decided without this incarnation: the node joins as a new member.
+A node with an empty directory is *waiting*. It polls all other configured nodes in rounds, and
+counts only the responses to the current round. There are three outcomes:
+
+- All other nodes are also waiting, with the same incarnations as in the previous round. This node
+  is an initial member. All these directories existed when the second round began and were still
+  empty after that, so none of them can have replaced a directory that held a vote or an entry of
+  the new cluster.
+- Another node belongs to a cluster whose initial members include this incarnation. This node is an
+  initial member too.
+- Another node belongs to a cluster whose initial members do not include this incarnation. This
+  node joins as a new member.
 
 One round is not enough: a node that responded early may bootstrap, lose its disk, and wait again.
 
-Nodes with the same configuration agree on the initial members. Each request carries the members
-that its sender would bootstrap with. A waiting node that has seen different ones, or none, restarts
-its rounds before it responds. That discards all responses from directories that were lost earlier.
+Nodes with the same configuration agree on the initial members. To ensure this, each request carries
+the members that its sender would bootstrap with. If the receiver is waiting and its own previous
+round did not find the same members, it restarts its rounds before it responds. The restart
+discards any responses from directories that have since been lost.
 
 A node cannot poll a member that it does not know. If all the nodes it knows are empty, they
 bootstrap a second cluster.
@@ -35,8 +41,8 @@ ROUND_NUMBER_BITS = 62
 class Bootstrap:
     """One node's side of the startup handshake that decides the cluster's initial members.
 
-    When `decision` is set, the caller must make it durable and then call `on_saved`. The node stays
-    silent in between.
+    When `decision` is set, the caller must make it durable and then call `on_saved`. The node sends
+    no handshake messages in between.
 
     Args:
         node: This node's ID.
@@ -63,7 +69,7 @@ class Bootstrap:
         self._others = frozenset(others)
         self._config_digest = config_digest
         self._random = random
-        self._responses: dict[int, int] = {}  # the incarnations seen in this round, by node
+        self._responses: dict[int, int] = {}  # node ID -> incarnation, in this round
         self._previous_round: InitialMembers = ()
         self._restarted_for: InitialMembers = ()
         self._number = random.getrandbits(ROUND_NUMBER_BITS)
@@ -93,7 +99,7 @@ class Bootstrap:
         return [self._hello(other, self._number) for other in sorted(self._others.union(added))]
 
     def on_hello(self, hello: PeerHello) -> list[PeerHello]:
-        """Handle a request or response, and return the messages to send."""
+        """Handle a handshake request or response, and return the messages to send."""
         if hello.nodes == self._config_digest:
             self.mismatched.discard(hello.source)
         else:
@@ -105,7 +111,7 @@ class Bootstrap:
         if self.state.stage is not MemberStage.WAITING or hello.number != self._number:
             return []
         if hello.nodes != self._config_digest and hello.stage is MemberStage.WAITING:
-            return []  # initial members need equal configurations; a running cluster may have grown
+            return []  # initial members need identical node lists; a cluster may have grown
         return self._on_response(hello)
 
     def on_member(self, node: int) -> None:
@@ -169,8 +175,7 @@ class Bootstrap:
     def _restart_for(self, members: InitialMembers) -> None:
         """Restart the startup handshake if another node proposes different initial members.
 
-        At startup, each node polls all other nodes to check that no cluster exists yet. The other
-        node may be about to create a cluster from `members`. The responses that this node has
+        That node may be about to create a cluster from `members`. The responses that this node has
         collected so far could then be outdated, so they are discarded.
         """
         if members not in ((), self._previous_round, self._restarted_for):

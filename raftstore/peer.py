@@ -1,7 +1,8 @@
-"""Drives one region's Raft core: turns local and remote messages into Raft calls, and back.
+"""Drives one region's Raft core: turns messages into Raft calls, and each `Ready` into messages.
 
-The `Peer` keeps the driver's side of the contract in raft/core.py: one log write at a time, its
-messages sent only once it is durable, and a snapshot's state installed before its log.
+The `Peer` fulfills the driver's side of the contract in raft/core.py. It keeps one log write in
+flight at a time, and sends a write's messages only once the write is durable. It installs a
+snapshot in the state machine before it resets the log.
 """
 
 from collections.abc import Callable
@@ -66,18 +67,22 @@ from .reconcile import admit_server, remove_servers
 from .trace import RaftCounters
 
 FULL_DISK_TRAILING_BYTES = 262_144
-"""How much of the flushed log is kept on a full disk.
+"""How many bytes of already applied log entries a node keeps when its disk is full.
 
-This node may become leader, and a follower whose disk is also full cannot take a snapshot instead.
+The node may become leader, and a lagging follower whose disk is also full has no space for a
+snapshot. That follower can catch up only from the log.
 """
 
 REMOVE_TICKS = 10
 """The interval between attempts to remove a server. An earlier removal may still be uncommitted."""
 
 SILENT_TIMEOUTS = 3
-"""A server counts as silent after this many election timeouts. Elections finish sooner."""
+"""A follower counts as unresponsive after this many election timeouts without a message.
 
-NONE: frozenset[int] = frozenset()
+The same delay applies before a server without a leader accepts messages from unknown servers.
+"""
+
+NO_FOLLOWERS: frozenset[int] = frozenset()
 
 ERROR_CODES = {
     Refusal.OVERLOADED: ErrorCode.OVERLOADED,
@@ -152,7 +157,7 @@ class Peer:
         _HANDLERS[type(message)](self, message)
 
     def propose(self, message: Propose, space: DiskSpace) -> None:
-        """Append a payload to the log, and respond with its index or an error code."""
+        """Append a payload to the log, and send the KVServer its index or an error code."""
         region, number, payload, fits_reserve = message
         respond = self._output.to_server.append
         if not (space.has_space or (fits_reserve and space.has_space_for_deletions)):
@@ -182,7 +187,7 @@ class Peer:
             admit_server(self.raft, server, self.senders.silent(), is_added=is_added, votes=votes)
 
     def turn(self) -> PeerTurn:
-        """Collect everything to send, after all waiting ticks and messages were handled."""
+        """Return the messages to send. Call this after handling all pending ticks and messages."""
         self._on_ready(core.ready(self.raft))
         to_peers, to_server, to_writer = self._output
         self._output = PeerTurn([], [], [])
@@ -238,8 +243,8 @@ class Peer:
         return text
 
     def _on_read_index_request(self, message: ReadIndexRequest) -> None:
-        is_refused = core.read(self.raft, message.context, lease=message.lease)
-        if is_refused:
+        refusal = core.read(self.raft, message.context, lease=message.lease)
+        if refusal:
             self._output.to_server.append(ReadIndexResponse(self.region, message.context, None))
 
     def _on_log_status_request(self, _: LogStatusRequest) -> None:
@@ -323,7 +328,7 @@ class SenderFilter:
         self._raft = raft
         self._silent_ticks_max = SILENT_TIMEOUTS * raft.config.election_ticks_max
         self._leaderless_ticks = 0
-        self._silent_ticks: dict[int, int] = {}  # by follower, while this server leads
+        self._silent_ticks: dict[int, int] = {}  # follower -> ticks since its last message
 
     def tick(self) -> None:
         """Advance time by one tick."""
@@ -367,9 +372,9 @@ class SenderFilter:
 class DelayedSends:
     """Saves work by sending a leader's messages immediately to only a quorum of the servers.
 
-    The followers in that quorum are called prompt. The other followers get their messages with the
-    next heartbeat, and so handle many appends with one disk sync. To Raft, they just appear to have
-    a slower network. Raft's in-flight window limits how many messages are delayed.
+    The followers in that quorum are called *prompt*. The other followers get their messages with
+    the next heartbeat, and so handle many appends with one disk sync. To Raft, they just appear to
+    have a slower network. Raft's in-flight window limits how many messages are delayed.
 
     If a write or read waits for its quorum for a whole tick, a prompt follower may be stuck. All
     delayed messages are then sent.
@@ -379,14 +384,12 @@ class DelayedSends:
     """
 
     def __init__(self) -> None:
-        self._prompt = NONE  # a quorum, together with the leader
-        self._appends: dict[int, list[PeerMessage]] = {}  # by follower
-        self._heartbeats: dict[
-            int, Heartbeat
-        ] = {}  # by follower; the latest supersedes earlier ones
-        self._clock = 0  # at the last tick
-        self._awaited: tuple[int | None, int | None] = (None, None)  # at the last tick
-        self._last_index = 0  # at the last heartbeat, when all followers were sent the log
+        self._prompt = NO_FOLLOWERS  # together with the leader, these followers form a quorum
+        self._appends: dict[int, list[PeerMessage]] = {}  # follower -> its delayed appends
+        self._heartbeats: dict[int, Heartbeat] = {}  # follower -> its latest delayed heartbeat
+        self._clock = 0  # Raft's clock at the last tick
+        self._awaited: tuple[int | None, int | None] = (None, None)  # _awaited() at the last tick
+        self._last_index = 0  # the end of the log at the last heartbeat, sent to all followers
 
     def release(
         self, raft: Raft, messages: list[PeerMessage], *, has_ticked: bool
@@ -402,12 +405,13 @@ class DelayedSends:
             return []
         others = [message for message in messages if not self._delay(message)]
         urgent = {message.target for message in others} if others else ()
-        delayed = NONE if send_all else self._delayed_followers(raft)
+        delayed = NO_FOLLOWERS if send_all else self._delayed_followers(raft)
         outgoing: list[PeerMessage] = []
         for peer in self._appends.keys() | self._heartbeats.keys():
             if peer in urgent or peer not in delayed:
                 outgoing += self._appends.pop(peer, ())
-                # Without a read round it carries only the commit index, like the next append.
+                # A heartbeat without a read round only carries the commit index. It can wait,
+                # because the next append carries the commit index too.
                 is_due = has_ticked or peer in urgent
                 if peer in self._heartbeats and (is_due or self._heartbeats[peer].read_round):
                     outgoing.append(self._heartbeats.pop(peer))
@@ -449,10 +453,10 @@ class DelayedSends:
     def _delayed_followers(self, raft: Raft) -> frozenset[int]:
         """Return the followers whose messages can wait, because a quorum exists without them."""
         if not self._prompt or raft.role is not LEADER or raft.transferee:
-            return NONE
+            return NO_FOLLOWERS
         progress = raft.progress
         replicating = frozenset([peer for peer in progress if progress[peer].state is REPLICATE])
-        return replicating - self._prompt if self._prompt <= replicating else NONE
+        return replicating - self._prompt if self._prompt <= replicating else NO_FOLLOWERS
 
 
 def _awaited(raft: Raft) -> tuple[int | None, int | None]:
@@ -482,7 +486,7 @@ def _prompt_followers(
     voters = raft.membership.voters
     is_enabled = raft.config.majority_first and not raft.membership.outgoing
     if raft.role is not LEADER or not is_enabled:
-        return NONE
+        return NO_FOLLOWERS
     leader, progress = raft.server_id, raft.progress
 
     def rank(peer: int) -> tuple[int, bool, int, int]:
@@ -493,7 +497,9 @@ def _prompt_followers(
 
     candidates = [peer for peer in voters if peer != leader and _is_replicating(raft, peer)]
     needed = majority(voters) - (leader in voters)
-    return frozenset(sorted(candidates, key=rank)[:needed]) if len(candidates) >= needed else NONE
+    if len(candidates) < needed:
+        return NO_FOLLOWERS
+    return frozenset(sorted(candidates, key=rank)[:needed])
 
 
 def _is_replicating(raft: Raft, peer: int) -> bool:

@@ -1,9 +1,9 @@
 """Moves a region's membership toward the desired one, one safe step at a time.
 
-A node that was wiped or newly added keeps asking to join, and the leader takes the next possible
-step each time. It first adds the server as a learner. Once that has caught up, a single change
-promotes it and removes the node's earlier server IDs. So no quorum ever counts a server that has
-lost data, and a new leader can continue where the last one stopped.
+A node that was wiped or newly added has a new server ID, and repeatedly asks to join. On each
+request, the leader takes the next possible step. It first adds the server as a learner. Once the
+learner has caught up, a single change promotes it and removes the node's earlier server IDs. No
+quorum ever counts a server that has lost data, and a new leader can resume the process at any step.
 """
 
 from collections.abc import Collection
@@ -25,9 +25,9 @@ def remove_servers(raft: Raft, removed: Collection[int]) -> None:
             return
 
 
-def has_quorum_without(raft: Raft, without: int) -> bool:
-    """Return whether enough voters are active to form a quorum if server `without` is removed."""
-    remaining = set(raft.membership.voters) - {without}
+def has_quorum_without(raft: Raft, server: int) -> bool:
+    """Return whether a majority of the voters would be active if `server` were removed."""
+    remaining = set(raft.membership.voters) - {server}
     active = {
         voter
         for voter in remaining
@@ -56,23 +56,24 @@ def next_changes(
     Args:
         raft: The leader.
         joining: The server ID that asks to join.
-        silent: The servers that have stopped responding. Earlier IDs of the node must be among
-            them.
-        is_added: Whether an operator added the node. If not, it must have an earlier ID.
+        silent: The servers that have stopped responding. Nothing changes while an earlier server
+            ID of the same node still responds.
+        is_added: Whether an operator added the node. If not, the node may only replace an earlier
+            server ID of its own.
         votes: False if the node should remain a learner.
     """
     membership = raft.membership
-    earlier = {
+    earlier_ids = {
         server for server in membership.servers() - {joining} if node_of(server) == node_of(joining)
     }
-    is_alive = not earlier <= silent
+    earlier_id_responds = not earlier_ids <= silent
     if (
         joining in {*membership.voters, *membership.removed}
-        or is_alive
-        or not (earlier or is_added)
+        or earlier_id_responds
+        or not (earlier_ids or is_added)
     ):
         return []
     if joining not in membership.servers():
         return [Change(Action.ADD_LEARNER, joining)]
     promotion = [Change(Action.PROMOTE, joining)] if votes else []
-    return promotion + [Change(Action.REMOVE, server) for server in sorted(earlier)]
+    return promotion + [Change(Action.REMOVE, server) for server in sorted(earlier_ids)]

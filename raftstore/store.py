@@ -53,7 +53,7 @@ class StoreTurn(NamedTuple):
 
 
 class Store:
-    """The peers of one node, and the state that they share.
+    """The Raft replicas (peers) on one node, and the state that they share.
 
     Args:
         rafts: The Raft core of each region that the node hosts, including the system region.
@@ -71,7 +71,7 @@ class Store:
         self._space = DiskSpace(has_space=True)
         self._ticks = 0
         self._active = dict(self.peers)  # the peers that have had input since the last turn
-        self._elections_due: set[int] = set()  # regions, as of the last turn
+        self._elections_due: set[int] = set()  # regions whose next tick starts an election
         self._unknown_region_messages = 0
         self._announcements: list[PeerAddress] = []
         self._to_server: list[ToServer] = []
@@ -161,7 +161,7 @@ class Store:
         self._active.update(self.peers)
 
     def turn(self) -> StoreTurn:
-        """Collect everything to send, after all waiting ticks and messages were handled."""
+        """Return the messages to send. Call this after handling all pending ticks and messages."""
         to_peers: list[PeerMessage] = []
         to_writer: list[WriteLog] = []
         to_server, self._to_server = self._to_server, []
@@ -233,7 +233,7 @@ class AddressBook:
         self._raft = system
         self._replicated: dict[int, str] = {}
         self._removed: set[int] = set()
-        self._announced: dict[int, tuple[str, int]] = {}  # (endpoint, expiry tick), by node
+        self._announced: dict[int, tuple[str, int]] = {}  # node ID -> (endpoint, expiry tick)
 
     def on_desired_members(self, desired: DesiredMembers) -> None:
         """Update the address book from the member list in the replicated state."""

@@ -45,24 +45,24 @@ SAMPLED = {
 }
 
 RARE_MAX, SAMPLED_MAX = 4_096, 1_024
-"""How many rows of each kind are retained."""
+"""How many trace rows are retained for `RARE` and for `SAMPLED` message types."""
 
 ROWS_MAX = 2_048
-"""The most rows in one response. The rest follow in the next one."""
+"""The maximum number of trace rows in one response. The remaining rows follow in the next one."""
 
 WATCHED_TICKS = 300
-"""How long the trace counts as watched after a request."""
+"""How long sampling stays on after the dashboard's last request."""
 
 TERMS_MAX = 8
-"""How many of the log's latest terms a response lists."""
+"""How many of the log's most recent terms a response to the dashboard lists."""
 
 
 class MessageTrace:
     """Records the messages that the system region's peer sends and receives.
 
-    Votes and role changes are rare, and always recorded. Everything else is recorded only while
-    someone is watching, and appends and reads only as a sample. Sender and receiver sample the same
-    messages, so that the two records of a message can be joined.
+    Votes and role changes are rare, and always recorded. Other messages are recorded only while a
+    dashboard is open, and appends and heartbeats are sampled. The sender and the receiver sample
+    the same messages, so that the dashboard can match the two records of a message.
 
     Args:
         clock: Returns monotonic microseconds. It is called only for recorded messages.
@@ -75,15 +75,14 @@ class MessageTrace:
         self._latest = 0  # the time of the latest row; row times are unique
         self._is_watched = False
         self._watched_until = 0  # in ticks
-        self._every = 1  # the sampling interval, in entries and in read rounds
-        self._awaited_acks: dict[tuple[int, int], int] = {}  # the last index of sampled appends
+        self._sample_interval = 1  # in log entries and in read rounds
+        # (direction of the reply, peer) -> last index of the sampled append that awaits the reply
+        self._awaited_acks: dict[tuple[int, int], int] = {}
         self._soft_state: tuple[Role, int, int] | None = None
-        self._timeout_left = (
-            1000  # the lowest remaining election timeout since the last view, in permille
-        )
+        self._timeout_left = 1000  # the election timer's minimum since the last view, in permille
 
     def on_tick(self, raft: Raft) -> None:
-        """Record the state of the election timer, and stop tracing if no dashboard is open."""
+        """Record the state of the election timer, and stop sampling if no dashboard is open."""
         if self._is_watched:
             self._timeout_left = min(self._timeout_left, _timeout_permille(raft))
             self._is_watched = raft.clock < self._watched_until
@@ -114,9 +113,10 @@ class MessageTrace:
         """
         self._is_watched = True
         self._watched_until = raft.clock + WATCHED_TICKS
-        self._every = max(1, request.every)
+        self._sample_interval = max(1, request.every)
         timeout_left, self._timeout_left = min(self._timeout_left, _timeout_permille(raft)), 1000
-        after = request.after if request.after <= self._latest else 0  # after a reboot
+        # The monotonic clock restarts on reboot, so `after` may lie in the future.
+        after = request.after if request.after <= self._latest else 0
         rows = [
             row
             for recorded in (self._rare, self._sampled)
@@ -170,15 +170,16 @@ class MessageTrace:
         kind = type(message)
         if kind is Heartbeat or kind is HeartbeatReply:
             read_round: int = message.read_round
-            return read_round % self._every == 0
+            return read_round % self._sample_interval == 0
         if kind is AppendEntries:
             before: int = message.prev_log_index
             last = before + len(message.entries)
-            is_sampled = before // self._every != last // self._every or before == last
+            is_sampled = (
+                before // self._sample_interval != last // self._sample_interval or before == last
+            )
             if is_sampled:
-                self._awaited_acks[
-                    1 - direction, message.target if direction == SENT else message.source
-                ] = last
+                peer = message.target if direction == SENT else message.source
+                self._awaited_acks[1 - direction, peer] = last
             return is_sampled
         if kind is AppendEntriesReply:
             peer = message.target if direction == SENT else message.source
@@ -224,7 +225,7 @@ class RaftCounters:
     def __init__(self) -> None:
         self._turn_started = 0  # 0 until a message arrives in this turn
         self._turns = self._busy_ns = 0
-        self._write_started: dict[int, int] = {}  # for in-flight writes with entries, by region
+        self._write_started: dict[int, int] = {}  # region -> start time of its in-flight write
         self._entries = 0
         self._writes, self._syncs, self._commits = Durations(), Durations(), Durations()
         self._append_started = 0
