@@ -11,14 +11,17 @@ from ..raft.state.record import RaftConfig
 from .transcript import TICK
 
 LEASE_CLOCKS = {10: 4, 50: 20}
-"""For each lease_drift_percent, the largest per-clock error that keeps leases safe."""
+"""Maps each `lease_drift_percent` to the largest safe error of a single clock, in percent."""
 
 SERVERS_MAX = 9
-"""The most servers in one simulation, including removed ones and those that never joined."""
+"""The maximum number of servers in a simulation, including removed and never-added ones."""
 
 
 class Swarm(NamedTuple):
-    """The randomly chosen settings of one simulation run. Times are in thousandths of a tick."""
+    """The randomly chosen settings of one simulation run.
+
+    Fields that end in `_units` are in simulated time units, which are thousandths of a tick.
+    """
 
     config: RaftConfig
     voters: int
@@ -45,7 +48,7 @@ class Swarm(NamedTuple):
     chunk_bytes: int
     snapshot_padding: int
     payload_bytes: int
-    # the mean number of ticks between events, by kind
+    # kind of event -> mean number of ticks between two such events
     faults: dict[str, int]
     requests: dict[str, int]
 

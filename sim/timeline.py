@@ -41,5 +41,5 @@ class Timeline:
         self.now = end
 
     def note(self, server: int, what: str, detail: object = None) -> None:
-        """Add a line to the transcript."""
+        """Log an event to the transcript. Pass 0 as `server` for events of the whole simulation."""
         self._transcript.note(self.now, server, what, detail)

@@ -42,7 +42,7 @@ class Transcript:
             print(Note(now, server, what, detail))
 
     def lines(self) -> list[str]:
-        """The kept events, oldest first."""
+        """Return the retained events as lines of text, oldest first."""
         return [str(Note(*note)) for note in self._notes]
 
     def digest(self) -> str:

@@ -40,7 +40,10 @@ class Clients:
         self._stopped = True
 
     def propose(self, server: SimulatedServer, number: int) -> tuple[bytes, ...]:
-        """Propose `number` unique commands. Return them if accepted, and otherwise `()`."""
+        """Propose `number` unique commands to `server`.
+
+        Return their payloads, or `()` if it refuses.
+        """
         padding = b"." * self._random.randint(0, self._timeline.swarm.payload_bytes)
         payloads = tuple(b"%d %s" % (next(self._numbers), padding) for _ in range(number))
         log = server.raft.log
@@ -76,7 +79,7 @@ class Clients:
         self.propose(self._cluster.pick(leader=True), self._random.randint(1, 4))
 
     def _read(self) -> None:
-        """Read at a random server, or at every server that thinks it is the leader."""
+        """Start a read at one random server, or at every server that believes it is the leader."""
         leaders = [server for server in self._cluster.running() if server.is_leader]
         any_server = [self._cluster.pick()]
         for server in leaders if self._random.random() < 0.7 else any_server:

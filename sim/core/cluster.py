@@ -1,4 +1,4 @@
-"""The servers of one simulation, whether running, crashed, unjoined or retired."""
+"""Manages the servers of one simulation: starts, restarts and retires them."""
 
 from ...messages.peer import Membership, Message, Snapshot
 from ...raft import core
@@ -12,7 +12,7 @@ from .server import SimulatedServer
 
 
 class SimulatedCluster:
-    """Owns every server's disk, and restarts servers after they crash."""
+    """The simulated servers, with their disks and network. Crashed servers are restarted."""
 
     def __init__(self, timeline: Timeline) -> None:
         swarm = timeline.swarm
@@ -34,7 +34,7 @@ class SimulatedCluster:
         return [server for server in self.servers.values() if not server.is_paused]
 
     def pick(self, *, leader: bool = False) -> SimulatedServer:
-        """Return a random running server. With `leader`, prefer one that thinks it is leader."""
+        """Return a random running server. If `leader` is set, prefer one in the leader role."""
         running = self.running()
         leaders = [server for server in running if server.is_leader] if leader else []
         return self.timeline.random.choice(leaders or running)
@@ -54,7 +54,7 @@ class SimulatedCluster:
             self.servers[server_id].crash()
 
     def draw_clock(self) -> int:
-        """Return a random tick length within the allowed clock drift."""
+        """Return a random tick length, in simulated time units, within the allowed clock drift."""
         percent = self.timeline.swarm.clock_percent
         return TICK * (100 + self.timeline.random.randint(-percent, percent)) // 100
 
@@ -80,7 +80,7 @@ class SimulatedCluster:
             self._start(server_id)
 
     def lines(self) -> list[str]:
-        """Describe each server's state, one per line."""
+        """Return one line of text per server that describes its state, for failure reports."""
         return [
             str(self.servers[server_id]) if server_id in self.servers else f"S{server_id} is down"
             for server_id in self.disks

@@ -34,7 +34,7 @@ class SimulatedDisk:
         return self.entries[offset - 1].term if 0 < offset <= len(self.entries) else None
 
     def holds(self, index: int, term: int) -> bool:
-        """Return whether this entry is durable, either in the log or in the snapshot."""
+        """Return whether the entry with this index and term is in the log or the snapshot."""
         return index <= self.base.last_included_index or self.term_at(index) == term
 
     def install(self, snapshot: Snapshot, state: SimulatedState) -> None:

@@ -39,7 +39,10 @@ class Healing:
             self._wait_until_equal(self._propose())
 
     def _wait(self, what: str, condition: Callable[[], object]) -> None:
-        """Run until the condition holds. The timeout scales with the settings and log length."""
+        """Run the simulation until `condition` holds, or fail with "liveness: no <what>".
+
+        The timeout grows with the election timeout and the length of the log.
+        """
         ticks_max = 40 * self._timeline.swarm.config.election_ticks_max
         ticks_max += 4 * self._history.last_index
         for _ in range(ticks_max):
@@ -61,7 +64,7 @@ class Healing:
         return leaders[0]
 
     def _is_stable_leader(self, server: SimulatedServer) -> bool:
-        """Return whether all members follow this leader, and no change is in progress."""
+        """Return whether all members follow this leader, with no membership change pending."""
         raft = server.raft
         if raft.role is not Role.LEADER or raft.server_id not in raft.membership.voters:
             return False
@@ -85,7 +88,7 @@ class Healing:
         ]
 
     def _propose(self) -> list[bytes]:
-        """Retry proposing a few commands until a leader accepts them."""
+        """Keep proposing commands until a leader has accepted six, and return their payloads."""
         accepted: list[bytes] = []
 
         def condition() -> bool:

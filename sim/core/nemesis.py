@@ -57,7 +57,7 @@ class Nemesis:
         return units_until(self._random, self._timeline.swarm.faults[kind])
 
     def _fault_duration(self) -> int:
-        """Draw a fault's duration: usually near an election timeout, sometimes much longer."""
+        """Return a random duration for a fault, with a mean of between 2 and 50 ticks."""
         return units_until(self._random, self._random.choice((2, 10, 20, 50)))
 
     def _crash(self) -> None:
@@ -91,7 +91,7 @@ class Nemesis:
         self._separate(ids[:size], ids[size:], self._fault_duration())
 
     def _isolate_leader(self) -> None:
-        """Cut the leader off from the other servers for about one election timeout.
+        """Partition the leader from the other servers for about two election timeouts.
 
         This tests that the old leader serves no lease reads once a new leader is elected.
         """
@@ -121,9 +121,10 @@ class Nemesis:
             self._cluster.set_clock(server, TICK * (100 + skew) // 100)
 
     def _restart_others(self, victim: SimulatedServer) -> None:
-        """Restart every server except the leader, to test lease reads.
+        """Crash every server except the leader, to test lease reads across restarts.
 
-        A restarted server does not remember the leader, but must not vote while its lease is valid.
+        A restarted server does not remember the leader, but must not vote while that leader's lease
+        is valid.
         """
         for server in self._cluster.running():
             if server is not victim:

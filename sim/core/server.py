@@ -56,7 +56,7 @@ class SimulatedServer:
         self.disk = disk
         self.is_alive = True
         self.is_paused = False
-        self._crash_countdown = 0  # if n > 0, crash instead of the n-th next step
+        self._crash_countdown = 0  # if n > 0, crash just before the n-th action from now
         self.tick_units = tick_units
         self._timeline = timeline
         self._network = network
@@ -138,7 +138,7 @@ class SimulatedServer:
             self.call(core.snapshot_refused, receiving.source, index)
 
     def pause(self, *, in_turn: bool = False) -> None:
-        """Pause the process, now or in the middle of its next event loop iteration.
+        """Pause the process now or, if `in_turn` is set, during its next event loop iteration.
 
         Its disk keeps working.
         """

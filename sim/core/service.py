@@ -24,7 +24,10 @@ class Service:
         self._applying.append(committed)
 
     def apply_next(self) -> bool:
-        """Apply the oldest queued batch. Return False if a snapshot has cleared the queue."""
+        """Apply the oldest queued batch of entries.
+
+        Returns False if there is none, because a snapshot installation has cleared the queue.
+        """
         if not self._applying:
             return False
         committed = self._applying.popleft()
@@ -43,7 +46,7 @@ class Service:
     def expect(self, context: int) -> None:
         """Record the cluster's commit index at the start of a read.
 
-        The read's result is later checked against that index, to detect stale reads.
+        The read index is later checked against the recorded index, to detect stale reads.
         """
         self._floors[context] = self._invariants.history.last_index
 

@@ -6,7 +6,7 @@ from ...messages.peer import InstallSnapshot
 from .machine import SimulatedState, as_bytes, from_bytes
 
 PINNED_MAX = 4
-"""The most snapshots kept for sending. A follower that needs an evicted one gets a newer one."""
+"""How many snapshots are kept for sending. An evicted one is replaced by a newer one."""
 
 
 class StagedChunk(NamedTuple):
@@ -21,7 +21,7 @@ class SnapshotTransfers:
     """The snapshots that a server is sending, and the one that it is receiving."""
 
     def __init__(self) -> None:
-        self._pinned: dict[int, bytes] = {}  # by last included index
+        self._pinned: dict[int, bytes] = {}  # last included index -> snapshot data
         self._staged = bytearray()
 
     def pin(self, state: SimulatedState, padding: int) -> None:
@@ -31,7 +31,7 @@ class SnapshotTransfers:
             del self._pinned[next(iter(self._pinned))]
 
     def read_chunk(self, request: InstallSnapshot, chunk_bytes: int) -> InstallSnapshot | None:
-        """Fill in a requested chunk. Return None if the snapshot is gone or too short."""
+        """Return `request` with its data filled in, or None if the data is unavailable."""
         data = self._pinned.get(request.last_included_index)
         if data is None or 0 < len(data) <= request.offset:
             return None

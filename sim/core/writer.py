@@ -30,7 +30,7 @@ class SimulatedWriter:
         self._writing: Write | None = None
 
     def start(self, write: Write) -> int:
-        """Start a write, and return how long it will take."""
+        """Start a write, and return how many simulated time units it will take."""
         assert self._writing is None, "a second write while one is in flight"
         self._writing = write
         swarm = self._timeline.swarm
@@ -41,7 +41,7 @@ class SimulatedWriter:
         return units
 
     def is_writing(self, write: Write) -> bool:
-        """Whether this write is in flight."""
+        """Return whether `write` is still in flight."""
         return self._writing is write
 
     def heal(self) -> None:

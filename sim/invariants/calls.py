@@ -1,4 +1,4 @@
-"""Checks each client call against what the log executed and what the client was told.
+"""Checks each client call against what the log executed and the response the client got.
 
 The log identifies a write by its session and sequence number. That allows stronger checks than a
 history of responses does: a failed call is never executed, no call is executed twice, a clerk's
@@ -25,7 +25,11 @@ from .linearizable import NEVER, Verdict
 from .model import Model, State
 
 STATES_MAX = 100_000
-"""The search starts with the log's order, so it needs this many states only if that is wrong."""
+"""The limit on states that the linearizability search may visit.
+
+The search tries the log's order first, so it comes near this limit only if that order is not a
+valid linearization.
+"""
 
 
 @dataclass(slots=True, eq=False)
@@ -66,14 +70,17 @@ class ClientCalls:
         self._stats = stats
         self._has_duplicates = has_duplicates
         self._calls: list[ClientCall] = []
-        self._by_operation: dict[int, ClientCall] = {}  # by the identity of the object
-        self._by_sequence: dict[tuple[int, int], ClientCall] = {}  # by session and sequence
+        self._by_operation: dict[int, ClientCall] = {}  # keyed by id(operation)
+        self._by_sequence: dict[tuple[int, int], ClientCall] = {}  # keyed by (session, sequence)
         self._effects: list[tuple[ClientCall, Any, Any]] = []  # (call, single-key command, result)
         self._latest: dict[str, int] = {}  # each clerk's most recently executed call number
         self._time = 0
 
     def begin(self, clerk: str, command: Any, *, stale: bool = False) -> ClientCall:  # noqa: ANN401
-        """Record a new call."""
+        """Record that a clerk has started a call, and return the record.
+
+        `stale` marks a stale read.
+        """
         operation = encode(command)
         call = ClientCall(clerk, len(self._calls) + 1, command, operation, self._next_time(), stale)
         self._calls.append(call)
@@ -143,7 +150,7 @@ class ClientCalls:
         assert call.number > latest, f"order: executed after its clerk's call #{latest}: {call}"
         call.executed = result
         self._latest[call.clerk] = call.number
-        before = self.model.state  # the default space; others are checked only against the model
+        before = self.model.state  # the default space; only it is checked for linearizability
         expected = self.model.do(operation)
         assert result == expected, f"result: expected {expected}, got {result}: {call}"
         self._stats["writes rejected by an alarm"] += result.code == ErrorCode.QUOTA_EXCEEDED

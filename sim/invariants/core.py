@@ -44,7 +44,7 @@ class ServerView:
         self.commit_index = commit_index
         self.led_term = 0
         self.scanned_index = 0  # how far a leader's log has been checked
-        self.membership_index = 0  # of the last membership up to scanned_index
+        self.membership_index = 0  # the latest membership entry up to scanned_index
         self.membership = Membership()
 
 
@@ -66,10 +66,10 @@ class Invariants:
         self._disks = disks
         self._stats = stats
         self._views: dict[int, ServerView] = {}
-        self._leaders: dict[int, Raft] = {}  # by term
-        self._votes: dict[tuple[int, int], int] = {}  # (term, voter): candidate
+        self._leaders: dict[int, Raft] = {}  # term -> its leader
+        self._votes: dict[tuple[int, int], int] = {}  # (term, voter) -> candidate
         self._transfers: set[tuple[int, int]] = set()  # (term, candidate) of leadership transfers
-        # (index, term): (prev term, entry)
+        # (index, term) -> (term of the previous entry, entry)
         self._entries_seen: dict[tuple[int, int], tuple[int, Entry]] = {}
         self._checks: dict[type, Callable[[Any, SimulatedDisk], None]] = {
             RequestVote: self._on_request_vote,
@@ -87,7 +87,7 @@ class Invariants:
     def on_start(self, raft: Raft) -> None:
         """Check that a restarted server's term, vote and applied index match its disk.
 
-        Its commit index must not include uncommitted entries either.
+        Also check that the server's commit index covers only committed entries.
         """
         disk = self._disks[raft.server_id]
         assert raft.current_term == disk.hard_state.current_term, "restart: term differs from disk"
@@ -183,7 +183,7 @@ class Invariants:
         view.scanned_index = last
 
     def _check_matching(self, first: int, prev_term: int | None, entries: Sequence[Entry]) -> None:
-        """Check Log Matching: an index and term identify an entry and all before it (§5.3)."""
+        """Check Log Matching: an index and a term determine the log up to that index (§5.3)."""
         entries_seen = self._entries_seen
         assert prev_term is not None, "log matching: a gap"
         for i, entry in enumerate(entries, first):
@@ -195,8 +195,8 @@ class Invariants:
     def _on_commit(self, raft: Raft, view: ServerView) -> None:
         """Check a server's commit index, and record newly committed entries in the global history.
 
-        Only a leader may commit new entries. A follower's commit index must stay within the
-        history.
+        Only a leader may commit new entries. A follower may commit only entries that are already in
+        the history.
         """
         index = raft.commit_index
         assert index >= view.commit_index, "monotonicity: commit index decreased"
@@ -250,7 +250,10 @@ class Invariants:
         assert same, f"state machine safety: wrong state at {state.last_applied}"
 
     def on_read(self, read_index: int, floor: int) -> None:
-        """Check that a read sees every entry committed before it started (thesis §6.4)."""
+        """Check that a read sees every entry committed before it started (thesis §6.4).
+
+        `floor` is the cluster's commit index at the start of the read.
+        """
         assert read_index >= floor, f"read safety: read index {read_index} is below commit {floor}"
         assert read_index <= self.history.last_index, "read safety: the index is not committed"
 

@@ -25,7 +25,10 @@ class History:
         self._stats = stats
 
     def extend(self, entry: Entry, leader_term: int) -> None:
-        """Record a commit, checking for duplicate commands and illegal membership changes."""
+        """Record a newly committed entry.
+
+        Fail on a duplicate command or an illegal membership change.
+        """
         assert leader_term >= self.committed_in[-1], "commit: by a deposed leader"
         self.last_index += 1
         if entry.kind == COMMAND:

@@ -1,6 +1,6 @@
 """A linearizability checker: Wing and Gong's search, with Lowe's memoization.
 
-The search tries each operation that no pending one precedes, caches every (operation set, value)
+The search tries each operation that could take effect next, caches every (operation set, value)
 pair that it reaches, and backtracks when it is stuck. Keys are independent, so each is checked
 separately, using the commands' own `apply` methods. A write with an unknown outcome may take effect
 at any time after its call, or never. Failed reads are ignored.
@@ -27,7 +27,7 @@ STATES_MAX = 2_000_000
 
 
 LOOKAHEAD_READS = 8
-"""How many upcoming reads are used for pruning."""
+"""How many upcoming reads the search examines to detect a dead end early."""
 
 PROBE = b"\0probe"
 """A value that no client writes. It reveals whether an operation keeps the previous value."""
@@ -64,7 +64,11 @@ class Verdict(Enum):
 
 
 class Finding(NamedTuple):
-    """A linearizability verdict and, for a violation, the key and operations that caused it."""
+    """A linearizability verdict.
+
+    For a violation, `key` is the affected key, and `stuck` lists the candidate operations at the
+    furthest point that the search reached.
+    """
 
     verdict: Verdict
     key: bytes = b""
@@ -72,7 +76,12 @@ class Finding(NamedTuple):
 
 
 def check(history: Iterable[ObservedOperation], states_max: int = STATES_MAX) -> Finding:
-    """Check each key's operations for linearizability, and return the worst result."""
+    """Check a history for linearizability, one key at a time.
+
+    Returns:
+        The first violation, if there is one. Otherwise UNDECIDED if the search for some key
+        visited more than `states_max` states, or else LINEARIZABLE.
+    """
     by_key: dict[bytes, list[ObservedOperation]] = {}
     for operation in history:
         if not operation.is_read or operation.returned != NEVER:
@@ -160,7 +169,7 @@ class _Search:
         self._steps: list[_Step] = []
         self._seen: set[tuple[int, int, bytes | None]] = set()
         self._reads = [_Read.at_index(index, operations) for index in _read_indexes(operations)]
-        self._first_read = 0  # all reads before it are done
+        self._first_read = 0  # all earlier entries of _reads are ordered
         self._deepest = -1
         self.furthest: list[int] = []
 

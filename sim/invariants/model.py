@@ -49,11 +49,11 @@ class Contents:
     def __init__(self) -> None:
         self.spaces: Mapping[bytes, Space] = {DEFAULT_SPACE.name: DEFAULT_SPACE}
         self.last_space_id = DEFAULT_SPACE.id
-        self.states: dict[int, State] = {DEFAULT_SPACE.id: {}}  # by space ID
+        self.states: dict[int, State] = {DEFAULT_SPACE.id: {}}  # space ID -> its keys
         self.changes: tuple[tuple[int, bytes, int], ...] = ()  # space ID, key, revision
         self.leases: dict[int, tuple[int, int, Attachments]] = {}  # TTL, last renewal, keys
         self.last_lease = 0
-        self.orphans: tuple[Expiration, ...] = ()  # the deadlines left by dropped spaces
+        self.orphans: tuple[Expiration, ...] = ()  # TTL index entries of dropped spaces
         self.members: Members = {}
         self.alarms: tuple[Alarm, ...] = ()
         self.leader_transfer: int | None = None
@@ -71,7 +71,7 @@ class Model:
 
     def __init__(self) -> None:
         self.contents = Contents()
-        self.history = [self.contents] * 2  # by revision
+        self.history = [self.contents] * 2  # indexed by revision
         self.revision = 1
         self.compacted = self.history_start = 0
         self.enforces_retention = True
@@ -94,7 +94,7 @@ class Model:
         return decode(operation).apply(self)
 
     def do(self, operation: Operation) -> Result:
-        """Execute a write atomically."""
+        """Execute a write and return its result. A rejected write is rolled back."""
         before, self.contents = self.contents, self.contents.copy()
         self.steps = 0
         self.write = write = _Write()
@@ -175,11 +175,11 @@ class Model:
         return [Expiration(at.deadline_ms, space_id, key) for key, at in records if at.deadline_ms]
 
     def renew_all(self) -> None:
-        """Restart all TTLs, as a new leader does."""
+        """Restart the TTL of every lease, as a new leader does."""
         self._all_renewed_ms = self.clock_ms
 
     def at(self, revision: int) -> "Model":
-        """Return the store as it was at a revision, for reading."""
+        """Return a read-only model of the store as it was at `revision`."""
         past = Model()
         past.revision, past.history, past.contents = revision, self.history, self.history[revision]
         return past
@@ -350,7 +350,7 @@ class _Write:
     def __init__(self) -> None:
         self.dropped_spaces = 0
         self.compact_to = self.raise_to = 0
-        self.charged_lists: set[tuple[int, int, int]] = set()  # each list of changes costs once
+        self.charged_lists: set[tuple[int, int, int]] = set()  # change lists already charged
 
 
 class ModelKeys:

@@ -46,8 +46,8 @@ class RegionInvariants:
         self._entries: list[Entry | None] = [None]  # there is no entry at index 0
         self._digests: list[int | None] = [None]
         self.revisions: dict[int, int] = {0: 1}  # the revision after each log index
-        self._leaders: dict[int, int] = {}  # by term
-        self.membership = Membership()  # the latest committed one; empty until the first change
+        self._leaders: dict[int, int] = {}  # term -> its leader
+        self.membership = Membership()  # as last applied; empty until the first change
         self._corrupt_node = 0
 
     @property
@@ -144,7 +144,7 @@ class RegionInvariants:
         return last_entry is None or last_entry.term == backup.last_term
 
     def check_snapshot(self, snapshot: Snapshot) -> None:
-        """Check that a snapshot's last entry was applied, and has the right term."""
+        """Check that a snapshot ends at an applied entry, and has that entry's term."""
         index, term, _ = snapshot
         assert index <= self.last_index, f"snapshot: no node has applied index {index}"
         entry = self._entries[index]

@@ -20,10 +20,10 @@ class WatchReport:
     previous: bool = True
     puts: bool = True
     deletes: bool = True
-    responses: list[list[Event]] = field(default_factory=list)  # including progress marks
+    responses: list[list[Event]] = field(default_factory=list)  # including progress notifications
 
     def matches(self, event: Event) -> bool:
-        """Return whether an event matches the range and the filters."""
+        """Return whether an event matches this watch's key range and event filters."""
         is_inside = self.start <= event.key and (not self.end or event.key < self.end)
         return is_inside and (self.deletes if event.is_delete else self.puts)
 

@@ -20,7 +20,7 @@ from .process import Process
 from .writers import write_units
 
 HELLO_TICKS = 10
-"""The interval between two rounds of hellos to all other nodes."""
+"""The interval at which a node resends its handshake requests to the other nodes."""
 
 
 class BootstrappingNode(Process):
@@ -84,8 +84,8 @@ class BootstrappingNode(Process):
 class Roster:
     """Tracks the simulated nodes' disks and startup handshakes, and which nodes count as voters.
 
-    A node that lost its disk starts with an empty peer of every region, and each region's leader
-    admits it separately. It counts as absent until it is a voter in all of them.
+    A node that lost its disk restarts with an empty replica of every region, and each region's
+    leader admits it separately. The node counts as *absent* until it is a voter in all regions.
 
     Args:
         env: The simulation.
@@ -180,7 +180,7 @@ class Roster:
         return is_undesired or is_removed or has_lost_data
 
     def is_complete(self) -> bool:
-        """Return whether no node is absent."""
+        """Return whether every node is a member with its data intact, and none is being removed."""
         return not any(map(self.is_absent, self.disks))
 
     def may_lose(self, number: int) -> bool:
@@ -197,7 +197,7 @@ class Roster:
         self._leaving = self._leaving | {number} if is_leaving else self._leaving - {number}
 
     def lose_disk(self, number: int) -> None:
-        """Give an empty disk to a node that is down."""
+        """Replace the disk of a stopped node with an empty one."""
         assert number not in self.bootstrapping
         self._lost.add(number)
         self.disks[number] = self._new_disk()
@@ -216,7 +216,7 @@ class Roster:
         disk.save_member_state(MemberState(incarnation, MemberStage.NEW, initial_members))
 
     def heal(self) -> None:
-        """Cancel the scheduled crashes and pauses of nodes that are still starting up."""
+        """Stop injecting faults into bootstrapping nodes, and cancel their scheduled faults."""
         self._is_healed = True
         for node in list(self.bootstrapping.values()):
             node.heal()

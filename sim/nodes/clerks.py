@@ -50,7 +50,10 @@ from .writers import UNITS_PER_S
 OPERATOR_COMMANDS = (SetMember, SetLearner, RemoveMember, MoveLeader, SetAlarm)
 
 UNVERSIONED_READS = (TimeToLive, ListLeases, ListAlarms, Ttl, Clock)
-"""A revision does not determine these results, so they can be checked only inside transactions."""
+"""Reads whose results are not determined by the revision, so the model cannot check them alone.
+
+They are generated only inside transactions.
+"""
 
 WRITE_COMMANDS = [
     spec.command
@@ -80,10 +83,10 @@ NESTING_CHANCE = 0.2
 """The chance that an operation in a transaction is itself a transaction."""
 
 TTL_MS_MAX = 1_000
-"""Long enough for a TTL to outlast a leader, and short enough to expire within a run."""
+"""The longest random TTL. It is long enough to outlast a leader, but expires within a run."""
 
 CLERKS_PER_REGION_MAX = 10
-"""Clerks are numbered so that the tens digit is their region."""
+"""The number of clerk numbers per region. The tens digit of a clerk's number is its region."""
 
 
 @cache
@@ -92,7 +95,7 @@ def _fields(command_type: type[Command]) -> tuple[tuple[str, Any], ...]:
 
 
 class CommandGenerator:
-    """Draws random commands for one region. It never uses the same value twice."""
+    """Generates random commands for one region. No two commands write the same value."""
 
     def __init__(self, env: Environment, calls: ClientCalls, keys: list[bytes]) -> None:
         self._env = env
@@ -102,7 +105,7 @@ class CommandGenerator:
         self._values = 0
 
     def draw(self, command_type: type[Command], key: bytes) -> Command:
-        """Return a command of this type for this key, with random other fields."""
+        """Return a command of the given type for `key`. Its other fields are random."""
         is_transaction = command_type is Transaction
         command = self._transaction(key) if is_transaction else self._simple(command_type, key)
         if self._random.random() < SPACE_CHANCE:
@@ -195,7 +198,7 @@ class SimulatedClerk:
         self._is_paused = False
         self._is_turn_due = False
         self._timer_number = 0
-        # By request ID: the lowest revision that the response may have, and the operations.
+        # Request ID -> (the lowest revision that the response may have, the operations).
         self._reads: dict[int, tuple[int, tuple[Operation, ...]]] = {}
         self._open_session_times = deque[int](maxlen=2)  # since the last broken connection
         self._start()
@@ -207,7 +210,7 @@ class SimulatedClerk:
         return self._router.session(self._region).id
 
     def restart(self, *, gracefully: bool) -> None:
-        """Close or kill the process, and start a new one."""
+        """Restart the client process. If `gracefully` is set, close the clerk first."""
         if gracefully:
             self._complete(self._router.close())
         self._calls.abandon(self.name)
@@ -406,7 +409,7 @@ class Workload:
                 clerk.restart(gracefully=True)
 
     def call_everything(self) -> list[ClientCall]:
-        """Have each client call every command on every key."""
+        """Make each client call every command on every key, and return the calls."""
         return [
             clerk.call_random(command_type, key)
             for clerk in self.clerks

@@ -1,4 +1,4 @@
-"""The nodes of one simulation, whether running, bootstrapping or down."""
+"""Manages the nodes of one simulation: starts, restarts and upgrades them."""
 
 from ...kv.state.machine import INITIAL_FEATURE_LEVEL
 from ...messages.hello import PeerHello, node_of
@@ -50,13 +50,13 @@ class NodeCluster:
         return [node for node in self.servers.values() if not node.is_paused]
 
     def pick(self, *, leader: bool = False) -> SimulatedNode:
-        """Return a random running node. With `leader`, prefer one that thinks it leads a region."""
+        """Return a random running node. If `leader` is set, prefer one that leads a region."""
         running = self.running()
         leaders = [node for node in running if node.is_leader] if leader else []
         return self.timeline.random.choice(leaders or running)
 
     def draw_clock(self) -> int:
-        """Return a random tick length within the allowed clock drift."""
+        """Return a random tick length, in simulated time units, within the allowed clock drift."""
         percent = self.timeline.swarm.clock_percent
         return TICK * (100 + self.timeline.random.randint(-percent, percent)) // 100
 
@@ -66,7 +66,7 @@ class NodeCluster:
         node.set_clock(tick_units)
 
     def report_unreachable(self) -> None:
-        """Report a lost connection to a random node."""
+        """Tell a random node, preferably a leader, that its connection to a peer was lost."""
         self.pick(leader=True).lose_connection(self.timeline.random.choice(sorted(self.disks)))
 
     def upgrade(self, number: int) -> None:
@@ -94,7 +94,7 @@ class NodeCluster:
             self._start(number)
 
     def lines(self) -> list[str]:
-        """Describe each node's state."""
+        """Return a description of each node's state, for failure reports."""
         alive = self.servers | self.roster.bootstrapping
         return [str(alive.get(number, f"S{number} is down")) for number in self.disks]
 

@@ -55,7 +55,7 @@ class NodeDisk:
     Attributes:
         logs: The log of each region.
         states: The state of each region.
-        is_full: Whether even the reserve is used up.
+        is_full: Whether the disk is completely full, including the emergency reserve.
         stalled_until: No write completes before this time.
         is_corrupt: Whether the node has detected a corrupt state, and so must not restart.
         needs_reset: Whether the data is known to be stale, and will be discarded.
@@ -69,7 +69,7 @@ class NodeDisk:
         self.stalled_until = 0
         self.is_corrupt = False
         self.needs_reset = False
-        self._before_restore: dict[int, tuple[int, int]] = {}  # (term, last index) by region
+        self._before_restore: dict[int, tuple[int, int]] = {}  # region -> (term, last index)
 
     @property
     def has_space(self) -> bool:

@@ -27,7 +27,7 @@ TICKS_MAX = 4_000
 """The timeout of each wait, 40 s. It is long because clerks back off exponentially."""
 
 UNRELATED_KEY = b"unrelated"
-"""Written while a stored value is corrupt. Writing the corrupt key itself would repair it."""
+"""The key that is written while another key is corrupt. Writing that key would repair it."""
 
 WRITE_TICKS = 20
 """The interval between writes to UNRELATED_KEY."""
@@ -132,7 +132,7 @@ class NodeHealing:
         )
 
     def wait(self, what: str, condition: Callable[[], object]) -> None:
-        """Run until the condition holds, or fail after TICKS_MAX."""
+        """Run the simulation until `condition` holds, or fail with "liveness: no <what>"."""
         for _ in range(TICKS_MAX):
             if condition():
                 return
@@ -140,7 +140,7 @@ class NodeHealing:
         raise AssertionError(f"liveness: no {what} within {TICKS_MAX} ticks")
 
     def has_converged(self) -> bool:
-        """Return whether every peer has a leader and has applied its region's whole log."""
+        """Return whether every replica knows a leader and has applied its region's whole log."""
         return all(
             node.machine(region).applied_index == invariants.last_index
             and node.raft(region).log.last_index == invariants.last_index
@@ -150,7 +150,7 @@ class NodeHealing:
         )
 
     def check_isolation(self, stalled: int) -> None:
-        """Drop all peer messages of one region, and check that the others keep serving."""
+        """Drop the `stalled` region's peer messages, and check that others keep serving."""
         config, network = self._timeline.swarm.config, self._cluster.network
         fault, key = RegionFault(stalled, None), self._keys[0]
         self._renew_sessions()
@@ -192,8 +192,9 @@ class NodeHealing:
         disk.states[region].corrupt_value(stored_keys[0])
 
         def is_resolved() -> bool:
-            # Writes advance the clock, which triggers scrubbing. Each waits for all nodes, because
-            # a node that installs one snapshot after another never gets to compare hashes.
+            # Writes advance the replicated clock, which triggers scrubbing. Each write waits until
+            # all nodes have caught up, because a node that installs one snapshot after another
+            # never gets to compare hashes.
             is_due = self._timeline.now // TICK % WRITE_TICKS == 0
             if is_due and self._have_applied_the_same(region) and not workload.calls.pending:
                 workload.pick().call_random(Put, UNRELATED_KEY)
@@ -237,7 +238,7 @@ class NodeHealing:
                 self.wait("return of a replaced node", self._roster.is_complete)
 
     def _reset_stale_disks(self) -> None:
-        """Wait until every node that was restored from an old backup is safe to use again.
+        """Wait for the nodes restored from old backups to recover, and wipe any that cannot.
 
         Such a node normally detects its data loss and wipes itself, or catches up with the leader.
         A node that has caught up may still have lost a term or entries that no other node ever saw.

@@ -1,4 +1,4 @@
-"""Adds the faults of whole nodes, regions and clerks to those of the core simulation."""
+"""Extends the core simulation's fault injector with faults of whole nodes, regions and clerks."""
 
 from collections.abc import Sequence
 from copy import deepcopy

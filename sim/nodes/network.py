@@ -78,8 +78,8 @@ class ReceivingNode(Protocol):
 class ClientNetwork:
     """Carries frames between clients and nodes, and delays, drops and duplicates them.
 
-    Clerks are addressed by name: C3.7 is the seventh run of client 3. A frame for a crashed node
-    is lost, and the client may be told that the connection failed.
+    Clients are addressed by name: C3.7 is the seventh process of client 3. A frame for a crashed
+    node is lost, and the client may be notified that the connection failed.
     """
 
     def __init__(
@@ -98,11 +98,11 @@ class ClientNetwork:
         self._clerks[number] = clerk
 
     def to_node(self, name: str, node: int, frame: bytes) -> None:
-        """Send a request."""
+        """Send a request frame from the client called `name` to a node."""
         self._send(name, node, frame, is_request=True)
 
     def to_clerk(self, node: int, client: bytes, frame: bytes) -> None:
-        """Send a response."""
+        """Send a response frame from a node to a client."""
         self._send(client.decode(), node, frame, is_request=False)
 
     def partition(self, link: ClerkLink) -> None:

@@ -43,18 +43,18 @@ from .writers import UNITS_PER_S, LogWriterThread, StateWriterThread
 
 CLUSTER = "simulated"
 KEY_BYTES_MAX, VALUE_BYTES_MAX = 100, 100_000
-FLUSH_BYTES = HISTORY_BYTES = 1 << 30  # never reached, so key counts and ages decide
+FLUSH_BYTES = HISTORY_BYTES = 1 << 30  # never reached; key counts and ages trigger instead
 UNITS_PER_MS = UNITS_PER_S // 1000
 VOTE_MESSAGES = (PreVote, PreVoteReply, RequestVote, RequestVoteReply)
 
 
 class Environment(NamedTuple):
-    """What the nodes and clients of a simulation share."""
+    """The objects that all nodes and clients of a simulation share."""
 
     timeline: Timeline
     network: PeerNetwork
     client_network: ClientNetwork
-    invariants: Mapping[int, RegionInvariants]  # by region
+    invariants: Mapping[int, RegionInvariants]  # keyed by region
     is_up: Callable[[int], bool]
 
     @property
@@ -71,7 +71,7 @@ class _Actors(NamedTuple):
 
 
 class SimulatedNode(Process):
-    """The volatile state of a node. Only its disk survives a crash."""
+    """A simulated node's process, from start to crash. Only its disk survives a crash."""
 
     def __init__(
         self,
@@ -157,7 +157,7 @@ class SimulatedNode(Process):
         self._actor.raft.put(self._on_local, [TransferLeadership(each, target) for each in regions])
 
     def abort_snapshots(self) -> None:
-        """Lose all snapshots that are being sent or received."""
+        """Discard all snapshots that are being sent or received."""
         self._state_writer.abort()
 
     def lose_connection(self, peer: int) -> None:
@@ -402,7 +402,7 @@ class _ServerChecks:
         }
         self._env = env
         self._write_bytes_max = env.plan.pending_bytes_max
-        self._read_regions: dict[tuple[bytes, int], int] = {}  # by client and request ID
+        self._read_regions: dict[tuple[bytes, int], int] = {}  # (client, request ID) -> region
 
     def on_request(self, client: bytes, frame: bytes) -> None:
         """Record the details of a client request that later invariant checks need.

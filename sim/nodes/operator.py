@@ -20,7 +20,8 @@ LEARNER_CHANCE = 0.3
 class Operator:
     """A simulated administrator who removes, wipes and re-adds nodes.
 
-    It periodically compares the membership with its goal, because its requests may be lost or late.
+    The operator periodically compares the membership with the one it wants and repeats its
+    requests, because they may be lost or delayed.
 
     Args:
         cluster: The nodes.

@@ -1,7 +1,7 @@
-"""A simulated process whose actors each have a mailbox and take turns, as in actors/loop.py.
+"""A simulated process whose actors each have a mailbox and an event loop, as in actors/loop.py.
 
 The process may crash between any two effects, such as sending a message or writing to disk. While
-it is paused nothing runs, and everything that fell due runs when it resumes.
+the process is paused nothing runs, and all events that became due run when it resumes.
 """
 
 from collections.abc import Callable
@@ -21,7 +21,7 @@ class Process:
         self.is_alive = True
         self.is_paused = False
         self._pauses_in_turn = False
-        self._crash_countdown = 0  # if n > 0, crash instead of the n-th next effect
+        self._crash_countdown = 0  # if n > 0, crash just before the n-th effect from now
         self._actors: list[SimulatedActor] = []
         self._on_crash = on_crash
         self._deferred: list[tuple[Handler, Any]] = []

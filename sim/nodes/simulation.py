@@ -15,7 +15,7 @@ from .swarm import draw_nodes
 from .watchers import SimulatedWatcher
 
 BOOTSTRAP_TICKS_MAX = 300
-"""The fault phase is timed from the end of the bootstrap, or from this tick if that is earlier."""
+"""How long to wait for the bootstrap to finish before the timed fault phase begins anyway."""
 
 WATCHERS_PER_REGION = 2
 

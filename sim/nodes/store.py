@@ -18,10 +18,10 @@ from ...storage.mvcc.rows import RECORD, Row, flush_part, obsolete_rows, order_r
 from ...storage.state import Frozen
 
 PART_KEYS = 2
-"""The keys per part of a flush. Production uses a thousand."""
+"""The number of keys in each part of a flush. It is tiny so that flushes have several parts."""
 
 OBSOLETE_ROWS_MAX = 3
-"""The most compacted history rows that one flush deletes."""
+"""The maximum number of compacted history rows that one flush deletes."""
 
 CRC_CHARACTERS = 8
 """The length of the hexadecimal checksum at the start of a snapshot."""
@@ -34,7 +34,7 @@ class Durable(NamedTuple):
     revision: int
     meta: bytes
     installed: bool  # came from a snapshot, which the log may not reflect yet
-    rows: Mapping[int, Mapping[bytes, bytes]]  # by database number
+    rows: Mapping[int, Mapping[bytes, bytes]]  # database number -> its rows
 
     def database_rows(self, database: int) -> "DictRows":
         """Return the rows of one database."""
@@ -82,7 +82,7 @@ class StateDisk:
     def __init__(self) -> None:
         position = Snapshot(0, 0, Membership())
         self.durable = Durable(position, revision=0, meta=b"", installed=False, rows={})
-        self.has_space = True  # beyond the reserve
+        self.has_space = True  # not counting the emergency reserve
 
     def corrupt_value(self, key: bytes) -> None:
         """Change a stored value, and give it a valid checksum."""
@@ -94,7 +94,7 @@ class StateDisk:
         self.durable = self.durable._replace(rows=rows)
 
     def install(self, staged: Durable) -> None:
-        """Replace the state with a fully received snapshot, if that is newer."""
+        """Replace the state with a fully received snapshot, if the snapshot is newer."""
         if self.durable.snapshot.last_included_index < staged.snapshot.last_included_index:
             self.durable = staged
 
@@ -249,7 +249,7 @@ def from_bytes(data: bytes, announced: Snapshot) -> Durable | None:
 
 
 def digest(meta: bytes, records: Iterable[Record | None]) -> int:
-    """Return a checksum for comparing states."""
+    """Return a checksum of a state machine's metadata and records, for comparing replicas."""
     checksum = crc32(meta)
     for record in records:
         checksum = crc32(repr(record).encode(), checksum)

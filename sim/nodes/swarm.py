@@ -32,8 +32,11 @@ SHORT_IDLE_MS = 3_000
 a clerk may wait between retries."""
 
 CHUNK_BYTES_MIN = 500
-"""A node's state takes kilobytes, and reordered chunks are resent. With smaller chunks a snapshot
-would not arrive in time."""
+"""The smallest snapshot chunk size in a node simulation.
+
+A node's state is several kilobytes, and reordered chunks are resent. With smaller chunks, a
+snapshot would not arrive before the liveness checks time out.
+"""
 
 
 class NodePlan(NamedTuple):
@@ -62,7 +65,7 @@ class NodePlan(NamedTuple):
     reads: float  # chance that a call is a read
     appends: float  # chance that a write is an append rather than a random command
     padding: int  # maximum bytes added to a value
-    connection_refused: float  # chance that a clerk is told that a node is down
+    connection_refused: float  # chance that a request to a stopped node fails at once
     duplicate: float  # chance that a client frame is duplicated
     history_ms: int
     bootstrap_fault_ticks: int  # mean interval between faults of bootstrapping nodes; 0 for none

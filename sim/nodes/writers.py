@@ -82,7 +82,7 @@ class SimulatedLog:
         """Do nothing: compaction deletes entries immediately."""
 
     def unused_bytes(self) -> int:
-        """Return 0: the simulated disk has no sizes."""
+        """Return 0, because the simulated disk does not track sizes."""
         return 0
 
     def unmap_pages(self) -> None:
@@ -122,7 +122,7 @@ class LogWriterThread:
         self._writer = LogWriter(log, reserve, lambda: 0.0, _ignore_event)
         self._batch: list[WriteLog] = []
         self._job: Callable[[], list[LogResponse]] | None = None  # the sync in progress
-        self._in_flight: dict[int, WriteLog] = {}  # by region
+        self._in_flight: dict[int, WriteLog] = {}  # keyed by region
 
     def handle(self, writes: list[WriteLog]) -> None:
         """Queue writes from Raft."""
@@ -244,7 +244,7 @@ class SimulatedStager:
         self._disk.states[self._region].install(self._verified)
 
     def lose_chunks(self) -> None:
-        """Lose the chunks of an incomplete transfer."""
+        """Discard the chunks received so far, to simulate a failed transfer."""
         self._data.clear()
 
 
@@ -283,7 +283,7 @@ class StateWriterThread:
         self._deliver(self._writer.tick())
 
     def abort(self) -> None:
-        """Close all snapshots that are being sent, and lose those that are partly received."""
+        """Close all snapshots that are being sent, and discard those that are partly received."""
         self._writer.close_readers()
         for stager in self._stagers.values():
             stager.lose_chunks()
