@@ -67,7 +67,7 @@ class InProcessCluster:
         self.settle()
 
     def round(self, payloads: Sequence[bytes]) -> None:
-        """Commit and apply a batch on all servers, and truncate the log as a node does."""
+        """Commit and apply a batch on all servers, then compact their logs as a node would."""
         proposed = core.propose(self.leader, payloads)
         assert isinstance(proposed, ProposedAt)
         self.settle()

@@ -39,7 +39,7 @@ class SteadyWriter:
         self._thread.start()
 
     def stop(self) -> None:
-        """Stop after the current call."""
+        """Wait for the current append to finish, then stop the thread and close its clerk."""
         self._stopping = True
         self._thread.join()
         self._clerk.close()

@@ -2,10 +2,11 @@
 
     python -m kvorum.bench.load --op put --clients 1000 --conns 100 --seconds 10
 
-Each client has one operation in flight. Clients share connections, each an AsyncClerk that is
-warmed up before the clock starts. Ctrl-C ends the run early. With `--op watch`, all clients watch
-one prefix; an operation is one event delivered to one client, timed from the start of the put.
-Without --endpoints, it starts a three-node cluster.
+Each client has one operation in flight. Clients share connections. Each connection is an AsyncClerk
+that is warmed up before the clock starts. With `--op watch`, all clients watch one prefix; an
+operation is one event delivered to one client, timed from the start of the put.
+
+Without --endpoints, the script starts a three-node cluster. Ctrl-C ends the run early.
 """
 
 import argparse
@@ -64,7 +65,7 @@ class LoadPlan(NamedTuple):
     op: str
     clients: int
     conns: int
-    total: int  # operations; 0: as many as possible in `seconds`
+    total: int  # number of operations, or 0 to run for `seconds`
     seconds: float
     value: bytes
     keys: range
@@ -144,11 +145,11 @@ def _run(arguments: argparse.Namespace) -> LoadResult:
                 print("started", flush=True)
 
         if len(plans) == 1:
-            measured = run_load(plans[0], on_progress, on_start)
+            measurement = run_load(plans[0], on_progress, on_start)
         else:
-            measured = _run_processes(plans, on_progress, on_start)
+            measurement = _run_processes(plans, on_progress, on_start)
     names = ("op", "conns", "clients", "processes", "value_bytes", "keys", "read_level")
-    return {name: getattr(arguments, name) for name in names} | summarize(measured)
+    return {name: getattr(arguments, name) for name in names} | summarize(measurement)
 
 
 def _plan(arguments: argparse.Namespace, index: int) -> LoadPlan:
@@ -203,7 +204,7 @@ def _run_processes(
     while waiting:
         for ready in wait(list(waiting)):
             assert isinstance(ready, Connection)
-            message = ready.recv()  # EOFError: it failed, and printed the reason
+            message = ready.recv()  # raises EOFError if the worker failed
             if isinstance(message, Measurement):
                 results.append(message)
                 waiting.remove(ready)
@@ -241,15 +242,14 @@ async def _load(
     recorder = Recorder()
     watches = WatchRounds(plan, clerks, recorder)
     try:
-        await asyncio.gather(
-            *(call(keys[0]) for call in calls for _ in range(2))
-        )  # twice, because `mixed` has two operations
+        # Warm up each connection twice, because `mixed` alternates between two operations.
+        await asyncio.gather(*(call(keys[0]) for call in calls for _ in range(2)))
         if plan.op == "watch":
             await watches.warm_up()
     except KvorumError as error:
         sys.exit(f"kvorum.bench.load: {', '.join(plan.endpoints)}: {error}")
     gc.collect()
-    gc.freeze()  # collections need not visit the keys
+    gc.freeze()  # keeps the garbage collector from scanning the keys
     asyncio.get_running_loop().add_signal_handler(signal.SIGINT, recorder.end)
     on_start()
     recorder.start(time.perf_counter(), plan.seconds or math.inf)
@@ -323,11 +323,11 @@ class WatchRounds:
         A writing process repeatedly writes keys and waits for the watch events. Any other process
         only receives events.
         """
-        while (left_s := self._recorder.deadline - time.perf_counter()) > 0:
+        while (remaining_s := self._recorder.deadline - time.perf_counter()) > 0:
             if self._plan.round_puts:
                 await self._round(self._plan.round_puts)
             else:
-                await asyncio.sleep(left_s)
+                await asyncio.sleep(remaining_s)
         for client in self._clients:
             client.cancel()
 
@@ -348,14 +348,14 @@ class WatchRounds:
             assert event.value, "unexpected delete event"
             process, started = STAMP.unpack_from(event.value)
             if started >= self._recorder.started > 0:  # skip the warm-up round
-                _count(self._recorder, started)
+                _record_success(self._recorder, started)
             if process == own_pid:
                 self._missing -= 1
                 if not self._missing:
                     self._all_delivered.set()
 
 
-def _count(recorder: Recorder, started: float) -> None:
+def _record_success(recorder: Recorder, started: float) -> None:
     """Record a successful operation that has just completed."""
     now = time.perf_counter()
     recorder.minute[int((now - started) * 1e6)] += 1
@@ -374,7 +374,7 @@ async def _client(call: Call, keys: Iterator[bytes], recorder: Recorder) -> None
         except KvorumError:
             recorder.failed += 1
             continue
-        _count(recorder, started)
+        _record_success(recorder, started)
 
 
 def _until_deadline(recorder: Recorder, keys: Iterator[bytes]) -> Iterator[bytes]:

@@ -19,8 +19,8 @@ class Recorder:
 
     def __init__(self) -> None:
         self.started = self.ended = 0.0  # `ended` is the time of the last success
-        self.deadline = math.inf  # no operation starts after it
-        self.longest_pause_s = 0.0  # without a success
+        self.deadline = math.inf  # no operation starts after this time
+        self.longest_pause_s = 0.0  # the longest interval without a success
         self.failed = 0
         self.minutes: list[Latencies] = []  # completed minutes
         self.minute: Latencies = Counter()
@@ -77,26 +77,29 @@ def merge(parts: Iterable[Measurement]) -> Measurement:
     )
 
 
-def summarize(measured: Measurement) -> LoadResult:
-    """Compute throughput and latency percentiles, also per minute for longer runs."""
-    latencies: Latencies = sum(measured.minutes, Counter())
-    seconds = measured.ended - measured.started
+def summarize(measurement: Measurement) -> LoadResult:
+    """Compute throughput and latency percentiles.
+
+    For a run of more than a minute, the result also has figures for each full minute.
+    """
+    latencies: Latencies = sum(measurement.minutes, Counter())
+    seconds = measurement.ended - measurement.started
     result: LoadResult = {
         "ops": latencies.total(),
-        "failed": measured.failed,
+        "failed": measurement.failed,
         "seconds": seconds,
         "per_s": latencies.total() / seconds if seconds else 0.0,
         "p50_ms": percentile_ms(latencies, 0.5),
         "p99_ms": percentile_ms(latencies, 0.99),
         "p999_ms": percentile_ms(latencies, 0.999),
         "max_ms": percentile_ms(latencies, 1.0),
-        "pause_ms": measured.longest_pause_s * 1000,
-        "client_cpu_s": measured.cpu_s,
+        "pause_ms": measurement.longest_pause_s * 1000,
+        "client_cpu_s": measurement.cpu_s,
     }
-    if len(measured.minutes) > 1:
+    if len(measurement.minutes) > 1:
         result["minutes"] = [
             {"per_s": minute.total() / 60, "p99_ms": percentile_ms(minute, 0.99)}
-            for minute in measured.minutes[: int(seconds // 60)]
+            for minute in measurement.minutes[: int(seconds // 60)]
         ]
     return result
 

@@ -2,8 +2,8 @@
 
     python -m kvorum.bench.profile [--clients 1,64,1000] [--seconds 5] [--svg FILE]
 
-It runs the same puts as bench.load, and reads the counters before and after. Without --endpoints,
-it starts a three-node cluster.
+The script runs the same puts as bench.load, and reads the counters before and after the load.
+Without --endpoints, it starts a three-node cluster.
 """
 
 import argparse
@@ -105,7 +105,9 @@ def _plan(arguments: argparse.Namespace, clients: int) -> LoadPlan:
 
 def _measure(plan: LoadPlan) -> Profile:
     snapshots: list[CounterSnapshot] = []
-    measured = run_load(plan, lambda _: None, lambda: snapshots.append(_snapshot(plan.endpoints)))
+    measurement = run_load(
+        plan, lambda _: None, lambda: snapshots.append(_snapshot(plan.endpoints))
+    )
     snapshots.append(_snapshot(plan.endpoints))
     before, after = snapshots
     if after.leader != before.leader:
@@ -115,22 +117,22 @@ def _measure(plan: LoadPlan) -> Profile:
         for name, counters in after.counters.items()
         if name in before.counters
     }
-    return _profile(plan.clients, measured, after.leader, deltas)
+    return _profile(plan.clients, measurement, after.leader, deltas)
 
 
 def _profile(
-    clients: int, measured: Measurement, leader: str, deltas: dict[str, Counter[str]]
+    clients: int, measurement: Measurement, leader: str, deltas: dict[str, Counter[str]]
 ) -> Profile:
-    latencies: Latencies = sum(measured.minutes, Counter())
+    latencies: Latencies = sum(measurement.minutes, Counter())
     puts = latencies.total()
     if not puts:
         sys.exit("kvorum.bench.profile: no put succeeded")
     mean_us = sum(microseconds * count for microseconds, count in latencies.items()) / puts
     return Profile(
         clients,
-        puts / (measured.ended - measured.started),
+        puts / (measurement.ended - measurement.started),
         mean_us,
-        compute_stages(deltas[leader], measured.cpu_s / puts * 1e6, mean_us),
+        compute_stages(deltas[leader], measurement.cpu_s / puts * 1e6, mean_us),
         leader,
         [node_cost(name, counts, puts) for name, counts in sorted(deltas.items())],
     )

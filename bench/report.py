@@ -8,10 +8,10 @@ from .measurements import LoadResult
 from .workloads import LOADS
 
 Results = dict[str, dict[str, list[LoadResult]]]
-"""The result of each round, by row and then by system."""
+"""Maps a workload name, and then a system name, to the result of each round."""
 
 Metrics = Mapping[str, float]
-"""One system's median values, by metric name."""
+"""Maps each metric's name to one system's median value."""
 
 
 class Goal(NamedTuple):
@@ -97,7 +97,7 @@ METRICS = {
     "restart_ms": ("downtime after killing all nodes, ms", "{:,.0f}"),
     "gap_ms": ("downtime after leader kill, ms", "{:,.0f}"),
 }
-"""The title and the number format of each reported metric."""
+"""Maps each reported metric to its title and number format."""
 
 LOAD_METRICS = ("per_s", "p50_ms", "p99_ms", "cpu_s_per_10k", "client_cpu_s_per_10k", "failed")
 """The columns of the first table. Other metrics get a row in the second table."""

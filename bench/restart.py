@@ -52,7 +52,7 @@ def _fill(clerk: Clerk, keys: int) -> None:
 
 
 def _wait_for_read(endpoint: str, consistency: Consistency) -> float:
-    """Retry a read on one node until it succeeds, and return the time."""
+    """Retry a read on one node until it succeeds, and return `time.monotonic()` at that moment."""
     deadline = time.monotonic() + TIMEOUT_S
     while not _try_read(endpoint, consistency):
         if time.monotonic() > deadline:

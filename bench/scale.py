@@ -33,7 +33,7 @@ RESULTS_FILE = "scale.json"
 
 Results = dict[str, list[Point]]
 SavedSweeps = dict[str, dict[str, Any]]
-"""The notes and data points of each sweep, by name."""
+"""Maps each sweep's name to its notes and data points."""
 
 
 def main() -> int:
@@ -81,7 +81,7 @@ def _summary(label: str, point: Point) -> str:
 
 
 def _read_saved(into: Path) -> SavedSweeps:
-    """Load earlier results. Exits on a damaged file, before any time is spent measuring."""
+    """Load the results of earlier runs. Exit if the file is damaged, before measuring anything."""
     figures = into / RESULTS_FILE
     if not figures.exists():
         return {}

@@ -2,9 +2,10 @@
 
     python -m kvorum.bench.storage [--quick] [--directory D]
 
-Log writes are durable, and the log is truncated as on a node. The flush writes random keys into a
-state with ten times as many. A snapshot, including history, is then read, staged in another state
-and installed. Disk speed varies, so compare the results with the plain fdatasync in the first line.
+Log writes are durable, and the log is compacted as on a node. The flush benchmark fills a store and
+then overwrites a random tenth of its keys. A snapshot of that store, including its history, is then
+read, staged in a second store and installed. Disk speed varies, so compare the results with the
+plain fdatasync in the first line of the output.
 """
 
 import argparse

@@ -71,7 +71,7 @@ def main() -> int:
 def _arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="python -m kvorum.bench.versus", description=__doc__)
     parser.add_argument("--quick", action="store_true", help="one short round, fewer keys")
-    parser.add_argument("--rows", type=_rows, default=ROWS, help=f"any of:  {','.join(ROWS)}")
+    parser.add_argument("--rows", type=_rows, default=ROWS, help=f"any of: {','.join(ROWS)}")
     parser.add_argument("--only", action="append", help="run only this system; can be repeated")
     parser.add_argument(
         "--tree",

@@ -46,9 +46,10 @@ LOADS = {
     **{f"watch-{clients}": ("watch", clients, VALUE_BYTES) for clients in (1, 100, 10_000)},
     "keepalive-1000": ("keepalive", 1_000, VALUE_BYTES),
 }
-"""The operation, number of clients and value size of each row. Keys are written beforehand.
+"""Maps each steady workload's name to its operation, number of clients and value size.
 
-In the watch rows, one operation is one event delivered to one client.
+The keys are written before the workload runs. In the watch workloads, one operation is one event
+delivered to one client.
 """
 
 
@@ -81,7 +82,7 @@ FAULT_ROWS: Mapping[str, Callable[[System, Size], LoadResult]] = {
     "keys": many_keys,
     "gap": leader_gap,
 }
-"""The rows that need a fresh cluster for each measurement."""
+"""The workloads that kill nodes, and so need a fresh cluster for each measurement."""
 
 
 def _pause_ms(
@@ -96,7 +97,7 @@ def _pause_ms(
     )
     with system.running_load(load, nodes_fail=True) as process:
         assert process.stdout
-        process.stdout.readline()  # printed when its clock starts
+        process.stdout.readline()  # wait until the load generator starts its clock
         time.sleep(BEFORE_KILL_S)
         kill(system)
         time.sleep(size.watch_s)

@@ -1,4 +1,4 @@
-"""Runs a command periodically on exactly one of several hosts.
+"""Runs a command periodically on one of several hosts, chosen by leader election.
 
 python cron.py 60 ./make-report    # on each host
 """

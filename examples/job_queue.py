@@ -28,7 +28,7 @@ def add(task: str, *arguments: str) -> None:
 def work() -> None:
     """Run tasks one at a time, and record the last failure of each kind."""
     for job in queue:
-        with suppress(LeaseExpired), job:  # after a long pause, another worker has the job
+        with suppress(LeaseExpired), job:  # the lease expires if this worker pauses for too long
             task, kwargs = job.value
             try:
                 TASKS[task](**kwargs)

@@ -17,8 +17,8 @@ DOTS_PER_INCH = 120
 
 
 def draw(sweep: Sweep, points: Sequence[Point], notes: str, file: Path) -> None:
-    """Save the figure as SVG and PNG, with the notes below it."""
-    mpl.rcParams["svg.hashsalt"] = "kvorum"  # the same data makes the same file
+    """Plot a sweep's points, and save the figure as SVG and PNG with `notes` as its caption."""
+    mpl.rcParams["svg.hashsalt"] = "kvorum"  # makes the SVG reproducible
     figure = Figure(figsize=INCHES, layout="constrained")
     throughput, latency, memory = figure.subplots(3, 1, sharex=True)
     xs = [point.x for point in points]

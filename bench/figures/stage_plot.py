@@ -11,13 +11,13 @@ from matplotlib.figure import Figure
 from .stages import Profile
 
 INCHES_WIDE = 8.0
-INCHES_HIGH = 2.8  # of a panel
-COLOUR, COLOUR_OF_REST = "tab:blue", "lightgrey"
+INCHES_HIGH = 2.8  # per panel
+COLOR, REMAINDER_COLOR = "tab:blue", "lightgrey"
 
 
 def draw(profiles: Sequence[Profile], notes: str, file: Path) -> None:
     """Plot where a put's latency is spent, and save the chart as SVG with the notes below it."""
-    mpl.rcParams["svg.hashsalt"] = "kvorum"  # the same data makes the same file
+    mpl.rcParams["svg.hashsalt"] = "kvorum"  # makes the SVG reproducible
     figure = Figure(figsize=(INCHES_WIDE, INCHES_HIGH * len(profiles)), layout="constrained")
     panels = figure.subplots(len(profiles), 1, squeeze=False)
     for axes, profile in zip(panels[:, 0], profiles, strict=True):
@@ -31,8 +31,8 @@ def _panel(axes: Axes, profile: Profile) -> None:
     names = [stage.name for stage in profile.stages]
     widths = [stage.us for stage in profile.stages]
     starts = [0.0, *accumulate(widths[:-1])]
-    colours = [COLOUR] * (len(names) - 1) + [COLOUR_OF_REST]
-    bars = axes.barh(names, widths, left=starts, color=colours)
+    colors = [COLOR] * (len(names) - 1) + [REMAINDER_COLOR]
+    bars = axes.barh(names, widths, left=starts, color=colors)
     axes.bar_label(bars, [f"{us:,.0f} µs, {us / profile.mean_us:.0%}" for us in widths], padding=3)
     axes.invert_yaxis()
     axes.set_xlim(0, profile.mean_us * 1.25)  # space for the last label

@@ -5,7 +5,7 @@ from typing import NamedTuple
 
 STAGES = {
     "clerk": "client CPU time",
-    "decode": "the leader decodes the frames received in the same turn",
+    "decode": "decoding the requests that the leader received in the same turn",
     "previous batch": "waiting for the previous batch and for its clients' next requests",
     "propose": "passing the batch to Raft and the commit back to the KVServer",
     "log write": "the leader's own log write",
@@ -14,10 +14,10 @@ STAGES = {
     "reply": "sending the batch's responses",
     "network and waiting": "the remainder: sockets, waiting for a CPU, the clerk's other calls",
 }
-"""The stages in order, each with a description."""
+"""The stages of a put, in order, each mapped to its description."""
 
 Counts = Mapping[str, int]
-"""The increase of a node's counters during the load."""
+"""Maps each of a node's counters to its increase during the load."""
 
 
 class Stage(NamedTuple):
@@ -35,7 +35,7 @@ class NodeCost(NamedTuple):
     raft_us: float
     puts_per_write: float
     write_ms: float  # as seen by Raft
-    sync_ms: float  # the part spent in the disk
+    sync_ms: float  # the part of write_ms spent in the log writer
 
 
 class Profile(NamedTuple):

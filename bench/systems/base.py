@@ -23,10 +23,10 @@ POLL_S = 0.02
 TICK_S = 1 / os.sysconf("SC_CLK_TCK")
 
 END_WITH_PARENT = ["setpriv", "--pdeathsig", "KILL", "--"] if shutil.which("setpriv") else []
-"""A command prefix that kills the child when this process exits for any reason."""
+"""A command prefix that makes the kernel kill the child process when this process exits."""
 
 ENVIRONMENT = {name: os.environ[name] for name in os.environ if name != "PYTHONDONTWRITEBYTECODE"}
-"""The children's environment. Bytecode caching is enabled, as it is for users."""
+"""The environment of child processes. Bytecode caching is enabled, as it is for users."""
 
 ALL_OPS = ("put", "get", "watch", "keepalive")
 """The operations that both Kvorum's and etcd's load generators support."""
@@ -75,11 +75,11 @@ class System(ABC):
     """
 
     name = ""
-    ops: tuple[str, ...] = ("put", "get")  # the operations that are comparable
+    ops: tuple[str, ...] = ("put", "get")  # the operations to benchmark on this system
     needs_retries = False
     """Whether clients need a short timeout to fail over from an unresponsive node."""
     background_s = 0.0
-    """How long background work after the last write may disturb other systems' results."""
+    """For how many seconds after a write the system may keep flushing in the background."""
 
     def __init__(self, count: int = 3) -> None:
         self.nodes = local_nodes(free_base_port(count), count)
@@ -142,7 +142,7 @@ class System(ABC):
         self.run(Load("put", 1, 1, 16, 1, total=1, timeout_s=START_S))
 
     def run(self, load: Load) -> LoadResult:
-        """Run a load and return its result, with the nodes' CPU time added."""
+        """Run the load generator, and return its result together with the nodes' CPU time."""
         cpu_s, timeout_s = self.cpu_s(), load.seconds + load.total / 100 + EXTRA_S
         with self.running_load(load) as process:
             try:
@@ -198,7 +198,7 @@ class System(ABC):
         return sum(cpu_seconds(process.pid) for process in self._processes.values())
 
     def resident_bytes(self) -> int:
-        """Return the resident memory of the largest node."""
+        """Return the resident memory, in bytes, of the node that uses the most."""
         return max(resident_bytes(process.pid) for process in self._processes.values())
 
     def disk_bytes(self) -> int:

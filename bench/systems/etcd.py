@@ -18,7 +18,7 @@ QUOTA_BYTES = 8 * 1024**3
 
 
 class Etcd(System):
-    """An etcd cluster. Writes are synced, and requests go straight to the leader to save a hop."""
+    """A local etcd cluster that syncs its writes. Requests go directly to the leader."""
 
     name = "etcd"
     ops = ALL_OPS

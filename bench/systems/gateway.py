@@ -12,7 +12,7 @@ PORT_OFFSET = 300
 
 
 class EtcdGateway(Kvorum):
-    """Kvorum through the etcd API. As with etcd, all requests go to the leader's node."""
+    """Kvorum, accessed through its etcd gateway. As with etcd, requests go to the leader's node."""
 
     name = "gateway"
 

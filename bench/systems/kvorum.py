@@ -16,9 +16,10 @@ from .base import ALL_OPS, ENVIRONMENT, Command, Load, System, run_command, unti
 CHECKOUT = Path(__file__).parents[2]
 
 PROCESS_CLIENTS = 32
-"""Clients per load process, with at most one process per core.
+"""The number of clients per load generator process. At most one process runs per core.
 
-A Python process uses only one core, while etcd's Go load generator uses all of them.
+The load is split because a Python process uses only one core, while etcd's Go load generator uses
+all of them.
 """
 
 
@@ -71,7 +72,7 @@ class Kvorum(System):
         ]
 
     def load_command(self, load: Load, *, nodes_fail: bool = False) -> Command:  # noqa: ARG002
-        """Return the load generator's command. Its clients handle failover on their own."""
+        """Return the command line for `bench.load`, whose clients fail over automatically."""
         endpoints = (node.client for node in self.nodes)
         processes = max(1, min(load.clients // PROCESS_CLIENTS, load.conns, os.cpu_count() or 1))
         command = [sys.executable, "-m", "kvorum.bench.load", "--processes", str(processes)]

@@ -14,7 +14,7 @@ NODE = [sys.executable, "-m", pysync_node.__name__]
 
 
 class PySyncObj(System):
-    """A PySyncObj cluster. It never fsyncs. Its reads are local, so only puts are compared."""
+    """A PySyncObj cluster, which never fsyncs. Only puts are compared, because reads are local."""
 
     name = "pysyncobj"
     ops = ("put",)

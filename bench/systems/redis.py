@@ -13,7 +13,7 @@ INSTALL = "redis is not installed; run: apt-get install redis-server"
 PROGRAMS = ("redis-server", "redis-benchmark")
 FASTEST_PER_S = 50_000
 PER_CLIENT_PER_S = 5_000
-"""Estimated throughput. redis-benchmark takes an operation count, not a duration."""
+"""Throughput estimates, for converting a duration to redis-benchmark's operation count."""
 
 
 class Redis(System):

@@ -9,7 +9,7 @@ import (
 
 const leaseSeconds = 3600
 
-// keepAlive returns one function per client, which renews its connection's lease and waits for the response.
+// keepAlive returns one function per client. Each renews a lease and waits for the response.
 //
 // Each client keeps one stream open, because KeepAliveOnce would open one per renewal.
 func keepAlive(connections []*clientv3.Client) []func() error {
@@ -23,13 +23,13 @@ func keepAlive(connections []*clientv3.Client) []func() error {
 	}
 	renewals := make([]func() error, *clients)
 	for number := range renewals {
-		place := number % len(connections)
-		service := etcdserverpb.NewLeaseClient(connections[place].ActiveConnection())
+		index := number % len(connections)
+		service := etcdserverpb.NewLeaseClient(connections[index].ActiveConnection())
 		stream, err := service.LeaseKeepAlive(context.Background())
 		if err != nil {
 			fail(err.Error())
 		}
-		request := &etcdserverpb.LeaseKeepAliveRequest{ID: int64(leases[place])}
+		request := &etcdserverpb.LeaseKeepAliveRequest{ID: int64(leases[index])}
 		renewals[number] = func() error {
 			if err := stream.Send(request); err != nil {
 				return err

@@ -59,13 +59,13 @@ func main() {
 	connections := connect(keys[0], value)
 
 	workers := make([]*client, *clients)
-	var taken, lastSuccess, longestPause, isOver int64
+	var taken, lastSuccess, longestPause, interrupted int64
 	var group sync.WaitGroup
 	interrupts := make(chan os.Signal, 1)
 	signal.Notify(interrupts, os.Interrupt)
 	go func() {
 		<-interrupts
-		atomic.StoreInt64(&isOver, 1)
+		atomic.StoreInt64(&interrupted, 1)
 	}()
 	if *op == "watch" {
 		watch(connections, value)
@@ -86,13 +86,13 @@ func main() {
 		go func() {
 			defer group.Done()
 			for {
-				place := atomic.AddInt64(&taken, 1) - 1
+				index := atomic.AddInt64(&taken, 1) - 1
 				sent := time.Since(began)
-				isLast := (*total > 0 && place >= *total) || (*seconds > 0 && sent.Seconds() >= *seconds)
-				if isLast || atomic.LoadInt64(&isOver) != 0 {
+				isLast := (*total > 0 && index >= *total) || (*seconds > 0 && sent.Seconds() >= *seconds)
+				if isLast || atomic.LoadInt64(&interrupted) != 0 {
 					return
 				}
-				if err := worker.do(place, keys, value); err != nil {
+				if err := worker.do(index, keys, value); err != nil {
 					worker.failed++
 					continue
 				}
@@ -110,8 +110,8 @@ func main() {
 // shuffledKeys returns every key once, in the same order in each run.
 func shuffledKeys(count int) []string {
 	keys := make([]string, count)
-	for place, number := range rand.New(rand.NewSource(0)).Perm(count) {
-		keys[place] = fmt.Sprintf("key/%09d", number)
+	for index, number := range rand.New(rand.NewSource(0)).Perm(count) {
+		keys[index] = fmt.Sprintf("key/%09d", number)
 	}
 	return keys
 }
@@ -139,7 +139,7 @@ func connect(key, value string) []*clientv3.Client {
 	return connections
 }
 
-// do performs the operation with that number.
+// do performs one operation. Its sequence number selects the key and, for -op mixed, put or get.
 func (worker *client) do(number int64, keys []string, value string) error {
 	if worker.renew != nil {
 		return worker.renew()
@@ -149,26 +149,26 @@ func (worker *client) do(number int64, keys []string, value string) error {
 }
 
 func call(connection *clientv3.Client, isPut bool, key, value string) error {
-	within, cancel := context.WithTimeout(context.Background(), time.Duration(*timeout*1e9))
+	ctx, cancel := context.WithTimeout(context.Background(), time.Duration(*timeout*1e9))
 	defer cancel()
 	var err error
 	switch {
 	case isPut:
-		_, err = connection.Put(within, key, value)
+		_, err = connection.Put(ctx, key, value)
 	case *readLevel == "stale":
-		_, err = connection.Get(within, key, clientv3.WithSerializable())
+		_, err = connection.Get(ctx, key, clientv3.WithSerializable())
 	default:
-		_, err = connection.Get(within, key)
+		_, err = connection.Get(ctx, key)
 	}
 	return err
 }
 
-// recordPause updates the longest time without a success of any client.
+// recordPause updates the longest interval in which no client completed an operation.
 func recordPause(last, longest *int64, now int64) {
 	before := atomic.SwapInt64(last, now)
 	for {
-		known := atomic.LoadInt64(longest)
-		if now-before <= known || atomic.CompareAndSwapInt64(longest, known, now-before) {
+		current := atomic.LoadInt64(longest)
+		if now-before <= current || atomic.CompareAndSwapInt64(longest, current, now-before) {
 			return
 		}
 	}
@@ -181,12 +181,12 @@ func report(workers []*client, elapsed, cpu float64, longestPause int64) {
 		latencies = append(latencies, worker.latencies...)
 		failed += worker.failed
 	}
-	sort.Slice(latencies, func(one, other int) bool { return latencies[one] < latencies[other] })
-	percentile := func(share float64) float64 {
+	sort.Slice(latencies, func(i, j int) bool { return latencies[i] < latencies[j] })
+	percentile := func(quantile float64) float64 {
 		if len(latencies) == 0 {
 			return 0
 		}
-		return float64(latencies[int(share*float64(len(latencies)-1))]) / 1e3
+		return float64(latencies[int(quantile*float64(len(latencies)-1))]) / 1e3
 	}
 	result, err := json.Marshal(map[string]interface{}{
 		"op": *op, "conns": *conns, "clients": *clients, "value_bytes": *valueBytes,

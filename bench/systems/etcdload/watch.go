@@ -34,8 +34,8 @@ func watch(connections []*clientv3.Client, value string) {
 		events := watcher.connection.Watch(
 			ctx, watched, clientv3.WithPrefix(), clientv3.WithRev(first.Header.Revision+1))
 		go func() {
-			for answer := range events {
-				for _, event := range answer.Events {
+			for response := range events {
+				for _, event := range response.Events {
 					sent := time.Duration(binary.BigEndian.Uint64(event.Kv.Value))
 					watcher.latencies = append(watcher.latencies, (time.Since(began) - sent).Microseconds())
 					missing.Done()
