@@ -37,24 +37,24 @@ intr 1 2 3
 """
 
 
-def choice(core, idle, own_use=0.1, preferred=0, *, is_waiting=True):
+def choose(core, idle, own_use=0.1, preferred=0, *, is_waiting=True):
     """Choose a core. By default the node waits for cores, uses little CPU and prefers core 0."""
     return choose_core(core, idle, own_use, preferred, is_waiting=is_waiting)
 
 
 def test_a_node_takes_its_preferred_core_or_else_the_idlest():
-    assert choice(None, {0: PREFERRED_IDLE, 1: 0.9, 2: 1.0}, own_use=0.5) == 0
-    assert choice(None, {0: PREFERRED_IDLE - 0.01, 1: 0.9, 2: 1.0}, own_use=0.0) == 2
-    assert choice(2, {0: PREFERRED_IDLE + 0.25, 1: 1.0, 2: 0.9}, own_use=0.5) == 0
-    assert choice(2, {0: PREFERRED_IDLE + 0.24, 1: 1.0, 2: 0.9}, own_use=0.5) == 2
+    assert choose(None, {0: PREFERRED_IDLE, 1: 0.9, 2: 1.0}, own_use=0.5) == 0
+    assert choose(None, {0: PREFERRED_IDLE - 0.01, 1: 0.9, 2: 1.0}, own_use=0.0) == 2
+    assert choose(2, {0: PREFERRED_IDLE + 0.25, 1: 1.0, 2: 0.9}, own_use=0.5) == 0
+    assert choose(2, {0: PREFERRED_IDLE + 0.24, 1: 1.0, 2: 0.9}, own_use=0.5) == 2
 
 
 def test_a_node_stays_on_a_core_that_is_idle_enough():
-    assert choice(1, {0: 1.0, 1: CORE_IDLE_MIN}, preferred=1) == 1
+    assert choose(1, {0: 1.0, 1: CORE_IDLE_MIN}, preferred=1) == 1
 
 
-def test_writing_nodes_prefer_separate_cores_and_reading_nodes_the_last(monkeypatch):
-    written = iter([5, 5, 6, 6])  # at construction and at each update
+def test_a_node_prefers_its_own_core_while_writing_and_otherwise_the_last_core(monkeypatch):
+    written = iter([5, 5, 6, 6])  # blocks written: read at construction, then at each update
     preferred = []
     monkeypatch.setattr(cpu_affinity, "blocks_written", lambda: next(written))
     monkeypatch.setattr(
@@ -69,7 +69,7 @@ def test_writing_nodes_prefer_separate_cores_and_reading_nodes_the_last(monkeypa
     assert preferred == [4, 3, 4]
 
 
-@pytest.mark.skipif(not Path("/proc/self/io").exists(), reason="only Linux counts them")
+@pytest.mark.skipif(not Path("/proc/self/io").exists(), reason="requires /proc/self/io")
 def test_blocks_written_are_counted(tmp_path):
     blocks, size = blocks_written(), bytes_written()
 
@@ -90,13 +90,13 @@ def bytes_written():
 def test_a_node_leaves_a_busy_core():
     """It unpins first, so that several nodes do not all move to the same core."""
     idle = {0: CORE_IDLE_MIN - 0.01, 1: 0.7}
-    assert choice(0, idle) is None
-    assert choice(None, idle) == 1
+    assert choose(0, idle) is None
+    assert choose(None, idle) == 1
 
 
 def test_a_node_stays_on_a_busy_core_that_it_does_not_wait_for():
-    assert choice(0, {0: CORE_IDLE_MIN - 0.01, 1: 0.7}, is_waiting=False) == 0
-    assert choice(0, {0: 0.0, 1: IDLE_TO_STAY}, is_waiting=False) == 0
+    assert choose(0, {0: CORE_IDLE_MIN - 0.01, 1: 0.7}, is_waiting=False) == 0
+    assert choose(0, {0: 0.0, 1: IDLE_TO_STAY}, is_waiting=False) == 0
 
 
 def test_waiting_for_cores_is_measured_or_assumed():
@@ -111,18 +111,18 @@ def test_waiting_for_cores_is_measured_or_assumed():
 
 def test_an_unpinned_node_stays_unpinned_if_no_core_is_free():
     busy = dict.fromkeys(range(1, 6), FREE_CORE_IDLE - 0.01)
-    assert choice(None, {0: 0.0, **busy}) is None
-    assert choice(None, {0: 0.0, **busy, 6: 0.64}) == 6
+    assert choose(None, {0: 0.0, **busy}) is None
+    assert choose(None, {0: 0.0, **busy, 6: 0.64}) == 6
 
 
 @pytest.mark.parametrize(("core", "enough"), [(None, IDLE_TO_BIND), (0, IDLE_TO_STAY)])
 def test_a_node_is_not_pinned_on_a_busy_machine(core, enough):
-    assert choice(core, {0: enough - 0.01, 1: enough - 0.01}) is None
-    assert choice(core, {0: 0.1, 1: 2 * enough}, preferred=1) is not None
+    assert choose(core, {0: enough - 0.01, 1: enough - 0.01}) is None
+    assert choose(core, {0: 0.1, 1: 2 * enough}, preferred=1) is not None
 
 
 def test_a_node_that_needs_more_than_one_core_is_not_pinned():
-    assert choice(0, {0: 0.5, 1: 1.0}, own_use=OWN_USE_MAX + 0.01) is None
+    assert choose(0, {0: 0.5, 1: 1.0}, own_use=OWN_USE_MAX + 0.01) is None
 
 
 def test_core_times_are_read(tmp_path):
@@ -160,7 +160,7 @@ def test_idle_shares_cover_the_time_between_two_readings():
     assert idle_shares(before, now) == {0: 0.75}
 
 
-@pytest.mark.skipif(len(os.sched_getaffinity(0)) < 2, reason="there is one core")
+@pytest.mark.skipif(len(os.sched_getaffinity(0)) < 2, reason="requires two cores")
 def test_all_threads_are_pinned_and_unpinned_together(monkeypatch):
     cores = os.sched_getaffinity(0)
     seen, done = [], threading.Event()

@@ -40,7 +40,7 @@ def test_configuration_errors_are_reported_before_silent_nodes():
     assert "node2 has a different cluster.key" in why_waiting(waiting, 1, NAMES, {"node3", "node2"})
 
 
-def test_names_are_joined_with_commas_and_an_and():
+def test_names_are_joined_as_an_english_list():
     assert [join_names(NAMES[node] for node in range(1, end)) for end in (2, 3, 4)] == [
         "node1",
         "node1 and node2",

@@ -70,7 +70,7 @@ def connection():
 
 
 def test_memory_growth_disconnects_all_clients(connection, monkeypatch):
-    """The parts of a message are buffered invisibly until the last one arrives."""
+    """Only memory use reveals the parts of an incomplete message, which libzmq buffers."""
     monkeypatch.setattr(listener, "allocated_bytes", lambda: 0)
     port = listener.Listener(connection.context, "127.0.0.1", 0, 100, CLIENT_DOMAIN, None)
     sizes = [GROWTH_BYTES_MAX - 1, GROWTH_BYTES_MAX, 2 * GROWTH_BYTES_MAX - 1, 5, GROWTH_BYTES_MAX]
@@ -94,7 +94,10 @@ def test_clients_can_reconnect_after_being_disconnected(connection):
 
 
 def test_a_client_cannot_choose_its_routing_id(connection):
-    """IDs are sequential. An earlier one may be logged in, and a later one aborts libzmq."""
+    """Routing IDs are sequential.
+
+    An earlier ID may belong to a client that is logged in, and claiming a later one aborts libzmq.
+    """
     connection.deliver(b"first")
     chosen = (int.from_bytes(connection.routing_id) + 100).to_bytes(len(connection.routing_id))
     connection.disconnect()

@@ -67,7 +67,7 @@ def test_a_turn_receives_a_bounded_amount(monkeypatch):
     assert calls == [b"data", b"data", "flush", b"data", "flush"]
 
 
-def test_a_message_with_too_many_parts_is_cut_off(monkeypatch):
+def test_a_message_with_too_many_parts_is_truncated(monkeypatch):
     """Receiving megabytes of empty parts would block the actor for seconds."""
     monkeypatch.setattr(actor, "PARTS_MAX", 3)
     with (
@@ -101,7 +101,7 @@ def calls_for(*messages: bytes):
         recorder = Recorder(mailbox, len(messages))
         thread = ActorThread("recorder", lambda: recorder, TICK_S, lambda _: None)
         thread.start()
-        assert thread.stop(timeout_s=5), "it stops when it has received all messages"
+        assert thread.stop(timeout_s=5), "the actor did not stop after the last message"
         assert thread.failure is None and recorder.is_closed
         while recorder.calls[-2:] == ["flush", "flush"]:
             recorder.calls.pop()  # turns before stop() was called

@@ -26,7 +26,9 @@ def switch_interval():
         (StorageUnusable("wrong owner"), REFUSED, "refused reason=wrong owner"),
     ],
 )
-def test_only_a_full_disk_is_worth_a_restart(error, code, logged, monkeypatch, tmp_path, capsys):
+def test_a_full_disk_exits_as_failed_and_unusable_storage_as_refused(
+    error, code, logged, monkeypatch, tmp_path, capsys
+):
     """The supervisor restarts a node that failed, but not one that refused to start."""
 
     def fail(*_: object):

@@ -55,7 +55,7 @@ def probe():
     context.destroy(linger=0)
 
 
-def test_the_latest_member_list_of_the_own_cluster_wins(probe):
+def test_the_latest_member_list_from_the_same_cluster_is_used(probe):
     assert probe.members("ours") == members_at(9)
 
 

@@ -89,7 +89,7 @@ def test_an_interrupted_run_prints_its_result(cluster):
 @pytest.mark.parametrize("processes", ["1", "2"])
 def test_an_unreachable_cluster_is_reported_without_a_traceback(run, processes):
     with socket.socket() as closed:
-        closed.bind(("127.0.0.1", 0))  # without listening
+        closed.bind(("127.0.0.1", 0))  # bound but not listening, so connections fail
         endpoint = f"127.0.0.1:{closed.getsockname()[1]}"
         options = ("--endpoints", endpoint, "--timeout", "0.3", "--processes", processes)
         code, output, errors = run("kvorum.bench.load", *options)

@@ -38,7 +38,7 @@ def test_measurements_of_processes_are_merged():
     one = Measurement(1.0, 5.0, 0.1, 1, [Counter({1000: 2}), Counter({1000: 1})], 1.0)
     other = Measurement(1.5, 6.0, 0.3, 2, [Counter({1000: 1, 3000: 1})], 2.0)
 
-    whole = merge([one, other])
+    merged = merge([one, other])
 
     minutes = [Counter({1000: 3, 3000: 1}), Counter({1000: 1})]
-    assert whole == Measurement(1.0, 6.0, 0.3, 3, minutes, 3.0)
+    assert merged == Measurement(1.0, 6.0, 0.3, 3, minutes, 3.0)

@@ -58,10 +58,10 @@ def test_replication_counts_only_beyond_the_leaders_own_write():
 
 
 def test_an_idle_node_has_zero_costs():
-    nothing = dict.fromkeys(COUNTERS, 0)
+    zero_counters = dict.fromkeys(COUNTERS, 0)
 
-    assert node_cost("node1", nothing, 5) == ("node1", 0, 0, 0, 0, 0)
-    assert [us for _, us in compute_stages(nothing, 1.0, 3.0)] == [1, *[0] * 7, 2]
+    assert node_cost("node1", zero_counters, 5) == ("node1", 0, 0, 0, 0, 0)
+    assert [us for _, us in compute_stages(zero_counters, 1.0, 3.0)] == [1, *[0] * 7, 2]
 
 
 def test_profile_prints_charts_and_saves_an_svg(cluster, run, tmp_path):

@@ -114,14 +114,14 @@ def test_idle_connections_do_not_block_other_clients(cluster):
 
 def invalid_requests(rng: Random) -> list[bytes]:
     """Return malformed client frames."""
-    good = encode(WriteRequest(1, 1, 1, ((PUT, b"key", b"broken", None),)))
+    valid_frame = encode(WriteRequest(1, 1, 1, ((PUT, b"key", b"broken", None),)))
     deep = b"\x91" * 5000
     return [
         b"",
         rng.randbytes(rng.randrange(1, 1000)),
-        good[: rng.randrange(len(good))],
-        good + b"\0",
-        bytes([good[0] ^ 1 << rng.randrange(8)]) + good[1:],
+        valid_frame[: rng.randrange(len(valid_frame))],
+        valid_frame + b"\0",
+        bytes([valid_frame[0] ^ 1 << rng.randrange(8)]) + valid_frame[1:],
         msgpack.packb((99, 1, 2, 3)),
         msgpack.packb((-1,)),
         msgpack.packb((True, 1, 1)),
@@ -176,7 +176,7 @@ def invalid_envelopes(rng: Random, cluster: str, target: int) -> list[bytes]:
     vote = RequestVote(0, 2, target, FORGED_TERM, 1 << 30, FORGED_TERM, False)
     heartbeat = Heartbeat._make([0, 2, target, FORGED_TERM, *[1] * (len(Heartbeat._fields) - 4)])
     incarnations = (1, 1)
-    good = next(iter(pack_messages(cluster, 2, target, incarnations, [vote])))
+    valid_frame = next(iter(pack_messages(cluster, 2, target, incarnations, [vote])))
     foreign = [
         *pack_messages("another", 2, target, incarnations, [vote, heartbeat]),
         *pack_messages(cluster, 2, target + 1, incarnations, [vote]),
@@ -186,14 +186,14 @@ def invalid_envelopes(rng: Random, cluster: str, target: int) -> list[bytes]:
             cluster, target % 3 + 1, target, incarnations, [vote._replace(source=target % 3 + 1)]
         ),
     ]
-    flipped = bytearray(good)
-    flipped[rng.randrange(len(good))] ^= 1 << rng.randrange(8)
+    flipped = bytearray(valid_frame)
+    flipped[rng.randrange(len(valid_frame))] ^= 1 << rng.randrange(8)
     old = (99, cluster, 2, target, ())
     return [
         b"",
         b"1234",
         rng.randbytes(rng.randrange(1, 1000)),
-        good[: rng.randrange(len(good))],
+        valid_frame[: rng.randrange(len(valid_frame))],
         bytes(flipped),
         with_checksum(msgpack.packb(old)),
         with_checksum(msgpack.packb((1, cluster, 2, target, incarnations, (b"no message",)))),

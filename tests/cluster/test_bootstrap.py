@@ -203,8 +203,8 @@ def test_data_of_another_cluster_is_refused(make_cluster):
 
     ours.start()
     assert ours.nodes[1].wait() == REFUSED_CODE
-    belongs = f"belongs to cluster {theirs.key.cluster}, not to {ours.key.cluster}"
-    assert ours.has_logged(1, f"refused reason={ours.data(1)} {belongs}")
+    reason_text = f"belongs to cluster {theirs.key.cluster}, not to {ours.key.cluster}"
+    assert ours.has_logged(1, f"refused reason={ours.data(1)} {reason_text}")
 
 
 @pytest.mark.parametrize(

@@ -1,4 +1,4 @@
-"""The examples of docs/client.md and docs/recipes.md, run in their order against a cluster."""
+"""Runs the examples in docs/client.md and docs/recipes.md, in order, against a real cluster."""
 
 import ast
 import asyncio
@@ -13,14 +13,14 @@ from tests import ROOT
 
 
 @pytest.fixture
-def names(tmp_path, monkeypatch):
-    """What the examples find: config.yaml of a cluster, a clerk, and asyncio."""
+def namespace(tmp_path, monkeypatch):
+    """Start a cluster, write its config.yaml, and yield the examples' global namespace."""
     with Cluster(nodes=3) as cluster, cluster.clerk() as clerk:
         nodes = []
-        for place, endpoint in enumerate(cluster.endpoints, 1):
+        for node_id, endpoint in enumerate(cluster.endpoints, 1):
             host, port = endpoint.split(":")
-            node = {"name": f"node{place}", "id": place, "host": host}
-            nodes.append(node | {"client_port": int(port), "peer_port": place})
+            node = {"name": f"node{node_id}", "id": node_id, "host": host}
+            nodes.append(node | {"client_port": int(port), "peer_port": node_id})
         (tmp_path / "config.yaml").write_text(yaml.safe_dump({"nodes": nodes}))
         monkeypatch.chdir(tmp_path)
         monkeypatch.setenv("KVORUM_ENDPOINTS", ",".join(cluster.endpoints))
@@ -34,16 +34,15 @@ def names(tmp_path, monkeypatch):
 
 
 @pytest.mark.parametrize(("page", "examples_min"), [("client.md", 6), ("recipes.md", 4)])
-def test_the_examples_do_what_they_say(names, page, examples_min):
-    """Each assertion in them holds."""
+def test_examples_run_and_their_assertions_hold(namespace, page, examples_min):
     text = (ROOT / "docs" / page).read_text()
     examples = re.findall(r"^```python\n(.*?)^```", text, re.MULTILINE | re.DOTALL)
     examples = [example for example in examples if "import pytest" not in example]
     assert len(examples) >= examples_min
-    clerk = names["clerk"]
+    clerk = namespace["clerk"]
     for example in examples:
         code = compile(example, page, "exec", ast.PyCF_ALLOW_TOP_LEVEL_AWAIT)
-        found = eval(code, names)
-        if inspect.iscoroutine(found):
-            asyncio.run(found)
-        names["clerk"] = clerk  # an example may have closed its own
+        result = eval(code, namespace)
+        if inspect.iscoroutine(result):
+            asyncio.run(result)
+        namespace["clerk"] = clerk  # an example may have rebound it to a clerk that is now closed

@@ -171,7 +171,7 @@ def test_a_full_disk_refuses_writes_until_space_is_freed(make_cluster, small_dis
     workload.wait_for(100)
     assert put(cluster, b"key", b"value") == ACKNOWLEDGED
     ballast = small_disk / "ballast"
-    # not counting the half of the reserve that is held in a file
+    # The free space left here excludes the half of the reserve that is held in a file.
     fill(ballast, RESERVE_BYTES // 16)
     with Clerk(cluster.endpoints(), timeout=30) as clerk:
         until(lambda: is_refused_for_space(clerk), what="a write fails with DiskFull")

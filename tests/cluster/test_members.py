@@ -105,7 +105,10 @@ def test_a_cluster_grows_and_shrinks_under_load(deployment):
 
 
 def test_a_node_that_missed_an_addition_follows_the_new_leader(deployment):
-    """The leader's address is in entries that only that leader can send, even to a wiped node."""
+    """Only the new leader can send the entries with its address, so it has to announce it.
+
+    The same holds after the node is wiped.
+    """
     deployment.configure(1, 2, 3)
     deployment.run("up", "--detach")
     deployment.run("fault", "partition", "node3")

@@ -20,12 +20,12 @@ def test_a_node_logs_its_startup_and_shutdown(make_cluster):
     node = cluster.nodes[1]
     pid = node.pid
     cluster.stop()
-    first, *between, last = cluster.log_file(1).read_text().splitlines()
+    first, *middle, last = cluster.log_file(1).read_text().splitlines()
 
-    where = f"client={HOST}:{node.client_port} peer={HOST}:{node.peer_port}"
-    assert f"starting {where} data={cluster.data(1)} pid={pid} applied=0 last=0" in first
-    assert any("became role=leader leader=1 term=" in line for line in between)
-    assert not any("leader=0" in line for line in between)
+    addresses = f"client={HOST}:{node.client_port} peer={HOST}:{node.peer_port}"
+    assert f"starting {addresses} data={cluster.data(1)} pid={pid} applied=0 last=0" in first
+    assert any("became role=leader leader=1 term=" in line for line in middle)
+    assert not any("leader=0" in line for line in middle)
     assert last.endswith("node1 stopped")
 
     cluster.start()
@@ -34,8 +34,8 @@ def test_a_node_logs_its_startup_and_shutdown(make_cluster):
     restart_line = [line for line in lines if "node1 starting" in line][-1]
     match = re.search(r"applied=(\d+) last=(\d+)", restart_line)
     assert match is not None
-    applied, in_log = map(int, match.groups())
-    assert 0 < applied <= in_log, "a clean shutdown flushes the applied state"
+    applied, last_index = map(int, match.groups())
+    assert 0 < applied <= last_index, "a clean shutdown flushes the applied state"
 
 
 def test_each_change_in_peer_reachability_is_logged_once(make_cluster):
@@ -54,13 +54,13 @@ def test_each_change_in_peer_reachability_is_logged_once(make_cluster):
     assert put(cluster, b"key", b"value") == ACKNOWLEDGED
     until(
         lambda: len(reachability_events(cluster, leader, lagging)) == before + 1,
-        what="the leader logs that it is unreachable",
+        what="the leader logs the peer as unreachable",
     )
     cluster.start(lagging)
     cluster.caught_up()
     until(
         lambda: len(reachability_events(cluster, leader, lagging)) == before + 2,
-        what="the leader logs that it is reachable",
+        what="the leader logs the peer as reachable",
     )
     assert reachability_events(cluster, leader, lagging)[before:] == ["unreachable", "reachable"]
 

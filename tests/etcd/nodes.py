@@ -102,13 +102,13 @@ def main() -> None:
             (nodes.kill if command == "stop" else nodes.start)(int(number))
             os.write(write_end, line.encode())  # the gateway process replies
     finally:
-        nodes.remove()  # they inherited the pipe's write end
+        nodes.remove()  # the nodes inherited the pipe's write end
     os.close(write_end)
     os.waitpid(serving, 0)
 
 
 def _serve(nodes: Nodes, flags: Flags, write_end: int) -> None:
-    os.close(write_end)  # otherwise its input would never reach EOF
+    os.close(write_end)  # otherwise this process's stdin would never reach EOF
     sys.stdin = os.fdopen(0)
     gateways.run(nodes.addresses, nodes.operator, flags)
 

@@ -33,7 +33,7 @@ def run_shell(command: str, gateway: str, directory: Path) -> str:
     output = subprocess.run(
         command,
         shell=True,
-        cwd=directory,  # a command that writes a file writes it there
+        cwd=directory,  # for the files that commands write
         env=environment,
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
@@ -41,7 +41,8 @@ def run_shell(command: str, gateway: str, directory: Path) -> str:
         timeout=60,
         check=False,
     ).stdout
-    lines = [line for line in output.splitlines(keepends=True) if not line.startswith("{")]  # logs
+    # Drop the JSON log lines of etcdctl.
+    lines = [line for line in output.splitlines(keepends=True) if not line.startswith("{")]
     output = "".join(lines).replace(gateway, "GATEWAY")
     output = re.sub(r"127\.0\.0\.1:\d+", "NODE", output)
     return re.sub(r"took = \S+|remaining\(\d+s\)", "...", output)

@@ -1,4 +1,4 @@
-"""An in-memory KVServer core whose Raft peer the tests play by hand."""
+"""An in-memory KVServer core, for which the tests act as the Raft peer."""
 
 from collections.abc import Mapping
 
@@ -175,13 +175,15 @@ def open_session(request_id, session):
     return OpenSession(request_id, session, before_ms=1_000)
 
 
-def put(session, number, key=b"k", value=b"v", below=1):
+def put(session, number, key=b"k", value=b"v", acknowledged_below=1):
     operation = encode_operation(Put(Key(key), Value(value)))
-    return WriteRequest(session, number, below, (operation,))
+    return WriteRequest(session, number, acknowledged_below, (operation,))
 
 
-def get(request_id, *keys: bytes, level=0):
-    return ReadRequest(request_id, level, tuple(encode_operation(Get(Key(key))) for key in keys))
+def get(request_id, *keys: bytes, consistency=0):
+    return ReadRequest(
+        request_id, consistency, tuple(encode_operation(Get(Key(key))) for key in keys)
+    )
 
 
 def refusals(replies):

@@ -58,23 +58,23 @@ def test_many_or_large_messages_take_several_frames():
     ]
 
 
-GOOD = [VERSION, "kvorum", 1, 2, INCARNATIONS, []]
+VALID_FIELDS = [VERSION, "kvorum", 1, 2, INCARNATIONS, []]
 REFUSED = {
     "nothing": b"",
     "not msgpack": zlib.crc32(b"\xc1").to_bytes(CRC_BYTES, "big") + b"\xc1",
-    "wrong checksum": bytes(CRC_BYTES) + msgpack.packb(GOOD),
+    "wrong checksum": bytes(CRC_BYTES) + msgpack.packb(VALID_FIELDS),
     "too large": bytes(ENVELOPE_BYTES_MAX + 1),
     "no array": frame_with(5),
-    "a field too few": frame_with(GOOD[:5]),
-    "another version": frame_with([VERSION + 1, *GOOD[1:]]),
-    "cluster is not a string": frame_with([VERSION, b"kvorum", *GOOD[2:]]),
-    "messages is not an array": frame_with([*GOOD[:5], 5]),
-    "source is not an integer": frame_with([VERSION, "kvorum", "1", *GOOD[3:]]),
-    "target is not an integer": frame_with([VERSION, "kvorum", 1, None, *GOOD[4:]]),
-    "incarnations is not an array": frame_with([*GOOD[:4], 5, []]),
-    "one incarnation": frame_with([*GOOD[:4], [1], []]),
-    "incarnation is not an integer": frame_with([*GOOD[:4], [1, "2"], []]),
-    "a message that is text": frame_with([*GOOD[:5], ["x"]]),
+    "a field too few": frame_with(VALID_FIELDS[:5]),
+    "another version": frame_with([VERSION + 1, *VALID_FIELDS[1:]]),
+    "cluster is not a string": frame_with([VERSION, b"kvorum", *VALID_FIELDS[2:]]),
+    "messages is not an array": frame_with([*VALID_FIELDS[:5], 5]),
+    "source is not an integer": frame_with([VERSION, "kvorum", "1", *VALID_FIELDS[3:]]),
+    "target is not an integer": frame_with([VERSION, "kvorum", 1, None, *VALID_FIELDS[4:]]),
+    "incarnations is not an array": frame_with([*VALID_FIELDS[:4], 5, []]),
+    "one incarnation": frame_with([*VALID_FIELDS[:4], [1], []]),
+    "incarnation is not an integer": frame_with([*VALID_FIELDS[:4], [1, "2"], []]),
+    "a message that is text": frame_with([*VALID_FIELDS[:5], ["x"]]),
 }
 
 
@@ -104,5 +104,5 @@ def test_a_message_must_match_its_envelope():
 
 def test_an_invalid_message_in_a_valid_envelope_is_refused():
     with pytest.raises(CodecError):
-        unpack_messages(unpack_envelope(frame_with([*GOOD[:5], [b"\xc1"]])))
+        unpack_messages(unpack_envelope(frame_with([*VALID_FIELDS[:5], [b"\xc1"]])))
     assert FRAME_BYTES_MAX < ENVELOPE_BYTES_MAX

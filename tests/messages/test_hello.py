@@ -53,7 +53,7 @@ def test_a_hello_must_match_its_envelope():
         unpack_hello(envelope)
 
 
-WRONG: dict[str, list[object]] = {
+INVALID_VALUES: dict[str, list[object]] = {
     "nodes": [-1, 2**32, "5", True],
     "source": [0, INTEGER_MAX + 1, None],
     "target": [0, 1.0],
@@ -77,10 +77,10 @@ WRONG: dict[str, list[object]] = {
 }
 
 
-@pytest.mark.parametrize("field", WRONG)
+@pytest.mark.parametrize("field", INVALID_VALUES)
 def test_an_invalid_field_is_refused(field):
-    for wrong in WRONG[field]:
-        fields = RESPONSE._asdict() | {field: wrong}
+    for value in INVALID_VALUES[field]:
+        fields = RESPONSE._asdict() | {field: value}
         with pytest.raises(CodecError):
             decode_hello(msgpack.packb((TAG, *fields.values())))
 

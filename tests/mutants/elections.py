@@ -38,7 +38,7 @@ MUTANTS = (
         "candidate_log = (message.last_log_term, message.last_log_index)\n"
         "    return candidate_log >= (raft.log.last_term, raft.log.last_index)",
         "return message.last_log_index >= raft.log.last_index",
-        "A long log from an old term beats a shorter one that has committed entries.",
+        "A candidate with a longer but older log is elected without the committed entries.",
         "tests/paper/test_5_4_safety.py::test_voter_rejects_candidate_whose_log_is_less_up_to_date",
     ),
     Mutant(
@@ -47,7 +47,7 @@ MUTANTS = (
         "raft/state/quorum.py",
         "return len(voters) // 2 + 1",
         "return (len(voters) + 1) // 2",
-        "Two disjoint pairs of servers can each form a majority of four.",
+        "In a cluster of four, two disjoint pairs of servers can each form a majority.",
         "tests/paper/test_5_2_elections.py::test_candidate_wins_with_the_votes_of_a_majority",
     ),
     Mutant(
@@ -161,7 +161,7 @@ MUTANTS = (
         " _handle_disk_stall(raft):\n"
         "        return\n",
         "",
-        "A leader with a stalled disk stays in power but can apply nothing.",
+        "A leader with a stalled disk remains leader but can apply nothing.",
         "tests/paper/test_thesis_10_2_1_parallel_writes.py"
         "::test_leader_whose_disk_stalls_transfers_leadership",
     ),
@@ -218,7 +218,7 @@ MUTANTS = (
         "raftstore/store.py",
         "return max(0, raft.election_timeout - raft.election_elapsed - 1)",
         "return max(0, raft.election_timeout - raft.election_elapsed)",
-        "A follower without a leader campaigns a tick late.",
+        "A follower sleeps past its election timeout, and campaigns one tick late.",
         SIMULATION,
     ),
     Mutant(

@@ -51,7 +51,7 @@ class HarnessError(Exception):
 
 
 def copy_source(folder: Path) -> Path:
-    """Copy the source into `folder`, omitting tests that only compare source text."""
+    """Copy the source into `folder`, omitting tests/mutants, which any mutant would fail."""
     tree = folder / "kvorum"
     tree.mkdir()
     for name in COPIED:
@@ -78,7 +78,7 @@ def check_baseline(tree: Path, mutants: Sequence[Mutant], seeds_first: int) -> N
 
 
 def run_mutant(original: Path, mutant: Mutant, seeds_first: int, seeds_max: int) -> Verdict:
-    """Run the expected catcher. If that passes, try all tests, and then many seeds."""
+    """Run the test expected to catch the mutant. If it passes, try TESTS, then more seeds."""
     started = time.monotonic()
     with TemporaryDirectory(prefix="kvorum-mutant-") as folder:
         tree = shutil.copytree(original, Path(folder) / "kvorum", symlinks=True)

@@ -54,7 +54,7 @@ def test_start_raises_commit_index_to_applied_index():
 @pytest.mark.parametrize(
     ("hard_state", "last_applied", "message"),
     [
-        (HardState(3, 0, 0), 3, "gap"),  # entry 4 is compacted, the state does not hold it
+        (HardState(3, 0, 0), 3, "gap"),  # entry 4 is compacted but not applied
         (HardState(3, 0, 0), 7, "gap"),  # the state is ahead of the log
         (HardState(3, 0, 7), 4, "gap"),  # a committed entry is missing
         (HardState(2, 0, 0), 4, "term"),  # an entry of a term that this server never reached

@@ -185,7 +185,7 @@ def test_entries_to_apply_are_bounded():
     core.persisted(raft, write)
 
     assert core.ready(raft).committed == CommittedEntries(1, entries[:2])
-    assert core.ready(raft).committed is None, "two are not applied yet"
+    assert core.ready(raft).committed is None, "two entries are still being applied"
     core.applied(raft, 1)
     assert core.ready(raft).committed == CommittedEntries(3, entries[2:3])
     core.applied(raft, 3)

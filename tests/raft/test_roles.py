@@ -29,23 +29,23 @@ LEGAL = {
 }
 
 
-@pytest.mark.parametrize("to", Role)
-@pytest.mark.parametrize("origin", Role)
-def test_only_legal_transitions_are_allowed(origin, to):
-    """Figure 4, and thesis §9.6 for pre-candidates."""
-    raft = in_role(origin)
+@pytest.mark.parametrize("to_role", Role)
+@pytest.mark.parametrize("from_role", Role)
+def test_only_legal_transitions_are_allowed(from_role, to_role):
+    """The legal transitions are those of Figure 4, plus the pre-candidate of thesis §9.6."""
+    raft = in_role(from_role)
     raft.durable_vote = raft.voted_for = raft.server_id  # the other preconditions of become_leader
 
-    if (origin, to) in LEGAL:
-        BECOME[to](raft)
-        assert raft.role is to
+    if (from_role, to_role) in LEGAL:
+        BECOME[to_role](raft)
+        assert raft.role is to_role
     else:
         with pytest.raises(AssertionError):
-            BECOME[to](raft)
-        assert raft.role is origin
+            BECOME[to_role](raft)
+        assert raft.role is from_role
 
 
-def test_leader_needs_a_durable_vote_of_its_own():
+def test_candidate_cannot_become_leader_before_its_vote_is_durable():
     candidate = Server(1)
     candidate.disk_paused = True
     candidate.call(campaign)
@@ -74,7 +74,7 @@ def test_vote_is_kept_within_its_term():
 
 
 def test_leader_begins_its_term_with_a_no_op():
-    """§8: the no-op lets it commit earlier entries and learn the commit index."""
+    """§8: committing the no-op also commits earlier entries, and establishes the commit index."""
     leader = Server(1, log=(1, 1)).lead()
 
     assert leader.terms() == (1, 1, 2)
@@ -108,7 +108,7 @@ def test_leader_that_steps_down_clears_its_state():
 
 
 def test_election_timeout_is_randomized_on_each_transition():
-    """§5.2: this keeps split votes from repeating indefinitely."""
+    """§5.2: random timeouts keep split votes from repeating indefinitely."""
     raft = Server(1).raft
     timeouts = set()
 

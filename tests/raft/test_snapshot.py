@@ -95,7 +95,7 @@ def test_entries_kept_for_an_active_follower_are_bounded():
     server.acked_by(2)
 
     server.save()
-    assert server.raft.log.truncated_index == 3, "server 3 needs from 2 on; eight are kept"
+    assert server.raft.log.truncated_index == 3, "only the last eight entries are kept"
 
 
 def test_log_is_not_kept_for_an_inactive_follower():

@@ -1,4 +1,4 @@
-"""Tests of when a leader must step down or be forgotten, and when it must not."""
+"""Tests for when a leader steps down, and when followers may stop following it."""
 
 from kvorum.messages.peer import (
     NOBODY,
@@ -34,7 +34,7 @@ def test_leader_steps_down_without_a_quorum():
     assert (leader.raft.role, leader.raft.current_term) == (Role.FOLLOWER, 1)
 
 
-def test_leader_with_an_active_quorum_stays():
+def test_leader_with_an_active_quorum_does_not_step_down():
     leader = Server(1, config=DEFAULTS).lead()
 
     for _ in range(10):
@@ -66,7 +66,7 @@ def test_inactive_follower_is_detected_without_check_quorum():
     assert not leader.raft.progress[3].recent_active
 
 
-def test_without_check_quorum_a_leader_stays():
+def test_leader_does_not_step_down_without_check_quorum():
     """§5.2: in the paper, a leader steps down only when it sees a higher term."""
     leader = Server(1, config=PAPER).lead()
 
@@ -76,7 +76,7 @@ def test_without_check_quorum_a_leader_stays():
 
 
 def test_candidate_with_a_higher_term_can_rejoin():
-    """Its rejection tells the leader about the higher term, which triggers a new election."""
+    """The candidate's rejection reveals its higher term to the leader, forcing a new election."""
     config = DEFAULTS._replace(pre_vote=False)
     network = Network(*(Server(server_id, config=config) for server_id in (1, 2, 3)))
     network.elect(network.servers[1])
@@ -94,7 +94,7 @@ def test_candidate_with_a_higher_term_can_rejoin():
 
 
 def test_rejoining_server_does_not_disrupt_the_leader_with_pre_vote():
-    """Thesis §9.6: it cannot win a pre-vote, so it never raises its term."""
+    """Thesis §9.6: a partitioned server cannot win a pre-vote, so it never raises its term."""
     network = Network(*(Server(server_id, config=DEFAULTS) for server_id in (1, 2, 3)))
     leader = network.elect(network.servers[1])
     network.partition({3}, {1, 2})
@@ -111,7 +111,7 @@ def test_rejoining_server_does_not_disrupt_the_leader_with_pre_vote():
 
 
 def test_leader_whose_disk_stalls_transfers_leadership():
-    """Its heartbeats would otherwise keep it in power while it cannot write."""
+    """Otherwise its heartbeats would prevent an election while it cannot write."""
     leader = Server(1, config=DEFAULTS._replace(disk_stall_ticks_max=10)).lead()
     leader.acked_by(2, 3).disk_paused = True
     leader.call(core.propose, (b"x",))
@@ -120,7 +120,7 @@ def test_leader_whose_disk_stalls_transfers_leadership():
 
     leader.tick(10)
 
-    assert {message.target for message in leader.sent(TimeoutNow)} == {2}, "it has the longest log"
+    assert {message.target for message in leader.sent(TimeoutNow)} == {2}, "S2 has the longest log"
     leader.tick()
     assert leader.raft.transferee == 2, "the transfer does not restart at every tick"
     assert leader.raft.transfer_elapsed == 1
@@ -155,7 +155,7 @@ def test_only_the_current_leader_may_send_timeout_now():
 
     follower.receive(TimeoutNow, 2)
     (request, _) = follower.sent(RequestVote)
-    assert (request.term, request.leadership_transfer) == (2, True), "at once, without PreVote"
+    assert (request.term, request.leadership_transfer) == (2, True), "PreVote is skipped"
 
 
 def test_follower_votes_immediately_after_forget_leader():
@@ -186,8 +186,8 @@ def test_forget_leader_is_refused_with_lease_reads():
     assert follower.raft.leader_id == 2
 
 
-def test_restarted_server_waits_out_a_possible_lease():
-    """It neither votes nor campaigns, because it may have granted a lease before the restart."""
+def test_restarted_server_waits_for_any_lease_to_expire():
+    """A server may have granted a lease before it restarted, so it neither votes nor campaigns."""
     restarted = Server(1, config=LEASES)
     restarted.receive(RequestVote, 2, term=1)
     restarted.call(campaign)
@@ -200,7 +200,7 @@ def test_restarted_server_waits_out_a_possible_lease():
 
 
 def test_uncommitted_change_does_not_prevent_a_campaign():
-    """Thesis §4.1: only a change that is committed but not yet applied prevents one."""
+    """Thesis §4.1: only a committed but unapplied membership change prevents a campaign."""
     follower = Server(1)
     with_learner = Membership((1, 2, 3), learners=(4,))
     follower.receive(AppendEntries, 2, term=1, entries=(entry(1, with_learner),))

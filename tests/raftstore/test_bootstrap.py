@@ -318,13 +318,13 @@ def test_a_late_response_from_a_wiped_initial_member_is_ignored(cluster):
 
 def test_a_single_node_polls_an_unlisted_member_that_contacts_it(cluster):
     """The cluster started with this node alone and has grown, and the node was wiped."""
-    lone = cluster.nodes[1] = Bootstrap(
+    wiped = cluster.nodes[1] = Bootstrap(
         1, (), CONFIG, MemberState(102, MemberStage.WAITING, ()), Random(1)
     )
     cluster.start(2, MemberState(201, MemberStage.NEW, ((1, 101),)), OTHER_CONFIG)
 
-    lone.on_member(2)
+    wiped.on_member(2)
     cluster.exchange(1, 2)
-    lone.on_member(2)
+    wiped.on_member(2)
 
-    assert lone.decision == MemberState(102, MemberStage.NEW, ((1, 101),))
+    assert wiped.decision == MemberState(102, MemberStage.NEW, ((1, 101),))

@@ -48,7 +48,7 @@ def after_heartbeat(raft):
 
 @pytest.fixture
 def group():
-    """A leader of three and its `DelayedSends`. Server 2 is prompt, and server 3 is delayed."""
+    """Return a leader and its `DelayedSends`, which delays messages to server 3 but not to 2."""
     raft, sends = leader().raft, DelayedSends()
     assert sends.release(after_heartbeat(raft), [], has_ticked=True) == []
     return raft, sends

@@ -34,7 +34,7 @@ def test_a_leader_sleeps_until_its_heartbeat():
 
 
 def test_a_leader_wakes_to_check_its_quorum():
-    """Thesis §6.2."""
+    """Thesis §6.2: the quorum check may be due before the next heartbeat."""
     raft = leader(QUORUM._replace(heartbeat_ticks=14)).raft
     raft.heartbeat_elapsed = 0
     raft.election_elapsed = raft.config.election_ticks_max - 3

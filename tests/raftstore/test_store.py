@@ -270,7 +270,7 @@ def test_only_an_added_or_moved_node_announces_its_address():
 
 
 def test_an_announcement_counts_only_if_its_sender_is_ahead_and_expires():
-    """A late message would lead back to an address that the node has left."""
+    """A delayed announcement could otherwise restore an address that the node no longer has."""
     store = new_store((1, 2), applied=5)
     for index, endpoint in ((6, b"there:2"), (5, b"earlier:2"), (7, b"\xff nowhere")):
         store.on_remote([PeerAddress(0, 2, 1, index, endpoint)])

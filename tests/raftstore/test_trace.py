@@ -22,7 +22,7 @@ from kvorum.raft import core
 from kvorum.raftstore.trace import WATCHED_TICKS, MessageTrace
 from tests.network import PAPER, Network, Server
 
-ALL = 1  # every append and every round of reads
+ALL = 1  # the sampling rate that records every append and read round
 LEADER = 3
 
 
@@ -35,16 +35,16 @@ class TracedServer(Server):
         self.trace = MessageTrace(partial(next, self.clock))
         super().restart()
 
-    def call(self, event, *arguments, **named):  # noqa: ANN002, ANN003 - as those of the event
+    def call(self, event, *args, **kwargs):  # noqa: ANN002, ANN003 - passed on to `event`
         if event is core.step:
-            self.trace.on_messages(RECEIVED, arguments)
-        answer = super().call(event, *arguments, **named)
+            self.trace.on_messages(RECEIVED, args)
+        result = super().call(event, *args, **kwargs)
         if event is core.tick:
             self.trace.on_tick(self.raft)
         self.trace.on_turn_end(self.raft)
-        return answer
+        return result
 
-    def _send(self, *messages):  # noqa: ANN002 - those of Raft
+    def _send(self, *messages):  # noqa: ANN002 - Raft messages
         self.trace.on_messages(SENT, messages)
         super()._send(*messages)
 
@@ -99,7 +99,8 @@ def test_sender_and_receiver_sample_the_same_messages(network, every):
     sent = recorded(network, SENT)
     appends = sum(count for (_, row), count in sent.items() if row[0] == TAGS[AppendEntries])
     assert sent == recorded(network, RECEIVED)
-    assert appends == (2 * 12 if every == 1 else 2 * 6)  # 24 entries after the first, each 4th
+    # 12 appends carry 24 entries to each of 2 followers. Every 4th entry is sampled.
+    assert appends == (2 * 12 if every == 1 else 2 * 6)
     assert {TAGS[kind] for kind in (AppendEntriesReply, Heartbeat, HeartbeatReply)} <= kinds(leader)
 
 

@@ -134,9 +134,12 @@ def test_only_the_cli_prints():
 
 def test_tests_do_not_sleep():
     sleeps = [each.location for each in imports("tests") if each.name == "time.sleep"]
-    for file in set(files("tests")) - set(files("tests/cluster/stress")):  # these pace a load
+    # The stress tests may sleep, to pace their load.
+    for file in set(files("tests")) - set(files("tests/cluster/stress")):
         attributes = (node for node in _nodes(file) if isinstance(node, ast.Attribute))
-        sleeps += [f"{file}:{at.lineno}" for at in attributes if ast.unparse(at) == "time.sleep"]
+        sleeps += [
+            f"{file}:{node.lineno}" for node in attributes if ast.unparse(node) == "time.sleep"
+        ]
     assert sleeps == []
 
 
@@ -147,8 +150,8 @@ def test_declared_dependencies_are_those_imported():
     def names(requirements: list[str]) -> set[str]:
         return {re.split(r"[^\w.-]", requirement)[0] for requirement in requirements}
 
-    def distributions(found: set[Import]) -> set[str]:
-        libraries = {each.library for each in found} - sys.stdlib_module_names
+    def distributions(imported: set[Import]) -> set[str]:
+        libraries = {each.library for each in imported} - sys.stdlib_module_names
         not_at_runtime = {"kvorum", "pytest", "typing_extensions"}
         return {DISTRIBUTIONS.get(name, name) for name in libraries - not_at_runtime}
 
@@ -178,12 +181,12 @@ def test_links_and_referenced_files_exist():
 
 def files(*packages: str) -> list[Path]:
     """Return the hand-written Python files of these packages or modules."""
-    found = [
+    paths = [
         file
         for package in sorted(packages)
         for file in (*ROOT.glob(f"{package}.py"), *sorted((ROOT / package).rglob("*.py")))
     ]
-    return [file for file in found if not file.stem.endswith("_pb2")]
+    return [file for file in paths if not file.stem.endswith("_pb2")]
 
 
 def imports(*packages: str) -> list[Import]:

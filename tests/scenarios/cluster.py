@@ -203,8 +203,8 @@ class Cluster:
                 self.in_flight.append(message)
 
     def _write(self, server: Server, write: Write) -> None:
-        verb = "starts writing" if server.disk_paused else "writes"
-        self._note(server, f"{verb} {formatting.format_write(write, server.saved)}")
+        action = "starts writing" if server.disk_paused else "writes"
+        self._note(server, f"{action} {formatting.format_write(write, server.saved)}")
         server.writing = write
         if not server.disk_paused:
             self.finish_write(server)

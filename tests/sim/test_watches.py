@@ -1,4 +1,4 @@
-"""Each of the nine watch guarantees detects a violation."""
+"""The watch checker detects a violation of each of the nine watch guarantees."""
 
 import pytest
 
@@ -22,7 +22,7 @@ VIOLATIONS = {
 
 
 @pytest.mark.parametrize("guarantee", VIOLATIONS)
-def test_a_law_sees_its_mistake(guarantee):
+def test_violation_of_each_guarantee_is_detected(guarantee):
     report = WatchReport(b"a", b"c", 1, responses=VIOLATIONS[guarantee])
 
     with pytest.raises(AssertionError, match=f"watch {guarantee}:"):

@@ -38,11 +38,11 @@ class MemoryLog:
         for region, hard_state, base, first_index, entries in writes:
             _, old, kept = self.load(region)
             offset = first_index - old.last_included_index - 1
-            assert offset <= len(kept), "a log with a gap"
+            assert offset <= len(kept), "the write would leave a gap in the log"
             joined = (*kept[: max(offset, 0)], *entries)
             new = base or old
-            cut = new.last_included_index - old.last_included_index
-            self.regions[region] = LoadedLog(hard_state, new, joined[cut:])
+            compacted = new.last_included_index - old.last_included_index
+            self.regions[region] = LoadedLog(hard_state, new, joined[compacted:])
 
     def reset(self, region: int, hard_state: HardState, snapshot: Snapshot) -> None:
         self.regions[region] = LoadedLog(hard_state, snapshot, ())
@@ -62,11 +62,13 @@ def next_write(
         Entry(term, COMMAND, random.randbytes(random.choice((0, 10, 5000))))
         for _ in range(random.choice((0, 1, 3, 40)))
     ]
-    cut = None
+    new_base = None
     if first <= min(commit, compact_max) and random.random() < 0.3:
         index = random.randint(first, min(commit, compact_max))
-        cut = Snapshot(index, entries[index - first].term, MEMBERS)
-    return LogWrite(region, HardState(term, random.randint(0, 3), commit), cut, first_index, new)
+        new_base = Snapshot(index, entries[index - first].term, MEMBERS)
+    return LogWrite(
+        region, HardState(term, random.randint(0, 3), commit), new_base, first_index, new
+    )
 
 
 def commands(term: int, *payloads: bytes) -> list[Entry]:

@@ -59,7 +59,7 @@ def test_a_crash_between_installing_state_and_log_is_repaired(node, directory, l
     recovered = load_region(node.log, node.state, 0)
 
     assert recovered == RecoveredState(HardState(2, 1, 5), position(5, 2), (), 5)
-    assert load_region(node.log, node.state, 0) == recovered, "repairing it is durable"
+    assert load_region(node.log, node.state, 0) == recovered, "the repair is durable"
 
 
 def test_a_repaired_log_adopts_the_snapshot_term(node, directory):

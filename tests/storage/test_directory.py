@@ -73,7 +73,7 @@ def test_a_state_copied_from_another_node_is_refused(directory):
         open_node(directory / "n1", IDENTITY)
 
 
-LOST: dict[str, Callable[[Path], object]] = {
+DATA_LOSSES: dict[str, Callable[[Path], object]] = {
     "log/": lambda node: rmtree(node / "log"),
     "state/": lambda node: rmtree(node / "state"),
     "the log's file": lambda node: (node / "log" / "data.mdb").rename(node / "saved.log"),
@@ -82,7 +82,7 @@ LOST: dict[str, Callable[[Path], object]] = {
 }
 
 
-@pytest.mark.parametrize("lose", LOST.values(), ids=LOST.keys())
+@pytest.mark.parametrize("lose", DATA_LOSSES.values(), ids=DATA_LOSSES.keys())
 def test_a_member_with_missing_data_never_starts_empty(lose, directory):
     open_node(directory / "n1", IDENTITY).close()
     lose(directory / "n1")

@@ -39,7 +39,7 @@ def test_an_eighth_of_free_space_plus_the_file_is_enough(directory, monkeypatch)
     assert reserve.has_space()
     free -= 1
     assert not reserve.has_space()
-    assert reserve.has_space(unused=1), "inside the log's file"
+    assert reserve.has_space(unused=1), "free pages in the log file count"
     assert reserve.has_space_for_deletions()
 
 

@@ -201,7 +201,7 @@ def test_a_bit_flip_is_refused(seed, source, target):
     assert (target.applied_index, target.keyspaces[0].get(b"old")) == (3, b"value")
 
 
-WRONG: dict[str, Callable[[Chunks], Chunks]] = {
+CORRUPTIONS: dict[str, Callable[[Chunks], Chunks]] = {
     "a chunk missing": lambda chunks: [*chunks[:1], *chunks[2:]],
     "a chunk twice": lambda chunks: [*chunks[:2], *chunks[1:]],
     "an earlier chunk at a later offset": lambda chunks: [
@@ -218,10 +218,10 @@ WRONG: dict[str, Callable[[Chunks], Chunks]] = {
 }
 
 
-@pytest.mark.parametrize("wrong", WRONG.values(), ids=WRONG.keys())
-def test_a_malformed_chunk_sequence_is_refused(wrong, source, target):
+@pytest.mark.parametrize("corrupt", CORRUPTIONS.values(), ids=CORRUPTIONS.keys())
+def test_a_malformed_chunk_sequence_is_refused(corrupt, source, target):
     fill(source, 9, {b"%03d" % number: bytes([number]) * 30 for number in range(40)})
-    chunks = wrong(read(source, SMALL))
+    chunks = corrupt(read(source, SMALL))
     writer = SnapshotWriter(target, position(9))
 
     with pytest.raises(SnapshotCorrupt):

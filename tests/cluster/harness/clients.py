@@ -173,10 +173,10 @@ class Workload:
     def longest_gap_s(self, since: float = 0) -> float:
         """Return the longest interval after `since` without an acknowledged write."""
         times = sorted(
-            when
+            timestamp
             for client in self.clients
-            for when in list(client.acknowledged_at)
-            if when >= since
+            for timestamp in list(client.acknowledged_at)
+            if timestamp >= since
         )
         return max((late - early for early, late in pairwise([since or times[0], *times])))
 

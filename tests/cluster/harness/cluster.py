@@ -257,7 +257,10 @@ class Cluster:
         return {names[name]: report.status for name, report in reports.items()}
 
     def leader(self, among: Iterable[int] | None = None, *, not_term: int = -1) -> int:
-        """Wait until one of these nodes is the leader in the latest term, and return its ID."""
+        """Wait until one of these nodes is the leader in the latest term, and return its ID.
+
+        A leader in term `not_term` is ignored.
+        """
         return until(lambda: self._leader_now(among, not_term), what="a leader is elected")
 
     def has_leader(self, among: Iterable[int] | None = None) -> bool:
@@ -344,7 +347,7 @@ class Cluster:
         ]
 
     def failures(self) -> list[str]:
-        """Describe the crashed nodes and all tracebacks in the logs."""
+        """Describe the crashed nodes, and the actor and startup failures in their logs."""
         logs = [self.log_file(node_id) for node_id in self.ids if self.log_file(node_id).exists()]
         return self.crashed() + [
             traceback for log in logs for traceback in tracebacks(log.read_text())
@@ -396,7 +399,7 @@ def resident_bytes(pid: int) -> int:
 
 
 def tracebacks(log: str) -> Iterator[str]:
-    """Yield the tracebacks in a log."""
+    """Yield the traceback of each actor failure in a log, and one on the first line, if any."""
     lines = log.splitlines()
     for position, line in enumerate(lines):
         if "actor failed" in line or (position == 0 and "Traceback" in line):

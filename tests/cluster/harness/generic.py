@@ -101,7 +101,10 @@ def generic(
     rounds: int = 3,
     writes: int = 60,
 ) -> Cluster:
-    """Run the test. Each round has at least `writes` acknowledged writes."""
+    """Run GenericTest with the selected faults, and return the cluster.
+
+    Each round waits for `writes` acknowledged writes before its faults and again after them.
+    """
     cluster = make_cluster(nodes, **(SNAPSHOTS if snapshots else {}))
     rng = Random(clients * 31 + nodes)
     if unreliable:

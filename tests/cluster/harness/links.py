@@ -54,7 +54,7 @@ class Links:
         self.ports: dict[str, int] = json.loads(self._read())
 
     def set(self, names: Iterable[str], **fault: object) -> None:
-        """Replace the fault on these links. Without arguments, clear it."""
+        """Replace the fault on these links. Without fault options, clear it."""
         self._command(names, fault)
 
     def carried(self, names: Iterable[str]) -> dict[str, Traffic]:

@@ -75,13 +75,13 @@ def test_a_clerk_completes_expensive_writes_exactly_once(cluster):
 
 
 def test_a_light_reader_overtakes_queued_expensive_reads(cluster, greedy):
-    with cluster.clerk(TIMEOUT_S) as modest:
-        before = modest.put("modest", "before")
+    with cluster.clerk(TIMEOUT_S) as light_client:
+        before = light_client.put("modest", "before")
         for number in range(200):
             greedy.send(ReadRequest(number, STALE, (encode(COUNT.command),)))
         replies = [greedy.receive() for _ in range(10)]
-        modest.get("modest")
-        modest.put("modest", "meanwhile")
+        light_client.get("modest")
+        light_client.put("modest", "meanwhile")
     replies += [greedy.receive() for _ in range(190)]
 
     assert replies[0].revision == before < replies[-1].revision

@@ -25,7 +25,7 @@ from kvorum.messages.codec import INTEGER_MAX
 
 NUMBERS = (0, 1, 2, 3, 7, 255, 2**31, 2**32, 2**62, 2**63 - 1, 2**63, 2**64 - 1, -1, -(2**63))
 BYTES = (b"", b"\0", b"a", b"b/1", b"\xff" * 501, b"12", bytes(5000))
-ABSURD: tuple[Any, ...] = (
+WRONG_TYPES: tuple[Any, ...] = (
     None,
     True,
     False,
@@ -44,7 +44,7 @@ NESTING_MAX = 3
 FRAMES = 200
 """The average number of frames per connection."""
 
-HARMFUL: set[type[Any]] = {MoveLeader, RemoveMember, SetAlarm}
+DISRUPTIVE_COMMANDS: set[type[Any]] = {MoveLeader, RemoveMember, SetAlarm}
 """Admin commands that would succeed, and disrupt the cluster, with authentication disabled."""
 
 ZMTP_SIGNATURE = b"\xff" + bytes(7) + b"\x01\x7f"
@@ -142,7 +142,7 @@ def request(random: Random) -> bytes:
 
 def _field(random: Random, hint: object) -> Any:  # noqa: ANN401 - any packable value
     if random.random() < 0.02:
-        return random.choice(ABSURD)
+        return random.choice(WRONG_TYPES)
     if hint is int or hint is Signed:
         return random.choice(NUMBERS[:10]) if random.random() < 0.9 else random.choice(NUMBERS)
     if hint is str:
@@ -150,14 +150,14 @@ def _field(random: Random, hint: object) -> Any:  # noqa: ANN401 - any packable 
     if hint == tuple[Operation, ...]:
         kind = random.choice((Kind.WRITE, Kind.READ))
         return tuple(operation(random, kind, 0) for _ in range(random.choice((0, 1, 1, 1, 2, 50))))
-    return tuple(random.choice(ABSURD) for _ in range(random.randrange(3)))
+    return tuple(random.choice(WRONG_TYPES) for _ in range(random.randrange(3)))
 
 
 def operation(random: Random, kind: Kind, depth: int) -> Operation:
     """Return a random operation, usually of the given kind and possibly with nested operations."""
     number, (command, actual_kind, *_) = random.choice([*COMMANDS.items()])
     is_other_kind = (actual_kind is Kind.WRITE) != (kind is Kind.WRITE)
-    if command in HARMFUL or (is_other_kind and random.random() < 0.95):
+    if command in DISRUPTIVE_COMMANDS or (is_other_kind and random.random() < 0.95):
         return operation(random, kind, depth)
     return number, *(_operand(random, hint, depth) for hint in get_type_hints(command).values())
 
@@ -179,8 +179,10 @@ def _operand(random: Random, hint: object, depth: int) -> Any:  # noqa: ANN401 -
         return operation(random, random.choice((Kind.WRITE, Kind.READ)), depth + 1)
     if random.random() < 0.3:
         return tuple(_compare(random) for _ in range(random.randrange(4)))
-    some = range(random.choice((0, 1, 3, 9)))
-    return tuple(operation(random, random.choice((Kind.WRITE, Kind.READ)), depth + 1) for _ in some)
+    indexes = range(random.choice((0, 1, 3, 9)))
+    return tuple(
+        operation(random, random.choice((Kind.WRITE, Kind.READ)), depth + 1) for _ in indexes
+    )
 
 
 def _compare(random: Random) -> tuple[Any, ...]:

@@ -41,13 +41,13 @@ class TurnoverLoad:
         self._name = f"turnover/{number}"
         self._clerk = Clerk(endpoint, timeout=TIMEOUT_S)
         self._keys = self._clerk.space(space) if space else self._clerk
-        self._is_over = Event()
+        self._stopping = Event()
         self._thread = Thread(target=self._run, daemon=True)
         self._thread.start()
 
     def end(self) -> list[str]:
         """Stop, compare the stored data with the acknowledged writes, and return any problems."""
-        self._is_over.set()
+        self._stopping.set()
         self._thread.join()
         if self.failure:
             return [f"{self._name}: a request failed: {self.failure!r}"]
@@ -64,7 +64,7 @@ class TurnoverLoad:
 
     def _run(self) -> None:
         try:
-            while not self._is_over.is_set():
+            while not self._stopping.is_set():
                 number, key = self.written + 1, f"{self._name}/{self.written + 1:012}"
                 self._keys.put(key, str(number))
                 self._keys.increment(self._name)
@@ -90,9 +90,9 @@ class Turnover:
         """Run a `kvorum` command, and exit if it fails."""
         command = [sys.executable, str(LAUNCHER), *words, "--data", str(self.data)]
         pipe = subprocess.PIPE
-        done = subprocess.run(command, stdout=pipe, stderr=pipe, text=True, check=False)
-        if done.returncode:
-            sys.exit(f"kvorum {' '.join(words)}: {done.stdout}{done.stderr}")
+        process = subprocess.run(command, stdout=pipe, stderr=pipe, text=True, check=False)
+        if process.returncode:
+            sys.exit(f"kvorum {' '.join(words)}: {process.stdout}{process.stderr}")
 
     def steps(self) -> Iterator[tuple[str, Callable[[], None]]]:
         """Yield disruptions forever, cycling through the nodes."""
@@ -164,7 +164,7 @@ def main() -> int:
 def _report(description: str, since: float, loads: list[TurnoverLoad]) -> None:
     """Print the step's duration and the longest interval in which no client completed a write."""
     now = time.monotonic()
-    times = [when for load in loads for when in load.written_at if when >= since]
+    times = [timestamp for load in loads for timestamp in load.written_at if timestamp >= since]
     pause = max(later - before for before, later in pairwise(sorted([since, *times, now])))
     print(f"{description}: {now - since:5.1f} s, longest pause {1000 * pause:5.0f} ms", flush=True)
 

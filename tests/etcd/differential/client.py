@@ -19,7 +19,7 @@ READ_BYTES = 65_536
 
 
 class Failure(NamedTuple):
-    """A gRPC status."""
+    """A gRPC status code and its error message."""
 
     code: int
     message: str

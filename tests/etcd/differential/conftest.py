@@ -54,16 +54,16 @@ class Pair(NamedTuple):
 
 @pytest.fixture(scope="module")
 def pair(etcd: str, gateway: str) -> Iterator[Pair]:
-    both = Pair(EtcdConnection(etcd), EtcdConnection(gateway))
-    yield both
-    for connection in both:
+    connections = Pair(EtcdConnection(etcd), EtcdConnection(gateway))
+    yield connections
+    for connection in connections:
         connection.close()
 
 
 def _is_up(endpoint: str) -> bool:
     try:
         with closing(EtcdConnection(endpoint)) as connection:
-            found = connection.unary("KV/Range", pb.RangeRequest(key=b"ready?"))
-    except (OSError, AssertionError):  # nobody listens, or it was closed
+            response = connection.unary("KV/Range", pb.RangeRequest(key=b"ready?"))
+    except (OSError, AssertionError):  # the connection was refused or closed
         return False
-    return isinstance(found, pb.RangeResponse)
+    return isinstance(response, pb.RangeResponse)

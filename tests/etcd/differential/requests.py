@@ -18,12 +18,12 @@ LEASES = (7, 8)
 KEYS = st.sampled_from([b"a", b"aa", b"b", b"c", b"c\0", b"\xff"])
 ANY_KEY = st.one_of(KEYS, KEYS, KEYS, st.sampled_from([b"", b"\0"]))
 VALUES = st.sampled_from([b"", b"1", b"2", b"3"])
-ENDS = st.sampled_from([b"", b"", b"", b"\0", b"a", b"b", b"c", b"d", b"\xff\xff"])
+RANGE_ENDS = st.sampled_from([b"", b"", b"", b"\0", b"a", b"b", b"c", b"d", b"\xff\xff"])
 REVISIONS = st.integers(-1, 12)
 
 
 def rarely(other: SearchStrategy[Any]) -> SearchStrategy[Any]:
-    """Generate None three times out of four."""
+    """Generate a value from `other` about one time in four, and otherwise None."""
     return st.one_of(st.none(), st.none(), st.none(), other)
 
 
@@ -39,7 +39,7 @@ def message(kind: type[Message], **fields: SearchStrategy[Any]) -> SearchStrateg
 RANGE = message(
     pb.RangeRequest,
     key=ANY_KEY,
-    range_end=ENDS,
+    range_end=RANGE_ENDS,
     limit=rarely(st.integers(-1, 3)),
     revision=rarely(REVISIONS),
     sort_order=rarely(st.integers(0, 2)),
@@ -61,7 +61,9 @@ PUT = message(
     ignore_value=rarely(st.just(True)),
     ignore_lease=rarely(st.just(True)),
 )
-DELETE = message(pb.DeleteRangeRequest, key=ANY_KEY, range_end=ENDS, prev_kv=rarely(st.just(True)))
+DELETE = message(
+    pb.DeleteRangeRequest, key=ANY_KEY, range_end=RANGE_ENDS, prev_kv=rarely(st.just(True))
+)
 TARGETS: dict[str, SearchStrategy[Any]] = {
     "version": st.integers(-1, 3),
     "create_revision": REVISIONS,
@@ -76,7 +78,7 @@ COMPARE = st.one_of(
             target=st.just(target),
             result=st.integers(0, 3),
             key=ANY_KEY,
-            range_end=rarely(ENDS),
+            range_end=rarely(RANGE_ENDS),
             **{name: rarely(values) if target == 3 else values},
         )
         for target, (name, values) in enumerate(TARGETS.items())
@@ -163,7 +165,7 @@ WATCH = st.one_of(
     message(
         pb.WatchCreateRequest,
         key=st.one_of(ANY_KEY, st.just(b"\0")),
-        range_end=ENDS,
+        range_end=RANGE_ENDS,
         start_revision=rarely(REVISIONS),
         filters=rarely(st.lists(st.integers(0, 1), max_size=2)),
         prev_kv=rarely(st.just(True)),

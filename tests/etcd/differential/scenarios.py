@@ -38,9 +38,11 @@ def transcript(connection: EtcdConnection, steps: list[Step]) -> list[Any]:
 def assert_same(kvorum: list[str], etcd: list[str]) -> None:
     """Fail at the first differing response, showing the steps before it."""
     for index, (ours, theirs) in enumerate(zip(kvorum, etcd, strict=True)):
-        at = len(commonprefix([ours, theirs]))  # noqa: RUF071 - not paths
-        shown = slice(max(0, at - CONTEXT), at + CONTEXT)
-        assert ours[shown] == theirs[shown], "\n".join(line[:CONTEXT] for line in etcd[: index + 1])
+        offset = len(commonprefix([ours, theirs]))  # noqa: RUF071 - not paths
+        window = slice(max(0, offset - CONTEXT), offset + CONTEXT)
+        assert ours[window] == theirs[window], "\n".join(
+            line[:CONTEXT] for line in etcd[: index + 1]
+        )
 
 
 class WatchRecorder:

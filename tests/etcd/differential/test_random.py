@@ -30,13 +30,13 @@ def test_kv_and_lease_responses_match_etcd(pair, steps):
 @many_examples
 @given(st.lists(st.one_of(CHANGES, WATCH), min_size=1, max_size=12))
 def test_watch_events_match_etcd(pair, steps):
-    both = [WatchRecorder(connection) for connection in pair]
-    for one in both:
+    recorders = [WatchRecorder(connection) for connection in pair]
+    for one in recorders:
         one.play(steps)
-    etcd, kvorum = both
+    etcd, kvorum = recorders
     for _ in range(100):
         if etcd.histories() == kvorum.histories():
             break
-        for one in both:
+        for one in recorders:
             one.call.until(lambda: False, 0.1)
     assert kvorum.histories() == etcd.histories()

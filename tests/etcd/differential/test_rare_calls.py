@@ -97,9 +97,9 @@ def test_responses_match_etcd(pair, name):
 @pytest.mark.parametrize("start", [-1, 1, 2])
 def test_watch_can_start_at_the_compaction_revision_but_not_before(pair, start):
     create = pb.WatchCreateRequest(key=b"a", start_revision=start)
-    etcd, kvorum = both = [WatchRecorder(connection) for connection in pair]
+    etcd, kvorum = recorders = [WatchRecorder(connection) for connection in pair]
 
-    for one in both:
+    for one in recorders:
         one.play([SMALL_VALUES, SMALL_VALUES, compact(2), pb.WatchRequest(create_request=create)])
 
     assert etcd.call.until(lambda: len(etcd.call.messages) == 2)

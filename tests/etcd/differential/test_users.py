@@ -177,7 +177,7 @@ def transcript(connection: EtcdConnection) -> list[str]:
             tokens[request.name] = response.token  # type: ignore[attr-defined]
             response.token = "any"
         fields: Any = normalize(response, base)
-        if isinstance(fields, dict):  # in Kvorum, changes of users have revisions, too
+        if isinstance(fields, dict):  # in Kvorum, user changes also advance the revision
             fields = {name: value for name, value in fields.items() if name not in IGNORED}
         responses.append(f"{user}: {method_name(request)} {request} -> {fields}")
     return responses

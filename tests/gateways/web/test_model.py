@@ -55,7 +55,9 @@ def test_a_frame_shows_reported_values_and_null_for_the_rest(model):
 
 def test_membership_follows_the_leaders_list(model):
     """A removed node is shown until it stops."""
-    initial = [ListedMember(at, "voter", "", f"127.0.0.1:710{at}", "") for at in (1, 2, 3)]
+    initial = [
+        ListedMember(node_id, "voter", "", f"127.0.0.1:710{node_id}", "") for node_id in (1, 2, 3)
+    ]
     node4 = ListedMember(4, "joining", "node4", "127.0.0.1:7104", "127.0.0.1:7204")
     all_respond(model, SECOND)
     assert model.on_members("node2", initial, SECOND) == []
@@ -141,13 +143,13 @@ def test_the_supervisor_explains_why_a_node_is_down(model, state, shown, texts):
 
 
 def test_a_restarted_leader_is_not_reported_as_stepping_down(model):
-    leads = view(LEADER, trace=((SECOND, ROLE_CHANGED, LEADER, 1, 2, 2, 9, 9),), clock=SECOND)
-    model.on_raft_view("node2", leads, SECOND, SECOND)
+    leader_view = view(LEADER, trace=((SECOND, ROLE_CHANGED, LEADER, 1, 2, 2, 9, 9),), clock=SECOND)
+    model.on_raft_view("node2", leader_view, SECOND, SECOND)
     for state in ("running", "killed", "running"):
         model.on_report({"node2": {"state": state, "pid": 7, "reason": ""}})
         model.next_frame(SECOND)
-    follows = ((SECOND + 1, ROLE_CHANGED, FOLLOWER, 1, 0, 2, 9, 9),)
-    model.on_raft_view("node2", view(trace=follows, clock=SECOND), SECOND, SECOND)
+    follower_trace = ((SECOND + 1, ROLE_CHANGED, FOLLOWER, 1, 0, 2, 9, 9),)
+    model.on_raft_view("node2", view(trace=follower_trace, clock=SECOND), SECOND, SECOND)
 
     assert event_texts(model) == [
         "node2 elected in term 1",

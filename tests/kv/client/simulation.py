@@ -185,7 +185,7 @@ class Token(NamedTuple):
     number: int
     key: bytes
     value: bytes  # empty for a read
-    floor: bytes  # for a read: the appends that were acknowledged before it began
+    acknowledged_before: bytes  # for a read: the appends acknowledged before it began
 
 
 class Simulation:
@@ -221,8 +221,8 @@ class Simulation:
 
     def read(self, clerk: int, timeout_s: float) -> None:
         key = self.random.choice(KEYS)
-        floor = b"".join(self._acknowledged[key])
-        token = Token(clerk, len(self.tokens), key, b"", floor)
+        acknowledged_before = b"".join(self._acknowledged[key])
+        token = Token(clerk, len(self.tokens), key, b"", acknowledged_before)
         self.tokens.append(token)
         operation = encode_operation(Get(Key(key)))
         if self.random.random() < 0.3:
@@ -318,10 +318,10 @@ def check(simulation: Simulation) -> None:
             if isinstance(outcome, Ok):
                 value = _value_read(outcome.value)
                 assert final_value.startswith(value)
-                for part in _parts(token.floor):
+                for part in _parts(token.acknowledged_before):
                     assert part in _parts(value), "a read missed an acknowledged write"
             else:
-                assert isinstance(outcome, Failed), "a read is never unknown"
+                assert isinstance(outcome, Failed), "a read reported an unknown outcome"
             continue
         count = final_value.count(token.value)
         if isinstance(outcome, Ok):
@@ -329,7 +329,7 @@ def check(simulation: Simulation) -> None:
             revision = texts.index(token.value) + 2  # an empty store is at revision 1
             result = outcome.value
             assert result in (revision, (True, (revision,))), (
-                f"{token} made {revision}, not {result}"
+                f"{token} created revision {revision} but returned {result}"
             )
         elif isinstance(outcome, Failed):
             assert count == 0, f"{token} was reported as failed but was executed"

@@ -18,7 +18,7 @@ def test_the_window_stays_within_its_bounds_and_reaches_the_maximum():
 
 
 def test_a_large_write_backs_off_longer():
-    """Hundreds of clients once resent their refused megabytes five times a second."""
+    """Regression: hundreds of clients resent refused 1 MiB writes five times a second."""
     small, large = FlowControl(Random(1)), FlowControl(Random(1))
     small.back_off(0.0, ErrorCode.OVERLOADED, 1_000)
     large.back_off(0.0, ErrorCode.OVERLOADED, 2**20)

@@ -33,10 +33,10 @@ def test_only_the_salted_secret_is_sent_never_the_password():
     ((_, hello), (_, salt_request)) = client.turn()
     assert isinstance(hello, Hello) and isinstance(salt_request, Login) and not salt_request.secret
     client.receive(endpoint, LoginResponse(salt_request.request_id, "", "salt"))
-    ((_, hello), (at, login)) = client.turn()
+    ((_, hello), (login_endpoint, login)) = client.turn()
 
     assert isinstance(hello, Hello) and isinstance(login, Login)
-    assert (at, login.secret) == (endpoint, password_secret("password", "salt").hex())
+    assert (login_endpoint, login.secret) == (endpoint, password_secret("password", "salt").hex())
     client.receive(endpoint, LoginResponse(login.request_id, "ann", ""))
     ((_, read),) = client.turn()
     assert isinstance(read, ReadRequest)

@@ -125,11 +125,15 @@ class Harness:
         self.router.write(name, operation, self.now + timeout_s)
 
     def send_read(self) -> tuple[str, ReadRequest]:
-        """Submit a read, and return its server and request."""
+        """Submit a read, and return the endpoint that it is sent to and the request."""
         self.get("k")
-        matches = [(at, request) for at, request in self.turn() if isinstance(request, ReadRequest)]
-        (server,) = matches
-        return server
+        matches = [
+            (endpoint, request)
+            for endpoint, request in self.turn()
+            if isinstance(request, ReadRequest)
+        ]
+        (match,) = matches
+        return match
 
     def opening(self, name: str) -> tuple[str, OpenSession]:
         """Submit the first write, and return its server and the OpenSession request."""
@@ -635,7 +639,7 @@ def test_a_client_without_calls_sends_nothing():
 
 def test_a_lost_waiting_read_is_resent():
     client, sent_at = Harness(("a",)), []
-    client.router.read(WAIT, ReadCall("news", encode(changes(after=1).command), NEVER))
+    client.router.read(WAIT, ReadCall("watch", encode(changes(after=1).command), NEVER))
 
     while client.now < 100:
         for _, request in client.turn():

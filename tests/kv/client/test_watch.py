@@ -1,4 +1,4 @@
-"""Progress marks in the watch loop."""
+"""Progress marks: the events that tell a watcher that it is up to date as of a revision."""
 
 from kvorum.kv.client.op import Event, WatchResponse
 from kvorum.kv.client.watch import WatchLoop
@@ -36,7 +36,7 @@ def test_compaction_during_a_mark_does_not_end_a_quiet_watch():
     assert list(loop.events) == [Event(b"", None, 9, 0, None)]
 
 
-def test_a_mark_for_a_known_revision_needs_only_the_reads_to_catch_up():
+def test_a_mark_for_a_known_revision_sends_only_catch_up_reads():
     loop = WatchLoop(after=5)
     loop.want_mark(4)
     assert len(loop.requests(0)) == 1  # only the waiting read

@@ -119,7 +119,7 @@ def test_results_are_acknowledged_by_the_next_write_or_on_their_own():
     assert queue.has_unacknowledged
 
     assert queue.acknowledgement() == WriteRequest(7, 3, 4, ())
-    assert queue.has_unacknowledged, "until a server confirms it"
+    assert queue.has_unacknowledged, "no server has confirmed the acknowledgement"
     queue.on_executed(3, ())
     assert not queue.has_unacknowledged
 

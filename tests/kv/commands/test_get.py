@@ -33,7 +33,7 @@ def test_key_can_be_read_at_an_earlier_revision(model):
     fill(model, {"k": "b"})
     do(model, delete("k"))
 
-    assert [do(model, get("k", None, revision=at)) for at in (1, 2, 3, 4, 5)] == [
+    assert [do(model, get("k", None, revision=revision)) for revision in (1, 2, 3, 4, 5)] == [
         None,
         None,
         b"a",

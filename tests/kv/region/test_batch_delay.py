@@ -190,7 +190,7 @@ def delays_among(batches, count):
 
 def test_a_slow_client_is_waited_for_with_exponential_backoff(batches):
     batches.commit_long_ago(b"quick", b"another", b"slow")
-    assert delays_among(batches, 11) == 4  # the 1st, 3rd, 6th and 11th: 1, 2 and 4 are skipped
+    assert delays_among(batches, 11) == 4  # batches 1, 3, 6 and 11 wait
     delays_among(batches, 1_000)
     assert delays_among(batches, 10 * (SKIPPED_MAX + 1)) == 10
 
@@ -198,14 +198,14 @@ def test_a_slow_client_is_waited_for_with_exponential_backoff(batches):
 def test_a_client_that_is_fast_again_is_waited_for_each_time(batches):
     batches.commit_long_ago(b"quick", b"another", b"slow")
     delays_among(batches, 1_000)
-    tried = 0
+    delayed_batches = 0
     for _ in range(SKIPPED_MAX + 10):
         batches.send(b"quick", b"another")
         batches.commit(b"quick", b"another", b"slow")
-        tried += batches.is_delayed
+        delayed_batches += batches.is_delayed
         batches.send(b"slow")
         assert not batches.is_delayed
-    assert tried >= 10
+    assert delayed_batches >= 10
 
 
 def test_the_record_of_slow_clients_is_bounded(batches):

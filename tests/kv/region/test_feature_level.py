@@ -32,7 +32,7 @@ def test_the_agreed_level_is_the_lowest_that_any_member_supports(machine):
 
     machine.feature_level = NEXT
     machine.supported_level = INITIAL_FEATURE_LEVEL
-    assert level.agreed_level(0, machine) == NEXT, "it never falls"
+    assert level.agreed_level(0, machine) == NEXT, "the agreed level never decreases"
 
 
 def test_an_expired_report_does_not_count(machine):

@@ -29,8 +29,8 @@ def store_large_values(node, count, size=1_000_000):
 def test_a_response_over_the_size_limit_is_refused(node):
     keys = store_large_values(node, RESPONSE_BYTES_MAX // 1_000_000 + 1)
 
-    too_many = node.send(b"clerk", get(7, *keys, level=STALE))
-    fewer = node.send(b"clerk", get(8, *keys[:-1], level=STALE))
+    too_many = node.send(b"clerk", get(7, *keys, consistency=STALE))
+    fewer = node.send(b"clerk", get(8, *keys[:-1], consistency=STALE))
 
     assert too_many == [(b"clerk", ErrorResponse(0, 7, ErrorCode.TOO_LARGE, "one:1"))]
     assert sum(len(reply.values) for _, reply in fewer) == len(keys) - 1
@@ -38,12 +38,12 @@ def test_a_response_over_the_size_limit_is_refused(node):
 
 def test_a_client_that_does_not_receive_gets_no_more_large_responses(node):
     keys = store_large_values(node, 16)
-    request = get(7, *keys, level=STALE)
+    request = get(7, *keys, consistency=STALE)
 
     responses = [reply for _ in range(2) for _, reply in node.send(b"stuck", request)]
 
     assert refusals(node.send(b"stuck", request)) == [(ErrorCode.OVERLOADED, "one:1")]
-    assert node.send(b"stuck", get(8, b"none", level=STALE)) == [
+    assert node.send(b"stuck", get(8, b"none", consistency=STALE)) == [
         (b"stuck", ReadResponse(8, 1, 0, (None,)))
     ]
     assert refusals_among(node.send(b"other", request)) == []
@@ -53,9 +53,9 @@ def test_a_client_that_does_not_receive_gets_no_more_large_responses(node):
 
 
 def test_unsent_responses_are_limited_for_all_clients_together(node):
-    request = get(7, *store_large_values(node, 16), level=STALE)
+    request = get(7, *store_large_values(node, 16), consistency=STALE)
 
-    replies = [reply for at in range(20) for reply in node.send(b"%d" % at, request)]
+    replies = [reply for number in range(20) for reply in node.send(b"%d" % number, request)]
 
     assert len(refusals_among(replies)) == 20 - TOTAL_UNSENT_BYTES_MAX // 16_000_000
 

@@ -49,16 +49,16 @@ def test_a_slow_batch_does_not_block_the_next_one(node):
 
 
 def all_write(node, sessions, sequence):
-    """Have one client per session write in one batch, and append it."""
+    """Send one write per session, each from its own client, and append them as one batch."""
     for number, session in enumerate(sessions):
         node.server.on_frame(bytes([number]), encode(put(session, sequence)))
     node.turn()
     node.append()
 
 
-def four_answered(node):
+def four_active_sessions(node):
     """Commit two batches from four clients, and return their sessions."""
-    sessions = [node.session(bytes([at])) for at in range(4)]
+    sessions = [node.session(bytes([number])) for number in range(4)]
     for sequence in (1, 2):
         all_write(node, sessions, sequence)
         node.commit()
@@ -66,7 +66,7 @@ def four_answered(node):
 
 
 def test_a_batch_waits_briefly_for_the_clients_that_were_just_answered(node):
-    sessions = four_answered(node)
+    sessions = four_active_sessions(node)
     for number in range(3):
         node.send(bytes([number]), put(sessions[number], 3))
     assert (requests_proposed(node), node.server.needs_turn) == ([], True)
@@ -75,7 +75,7 @@ def test_a_batch_waits_briefly_for_the_clients_that_were_just_answered(node):
 
 
 def test_the_delay_ends_when_no_more_requests_arrive(node):
-    sessions = four_answered(node)
+    sessions = four_active_sessions(node)
     node.send(b"\0", put(sessions[0], 3))
     assert node.server.needs_turn
     node.now_ms += 1
@@ -84,7 +84,7 @@ def test_the_delay_ends_when_no_more_requests_arrive(node):
 
 
 def test_a_batch_does_not_wait_for_a_client_that_sent_a_read(node):
-    sessions = four_answered(node)
+    sessions = four_active_sessions(node)
     for number in range(3):
         node.send(bytes([number]), put(sessions[number], 3))
     node.send(b"\3", get(1, b"k"))
@@ -104,7 +104,7 @@ def test_two_closed_loop_clients_share_their_batches(node):
 
 
 def test_no_batch_waits_for_clients_that_were_refused(node):
-    sessions = four_answered(node)
+    sessions = four_active_sessions(node)
     all_write(node, sessions, 3)
     node.server.on_raft(FOLLOWER)
     node.server.on_raft(LEADER)
@@ -114,7 +114,7 @@ def test_no_batch_waits_for_clients_that_were_refused(node):
 
 
 def test_no_batch_waits_for_clients_whose_entry_was_replaced(node):
-    sessions = four_answered(node)
+    sessions = four_active_sessions(node)
     all_write(node, sessions, 3)
     assert {reply.code for _, reply in node.commit(term=4)} == {ErrorCode.NOT_LEADER}
     node.send(b"\0", put(sessions[0], 3))
@@ -123,7 +123,7 @@ def test_no_batch_waits_for_clients_whose_entry_was_replaced(node):
 
 def test_the_cost_in_flight_is_limited():
     node = Node(limits=LIMITS._replace(pending_bytes_max=10**8, value_bytes_max=10**7))
-    sessions = [node.session(bytes([at])) for at in range(6)]
+    sessions = [node.session(bytes([number])) for number in range(6)]
     for number, session in enumerate(sessions):
         value = bytes(BATCH_COST_MAX // 4)
         node.server.on_frame(bytes([number]), encode(put(session, 1, value=value)))
@@ -180,7 +180,9 @@ def test_a_batch_is_split_into_entries_by_size():
     session = node.session()
 
     sizes = [PAYLOAD_BYTES_MAX // 2, PAYLOAD_BYTES_MAX // 2, PAYLOAD_BYTES_MAX + 1]
-    node.send(b"clerk", *(put(session, at, value=bytes(size)) for at, size in enumerate(sizes, 1)))
+    node.send(
+        b"clerk", *(put(session, number, value=bytes(size)) for number, size in enumerate(sizes, 1))
+    )
 
     assert requests_proposed(node) == [1, 1, 1]
     node.append()
@@ -232,7 +234,9 @@ def test_pending_bytes_are_limited(node):
     session = node.session()
     requests = [put(session, number, value=bytes(990)) for number in range(1, 8)]
 
-    replies = [reply for at, each in enumerate(requests) for reply in node.send(bytes([at]), each)]
+    replies = [
+        reply for number, each in enumerate(requests) for reply in node.send(bytes([number]), each)
+    ]
 
     assert refusals(replies) == [(ErrorCode.OVERLOADED, "one:1")] * 3
 

@@ -11,7 +11,7 @@ from tests.kv.conftest import FOLLOWER, LIMITS, Node, get, open_session, put, re
 
 
 def test_the_reads_of_a_turn_share_one_read_index_per_consistency(node):
-    node.send(b"clerk", get(1, b"a"), get(2, b"b"), get(3, b"c", level=LEASE))
+    node.send(b"clerk", get(1, b"a"), get(2, b"b"), get(3, b"c", consistency=LEASE))
 
     assert [request.lease for request in node.read_index_requests] == [False, True]
 
@@ -42,7 +42,7 @@ def test_a_read_waits_until_its_index_is_applied(node):
 
 
 def test_a_stale_read_is_served_locally(follower):
-    assert follower.send(b"clerk", get(7, b"k", level=STALE)) == [
+    assert follower.send(b"clerk", get(7, b"k", consistency=STALE)) == [
         (b"clerk", ReadResponse(7, 1, 0, (None,)))
     ]
 
@@ -51,8 +51,8 @@ def test_a_greedy_reader_does_not_starve_the_others():
     follower = Node(FOLLOWER, LIMITS._replace(reads_max=5))
     keys = [b"k"] * (READS_PER_TURN // 2)
     for number in range(4):
-        follower.server.on_frame(b"greedy", encode(get(number, *keys, level=STALE)))
-    follower.server.on_frame(b"modest", encode(get(9, b"k", level=STALE)))
+        follower.server.on_frame(b"greedy", encode(get(number, *keys, consistency=STALE)))
+    follower.server.on_frame(b"modest", encode(get(9, b"k", consistency=STALE)))
 
     answered: list[list[int]] = []
     while follower.server.needs_turn or not answered:
@@ -67,7 +67,7 @@ def test_expensive_reads_end_the_turn_and_are_limited_per_client(monkeypatch):
     monkeypatch.setattr(reads, "POSTPONED_PER_CLIENT_MAX", 2)
     follower = Node(FOLLOWER, LIMITS._replace(reads_max=9))
     follower.store.put(1, b"long", bytes(2 * STEP_BYTES))
-    long = get(1, b"long", level=STALE)
+    long = get(1, b"long", consistency=STALE)
 
     assert len(follower.send(b"greedy", long, long, long)) == 1
     assert follower.send(b"greedy", long)[0][1].code == ErrorCode.OVERLOADED
@@ -77,16 +77,16 @@ def test_after_a_restart_stale_reads_wait_for_the_previous_commit_index():
     node = Node(committed=2)
     session = node.session()
 
-    assert node.send(b"reader", get(7, b"k", level=STALE)) == []
+    assert node.send(b"reader", get(7, b"k", consistency=STALE)) == []
     node.run(b"clerk", put(session, 1))
-    assert node.send(b"reader", get(8, b"k", level=STALE)) == [
+    assert node.send(b"reader", get(8, b"k", consistency=STALE)) == [
         (b"reader", ReadResponse(8, 2, 0, (b"v",)))
     ]
 
 
 def test_waiting_stale_reads_are_served_once_the_node_has_caught_up():
     node = Node(committed=1)
-    node.send(b"reader", get(7, b"k", level=STALE))
+    node.send(b"reader", get(7, b"k", consistency=STALE))
 
     replies = node.run(b"clerk", open_session(1, 1))
 
@@ -97,7 +97,7 @@ def test_waiting_stale_reads_are_served_once_the_node_has_caught_up():
 def test_waiting_stale_reads_are_limited():
     node = Node(committed=1)
 
-    replies = node.send(b"reader", *(get(number, b"k", level=STALE) for number in range(4)))
+    replies = node.send(b"reader", *(get(number, b"k", consistency=STALE) for number in range(4)))
 
     assert refusals(replies) == [(ErrorCode.OVERLOADED, "one:1")]
 

@@ -74,7 +74,7 @@ def test_a_poll_waits_until_its_range_changes(node, writer):
 
     assert keys_of(writer.do(put("b", "1"))) == [(b"all", b"b"), (b"some", b"b")]
     assert keys_of(writer.do(put("a", "1"))) == [(b"one", b"a")]
-    assert writer.do(delete("a")) == [], "nobody poll any more"
+    assert writer.do(delete("a")) == [], "every poll has been answered"
 
 
 def test_watched_ranges_and_sessions_can_be_listed(node, writer):
@@ -116,10 +116,10 @@ def test_an_idle_poll_is_advanced_when_its_revision_is_compacted(node, writer):
 
     node.machine.compact(node.machine.revision, keep_events=False)
 
-    nothing = ((ErrorCode.OK, node.machine.revision, ()),)
+    no_events = ((ErrorCode.OK, node.machine.revision, ()),)
     assert [(client, reply.values) for client, reply in node.turn()] == [
-        (b"quiet", nothing),
-        (b"filtered", nothing),
+        (b"quiet", no_events),
+        (b"filtered", no_events),
     ]
 
 
@@ -159,7 +159,7 @@ def test_a_node_without_a_leader_redirects_its_watchers(node):
         (client, ErrorResponse(0, number, ErrorCode.NOT_LEADER, ""))
         for client, number in ((b"clerk", 1), (b"late", 2))
     ]
-    assert node.send(b"clerk", poll(3)) == [], "a new poll waits again instead of bouncing"
+    assert node.send(b"clerk", poll(3)) == [], "a new poll is not redirected at once"
 
 
 def test_a_compacted_revision_is_an_error(node, writer):
@@ -223,7 +223,7 @@ def test_waiting_polls_are_limited(node, monkeypatch):
 
 
 def test_only_changes_can_wait(node):
-    assert refusals(node.send(b"clerk", get(7, b"k", level=WAIT))) == [
+    assert refusals(node.send(b"clerk", get(7, b"k", consistency=WAIT))) == [
         (ErrorCode.BAD_REQUEST, "one:1")
     ]
 

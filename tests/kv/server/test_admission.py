@@ -64,7 +64,7 @@ def change(node, session, number, request, client=b"clerk"):
 def test_unauthenticated_requests_are_refused_except_for_status(node):
     assert node.send(ANN, Login(1, "ann", SECRET.hex())) == [(ANN, LoginResponse(1, "ann", ""))]
 
-    for request in (get(5, b"k"), get(5, b"k", level=STALE), open_session(5, 9), put(9, 5)):
+    for request in (get(5, b"k"), get(5, b"k", consistency=STALE), open_session(5, 9), put(9, 5)):
         ((_, response),) = node.send(OTHER, request)
         assert isinstance(response, ErrorResponse)
         assert (response.code, response.number) == (ErrorCode.UNAUTHENTICATED, 5)
@@ -72,7 +72,9 @@ def test_unauthenticated_requests_are_refused_except_for_status(node):
         ((_, response),) = node.send(client, ClientsRequest(5))
         assert (response.code, response.number) == (ErrorCode.PERMISSION_DENIED, 5)
     assert node.send(OTHER, StatusRequest(6)) == []  # it waits for Raft's log status
-    assert node.send(ANN, get(7, b"k", level=STALE)) == [(ANN, ReadResponse(7, 5, 0, (None,)))]
+    assert node.send(ANN, get(7, b"k", consistency=STALE)) == [
+        (ANN, ReadResponse(7, 5, 0, (None,)))
+    ]
 
 
 def test_the_operator_may_do_everything(node):
@@ -81,7 +83,7 @@ def test_the_operator_may_do_everything(node):
     change(node, 1, 5, op.in_space(USERS, op.delete(AUTH_ENABLED)), OTHER)
 
     response = ReadResponse(1, 6, 0, (None,))
-    assert node.send(b"anybody", get(1, b"k", level=STALE)) == [(b"anybody", response)]
+    assert node.send(b"anybody", get(1, b"k", consistency=STALE)) == [(b"anybody", response)]
 
 
 def test_the_operator_may_log_in_as_any_existing_user(node):
@@ -89,7 +91,9 @@ def test_the_operator_may_log_in_as_any_existing_user(node):
     assert node.send(OTHER, Login(1, "ann", OPERATOR_SECRET.hex())) == [
         (OTHER, LoginResponse(1, "ann", ""))
     ]
-    assert node.send(OTHER, get(7, b"k", level=STALE)) == [(OTHER, ReadResponse(7, 5, 0, (None,)))]
+    assert node.send(OTHER, get(7, b"k", consistency=STALE)) == [
+        (OTHER, ReadResponse(7, 5, 0, (None,)))
+    ]
     ((_, response),) = node.send(ANN, Login(1, "nobody", OPERATOR_SECRET.hex()))
     assert response.code == ErrorCode.INVALID_CREDENTIALS
 

@@ -30,7 +30,7 @@ CHUNK = InstallSnapshot(0, 1, 2, 3, 9, 3, MEMBERS, 0, b"", done=True)
 
 
 class Harness:
-    """A server whose Raft and StateWriter the test plays by hand."""
+    """A server for which the test acts as Raft and as the StateWriter."""
 
     def __init__(self) -> None:
         self.disk = StateDisk()

@@ -136,7 +136,7 @@ def test_a_node_takes_one_sample_per_second():
     session = node.session()
     for now_ms in (999, 1_010, 1_050, 2_030):
         node.now_ms = now_ms
-        node.run(b"clerk", put(session, now_ms, below=now_ms))
+        node.run(b"clerk", put(session, now_ms, acknowledged_below=now_ms))
 
     ((_, samples),) = node.send(b"page", SamplesRequest(7))
 

@@ -47,7 +47,7 @@ def test_a_write_changes_only_its_own_region(server):
 
 
 def test_requests_for_a_region_that_is_not_hosted_are_refused(server):
-    for request in (put(5, 2), get(3, b"k", level=STALE), Hello(4, 1), CancelRead(6)):
+    for request in (put(5, 2), get(3, b"k", consistency=STALE), Hello(4, 1), CancelRead(6)):
         server.on_frame(b"clerk", encode(request._replace(region=8)))
 
     assert [reply for _, reply in server.turn(0).replies] == [
@@ -106,7 +106,8 @@ def test_appends_are_limited_by_the_leaders_setting_on_every_replica(node):
         assert values_of(replica.store) == {KEY: bytes(LIMITS.value_bytes_max)}
 
 
-def test_refused_time_is_not_logged_again_once_a_later_proposal_may_have_set_deadlines():
+def test_elapsed_time_of_a_refused_proposal_is_dropped_after_a_later_proposal():
+    """The later proposal may have started TTLs, which the extra time would expire early."""
     clock = LeaderClock()
     for now_ms in (0, 900):
         clock.advance(now_ms, is_running=True)

@@ -318,21 +318,21 @@ def test_raft_views_are_limited_and_requested_one_at_a_time(node):
     for request in requests:
         node.server.on_frame(b"page", encode(request))
     first, _, ((_, refusal),) = node.server.turn(1_000)
-    nothing, _, _ = node.server.turn(2_000)
+    while_pending, _, _ = node.server.turn(2_000)
     node.server.on_raft(RaftView(0, 1, (), (), (), ()))
     second, _, (response,) = node.server.turn(3_000)
 
     assert (refusal.number, refusal.code) == (QUEUED_MAX, ErrorCode.OVERLOADED)
     sent = [
-        [each for each in some if type(each) is RaftViewRequest]
-        for some in (first, nothing, second)
+        [each for each in messages if type(each) is RaftViewRequest]
+        for messages in (first, while_pending, second)
     ]
     assert sent == [requests[:1], [], requests[1:2]]
     assert response == (b"page", RaftView(0, 1, (), (), (), ()))
 
 
 def test_counters_include_those_of_raft(node):
-    node.send(b"c", get(1, b"k", b"l", b"m", level=STALE))
+    node.send(b"c", get(1, b"k", b"l", b"m", consistency=STALE))
     node.server.on_frame(b"d", b"no request")
     node.server.on_frame(b"a", encode(CountersRequest(1)))
     node.send(b"b", StatusRequest(2))
@@ -358,9 +358,9 @@ MALFORMED = {
 @pytest.mark.parametrize("name", MALFORMED)
 def test_a_malformed_operation_does_not_enter_the_log(node, name):
     session = node.session()
-    good = put(session, 1).operations
+    valid = put(session, 1).operations
 
-    replies = node.send(b"clerk", WriteRequest(session, 1, 1, (*good, MALFORMED[name])))
+    replies = node.send(b"clerk", WriteRequest(session, 1, 1, (*valid, MALFORMED[name])))
 
     assert refusals(replies) == [(ErrorCode.BAD_REQUEST, "one:1")]
     assert (node.server.bad_frames, node.log) == (1, [])
@@ -380,9 +380,9 @@ def test_a_malformed_frame_does_not_affect_other_requests(node):
 
 def test_an_unknown_write_is_refused_by_its_sequence_number(node):
     session = node.session()
-    (good,) = put(session, 1).operations
+    (valid,) = put(session, 1).operations
 
-    replies = node.send(b"clerk", WriteRequest(session, 1, 1, (good, (99, b"k"))))
+    replies = node.send(b"clerk", WriteRequest(session, 1, 1, (valid, (99, b"k"))))
 
     assert replies == [(b"clerk", ErrorResponse(session, 2, ErrorCode.UNSUPPORTED, "one:1"))]
     assert node.log == []
@@ -410,8 +410,8 @@ def test_a_write_above_the_feature_level_is_refused(monkeypatch):
     assert replies == [(b"clerk", ErrorResponse(session, 5, ErrorCode.UNSUPPORTED, "one:1"))]
     assert node.log == []
     assert node.send(b"clerk", old) == []
-    for whole in (16, (), (append,), ()), (16, (), (), ((16, (), ((0,), append), ()),)):
-        replies = node.send(b"clerk", WriteRequest(session, 5, 1, (whole,)))
+    for operation in (16, (), (append,), ()), (16, (), (), ((16, (), ((0,), append), ()),)):
+        replies = node.send(b"clerk", WriteRequest(session, 5, 1, (operation,)))
         assert replies == [(b"clerk", ErrorResponse(session, 5, ErrorCode.UNSUPPORTED, "one:1"))]
     node.machine.feature_level = FEATURE_LEVEL + 1
     assert node.send(b"clerk", WriteRequest(session, 5, 1, (append,))) == []
@@ -541,14 +541,14 @@ def test_the_clock_does_not_advance_while_the_leader_is_paused(node):
 
 def test_only_a_leader_with_disk_space_logs_time(node):
     node.session()
-    for change, back in (
+    for change, undo in (
         (FOLLOWER, LEADER),
         (DiskSpace(has_space=False), DiskSpace(has_space=True)),
     ):
         node.server.on_raft(change)
         advance(node, SESSION_IDLE_MS)
         assert node.log == []
-        node.server.on_raft(back)
+        node.server.on_raft(undo)
 
 
 def test_late_proposal_results_are_ignored_after_losing_leadership(node):

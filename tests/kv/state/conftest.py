@@ -14,7 +14,7 @@ from tests.kv.conftest import make_keyspaces
 
 INITIAL = Snapshot(0, 0, Membership((1, 2, 3)))
 FAR_FUTURE = 10**9
-"""A deadline for opening sessions that few tests reach."""
+"""An OpenSession deadline so far ahead that few tests reach it."""
 
 
 @pytest.fixture
@@ -39,7 +39,9 @@ def read(machine, operation):
 def execute(machine, *commands: Command, elapsed_ms=0) -> list[Result]:
     """Apply the commands as the next writes of session 7, and return their results."""
     first = machine.sessions.use(7).last_sequence + 1
-    (response,) = apply(machine, write(first, *commands, below=first), elapsed_ms=elapsed_ms)
+    (response,) = apply(
+        machine, write(first, *commands, acknowledged_below=first), elapsed_ms=elapsed_ms
+    )
     ((_, revision, results),) = response.batches
     revisions = range(revision - len(commands) + 1, revision + 1)
     return list(results) or [Result(each, ErrorCode.OK, None) for each in revisions]
@@ -53,6 +55,6 @@ def append(value, key=b"k"):
     return Append(Key(key), Value(value))
 
 
-def write(first, *commands: Command, session=7, below=1):
+def write(first, *commands: Command, session=7, acknowledged_below=1):
     """Build a session's write request, starting at sequence number `first`."""
-    return SessionWrite(session, first, below, tuple(map(encode, commands)))
+    return SessionWrite(session, first, acknowledged_below, tuple(map(encode, commands)))

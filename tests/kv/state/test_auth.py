@@ -57,7 +57,7 @@ class Cluster:
     def run(self, user: bytes | None, *requests: Request[Any]) -> list[int]:
         """Apply the requests as `user`, and return their error codes."""
         first = self._number + 1
-        request = write(first, *(request.command for request in requests), below=first)
+        request = write(first, *(request.command for request in requests), acknowledged_below=first)
         (response,) = apply(self.machine, request._replace(user=user))
         if isinstance(response, ErrorResponse):
             return [response.code]

@@ -22,9 +22,9 @@ INTERVAL_MS = 10
 class Replica:
     """A replica that flushes, restarts and installs snapshots on its own schedule."""
 
-    def __init__(self, log, known) -> None:
+    def __init__(self, log, hash_by_index) -> None:
         self.log = log
-        self.known = known  # the first hash seen at each index
+        self.hash_by_index = hash_by_index  # the first hash seen at each index
         self.disk = StateDisk()
         self.restart()
 
@@ -66,7 +66,7 @@ class Replica:
         """Assert that all replicas had the same hash at this index."""
         index = self.machine.applied_index
         value = self.machine.hash_at(index)
-        assert value == self.known.setdefault(index, value)
+        assert value == self.hash_by_index.setdefault(index, value)
 
 
 an_entry = st.tuples(
@@ -85,8 +85,8 @@ def test_flushes_restarts_and_snapshots_do_not_affect_the_hash(entries, steps):
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(hash_chain, "SCRUB_KEYS", 2)
         log: list[Entry] = []
-        known: dict[int, int] = {}
-        replicas = [Replica(log, known) for _ in range(5)]
+        hash_by_index: dict[int, int] = {}
+        replicas = [Replica(log, hash_by_index) for _ in range(5)]
         add_entries(log, replicas[0], entries)
         for number, step in steps:
             if step == "apply":

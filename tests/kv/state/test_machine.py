@@ -68,7 +68,9 @@ def test_only_operations_that_change_keys_create_a_revision(machine):
     apply(machine, write(1, put(LONGEST), put(b"v", b"l")))
     apply(machine, SessionOpen(8, FAR_FUTURE), elapsed_ms=5)
 
-    (response,) = apply(machine, write(3, Noop(), append(b"x"), put(b"w", b"l"), below=3))
+    (response,) = apply(
+        machine, write(3, Noop(), append(b"x"), put(b"w", b"l"), acknowledged_below=3)
+    )
 
     assert [result.revision for result in response.batches[0].results] == [3, 3, 4]
     assert machine.revision == response.batches[0].revision == 4
@@ -88,10 +90,10 @@ def test_a_duplicate_or_overlapping_request_is_not_executed_again(machine):
 
 def test_a_duplicate_gets_the_original_result_even_if_the_state_has_changed(machine):
     apply(machine, write(1, put(LONGEST)))
-    (rejected,) = apply(machine, write(2, append(b"x"), below=2))
+    (rejected,) = apply(machine, write(2, append(b"x"), acknowledged_below=2))
     apply(machine, SessionOpen(8, FAR_FUTURE), write(1, put(b"short"), session=8))
 
-    (again,) = apply(machine, write(2, append(b"x"), below=2))
+    (again,) = apply(machine, write(2, append(b"x"), acknowledged_below=2))
 
     assert again.batches == rejected.batches
     assert again.batches[0].results == (Result(2, ErrorCode.TOO_LARGE, VALUE_BYTES_LIMIT),)
@@ -116,7 +118,9 @@ def test_a_write_in_an_unknown_session_is_not_executed(machine, guessed):
 def test_a_rejected_operation_does_not_affect_the_others_in_its_request(machine):
     apply(machine, write(1, put(LONGEST)))
 
-    (response,) = apply(machine, write(2, append(b"x"), Noop(), put(b"v", b"l"), below=2))
+    (response,) = apply(
+        machine, write(2, append(b"x"), Noop(), put(b"v", b"l"), acknowledged_below=2)
+    )
 
     assert response.batches[0].results == (
         Result(2, ErrorCode.TOO_LARGE, VALUE_BYTES_LIMIT),
@@ -153,7 +157,7 @@ def test_a_rejected_operation_is_rolled_back(machine, monkeypatch):
     apply(machine, write(1, put(b"whole")))
     monkeypatch.setattr(Put, "apply", half_done)
 
-    (response,) = apply(machine, write(2, put(b"v"), below=2))
+    (response,) = apply(machine, write(2, put(b"v"), acknowledged_below=2))
 
     assert response.batches[0].results == (Result(2, ErrorCode.TOO_LARGE, 1),)
     assert values_of(machine.keyspaces[0]) == {b"k": b"whole"}
@@ -164,13 +168,13 @@ def test_results_are_kept_until_they_are_acknowledged(machine):
     apply(machine, write(1, put(b"a"), put(b"b")))
     apply(machine, write(3, put(b"c")))
 
-    (in_part,) = apply(machine, write(4, put(b"d"), below=2))
-    (all_but_last,) = apply(machine, write(4, put(b"d"), below=4))
-    (nothing_left,) = apply(machine, write(5, below=5))
+    (some_acknowledged,) = apply(machine, write(4, put(b"d"), acknowledged_below=2))
+    (all_but_last,) = apply(machine, write(4, put(b"d"), acknowledged_below=4))
+    (all_acknowledged,) = apply(machine, write(5, acknowledged_below=5))
 
-    assert [executed.last_sequence for executed in in_part.batches] == [2, 3, 4]
+    assert [executed.last_sequence for executed in some_acknowledged.batches] == [2, 3, 4]
     assert [executed.last_sequence for executed in all_but_last.batches] == [4]
-    assert nothing_left == WriteResponse(7, 4, 5, ())
+    assert all_acknowledged == WriteResponse(7, 4, 5, ())
     assert machine.sessions.result_bytes == 0
 
 
@@ -228,7 +232,7 @@ def test_a_rejected_transaction_does_not_compact(machine):
     apply(machine, write(1, put(b"a"), put(b"b")))
     compacting = transaction(then=[compact(3), increment("k")])
 
-    (response,) = apply(machine, write(3, compacting.command, below=3))
+    (response,) = apply(machine, write(3, compacting.command, acknowledged_below=3))
 
     assert response.batches[0].results == (Result(3, ErrorCode.NOT_A_NUMBER, 0),)
     assert machine.compacted == 0
@@ -284,15 +288,15 @@ def test_a_space_id_is_never_reused(machine):
 
 def test_history_is_readable_until_an_entry_compacts_it(machine):
     apply(machine, write(1, put(b"a"), put(b"b"), put(b"c")))
-    past = [encode(Get(Key(b"k"), revision)) for revision in (2, 3, 4)]
-    assert [read(machine, each) for each in past] == [b"a", b"b", b"c"]
+    historical_reads = [encode(Get(Key(b"k"), revision)) for revision in (2, 3, 4)]
+    assert [read(machine, each) for each in historical_reads] == [b"a", b"b", b"c"]
 
     apply(machine, compact=3)
     apply(machine, compact=2)
 
     assert machine.compacted == 3
-    assert [read(machine, each) for each in past[1:]] == [b"b", b"c"]
-    assert rejection(machine, past[0]) == (ErrorCode.COMPACTED, 3)
+    assert [read(machine, each) for each in historical_reads[1:]] == [b"b", b"c"]
+    assert rejection(machine, historical_reads[0]) == (ErrorCode.COMPACTED, 3)
 
 
 def test_a_future_revision_cannot_be_read(machine):
@@ -305,14 +309,14 @@ def test_a_future_revision_cannot_be_read(machine):
 def test_a_retried_transaction_gets_its_original_reads(machine):
     apply(machine, write(1, put(b"then")))
     reads = transaction(then=[Request(Get(Key(b"k"))), Request(append(b"!"))]).command
-    (first,) = apply(machine, write(2, reads, below=2))
+    (first,) = apply(machine, write(2, reads, acknowledged_below=2))
     apply(machine, SessionOpen(8, FAR_FUTURE), write(1, put(b"now"), session=8))
 
-    (again,) = apply(machine, write(2, reads, below=2))
+    (again,) = apply(machine, write(2, reads, acknowledged_below=2))
 
     assert first.batches[0].results == (Result(3, ErrorCode.OK, (True, (b"then", 3))),)
     assert again.batches == first.batches
-    (acknowledged,) = apply(machine, write(3, below=3))
+    (acknowledged,) = apply(machine, write(3, acknowledged_below=3))
     assert acknowledged.batches == ()
 
 
@@ -351,7 +355,9 @@ def random_request(random):
         for value in (bytes(random.randint(0, 3)) for _ in range(random.randint(1, 4)))
     ]
     first = random.randint(1, 12)
-    return write(first, *commands, session=random.randint(1, 4), below=random.randint(1, first))
+    return write(
+        first, *commands, session=random.randint(1, 4), acknowledged_below=random.randint(1, first)
+    )
 
 
 @pytest.mark.parametrize("reverse", [False, True])
@@ -369,5 +375,5 @@ def test_a_historical_scan_ends_its_page_after_skipping_many_newer_keys(
     assert keys == [[b"a"], [], [b"z"]][:: -1 if reverse else 1]
     assert read(machine, encode(count_page(revision=3).command)) == (3, b"e", 1)
     whole = transaction(then=[page(revision=3)])
-    (written,) = apply(machine, write(10, whole.command, below=10))
+    (written,) = apply(machine, write(10, whole.command, acknowledged_below=10))
     assert whole.returns(written.batches[0].results[0].value).results[0].rest is None

@@ -55,7 +55,7 @@ BOUNDS = SMALL | {
 }
 """Limits so low that a few keys reach them."""
 
-BEGINNING = Snapshot(0, 0, Membership((1, 2, 3)))
+INITIAL_SNAPSHOT = Snapshot(0, 0, Membership((1, 2, 3)))
 SESSION = 7
 FAR_FUTURE = 10**9
 
@@ -93,20 +93,26 @@ def a_revision(compacted: int, revision: int) -> st.SearchStrategy[int]:
 @cache
 def a_read(compacted: int, revision: int) -> st.SearchStrategy[Operation]:
     """Return a strategy for the reads that a transaction may contain."""
-    at = a_revision(compacted, revision)
+    read_revision = a_revision(compacted, revision)
     filters = st.tuples(*[st.just(0) | st.just(0) | st.integers(0, revision)] * 4)
     options = st.integers(0, 3) | st.integers(0, 127)
     return (
-        an_array(20, a_key, at, a_space)
-        | an_array(21, a_key, at, a_space)
+        an_array(20, a_key, read_revision, a_space)
+        | an_array(21, a_key, read_revision, a_space)
         | an_array(25)
         | an_array(26, a_lease)
         | an_array(27, a_lease)
         | an_array(28)
         | an_array(30, a_key, a_space)
         | an_array(31)
-        | flat(an_array(22), a_range, st.tuples(at, st.integers(0, 5), options), filters, in_space)
-        | flat(an_array(23), a_range, st.tuples(at), in_space)
+        | flat(
+            an_array(22),
+            a_range,
+            st.tuples(read_revision, st.integers(0, 5), options),
+            filters,
+            in_space,
+        )
+        | flat(an_array(23), a_range, st.tuples(read_revision), in_space)
     )
 
 
@@ -146,12 +152,12 @@ def a_light_write(compacted: int) -> st.SearchStrategy[Operation]:
 
 @cache
 def a_compare(compacted: int, revision: int) -> st.SearchStrategy[tuple[Any, ...]]:
-    of_value = st.tuples(st.just(0), one_of(0, 1, 2, 3), a_range, a_value)
-    of_number = st.tuples(
+    value_compare = st.tuples(st.just(0), one_of(0, 1, 2, 3), a_range, a_value)
+    number_compare = st.tuples(
         one_of(1, 2, 3, 4), one_of(0, 1, 2, 3), a_range, one_of(0, 1, 2) | st.integers(0, revision)
     )
     unchanged = st.tuples(st.just(5), st.just(0), a_range, a_revision(compacted, revision))
-    return st.tuples(of_value | of_number | unchanged, a_space).map(
+    return st.tuples(value_compare | number_compare | unchanged, a_space).map(
         lambda drawn: (*drawn[0][:2], *drawn[0][2], drawn[0][3], drawn[1])
     )
 
@@ -183,7 +189,7 @@ class AgainstModel(RuleBasedStateMachine):
         self.generation = 0
         self.model = Model()
         self.validator = Validator(SizeLimits())
-        self.steady = StateMachine(make_keyspaces(), BEGINNING, b"")
+        self.steady = StateMachine(make_keyspaces(), INITIAL_SNAPSHOT, b"")
         self.log: list[Entry] = []
         self.responses: list[list[Response]] = []
         self.sequence = 0
@@ -204,10 +210,10 @@ class AgainstModel(RuleBasedStateMachine):
     def load(self) -> None:
         """Load the state from disk and replay the rest of the log."""
         index, meta = self.state.load()
-        base = self.state.last_included if index else BEGINNING
+        base = self.state.last_included if index else INITIAL_SNAPSHOT
         self.machine = StateMachine(self.state.keyspaces, base, meta)
-        for at in range(index, len(self.log)):
-            assert self.machine.apply(at + 1, self.log[at]) == self.responses[at]
+        for position in range(index, len(self.log)):
+            assert self.machine.apply(position + 1, self.log[position]) == self.responses[position]
 
     def commit(
         self, request: SessionOpen | SessionWrite, compact: int = 0, elapsed_ms: int = 0
@@ -250,8 +256,8 @@ class AgainstModel(RuleBasedStateMachine):
 
     @rule(data=st.data())
     def read_some(self, data: st.DataObject) -> None:
-        of_model = self.model.compacted, self.model.revision
-        for operation in data.draw(st.lists(a_read(*of_model) | a_read_of_changes(*of_model))):
+        revisions = self.model.compacted, self.model.revision
+        for operation in data.draw(st.lists(a_read(*revisions) | a_read_of_changes(*revisions))):
             assert not is_write(operation)
             expected = read_result(self.model, operation)
             assert read_result(self.machine.read_view(None), operation) == expected

@@ -66,8 +66,8 @@ def test_sessions_are_evicted_when_their_total_results_are_too_large(machine, mo
 
     assert len(machine.sessions) == 2
     apply(machine, write(3, put(b"z"), session=8))
-    (gone,) = apply(machine, write(2, put(b"v")))
-    assert gone == ErrorResponse(7, 2, ErrorCode.SESSION_EXPIRED, "")
+    (response,) = apply(machine, write(2, put(b"v")))
+    assert response == ErrorResponse(7, 2, ErrorCode.SESSION_EXPIRED, "")
 
 
 def test_the_sessions_with_the_largest_results_are_evicted_first(machine, monkeypatch):
@@ -75,8 +75,8 @@ def test_the_sessions_with_the_largest_results_are_evicted_first(machine, monkey
     apply(machine, write(1, put(bytes(1_000))))
     long = op.txn(then=[op.get("k")]).command
 
-    for hoarder in (8, 9, 10):
-        apply(machine, SessionOpen(hoarder, FAR_FUTURE), write(1, long, session=hoarder))
+    for session_id in (8, 9, 10):
+        apply(machine, SessionOpen(session_id, FAR_FUTURE), write(1, long, session=session_id))
 
     assert [session.id for session in machine.sessions.most_recent(9)] == [10, 9, 7]
 
@@ -133,10 +133,10 @@ def test_a_session_with_too_many_unacknowledged_results_is_refused(machine, boun
     apply(machine, *(write(number, append(b"x")) for number in (1, 2, 3)))
     before = decode_meta(machine.meta())
 
-    refused, ahead = apply(machine, write(4, append(b"y")), write(5, append(b"z")))
+    refused, out_of_order = apply(machine, write(4, append(b"y")), write(5, append(b"z")))
 
     assert refused == ErrorResponse(7, 4, ErrorCode.UNACKNOWLEDGED, "")
-    assert ahead == ErrorResponse(7, 4, ErrorCode.OUT_OF_ORDER, "")
+    assert out_of_order == ErrorResponse(7, 4, ErrorCode.OUT_OF_ORDER, "")
     after = decode_meta(machine.meta())
     assert (machine.keyspaces[0].get(b"k"), after) == (
         b"xxx",
@@ -145,8 +145,8 @@ def test_a_session_with_too_many_unacknowledged_results_is_refused(machine, boun
 
     (again,) = apply(machine, write(3, append(b"x")))
     assert again.through == 3, "a duplicate is answered even at the limit"
-    (taken,) = apply(machine, write(4, append(b"y"), below=4))
-    assert (taken.through, machine.keyspaces[0].get(b"k")) == (4, b"xxxy")
+    (accepted,) = apply(machine, write(4, append(b"y"), acknowledged_below=4))
+    assert (accepted.through, machine.keyspaces[0].get(b"k")) == (4, b"xxxy")
 
 
 def test_an_expired_session_releases_its_results(machine):
@@ -161,7 +161,7 @@ def test_an_expired_session_releases_its_results(machine):
 def test_an_empty_request_acknowledges_results(machine):
     apply(machine, write(1, put(b"v")))
 
-    assert apply(machine, write(2, below=2)) == [WriteResponse(7, 1, 2, ())]
+    assert apply(machine, write(2, acknowledged_below=2)) == [WriteResponse(7, 1, 2, ())]
     assert machine.sessions.result_bytes == 0
 
 
@@ -170,7 +170,10 @@ def test_sessions_share_the_work_budget_of_an_entry(machine, monkeypatch):
     monkeypatch.setattr(machine_module, "ENTRY_STEPS_MAX", 4)
     apply(machine, SessionOpen(8, FAR_FUTURE), SessionOpen(9, FAR_FUTURE))
     two_steps = op.keep_alive(1, 2).command
-    requests = [write(at, two_steps, session=of) for of, at in ((7, 1), (7, 2), (8, 1), (9, 1))]
+    requests = [
+        write(sequence, two_steps, session=session_id)
+        for session_id, sequence in ((7, 1), (7, 2), (8, 1), (9, 1))
+    ]
 
     assert list(map(type, apply(machine, *requests))) == [
         WriteResponse,

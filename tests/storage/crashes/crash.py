@@ -91,17 +91,17 @@ def dies_at(line: int, action: Callable[[], object]) -> bool:
 def tracer(line: int) -> Tracer:
     """Build a trace function that exits the process at the n-th line in storage/."""
     runs: Counter[tuple[object, int]] = Counter()
-    left = line
+    lines_left = line
 
     def trace(frame: FrameType, event: str, _: object) -> Tracer | None:
-        nonlocal left
+        nonlocal lines_left
         if not frame.f_code.co_filename.startswith(STORAGE_PATH):
             return None
         if event == "line":
-            here = (frame.f_code, frame.f_lineno)
-            runs[here] += 1
-            left -= runs[here] <= REPEATS_MAX
-            if left == 0:
+            location = (frame.f_code, frame.f_lineno)
+            runs[location] += 1
+            lines_left -= runs[location] <= REPEATS_MAX
+            if lines_left == 0:
                 os._exit(DIED)
         return trace
 
@@ -148,9 +148,9 @@ def flush_new(directory: Path) -> None:
 def check_flush(directory: Path) -> None:
     """Check that the state and the log are each entirely old or new, and consistent."""
     recovered, values = contents(directory)
-    flush_part = {**OLD, **NEW}
-    del flush_part[b"00"]
-    assert (recovered.last_applied, values) in [(20, OLD), (25, flush_part)]
+    flushed = {**OLD, **NEW}
+    del flushed[b"00"]
+    assert (recovered.last_applied, values) in [(20, OLD), (25, flushed)]
     assert recovered.base in [position(0, 0), position(20)]
     assert recovered.base.last_included_index + len(recovered.entries) == 30
     node = open_stores(directory)
@@ -214,7 +214,7 @@ def install_snapshot_again(directory: Path) -> None:
 
 
 def contents(directory: Path) -> tuple[RecoveredState, dict[bytes, bytes]]:
-    """Return the recovered state and its keys."""
+    """Return the recovered state, and its keys and values."""
     node = open_stores(directory)
     recovered = load_region(node.log, node.state, 0)
     values = dict(pairs(node.state))

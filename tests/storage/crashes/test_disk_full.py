@@ -106,7 +106,7 @@ def test_deletions_free_space_on_a_full_disk(opened, small_disk):
     state.release()
 
     assert [key for key, _ in pairs(state)][-1:] == [b"later"]
-    assert len(pairs(state)) == 11, "the last ten, and this one"
+    assert len(pairs(state)) == 11, "ten old keys and the new one remain"
     assert state.has_space()
     for offset in range(1, last // 2):
         fill(

@@ -43,13 +43,13 @@ def steps(seed: int) -> Iterator[Step]:
         write = next_write(model, random, compact_max=saved)
         model.write_all([write])
         after = model.load(0)
-        is_over = flushing is not None and number % STEPS_PER_FLUSH == STEPS_PER_FLUSH - 1
-        if flushing is not None and is_over:
+        ends_flush = flushing is not None and number % STEPS_PER_FLUSH == STEPS_PER_FLUSH - 1
+        if flushing is not None and ends_flush:
             saved, flushing = flushing.last_included_index, None
-        begins = number % STEPS_PER_FLUSH == 0 and after.hard_state.commit_index > saved
-        frozen = committed(after) if begins else None
+        starts_flush = number % STEPS_PER_FLUSH == 0 and after.hard_state.commit_index > saved
+        frozen = committed(after) if starts_flush else None
         flushing = frozen or flushing
-        yield Step(write, after, is_over, frozen)
+        yield Step(write, after, ends_flush, frozen)
 
 
 def committed(log: LoadedLog) -> Snapshot:

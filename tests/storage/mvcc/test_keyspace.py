@@ -209,10 +209,10 @@ class AgainstDicts(RuleBasedStateMachine):
         changed = any(is_inside(key) for keys in self.changed[revision + 1 :] for key in keys)
         assert keyspace.is_changed(start, end, revision) == changed
         transitions = [
-            (at, key, after.get(key), before.get(key))
-            for at, (before, after) in enumerate(pairwise(self.revisions), 1)
-            for key in sorted(self.changed[at])
-            if at > revision and is_inside(key) and (key in before or key in after)
+            (changed_at, key, after.get(key), before.get(key))
+            for changed_at, (before, after) in enumerate(pairwise(self.revisions), 1)
+            for key in sorted(self.changed[changed_at])
+            if changed_at > revision and is_inside(key) and (key in before or key in after)
         ]
         assert list(keyspace.transitions(start, end, revision)) == transitions
 
@@ -246,15 +246,17 @@ AgainstDicts.TestCase.settings = settings(max_examples=60, stateful_step_count=4
 TestAgainstDicts = AgainstDicts.TestCase
 
 
-def corrupt(state: StateStore, prefix: bytes, at: int) -> None:
+def corrupt(state: StateStore, prefix: bytes, offset: int) -> None:
     """Flip one bit in the first row with this prefix."""
     with state.disk.environment.begin(write=True) as txn:
         cursor = txn.cursor(state.slots[0][0])
         assert cursor.set_range(prefix)
         key, raw = cursor.item()
         assert key.startswith(prefix)
-        at %= len(raw)
-        txn.put(key, raw[:at] + bytes([raw[at] ^ 1]) + raw[at + 1 :], db=state.slots[0][0])
+        offset %= len(raw)
+        txn.put(
+            key, raw[:offset] + bytes([raw[offset] ^ 1]) + raw[offset + 1 :], db=state.slots[0][0]
+        )
 
 
 def reopen(state: StateStore) -> StateStore:
@@ -263,11 +265,11 @@ def reopen(state: StateStore) -> StateStore:
     return StateStore(state.disk.environment)
 
 
-@pytest.mark.parametrize("at", range(40))
-def test_corrupt_record_is_not_served(at, state):
+@pytest.mark.parametrize("offset", range(40))
+def test_corrupt_record_is_not_served(offset, state):
     """Flip one bit anywhere in the value, the revisions or the checksum."""
     fill(state, 1, {b"a": b"12345678"})
-    corrupt(state, RECORD, at)
+    corrupt(state, RECORD, offset)
     reopened = reopen(state)
 
     for method in (
@@ -307,8 +309,8 @@ def test_flipped_bit_never_hides_a_key(bit, directory, state):
         contents = file.read()
         for key in islice(values, 0, None, 60):
             for match in re.finditer(RECORD + key, contents):
-                for at in range(*match.span()):
-                    os.pwrite(file.fileno(), bytes([contents[at] ^ 1 << bit]), at)
+                for offset in range(*match.span()):
+                    os.pwrite(file.fileno(), bytes([contents[offset] ^ 1 << bit]), offset)
                     low, high = b"%04d" % (int(key) - 2), b"%04d" % (int(key) + 2)
                     near = {other: values[other] for other in values if low <= other < high}
                     try:
@@ -318,7 +320,7 @@ def test_flipped_bit_never_hides_a_key(bit, directory, state):
                             assert {other: record.value for other, record in scanned} == near
                     except CorruptRecord:
                         detected += 1
-                    os.pwrite(file.fileno(), contents[at : at + 1], at)
+                    os.pwrite(file.fileno(), contents[offset : offset + 1], offset)
     assert detected
     assert dict(pairs(state)) == values
 
@@ -359,11 +361,11 @@ def test_keys_without_a_header_are_refused(environment, state):
         reopen(state)
 
 
-@pytest.mark.parametrize("at", [*range(6), 20, -20, -1])
-def test_corrupt_history_is_not_served(at, state):
+@pytest.mark.parametrize("offset", [*range(6), 20, -20, -1])
+def test_corrupt_history_is_not_served(offset, state):
     """Historical reads and change checks raise, while current reads still work."""
     fill(state, 1, {b"a": b"12345678", b"b": b"12345678"})
-    corrupt(state, HISTORY, at)
+    corrupt(state, HISTORY, offset)
     reopened = reopen(state)
 
     assert pairs(reopened) == [(b"a", b"12345678"), (b"b", b"12345678")]
@@ -395,19 +397,19 @@ def test_scan_reads_little_more_than_it_yields(state, monkeypatch):
     for revision in (1, 2, 3):
         fill(state, revision, values)
     rows = state.keyspaces[0].rows
-    taken = []
+    sizes_read = []
 
     def between(*bounds: bytes, reverse: bool = False) -> Iterator[tuple[bytes, bytes]]:
         for key, value in type(rows).between(rows, *bounds, reverse=reverse):
-            taken.append(len(value))
+            sizes_read.append(len(value))
             yield key, value
 
     monkeypatch.setattr(rows, "between", between)
     for revision, reverse in product((1, 3), (False, True)):
-        taken.clear()
+        sizes_read.clear()
         key, _ = next(state.keyspaces[0].scan(b"", None, revision, reverse=reverse))
         assert key == (b"099" if reverse else b"000")
-        assert sum(taken) < 4 * (CHUNK_BYTES + 200_000)
+        assert sum(sizes_read) < 4 * (CHUNK_BYTES + 200_000)
 
 
 def test_historical_scan_decodes_each_history_row_about_once(state, monkeypatch):
