@@ -1,10 +1,10 @@
 """The state hash: equal for equal states, and different once they diverge."""
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
-from kvorum.kv.commands import FEATURE_LEVEL
+from kvorum.kv.commands import FEATURE_LEVEL, encode
 from kvorum.kv.region.region import load_machine
 from kvorum.kv.state import hash as hash_chain
 from kvorum.kv.state.hash import BUSY_CHANGES, BUSY_INTERVALS, RECENT_MAX, SCRUB_INTERVAL_MS
@@ -58,7 +58,7 @@ class Replica:
         """Install another replica's durable state if it is newer."""
         later = other.disk.durable
         if later.snapshot.last_included_index > self.machine.applied_index:
-            self.disk.install(later._reposition(installed=True))
+            self.disk.install(later._replace(installed=True))
             self.store.adopt()
             self.load()
 
@@ -81,6 +81,7 @@ a_step = st.tuples(
 
 @settings(max_examples=150, deadline=None)
 @given(st.lists(an_entry, min_size=1, max_size=15), st.lists(a_step, max_size=80))
+@example([((encode(put(b"v")),), 0, 0)], [(0, "flush"), (1, "install")])
 def test_flushes_restarts_and_snapshots_do_not_affect_the_hash(entries, steps):
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(hash_chain, "SCRUB_KEYS", 2)
