@@ -7,16 +7,23 @@ from collections.abc import Callable, Iterator, Mapping
 from typing import Protocol
 
 CONNECTIONS_MAX = 65_536
-"""Caps the derived connection limit; containers often allow a million descriptors or more."""
+"""The highest connection limit, even if the process may open a million file descriptors."""
 
 RESERVED_DESCRIPTORS_MIN, RESERVED_DESCRIPTORS_MAX = 96, 2_048
-"""Bounds on the quarter of all descriptors that is kept for the gateway's own sockets and files."""
+"""The gateway reserves a quarter of its file descriptors for its own use, within these bounds."""
 
 BUFFERED_BYTES_MAX = 268_435_456
-"""The budget for unprocessed requests and unsent responses, over all connections of a port."""
+"""The memory budget for unprocessed requests and unsent responses on all connections of a port."""
+
+DRAIN_S = 1.0
+"""How long connections get to drain their buffers once a port has exceeded its memory budget."""
+
+REFUSED = "connections_refused_at_limit"
+EVICTED = "idle_connections_evicted"
+OVER_BUDGET = "connections_closed_over_memory_budget"
 
 DropReporter = Callable[[str, Mapping[str, int]], None]
-"""Receives an event name and its running total whenever a limit closes a connection."""
+"""Called with a log event's name and its running total whenever a limit closes a connection."""
 
 
 def connection_limit() -> int:
@@ -29,7 +36,7 @@ def connection_limit() -> int:
 
 
 class TrackedConnection(Protocol):
-    """What `ConnectionTracker` needs from a connection."""
+    """The interface that a connection must implement to be managed by `ConnectionTracker`."""
 
     @property
     def idle_since(self) -> float | None:
@@ -46,7 +53,9 @@ class ConnectionTracker:
     """Tracks the open connections of one port and enforces its limits.
 
     Attributes:
-        dropped: How many connections the limits have closed, by event name.
+        connections_max: The connection limit.
+        buffered_bytes: The total size of the buffers of all connections.
+        dropped: A counter from log event name to the number of connections closed for that reason.
         is_empty: Set while no connection is open.
     """
 
@@ -56,10 +65,12 @@ class ConnectionTracker:
         buffered_bytes_max: int = BUFFERED_BYTES_MAX,
         report: DropReporter | None = None,
     ) -> None:
-        self._connections_max, self._buffered_bytes_max = connections_max, buffered_bytes_max
+        self.connections_max, self._buffered_bytes_max = connections_max, buffered_bytes_max
         self._report = report
         self._buffered: dict[TrackedConnection, int] = {}
-        self._buffered_total = 0
+        # While a drain period runs, maps each connection to the bytes that it has yet to release.
+        self._undrained: dict[TrackedConnection, int] | None = None
+        self.buffered_bytes = 0
         self.dropped = Counter[str]()
         self.is_empty = asyncio.Event()
         self.is_empty.set()
@@ -71,40 +82,79 @@ class ConnectionTracker:
         """Track a new connection, evicting the longest-idle one if the port is full.
 
         Returns:
-            False if the port is full and no connection is idle. The new one is then aborted.
+            False if the port is full and no connection is idle. `connection` is then aborted.
         """
-        if len(self._buffered) >= self._connections_max:
+        if len(self._buffered) >= self.connections_max:
             idle = {other: since for other in self if (since := other.idle_since) is not None}
             if not idle:
-                self._drop(connection, "connections_refused_at_limit")
+                self._drop(connection, REFUSED)
                 return False
-            self._drop(min(idle, key=idle.__getitem__), "idle_connections_evicted")
+            self._drop(min(idle, key=idle.__getitem__), EVICTED)
         self._buffered[connection] = 0
         self.is_empty.clear()
         return True
 
     def remove(self, connection: TrackedConnection) -> None:
         """Stop tracking a connection. Does nothing if it is not tracked."""
-        self._buffered_total -= self._buffered.pop(connection, 0)
+        self.buffered_bytes -= self._buffered.pop(connection, 0)
         if not self._buffered:
             self.is_empty.set()
 
     def set_buffered(self, connection: TrackedConnection, size: int) -> None:
-        """Record how many bytes a connection has buffered, and enforce the memory limit.
+        """Record how many bytes a connection has buffered, and enforce the memory budget.
 
-        If the total for all connections exceeds the limit, the connection with the largest buffer
-        is aborted.
+        A connection that exceeds the whole budget on its own is aborted at once. If several
+        connections exceed it together, they get `DRAIN_S` seconds to drain their buffers. Size
+        alone does not identify the culprit: a healthy client that is reading one large response
+        may hold more than each of a thousand stalled clients.
         """
         if connection not in self._buffered:
             return
-        self._buffered_total += size - self._buffered[connection]
+        growth = size - self._buffered[connection]
+        self.buffered_bytes += growth
         self._buffered[connection] = size
-        if self._buffered_total > self._buffered_bytes_max:
-            largest = max(self._buffered, key=self._buffered.__getitem__)
-            self._drop(largest, "connections_closed_over_memory_budget")
+        if growth < 0 and self._undrained and connection in self._undrained:
+            self._undrained[connection] += growth
+        if size > self._buffered_bytes_max:
+            self._drop(connection, OVER_BUDGET)
+        self._start_drain_period_if_over_budget()
+
+    def _start_drain_period_if_over_budget(self) -> None:
+        if self._undrained is None and self.buffered_bytes > self._buffered_bytes_max:
+            self._undrained = self._buffered.copy()
+            loop = asyncio.get_running_loop()
+            loop.call_later(DRAIN_S, self._end_drain_period, self._buffered.copy())
+
+    def _end_drain_period(self, initial: Mapping[TrackedConnection, int]) -> None:
+        """Abort the slowest connections until the data that was not drained fits in the budget.
+
+        `initial` maps each connection to its buffer size at the start of the period. A connection
+        is spared if it has drained that data, or keeps no more than an equal share of the budget.
+        """
+        assert self._undrained is not None
+        undrained = {
+            connection: size
+            for connection, size in self._undrained.items()
+            if size > 0 and connection in self._buffered
+        }
+        self._undrained = None
+        excess = sum(undrained.values()) - self._buffered_bytes_max
+        slowest_first = sorted(
+            undrained,
+            key=lambda connection: (
+                undrained[connection] / initial[connection],
+                initial[connection],
+            ),
+            reverse=True,
+        )
+        for connection in slowest_first:
+            if excess > 0 and undrained[connection] > self._buffered_bytes_max / len(undrained):
+                excess -= undrained[connection]
+                self._drop(connection, OVER_BUDGET)
+        self._start_drain_period_if_over_budget()
 
     def _drop(self, connection: TrackedConnection, event: str) -> None:
-        # asyncio reports the close on a later turn; until then it must not be picked again.
+        # asyncio reports the close later. Until then, the connection must not be chosen again.
         self.remove(connection)
         connection.abort()
         self.dropped[event] += 1

@@ -1,10 +1,12 @@
 """Which connections are closed when a port reaches its limits."""
 
+import asyncio
 import resource
 from dataclasses import dataclass
 
 import pytest
 
+from kvorum.gateways import connections as connections_module
 from kvorum.gateways.connections import CONNECTIONS_MAX, ConnectionTracker, connection_limit
 
 
@@ -39,6 +41,38 @@ def test_a_full_port_evicts_an_idle_connection_or_refuses_the_new_one(
     assert [index for index, each in enumerate(connections) if each.is_closed] == closed
     assert tracker.dropped == {event: len(closed)}
     assert reports[-1] == (event, {"total": len(closed)})
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "closed"),
+    [
+        pytest.param([400, *[100] * 9], [0, *[100] * 9], [], id="the largest drains"),
+        pytest.param([*[110] * 9, 400], [*[110] * 9, 200], [0, 1], id="the largest is slow"),
+        pytest.param([5, 900, 800], [5, 890, 700], [1], id="a small buffer never drains"),
+        pytest.param([0, 600, 700], [0, 600, 700], [2], id="two stall"),
+        pytest.param([600, 600], [0, 0], [], id="a burst that drains"),
+        pytest.param([600, 1001], [600, 0], [1], id="one exceeds the budget alone"),
+    ],
+)
+def test_the_memory_budget_closes_only_connections_that_hold_the_excess(
+    monkeypatch, before: list[int], after: list[int], closed: list[int]
+):
+    monkeypatch.setattr(connections_module, "DRAIN_S", 0)
+    connections = [FakeConnection(None) for _ in before]
+
+    async def run() -> None:
+        tracker = ConnectionTracker(len(connections), buffered_bytes_max=1000)
+        for connection in connections:
+            tracker.admit(connection)
+        for sizes in (before, after):
+            for connection, size in zip(connections, sizes, strict=True):
+                tracker.set_buffered(connection, size)
+        for _ in range(10):  # lets several drain periods end
+            await asyncio.sleep(0)
+        assert tracker.buffered_bytes <= 1000
+
+    asyncio.run(run())
+    assert [index for index, each in enumerate(connections) if each.is_closed] == closed
 
 
 @pytest.mark.parametrize(

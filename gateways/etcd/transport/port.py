@@ -10,11 +10,12 @@ from pathlib import Path
 from typing import cast
 
 from ...connections import ConnectionTracker, connection_limit
-from ...http import HttpServer
+from ...http import HttpRequest, HttpResponse, HttpServer
 from ..calls import Method
 from .connection import GrpcConnection
 from .http2 import PREFACE
 from .json_api import JsonApi
+from .metrics import ConnectionMetrics
 
 HANDSHAKE_TIMEOUT_S = 10.0
 """How long a client has for the TLS handshake, and then again to send its first bytes."""
@@ -26,8 +27,11 @@ SHUTDOWN_GRACE_S = 1.0
 """How long in-flight gRPC calls may continue after the port is closed."""
 
 ACCEPT_BATCH = 8
-"""Connections accepted per turn. Each uses a descriptor for a few turns before it can be refused,
-so a large batch would exhaust the reserved descriptors."""
+"""The most connections accepted in one event loop iteration.
+
+A new connection uses a file descriptor for a few iterations before it can be refused, so a large
+batch would exhaust the reserved descriptors.
+"""
 
 TCP_OPTIONS = {
     "TCP_KEEPIDLE": 30,
@@ -35,11 +39,11 @@ TCP_OPTIONS = {
     "TCP_KEEPCNT": 3,
     "TCP_USER_TIMEOUT": 60_000,
 }
-"""Disconnect a client that has been unreachable, or has not read anything, for one minute."""
+"""Socket options that disconnect a client that is unreachable or stops reading for a minute."""
 
 
 class Port:
-    """A server for a set of etcd API methods.
+    """Serves etcd API methods over gRPC and JSON, and the gateway's `/metrics`, on one port.
 
     Args:
         methods: The methods to serve.
@@ -53,7 +57,8 @@ class Port:
         methods = list(methods)
         self.connections = connections or ConnectionTracker(connection_limit())
         self._methods = {method.path: method for method in methods}
-        self._http = HttpServer(JsonApi(methods).handle, JSON_BYTES_MAX, self.connections)
+        self._json_api, self._metrics = JsonApi(methods), ConnectionMetrics(self.connections)
+        self._http = HttpServer(self._handle_http, JSON_BYTES_MAX, self.connections)
 
     async def open(self, listener: socket.socket, tls: ssl.SSLContext | None = None) -> None:
         """Start accepting connections on a bound socket."""
@@ -77,6 +82,11 @@ class Port:
                 await self.connections.is_empty.wait()
         for connection in self.connections:
             connection.abort()
+
+    async def _handle_http(self, request: HttpRequest) -> HttpResponse:
+        if request.path == "/metrics":
+            return self._metrics.respond(request)
+        return await self._json_api.handle(request)
 
     def _protocol_for(self, first_bytes: bytes) -> asyncio.Protocol:
         if first_bytes.startswith(PREFACE):
@@ -148,7 +158,7 @@ def tls_context(
 
 
 def _set_tcp_options(connection: socket.socket) -> None:
-    # asyncio sets this only for some listeners; without it a response may wait 40 ms for an ACK.
+    # asyncio does not always set TCP_NODELAY. Without it, a response may wait 40 ms for an ACK.
     connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     connection.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
     for name, value in TCP_OPTIONS.items():

@@ -3,7 +3,7 @@
 import asyncio
 import socket
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine
-from contextlib import asynccontextmanager, suppress
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from typing import Any
 
 import ngh2
@@ -244,6 +244,51 @@ def test_only_the_client_that_exceeds_the_memory_budget_is_disconnected():
         assert port.connections.dropped == {"connections_closed_over_memory_budget": 1}
 
     run_scenario(scenario, ConnectionTracker(10, buffered_bytes_max=10_000_000))
+
+
+def test_an_open_stream_survives_when_other_clients_exhaust_the_memory_budget():
+    """Each stalled client holds less than the response that the healthy client is reading."""
+
+    async def scenario(_: Service, port: Port, healthy: GrpcClient) -> None:
+        stream = healthy.start_call("Count", Int64Value(value=1), is_last=False)
+        await healthy.until(lambda: stream in healthy.bodies)
+        message = BytesValue(value=bytes(1_000_000))
+        async with AsyncExitStack() as stack, asyncio.timeout(TIMEOUT_S):
+            while not port.connections.dropped:
+                if port.connections.buffered_bytes < 3_000_000:
+                    _reader, stalled = await asyncio.open_connection(*healthy.address)
+                    stack.callback(stalled.close)
+                    stalled.write(b"POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 300000\r\n\r\n")
+                    stalled.write(bytes(200_000))
+                call = healthy.start_call("Call", message)
+                assert await healthy.result(call) == (framed(message), b"0", b"")
+                del healthy.bodies[call]
+        healthy.http2.end_stream(stream)
+        healthy.flush()
+        assert (await healthy.result(stream))[1] == b"0"
+
+    run_scenario(scenario, ConnectionTracker(100, buffered_bytes_max=2_000_000))
+
+
+def test_refused_connections_are_counted_in_the_metrics():
+
+    async def scenario(_: Service, port: Port, client: GrpcClient) -> None:
+        stream = client.start_call("Count", Int64Value(value=1), is_last=False)
+        await client.until(lambda: stream in client.bodies)
+        async with connected(client.address) as refused:
+            assert await refused.reader.read() == b""
+        client.writer.close()
+        await port.connections.is_empty.wait()
+
+        reader, writer = await asyncio.open_connection(*client.address)
+        writer.write(b"GET /metrics HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n")
+        lines = (await reader.read()).decode().splitlines()
+        writer.close()
+        assert 'kvorum_etcd_connections_dropped_total{reason="refused"} 1.0' in lines
+        assert 'kvorum_etcd_connections_dropped_total{reason="memory"} 0.0' in lines
+        assert "kvorum_etcd_connections 1.0" in lines
+
+    run_scenario(scenario, ConnectionTracker(1))
 
 
 def test_a_connection_with_a_partly_sent_response_is_not_evicted():
