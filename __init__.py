@@ -142,10 +142,10 @@ _MODULES = {
     "Lock": ".recipes.lock",
     "Queue": ".recipes.queue",
 }
-"""The module of each public name that is not in `kvorum.client`."""
+"""Maps each public name to the module that defines it. Other names are in `kvorum.client`."""
 
 
-if not TYPE_CHECKING:  # a type checker would accept any misspelled name
+if not TYPE_CHECKING:  # hidden from type checkers, which would then accept any misspelled name
 
     def __getattr__(name: str) -> object:
         if name not in __all__:

@@ -38,7 +38,7 @@ LAUNCHER_RECORD = "launcher.json"
 """The file in the data directory in which `kvorum up` records how it started the cluster."""
 
 OLDER, DAMAGED = ".older", ".damaged"
-"""Suffixes of a node directory that was moved aside because it was outdated or being rebuilt."""
+"""Suffixes for a node's directory that is moved aside because it is stale or being rebuilt."""
 
 CONFIG_FILE = Path("config.yaml")
 
@@ -277,7 +277,7 @@ SECTIONS: dict[str, type[Struct]] = {
 SECTION_BY_SETTING = {
     setting: name for name, section in SECTIONS.items() for setting in section.__struct_fields__
 }
-"""The section that each setting belongs to. Setting names are unique across sections."""
+"""Maps each setting's name to its section. Setting names are unique across sections."""
 
 
 def load(
@@ -324,8 +324,8 @@ def load(
 def find_config() -> Path | None:
     """Return ./config.yaml, unless it is missing or belongs to another program.
 
-    An invalid file still counts as ours if it uses one of Kvorum's distinctive keys, so that a typo
-    is reported instead of silently selecting the default cluster.
+    An invalid file still counts as Kvorum's if it uses one of Kvorum's distinctive keys, so that a
+    typo is reported instead of silently selecting the default cluster.
     """
     try:
         text = CONFIG_FILE.read_text(encoding="utf-8", errors="replace")
@@ -377,7 +377,7 @@ def raft_config(config: Config) -> RaftConfig:
 
 
 def local_nodes(base_port: int, count: int) -> tuple[NodeAddress, ...]:
-    """Return the addresses of node1 to node`count` on 127.0.0.1."""
+    """Return the addresses of `count` nodes on 127.0.0.1, named node1, node2 and so on."""
     base_port_max = PORT_MAX - PEER_PORT_OFFSET - MEMBERS_MAX
     _convert("the number of nodes", count, Annotated[int, Meta(ge=1, le=MEMBERS_MAX)])
     _convert("the base port", base_port, Annotated[int, Meta(ge=1, le=base_port_max)])
@@ -417,7 +417,11 @@ def parse_public_key(value: object) -> str:
 
 
 def seconds(name: str, value: float) -> float:
-    """Return the value if it is a positive, finite duration, or raise `ConfigError`."""
+    """Return `value` if it is a positive, finite number of seconds.
+
+    Raises:
+        ConfigError: It is not. The message refers to the value as `name`.
+    """
     if 0 < value < float("inf"):
         return value
     raise ConfigError(f"{name} is {value:g}: it must be a positive number of seconds")
@@ -433,7 +437,11 @@ _NODE_KEYS = {
 
 
 def parse_node(label: str, raw: object) -> NodeAddress:
-    """Validate one entry of `nodes`. Error messages refer to it as `label`."""
+    """Validate one entry of the config's `nodes` list, and return it as an address.
+
+    Raises:
+        ConfigError: The entry is invalid. The message refers to it as `label`.
+    """
     keys = ", ".join(_NODE_KEYS)
     if not isinstance(raw, dict):
         raise _invalid(label, raw, f"a mapping with the keys {keys}")
@@ -448,7 +456,7 @@ def parse_node(label: str, raw: object) -> NodeAddress:
             for key, annotation in _NODE_KEYS.items()
         )
     )
-    if node.name.casefold() == "launcher":  # launcher.log is in the same directory
+    if node.name.casefold() == "launcher":  # its log would be the supervisor's launcher.log
         raise _invalid(f"{label}.name", node.name, "another name, because this one is reserved")
     if node.client_port == node.peer_port:
         raise _invalid(f"{label}.peer_port", node.peer_port, "different from client_port")
@@ -645,7 +653,7 @@ def _suggest(key: object, allowed: Collection[str], nested: Collection[str] = ()
 
 
 class _Loader(yaml.SafeLoader):
-    """Rejects duplicate keys. PyYAML would silently keep the last one."""
+    """A YAML loader that rejects duplicate keys. PyYAML would silently keep the last one."""
 
 
 def _construct_mapping(loader: _Loader, node: yaml.MappingNode) -> dict[Hashable, Any]:

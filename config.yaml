@@ -2,10 +2,10 @@
 # Names end in their unit: _ms for milliseconds, _bytes for bytes.
 # Use the same file on every host. See docs/operating.md for how to change it.
 
-cluster: kvorum       # nodes and clients that use a different cluster name are rejected
+cluster: kvorum       # the name shown in status output and metrics; must be the same on all hosts
 data_directory: data  # holds one subdirectory per node; relative to this file
 
-nodes:  # the initial members; never change or reuse an id; other nodes must be able to reach host
+nodes:  # the initial members; never change or reuse an id; other nodes must reach each host
   - {name: node1, id: 1, host: 127.0.0.1, client_port: 7101, peer_port: 7201}
   - {name: node2, id: 2, host: 127.0.0.1, client_port: 7102, peer_port: 7202}
   - {name: node3, id: 3, host: 127.0.0.1, client_port: 7103, peer_port: 7203}
@@ -23,10 +23,10 @@ raft:  # elections and leadership; § refers to the Raft paper
   lease_drift_percent: 10       # clock drift between nodes that lease reads tolerate
 
 replication:  # flow control, log compaction and snapshots
-  majority_first: true             # replicate to a quorum at once, to the rest on the next heartbeat
+  majority_first: true             # send entries to a quorum now, to others with the next heartbeat
   append_bytes_max: 1048576        # largest AppendEntries; delays a heartbeat 10 ms at 1 Gbit/s
   inflight_messages_max: 64        # unacknowledged AppendEntries per follower
-  inflight_bytes_max: 8388608      # their total size; bounds the memory a stalled follower costs
+  inflight_bytes_max: 8388608      # their total size; limits the memory used for a stalled follower
   unapplied_bytes_max: 67108864    # reject writes while this much of the log is unapplied
   apply_bytes_max: 4194304         # largest batch passed to the state machine
   log_trailing_entries: 10000      # entries kept after a flush, so a short outage needs no snapshot
@@ -43,17 +43,17 @@ limits:  # client requests; exceeding one of the last three fails with Overloade
   client_inflight_max: 4096    # write requests in progress per connection
   reads_max: 65536             # reads waiting for a read index
 
-storage:  # flushes only bound memory and restart time: the log is synced before a write succeeds
+storage:  # durability comes from the log; flushing only limits memory use and restart time
   flush_bytes: 67108864         # flush the state to disk when unflushed changes use this much memory
   flush_keys: 100000            # ... or when this many keys have changed
   flush_ms: 5000                # ... or when the oldest change is this old
   history_ms: 600000            # how long old revisions stay readable by scans, watches and backups
   history_bytes: 268435456      # compact earlier if the history grows beyond this size
-  disk_reserve_bytes: 67108864  # free space reserved so that a full disk can still vote and delete
+  disk_reserve_bytes: 67108864  # reserved so that a node with a full disk can still vote and delete
   quota_bytes: 0                # raise a NOSPACE alarm when the data exceeds this size; 0: no quota
 
 security:  # encryption between clients and nodes; see docs/security.md
-  client_encryption: auto  # auto (except within one machine), always or never
+  client_encryption: auto  # auto (encrypt all but loopback connections), always or never
   public_key: null         # for clients that do not have cluster.key; printed by `kvorum key show`
 
 web:  # each node's metrics and web page; the page shows every key until `kvorum auth enable`
@@ -62,7 +62,7 @@ web:  # each node's metrics and web page; the page shows every key until `kvorum
 
 etcd:  # the etcd gateway; needs kvorum[etcd]; clients have full access until `kvorum auth enable`
   port: 0          # for example 2379; a node on 127.0.0.1 uses port + id - 1; 0: disabled
-  node_ports: {}   # overrides by name, for nodes that share another host, e.g. {node2: 2380}
+  node_ports: {}   # a port per node name, for nodes that share a host, e.g. {node2: 2380}
   cert: null       # TLS certificate file; if set, clients must use TLS
   key: null        # its private key file, unless the certificate file includes the key
   client_ca: null  # CA certificate file; if set, clients must present a certificate signed by it

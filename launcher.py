@@ -18,7 +18,7 @@ def import_checkout() -> None:
 
 
 def use_environment(missing: ModuleNotFoundError) -> NoReturn:
-    """Re-execute with the checkout's .venv if there is one, or explain how to create it."""
+    """Handle a missing dependency: re-execute in the checkout's .venv, or exit with advice."""
     if (missing.name or "kvorum").partition(".")[0] == "kvorum":
         raise missing
     python = ROOT / ".venv" / "bin" / "python"

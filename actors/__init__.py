@@ -1,1 +1,1 @@
-"""The threads, sockets and clocks that run the sans-IO cores. Only this package imports zmq."""
+"""The threads, ZeroMQ sockets and clocks that run the sans-IO Raft and key-value cores."""

@@ -1,7 +1,8 @@
-"""The Bootstrap actor: runs while an empty node finds out whether its cluster exists.
+"""The Bootstrap actor, which runs while a node without data finds out whether its cluster exists.
 
-It connects raftstore/bootstrap.py to the other nodes, and reports why the node is waiting. It drops
-all Raft messages, because an empty node must not vote or acknowledge anything.
+The actor connects the state machine in raftstore/bootstrap.py to the other nodes, and reports why
+the node is waiting. It drops all Raft messages, because a node without data must not vote or
+acknowledge entries.
 """
 
 import os
@@ -33,16 +34,16 @@ from .net.probe import ClusterProbe
 from .net.sockets import CLIENT_DOMAIN, Context, Socket
 
 BOOTSTRAP_TICK_S = 0.1
-"""This actor's tick, and the interval between bootstrap requests."""
+"""The Bootstrap actor's tick interval. The actor contacts the other nodes on every tick."""
 
 REASON_TICKS = 10
-"""A reason for waiting is logged only once it has lasted this long. Most waits are shorter."""
+"""A new node logs why it is waiting only after this many ticks, because most waits are shorter."""
 
 LISTEN_TICKS, LISTEN_TICKS_ON_LOOPBACK = 30, 5
-"""How long a node that is alone in its configuration waits before it bootstraps.
+"""How many ticks a node waits before it bootstraps, if its config file lists no other nodes.
 
-Members that were added later may contact it in that time. Across a network they take longer to
-reconnect.
+If the node was wiped, members that were added to its cluster later can contact it in that time.
+They take longer to reconnect across a network than over loopback.
 """
 
 
@@ -101,7 +102,7 @@ class BootstrapActor(Actor):
     def tick(self) -> None:
         """Ask the other nodes again whether a cluster exists, and log why this node is waiting."""
         for listener in (self._listener, self._transport.listener):
-            if listener.end_flood():
+            if listener.enforce_limits():
                 self.has_new_sockets = True
         if self._encrypted:  # on an encrypted port, a wrong key gets no response at all
             self._connection_probe.poll(tuple(self._encrypted), time.monotonic())
@@ -110,7 +111,9 @@ class BootstrapActor(Actor):
             name for name, status in statuses.items() if status.cluster_id != self._key.cluster
         }
         running = {name for name, status in statuses.items() if status.leader}
-        reason = why_waiting(self._bootstrap, self._address.node_id, self._names, foreign, running)
+        reason = bootstrap_wait_reason(
+            self._bootstrap, self._address.node_id, self._names, foreign, running
+        )
         if reason and not foreign and self._connection_probe.rejecting:
             rejecting = self._encrypted[min(self._connection_probe.rejecting)]
             reason = f"{rejecting} rejects the handshake: it may have a different cluster.key"
@@ -190,16 +193,16 @@ class MemberSearch:
         self._cluster_id = key.cluster
 
     def poll(self) -> dict[int, str]:
-        """Return a dict from node ID to peer address, from the responses received so far."""
+        """Poll without blocking, and return a dict from node ID to peer address for each member."""
         members = self._probe.members(self._cluster_id)
         return {node.node_id: node.peer for node in map(member_address, members) if node}
 
     def close(self) -> None:
-        """Stop polling."""
+        """Close the connections to the other nodes. The next `poll` reopens them."""
         self._probe.close()
 
 
-def why_waiting(
+def bootstrap_wait_reason(
     bootstrap: Bootstrap,
     node: int,
     names: Mapping[int, str],
@@ -214,8 +217,8 @@ def why_waiting(
         bootstrap: The node's bootstrap state.
         node: The node's ID.
         names: A mapping from node ID to name, for the configured nodes.
-        foreign: The nodes that belong to another cluster.
-        running: The nodes that have a leader.
+        foreign: The names of the nodes that belong to another cluster.
+        running: The names of the nodes that report a leader.
     """
     name = names[node]
     if foreign:

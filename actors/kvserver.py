@@ -29,11 +29,13 @@ from .net.sockets import (
 KVSERVER = b"kvserver"
 
 CHARGED_FRAME_BYTES_MIN = LARGE_BYTES // 16
-"""A smaller frame was not charged to the response budget. The budget counts `approximate_size`,
-which is up to 16 times the encoded size."""
+"""Read responses that encode to fewer bytes than this are never charged to the memory budget.
+
+The budget counts a response's `approximate_size`, which is at most 16 times its encoded size.
+"""
 
 LARGE_RESPONSE_POLL_MS = 10
-"""How often to check whether large responses were sent, which frees budget for further ones."""
+"""How often to check whether ZeroMQ has sent large responses, so that their budget is released."""
 
 
 class KVServerActor(Actor):
@@ -66,9 +68,10 @@ class KVServerActor(Actor):
         self._raft = local_dealer(context, INPROC_KVSERVER, KVSERVER)
         self._state_writer = local_dealer(context, INPROC_STATEWRITER, KVSERVER)
         self._large_responses = LargeResponses(server.response_budget)
-        self._disagreeing: set[int] = set()  # the regions whose hash mismatch was logged
+        self._disagreeing: set[int] = set()  # the regions whose state hash mismatch has been logged
         self._had_space = True
-        send_local(self._raft, [local_codec.encode([])])  # Raft's ROUTER must hear from us first
+        # An empty message tells the Raft actor this actor's address.
+        send_local(self._raft, [local_codec.encode([])])
 
     def sockets(self) -> dict[Socket, Handler]:
         """Return the sockets in priority order: committed entries come before new requests."""
@@ -82,7 +85,7 @@ class KVServerActor(Actor):
         """Run periodic work, such as flushing state to disk, and log changes in node health."""
         server = self._server
         server.tick(time.monotonic())
-        if self._listener.end_flood():
+        if self._listener.enforce_limits():
             self.has_new_sockets = True
         if server.disk.has_space != self._had_space:
             self._had_space = server.disk.has_space
@@ -97,7 +100,7 @@ class KVServerActor(Actor):
                 self._log.event("states_differ", "warning", reason=region.hash_check.disagreement)
 
     def flush(self) -> None:
-        """Send the buffered messages. Responses go first, so that clients can continue."""
+        """Process the received input and send the output, starting with client responses."""
         if self.has_new_sockets:
             self._server.on_disconnected()
         self._large_responses.release_sent()
@@ -149,7 +152,7 @@ class KVServerActor(Actor):
             self._server.on_frame(frames[0], frames[1])
             return
         self._server.on_bad_frame()
-        if len(frames) >= PARTS_MAX:  # receiving the remaining parts could take seconds
+        if len(frames) >= PARTS_MAX:  # draining the remaining frames could take seconds
             self._listener.disconnect_all()
             self.has_new_sockets = True
 

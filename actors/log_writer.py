@@ -17,7 +17,7 @@ class LogWriterActor(Actor):
         self._batch: list[WriteLog] = []
 
     def sockets(self) -> dict[Socket, Handler]:
-        """Poll for writes from the Raft actor."""
+        """Return the socket on which the Raft actor sends log writes."""
         return {self._socket: self._on_raft}
 
     def tick(self) -> None:
@@ -26,7 +26,7 @@ class LogWriterActor(Actor):
             self._respond(self._writer.tick())
 
     def flush(self) -> None:
-        """Commit the writes received in this loop iteration."""
+        """Persist the log writes received in this loop iteration, and report the result to Raft."""
         if self._batch:
             batch, self._batch = self._batch, []
             self._respond(self._writer.write(batch))

@@ -1,9 +1,10 @@
-"""The event loop that every actor runs. One iteration is called a turn.
+"""The event loop that every actor runs. One iteration of the loop is called a turn.
 
-A turn polls, receives, ticks, handles the messages and flushes the output.
+In each turn, the loop polls the actor's sockets, receives the waiting messages, delivers the timer
+ticks that are due, handles the messages and flushes the actor's output.
 
-Batching is implicit: the busier a node is, the more messages each turn handles. Nothing waits for
-a batch to fill, and nothing sleeps while a message is waiting.
+Batching is implicit: the busier a node is, the more messages each turn handles. The loop never
+waits for a batch to fill, and never sleeps while a message is waiting.
 """
 
 import threading
@@ -18,27 +19,31 @@ from zmq.backend import zmq_poll
 from .net.sockets import PEER_DOMAIN, Socket, option_of, receive_frame, send_frame
 
 Handler = Callable[[list[bytes]], None]
-"""Handles the frames of one message."""
+"""A function that handles one ZeroMQ message, given as a list of frames."""
 
 Drain = Callable[[], list[list[bytes]]]
-"""Receives the messages waiting on one socket."""
+"""A function that receives the messages waiting on one socket."""
 
 DRAIN_BYTES_MAX = 2_097_152
-"""The most that one loop iteration receives from one socket.
+"""The most bytes that one loop iteration receives from one socket.
 
-The rest stays queued in libzmq, which serves its connections round-robin.
+Further messages stay queued in libzmq, which serves the socket's connections round-robin.
 """
 
 MESSAGE_BYTES = 1_024
-"""The overhead charged per message, so that the limit also applies to small ones."""
+"""The overhead added to each message's size, so that `DRAIN_BYTES_MAX` also limits small ones."""
 
 PARTS_MAX = 50_000
-"""The most parts received of one message. The actor must then close the socket."""
+"""The most frames received of one multipart message.
+
+At this limit, the actor must close the socket.
+"""
 
 LATE_TICKS_MAX = 10_000
-"""The most ticks to catch up on after a pause. It exceeds every lease and timeout.
+"""The most timer ticks that an actor catches up on after the process was paused or suspended.
 
-Catching up on a whole night would stall the node for minutes.
+This many ticks outlast every Raft lease and timeout. Delivering the ticks of a whole night would
+stall the node for minutes.
 """
 
 _CLOCK = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
@@ -172,10 +177,11 @@ def _drain_function(socket: Socket) -> Drain:
 
 
 def drain(socket: Socket, *, has_address: bool, with_user_id: bool = False) -> list[list[bytes]]:
-    """Receive the waiting messages, up to `DRAIN_BYTES_MAX`.
+    """Receive the messages waiting on a socket, up to `DRAIN_BYTES_MAX`, without blocking.
 
-    Checking EVENTS is a system call, and an exception costs twice as much. Usually only one message
-    is waiting, so this checks EVENTS after the first, and then reads until it gets an exception.
+    Checking the socket's EVENTS option is a system call, and raising `zmq.Again` costs twice as
+    much. Usually only one message is waiting, so this function checks EVENTS after the first
+    message. If more are waiting, it reads until `zmq.Again`.
 
     Args:
         socket: The socket to read from.
@@ -188,9 +194,7 @@ def drain(socket: Socket, *, has_address: bool, with_user_id: bool = False) -> l
         while size < DRAIN_BYTES_MAX:
             frames = [receive_frame(socket, _NOBLOCK)] if has_address else []
             while True:  # at least one frame follows the routing ID
-                frame = receive_frame(
-                    socket, _NOBLOCK, copy=False
-                )  # only a Frame has the `more` flag
+                frame = receive_frame(socket, _NOBLOCK, copy=False)  # a Frame, which has `more`
                 frames.append(frame.bytes)
                 has_more = frame.more
                 if not has_more or len(frames) >= PARTS_MAX:
@@ -207,7 +211,7 @@ def drain(socket: Socket, *, has_address: bool, with_user_id: bool = False) -> l
 
 
 def send_local(socket: Socket, frames: list[bytes]) -> None:
-    """Send to another actor. The message is lost only if that actor has already stopped."""
+    """Send a message to another actor. It is lost only if that actor has already stopped."""
     try:
         _send_all(socket, frames)
     except zmq.ZMQError as error:

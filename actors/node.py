@@ -64,7 +64,7 @@ CLEAN, FAILED, REFUSED = 0, 1, 2
 """Exit codes: stopped on request; an actor or the disk failed; an operator must intervene."""
 
 STALE_DATA = -1
-"""Not a real exit code: the node's data is stale, so it restarts with an empty directory."""
+"""An internal exit code that makes `run` move the node's stale data aside and start it empty."""
 
 CORRUPTION_ERRORS = (CorruptRecord, ReadFailed)
 FATAL_ERRORS = (
@@ -77,17 +77,17 @@ FATAL_ERRORS = (
 """Errors that a restart cannot fix."""
 
 KVSERVER_TICK_S = 0.05
-"""The KVServer's timers need no finer resolution, and every tick wakes a thread."""
+"""The KVServer's tick interval. Finer ticks would wake its thread for no benefit."""
 
 BOOTSTRAPPED = "bootstrapped"
-"""The event that stops the bootstrap actors. Others are a signal or an actor's name."""
+"""The reason for stopping the actors once a new node has decided to form or join a cluster."""
 
 JOINING_EMPTY = "the node has no data, so it joins as a new member and syncs from the leader"
 
 JOINING_STALE = "the node's data was older than what it had acknowledged, and was moved to {}"
 
 SWITCH_INTERVAL_S = 0.0005
-"""How long a busy thread may hold the GIL. Python's default turns a 93 us round trip into 5 ms."""
+"""How long a busy thread may hold the GIL. With Python's default, a 93 us round trip takes 5 ms."""
 
 
 def run(config: Config, name: str, data: Path, partitioned: Event | None = None) -> int:
@@ -131,7 +131,7 @@ def _describe_error(error: BaseException, directory: Path) -> str:
 
 
 Plan = tuple[str, Callable[[], Actor], float]
-"""An actor's name, its factory, and its tick interval in seconds."""
+"""Describes an actor thread: its name, the actor's factory, and the tick interval in seconds."""
 
 
 class Node:
@@ -361,7 +361,7 @@ class Node:
     def _kvserver(self) -> KVServerActor:
         config, address = self._config, self._address
         endpoints = {node.node_id: node.client for node in config.nodes}
-        about = NodeInfo(
+        info = NodeInfo(
             config.cluster,
             address.node_id,
             address.name,
@@ -391,7 +391,7 @@ class Node:
         )
         return KVServerActor(
             self._context,
-            Server(about, limits, flush_at, [system], time.monotonic(), probe),
+            Server(info, limits, flush_at, [system], time.monotonic(), probe),
             (address.host, address.client_port),
             port_keys(config, address, self._key),
             config.raft.transfer_timeout_ms / 1000,

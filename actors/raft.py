@@ -26,10 +26,10 @@ FOREIGN_PEER = (
 )
 
 FLOOD_CHECK_TICKS = 100
-"""The interval between checks of the memory that peer connections use."""
+"""The number of ticks between checks of whether peer connections use too much memory."""
 
 SLEEP_MS_MAX = 250
-"""The longest wait for a message while idle. It bounds how long stopping takes."""
+"""How long the idle Raft actor may sleep beyond its next tick. This bounds the shutdown delay."""
 
 
 class RaftActor(Actor):
@@ -51,7 +51,7 @@ class RaftActor(Actor):
         self._log = log
         self._kvserver = local_router(context, INPROC_KVSERVER)
         self._log_writer = local_dealer(context, INPROC_LOGWRITER, b"raft")
-        send_local(self._log_writer, [local_codec.encode([])])  # tells it this actor's address
+        send_local(self._log_writer, [local_codec.encode([])])  # tells the LogWriter our address
         self._to_kvserver: list[ToServer] = []  # buffered until the KVServer connects
         self._has_kvserver = False
         self._logged_unreachable: set[int] = set()
@@ -76,7 +76,7 @@ class RaftActor(Actor):
         if store.knows_members:
             self._search.close()
         self._ticks += 1
-        if self._ticks % FLOOD_CHECK_TICKS == 0 and transport.listener.end_flood():
+        if self._ticks % FLOOD_CHECK_TICKS == 0 and transport.listener.enforce_limits():
             self.has_new_sockets = True
         for peer in sorted(transport.foreign - self._logged_foreign):
             self._log.event("foreign_peer", "warning", peer=peer, reason=FOREIGN_PEER)

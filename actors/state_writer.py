@@ -17,7 +17,7 @@ class StateWriterActor(Actor):
         self._kvserver = b""  # the KVServer's address, known from its first frame
 
     def sockets(self) -> dict[Socket, Handler]:
-        """Poll for requests from the KVServer."""
+        """Return the socket on which the KVServer sends requests."""
         return {self._socket: self._on_kvserver}
 
     def tick(self) -> None:

@@ -34,7 +34,7 @@ REMOVAL_TIMEOUT_S = 60.0
 
 
 class ChangeResult(NamedTuple):
-    """The outcome of a membership change. If it is not `done`, `message` says what is pending."""
+    """The outcome of a membership change. If `done` is false, `message` says what is pending."""
 
     message: str
     node: NodeAddress | None
@@ -81,7 +81,11 @@ def change_members(
 
 
 class MemberChanges:
-    """Changes the membership of a running cluster. Create it with `change_members`."""
+    """Changes the membership of a running cluster. Create it with `change_members`.
+
+    Each method waits for its change to take effect, and returns a result that is not `done` if the
+    wait times out. It raises `ConfigError` if the change is invalid or could lose the quorum.
+    """
 
     def __init__(
         self,
@@ -104,7 +108,7 @@ class MemberChanges:
     def add(self, name: str, *, learner: bool = False) -> ChangeResult:
         """Add a node as a learner and, unless `learner` is set, promote it once it has caught up.
 
-        A name that is not in the config file gets a new ID and free ports on this machine.
+        If `name` is not a known node, it is assigned a new ID and free ports on this machine.
         """
         node = self._node_to_add(name)
         if not learner:

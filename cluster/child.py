@@ -11,10 +11,10 @@ from typing import NamedTuple
 from .logs import last_reason
 
 REFUSED_CODE = 2
-"""The exit code of a node that cannot start until an operator intervenes, e.g. a port is in use."""
+"""The exit code of a node that needs an operator's help, for example because its port is in use."""
 
 CORRUPTION_SIGNALS = {signal.SIGBUS, signal.SIGSEGV, signal.SIGABRT}
-"""LMDB memory-maps its files, so a corrupt file can kill the process with one of these."""
+"""The signals with which a corrupt LMDB file, being memory-mapped, can crash the process."""
 
 STOPPED_CODES = {0, -signal.SIGTERM}
 """Exit codes of a clean stop. SIGTERM kills a node that has not installed its handler yet."""
@@ -24,7 +24,7 @@ class ChildState(Enum):
     """The state of a node's process, as shown by `kvorum status`."""
 
     STOPPED = "stopped"  # stays down until it is started explicitly
-    KILLED = "killed"  # the same, after SIGKILL
+    KILLED = "killed"  # stopped with SIGKILL; also stays down until it is started
     RUNNING = "running"
     PARTITIONED = "partitioned"  # running, but dropping all traffic to and from its peers
     PAUSED = "paused"
@@ -44,7 +44,7 @@ ALLOWED_STATES = {
     "partition": {ChildState.RUNNING},
     "heal": {ChildState.PARTITIONED},
 }
-"""The states in which each action is allowed. Other actions are always allowed."""
+"""Maps an action to the process states in which it is allowed. Unlisted actions always are."""
 
 
 class RestartPolicy(NamedTuple):
@@ -65,7 +65,7 @@ class Child:
     def __init__(self, name: str, command: Sequence[str], log: Path, policy: RestartPolicy) -> None:
         self.name = name
         self.state = ChildState.STOPPED
-        self.reason = ""  # why it last exited unexpectedly
+        self.reason = ""  # why the process last exited unexpectedly
         self.starts = 0
         self._command = command
         self._log = log
@@ -73,7 +73,7 @@ class Child:
         self._process: subprocess.Popen[bytes] | None = None
         self._delay_s = policy.delay_s_min
         self._started_at = 0.0
-        self._due_at = 0.0  # when to kill it if STOPPING, when to start it if WAITING
+        self._due_at = 0.0  # when to send SIGKILL (STOPPING) or to restart (WAITING)
         self._start_again = False
         self._is_partitioned = False
 
@@ -85,7 +85,7 @@ class Child:
     def start(self, now: float) -> str:
         """Start the node's process, and reset the delay for restarting it after a crash."""
         if self._process:
-            self._start_again = True  # in case it is stopping
+            self._start_again = True  # takes effect if the process is stopping
             return f"{self.name} is already running, or will start again once it has stopped"
         self._delay_s = self._policy.delay_s_min
         return self._spawn(now)
@@ -115,12 +115,12 @@ class Child:
         return self.state in ALLOWED_STATES.get(action, ChildState)
 
     def kill(self) -> str:
-        """Send SIGKILL. The node is restarted as after any crash."""
+        """Kill the process with SIGKILL. It is restarted automatically, as after any crash."""
         self._signal(signal.SIGKILL)
         return ""  # turn() reports the exit
 
     def crash(self) -> str:
-        """Send SIGKILL. The node stays down until it is started again."""
+        """Kill the process with SIGKILL. Unlike after `kill`, it stays down until it is started."""
         self._start_again = False
         self._signal(signal.SIGKILL)
         self.state = ChildState.KILLED
@@ -134,7 +134,7 @@ class Child:
         return f"{self.name} is partitioned from its peers"
 
     def heal(self) -> str:
-        """Reconnect a node that was isolated from its peers. Restarting it does so too."""
+        """Reconnect a node that was isolated from its peers. A restart also reconnects it."""
         self._send("heal")
         self._is_partitioned = False
         self.state = ChildState.RUNNING

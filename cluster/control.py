@@ -16,7 +16,7 @@ Report = dict[str, Any]
 
 
 class ControlRequest(NamedTuple):
-    """A command for the supervisor, such as "stop". An empty `node` means the whole cluster."""
+    """A command for the supervisor, such as "stop". `node` is empty for "report" and "down"."""
 
     sender: bytes
     action: str

@@ -19,20 +19,20 @@ LOCK = "launcher.lock"
 SOCKET = "launcher.ipc"
 
 NODE_FILES = {"member", "member.key", "creating", "log", "state"}
-"""The entries that a node creates in its own directory."""
+"""The names of the files and directories that a node creates in its own directory."""
 
 SOCKET_PATH_MAX = 100
-"""Unix socket paths are limited to 107 bytes. Longer ones go in a temporary directory."""
+"""The longest socket path to use in the data directory. Unix allows only 107 bytes."""
 
 LOCK_RETRY_S = 0.3
-"""How long to retry the lock, because `has_supervisor` also holds it briefly."""
+"""How long a new supervisor retries its lock, which `has_supervisor` may be holding briefly."""
 
 
 class LauncherRecord(NamedTuple):
     """The saved options of the last `kvorum up`, so that later commands need not repeat them."""
 
-    pid: int  # of the supervisor
-    endpoint: str  # of its control socket
+    pid: int  # the supervisor's process ID
+    endpoint: str  # the supervisor's control socket
     config: str | None  # the config file; None for the defaults
     nodes: int | None
     base_port: int | None
@@ -62,7 +62,7 @@ def membership_lock(data: Path) -> Iterator[None]:
 
     Concurrent changes could lose the quorum, because each one assumes that the other nodes stay up.
     """
-    if not os.access(data, os.R_OK):  # the command runs on a machine without nodes
+    if not os.access(data, os.R_OK):  # this machine has no data directory to lock
         yield
         return
     lock = os.open(data, os.O_RDONLY)
@@ -111,7 +111,10 @@ def read_record(data: Path) -> LauncherRecord | None:
 
 
 def socket_path(data: Path) -> Path:
-    """Choose a path for the supervisor's control socket."""
+    """Return a path for the supervisor's control socket.
+
+    The path is in the data directory, or in a new temporary directory if it would be too long.
+    """
     path = data.absolute() / SOCKET
     if len(os.fsencode(path)) <= SOCKET_PATH_MAX:
         return path
@@ -126,7 +129,7 @@ def remove_socket(data: Path, path: Path) -> None:
 
 
 def cluster_files(data: Path, names: Iterable[str]) -> list[Path]:
-    """Return the existing files of these nodes, plus the cluster key and the supervisor's files."""
+    """Return the existing files that belong to the named nodes, the cluster or its supervisor."""
     names = tuple(names)
     files = [data / f"{name}{suffix}" for name in names for suffix in ("", OLDER, DAMAGED)]
     files += [

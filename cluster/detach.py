@@ -9,14 +9,16 @@ from .child import REFUSED_CODE
 from .logs import last_reason
 
 ARGUMENT = "--result-fd"
-"""The option that passes the supervisor a pipe on which to report that result."""
+"""The command-line option that gives a supervisor a pipe for reporting its startup result."""
 
 
 def start_detached(command: Sequence[str], log: Path) -> tuple[int, str]:
-    """Run `command` in a new session, with its output appended to `log`.
+    """Start a supervisor in the background with `command`, and wait for its cluster to start.
+
+    The supervisor's output is appended to `log`.
 
     Returns:
-        `(0, "")` once the cluster is serving, or else an exit code and the reason.
+        `(0, "")` once the cluster is serving, or else an exit code and the reason for the failure.
     """
     read_fd, write_fd = os.pipe()
     with log.open("ab") as output:

@@ -33,7 +33,7 @@ class Selector(NamedTuple):
     etcd_port: int | None = None
 
     def load(self) -> Config:
-        """Load the config file with these overrides."""
+        """Load the config file, and override its settings with these command-line options."""
         return load(
             self.config,
             data=self.data,
@@ -48,7 +48,7 @@ class ClusterHandle(NamedTuple):
     """A cluster whose data directory is on this machine.
 
     Attributes:
-        config: Its settings. `config.nodes` includes the changes recorded in members.json.
+        config: The cluster's settings. `config.nodes` includes the changes in members.json.
         selector: Options with absolute paths that select this cluster from another process.
     """
 
@@ -60,7 +60,7 @@ class ClusterHandle(NamedTuple):
         """Load the cluster that the options select.
 
         Args:
-            selector: Without a config file, ./config.yaml is used if it is a Kvorum config.
+            selector: The options. The config file defaults to ./config.yaml, if that is Kvorum's.
             use_record: Fill in the options of the last `kvorum up` in the data directory, unless
                 the selector contradicts them.
 

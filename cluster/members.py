@@ -25,7 +25,7 @@ POLL_INTERVAL_S = 0.1
 FIRST_POLL_TIMEOUT_S = 1.0
 
 GRACE_S = 3.0
-"""A node counts as down only after this long, because nodes on a busy machine respond late."""
+"""How long a problem, such as a silent node, must last to count. Busy nodes may respond late."""
 
 STALL_TIMEOUT_S = 60.0
 """Stop waiting for a node to catch up once it has made no progress for this long."""
@@ -48,7 +48,7 @@ class MembersSnapshot(NamedTuple):
 
     @property
     def active(self) -> set[int]:
-        """The nodes that respond, have their data and are not partitioned from the leader."""
+        """The IDs of nodes that respond, take part in Raft, and know the leader, if any."""
         connected = {
             node for node, status in self.statuses.items() if status.leader or not self.leader
         }
@@ -75,11 +75,11 @@ class MembersSnapshot(NamedTuple):
         return max((status.commit_index for status in self.statuses.values()), default=0)
 
     def kind(self, node: int) -> str:
-        """Return "voter", "learner", "joining", "removed", or "" for a node that never joined."""
+        """Return a node's membership: "voter", "learner", "joining", "removed", or else ""."""
         return self.listed[node].kind if node in self.listed else ""
 
     def is_member(self, node: int) -> bool:
-        """Whether the node is a voter or a learner."""
+        """Return whether the node is a voter, a learner or joining."""
         return self.kind(node) not in {"", "removed"}
 
 
@@ -89,11 +89,11 @@ class CatchUpProgress(NamedTuple):
     node: str
     applied_index: int
     commit_index: int
-    snapshot_bytes: int  # received so far
+    snapshot_bytes: int  # the size of the snapshot data received so far
 
 
 class MembersPoller:
-    """Polls all members, including those missing from the config file. A context manager."""
+    """A context manager that polls all members, including those missing from the config file."""
 
     def __init__(self, cluster: ClusterHandle) -> None:
         self._cluster = cluster

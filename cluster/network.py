@@ -1,4 +1,4 @@
-"""Probes for this machine's addresses and ports."""
+"""Checks whether an address belongs to this machine, and whether a port is free."""
 
 import socket
 

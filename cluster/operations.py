@@ -21,7 +21,7 @@ ACTION_TIMEOUT_S = 30.0
 POLL_INTERVAL_S = 0.05
 
 SUPERVISOR_EXIT_S = 5.0
-"""Time for the supervisor to exit, on top of the stop timeout of its nodes."""
+"""How long the supervisor may take to exit, in addition to the stop timeout of its nodes."""
 
 _IS_COMPLETE: dict[str, Callable[[Report, Report], bool]] = {
     "start": lambda report, _: report["responds"],
@@ -34,16 +34,19 @@ _IS_COMPLETE: dict[str, Callable[[Report, Report], bool]] = {
     "partition": lambda report, _: report["state"] == "partitioned",
     "heal": lambda report, _: report["state"] == "running",
 }
-"""Whether each action has taken effect, given the node's current and initial reports."""
+"""Maps each action to a function that checks whether the action has taken effect.
+
+The function is given the supervisor's current report of the node, and the report from before.
+"""
 
 
 def apply_action(cluster: ClusterHandle, action: str, name: str) -> ChildState:
-    """Have the supervisor act on a node, wait for the effect, and return the node's new state.
+    """Ask the supervisor to stop, start or disrupt a node, wait, and return the node's new state.
 
     Args:
         cluster: A cluster that was started with `kvorum up`.
         action: start, stop, restart, kill, crash, pause, resume, partition or heal.
-        name: The node.
+        name: The node's name.
 
     Raises:
         ConfigError: The action is not possible in the node's current state.
@@ -97,7 +100,7 @@ def rolling_restart(
 
 
 def shut_down(cluster: ClusterHandle) -> bool:
-    """Stop the supervisor and its nodes, and wait. Return False if none was running.
+    """Stop the supervisor and its nodes, and wait. Return False if no supervisor was running.
 
     Raises:
         OperationError: The supervisor did not exit in time and was killed.
@@ -139,7 +142,7 @@ def _restart_order(cluster: ClusterHandle, *, force: bool) -> list[str]:
     names = list(cluster.request("report"))
     with MembersPoller(cluster) as poller:
         snapshot = poller.poll_all()
-        # With one or two voters, every restart costs the quorum, so there is nothing to wait for.
+        # With one or two voters, every restart loses the quorum, so the check could never pass.
         if len(snapshot.voters) > 2 and not force:
             for node_id, node in snapshot.nodes.items():
                 check = partial(safety.restart_risk, node_id=node_id, name=node.name)

@@ -1,4 +1,4 @@
-"""The node's side of supervision: exit with the supervisor, and accept simulated partitions."""
+"""Runs in a supervised node, to make it exit with its supervisor and obey partition commands."""
 
 import ctypes
 import os

@@ -35,12 +35,12 @@ from ..storage.log import LogStore
 from ..storage.state import StateStore
 
 REVISIONS_SKIPPED = 10**9
-"""Skipped on recovery, because clients may have seen revisions that only lost nodes had."""
+"""How far a recovery advances the revision, so that revisions of lost writes are never reused."""
 
 RECOVERY_HINT = "recover from another node, or restore a backup"
 
 SESSION = 1
-"""The session of the single write that a recovery makes. Any ID would do."""
+"""The client session ID under which a recovery commits its one write. The value is arbitrary."""
 
 
 def recover_cluster(data: Path, name: str, node: int, into: Path | None) -> tuple[int, int]:
@@ -49,7 +49,7 @@ def recover_cluster(data: Path, name: str, node: int, into: Path | None) -> tupl
     Args:
         data: The old cluster's data directory.
         name: The name of the surviving node.
-        node: Its ID.
+        node: The ID of the surviving node.
         into: The new data directory, or None to only inspect the node's log.
 
     Returns:
@@ -92,7 +92,7 @@ def _copy(directory: NodeDirectory, name: str, node: int, into: Path, known: Kno
     The final rename is synced. Otherwise a power failure could hide the new cluster's writes.
     """
     temporary = into.with_name(f"{into.name}.part")
-    if temporary.exists():  # only its owner knows whether it is safe to delete
+    if temporary.exists():  # only the operator knows whether it is safe to delete
         raise ConfigError(f"{temporary} is left over from an interrupted recovery: remove it")
     temporary.mkdir(mode=0o700, parents=True)
     try:

@@ -49,7 +49,7 @@ class Observer(Protocol):
     """Receives events and cluster status updates from the supervisor, to display them."""
 
     wants_counters: bool
-    """Whether views should include the nodes' counters, which are more expensive to poll."""
+    """Whether status updates should include the nodes' counters, which are expensive to poll."""
 
     def on_event(self, event: str) -> None:
         """Handle a human-readable event, such as "node1 stopped"."""
@@ -104,7 +104,7 @@ class Supervisor:
         self._children = {
             node.name: self._new_child(node.name) for node in config.nodes if is_local(node.host)
         }
-        self._leaving: dict[str, Child] = {}  # removed, or moved to another machine
+        self._leaving: dict[str, Child] = {}  # nodes that were removed, or moved to another machine
         secret = operator_secret(read_key(config.data_directory).secret)
         self._control = ControlSocket(endpoint)
         self._poller = StatusPoller(
@@ -141,7 +141,10 @@ class Supervisor:
         return self._exit_code
 
     def request_stop(self) -> None:
-        """Stop all nodes, or kill them on a second call. Safe to call from a signal handler."""
+        """Ask `run` to stop all nodes.
+
+        A second call kills them. Safe to call from a signal handler.
+        """
         self._stops_requested += 1
 
     def _new_child(self, name: str) -> Child:
@@ -182,7 +185,7 @@ class Supervisor:
         for child in self._all_children():
             if self._stops_handled > 1:
                 child.kill()
-            elif child.state is not ChildState.REFUSED:  # the final view must still show it
+            elif child.state is not ChildState.REFUSED:  # keep this state for the last update
                 child.stop(now)
 
     def _handle(self, request: ControlRequest) -> Report:

@@ -52,7 +52,7 @@ class Cluster:
         Args:
             nodes: The number of nodes.
             config: A config file. Its `nodes` and `data_directory` are ignored.
-            timeout: How many seconds to wait.
+            timeout: How many seconds to wait for the cluster to start.
 
         Raises:
             ClusterFailed: A node failed to start, or the timeout expired.
@@ -93,7 +93,10 @@ class Cluster:
         return Target(self.endpoints, None, encryption_of(config))
 
     def clerk(self, timeout: float = TIMEOUT_S) -> Clerk:
-        """Create a client with this request timeout. The caller must close it."""
+        """Create a client whose requests time out after `timeout` seconds.
+
+        The caller must close it.
+        """
         return Clerk(self._target, timeout=timeout)
 
     def async_clerk(self, timeout: float = TIMEOUT_S) -> AsyncClerk:
@@ -101,7 +104,7 @@ class Cluster:
         return AsyncClerk(self._target, timeout=timeout)
 
     def leader(self, timeout: float = 10.0) -> str:
-        """Return the leader's name, or raise `ClusterFailed` if there is none in time."""
+        """Wait for a leader and return its name. Raises `ClusterFailed` after `timeout` seconds."""
         deadline = time.monotonic() + timeout
         endpoints = dict(zip(self.names, self.endpoints, strict=True))
         while time.monotonic() < deadline:
@@ -112,7 +115,7 @@ class Cluster:
         raise ClusterFailed(f"no leader was elected within {timeout:g} s")
 
     def start(self, name: str) -> None:
-        """Start a node that was killed or stopped. Does nothing if it is running."""
+        """Start a node that was killed or stopped. Does nothing if the node is running."""
         self._check_name(name)
         if self._processes[name].poll() is not None:
             self._spawn(name)

@@ -24,7 +24,7 @@ from .handle import ClusterHandle, OperationError
 STATUS_TIMEOUT_S = 1.0
 
 NON_MEMBER = "non-member"
-"""The membership of a node that appears only in the config file."""
+"""The membership shown for a node that is in the config file but not in the member list."""
 
 
 class NodeView(NamedTuple):
@@ -43,7 +43,7 @@ class ClusterView(NamedTuple):
     cluster: str
     leadership: Leadership
     nodes: tuple[NodeView, ...]
-    configured: Nodes = ()  # the nodes in this machine's config; empty if that is all of them
+    configured: Nodes = ()  # the nodes in this machine's config file; empty means all nodes
 
     @property
     def listed(self) -> tuple[ListedMember, ...]:
@@ -56,7 +56,10 @@ class ClusterView(NamedTuple):
         return [node for node in self.nodes if self.membership(node) not in {NON_MEMBER, "removed"}]
 
     def membership(self, node: NodeView) -> str:
-        """Return "voter", "learner", "joining", "removed", `NON_MEMBER`, or "" if unknown."""
+        """Return a node's membership: "voter", "learner", "joining", "removed" or `NON_MEMBER`.
+
+        Returns "" if no node has reported the member list.
+        """
         kinds = {member.node: member.kind for member in self.listed}
         return kinds.get(node.address.node_id, NON_MEMBER) if kinds else ""
 
@@ -106,13 +109,13 @@ class StatusReader:
 
     @classmethod
     def for_cluster(cls, cluster: ClusterHandle) -> Self:
-        """Read the status of a cluster whose config is on this machine."""
+        """Create a reader for a cluster whose config file is on this machine."""
         config = cluster.config
         return cls(config.cluster, config.nodes, encryption_of(config), cluster)
 
     @classmethod
     def for_endpoints(cls, endpoints: Iterable[str], encryption: Encryption) -> Self:
-        """Read the status of the cluster behind some `host:port` client endpoints.
+        """Create a reader for the cluster that listens on these `host:port` client endpoints.
 
         Raises:
             OperationError: None of the endpoints responded.
@@ -130,7 +133,7 @@ class StatusReader:
         return cls(name, tuple(nodes.values()), encryption, None)
 
     def read(self) -> ClusterView:
-        """Query every node once."""
+        """Query every node once, and return the cluster's status."""
         reports = self._reports()
         endpoints = _endpoints(self._nodes, reports)
         responses = poll_once(endpoints, STATUS_TIMEOUT_S, self._encryption)
@@ -201,7 +204,7 @@ def check_identity(cluster: ClusterHandle) -> None:
 
 
 def waiting_reason(status: Status) -> str:
-    """Return a sentence that names the node and says why it is not taking part in the cluster."""
+    """Return the reason that a node reports for not taking part in the cluster, or ""."""
     subject, _, rest = status.reason.partition(" ")
     return f"{status.name} {rest}" if subject == "it" else status.reason
 

@@ -22,10 +22,10 @@ IDLE_S = 75.0
 """How long a client may take to send a complete request, or to read pending response data."""
 
 LINGER_S = 2.0
-"""How long to keep draining a connection after rejecting its request."""
+"""How long to keep reading from a client after rejecting its request, so that it gets the error."""
 
 AHEAD_BYTES_MAX = 262_144
-"""How much pipelined data a client may send while it awaits a response before it is closed."""
+"""The most pipelined data that a client may send while awaiting a response. More disconnects it."""
 
 READ_BYTES = 65_536
 

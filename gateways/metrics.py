@@ -14,16 +14,16 @@ from prometheus_client.registry import Collector
 
 from .. import __version__
 from ..client import Status
-from .readiness import why_not_ready
+from .readiness import readiness_problem
 
 Counters = Mapping[str, int]
-"""A node's counters by name: those in docs/wire.md, plus those derived from its status."""
+"""Maps counter names to values: those in docs/wire.md, and those derived from the node's status."""
 
 NS = 1_000_000_000
 """Nanoseconds per second. Counters whose names end in _ns are exported in seconds."""
 
 BUCKETS = range(14, 35)
-"""Histogram bucket bounds, as exponents of 2 nanoseconds: 16 us to 17 s."""
+"""The histogram buckets. Bucket n has an upper bound of 2**n nanoseconds, from 16 us to 17 s."""
 
 WILDCARD = "*"
 """A wildcard at the end of a counter name. The matched suffix becomes the label value."""
@@ -34,7 +34,7 @@ class Definition(NamedTuple):
 
     name: str
     help: str
-    source: str | Mapping[str, str]  # a counter name or pattern, or a name per label value
+    source: str | Mapping[str, str]  # a counter name or pattern, or label value -> counter name
     label: str = ""  # label names, separated by ", "
 
 
@@ -155,7 +155,7 @@ def exposition(status: Status, counters: Counters, accept: str) -> tuple[str, by
 def _status_counters(status: Status) -> Counters:
     kinds = [kind for kind, _ in status.members]
     return {
-        "ready": not why_not_ready(status),
+        "ready": not readiness_problem(status),
         "is_leader": status.role == "leader",
         "has_leader": status.leader != 0,
         "term": status.term,

@@ -3,10 +3,10 @@
 from ..client import Status
 
 UNAPPLIED_MAX = 1_000
-"""A node with more unapplied committed entries is not ready, because reads would block."""
+"""A node is not ready if more committed entries than this are unapplied, as reads would block."""
 
 
-def why_not_healthy(status: Status | None) -> str:
+def health_problem(status: Status | None) -> str:
     """Return why the node should be restarted, or an empty string if it is healthy.
 
     `status` is None if the node did not respond. Producing a status involves both the state machine
@@ -15,10 +15,10 @@ def why_not_healthy(status: Status | None) -> str:
     return "" if status else "the node does not respond on its client port"
 
 
-def why_not_ready(status: Status | None) -> str:
+def readiness_problem(status: Status | None) -> str:
     """Return why the node cannot serve clients now, or an empty string if it can."""
     if status is None or status.reason:
-        return status.reason if status else why_not_healthy(status)
+        return status.reason if status else health_problem(status)
     if not status.leader:
         return "no leader: an election is in progress, or the node cannot reach a quorum"
     unapplied = status.commit_index - status.applied_index

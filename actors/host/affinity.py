@@ -1,8 +1,8 @@
-"""Pins all threads of a node to one core, as long as that core has spare capacity.
+"""Pins all threads of a node to one CPU core, as long as that core has spare capacity.
 
 Waking a thread takes 1 us on the same core, but 40 to 50 us on an idle virtual core (decision
-0010). Every request passes from actor to actor, so a single get is a third faster on one core. A
-node moves when its core gets busy, and runs unpinned when all cores are busy.
+0010). Every request passes through several threads, so a single get is a third faster on one core.
+A node moves to another core when its own gets busy, and runs unpinned when all cores are busy.
 """
 
 import os
@@ -16,28 +16,32 @@ from pathlib import Path
 from typing import NamedTuple
 
 UPDATE_INTERVAL_S = 0.25
-"""A node leaves a busy core after at most two intervals."""
+"""How often a node re-evaluates its CPU pinning. It leaves a busy core within two intervals."""
 
 IDLE_TO_STAY, IDLE_TO_BIND = 0.25, 0.3
-"""The idle share of all cores that a node needs to stay pinned, and to become pinned."""
+"""The average idle fraction of all cores that a node needs to stay pinned, and to become pinned."""
 
 CORE_IDLE_MIN = 0.1
-"""A pinned node leaves its core when the core's idle share drops below this."""
+"""A core counts as too busy for a pinned node when it is idle for less than this fraction."""
 
 WAIT_RATIO_MIN, WAIT_SHARE_MIN = 0.5, 0.02
-"""A node leaves a busy core only if its threads wait for it.
+"""The thresholds above which a node's threads count as starved of CPU time.
 
-They must wait for at least this fraction of their run time, and this share of wall time.
+Their time in the run queue must exceed both `WAIT_RATIO_MIN` of their run time and `WAIT_SHARE_MIN`
+of wall time. A node leaves a busy core only if its threads are starved.
 """
 
 FREE_CORE_IDLE = 0.45
-"""An unpinned node may be pinned to any core with at least this idle share."""
+"""An unpinned node may be pinned to any core that is idle for at least this fraction of time."""
 
 PREFERRED_IDLE = 0.12
-"""The idle share that the preferred core must keep, after adding half the node's load."""
+"""A node moves to its preferred core only if the core would stay idle for at least this fraction.
+
+The estimate assumes that a node that is pinned elsewhere brings half of its CPU usage along.
+"""
 
 OWN_USE_MAX = 0.75
-"""A node that uses more of a core than this is not pinned."""
+"""A node is not pinned if its CPU usage exceeds this fraction of one core."""
 
 TASKS = Path("/proc/self/task")
 _STAT = Path("/proc/stat")
@@ -137,7 +141,7 @@ def choose_core(
     is_busy = idle_share < (IDLE_TO_BIND if core is None else IDLE_TO_STAY)
     if own_use > OWN_USE_MAX or (is_busy and (core is None or is_waiting)):
         return None
-    added_use = 0.0 if core is None else own_use / 2  # an unbound node is on every core already
+    added_use = 0.0 if core is None else own_use / 2  # an unpinned node's load is already counted
     if core != preferred and idle[preferred] - added_use >= PREFERRED_IDLE:
         return preferred
     if core is not None:
@@ -158,7 +162,7 @@ def waits_for_cores(before: ThreadTimes | None, now: ThreadTimes | None, elapsed
 
 
 def blocks_written() -> int:
-    """Return the blocks that this process has written to disk. tmpfs does not count."""
+    """Return how many blocks this process has written to disk. Writes to tmpfs are not counted."""
     return resource.getrusage(resource.RUSAGE_SELF).ru_oublock
 
 
@@ -175,7 +179,7 @@ def idle_shares(before: Mapping[int, CoreTimes], now: Mapping[int, CoreTimes]) -
 
 
 def read_core_times(stat: Path) -> dict[int, CoreTimes]:
-    """Parse /proc/stat into times per core, or return {} if it cannot be read."""
+    """Parse /proc/stat into a dict from core number to CPU times. Return {} on a read error."""
     times = {}
     try:
         lines = stat.read_text().splitlines()
@@ -211,8 +215,8 @@ def _bind_threads(cores: set[int]) -> bool:
     try:
         threads = list(TASKS.iterdir())
     except OSError:
-        return False  # possibly out of descriptors, which must not stop the node
+        return False  # the process may be out of file descriptors, which must not stop it
     for thread in threads:
-        with suppress(OSError):  # the thread or cores are gone, which costs only speed
+        with suppress(OSError):  # the thread or the cores are gone; pinning is only an optimization
             os.sched_setaffinity(int(thread.name), cores)
     return True

@@ -9,7 +9,7 @@ from datetime import UTC, datetime
 LEVELS = {"debug": 0, "info": 1, "warning": 2, "error": 3}
 
 GROWTH_PERIOD_S = 60.0
-"""The minimum interval between two reports of the same counters."""
+"""The minimum interval between two log events that report the same group of counters."""
 
 
 def stamp() -> str:
@@ -18,14 +18,15 @@ def stamp() -> str:
 
 
 class EventLog:
-    """Writes a node's events. Any thread may use it, because each line is a single write."""
+    """Writes a node's event log. It is thread-safe, because each event is a single write."""
 
     def __init__(self, node: str, level: str, style: str) -> None:
-        """Log events of `level` and above, in the `style` "human" or "json"."""
+        """Create a logger that drops events below `level`. `style` is "human" or "json"."""
         self._node = node
         self._level = LEVELS[level]
         self._style = style
-        self._reported: dict[str, tuple[float, int]] = {}  # the time and total of the last report
+        # Maps an event name to the time and the total of its last report.
+        self._reported: dict[str, tuple[float, int]] = {}
 
     def event(self, name: str, level: str = "info", **fields: object) -> None:
         """Log an event. A field that is None is null in JSON, and omitted from text."""
@@ -42,7 +43,10 @@ class EventLog:
         sys.stderr.flush()
 
     def report_growth(self, name: str, counts: Mapping[str, int]) -> None:
-        """Log counters that have increased, at most once a minute to avoid flooding the log."""
+        """Log the warning `name` if the sum of `counts` has grown since it was last logged.
+
+        Each warning is logged at most once a minute, to avoid flooding the log.
+        """
         total = sum(counts.values())
         reported_at, reported = self._reported.get(name, (-GROWTH_PERIOD_S, 0))
         if total > reported and time.monotonic() - reported_at >= GROWTH_PERIOD_S:

@@ -26,7 +26,7 @@ class KnownMembers(NamedTuple):
     """The nodes that were added, moved or removed since the config file was written."""
 
     cluster_id: str
-    updated: Nodes = ()  # added or moved
+    updated: Nodes = ()  # the nodes that were added or moved
     removed: Nodes = ()
 
     def nodes(self, configured: Nodes) -> Nodes:
@@ -45,7 +45,8 @@ class KnownMembers(NamedTuple):
     def merge(self, members: Iterable[ListedMember], nodes: Nodes) -> "KnownMembers":
         """Return a copy that includes the changes in a member list reported by the cluster.
 
-        `nodes` are the members known so far.
+        `nodes` holds the addresses of the members known so far. It supplies the address of each
+        member that the list reports as removed.
         """
         updated = {node.node_id: node for node in self.updated}
         removed = {node.node_id: node for node in self.removed}
@@ -67,7 +68,7 @@ class KnownMembers(NamedTuple):
 def read_members_file(data: Path) -> KnownMembers:
     """Read the membership changes recorded in a data directory's members.json.
 
-    A missing file, or one from a previous cluster, means that there are none.
+    A missing file, or one from a previous cluster, means that there are no changes.
 
     Raises:
         ConfigError: The file is corrupt. Ignoring it would be unsafe: config.yaml may list only

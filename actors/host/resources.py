@@ -14,7 +14,7 @@ BLOCK_BYTES = 512
 """The unit of st_blocks, on every file system."""
 
 DESCRIPTORS_RESERVED = 256
-"""The number of descriptors kept from clients, for peers and the disk."""
+"""The number of file descriptors reserved for peers and disk files. Clients cannot use them."""
 
 
 class _Mallinfo(ctypes.Structure):
@@ -35,9 +35,9 @@ if _mallinfo is not None:
 
 
 def allocated_bytes() -> int:
-    """Return the bytes allocated by malloc, which includes libzmq, or 0 if unknown.
+    """Return how many bytes malloc has allocated, including libzmq's buffers, or 0 if unknown.
 
-    The resident size would not do, because it includes LMDB's mapped pages and freed memory.
+    Unlike the resident set size, this excludes LMDB's mapped pages and memory that has been freed.
     """
     if _mallinfo is None:
         return 0
@@ -66,7 +66,7 @@ def has_descriptors_for_clients(reserved: int = DESCRIPTORS_RESERVED) -> bool:
 
 
 def measure(data: Path, started_s: int) -> CounterList:
-    """Return this process's resource metrics, or none if it is out of file descriptors.
+    """Return this process's resource metrics, or `()` if it is out of file descriptors.
 
     Args:
         data: The node's data directory.
@@ -107,7 +107,7 @@ def _memory_bytes() -> int:
 
 
 def _disk_bytes(data: Path) -> int:
-    """Return the allocated size of the directory's files, which are sparse."""
+    """Return the disk space allocated to a node's files, which are sparse."""
     used = 0
     for folder in (data, data / "log", data / "state"):
         for file in os.scandir(folder):

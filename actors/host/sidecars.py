@@ -1,6 +1,6 @@
-"""Runs gateways as sidecar threads in a node's process.
+"""Runs gateways, such as the web UI, on background threads in a node's process.
 
-A lazy gateway is not even imported until its first connection, so it costs nothing before. A
+A lazy gateway is imported only when its first client connects, so an unused one costs nothing. A
 failure in a gateway never stops the node.
 """
 
@@ -17,10 +17,10 @@ from ..net.sockets import PortUnavailable, listen
 from .logging import EventLog
 
 RETRY_S = 1.0
-"""The delay before retrying a port that is in use. A previous process may be releasing it."""
+"""The delay before binding a port again if it is in use, for example by an exiting process."""
 
 STOP_S = 1.0
-"""How long to wait for a gateway to stop; its thread ends with the process in any case."""
+"""How long a node waits for a gateway to stop. After that, the thread ends with the process."""
 
 
 class Gateway(NamedTuple):

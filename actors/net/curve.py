@@ -19,18 +19,19 @@ AUTO, ALWAYS, NEVER = "auto", "always", "never"
 """The values of `client_encryption`. AUTO encrypts everything except loopback connections."""
 
 NONE = "none"
-"""Given in place of a public key, to say that the cluster does not use encryption."""
+"""The `public_key` setting that tells a client that the cluster does not use encryption."""
 
 MISMATCH, HUNG_UP = zmq.EVENT_HANDSHAKE_FAILED_PROTOCOL, zmq.EVENT_HANDSHAKE_FAILED_NO_DETAIL
-"""Handshake failures: only one side uses encryption, or the server closed the connection.
+"""The ZeroMQ monitor events for a failed handshake.
 
-A mismatch also appears as HUNG_UP if the server notices it first.
+MISMATCH means that only one side uses encryption. HUNG_UP means that the server closed the
+connection, which also happens if the server is the first to notice a mismatch.
 """
 
 RECEIVED_BYTES_MAX = 4_096
 
 ATTEMPT_S = 0.5
-"""How long one handshake may take before the next server is tried."""
+"""How long a diagnostic connection may take before the next server is tried."""
 
 
 class NoPublicKey(ConfigError):  # noqa: N818 - it names a condition
@@ -38,7 +39,7 @@ class NoPublicKey(ConfigError):  # noqa: N818 - it names a condition
 
 
 class Encryption(NamedTuple):
-    """Which connections to encrypt, and the cluster's public key."""
+    """A client's settings for which connections to encrypt, and with which public key."""
 
     mode: str = AUTO
     public_key: bytes = b""  # empty if unknown
@@ -90,7 +91,11 @@ def port_keys(config: Config, node: NodeAddress, key: ClusterKey) -> CurveKeys |
 
 
 def encryption_of(config: Config) -> Encryption:
-    """Return the configured encryption, with the key from cluster.key or else the config."""
+    """Return the encryption settings for connecting to a cluster's client ports.
+
+    The public key is derived from cluster.key if that file is readable. Otherwise it is taken from
+    `security.public_key` in the config.
+    """
     try:
         public_key = client_port_keys(read_key(config.data_directory)).public
     except ConfigError:
@@ -126,7 +131,8 @@ class ConnectionAttempt:
         if not self._monitor.poll(0):
             return None
         event = parse_monitor_message(self._monitor.recv_multipart())["event"]
-        if event == zmq.EVENT_CONNECT_RETRIED:  # without CLOSED: it never got as far as a socket
+        # A retry without a preceding CLOSED event means that the DNS lookup failed.
+        if event == zmq.EVENT_CONNECT_RETRIED:
             return ErrorCode.UNKNOWN_HOST
         if event == zmq.EVENT_CLOSED:
             return ErrorCode.CONNECTION_REFUSED
@@ -158,7 +164,7 @@ class ConnectionProbe:
 
     @property
     def rejecting(self) -> list[str]:
-        """The servers that accepted the connection but failed the handshake."""
+        """The endpoints of the servers that accepted the connection but failed the handshake."""
         return [endpoint for endpoint, fault in self.faults.items() if fault in _HANDSHAKE_FAULTS]
 
     def poll(self, endpoints: Sequence[str], now: float) -> None:

@@ -25,7 +25,7 @@ CLUSTER_BYTES = 6
 
 
 class ClusterKey(NamedTuple):
-    """The contents of cluster.key. The keys of all ports are derived from its secret."""
+    """The contents of cluster.key: the cluster ID, and the secret for deriving port keys."""
 
     cluster: str
     secret: bytes
@@ -91,7 +91,7 @@ def read_cluster_id(data: Path) -> str:
 
 
 def make_key(data: Path) -> ClusterKey:
-    """Create cluster.key, readable only by its owner, unless it exists. Return its contents."""
+    """Create cluster.key with mode 600 if it does not exist, and return the file's contents."""
     cluster = secrets.token_hex(CLUSTER_BYTES)
     with suppress(FileExistsError):
         _write(data, ClusterKey(cluster, _new_secret()), os.link)

@@ -1,12 +1,12 @@
 """A listening port that limits how much memory its connections can consume.
 
-libzmq receives whatever arrives, and buffers the parts of a message until the last one. Its own
-limit, RCVHWM, is unusable because it lets a peer abort the process (decision 0003). So when the
-process has grown too much, the node closes the ROUTER socket with everything it holds, and opens a
-new one on the same port, which stays open throughout.
+libzmq accepts all incoming data, and buffers a multipart message until its last frame arrives. Its
+own limit, RCVHWM, is unusable because it lets a peer abort the process (decision 0003). So when the
+node's memory has grown too much, the node closes the ROUTER socket, which frees its buffers, and
+opens a new one. The TCP port stays open throughout.
 
-A well-behaved client never reaches this limit. If it is disconnected along with the others, it
-reconnects and retries.
+Well-behaved clients never trigger this. If they are disconnected along with an abusive client, they
+reconnect and retry.
 """
 
 import errno
@@ -19,22 +19,22 @@ from .keys import CurveKeys
 from .sockets import PEER_DOMAIN, Context, Socket, listen, tcp_router
 
 GROWTH_BYTES_MAX = 536_870_912
-"""Clients are disconnected each time the node's memory grows by this much."""
+"""All clients are disconnected each time the node's memory use grows by this many bytes."""
 
 PEERS_GROWTH_BYTES_MAX = 2 * GROWTH_BYTES_MAX
-"""Peers are disconnected only if disconnecting the clients did not help."""
+"""The memory growth at which peers are disconnected. It is higher, so that clients go first."""
 
 
 DESCRIPTORS_LEFT_MIN = DESCRIPTORS_RESERVED // 2
-"""All clients are disconnected below this many free descriptors.
+"""All clients are disconnected when fewer file descriptors than this are free.
 
-A stalled handshake holds its descriptor for 2 s.
+Refusing new clients is not enough, because a stalled handshake holds its descriptor for 2 s.
 """
 
 PEERS_DESCRIPTORS_LEFT_MIN = DESCRIPTORS_LEFT_MIN // 4
 
 OPEN_S_MAX = 5.0
-"""How long to retry reopening, because libzmq frees descriptors in the background."""
+"""How long to retry reopening the socket while libzmq is still releasing the old descriptors."""
 
 
 class Listener:
@@ -63,7 +63,7 @@ class Listener:
         self._port = listen(host, port)
         self.router = self._open()
 
-    def end_flood(self) -> bool:
+    def enforce_limits(self) -> bool:
         """Drop all connections if the process is running out of memory or file descriptors.
 
         This protects the node against a flood of connections or messages.
@@ -76,7 +76,7 @@ class Listener:
         is_small = size - self._baseline_bytes < self._growth_bytes_max
         if is_small and has_descriptors_for_clients(self._descriptors_left_min):
             return False
-        self._baseline_bytes = size  # falls again as memory is freed
+        self._baseline_bytes = size  # the baseline falls again as memory is freed
         self.disconnect_all()
         return True
 

@@ -1,7 +1,8 @@
-"""member.key: the key with which a node proves its identity to the other nodes.
+"""member.key: the private key with which a node proves its identity to the other nodes.
 
-A directory's incarnation is a hash of this key, and Raft's membership implies the incarnation of
-every member. So nodes need no table of keys (decision 0036).
+A hash of the public key is the node's incarnation, the number that identifies its data directory.
+The Raft configuration determines every member's incarnation, so nodes can verify each other without
+a table of keys (decision 0036).
 """
 
 import hashlib
@@ -18,7 +19,7 @@ from ...storage.errors import REBUILD_HINT, StorageUnusable
 from .keys import ClusterKey, CurveKeys, peer_port_keys
 
 SCRYPT_COST = 2**11
-"""Makes a hash take 5 ms.
+"""The scrypt cost parameter for deriving an incarnation from a key. One hash takes 5 ms.
 
 An incarnation has only 47 bits, so with a fast hash an attacker could find a matching key within
 days.
@@ -37,14 +38,14 @@ def create_member_key(directory: Path) -> int:
         file.write(secret)
         file.flush()
         os.fsync(descriptor)
-    return incarnation_of_key(z85.decode(public))
+    return derive_incarnation(z85.decode(public))
 
 
 def read_member_keys(directory: Path, incarnation: int, cluster_key: ClusterKey) -> CurveKeys:
     """Return the keys with which this node connects to the others.
 
     Raises:
-        StorageUnusable: The key file is missing, damaged, or belongs to other data.
+        StorageUnusable: The key file is missing, damaged, or does not match `incarnation`.
     """
     port = peer_port_keys(cluster_key)
     file = directory / MEMBER_KEY
@@ -53,13 +54,13 @@ def read_member_keys(directory: Path, incarnation: int, cluster_key: ClusterKey)
         public = zmq.curve_public(secret)
     except (OSError, ValueError, zmq.ZMQError):
         raise StorageUnusable(f"{file} is missing or damaged: {REBUILD_HINT}") from None
-    if incarnation_of_key(z85.decode(public)) != incarnation:
+    if derive_incarnation(z85.decode(public)) != incarnation:
         raise StorageUnusable(f"{file} is damaged, or belongs to another node: {REBUILD_HINT}")
     return CurveKeys(port.public, public, secret)
 
 
 @lru_cache(maxsize=256)
-def incarnation_of_key(public: bytes) -> int:
+def derive_incarnation(public: bytes) -> int:
     """Derive a node's incarnation number by hashing its 32-byte public key.
 
     The incarnation identifies one data directory. A node whose data is wiped generates a new key,

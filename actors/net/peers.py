@@ -1,7 +1,7 @@
-"""Connections to the other nodes: one port receives from all, and two sockets send to each.
+"""Connections between nodes. A node receives on one port, and has two outgoing sockets per peer.
 
-Only a process with the cluster key can connect, and it can act only as the node whose member key it
-holds. A response never uses the connection on which its request arrived.
+Only a process that has the cluster key can connect, and it can act only as the node whose member
+key it holds. A response never uses the connection on which its request arrived.
 """
 
 from collections import Counter
@@ -29,7 +29,7 @@ from .listener import Listener
 from .sockets import PEER_DOMAIN, Context, Socket, tcp_dealer
 
 RECEIVED_BYTES_MAX = 4_096
-"""An outgoing connection receives nothing larger than the ZMTP handshake."""
+"""The message size limit of an outgoing connection, which only ever receives the ZMTP handshake."""
 
 
 class PeerTransport:
@@ -60,13 +60,13 @@ class PeerTransport:
         self._partitioned = partitioned
         keys = peer_port_keys(key)
         self.listener = Listener(context, *bind, ENVELOPE_BYTES_MAX, PEER_DOMAIN, keys)
-        self.refused: Counter[str] = Counter()  # dropped frames, by reason
+        self.refused: Counter[str] = Counter()  # counts dropped frames for each reason
         self._cluster = key.cluster
         self._node = node
         self._bootstrap = bootstrap
         self._state = bootstrap.state
         self._server = server_of(node, bootstrap.state)
-        self.foreign: set[int] = set()  # nodes whose data is from a different bootstrap
+        self.foreign: set[int] = set()  # IDs of nodes from another cluster with the same key
 
         self._connect = partial(
             tcp_dealer, context, message_bytes_max=RECEIVED_BYTES_MAX, keys=own_keys
@@ -107,7 +107,7 @@ class PeerTransport:
                 frame.
 
         Returns:
-            The frame's messages, and the ID of a server that asks to join, or `NOBODY`.
+            The Raft messages in the frame, and the ID of a server that asks to join (or `NOBODY`).
         """
         if self._partitioned.is_set():
             return [], NOBODY
@@ -123,7 +123,10 @@ class PeerTransport:
             return [], NOBODY
 
     def send(self, messages: Iterable[PeerMessage]) -> set[int]:
-        """Send messages in order, and return the servers to which any was lost."""
+        """Send Raft messages in order, and return the IDs of the servers for which a send failed.
+
+        A message to a server whose address is unknown is dropped without being reported.
+        """
         if self._partitioned.is_set():
             return set()
         by_connection: dict[tuple[bool, int], list[PeerMessage]] = {}
@@ -150,7 +153,7 @@ class PeerTransport:
                 send(connection, [pack_hello(self._cluster, hello)])
 
     def request_join(self) -> None:
-        """Ask all other nodes to admit this one. Only the leader acts on it."""
+        """Ask all other nodes to add this node to the cluster. Only the leader does so."""
         self.send_hellos(self._bootstrap.requests(self._connections))
 
     def _check_envelope(

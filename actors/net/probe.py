@@ -1,6 +1,6 @@
 """Polls the client ports of other nodes, for a node that is not a member of its cluster yet.
 
-The Raft and Bootstrap actors must never block, so they use this instead of a clerk.
+The Raft and Bootstrap actors must never block, so they cannot use the regular client.
 """
 
 import time

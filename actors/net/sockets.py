@@ -16,8 +16,8 @@ from .keys import CurveKeys
 Context = zmq.Context[zmq.Socket[bytes]]
 Socket = zmq.Socket[bytes]
 
-# These bypass zmq.Socket's wrappers, which took a third of each turn: a two-frame round trip
-# between actors costs 6.6 us of CPU with them and 1 us without.
+# These bypass zmq.Socket's Python wrappers, which took a third of each loop iteration. A two-frame
+# round trip between actors costs 6.6 us of CPU with the wrappers and 1 us without.
 receive_frame, send_frame = RawSocket.recv, RawSocket.send
 option_of = cast("Callable[[Socket, int], int]", RawSocket.get)
 
@@ -32,12 +32,12 @@ CLIENT_DOMAIN, PEER_DOMAIN = b"clients", b"peers"
 IO_THREADS = 2
 """The number of libzmq I/O threads in a node.
 
-The second serves only encrypted clients. A handshake takes about a millisecond, and when 900
+The second thread serves only encrypted clients. A handshake takes about a millisecond, and when 900
 clients connected at once, peer traffic on the same thread waited for up to 7 s.
 """
 
 FIRST_THREAD, SECOND_THREAD = 1, 2
-"""The I/O threads as bit masks for AFFINITY."""
+"""The bit masks that select an I/O thread in the `zmq.AFFINITY` socket option."""
 
 
 class PortUnavailable(Exception):  # noqa: N818 - it names a condition
@@ -62,7 +62,7 @@ _TCP_OPTIONS: dict[zmq.SocketOption, int] = _OPTIONS | {
     zmq.TCP_KEEPALIVE_INTVL: 1,
     zmq.TCP_KEEPALIVE_CNT: 3,
     zmq.HANDSHAKE_IVL: 2000,  # close connections that do not complete the handshake
-    zmq.HEARTBEAT_IVL: 0,  # it proves only that libzmq is alive, and can abort the receiver
+    zmq.HEARTBEAT_IVL: 0,  # ZMTP heartbeats say nothing about Raft, and can abort the receiver
 }
 
 BACKLOG = 256
@@ -85,7 +85,7 @@ def local_router(context: Context, endpoint: str) -> Socket:
 
 
 def local_dealer(context: Context, endpoint: str, name: bytes) -> Socket:
-    """Connect to another actor. The queue is unbounded; the actors limit what they send."""
+    """Connect a socket to another actor. The queue is unbounded, so senders limit themselves."""
     socket = context.socket(zmq.DEALER)
     _set(socket, _OPTIONS | {zmq.SNDHWM: 0})
     socket.setsockopt(zmq.ROUTING_ID, name)
@@ -95,7 +95,7 @@ def local_dealer(context: Context, endpoint: str, name: bytes) -> Socket:
 
 def listen(host: str, port: int) -> tcp.socket:
     """Open a non-blocking listening TCP socket, or raise `PortUnavailable`."""
-    # asyncio sets TCP_NODELAY only if the protocol is given. Without it, a response took 40 ms.
+    # asyncio sets TCP_NODELAY only if `proto` is set. Without TCP_NODELAY, a response took 40 ms.
     listener = tcp.socket(proto=tcp.IPPROTO_TCP)
     try:
         listener.setsockopt(tcp.SOL_SOCKET, tcp.SO_REUSEADDR, 1)
@@ -162,7 +162,7 @@ def tcp_dealer(
     socket = context.socket(zmq.DEALER)
     _set(socket, _TCP_OPTIONS | {zmq.MAXMSGSIZE: message_bytes_max, zmq.SNDHWM: frames_max})
     if monitored:
-        socket.setsockopt(zmq.RECONNECT_IVL, 2**30)  # with -1, a failed lookup has no event
+        socket.setsockopt(zmq.RECONNECT_IVL, 2**30)  # with -1, a DNS failure would emit no event
         socket.get_monitor_socket(monitored)  # before connecting, or events could be missed
     if keys:
         socket.setsockopt(zmq.CURVE_SERVERKEY, keys.server)

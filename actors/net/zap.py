@@ -1,10 +1,11 @@
 """Authenticates incoming connections, as the handler of ZeroMQ's ZAP protocol (RFC 27).
 
 On the peer port, libzmq closes every connection that does not know the port's public key, which is
-derived from cluster.key. This handler assigns each remaining connection the incarnation of its own
-key as its user ID, and peers.py lets it act only as that incarnation. A peer may send a "User-Id"
-property in its handshake, but libzmq keeps the handler's. ZAP_ENFORCE_DOMAIN closes new connections
-while no handler is running; without it, the peer's property would be used.
+derived from cluster.key. For each remaining connection, this handler derives the peer's incarnation
+(the ID of its data directory) from the peer's key, and sets it as the connection's user ID.
+peers.py then drops messages that claim another incarnation. A peer may send a "User-Id" property in
+its handshake, but libzmq keeps the handler's. ZAP_ENFORCE_DOMAIN closes new connections while no
+handler is running; without that option, the peer's property would be used.
 
 The client port accepts any ZMTP 3 peer that uses the same mechanism, encrypted or plain (decision
 0035). It still needs the handler, because without one libzmq delivers arbitrary bytes as messages
@@ -15,7 +16,7 @@ descriptors run low, so that other nodes can always connect.
 from ..host.logging import EventLog
 from ..host.resources import has_descriptors_for_clients
 from ..loop import Actor, Handler, send
-from .member_key import incarnation_of_key
+from .member_key import derive_incarnation
 from .sockets import CLIENT_DOMAIN, PEER_DOMAIN, ZAP_ENDPOINT, Context, Socket, local_router
 
 VERSION = b"1.0"
@@ -32,7 +33,7 @@ class ZapActor(Actor):
         self._socket = local_router(context, ZAP_ENDPOINT)
 
     def sockets(self) -> dict[Socket, Handler]:
-        """Poll for libzmq's requests."""
+        """Return the socket on which libzmq sends authentication requests."""
         return {self._socket: self._on_request}
 
     def tick(self) -> None:
@@ -60,5 +61,5 @@ class ZapActor(Actor):
         """Return the node identity (incarnation) derived from a connection's key, or 0 if none."""
         match credentials:
             case [b"CURVE", public]:
-                return incarnation_of_key(public)
+                return derive_incarnation(public)
         return 0

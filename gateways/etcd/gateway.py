@@ -21,10 +21,10 @@ STOP_SIGNALS = (signal.SIGTERM, signal.SIGINT)
 
 
 class ServedCluster(NamedTuple):
-    """The cluster that a gateway serves."""
+    """Describes the Kvorum cluster to which a gateway forwards etcd requests."""
 
     nodes: tuple[NodeAddress, ...]
-    url_of: Callable[[NodeAddress], str]
+    client_url: Callable[[NodeAddress], str]
     """Returns the etcd client URL to advertise for a node, or "" if it has none."""
     own: int | None
     """The ID of the node that this gateway is a sidecar of, or None if it is standalone."""
@@ -74,7 +74,7 @@ async def serve(
         operator: The gateway's own client settings and credentials. They are used for background
             work and for clients identified by a certificate. Other calls run as the token's user.
         tls: The TLS context, or None for plaintext.
-        stopping: A socket whose other end the parent node closes when it exits.
+        stopping: A socket that becomes readable when the parent node exits.
         report: Called when a limit refuses or closes a connection.
     """
     stopped, loop = asyncio.Event(), asyncio.get_running_loop()

@@ -69,7 +69,7 @@ class EtcdReader:
             start = page[-1].key + b"\0" if page else start
 
     def ttl(self, lease: int) -> int:
-        """Return the TTL in seconds that a lease was granted, or 0 if it has expired."""
+        """Return the TTL in seconds with which a lease was granted, or 0 if it has expired."""
         response = self._call("lease/timetolive", {"ID": str(lease)})
         return int(response.get("grantedTTL", 0)) if int(response.get("TTL", 0)) >= 0 else 0
 
@@ -112,7 +112,7 @@ def _put(clerk: Clerk, etcd: EtcdReader, page: list[EtcdKey], leases: dict[int, 
     return len(alive)
 
 
-def _range(start: bytes, **options: Any) -> dict[str, Any]:  # noqa: ANN401 - as JSON has them
+def _range(start: bytes, **options: Any) -> dict[str, Any]:  # noqa: ANN401 - any JSON values
     """Build a range request for all keys from `start` on."""
     bounds = {"key": start, "range_end": b"\0"}
     return {name: base64.b64encode(bound).decode() for name, bound in bounds.items()} | options

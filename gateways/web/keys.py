@@ -1,7 +1,7 @@
-"""The API behind the page's key browser. Keys and values are sent as base64.
+"""The API behind the web page's key browser. Keys and values are sent as base64.
 
-It uses stale reads, so it also works without a leader. It has no credentials, so it shows nothing
-when authentication is enabled.
+The browser uses stale reads, so it also works without a leader. It has no credentials, so it shows
+nothing when authentication is enabled.
 """
 
 from base64 import b64decode
@@ -29,13 +29,13 @@ LIST_PAGES_MAX = 10
 """The most pages read for one key list. A page holds about 512 KiB, or one larger value."""
 
 PREVIEW_BYTES = 96
-"""How much of each value a key list includes."""
+"""How many bytes of each value are included in a list of keys."""
 
 VALUE_BYTES = 65_536
-"""How much of a single key's value is sent, unless the page requests all of it."""
+"""How many bytes of a value are sent for a single key, unless the page requests the full value."""
 
 COUNT_MAX = 100_000
-"""Counting stops at this many keys, to limit the load on the node. The count is then a minimum."""
+"""Counting stops at this many keys, to limit the load on the node. The result is a lower bound."""
 
 HISTORY_PAGES_MAX = 20
 REVISIONS_MAX = 100

@@ -23,13 +23,13 @@ COUNTERS_INTERVAL_S = 1.0
 TIMEOUT_S = 1.0
 
 FRAMES_MAX = 50
-"""The most frames queued for a slow viewer. Beyond it, the stream ends and the page reconnects."""
+"""The most updates queued for a slow browser. Beyond that, the browser has to reconnect."""
 
 T = TypeVar("T")
 
 
 class LiveCluster:
-    """Polls the nodes for the web page. All viewers share it, and it stops when none are left.
+    """Polls the nodes for the web page. All viewers share one poller, which stops with the last.
 
     Args:
         settings: The gateway's settings.
@@ -48,10 +48,11 @@ class LiveCluster:
         }
         epoch_ms = (time.time_ns() - time.monotonic_ns()) / 1_000_000
         self._model = ClusterModel(config, node, epoch_ms)
-        self._viewers: dict[Queue[bytes | None], int] = {}  # to the ID of the last event sent
+        self._viewers: dict[Queue[bytes | None], int] = {}  # queue -> ID of the last event sent
         self._tasks: list[Task[None]] = []
-        self._view_requests: dict[str, Task[None]] = {}  # by node
-        self._views: list[tuple[str, RaftView | None, int, int]] = []  # with request/response times
+        self._view_requests: dict[str, Task[None]] = {}  # node name -> pending request
+        # Each item is a node's name, its response, and the times of the request and the response.
+        self._views: list[tuple[str, RaftView | None, int, int]] = []
 
     async def frames(self) -> AsyncGenerator[bytes, None]:
         """Stream page updates to one viewer as server-sent events."""
@@ -72,12 +73,12 @@ class LiveCluster:
         return self._model.replay(event_id, _now_us())
 
     async def history(self) -> dict[str, Any]:
-        """Return the metrics of the last ten minutes."""
+        """Return the cluster's metrics for the last ten minutes, as rows for the page's graphs."""
         samples = await self._request_all(AsyncAdmin.samples)
         return {"rows": history(samples, self._model.names, self._model.unix_ms(_now_us()))}
 
     async def sessions(self) -> dict[str, Any]:
-        """Return the most recently used sessions."""
+        """Return the most recently used client sessions, for the page's session list."""
         clients = await self._request_all(AsyncAdmin.clients)
         # Every node has all sessions, but only the leader's idle times are accurate.
         source = max(clients, key=lambda name: self._model.role(name) == LEADER, default="")
@@ -176,7 +177,8 @@ class LiveCluster:
                 node.client, after=after, every=every, timeout=TIMEOUT_S
             )
         except NotApplied as error:
-            if error.code is not ErrorCode.NOT_LEADER:  # the response of a bootstrapping node
+            # A bootstrapping node responds with NOT_LEADER.
+            if error.code is not ErrorCode.NOT_LEADER:
                 return
         self._views.append((node.name, view, requested_at, _now_us()))
 

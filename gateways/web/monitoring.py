@@ -9,7 +9,7 @@ from contextlib import suppress
 from ...client import AsyncClerk, NotApplied, Target
 from ..http import HttpRequest, HttpResponse
 from ..metrics import exposition
-from ..readiness import why_not_healthy, why_not_ready
+from ..readiness import health_problem, readiness_problem
 
 TIMEOUT_S = 0.8
 """The timeout for requests to the node. Kubernetes probes time out after one second by default."""
@@ -25,16 +25,16 @@ class Monitoring:
         self._clerk = AsyncClerk(target)
 
     async def handle(self, request: HttpRequest) -> HttpResponse | None:
-        """Return the response, or None if the path is not a monitoring endpoint."""
+        """Serve /metrics, /health or /ready. Return None for any other path."""
         if request.path not in {"/metrics", "/health", "/ready"}:
             return None
         status = None
         with suppress(NotApplied):
             status = await self._clerk.admin.status(self._endpoint, timeout=TIMEOUT_S)
         if request.path == "/health":
-            return _probe_response(why_not_healthy(status))
+            return _probe_response(health_problem(status))
         if request.path == "/ready" or status is None:
-            return _probe_response(why_not_ready(status))
+            return _probe_response(readiness_problem(status))
         counters: dict[str, int] = {}
         with suppress(NotApplied):
             counters = await self._clerk.admin.counters(self._endpoint, timeout=TIMEOUT_S)

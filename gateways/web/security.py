@@ -1,7 +1,8 @@
-"""Protects the page's API against CSRF and DNS rebinding.
+"""Protects the web page's API against CSRF and DNS rebinding.
 
 Any website can send requests to a port on its visitor's machine, but it cannot read the response to
-`/`, which contains the token. With DNS rebinding it could, but its Host header would be wrong.
+`/`, which contains the CSRF token. DNS rebinding would let it read that response, so requests with
+an unexpected Host header are rejected.
 """
 
 import hmac
@@ -23,7 +24,7 @@ SECURITY_HEADERS = (
     ("Cross-Origin-Resource-Policy", "same-origin"),
     ("Cache-Control", "no-store"),
 )
-"""Added to every response."""
+"""The security headers that are added to every response of the web gateway."""
 
 
 def page_token(secret: bytes, node: str) -> str:

@@ -29,20 +29,20 @@ CONTENT_TYPES = {
     ".js": "text/javascript; charset=utf-8",
     ".svg": "image/svg+xml",
 }
-"""Listed here because loading `mimetypes` would delay the first response."""
+"""Maps a file extension to its content type. Loading `mimetypes` would delay the first response."""
 
 JSON, EVENT_STREAM = "application/json", "text/event-stream"
 NOT_FOUND = "not found"
 AUTH_ENABLED = "authentication is enabled; use the `clerk` and `kvorum` commands instead"
 
 Route = Callable[[Query], Awaitable[dict[str, Any] | None]]
-"""Returns the JSON body of a response, or None for 404."""
+"""A JSON API handler. It returns the response body, or None for status 404."""
 
 
 class NodeAction(NamedTuple):
-    """What one of the page's buttons does to a node."""
+    """Describes a button on the web page that disrupts or restores a node."""
 
-    command: str  # for the supervisor
+    command: str  # the action sent to the supervisor
     confirmation: str
     is_disruptive: bool = False  # refused unless a node confirms that authentication is disabled
 

@@ -9,7 +9,10 @@ Report = dict[str, Any]
 """A supervisor's JSON response, or the part of it that describes one node."""
 
 SupervisorRequest = Callable[[str, str, float], Report | None]
-"""Sends `(action, node, timeout_s)` to the supervisor. Blocks, and returns None on timeout."""
+"""A blocking function that sends `(action, node, timeout_s)` to the supervisor.
+
+It returns the supervisor's response, or None on timeout.
+"""
 
 
 class PageSettings(NamedTuple):

@@ -4,7 +4,7 @@ from random import Random
 
 import pytest
 
-from kvorum.actors.bootstrap import config_digest, join_names, why_waiting
+from kvorum.actors.bootstrap import bootstrap_wait_reason, config_digest, join_names
 from kvorum.config import load
 from kvorum.messages.hello import MemberStage, MemberState
 from kvorum.raftstore.bootstrap import Bootstrap
@@ -19,25 +19,27 @@ def bootstrap(stage=MemberStage.WAITING):
 
 @pytest.mark.parametrize("stage", MemberStage)
 def test_only_a_waiting_node_has_a_reason(stage):
-    assert bool(why_waiting(bootstrap(stage), 1, NAMES)) == (stage is MemberStage.WAITING)
+    assert bool(bootstrap_wait_reason(bootstrap(stage), 1, NAMES)) == (stage is MemberStage.WAITING)
 
 
 def test_all_missing_nodes_are_named():
     prefix = "bootstrapping a new cluster requires all nodes:"
-    assert why_waiting(bootstrap(), 1, NAMES) == f"{prefix} waiting for node2 and node3"
+    assert bootstrap_wait_reason(bootstrap(), 1, NAMES) == f"{prefix} waiting for node2 and node3"
 
 
 def test_a_node_that_was_never_added_says_how_to_add_it():
     expected = "node1 is not a member of the running cluster: run `kvorum member add node1`"
-    assert why_waiting(bootstrap(), 1, NAMES, running={"node2"}) == expected
+    assert bootstrap_wait_reason(bootstrap(), 1, NAMES, running={"node2"}) == expected
 
 
 def test_configuration_errors_are_reported_before_silent_nodes():
     """A node with another key is silent too, but waiting for it does not help."""
     waiting = bootstrap()
     waiting.mismatched.add(3)
-    assert "node3 and node1 list different nodes" in why_waiting(waiting, 1, NAMES)
-    assert "node2 has a different cluster.key" in why_waiting(waiting, 1, NAMES, {"node3", "node2"})
+    assert "node3 and node1 list different nodes" in bootstrap_wait_reason(waiting, 1, NAMES)
+    assert "node2 has a different cluster.key" in bootstrap_wait_reason(
+        waiting, 1, NAMES, {"node3", "node2"}
+    )
 
 
 def test_names_are_joined_as_an_english_list():

@@ -77,7 +77,7 @@ def test_memory_growth_disconnects_all_clients(connection, monkeypatch):
     disconnects = []
     for size in sizes:
         monkeypatch.setattr(listener, "allocated_bytes", lambda size=size: size)
-        disconnects.append(port.end_flood())
+        disconnects.append(port.enforce_limits())
     port.close()
     assert disconnects == [False, True, False, False, False]
 

@@ -3,14 +3,14 @@
 import pytest
 
 from kvorum.actors.net.keys import make_key
-from kvorum.actors.net.member_key import create_member_key, incarnation_of_key, read_member_keys
+from kvorum.actors.net.member_key import create_member_key, derive_incarnation, read_member_keys
 from kvorum.storage.directory import MEMBER_KEY
 from kvorum.storage.errors import StorageUnusable
 
 
 def test_the_incarnation_of_a_key_is_stable():
     """Nodes of all versions must agree on it."""
-    assert incarnation_of_key(bytes(range(32))) == 101_200_189_776_048
+    assert derive_incarnation(bytes(range(32))) == 101_200_189_776_048
 
 
 @pytest.mark.parametrize("content", [None, b"", b"\xff" * 40, b"0" * 39, b"0" * 40])

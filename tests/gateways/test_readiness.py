@@ -2,7 +2,7 @@
 
 import pytest
 
-from kvorum.gateways.readiness import UNAPPLIED_MAX, why_not_healthy, why_not_ready
+from kvorum.gateways.readiness import UNAPPLIED_MAX, health_problem, readiness_problem
 from kvorum.messages.client import Status
 
 FOLLOWER = Status(1, "kvorum", 1, "node1", "follower", 2, 3, 5_000, 5_000, 5_000, 0, 0, 4711)
@@ -16,14 +16,14 @@ UNREADY = {
 
 @pytest.mark.parametrize(("status", "reason"), UNREADY.values(), ids=UNREADY)
 def test_an_unready_node_gives_a_reason_and_stays_healthy(status, reason):
-    assert reason in why_not_ready(status)
-    assert why_not_healthy(status) == ""
+    assert reason in readiness_problem(status)
+    assert health_problem(status) == ""
 
 
 def test_an_unresponsive_node_is_neither_healthy_nor_ready():
-    assert why_not_healthy(None) == why_not_ready(None) != ""
+    assert health_problem(None) == readiness_problem(None) != ""
 
 
 def test_a_slightly_lagging_follower_is_ready():
-    assert why_not_ready(FOLLOWER) == ""
-    assert why_not_ready(FOLLOWER._replace(applied_index=5_000 - UNAPPLIED_MAX)) == ""
+    assert readiness_problem(FOLLOWER) == ""
+    assert readiness_problem(FOLLOWER._replace(applied_index=5_000 - UNAPPLIED_MAX)) == ""

@@ -21,7 +21,7 @@ from ..protobuf.mvccpb_pb2 import KeyValue
 from ..services.errors import EMPTY_KEY, INVALID_SORT, failed
 
 NO_END = b"\0"
-"""As a `range_end`, selects all keys from `key` on."""
+"""The value of etcd's `range_end` field that selects all keys greater than or equal to `key`."""
 
 BYTES_MAX = 268_435_456
 """The memory budget for all range responses that are being assembled at once."""
@@ -44,7 +44,7 @@ Reserve = Callable[[list[Item]], None]
 
 
 class Span(NamedTuple):
-    """The keys in `[start, end)` at a revision."""
+    """A key range `[start, end)` and the revision at which to read it."""
 
     start: bytes
     end: bytes  # empty for no upper bound
@@ -52,7 +52,7 @@ class Span(NamedTuple):
 
 
 def bounds(key: bytes, range_end: bytes) -> tuple[bytes, bytes]:
-    """Convert etcd's `key` and `range_end` to `[start, end)`, where an empty end is open.
+    """Convert etcd's `key` and `range_end` to `[start, end)`, where an empty `end` is unbounded.
 
     Bounds longer than any key are truncated, which selects the same keys.
 
@@ -185,7 +185,8 @@ class RangeReader:
     """Serves range requests by reading pages from the cluster.
 
     Every etcd response includes the number of keys in the whole range. When a client pages through
-    a long list, the reader caches the count for its next request, so the list is counted only once.
+    a long list, the reader caches the count for the client's next request, so that the list is
+    counted only once.
     """
 
     def __init__(self) -> None:

@@ -1,4 +1,4 @@
-"""The KV service."""
+"""etcd's KV service: reads, writes, transactions and compaction."""
 
 import asyncio
 from contextlib import suppress
@@ -13,7 +13,7 @@ from . import ranges
 from .txn import ResponseBuilder, translate, translate_put, validate, validate_put
 
 CATCH_UP_S = 1.0
-"""How long a serializable read tries to see this gateway's last write before it returns anyway."""
+"""How long a serializable read waits for this gateway's last write before returning older data."""
 
 REQUEST_BYTES_MAX = 1_572_864
 """The size limit for write requests; etcd's default for `--max-request-bytes`."""
@@ -75,7 +75,7 @@ class KeyValueService:
         clerk = self._callers.clerk
         try:
             revision, result = await clerk.call(op.with_revision(translate(request)))
-        except TooLarge:  # possibly because of the results of its reads
+        except TooLarge:  # the results of the transaction's reads may be what is too large
             deferred = translate(request, defer_reads=True)
             revision, result = await clerk.call(op.with_revision(deferred))
         builder = ResponseBuilder(request, result, self._view.header(revision))
@@ -91,7 +91,7 @@ class KeyValueService:
         return builder.response
 
     async def compact(self, request: pb.CompactionRequest, _: Context) -> pb.CompactionResponse:
-        """Discard the history before a revision. Fails if it is already compacted."""
+        """Discard the history before a revision. Fails if that revision is already compacted."""
         if request.revision <= 0:
             raise failed(COMPACTED)
         result = await self._callers.clerk.call(op.with_revision(op.compact(request.revision)))

@@ -18,7 +18,7 @@ _TARGETS = {
     pb.Compare.VALUE: (op.value, "value"),
     pb.Compare.LEASE: (op.lease, "lease"),
 }
-"""For each compare target, its builder and the message field that holds the operand."""
+"""Maps each etcd compare target to its Kvorum builder and the protobuf field with the operand."""
 
 _RELATIONS = {
     pb.Compare.EQUAL: eq,
@@ -36,7 +36,7 @@ def validate(txn: pb.TxnRequest, ops_max: int) -> None:
 
     Args:
         txn: The transaction.
-        ops_max: The limit for compares and for each branch, like etcd's `--max-txn-ops`.
+        ops_max: The most compares, and operations per branch, like etcd's `--max-txn-ops`.
     """
     _validate_shape(txn, ops_max, depth=1)
     _write_set(txn.success)
@@ -225,7 +225,7 @@ class ResponseBuilder:
 
     Attributes:
         response: The response. It is complete once the deferred reads have been filled in.
-        deferred: The reads that are still missing from it.
+        deferred: The reads whose results are still missing from the response.
     """
 
     def __init__(self, txn: pb.TxnRequest, result: TxnResult, header: pb.ResponseHeader) -> None:
@@ -269,7 +269,7 @@ class ResponseBuilder:
 
         if request.prev_kv:
             self._add_read(pb.RangeRequest(key=request.key), next(results), fill)
-        next(results)  # the revision
+        next(results)  # skip the put's own result, its revision
         self._record_write(request.key, b"")
         self._set_revision(response.header)
 

@@ -1,1 +1,1 @@
-"""The other etcd services, one per module, and the state that they share."""
+"""etcd's services other than KV, such as Watch, Lease and Auth, and the state that they share."""

@@ -14,10 +14,10 @@ from .errors import EtcdError, failed
 from .view import ClusterView
 
 ROOT = "root"
-"""The name of the user that must exist before authentication is enabled, and of its role."""
+"""The name of etcd's root user and root role. Both must exist before authentication is enabled."""
 
 DEFAULT_SPACE = b""
-"""etcd clients see only the keys in the default space."""
+"""The name of Kvorum's default keyspace, which is the only one that etcd clients can see."""
 
 KINDS = {
     EtcdPermission.READ: READ,

@@ -18,14 +18,17 @@ from .errors import AUTH_FAILED, failed
 from .tokens import Tokens
 
 USERS_MAX = 100
-"""The most users with an open clerk. The least recently used one is closed first."""
+"""The most users for which a Kvorum client is kept open. The least recently used one is closed."""
 
 WATCHES_PER_CLERK_MAX = 8_000
-"""Just below a node's limit on watches per connection. More watches open another clerk."""
+"""The most watches that share one Kvorum client. It is just below a node's limit per connection."""
 
 INVALID_LOGIN = ".00"
-"""Stands in for a forged or expired token, so that only calls that need a user fail. Authenticate
-needs none, and some clients send their expired token with it."""
+"""The login used for a call with a forged or expired token. The nodes always reject it.
+
+The gateway does not reject such a token itself, because some clients send their expired token with
+Authenticate, which must succeed.
+"""
 
 _login: ContextVar[str] = ContextVar("login", default="")
 
@@ -45,8 +48,8 @@ class Callers:
         self._operator_secret = credentials.secret if credentials else None
         self._tokens = Tokens(self._operator_secret or secrets.token_bytes())
         self._anonymous = operator.as_user(None)
-        self._users: dict[str, AsyncClerk] = {}  # by login, least recently used first
-        self._watch_clerks: dict[str, Counter[AsyncClerk]] = {}  # by login, with their watch counts
+        self._users: dict[str, AsyncClerk] = {}  # login -> client, least recently used first
+        self._watch_clerks: dict[str, Counter[AsyncClerk]] = {}  # login -> watches per client
 
     def enter(self, context: Context) -> None:
         """Identify the user of a call from its auth token or TLS client certificate.

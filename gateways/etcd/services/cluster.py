@@ -35,7 +35,7 @@ from .errors import (
 from .view import ClusterView
 
 CHANGE_TIMEOUT_S = 5.0
-"""How long to wait until the nodes report a membership change."""
+"""How long a member call waits for the nodes to report its change before it times out."""
 
 
 async def register_node(clerk: AsyncClerk, view: ClusterView, own: NodeAddress) -> None:
@@ -167,7 +167,7 @@ class ClusterService:
 
     def _urls(self, node: int) -> list[str]:
         address = self._view.nodes.get(node)
-        url = self._view.url_of(address) if address else ""
+        url = self._view.client_url(address) if address else ""
         return [url] if url else []
 
 

@@ -1,7 +1,8 @@
-"""The Lock and Election services.
+"""etcd's Lock and Election services.
 
-Each client that wants a lock or the leadership creates a key under its name, and the oldest key
-wins. The keys match those of etcd's Go `concurrency` package, so both kinds of client interoperate.
+Each client that wants a lock or the leadership creates a key with the lock's or election's name as
+its prefix, and the oldest key wins. The keys match those of etcd's Go `concurrency` package, so the
+two implementations interoperate.
 """
 
 from collections.abc import AsyncGenerator, AsyncIterator
@@ -44,7 +45,7 @@ class Candidates:
         """Add a client to the queue for a lock or an election, and return its queue entry.
 
         Clients are identified by their lease. If the lease is already queued, the existing entry is
-        returned.
+        returned. If `lease` is 0, a new lease is granted.
         """
         if not lease:
             granted = await self._leases.grant(pb.LeaseGrantRequest(TTL=DEFAULT_TTL_S), NO_CONTEXT)
@@ -102,7 +103,10 @@ class Candidates:
     async def first(
         self, name: bytes, revision: int = 0
     ) -> tuple[pb.ResponseHeader, KeyValue | None]:
-        """Return the lock holder or election leader at `revision`, or None if there is none."""
+        """Return a response header and the key of the lock holder or election leader at `revision`.
+
+        The key is None if the queue is empty. A revision of 0 reads the current state.
+        """
         return await self._find(name, pb.RangeRequest.ASCEND, revision=revision)
 
     async def wait_for_change(self, key: bytes, range_end: bytes, after: int) -> int:
@@ -170,7 +174,7 @@ class ElectionService:
     async def campaign(
         self, request: election.CampaignRequest, _: Context
     ) -> election.CampaignResponse:
-        """Wait until the client is the leader, with the requested value."""
+        """Join an election with the request's value, and wait until the client is the leader."""
         key, create_revision, lease, value = candidate = await self._candidates.join(
             request.name, request.lease, request.value
         )

@@ -116,7 +116,7 @@ def failed(error: EtcdError) -> CallFailed:
 def to_etcd_error(error: KvorumError) -> CallFailed:
     """Convert a client error to the error that etcd would report.
 
-    An error without a counterpart becomes a timeout. That includes an unknown outcome: after a
+    An error that etcd lacks becomes a timeout. That includes an unknown outcome, because after a
     timeout, etcd's clients neither retry a write nor assume that it failed.
     """
     return failed(_BY_CODE.get(error.code) or _BY_ERROR.get(type(error), TIMED_OUT))

@@ -1,4 +1,4 @@
-"""The Lease service."""
+"""etcd's Lease service: granting, renewing, inspecting and revoking leases."""
 
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator
@@ -11,7 +11,7 @@ from .errors import LEASE_EXISTS, LEASE_NOT_FOUND, LEASE_TTL_TOO_LARGE, failed
 from .view import ClusterView
 
 TTL_S_MIN = 2
-"""Shorter TTLs are raised to this, as with etcd's default settings."""
+"""The minimum lease TTL. Shorter TTLs are raised to it, as with etcd's default settings."""
 
 
 class LeaseService:
@@ -48,7 +48,7 @@ class LeaseService:
         """Renew each requested lease. The TTL in the response is 0 if the lease has expired."""
         async for request in self._view.while_leader(requests, context):
             lease = max(0, request.ID)
-            # Reading the TTL also lists the lease's keys, which the caller may not be allowed to.
+            # Reading the TTL also lists the lease's keys, for which the caller may lack permission.
             (revision, (exists,)), info = await asyncio.gather(
                 self._callers.clerk.call(op.with_revision(op.keep_alive(lease))),
                 self._callers.privileged_clerk.time_to_live(lease),

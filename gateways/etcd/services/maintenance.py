@@ -1,4 +1,4 @@
-"""The Maintenance service."""
+"""etcd's Maintenance service: status, alarms, hashes, snapshots and leadership transfer."""
 
 import asyncio
 import math
@@ -21,7 +21,7 @@ from .errors import BAD_TRANSFEREE, NO_LEADER, NOT_LEADER, TIMED_OUT, failed
 from .view import ClusterView
 
 VERSION = "3.5.21"
-"""The etcd version to report. Kubernetes requests watch progress only from 3.5.13 on."""
+"""The etcd version to report. Kubernetes requests watch progress only from etcd 3.5.13 on."""
 
 STATUS_TIMEOUT_S = 1.0
 
@@ -47,7 +47,7 @@ class MaintenanceService:
             ]
         else:
             active = request.action == pb.AlarmRequest.ACTIVATE
-            member = request.memberID - 2**64 * (request.memberID > INTEGER_MAX)  # as signed
+            member = request.memberID - 2**64 * (request.memberID > INTEGER_MAX)  # uint64 to int64
             admin = self._callers.clerk.admin
             has_changed = await admin.set_alarm(max(0, request.alarm), member, active=active)
             alarm = pb.AlarmMember(memberID=request.memberID, alarm=request.alarm)
@@ -156,7 +156,7 @@ class MaintenanceService:
         leases = {}
         for lease in {item.lease for item in items} - {0}:
             info = await clerk.time_to_live(lease)
-            leases[lease] = math.ceil(info.ttl) if info else 1  # it expired after the scan
+            leases[lease] = math.ceil(info.ttl) if info else 1  # the lease expired after the scan
         keys = map(key_value, _ttls_to_leases(items, leases, now_ms))
         await asyncio.to_thread(write_snapshot, file, revision, keys, leases)
 

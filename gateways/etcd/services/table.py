@@ -24,7 +24,7 @@ from .view import ClusterView
 from .watch import PROGRESS_S, WatchService
 
 TXN_OPS_MAX = 128
-"""The limit for a transaction's compares and for each branch; etcd's `--max-txn-ops` default."""
+"""The most compares, or operations per branch, in a transaction, like etcd's `--max-txn-ops`."""
 
 SERVICES = {
     name: service
@@ -33,14 +33,14 @@ SERVICES = {
 }
 
 Handlers = dict[str, tuple[str, Callable[..., Any]]]
-"""The JSON path and the handler for each "Service/Method"."""
+"""Maps each "Service/Method" name to the method's JSON path and handler."""
 
 
 @asynccontextmanager
 async def serving(
     clerk: AsyncClerk,
     nodes: Sequence[NodeAddress],
-    url_of: Callable[[NodeAddress], str],
+    client_url: Callable[[NodeAddress], str],
     own: int | None = None,
     *,
     txn_ops_max: int = TXN_OPS_MAX,
@@ -49,14 +49,14 @@ async def serving(
     """Run the etcd API services during the block, and yield their RPC methods.
 
     Args:
-        clerk: The gateway's own clerk, from which the clerks of its users are derived.
+        clerk: The gateway's own Kvorum client, from which a client for each user is derived.
         nodes: The known nodes. Others are discovered from them.
-        url_of: Returns the etcd client URL to advertise for a node.
+        client_url: Returns the etcd client URL to advertise for a node.
         own: The ID of this gateway's node, or None if it is standalone.
-        txn_ops_max: See TXN_OPS_MAX.
+        txn_ops_max: The most compares, and operations per branch, in a transaction.
         progress_s: The interval of progress notifications for idle watches.
     """
-    view, callers = ClusterView(nodes, url_of, own, clerk.target.encryption), Callers(clerk)
+    view, callers = ClusterView(nodes, client_url, own, clerk.target.encryption), Callers(clerk)
     watches = WatchService(callers, view, progress_s)
     kv, leases = KeyValueService(callers, view, txn_ops_max), LeaseService(callers, view)
     candidates = Candidates(kv, leases, watches)

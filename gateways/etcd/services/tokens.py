@@ -1,7 +1,8 @@
 """Authentication tokens: a login and its issue time, encrypted and authenticated with AES-SIV.
 
-Signing alone is not enough: the login contains a secret that never expires and that the nodes
-accept on their client port. AES-SIV (RFC 5297) needs no nonce, so gateways share only a key.
+A login is a user name and a secret. Signing it is not enough, because the secret never expires and
+the nodes accept it on their client port. AES-SIV (RFC 5297) needs no nonce, so gateways only have
+to share a key.
 """
 
 from cryptography.exceptions import InvalidTag
@@ -14,7 +15,7 @@ IDLE_S = 300
 lock out clients that authenticate only once, such as python-etcd3."""
 
 TOKENS_MAX = 10_000
-"""The size of the LRU cache of last-use times. An evicted token falls back to its issue time."""
+"""The most tokens whose last use is tracked. An evicted token falls back to its issue time."""
 
 KEY_BYTES = 64  # AES-256-SIV takes two 256-bit keys
 TIMESTAMP_BYTES = 8

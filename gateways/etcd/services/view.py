@@ -21,21 +21,21 @@ POLL_INTERVAL_S = 0.2
 UPDATE_INTERVAL_S = 0.1
 
 LEADERLESS_UPDATES_MAX = 10
-"""Streams that require a leader fail after this many updates without one; an election is faster."""
+"""Streams that require a leader fail after this many polls without one. Elections finish sooner."""
 
 STARTUP_TIMEOUT_S = 2.0
 """How long the gateway waits for a leader before it starts serving anyway."""
 
 CLUSTER_ID_DIGITS = 16
-"""etcd's cluster IDs have 64 bits, so they use the first half of Kvorum's."""
+"""The most hex digits of Kvorum's cluster ID that fit in etcd's 64-bit cluster ID."""
 
 
 class ClusterView:
-    """The latest status of every node.
+    """Tracks the cluster's members, leader and term, from the latest status of every node.
 
     Args:
         nodes: The nodes that are known at startup.
-        url_of: Returns the etcd client URL to advertise for a node, or "" if it has none.
+        client_url: Returns the etcd client URL to advertise for a node, or "" if it has none.
         own: The ID of this gateway's node. A standalone gateway passes None, and reports the
             leader's ID as its own.
         encryption: How to connect to the nodes.
@@ -44,12 +44,12 @@ class ClusterView:
     def __init__(
         self,
         nodes: Sequence[NodeAddress],
-        url_of: Callable[[NodeAddress], str],
+        client_url: Callable[[NodeAddress], str],
         own: int | None,
         encryption: Encryption,
     ) -> None:
         self.nodes = {node.node_id: node for node in nodes}
-        self.url_of = url_of
+        self.client_url = client_url
         self.own = own
         self.encryption = encryption
         self._leader_lost: set[asyncio.Future[None]] = set()  # completed when the leader is lost
@@ -62,7 +62,7 @@ class ClusterView:
 
     @asynccontextmanager
     async def polling(self) -> AsyncIterator[None]:
-        """Poll the nodes for the duration of the block."""
+        """Poll the nodes for the duration of the block. On entry, wait briefly for a leader."""
         with suppress(TimeoutError):
             async with asyncio.timeout(STARTUP_TIMEOUT_S):
                 while not self._leader:
@@ -138,13 +138,13 @@ class ClusterView:
         return bool(condition())
 
     def members(self) -> list[ListedMember]:
-        """Return the current members."""
+        """Return the current members, or the known nodes if no node has reported a member list."""
         listed = self._listed()
         if not listed:
             return [
                 ListedMember(node.node_id, "voter", node.name, node.client, node.peer)
                 for node in self.nodes.values()
-                if node.node_id > 0  # otherwise it has never responded
+                if node.node_id > 0  # a lower ID is a placeholder for a node that never responded
             ]
         return [self._with_defaults(member) for member in listed if member.kind != "removed"]
 

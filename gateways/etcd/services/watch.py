@@ -24,17 +24,20 @@ from .errors import PERMISSION_DENIED, TIMED_OUT, failed, to_etcd_error
 from .view import ClusterView
 
 PROGRESS_S = 60.0
-"""The interval of progress notifications for idle watches. With etcd's ten minutes, the revision
-that a client resumes from would already be compacted."""
+"""The interval between progress notifications for idle watches.
+
+etcd uses ten minutes, but by then Kvorum may have compacted the revision at which a client would
+resume.
+"""
 
 WATCHES_MAX = 50_000
-"""The most watches per gateway, which stays below a node's limit."""
+"""The most watches per gateway. It is lower than a node's own limit on watches."""
 
 QUEUED_RESPONSES_MAX = 16
 """The watches of a stream pause while this many responses are waiting for the client."""
 
 REVISION_CACHE_S = 0.02
-"""A new watch may start from a revision that was read this long ago."""
+"""How long the store's current revision is cached as the starting point for new watches."""
 
 BACKLOG_BYTES_MAX = 16_777_216
 """As in etcd, a watch that has fallen behind gets its backlog in one response, up to this size."""
@@ -53,10 +56,10 @@ TOO_MANY_WATCHES = f"this gateway has reached its limit of {WATCHES_MAX} watches
 
 
 class WatchService:
-    """Implements Watch.
+    """Implements etcd's Watch call.
 
     Attributes:
-        callers: Provides the clerks.
+        callers: Provides a Kvorum client for the calling user.
         view: Provides the response headers.
     """
 
@@ -89,7 +92,10 @@ class WatchService:
             stream.close()
 
     def open(self, request: WatchCreateRequest, after: int, stack: ExitStack) -> AsyncWatch:
-        """Start a watch as the current user. It ends when `stack` is closed."""
+        """Start watching for events after revision `after`, as the current user.
+
+        The watch ends when `stack` is closed.
+        """
         start, end = _watched_range(request)
         watch = stack.enter_context(self.callers.watch_clerk()).watch(
             start=start,
@@ -246,7 +252,7 @@ class Watcher:
         self._request = request
         self._resources = ExitStack()
         self._watch = stream.service.open(request, after, self._resources)
-        self._sent_revision = after  # all events up to it are in the stream's queue
+        self._sent_revision = after  # all events up to this revision have been queued
         self._catch_up: tuple[int, asyncio.Future[None]] | None = None
         self._task = asyncio.create_task(self._run())
 

@@ -16,10 +16,10 @@ AUTHORITY = 1
 """The index of :authority in HPACK's static table."""
 
 HUFFMAN_CODE_COUNTS = {5: 10, 6: 26, 7: 32, 8: 6, 10: 5, 11: 3, 12: 2, 13: 6, 14: 2, 15: 3}
-"""The number of symbols per code length, in bits, in HPACK's canonical Huffman code."""
+"""Maps a code length in bits to the number of symbols with that length in HPACK's Huffman code."""
 
 LENGTH_MAX = 126
-"""The longest value whose length fits in one byte. Longer values are left unchanged."""
+"""The longest `:authority` value that is rewritten. Its HPACK length must fit in one byte."""
 
 FRAME_BYTES_MAX = 16_384
 """The maximum frame size. Larger frames are passed on unbuffered for nghttp2 to reject."""

@@ -29,7 +29,7 @@ REQUEST_BYTES_MAX = 2_097_152
 """The largest request message, matching etcd's default."""
 
 UNSENT_BYTES_MAX = 262_144
-"""A streaming handler is paused while more than this is queued on its stream."""
+"""A streaming handler is paused while more bytes than this are waiting to be sent on its stream."""
 
 WRITE_BYTES = 262_144
 """The maximum size of one socket write."""
@@ -117,13 +117,13 @@ class GrpcConnection(asyncio.Protocol):
         self._calls: dict[int, OpenCall] = {}
         self._paused: dict[int, Future[None]] = {}  # handlers paused by backpressure
         self._is_flush_scheduled = self._is_socket_full = False
-        self._timer: TimerHandle | None = None  # shared, since few calls reach a deadline
+        self._timer: TimerHandle | None = None  # one timer serves all call deadlines
         self._timer_at = NEVER
         self._last_active = self._loop.time()
 
     @property
     def idle_since(self) -> float | None:
-        """When the last call ended, or None while a call is open or a response is still queued."""
+        """The time when the last call ended, or None while a call is open or data is buffered."""
         return None if self._calls or self._http2.buffered_bytes else self._last_active
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:

@@ -1,1 +1,1 @@
-"""The state behind the web page, built from node responses. No sockets or clocks."""
+"""The sans-IO model behind the web page, built from the nodes' responses."""

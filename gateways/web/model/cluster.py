@@ -23,25 +23,25 @@ UNREACHABLE_US = 500_000
 """A node that has not responded for this long is shown as unreachable."""
 
 VOTES_MAX, MESSAGES_MAX, ROLE_CHANGES_MAX = 4_000, 10_000, 2_000
-"""Replay buffer sizes. Votes have their own buffer, so that other traffic cannot evict them."""
+"""How many records are kept for replays. Votes have their own buffer, so they are kept longer."""
 
 LATE_US = 2_000_000
-"""Messages reported later than this are kept for replays but not shown live."""
+"""Raft messages older than this when they are reported are kept for replays, but not shown live."""
 
 SAMPLES_PER_S = 16
-"""The target rate of traced appends and read rounds."""
+"""The target number of log entries and read rounds per second whose Raft messages are traced."""
 
 RECENT_START_MS = 600_000
-"""Node starts older than this are not reported to a new viewer."""
+"""When the page is opened, it lists the nodes that were started within this period as events."""
 
 DRIFT_US = 10
-"""The assumed maximum drift between two clocks from one response to the next."""
+"""The most that a node's clock is assumed to drift from the gateway's between two responses."""
 
 REPLAY_BEFORE_MS, REPLAY_AFTER_MS = 2_000, 1_000
-"""The window that a replay covers around an event."""
+"""The period before and after a cluster event that a slow-motion replay covers."""
 
 REPLAY_LATEST_MS = 5_000
-"""The window that a replay covers if no event is given."""
+"""The period up to the present that a slow-motion replay covers if no event is selected."""
 
 LEADER = "leader"
 
@@ -54,7 +54,7 @@ NODE_STATES = {
     "paused": "paused",
     "partitioned": "partitioned",
 }
-"""The displayed state for each process state that the supervisor reports, other than running."""
+"""Maps a process state that the supervisor reports to the state shown on the page."""
 
 
 @dataclass(slots=True)
@@ -73,7 +73,8 @@ class _NodeState:
     counters_at: int = 0
     rates: Rates = NO_RATES
     process: Report | None = None  # the supervisor's report
-    votes: dict[int, set[int]] = field(default_factory=dict)  # who voted for it, by term
+    # Maps a term to the IDs of the nodes that voted for this node.
+    votes: dict[int, set[int]] = field(default_factory=dict)
 
     @property
     def role(self) -> str | None:
@@ -125,11 +126,11 @@ class ClusterModel:
         self._other_messages: deque[Message] = deque(maxlen=MESSAGES_MAX)
         self._role_changes: deque[dict[str, Any]] = deque(maxlen=ROLE_CHANGES_MAX)
         self._lag = LagTracker()
-        self._last_progress = (0, 0)  # when `sample_every` was chosen, and the progress then
+        self._last_progress = (0, 0)  # the time and the log progress at the last sampling change
         self._resumed_at = 0
 
     def resume(self, now: int) -> None:
-        """Note that polling has resumed. Nodes get time to respond before they count as down."""
+        """Record that polling has resumed. Nodes get time to respond before they count as down."""
         self._resumed_at = now
 
     def on_raft_view(self, name: str, view: RaftView, requested_at: int, now: int) -> None:

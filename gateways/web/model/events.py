@@ -13,10 +13,10 @@ FAILURE_TEXTS = {
     "paused": "{} was paused",
     "partitioned": "{} was partitioned",
 }
-"""The text for a node that enters each state. The state is also the event's kind."""
+"""Maps a failure state to the text of the event that is listed when a node enters that state."""
 
 RECOVERY_TEXTS = {"paused": "{} was resumed", "partitioned": "{} reconnected"}
-"""The text for a node that is up again, by its previous state. The default is "is back up"."""
+"""Maps a node's previous state to the event text for its recovery. The default is "is back up"."""
 
 MEMBER_TEXTS = {
     "voter": "{} became a voter",

@@ -12,7 +12,7 @@ from ....client.trace import TraceRow
 SAMPLE_INTERVAL_MS = 1000
 
 COMMITS_MAX = 600
-"""Commit index samples kept. At ten per second, this caps the reported lag at one minute."""
+"""The most commit index samples kept. At ten per second, the reported lag is at most a minute."""
 
 
 class Rates(NamedTuple):
@@ -92,8 +92,8 @@ def history(
     """Merge the nodes' metrics into one chart row per second, oldest first.
 
     Args:
-        samples: Each node's samples, by node name.
-        names: Node names by node ID.
+        samples: A mapping from node name to that node's samples.
+        names: A mapping from node ID to name.
         now_ms: The Unix time at which the samples were read.
     """
     intervals = sorted(

@@ -12,10 +12,10 @@ from typing import Any, NamedTuple
 from ....client.trace import RECEIVED, RPCS, SENT, TraceRow, node_of
 
 MATCH_TIMEOUT_US = 300_000
-"""How long a record waits for its counterpart."""
+"""How long one node's trace record of a Raft message waits for the other node's record."""
 
 PENDING_MAX = 20_000
-"""The maximum number of waiting records. Beyond it, the oldest time out early."""
+"""The most trace records that wait for a match. Beyond that, the oldest time out early."""
 
 
 class Message(NamedTuple):
@@ -38,7 +38,7 @@ class Message(NamedTuple):
         """Return the message in the page's format.
 
         Args:
-            names: Node names by node ID.
+            names: A mapping from node ID to name.
             epoch_ms: The Unix time at which the gateway's clock was zero.
         """
         rpc, received_at = RPCS[self.tag], self.received_at

@@ -1,5 +1,5 @@
 /* Client for the API of the node that served this page. Every request carries the page's CSRF
-   token. The token changes when the node restarts, and is then fetched again. */
+   token. If the node rejects the token, for example after a key rotation, it is fetched again. */
 
 let token = document.querySelector('meta[name="kvorum-token"]').content;
 

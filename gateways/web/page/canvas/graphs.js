@@ -14,7 +14,7 @@ export const graphHeight = () => (innerWidth < 700 ? 50 : 40);
 
 export const totalHeight = (lanes, graphs) => 10 + lanes * LANE + graphs * graphHeight() + AXIS;
 
-/** Draw a view: {width, names, figures, history, now, range, pointer}. */
+/** Draw a view: {width, names, metrics, history, now, range, pointer}. */
 export function drawGraphs(context, view) {
   const x = (time) => view.width - ((view.now - time) / view.range) * view.width;
   const from = view.now - view.range;

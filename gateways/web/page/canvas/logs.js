@@ -13,7 +13,7 @@ const DOWN_STATES = ["killed", "stopped", "unreachable"];
 export class Logs {
   #edge = null; // right end of the longest log, in cells; animated
   #size = 1;
-  #opacity = 1; // opacity; cells fade in after the cell size changes
+  #opacity = 1; // cells fade in after the cell size changes
   #earlierWidth = 0; // width reserved for earlier terms on the left
   #animations = new Map(); // node -> animation state
 

@@ -42,8 +42,8 @@ export class ClusterView {
   #lastFrameAt = performance.now();
   #keys = null; // {count, count_exact}, or null if unknown
   #countedAt = 0;
-  #firstAt = 0; // the first frames arrive before all nodes have responded
-  #historyRequests = 0; // one at once, and a second when rates are available
+  #firstAt = 0; // time of the first frame, which may arrive before all nodes have responded
+  #historyRequests = 0; // the history is requested on connecting, and again once rates are known
   #hasHistory = false;
   #leaderSeenAt = 0; // server time
   #metricsAt = 0;

@@ -61,7 +61,7 @@ export class Elections {
     return this.#running(now).length > 0;
   }
 
-  /** Ignores campaigns without a granted vote, because a partitioned node campaigns forever. */
+  /** The campaigns being animated. They need a vote, since a partitioned node campaigns forever. */
   #running(now) {
     this.#campaigns = this.#campaigns.filter((item) => item.ends > now - DELAY_MS_MAX);
     return this.#campaigns.filter((item) => item.hasVote && now >= item.starts && now < item.ends);

@@ -39,7 +39,7 @@ const RETENTION_MS = 8000;
 /** Buffers the last few seconds of frames and interpolates between them. */
 export class FrameBuffer {
   frames = [];
-  #delays = []; // of recent frames: local arrival time minus the server's time
+  #delays = []; // for each recent frame, its local arrival time minus its server time
 
   add(frame, arrivedAt) {
     this.frames.push(frame);

@@ -18,7 +18,7 @@ export function findLeader(nodes) {
   return leaders.sort((a, b) => b.term - a.term)[0] ?? null;
 }
 
-/** Returns {sign, strong, rest, warning}, where `sign` is healthy, degraded or down. */
+/** The status line, as {sign, headline, rest, warning}. `sign` is healthy, degraded or down. */
 export function summary(frame, leaderlessMs) {
   const voters = frame.nodes.filter((node) => node.member === "voter");
   const up = voters.filter((node) => node.state === "up");

@@ -7,7 +7,7 @@ const RETENTION_MS = 600_000;
 const GAP_MS = 2500; // after a gap this long between samples, the leader is unknown
 
 export class History {
-  /** {at, term, leader, writes, reads, latency, nodes: {name: figures}}, oldest first. */
+  /** {at, term, leader, writes, reads, latency, nodes: {name: metrics}}, oldest first. */
   points = [];
   /** {node, term, from, to}: the periods in which each node was the leader. */
   leaderships = [];

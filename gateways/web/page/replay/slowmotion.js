@@ -116,7 +116,7 @@ export class SlowMotion {
     return { sign, headline, rest: `${this.#caption(step)}.`, warning: "" };
   }
 
-  /** The line below it: the step number and how long writes were unavailable. */
+  /** The text below the status line: the step number and how long writes were unavailable. */
   get line() {
     const step = this.steps[this.#number];
     const fails = this.steps.find((item) => item.kind === "fails");
