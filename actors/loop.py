@@ -16,7 +16,7 @@ from typing import Any
 import zmq
 from zmq.backend import zmq_poll
 
-from .net.sockets import PEER_DOMAIN, Socket, option_of, receive_frame, send_frame
+from .net.sockets import PEER_DOMAIN, Socket, get_option, receive_frame, send_frame
 
 Handler = Callable[[list[bytes]], None]
 """A function that handles one ZeroMQ message, given as a list of frames."""
@@ -202,7 +202,7 @@ def drain(socket: Socket, *, has_address: bool, with_user_id: bool = False) -> l
             if with_user_id:
                 frames[0] = str(frame.get("User-Id")).encode()
             messages.append(frames)
-            if has_more or (not size and not option_of(socket, _EVENTS) & _READABLE):
+            if has_more or (not size and not get_option(socket, _EVENTS) & _READABLE):
                 break
             size += MESSAGE_BYTES + sum(map(len, frames))
     except zmq.Again:

@@ -52,7 +52,7 @@ def main() -> int:
                 results[name].append(point)
                 print(_summary(SWEEPS[name].label, point), flush=True)
     except (KeyboardInterrupt, SystemFailed) as error:
-        print(f"{error or 'stopped'}; saving partial results")
+        print(f"{str(error) or 'stopped'}; saving partial results")
     measured = {name: points for name, points in results.items() if points}
     _save(saved, measured, arguments.into)
     return 0 if list(measured) == arguments.sweeps else 1

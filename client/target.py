@@ -15,7 +15,7 @@ from urllib.parse import parse_qsl, unquote
 
 from ..actors.clerk.connections import Target
 from ..actors.host.members_file import read_members_file
-from ..actors.net.curve import NoPublicKey, encryption_by, encryption_of
+from ..actors.net.curve import NoPublicKey, configured_encryption, encryption_with_key
 from ..actors.net.keys import read_key
 from ..config import LAUNCHER_RECORD, Config, ConfigError, load
 from ..kv.client.login import Credentials
@@ -68,7 +68,7 @@ def resolve_target(
     if login is not None:
         target = target._replace(credentials=Credentials(*login))
     if public_key is not None:
-        target = target._replace(encryption=encryption_by(public_key))
+        target = target._replace(encryption=encryption_with_key(public_key))
     try:
         for endpoint in target.endpoints:
             target.encryption.check(endpoint)
@@ -86,7 +86,9 @@ def operator_target(config: Config) -> Target:
     credentials = None
     with suppress(ConfigError):
         credentials = Credentials(secret=operator_secret(read_key(config.data_directory).secret))
-    return Target([node.client for node in config.nodes], credentials, encryption_of(config))
+    return Target(
+        [node.client for node in config.nodes], credentials, configured_encryption(config)
+    )
 
 
 def load_target(path: Path | None) -> Target:
@@ -171,7 +173,7 @@ def _parse_url(url: str) -> Target:
     for name, value in parse_qsl(query, keep_blank_values=True):
         if name != "public_key":
             raise ValueError("the only supported URL parameter is public_key")
-        target = target._replace(encryption=encryption_by(value))
+        target = target._replace(encryption=encryption_with_key(value))
     return target
 
 
@@ -182,7 +184,7 @@ def _apply_environment(target: Target) -> Target:
         target = target._replace(credentials=credentials)
     public_key = os.environ.get("KVORUM_PUBLIC_KEY")
     if public_key and target.encryption == Target([]).encryption:
-        target = target._replace(encryption=encryption_by(public_key))
+        target = target._replace(encryption=encryption_with_key(public_key))
     return target
 
 

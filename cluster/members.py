@@ -6,7 +6,7 @@ from contextlib import suppress
 from typing import NamedTuple, Self
 
 from ..actors.host.members_file import write_members_file
-from ..actors.net.curve import encryption_of
+from ..actors.net.curve import configured_encryption
 from ..client import Clerk, NotApplied, Target
 from ..client.status import (
     NodeReport,
@@ -100,7 +100,7 @@ class MembersPoller:
         self._cluster_id = cluster.cluster_id
         self._known = cluster.known_members()
         self._nodes = cluster.config.nodes
-        self._encryption = encryption_of(cluster.config)
+        self._encryption = configured_encryption(cluster.config)
         self._poller = StatusPoller(self._endpoints(), POLL_INTERVAL_S, self._encryption)
 
     def __enter__(self) -> Self:

@@ -5,7 +5,7 @@ from collections.abc import Callable, Sequence
 from typing import NamedTuple, Protocol
 
 from ..actors.host.members_file import read_members_file, write_members_file
-from ..actors.net.curve import encryption_of
+from ..actors.net.curve import configured_encryption
 from ..actors.net.keys import read_key
 from ..client.status import (
     Leadership,
@@ -23,7 +23,7 @@ from .child import REFUSED_CODE, SERVING_STATES, Child, ChildState, RestartPolic
 from .control import ControlRequest, ControlSocket, Report
 from .logs import log_path, rotate_log
 from .network import is_local
-from .view import ClusterView, NodeView, waiting_reason
+from .view import ClusterView, NodeView
 
 TURN_S = 0.1
 STATUS_INTERVAL_S = 0.2
@@ -110,7 +110,7 @@ class Supervisor:
         self._poller = StatusPoller(
             _endpoints(config),
             STATUS_INTERVAL_S,
-            encryption_of(config),
+            configured_encryption(config),
             secret,
             with_counters=observer.wants_counters,
         )
@@ -243,7 +243,7 @@ class Supervisor:
             "pid": child.pid,
             "reason": child.reason,
             "responds": response is not None,
-            "waiting_reason": waiting_reason(response.status) if response else "",
+            "waiting_reason": response.status.reason if response else "",
         }
 
     def _local_nodes(self) -> list[NodeAddress]:
@@ -289,7 +289,7 @@ class Supervisor:
 
     def _track_waiting_reasons(self) -> None:
         """Log why nodes cannot form or join the cluster yet. Each reason is logged once."""
-        reasons = {waiting_reason(status) for status in self._statuses() if status.reason}
+        reasons = {status.reason for status in self._statuses() if status.reason}
         for reason in sorted(reasons - self._waiting_reasons):
             self._emit(reason)
         self._waiting_reasons = reasons

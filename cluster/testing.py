@@ -14,7 +14,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Self
 
-from ..actors.net.curve import encryption_of
+from ..actors.net.curve import configured_encryption
 from ..actors.net.keys import make_key
 from ..client import Target
 from ..client.async_clerk import AsyncClerk
@@ -90,7 +90,7 @@ class Cluster:
             config = load(self._config, data=self.directory)
         except ConfigError as error:
             raise ClusterFailed(f"the nodes refused to start: {error}") from None
-        return Target(self.endpoints, None, encryption_of(config))
+        return Target(self.endpoints, None, configured_encryption(config))
 
     def clerk(self, timeout: float = TIMEOUT_S) -> Clerk:
         """Create a client whose requests time out after `timeout` seconds.

@@ -5,7 +5,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from typing import NamedTuple, Self
 
 from ..actors.host.members_file import KnownMembers, Nodes
-from ..actors.net.curve import Encryption, encryption_of
+from ..actors.net.curve import Encryption, configured_encryption
 from ..client.status import (
     Leadership,
     NodeReport,
@@ -16,7 +16,7 @@ from ..client.status import (
     poll_once,
 )
 from ..config import ConfigError, NodeAddress, member_address
-from ..messages.client import ListedMember, Status
+from ..messages.client import ListedMember
 from .child import SERVING_STATES, ChildState
 from .control import Report
 from .handle import ClusterHandle, OperationError
@@ -111,7 +111,7 @@ class StatusReader:
     def for_cluster(cls, cluster: ClusterHandle) -> Self:
         """Create a reader for a cluster whose config file is on this machine."""
         config = cluster.config
-        return cls(config.cluster, config.nodes, encryption_of(config), cluster)
+        return cls(config.cluster, config.nodes, configured_encryption(config), cluster)
 
     @classmethod
     def for_endpoints(cls, endpoints: Iterable[str], encryption: Encryption) -> Self:
@@ -189,7 +189,9 @@ def query_nodes(
 
     This does not check that the process that responded belongs to this cluster.
     """
-    return poll_once(_endpoints(cluster.config.nodes, {}), timeout_s, encryption_of(cluster.config))
+    return poll_once(
+        _endpoints(cluster.config.nodes, {}), timeout_s, configured_encryption(cluster.config)
+    )
 
 
 def check_identity(cluster: ClusterHandle) -> None:
@@ -201,12 +203,6 @@ def check_identity(cluster: ClusterHandle) -> None:
                     f"{cluster.config.node(name).client} belongs to a different cluster than the"
                     f" one in {cluster.data}: select that cluster with --data, or stop it"
                 )
-
-
-def waiting_reason(status: Status) -> str:
-    """Return the reason that a node reports for not taking part in the cluster, or ""."""
-    subject, _, rest = status.reason.partition(" ")
-    return f"{status.name} {rest}" if subject == "it" else status.reason
 
 
 def _endpoints(nodes: Nodes, reports: Report) -> dict[str, str]:

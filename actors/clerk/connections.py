@@ -32,7 +32,7 @@ from ..net.keys import CurveKeys
 from ..net.sockets import (
     Context,
     context_for_many_sockets,
-    option_of,
+    get_option,
     receive_frame,
     send_frame,
     tcp_dealer,
@@ -89,14 +89,14 @@ class Connection:
         self.socket = tcp_dealer(
             context, endpoint, REPLY_BYTES_MAX, keys, frames_max=UNSENT_FRAMES_MAX
         )
-        self.descriptor = option_of(self.socket, zmq.FD)
+        self.descriptor = get_option(self.socket, zmq.FD)
         self.created_at = now
         self.received_at = -NEVER
         self.is_up = False
         self.buffered: list[bytes] | None = []  # None once connected, or after CONNECT_S
 
     def events(self) -> int:
-        return option_of(self.socket, EVENTS)
+        return get_option(self.socket, EVENTS)
 
     def needs_attention(self) -> bool:
         """Return whether a received message is unread, or the connection went up or down."""

@@ -90,7 +90,7 @@ def port_keys(config: Config, node: NodeAddress, key: ClusterKey) -> CurveKeys |
     return keys if encryption.covers(node.client) else None
 
 
-def encryption_of(config: Config) -> Encryption:
+def configured_encryption(config: Config) -> Encryption:
     """Return the encryption settings for connecting to a cluster's client ports.
 
     The public key is derived from cluster.key if that file is readable. Otherwise it is taken from
@@ -103,7 +103,7 @@ def encryption_of(config: Config) -> Encryption:
     return Encryption(config.security.client_encryption, public_key)
 
 
-def encryption_by(public_key: str) -> Encryption:
+def encryption_with_key(public_key: str) -> Encryption:
     """Return settings that encrypt every connection with this public key.
 
     The special value "none" disables encryption.

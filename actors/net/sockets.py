@@ -19,7 +19,7 @@ Socket = zmq.Socket[bytes]
 # These bypass zmq.Socket's Python wrappers, which took a third of each loop iteration. A two-frame
 # round trip between actors costs 6.6 us of CPU with the wrappers and 1 us without.
 receive_frame, send_frame = RawSocket.recv, RawSocket.send
-option_of = cast("Callable[[Socket, int], int]", RawSocket.get)
+get_option = cast("Callable[[Socket, int], int]", RawSocket.get)
 
 INPROC_KVSERVER = "inproc://raft"
 INPROC_LOGWRITER = "inproc://logwriter"

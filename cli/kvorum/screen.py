@@ -18,7 +18,7 @@ from rich.text import Text
 from ...actors.host.logging import stamp
 from ...client.status import status_fields
 from ...cluster.child import ChildState
-from ...cluster.view import ClusterView, NodeView, waiting_reason
+from ...cluster.view import ClusterView, NodeView
 from .trends import Trends, samples_by_node
 
 FRAME_INTERVAL_S = 0.25
@@ -145,7 +145,7 @@ class LiveScreen:
 def overview(view: ClusterView) -> RenderableType:
     """Render the headline, the table of nodes, and warnings about nodes that need attention."""
     statuses = [node.response.status for node in view.nodes if node.response]
-    waiting = dict.fromkeys(waiting_reason(status) for status in statuses if status.reason)
+    waiting = dict.fromkeys(status.reason for status in statuses if status.reason)
     failures = [
         f"{node.address.name} refused to start: {node.startup_error}"
         for node in view.nodes

@@ -11,8 +11,8 @@ from kvorum.actors.net.curve import (
     WITHOUT_KEY,
     Encryption,
     NoPublicKey,
-    encryption_by,
-    encryption_of,
+    configured_encryption,
+    encryption_with_key,
     port_keys,
 )
 from kvorum.actors.net.keys import client_port_keys, make_key
@@ -61,7 +61,7 @@ def test_a_client_without_the_key_does_not_fall_back_to_plain_text():
 
 def test_the_client_port_keys_are_derived_from_the_cluster_key(tmp_path, key, public_key):
     config = Config(data_directory=tmp_path / "data")
-    encryption = encryption_of(config)
+    encryption = configured_encryption(config)
     assert encryption.public_key.hex() == public_key
     (local_node,) = config.nodes[:1]
     assert port_keys(config, local_node, key) is None
@@ -101,7 +101,7 @@ def test_plain_text_must_be_requested_explicitly(tmp_path):
     assert not resolve_target(config).encryption.covers(REMOTE)
     for invalid_key in ("", "ab", 64 * "g"):
         with pytest.raises(ConfigError, match="64 hex digits"):
-            encryption_by(invalid_key)
+            encryption_with_key(invalid_key)
 
 
 @pytest.fixture

@@ -70,7 +70,6 @@ function nodeFields(node) {
   const fields = [
     ["Address", node.address],
     ["PID", node.pid],
-    ["Version", node.version],
     ["Membership", node.member],
     ["Term", node.term],
     ["Voted for", node.voted_for],
