@@ -70,8 +70,8 @@ class WriteBudget:
         self._bytes_max = bytes_max
 
     def has_capacity(self, size: int) -> bool:
-        """Return whether a request fits. Any size fits if no other request is pending."""
-        return not self.used_bytes or self.used_bytes + size <= self._bytes_max
+        """Return whether a request of `size` bytes fits into the remaining budget."""
+        return self.used_bytes + size <= self._bytes_max
 
     def add(self, size: int) -> None:
         """Count `size` more bytes as in use, or release them if it is negative."""

@@ -102,9 +102,13 @@ class Proposals:
         return not (self._new or self._overflow or self._proposed or self._appended)
 
     def has_capacity(self, client: bytes, size: int) -> bool:
-        """Return whether another request of `size` bytes may be added for this client."""
+        """Return whether another request of `size` bytes may be added for this client.
+
+        A region without pending requests accepts one of any size. Otherwise another region that
+        has lost its quorum could hold the node's whole budget, and block this region's writes.
+        """
         is_below_limit = self._count_by_client.get(client, 0) < self._client_requests_max
-        return is_below_limit and self._budget.has_capacity(size)
+        return is_below_limit and (not self._bytes or self._budget.has_capacity(size))
 
     def add(self, pending: Pending, request: LogRequest) -> None:
         """Queue a request for the next batch."""

@@ -34,8 +34,6 @@ WRITE_TICKS = 20
 
 PROBE_CLERK, PROBE_RETRY_TICKS = 0, 20
 
-AMPLE_BUDGET_BYTES = 1_000_000
-
 
 class Probe:
     """Reads every key directly from a chosen node, without following redirects.
@@ -158,10 +156,7 @@ class NodeHealing:
             [each.pick().call_random(Put, key) for each in self._workloads.values()]
         )
         network.start_region_fault(fault)
-        # The regions share a write budget. Without check-quorum, a leader that cannot commit never
-        # steps down and never refunds its proposals, so one write could exhaust a tiny budget.
-        if config.check_quorum or self._cluster.env.plan.pending_bytes_max >= AMPLE_BUDGET_BYTES:
-            self._workloads[stalled].pick().call_random(Put, key)
+        self._workloads[stalled].pick().call_random(Put, key)
         self._timeline.run(2 * config.election_ticks_max * TICK)
         calls = [
             clerk.call_random(command, key)

@@ -401,21 +401,21 @@ class _ServerChecks:
             region: log.hard_state.commit_index for region, log in disk.logs.items()
         }
         self._env = env
-        self._write_bytes_max = env.plan.pending_bytes_max
+        self._largest_write_bytes = 0
         self._read_regions: dict[tuple[bytes, int], int] = {}  # (client, request ID) -> region
 
     def on_request(self, client: bytes, frame: bytes) -> None:
         """Record the details of a client request that later invariant checks need.
 
-        For a read, that is the Raft group. For a write, it is the size: the server accepts a single
-        write that exceeds its memory limit, so the checked limit is raised to match.
+        For a read, that is the Raft group. For a write, it is the size: each region accepts a
+        single write beyond the server's memory limit, so the checked limit is raised to match.
         """
         request = decode_request(frame)
         if isinstance(request, ReadRequest):
             self._read_regions[client, request.request_id] = request.region
         operations = len(request.operations) if isinstance(request, WriteRequest) else 0
         size = len(frame) + OPERATION_OVERHEAD_BYTES * operations
-        self._write_bytes_max = max(self._write_bytes_max, size)
+        self._largest_write_bytes = max(self._largest_write_bytes, size)
 
     def check_reply(self, client: bytes, reply: ClientReply) -> None:
         """Check that a read response is not stale after a restart.
@@ -430,7 +430,9 @@ class _ServerChecks:
 
     def check_bounds(self, server: Server) -> None:
         """Check that the server's pending writes and queued requests are within their limits."""
-        assert server.backlog.write_bytes <= self._write_bytes_max, "bounds: pending writes"
+        largest = self._largest_write_bytes
+        limit = max(self._env.plan.pending_bytes_max, largest) + (len(server.regions) - 1) * largest
+        assert server.backlog.write_bytes <= limit, "bounds: pending writes"
         for region in server.regions.values():
             assert region.reads.waiting <= self._env.plan.reads_max, "bounds: waiting reads"
             assert region.parked <= PARKED_MAX, "bounds: requests waiting for a leader"

@@ -64,6 +64,17 @@ def test_regions_share_the_budget_for_pending_writes(server):
     assert server.turn(0).replies == [(b"\4", ErrorResponse(5, 1, ErrorCode.OVERLOADED, "one:1"))]
 
 
+def test_a_region_that_holds_the_whole_budget_does_not_block_the_others(server):
+    for number in range(5):
+        server.on_frame(bytes([number]), encode(put(5, 1, value=bytes(990))))
+    server.on_frame(b"clerk", encode(put(5, 1, value=bytes(990))._replace(region=7)))
+
+    to_raft, _, replies = server.turn(0)
+
+    assert [client for client, _ in replies] == [b"\4"]
+    assert [each.region for each in to_raft if isinstance(each, Propose)] == [0, 7]
+
+
 def test_the_largest_region_is_flushed_when_all_together_exceed_the_limit(server):
     for region, size in ((0, 400), (7, 600)):
         server.on_raft(Committed(region, 1, (Entry(3, NOOP, bytes(size)),)))
