@@ -12,7 +12,7 @@ from typing import Any, NamedTuple
 import click
 
 from ..client import Target
-from ..client.target import parse_endpoints, resolve_target
+from ..client.target import check_target, parse_endpoints, resolve_target
 from ..config import ConfigError
 
 
@@ -32,14 +32,16 @@ class ConnectionOptions(NamedTuple):
             default: Returns the target to use if there are no endpoints.
 
         Raises:
-            ConfigError: An endpoint, the key file or the public key is invalid.
+            ConfigError: An endpoint, the key file or the public key is invalid or missing.
         """
         try:
             servers = self._parse_endpoints(self.endpoints) if self.endpoints else default()
         except ValueError as error:
             raise ConfigError(str(error)) from None
         key_file = Path("/dev/stdin") if self.login == Path("-") else self.login
-        return resolve_target(servers, key_file or self._credentials(), self.public_key)
+        target = resolve_target(servers, key_file or self._credentials(), self.public_key)
+        check_target(target)  # a gateway must fail at startup, not at its first request
+        return target
 
     def _parse_endpoints(self, endpoints: str) -> Target | list[str]:
         if "://" in endpoints:

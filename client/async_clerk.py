@@ -83,15 +83,13 @@ class AsyncClerk(Generic[V]):
         timeout: The default timeout of a request, in seconds. None waits forever.
         login: A `(user, password)` pair or the path of a user's key file. The default is the URL's
             login, or else `KVORUM_USER` and `KVORUM_PASSWORD`.
-        public_key: The cluster's public key, as printed by `kvorum key show`. It is required for
-            nodes on other machines. "none" allows plaintext. The default is the URL's key, or else
-            `KVORUM_PUBLIC_KEY`.
+        public_key: The cluster's public key, as printed by `kvorum key show`. Without it,
+            requests to nodes on other machines raise `ConfigError`. "none" allows plaintext. The
+            default is the URL's key, or else `KVORUM_PUBLIC_KEY`.
 
     Raises:
-        ValueError: The URL, an address or the codec is invalid.
-        ConfigError: A config or key file is invalid, or a required public key is missing.
-        Unavailable: There is no public key, and a host name cannot be resolved to check whether
-            one is required.
+        ValueError: The URL, an address, the codec or the timeout is invalid.
+        ConfigError: A config file, a key file or the public key is invalid.
     """
 
     @overload
@@ -147,6 +145,8 @@ class AsyncClerk(Generic[V]):
         target = resolve_target(endpoints, login, public_key)
         self._space = target.space
         seconds = math.inf if timeout is None else op.to_seconds(timeout, "timeout")
+        if not seconds > 0:
+            raise ValueError(f"timeout must be positive, or None to wait forever, not {timeout}")
         self._transport = AsyncTransport(target, seconds, make_error)
         self._lease_keeper = AsyncLeaseKeeper(self._transport)
         self._owns_transport = True

@@ -130,7 +130,7 @@ class FutureRevision(NotApplied):
 
 
 class KeyNotFound(NotApplied, LookupError):
-    """A put with `must_exist` or `keep_value`, or an `attach`, named a key that does not exist."""
+    """The key does not exist, but `attach`, `must_exist` or `keep_value` requires it."""
 
 
 class NoSuchSpace(NotApplied):
@@ -175,6 +175,7 @@ EXCEPTIONS: dict[ErrorCode, type[NotApplied]] = {
     ErrorCode.CONNECTION_REFUSED: Unavailable,
     ErrorCode.UNKNOWN_HOST: Unavailable,
     ErrorCode.NOT_RESPONDING: Unavailable,
+    ErrorCode.TIMEOUT_TOO_SHORT: Unavailable,
     ErrorCode.ENCRYPTED: Unavailable,
     ErrorCode.NOT_ENCRYPTED: Unavailable,
     ErrorCode.HUNG_UP: Unavailable,

@@ -6,23 +6,21 @@ No error message in this module may quote a URL, because it could contain a pass
 import json
 import os
 import re
-import socket
 from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 from urllib.parse import parse_qsl, unquote
 
-from ..actors.clerk.connections import Target
+from ..actors.clerk.connections import Target, check_public_key
 from ..actors.host.members_file import read_members_file
-from ..actors.net.curve import NoPublicKey, configured_encryption, encryption_with_key
+from ..actors.net.curve import encryption_with_key, configured_encryption
 from ..actors.net.keys import read_key
 from ..config import LAUNCHER_RECORD, Config, ConfigError, load
 from ..kv.client.login import Credentials
 from ..kv.client.op import space_name
 from ..messages.access import operator_secret
-from ..messages.errors import ErrorCode
-from .errors import Unavailable
+from .errors import make_error
 
 TIMEOUT_S = 5.0
 """The default timeout of a request."""
@@ -53,7 +51,8 @@ def resolve_target(
     """Combine a client's arguments, URL and environment variables into connection settings.
 
     Arguments take precedence over the URL, and the URL over environment variables. If `endpoints`
-    is already a `Target`, the environment is not consulted.
+    is already a `Target`, the environment is not consulted. Host names are not resolved here; see
+    `check_target`.
     """
     if isinstance(endpoints, Target):
         target = endpoints
@@ -69,13 +68,17 @@ def resolve_target(
         target = target._replace(credentials=Credentials(*login))
     if public_key is not None:
         target = target._replace(encryption=encryption_with_key(public_key))
-    try:
-        for endpoint in target.endpoints:
-            target.encryption.check(endpoint)
-    except NoPublicKey:
-        _check_hosts(target.endpoints)  # a misspelled host is the more helpful diagnosis
-        raise
     return target
+
+
+def check_target(target: Target) -> None:
+    """Raise now the error that a client without a required public key would raise on first use.
+
+    Raises:
+        NoPublicKey: Every endpoint requires the public key, which is not known.
+        Unavailable: In addition, none of the host names can be resolved.
+    """
+    check_public_key(target, make_error)
 
 
 def operator_target(config: Config) -> Target:
@@ -86,9 +89,7 @@ def operator_target(config: Config) -> Target:
     credentials = None
     with suppress(ConfigError):
         credentials = Credentials(secret=operator_secret(read_key(config.data_directory).secret))
-    return Target(
-        [node.client for node in config.nodes], credentials, configured_encryption(config)
-    )
+    return Target([node.client for node in config.nodes], credentials, configured_encryption(config))
 
 
 def load_target(path: Path | None) -> Target:
@@ -186,18 +187,6 @@ def _apply_environment(target: Target) -> Target:
     if public_key and target.encryption == Target([]).encryption:
         target = target._replace(encryption=encryption_with_key(public_key))
     return target
-
-
-def _check_hosts(endpoints: Iterable[str]) -> None:
-    unknown = []
-    for endpoint in endpoints:
-        try:
-            socket.getaddrinfo(endpoint.rpartition(":")[0], None)
-        except (OSError, UnicodeError):
-            unknown.append(f"{endpoint} (unknown host)")
-    if unknown:
-        code = ErrorCode.UNKNOWN_HOST
-        raise Unavailable(f"{code.message}; tried {', '.join(unknown)}", code=code) from None
 
 
 def _local_endpoints() -> str:

@@ -58,9 +58,12 @@ class ErrorCode(IntEnum):
 
     # Detected by the client; these never appear on the wire.
     UNAVAILABLE = 64, "no leader responded before the timeout; the cluster may have no quorum"
-    ENCRYPTED = 65, "the servers require encryption; pass the cluster's public_key"
+    ENCRYPTED = 65, "this is a peer port, not a client port, or the servers require public_key"
     NOT_ENCRYPTED = 66, "the servers do not use encryption, but this client requires it"
-    HUNG_UP = 67, "the servers closed the connection; they are starting, or public_key is wrong"
+    HUNG_UP = (
+        67,
+        "the servers hung up: this is a peer port, they are starting, or public_key is wrong",
+    )
     QUEUE_FULL = 68, "this client has too many pending requests"
     NO_DESCRIPTOR = 69, "the process is out of file descriptors; raise `ulimit -n`"
     CLOSED = 70, "the client is closed"
@@ -68,3 +71,4 @@ class ErrorCode(IntEnum):
     UNKNOWN_HOST = 72, "the host name cannot be resolved; check its spelling"
     UNREACHABLE = 73, "no server is reachable; check the addresses, the network and the nodes"
     NOT_RESPONDING = 74, "the servers accept connections but do not respond"
+    TIMEOUT_TOO_SHORT = 75, "the timeout is too short for a round trip to the cluster"

@@ -27,7 +27,7 @@ from ...kv.commands.command import Command
 from ...kv.commands.validate import SizeLimits
 from ...messages.client import WAIT
 from ...messages.errors import ErrorCode
-from .connections import AnyRequest, Connections, ErrorFactory, Target, abandon
+from .connections import AnyRequest, Connections, ErrorFactory, Target, abandon, check_public_key
 
 TIMER_S_MIN = 0.001
 
@@ -108,6 +108,7 @@ class AsyncTransport:
         if self.is_closed:
             command = request.command if isinstance(request, Request) else None
             raise self._make_error(Failed(ErrorCode.CLOSED), command, SizeLimits(), "")
+        check_public_key(self.target, self._make_error)
         self.reset_if_forked()  # some servers fork without running Python's fork hooks
         loop = get_running_loop()
         with self._lock:

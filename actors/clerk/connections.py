@@ -6,6 +6,7 @@ then `recheck`.
 
 import logging
 import os
+import socket
 import threading
 import time
 from collections.abc import Callable, Iterable
@@ -18,7 +19,7 @@ import zmq
 
 from ...kv.client.admin import NodeRequest
 from ...kv.client.login import Credentials
-from ...kv.client.op import Request
+from ...kv.client.op import Request, to_seconds
 from ...kv.client.outcomes import NEVER, Completion, Failed, Unknown
 from ...kv.client.router import Router
 from ...kv.client.session import CALLS_MAX, Observer
@@ -57,6 +58,9 @@ never retry a failed handshake, and would keep queueing requests for a paused no
 RECENT_S = 2.0
 """A server that sent a message this recently is reported as reachable in error messages."""
 
+SHORT_TIMEOUT_S = 0.01
+"""A request that times out this quickly says nothing about the state of the cluster."""
+
 # Plain integers, because enum members doubled the cost of checking a socket.
 READABLE, WRITABLE = int(zmq.POLLIN), int(zmq.POLLOUT)
 NO_BLOCK, EVENTS = int(zmq.NOBLOCK), int(zmq.EVENTS)
@@ -76,6 +80,33 @@ class Target(NamedTuple):
     credentials: Credentials | None = None
     encryption: Encryption = WITHOUT_KEY
     space: bytes = b""
+
+
+def check_public_key(target: Target, make_error: ErrorFactory) -> None:
+    """Raise `NoPublicKey` if no endpoint can be used without the public key, which is not known.
+
+    If none of the hosts exists either, that is reported instead. Names are resolved only to choose
+    between these errors, so a call that succeeds does not block.
+    """
+    endpoints, encryption = target.endpoints, target.encryption
+    if encryption.public_key or not endpoints or not all(map(encryption.covers, endpoints)):
+        return
+    if any(map(_is_resolvable, endpoints)):
+        raise NoPublicKey(
+            f"connecting to {', '.join(endpoints)} requires the cluster's public key: run"
+            " `kvorum key show` on any node's host, and pass the key as public_key or"
+            " KVORUM_PUBLIC_KEY"
+        )
+    tried = ", ".join(f"{endpoint} (unknown host)" for endpoint in endpoints)
+    raise make_error(Failed(ErrorCode.UNKNOWN_HOST), None, SizeLimits(), f"tried {tried}")
+
+
+def _is_resolvable(endpoint: str) -> bool:
+    try:
+        socket.getaddrinfo(endpoint.rpartition(":")[0].strip("[]"), None)
+    except (OSError, UnicodeError):
+        return False
+    return True
 
 
 class Connection:
@@ -221,7 +252,11 @@ class Connections:
         """
         is_direct = isinstance(request, NodeRequest)
         diagnosis = ""
-        if outcome.code is ErrorCode.UNAVAILABLE:
+        timeout = NEVER if request.timeout is None else to_seconds(request.timeout, "timeout")
+        if outcome.code is ErrorCode.UNAVAILABLE and timeout < SHORT_TIMEOUT_S:
+            outcome = outcome._replace(code=ErrorCode.TIMEOUT_TOO_SHORT)
+            diagnosis = f"it was {timeout:g} s"
+        elif outcome.code is ErrorCode.UNAVAILABLE:
             endpoints = [request.endpoint] if isinstance(request, NodeRequest) else self._tried()
             code, diagnosis = self._diagnose(endpoints, needs_leader=not is_direct)
             outcome = outcome._replace(code=code)
@@ -256,7 +291,11 @@ class Connections:
 
     def _tried(self) -> list[str]:
         endpoints = self.router.endpoints
-        return [each for each in endpoints if each in self._by_endpoint] or list(endpoints)
+        tried = [each for each in endpoints if each in self._by_endpoint or self._lacks_key(each)]
+        return tried or list(endpoints)
+
+    def _lacks_key(self, endpoint: str) -> bool:
+        return not self._encryption.public_key and self._encryption.covers(endpoint)
 
     def _diagnose(self, endpoints: list[str], *, needs_leader: bool) -> tuple[ErrorCode, str]:
         """Return the most specific cause of a timeout, and the state of each server."""
@@ -265,7 +304,9 @@ class Connections:
         codes, states = [], []
         for endpoint in endpoints:
             connection = self._by_endpoint.get(endpoint)
-            if not (connection and connection.is_up):
+            if self._lacks_key(endpoint):
+                code, state = ErrorCode.UNREACHABLE, "skipped: it requires public_key"
+            elif not (connection and connection.is_up):
                 code = faults.get(endpoint, ErrorCode.UNREACHABLE)
                 state = _STATES.get(code, "handshake failed")
             elif needs_leader and now - connection.received_at < RECENT_S:
@@ -338,7 +379,7 @@ class Connections:
                 self.router.on_no_descriptor(endpoint, time.monotonic())
             else:
                 self.router.on_unreachable(endpoint, time.monotonic())
-        except NoPublicKey:  # a remote address learned from another server
+        except NoPublicKey:  # the other endpoints may not need the key
             self.router.on_unreachable(endpoint, time.monotonic())
 
     def _connect(self, endpoint: str) -> Connection:

@@ -29,7 +29,7 @@ from ...kv.commands import encode
 from ...kv.commands.validate import SizeLimits
 from ...messages.client import WAIT
 from ...messages.errors import ErrorCode
-from .connections import AnyRequest, Connections, ErrorFactory, Target, abandon
+from .connections import AnyRequest, Connections, ErrorFactory, Target, abandon, check_public_key
 
 CLOSE_S = 5.0
 """How long `close` waits for the background thread."""
@@ -196,6 +196,8 @@ class Transport:
         if runner is not None and runner.process == os.getpid():
             return runner
         command = request.command if isinstance(request, Request) else None
+        if not self.is_closed:
+            check_public_key(self.target, self._make_error)
         with _lock:
             if self.is_closed:
                 raise self._make_error(Failed(ErrorCode.CLOSED), command, SizeLimits(), "")

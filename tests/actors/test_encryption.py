@@ -17,7 +17,7 @@ from kvorum.actors.net.curve import (
 )
 from kvorum.actors.net.keys import client_port_keys, make_key
 from kvorum.actors.net.sockets import CLIENT_DOMAIN, IO_THREADS, PEER_DOMAIN, listen, tcp_router
-from kvorum.client.target import resolve_target
+from kvorum.client.target import check_target, resolve_target
 from kvorum.config import Config, ConfigError
 from tests.cluster.harness.cluster import until
 
@@ -56,7 +56,7 @@ def test_a_client_without_the_key_does_not_fall_back_to_plain_text():
     with pytest.raises(NoPublicKey, match=r"192\.0\.2\.1:7101 .* `kvorum key show`"):
         WITHOUT_KEY.keys_for(REMOTE)
     with pytest.raises(NoPublicKey):
-        Clerk(REMOTE)
+        Clerk(REMOTE).get("k")
 
 
 def test_the_client_port_keys_are_derived_from_the_cluster_key(tmp_path, key, public_key):
@@ -81,7 +81,7 @@ def test_the_public_key_comes_from_the_config_a_key_file_or_an_argument(tmp_path
     config, key_file = tmp_path / "config.yaml", tmp_path / "shop.key"
     config.write_text(f"data_directory: nowhere\n{CONFIG}")
     with pytest.raises(NoPublicKey):
-        resolve_target(config)
+        check_target(resolve_target(config))
 
     key_file.write_text(json.dumps({"user": "shop", "secret": "00", "public_key": public_key}))
     key_bytes = bytes.fromhex(public_key)
@@ -126,7 +126,7 @@ def serve():
 @pytest.mark.parametrize(
     ("server", "client", "explanation"),
     [
-        ("encrypted", None, "require encryption; pass the cluster"),
+        ("encrypted", None, "or the servers require public_key"),
         ("plain", "own", "do not use encryption, but this client requires it"),
         ("encrypted", "other", "public_key is wrong"),
     ],

@@ -1,5 +1,6 @@
 """Where a clerk connects to, and what it reports when it cannot."""
 
+import asyncio
 import logging
 import math
 import pickle
@@ -10,6 +11,7 @@ from datetime import timedelta
 import pytest
 
 from kvorum import (
+    AsyncClerk,
     Clerk,
     Cluster,
     ConfigError,
@@ -74,8 +76,41 @@ def test_the_default_timeout_may_be_a_timedelta_or_none():
 
 
 def test_a_remote_url_without_a_public_key_does_not_fall_back_to_plaintext():
-    with pytest.raises(ConfigError, match="public key"):
-        Clerk("kvorum://192.0.2.1:7101")
+    expected = r"invalid:7101, 192\.0\.2\.1:7101 requires the cluster's public key"
+    url = "kvorum://app:sesame@no-such-host.invalid,192.0.2.1"
+    clerk, async_clerk = Clerk(url), AsyncClerk(url)
+
+    with pytest.raises(ConfigError, match=expected) as caught:
+        clerk.get("k")
+    with pytest.raises(ConfigError, match=expected):
+        asyncio.run(async_clerk.get("k"))
+    assert "sesame" not in str(caught.value)
+
+
+def test_the_constructor_resolves_no_names(monkeypatch):
+    monkeypatch.delattr(socket, "getaddrinfo")
+    clerk = Clerk("kvorum://app:secret@h1:7101,h2:7101/orders", codec="json")
+    assert repr(clerk) == "<Clerk kvorum://app@h1:7101,h2:7101/orders codec=json>"
+
+
+@pytest.mark.parametrize("public_key", [None, "none"])
+def test_an_unknown_host_does_not_stop_the_other_endpoints(cluster, public_key):
+    endpoints = ["a.invalid", *cluster.endpoints, "b.invalid"]
+    with Clerk(endpoints, public_key=public_key, timeout=30) as clerk:
+        assert clerk.put("among unknown hosts", "1")
+
+
+def test_an_endpoint_that_was_skipped_for_lack_of_a_key_is_named():
+    with Clerk("192.0.2.1,127.0.0.1:1") as clerk:
+        error = wait_for_error(clerk, ErrorCode.CONNECTION_REFUSED)
+    assert "192.0.2.1:7101 (skipped: it requires public_key)" in str(error)
+
+
+def test_a_timeout_of_zero_does_not_blame_the_cluster(clerk):
+    with pytest.raises(Unavailable, match="the timeout is too short .*; it was 0 s"):
+        clerk.get("k", timeout=0)
+    with pytest.raises(ValueError, match="timeout must be positive"):
+        Clerk(timeout=0)
 
 
 @pytest.mark.parametrize(
@@ -85,7 +120,6 @@ def test_a_remote_url_without_a_public_key_does_not_fall_back_to_plaintext():
         "kvorum://app:sesame@localhost:port",
         "kvorum://app:sesame",
         "kvorum://localhost?password=sesame",
-        "kvorum://app:sesame@192.0.2.1",
         "app:sesame@localhost:7101",
         ["kvorum://app:sesame@localhost:7101"],
     ],
@@ -129,7 +163,7 @@ def test_a_closed_port_is_reported_as_connection_refused():
 def test_an_unknown_host_is_reported_as_such():
     expected = "cannot be resolved; check its spelling; tried no-such-host.invalid:7101"
     with pytest.raises(Unavailable, match=expected):
-        Clerk("no-such-host.invalid")
+        Clerk("no-such-host.invalid").get("k")
     with Clerk("no-such-host.invalid", public_key=KEY) as clerk:
         assert expected in str(wait_for_error(clerk, ErrorCode.UNKNOWN_HOST))
 
