@@ -5,6 +5,7 @@ import inspect
 import logging
 import math
 import os
+import sys
 import threading
 import time
 from collections.abc import Callable, Generator
@@ -22,6 +23,12 @@ from ..kv.client.watch import WatchLoop, WatchRequest
 from .errors import ClerkClosed, Compacted
 
 logger = logging.getLogger("kvorum")
+
+THREAD_NAME = "kvorum-watch"
+
+FORK_GRACE_S = 0.1
+"""How long a forked child waits before it resumes its callbacks. By then, a child that was forked
+only to call `exec` is gone, and a daemon has closed its inherited file descriptors."""
 
 _AnyFuture = Future[WatchResponse] | asyncio.Future[WatchResponse]
 
@@ -158,6 +165,7 @@ class Watch(BaseWatch[V]):
         self._transport = transport
         self._process = os.getpid()
         self._wakeups: SimpleQueue[None] = SimpleQueue()  # safe to use in a signal handler
+        self._checkpoint = 0  # a copy of `revision` that is valid whenever another thread forks
         if not loop.has_started:
             loop.take(transport.call(op.bind(loop.next(), space, BYTES)))
 
@@ -178,17 +186,23 @@ class Watch(BaseWatch[V]):
         self,
         callback: Callable[[Event[V]], object],
         on_error: Callable[[Exception], object] | None = None,
+        *,
+        in_children: bool = True,
     ) -> Self:
         """Call a function for each event, on a new thread. Return the watch.
 
-        Like any thread, it runs only in this process and not in a forked child. To follow changes
-        in the workers of a prefork server, use `Clerk.cache` or start the watch after the fork.
+        After a fork, as with `gunicorn --preload` or `multiprocessing`, the child gets its own
+        thread and continues from the last delivered revision. If the fork interrupts the callback,
+        the child repeats that revision. Children of `subprocess`, and those that a watch callback
+        forks, do not run callbacks.
 
         Args:
             callback: Called with each event. If it raises, the exception goes to the `kvorum`
                 logger and the watch continues.
             on_error: Called if the watch itself fails, for example with `Compacted`. By default
                 the error is logged.
+            in_children: Whether forked children run the callback too. Pass False if it has effects
+                outside the process, such as sending mail.
 
         Raises:
             TypeError: The callback is a coroutine function, which needs an `AsyncClerk`.
@@ -196,18 +210,33 @@ class Watch(BaseWatch[V]):
         if inspect.iscoroutinefunction(callback):
             raise TypeError("an async callback needs the watch of an AsyncClerk")
 
-        def run() -> None:
+        def run(delay_s: float) -> None:
+            time.sleep(delay_s)
             try:
                 with self, suppress(ClerkClosed):
                     while self._wait(math.inf):
+                        self._checkpoint = self.revision
                         try:
                             callback(self._pop_event())
                         except Exception:
                             logger.exception("the callback of %r failed", self)
             except Exception as error:  # noqa: BLE001 - passed to the application
                 self._report(error, on_error)
+            finally:
+                _resume_in_child.pop(self, None)
 
-        threading.Thread(target=run, name="kvorum-watch", daemon=True).start()
+        def start(delay_s: float) -> None:
+            threading.Thread(target=run, args=(delay_s,), name=THREAD_NAME, daemon=True).start()
+
+        def resume() -> None:
+            self._reset_if_forked()
+            self._loop.rewind(self._checkpoint)
+            start(FORK_GRACE_S)
+
+        self._checkpoint = self.revision
+        if in_children:
+            _resume_in_child[self] = resume
+        start(0)
         return self
 
     def __iter__(self) -> Self:
@@ -227,10 +256,9 @@ class Watch(BaseWatch[V]):
     def _wait(self, timeout: float) -> bool:
         """Wait until there is an event. Return False on timeout, or if the watch is closed."""
         deadline = time.monotonic() + timeout
-        if self._process != os.getpid():
-            self._process, self._wakeups = os.getpid(), SimpleQueue()
-            self._forget_requests()
+        self._reset_if_forked()
         while not (self._events or self._advance()):
+            self._checkpoint = self._loop.after
             self._transport.check_may_block()
             now = time.monotonic()
             if now >= deadline:
@@ -240,12 +268,35 @@ class Watch(BaseWatch[V]):
                 self._wakeups.get(timeout=None if wait_s == math.inf else wait_s)
         return not self._is_closed
 
+    def _reset_if_forked(self) -> None:
+        if self._process != os.getpid():
+            self._process, self._wakeups = os.getpid(), SimpleQueue()
+            self._forget_requests()
+
     def _submit(self, request: WatchRequest) -> Future[WatchResponse]:
         return self._transport.submit(op.bind(request, self._space, BYTES))
 
     def _wake(self) -> None:
         if self._wakeups.empty():
             self._wakeups.put(None)
+
+
+_resume_in_child: dict[Watch[Any], Callable[[], None]] = {}
+"""Maps each running callback watch to the function that restarts its thread after a fork."""
+
+
+def _after_fork() -> None:
+    # `subprocess` runs fork hooks if it has a `preexec_fn`, which may need to be the only thread.
+    caller = sys._getframe().f_back  # noqa: SLF001
+    is_subprocess = caller is not None and caller.f_globals.get("__name__") == "subprocess"
+    # If a callback forks a worker for each event, the workers must not fork their own.
+    if is_subprocess or threading.current_thread().name == THREAD_NAME:
+        _resume_in_child.clear()
+    for resume in list(_resume_in_child.values()):
+        resume()
+
+
+os.register_at_fork(after_in_child=_after_fork)
 
 
 class AsyncWatch(BaseWatch[V]):
@@ -307,7 +358,7 @@ class AsyncWatch(BaseWatch[V]):
             except Exception as error:  # noqa: BLE001 - passed to the application
                 self._report(error, on_error)
 
-        self._task = asyncio.create_task(run(), name="kvorum-watch")
+        self._task = asyncio.create_task(run(), name=THREAD_NAME)
         _tasks.add(self._task)
         self._task.add_done_callback(_tasks.discard)
         return self

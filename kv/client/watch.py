@@ -163,6 +163,11 @@ class WatchLoop:
         self._is_mark_wanted |= self._mark_request is not None and not self._mark_revision
         self._waiting_request = self._mark_request = None
 
+    def rewind(self, revision: int) -> None:
+        """Drop the buffered events, and continue with the changes after `revision`."""
+        self.events.clear()
+        self.after = revision
+
     def _next_mark_request(self, now: float) -> WatchRequest | None:
         if self._wanted_revision and not self._mark_revision:
             self._mark_revision, self._wanted_revision = self._wanted_revision, 0

@@ -24,7 +24,9 @@ def public_methods(cls: type) -> dict[str, Callable[..., object]]:
 
 
 def parameters(method: Callable[..., object]) -> list[tuple[object, ...]]:
-    return [(p.name, p.kind, p.default) for p in inspect.signature(method).parameters.values()]
+    declared = inspect.signature(method).parameters.values()
+    # An event loop does not survive a fork, so only the blocking `each` has `in_children`.
+    return [(p.name, p.kind, p.default) for p in declared if p.name != "in_children"]
 
 
 @pytest.mark.parametrize("source", unasync.TWINS)

@@ -1,12 +1,17 @@
 """Watches of both clerks: progress marks, callbacks, sharing and closing."""
 
 import asyncio
+import multiprocessing
+import os
 import pickle
+import subprocess
+import threading
 from queue import SimpleQueue
 
 import pytest
 
 from kvorum import ClerkClosed, Compacted, Event
+from tests.client.conftest import run_in_fork
 from tests.cluster.harness.cluster import until
 
 DEADLINE_S = 30.0
@@ -171,3 +176,58 @@ def test_an_async_watch_continues_on_the_next_event_loop_in_whole_revisions(clus
     other.close()
 
     assert [event.key for event in events] == [b"batch/a", b"batch/b"]
+
+
+def callback_threads() -> int:
+    return sum(thread.name == "kvorum-watch" for thread in threading.enumerate())
+
+
+def test_callbacks_resume_in_a_child_that_never_uses_the_clerk(clerk):
+    seen: list[bytes] = []
+
+    def child() -> None:
+        until(lambda: seen == [b"before", b"after"])
+
+    with clerk.watch("reload").each(lambda event: seen.append(event.value)) as watch:
+        revision = clerk.put("reload", "before")
+        until(lambda: watch._checkpoint >= revision)
+        worker = multiprocessing.get_context("fork").Process(target=child)
+        worker.start()
+        clerk.put("reload", "after")
+        worker.join()
+
+        assert worker.exitcode == 0
+        clerk.put("reload", "later")
+        until(lambda: seen == [b"before", b"after", b"later"])
+
+
+def test_a_child_repeats_the_revision_whose_callback_the_fork_interrupted(clerk):
+    parent, seen = os.getpid(), list[bytes]()
+    is_interrupted, has_forked = threading.Event(), threading.Event()
+
+    def callback(event: Event) -> None:
+        if os.getpid() == parent:
+            is_interrupted.set()
+            has_forked.wait(DEADLINE_S)
+        seen.append(event.key)
+
+    with clerk.watch("half/").each(callback):
+        clerk.put_many({"half/a": "", "half/b": ""})
+        assert is_interrupted.wait(DEADLINE_S)
+        code = run_in_fork(lambda: until(lambda: seen == [b"half/a", b"half/b"]))
+        has_forked.set()
+    assert code == 0
+
+
+def test_some_children_do_not_run_callbacks(clerk):
+    codes = SimpleQueue[int]()
+
+    def exit_with_thread_count() -> None:
+        os._exit(callback_threads())
+
+    with clerk.watch("parent only").each(print, in_children=False):
+        assert run_in_fork(exit_with_thread_count) == 0
+    with clerk.watch("spawn").each(lambda _: codes.put(run_in_fork(exit_with_thread_count))):
+        assert subprocess.call(["/bin/false"], preexec_fn=exit_with_thread_count) == 0
+        clerk.put("spawn", "")
+        assert codes.get(timeout=DEADLINE_S) == 1  # only the thread that forked
