@@ -26,6 +26,7 @@ from ..kv.commands.scan import PAGE_KEYS, SortOrder
 from ..kv.commands.transaction import Compare
 from ..messages.client import VALUE_BYTES_LIMIT
 from ..messages.codec import INTEGER_MAX
+from . import hints
 from .admin import Admin
 from .codecs import resolve_codec
 from .errors import BatchFailed, Compacted, Conflict, DecodeError, KvorumError, make_error
@@ -43,7 +44,7 @@ if TYPE_CHECKING:  # recipes are built on this module, so the methods import the
 T = TypeVar("T")
 
 IN_FLIGHT_MAX = 16_384
-"""The most unfinished requests of one batch or pipeline."""
+"""The maximum number of unfinished requests in one batch or pipeline."""
 
 TRANSACT_ATTEMPTS = 32
 
@@ -51,7 +52,7 @@ TRANSACT_BACKOFF_S = 0.002
 """The longest random pause between attempts grows by this much with each conflict."""
 
 
-class Clerk(Generic[V]):
+class Clerk(hints.ClerkHints, Generic[V]):
     """A client for a Kvorum cluster.
 
     Example:
@@ -133,6 +134,7 @@ class Clerk(Generic[V]):
         login: LoginArgument = None,
         public_key: str | None = None,
     ) -> None: ...
+    @hints.argument_hints(hints.CLERK_ARGUMENTS)
     def __init__(
         self,
         endpoints: Endpoints = None,
@@ -266,6 +268,7 @@ class Clerk(Generic[V]):
         previous: Literal[True],
         timeout: float | None = None,
     ) -> Item[V] | None: ...
+    @hints.argument_hints(hints.PUT_ARGUMENTS)
     def put(
         self,
         key: Text,
@@ -743,6 +746,7 @@ class Clerk(Generic[V]):
 
     # Watches
 
+    @hints.argument_hints(hints.WATCH_ARGUMENTS)
     def watch(  # noqa: PLR0913
         self,
         prefix: Text | None = None,
@@ -866,7 +870,7 @@ class Clerk(Generic[V]):
             ...     db.txn(when=[lock.fence], then=[op.put("schema", "7")])
 
         Args:
-            name: The lock's name. Its keys start with the name and `//`.
+            name: The lock's name. The lock stores its keys under the prefix `name//`.
             ttl: How long the lock outlives a holder that has died, in seconds.
             timeout: Raise `TimeoutError` after waiting this long. By default it waits forever.
         """
@@ -961,7 +965,7 @@ class Clerk(Generic[V]):
     def space(self, name: Text) -> Self:
         """Return a client whose requests use a named keyspace; "" is the default keyspace.
 
-        It shares this client's connections, so it is cheap and closing it does nothing. Its
+        The new client shares these connections, so it is cheap and closing it does nothing. Its
         requests raise `NoSuchSpace` until the keyspace has been created. Keyspaces do not nest.
         """
         return self._derive(op.space_name(name) if name else b"", self._codec)
@@ -1013,7 +1017,8 @@ class Clerk(Generic[V]):
         Unlike `txn`, it is not atomic and has no size limit.
 
         Raises:
-            BatchFailed: Some requests failed. The others were executed, and `results` has both.
+            BatchFailed: Some requests failed, and the others were executed. Its `results` holds
+                the result or the exception of each request.
         """
         bound = []
         for request in requests:  # so that an invalid argument is found before anything is sent
@@ -1091,6 +1096,10 @@ class Clerk(Generic[V]):
 
     def __exit__(self, *_: object) -> None:
         self.close()
+
+    def __contains__(self, key: Text) -> bool:
+        """Return whether a key exists, like `exists`."""
+        return self.exists(key)
 
     def __repr__(self) -> str:
         endpoints, credentials, _, space = self.target

@@ -1,4 +1,4 @@
-"""What the recipes have in common."""
+"""The base class and the helper functions that the recipes share."""
 
 import math
 import time
@@ -94,8 +94,8 @@ async def wait_for_change(
 ) -> bool:
     """Wait for a key in `key_range` to change after revision `after`.
 
-    Returns False if the deadline passes first. Returns True after a change, and also if the watch
-    cannot tell, for example because the revision was compacted.
+    Returns False if the deadline passes first. Returns True after a change, and also if a change
+    may have been missed, for example because the revision was compacted.
     """
     start, end = key_range
     async with clerk.watch(start=start, end=end, after=after, puts=puts) as watch:

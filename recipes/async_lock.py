@@ -43,16 +43,18 @@ class AsyncLock(AsyncLeaseHolder):
         self._clerk = clerk.with_codec("bytes")
         self._name = name
         self._prefix = key_prefix(name, b"lock")
-        self._value = b""  # an election's candidates announce themselves here
+        self._value = b""  # the value of this client's key, which an election publishes
         self._ttl = ttl
         self._timeout = timeout
         self._in_use = threading.Lock()  # held from the start of acquire until release
         self._is_held = False
 
-    async def acquire(self, *, timeout: float | None = None) -> int:
+    async def acquire(self, *, blocking: bool = True, timeout: float | None = None) -> int:
         """Wait for the lock, and return the fencing token.
 
         Args:
+            blocking: If False, return 0 at once when another client holds the lock. A token is
+                never 0, so `if lock.acquire(blocking=False):` works as with `threading.Lock`.
             timeout: Seconds to wait, instead of the lock's own timeout. 0 tries only once.
 
         Raises:
@@ -60,20 +62,26 @@ class AsyncLock(AsyncLeaseHolder):
             LeaseExpired: This client lost its place in the queue, for example while it was paused.
             UsageError: This instance already holds the lock or is waiting for it.
         """
+        if not blocking and timeout is not None:
+            raise ValueError("pass either blocking=False or a timeout, not both")
         if not self._in_use.acquire(blocking=False):
             raise UsageError(f"{self!r} is already in use; create one lock for each holder")
-        deadline, lease = deadline_after(self._timeout if timeout is None else timeout), None
+        timeout = self._timeout if timeout is None else timeout
+        deadline, lease, token = deadline_after(timeout if blocking else 0), None, 0
         try:
             lease = await self._clerk.lease(self._ttl)
             key = self._prefix + b"%016x" % lease.id
-            self.token = await self._wait_until_first(key, lease, deadline)
-        except BaseException:
-            self._in_use.release()
-            if lease is not None:
-                await abandon(lease)
-            raise
-        self._key, self._lease, self._is_held = key, lease, True
-        return self.token
+            token = await self._wait_until_first(key, lease, deadline)
+        finally:
+            if not token:
+                self._in_use.release()
+                if lease is not None:
+                    await abandon(lease)
+        if token:
+            self.token, self._key, self._lease, self._is_held = token, key, lease, True
+        elif blocking:
+            raise TimeoutError(f"could not acquire {self._name!r} before the timeout")
+        return token
 
     async def release(self) -> None:
         """Release the lock to the next waiter.
@@ -109,6 +117,7 @@ class AsyncLock(AsyncLeaseHolder):
         return f"<{type(self).__name__} {self._name!r} {state}>"
 
     async def _wait_until_first(self, key: bytes, lease: AsyncLease, deadline: float) -> int:
+        """Join the lock's queue. Return the fencing token, or 0 if the deadline passes first."""
         token = 0  # until it is known, this client's key is the newest
         while True:
             # The put fails if the lease has expired, so an expired waiter never gets the lock.
@@ -126,4 +135,4 @@ class AsyncLock(AsyncLeaseHolder):
                 return token
             predecessor = older[0].key, older[0].key + b"\0"
             if not await wait_for_change(self._clerk, predecessor, revision, deadline, puts=False):
-                raise TimeoutError(f"could not acquire {self._name!r} before the timeout")
+                return 0

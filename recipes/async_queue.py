@@ -11,6 +11,7 @@ from itertools import pairwise
 from typing import Any, Generic, Self
 
 from ..client import AsyncClerk, AsyncLease, LeaseExpired, Request, Text, UsageError, V, op
+from ..client.hints import AttributeHints
 from .async_base import (
     AsyncLeaseHolder,
     abandon,
@@ -24,6 +25,14 @@ CLAIM_SUFFIX = b"/taken"
 
 PAGE_KEYS = 100
 """How many keys to read at once when looking for an unclaimed job."""
+
+QUEUE_METHODS = {
+    **dict.fromkeys(("get", "pop"), "use take(), read job.value, and then call job.done()"),
+    "get_nowait": "use take(timeout=0)",
+    **dict.fromkeys(("put_nowait", "push", "enqueue"), "use put(value)"),
+    "task_done": "call done() on the job that take() returned",
+}
+"""Hints for users who guess the methods of other queues."""
 
 
 class AsyncJob(AsyncLeaseHolder, Generic[V]):
@@ -92,8 +101,10 @@ class AsyncJob(AsyncLeaseHolder, Generic[V]):
             raise UsageError(f"{self!r} was already completed or requeued")
 
 
-class AsyncQueue(Generic[V]):
+class AsyncQueue(AttributeHints, Generic[V]):
     """A first-in, first-out job queue; see `AsyncClerk.queue`. Iterating takes jobs forever."""
+
+    _hints = QUEUE_METHODS
 
     def __init__(self, clerk: AsyncClerk[V], name: Text, *, ttl: op.Duration = 30.0) -> None:
         check_clerk(clerk, "queue")

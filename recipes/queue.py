@@ -12,6 +12,7 @@ from itertools import pairwise
 from typing import Any, Generic, Self
 
 from ..client import Clerk, Lease, LeaseExpired, Request, Text, UsageError, V, op
+from ..client.hints import AttributeHints
 from .base import (
     LeaseHolder,
     abandon,
@@ -25,6 +26,14 @@ CLAIM_SUFFIX = b"/taken"
 
 PAGE_KEYS = 100
 """How many keys to read at once when looking for an unclaimed job."""
+
+QUEUE_METHODS = {
+    **dict.fromkeys(("get", "pop"), "use take(), read job.value, and then call job.done()"),
+    "get_nowait": "use take(timeout=0)",
+    **dict.fromkeys(("put_nowait", "push", "enqueue"), "use put(value)"),
+    "task_done": "call done() on the job that take() returned",
+}
+"""Hints for users who guess the methods of other queues."""
 
 
 class Job(LeaseHolder, Generic[V]):
@@ -93,8 +102,10 @@ class Job(LeaseHolder, Generic[V]):
             raise UsageError(f"{self!r} was already completed or requeued")
 
 
-class Queue(Generic[V]):
+class Queue(AttributeHints, Generic[V]):
     """A first-in, first-out job queue; see `Clerk.queue`. Iterating takes jobs forever."""
+
+    _hints = QUEUE_METHODS
 
     def __init__(self, clerk: Clerk[V], name: Text, *, ttl: op.Duration = 30.0) -> None:
         check_clerk(clerk, "queue")

@@ -209,3 +209,21 @@ def wait_for_count(clerk: Clerk, number: int) -> None:
 
 def current_count(clerk: Clerk) -> int:
     return int(clerk.get("count/number", b"0"))
+
+
+def test_acquire_without_blocking_returns_a_token_or_zero(clerk):
+    first, second = clerk.lock("try"), clerk.lock("try")
+
+    assert first.acquire(blocking=False) == first.token > 0
+    assert second.acquire(blocking=False) == 0
+    assert clerk.count("try//") == 1
+    first.release()
+    assert second.acquire(blocking=False) > first.token
+    second.release()
+    with pytest.raises(ValueError, match="not both"):
+        first.acquire(blocking=False, timeout=1)
+
+
+def test_acquire_without_blocking_does_not_hide_an_unreachable_cluster():
+    with Clerk("127.0.0.1:1", timeout=0.05) as clerk, pytest.raises(ConnectionError):
+        clerk.lock("try").acquire(blocking=False)
