@@ -71,7 +71,7 @@ def argument_hints(hints: Mapping[str, str]) -> Callable[[F], F]:
 
 def _no_attribute(cls: "type[AttributeHints]", name: str, instance: object) -> NoReturn:
     message = f"{cls.__name__!r} has no attribute {name!r}"
-    if hint := cls._hints.get(name):  # noqa: SLF001
+    if hint := cls._hints.get(name):
         raise AttributeError(f"{message}; {hint}", name=None, obj=None)
     raise AttributeError(message, name=name, obj=instance)  # Python suggests a similar name
 

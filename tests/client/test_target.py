@@ -107,7 +107,7 @@ def test_an_endpoint_that_was_skipped_for_lack_of_a_key_is_named():
 
 
 def test_a_timeout_of_zero_does_not_blame_the_cluster(clerk):
-    with pytest.raises(Unavailable, match="the timeout is too short .*; it was 0 s"):
+    with pytest.raises(Unavailable, match=r"the timeout is too short .*; it was 0 s"):
         clerk.get("k", timeout=0)
     with pytest.raises(ValueError, match="timeout must be positive"):
         Clerk(timeout=0)
