@@ -4,34 +4,43 @@ The restore first raises the store's revision to a base that is unique to the ba
 then written at revision base + n, so the revision shows how far an interrupted restore has come,
 and whether another client has written.
 
-An expiring key would also advance the revision. TTLs are therefore applied in a second pass, after
-all keys have been written.
+An expiring key would also advance the revision. Keys with a TTL are therefore left out of the
+numbered blocks, and created in a second pass that can be repeated. Raising the revision once more
+marks that pass as complete.
 """
 
 from collections import deque
+from collections.abc import Iterable, Iterator
 from concurrent.futures import Future
 from contextlib import suppress
-from typing import Any
+from itertools import islice
+from typing import Any, TypeVar
 
-from ..client import Clerk, NoSuchSpace, Request, op
+from ..client import Clerk, NoSuchSpace, Request, TxnResult, op
 from .create import LIST_SPACES, OnProgress
-from .file import DEFAULT_SPACE, BackupBlock, BackupError, BackupReader
+from .file import DEFAULT_SPACE, BackupBlock, BackupError, BackupReader, Entry
+
+T = TypeVar("T")
 
 BLOCKS_IN_FLIGHT = 16
 
 REVISION_GAP = 10**9
 """How far the restored revision is above the backup's, since the old cluster may have advanced."""
 
+TTL_PASS_REVISIONS = 10**9
+"""The revisions reserved for creating the keys with a TTL, and for their expirations meanwhile."""
+
 
 class Restore:
     """Writes a backup to a cluster, resuming an earlier attempt if there was one.
 
     Attributes:
-        blocks_done: The number of blocks that an earlier attempt has written.
+        block_count: The number of blocks to write before the keys with a TTL.
+        blocks_done: How many of those blocks an earlier attempt has written.
     """
 
     def __init__(self, clerk: Clerk, backup: BackupReader, *, force: bool = False) -> None:
-        """Check that the cluster is empty, or contains only a part of this backup.
+        """Check that the cluster is empty, or contains only data from this backup.
 
         Args:
             clerk: A client that may administer the cluster.
@@ -45,10 +54,15 @@ class Restore:
         self._backup = backup
         self._force = force
         self._base = backup.header.revision + REVISION_GAP + backup.fingerprint
+        self._has_ttl_pass = bool(backup.summary.expiring) and not force
+        self.block_count = backup.block_count
+        if self._has_ttl_pass:
+            self.block_count = sum(1 for _ in self._numbered_blocks())
+        self._final_revision = self._base + self.block_count + TTL_PASS_REVISIONS
         self.blocks_done = 0 if force else self._count_restored_blocks()
 
     def run(self, on_progress: OnProgress) -> None:
-        """Write the backup's blocks to the cluster, skipping those that an earlier attempt wrote.
+        """Write the backup to the cluster, skipping what an earlier attempt wrote.
 
         A key with a TTL gets the time that it had left when the backup was taken.
 
@@ -56,32 +70,52 @@ class Restore:
             BackupError: Another client wrote to the cluster during the restore.
         """
         self._clerk.call(op.raise_revision(self._base))
-        in_flight: deque[tuple[int, int, Future[int]]] = deque()
-        start = self.blocks_done
-        for number, block in enumerate(self._backup.blocks(start), start + 1):
+        blocks = islice(self._numbered_blocks(), self.blocks_done, None)
+        writes = ((block, _write_block(block, force=self._force)) for block in blocks)
+        revisions = self._send(writes, on_progress)
+        for expected, revision in enumerate(revisions, self._base + self.blocks_done + 1):
+            if revision != expected and not self._force:
+                raise BackupError(
+                    "another client is writing to this cluster: stop all clients, then restore into"
+                    " a new cluster, or use --force to overwrite their changes"
+                )
+        # Repeating a completed pass would bring back the keys that have expired since.
+        if self._has_ttl_pass and self._clerk.revision < self._final_revision:
+            creates = ((block, _create_keys(block)) for block in self._expiring_blocks())
+            for _ in self._send(creates, on_progress):
+                pass
+            self._clerk.call(op.raise_revision(self._final_revision))
+
+    def _numbered_blocks(self) -> Iterator[BackupBlock]:
+        """Yield the blocks of the first pass, each of which is written at its own revision."""
+        for block in self._backup.blocks():
+            items = tuple(entry for entry in block.items if self._force or not _ttl(entry))
+            if items or block.options:
+                yield block._replace(items=items)
+
+    def _expiring_blocks(self) -> Iterator[BackupBlock]:
+        for block in self._backup.blocks():
+            if items := tuple(filter(_ttl, block.items)):
+                yield block._replace(items=items)
+
+    def _send(
+        self, writes: Iterable[tuple[BackupBlock, Request[T]]], on_progress: OnProgress
+    ) -> Iterator[T]:
+        """Send each block's write, with several in flight, and yield the results in order."""
+        in_flight: deque[tuple[int, Future[T]]] = deque()
+
+        def wait_for_oldest() -> T:
+            keys, future = in_flight.popleft()
+            result = future.result()
+            on_progress(keys)
+            return result
+
+        for block, request in writes:
             if len(in_flight) == BLOCKS_IN_FLIGHT:
-                self._wait(*in_flight.popleft(), on_progress)
-            future = self._clerk.submit(_write_block(block, force=self._force))
-            in_flight.append((number, len(block.items), future))
+                yield wait_for_oldest()
+            in_flight.append((len(block.items), self._clerk.submit(request)))
         while in_flight:
-            self._wait(*in_flight.popleft(), on_progress)
-        if self._backup.summary.expiring and not self._force:
-            self._apply_ttls()
-
-    def _wait(self, number: int, keys: int, future: Future[int], on_progress: OnProgress) -> None:
-        if future.result() != self._base + number and not self._force:
-            raise BackupError(
-                "another client is writing to this cluster: stop all clients, then restore into a"
-                " new cluster, or use --force to overwrite their changes"
-            )
-        on_progress(keys)
-
-    def _apply_ttls(self) -> None:
-        for revision, block in enumerate(self._backup.blocks(), self._base + 1):
-            if ttls := _ttls(block):
-                is_pending = op.mod_revision(ttls[0][0]) == revision
-                expirations = [op.expire(key, seconds) for key, seconds in ttls]
-                self._clerk.space(block.space).txn([is_pending], expirations)
+            yield wait_for_oldest()
 
     def _count_restored_blocks(self) -> int:
         page, spaces = self._clerk.call(op.page(limit=1)), self._clerk.spaces()
@@ -89,36 +123,49 @@ class Restore:
             return 0
         done = page.revision - self._base
         with suppress(NoSuchSpace):
-            if 0 < done <= self._backup.block_count:
-                block = next(self._backup.blocks(done - 1))
+            if 0 < done <= self.block_count:
+                block = next(islice(self._numbered_blocks(), done - 1, None))
                 if self._clerk.call(_read_create_revision(block)) == page.revision:
                     return done
-            elif done > 0 and self._has_pending_ttls():
-                return self._backup.block_count
+            elif done > 0 and self._has_ttl_pass and self._matches_backup():
+                return self.block_count
         raise BackupError(
             "the cluster is not empty: restore into a new cluster, or use --force to merge the"
             " backup into it, overwriting keys that exist in both"
         )
 
-    def _has_pending_ttls(self) -> bool:
-        """Return whether an interrupted restore still has to set the TTLs of some keys.
+    def _matches_backup(self) -> bool:
+        """Return whether the cluster holds exactly the backup, except for missing keys with a TTL.
 
-        A restore writes all keys first and sets their TTLs afterwards, in order. It is therefore
-        enough to check one key of the last block that has TTLs.
+        Once keys can expire, the revision no longer shows whether another client has written.
         """
-        last = None
-        for revision, block in enumerate(self._backup.blocks(), self._base + 1):
-            if ttls := _ttls(block):
-                last = block.space, ttls[0][0], revision
-        if last is None:
+        summary = self._backup.summary
+        if len(self._clerk.spaces()) != len(summary.spaces) - 1:
             return False
-        space, key, revision = last
-        item = self._clerk.space(space).lookup(key)
-        return item is not None and item.mod_revision == revision
+        entries = (
+            (block.space, key, value, ttl_ms > 0)
+            for block in self._backup.blocks()
+            for key, value, ttl_ms in block.items
+        )
+        permanent = 0
+        for space in summary.spaces:
+            for item in self._clerk.space(space.name).scan():
+                # Both sides are in the same order, so each search continues where the last ended.
+                if (space.name, item.key, item.value, item.deadline_ms > 0) not in entries:
+                    return False
+                permanent += not item.deadline_ms
+        is_plausible = self._clerk.revision <= self._final_revision + summary.expiring
+        return is_plausible and permanent == summary.keys - summary.expiring
 
 
-def _ttls(block: BackupBlock) -> list[tuple[bytes, float]]:
-    return [(key, ttl_ms / 1000) for key, _, ttl_ms in block.items if ttl_ms]
+def _ttl(entry: Entry) -> float | None:
+    return entry[2] / 1000 or None
+
+
+def _create_keys(block: BackupBlock) -> Request[TxnResult]:
+    """Build a transaction that creates a block's missing keys, and leaves the others unchanged."""
+    creates = [op.create(entry[0], entry[1], ttl=_ttl(entry)) for entry in block.items]
+    return op.in_space(block.space, op.txn(then=creates))
 
 
 def _write_block(block: BackupBlock, *, force: bool) -> Request[int]:
@@ -135,8 +182,7 @@ def _write_block(block: BackupBlock, *, force: bool) -> Request[int]:
         writes = [op.create_space(space, history=options[0], value_bytes_max=options[1])]
     else:
         when = [] if force else [op.missing(items[0][0])]
-        ttls = dict(_ttls(block)) if force else {}  # a forced restore does not count revisions
-        writes = [op.put(key, value, ttl=ttls.get(key)) for key, value, _ in items]
+        writes = [op.put(entry[0], entry[1], ttl=_ttl(entry)) for entry in items]
     txn = op.txn(when, [*writes, read_revision], [read_revision])
     request: Request[int] = Request(txn.command, parse=lambda raw, _: txn.returns(raw).results[-1])
     return op.in_space(DEFAULT_SPACE.name if options else space, request)

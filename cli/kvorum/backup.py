@@ -85,7 +85,7 @@ def restore(selector: Selector, connection: ConnectionOptions, file: Path, *, fo
             pass  # verify first, so that a corrupt backup changes nothing
         job = Restore(clerk, reader, force=force)
         if job.blocks_done:
-            warn(f"resuming: {job.blocks_done:,} of {reader.block_count:,} blocks already restored")
+            warn(f"resuming: {job.blocks_done:,} of {job.block_count:,} blocks already restored")
         with KeyCounter(reader.summary.keys) as bar:
             job.run(bar.advance)
     _report("restored", reader.header, reader.summary, started)

@@ -152,40 +152,41 @@ def test_ttls_are_restored_with_their_remaining_time(make_cluster, tmp_path):
             assert run("restore", new, tmp_path, *options) == 0
 
             (item,) = restored.space("sessions").scan()
+            assert item.version == 1 + len(options)
             assert clock_ms <= item.deadline_ms - ttl_ms <= restored.call(op.clock()) + 1
             assert restored.ttl("permanent") is None
 
 
-def test_restore_resumes_although_restored_keys_have_expired(make_cluster, tmp_path, monkeypatch):
+def test_restore_can_be_repeated_although_restored_keys_have_expired(make_cluster, tmp_path):
     cluster = make_cluster(1)
+    sessions = tuple((b"c%03d" % number, b"", 600_000) for number in range(1_000))
     with (tmp_path / "backup").open("wb") as file:
         writer = BackupWriter(file, BackupHeader("id", "kvorum", 5, "2026"))
-        for entry in ((b"a", b"", 1), (b"b", b"", 600_000), (b"c", b"", 600_000), (b"d", b"", 0)):
-            writer.add(BackupBlock(b"", None, (entry,)))
+        for entries in (((b"a", b"", 1), (b"b", b"", 600_000)), sessions, ((b"d", b"", 0),)):
+            writer.add(BackupBlock(b"", None, entries))
         writer.finish(leased=0)
-    expire = op.expire
 
-    def interrupt_at_c(key, ttl):
-        if key == b"c":
+    def interrupt_after_b(keys: int) -> None:
+        if keys == 2:
             raise InterruptedError
-        return expire(key, ttl)
 
     with Clerk(cluster.endpoints(), timeout=60) as clerk:
-        with monkeypatch.context() as patch, (tmp_path / "backup").open("rb") as file:
-            patch.setattr(op, "expire", interrupt_at_c)
-            with pytest.raises(InterruptedError):
-                Restore(clerk, BackupReader(file)).run(lambda _: None)
-        until(lambda: not clerk.exists("a"), what="the key to expire")
+        with (tmp_path / "backup").open("rb") as file, pytest.raises(InterruptedError):
+            Restore(clerk, BackupReader(file)).run(interrupt_after_b)
+        until(lambda: clerk.count("c") and not clerk.exists("a"), what="the key to expire")
+        clerk.delete("c999")  # as if it had not been written yet
         restored_earlier = clerk.lookup("b")
 
         assert run("restore", cluster, tmp_path) == 0
 
-        assert [(item.key, item.deadline_ms > 0) for item in clerk.scan()] == [
-            (b"b", True),
-            (b"c", True),
-            (b"d", False),
-        ]
-        assert clerk.lookup("b") == restored_earlier
+        until(lambda: not clerk.exists("a"), what="the key to expire")
+        items, revision = list(clerk.scan()), clerk.revision
+        assert [item.deadline_ms > 0 for item in items] == [True] * 1_001 + [False]
+        assert {item.version for item in items} == {1}
+        assert items[0] == restored_earlier
+        assert run("restore", cluster, tmp_path) == 0
+        assert (list(clerk.scan()), clerk.revision) == (items, revision)
+        clerk.put("b", "changed", ttl=600)
         assert run("restore", cluster, tmp_path) == 1
 
 
