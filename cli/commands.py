@@ -7,7 +7,7 @@ import sys
 from collections.abc import Mapping, Sequence
 from importlib import import_module
 from io import StringIO
-from itertools import pairwise
+from itertools import pairwise, takewhile
 from typing import Any
 
 import click
@@ -28,7 +28,7 @@ CONTEXT_SETTINGS = {"help_option_names": ["-h", "--help"], "max_content_width": 
 
 GLOBAL_OPTIONS = {
     **dict.fromkeys(("--config", "--data", "--nodes", "--base-port"), 1),
-    **dict.fromkeys(("--endpoints", "--user", "--login", "--public-key"), 1),
+    **dict.fromkeys(("--endpoints", "--user", "--password", "--login", "--public-key"), 1),
     **dict.fromkeys(("--space", "--timeout", "--command-timeout", "-w", "--write-out"), 1),
     **dict.fromkeys(("--json", "--password-stdin"), 0),
 }
@@ -216,7 +216,7 @@ def describe_error(error: Exception) -> str:
 
 
 def _hide_passwords(message: str) -> str:
-    """Mask the password in any URL that an error quotes. A path has only one slash left."""
+    """Mask the password in any URL that an error quotes, even if `Path` has merged its slashes."""
     return re.sub(r"(:/+[^\s:/]*:)\S*@", r"\1***@", message)
 
 
@@ -228,6 +228,7 @@ def _report_error(program: str, message: str, *, as_json: bool) -> None:
 
 
 def _requests_json(args: Sequence[str]) -> bool:
+    args = list(takewhile("--".__ne__, args))
     flags = {*args, *(f"{option}={value}" for option, value in pairwise(args))}
     return not flags.isdisjoint({"--json", "-w=json", "-wjson", "--write-out=json"})
 

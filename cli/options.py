@@ -3,6 +3,7 @@
 import getpass
 import os
 import sys
+import warnings
 from collections.abc import Callable
 from functools import wraps
 from io import TextIOWrapper
@@ -21,6 +22,7 @@ class ConnectionOptions(NamedTuple):
 
     endpoints: str | None = None
     user: str | None = None
+    password: str | None = None
     password_stdin: bool = False
     login: Path | None = None
     public_key: str | None = None
@@ -39,7 +41,7 @@ class ConnectionOptions(NamedTuple):
         except ValueError as error:
             raise ConfigError(str(error)) from None
         key_file = Path("/dev/stdin") if self.login == Path("-") else self.login
-        target = resolve_target(servers, key_file or self._credentials(), self.public_key)
+        target = resolve_target(servers, key_file or self._credentials(servers), self.public_key)
         check_target(target)  # a gateway must fail at startup, not at its first request
         return target
 
@@ -48,10 +50,18 @@ class ConnectionOptions(NamedTuple):
             return resolve_target(endpoints, public_key=self.public_key)
         return parse_endpoints(endpoints)
 
-    def _credentials(self) -> tuple[str, str] | None:
-        if not self.user:
+    def _credentials(self, servers: Target | list[str]) -> tuple[str, str] | None:
+        user = self.user
+        if not user and (self.password is not None or self.password_stdin):
+            url_login = servers.credentials if isinstance(servers, Target) else None
+            user = url_login.user if url_login else None
+            if not user:
+                raise ConfigError("a password needs a user: pass --user NAME")
+        if not user:
             return None
-        name, colon, password = self.user.partition(":")
+        name, colon, password = user.partition(":")
+        if self.password is not None:
+            return name, self.password
         if colon:
             return name, password
         if self.password_stdin:
@@ -85,7 +95,12 @@ def _with_connection(command: Callable[..., Any], *, hide_endpoints: bool) -> Ca
         show_envvar=True,
         help="Log in as this user. The password comes from KVORUM_PASSWORD or a prompt.",
     )
-    @click.option("--password-stdin", is_flag=True, help="Read that password from standard input.")
+    @click.option(
+        "--password",
+        metavar="PASSWORD",
+        help="The user's password. Other users of this machine can see it in the process list.",
+    )
+    @click.option("--password-stdin", is_flag=True, help="Read the password from standard input.")
     @click.option(
         "--login",
         type=click.Path(path_type=Path, allow_dash=True),
@@ -134,7 +149,13 @@ def _read_password_line() -> str:
 
 def _prompt(prompt: str) -> str:
     try:
-        password = getpass.getpass(prompt)
+        with warnings.catch_warnings(action="error", category=getpass.GetPassWarning):
+            password = getpass.getpass(prompt)
+    except getpass.GetPassWarning:
+        raise ConfigError(
+            "cannot prompt for a password without a terminal: set KVORUM_PASSWORD, or pass"
+            " --password-stdin"
+        ) from None
     except EOFError:
         password = ""
     if not password:

@@ -84,7 +84,13 @@ def list_spaces(session: Session, consistency: Consistency) -> None:
 @pass_session
 def status(session: Session) -> None:
     """Show the status of each node."""
-    statuses = session.clerk.admin.statuses(timeout=min(session.timeout, STATUS_TIMEOUT_S))
+    print_status(session)
+
+
+def print_status(session: Session, endpoints: list[str] | None = None) -> None:
+    """Print the status of these nodes, or of all known nodes. Exit with 1 if there is no leader."""
+    timeout = min(session.timeout, STATUS_TIMEOUT_S)
+    statuses = session.clerk.admin.statuses(endpoints, timeout=timeout)
     reachable = [node for node in statuses.values() if node]
     leader, term = leadership(reachable)
     numbers = ("term", "commit", "applied", "pid")

@@ -12,7 +12,7 @@ import click
 
 from ... import __version__
 from ..commands import CONTEXT_SETTINGS, Group, completion_command, run
-from . import admin, leases, reads, repl, transfer, txn, watch, writes
+from . import admin, endpoint, leases, locks, reads, repl, transfer, txn, watch, writes
 
 interrupt.raise_on_interrupt()
 
@@ -25,9 +25,9 @@ interrupt.raise_on_interrupt()
         *(reads.scan, reads.count, writes.delete_range),
         *(writes.create, writes.compare_and_set, writes.append, writes.increment),
         *(reads.ttl, writes.expire, writes.persist, leases.lease, leases.attach),
-        *(transfer.export_keys, transfer.import_keys, repl.repl),
-        *(admin.space, admin.status, admin.compact, admin.member, admin.move_leader),
-        completion_command("clerk"),
+        *(locks.lock, locks.elect, transfer.export_keys, transfer.import_keys, repl.repl),
+        *(admin.space, admin.status, endpoint.endpoint, admin.compact, admin.member),
+        *(admin.move_leader, completion_command("clerk")),
     ],
     aliases={
         "delete": "del",

@@ -6,7 +6,7 @@ from typing import Any
 
 import click
 
-from ...client import PAGE_KEYS, Consistency, Item, Page, op
+from ...client import PAGE_KEYS, Consistency, Item, Page, Request, TxnResult, op
 from ..commands import Command
 from ..output import ExitCode, warn
 from .output import (
@@ -123,15 +123,26 @@ def ttl(session: Session, key: bytes, consistency: Consistency) -> None:
 
     It prints `none` if the key has no TTL.
     """
-    clerk = session.clerk
+
+    def render(remaining: float | None, revision: int, *, exists: bool) -> Result:
+        fields = json_field("key", key) | {"ttl": remaining, "revision": revision}
+        if not exists:
+            return missing_key(key, fields)
+        return Result(fields, b"none\n" if remaining is None else b"%.3f\n" % remaining)
+
+    def render_in_transaction(outcome: TxnResult, revision: int) -> Result:
+        remaining, page = outcome.results
+        return render(remaining, revision, exists=bool(page.items))
+
+    if session.branch is not None:
+        # A compare could not check for the key, because it would not see the earlier writes.
+        reads: list[Request[Any]] = [op.ttl(key), op.page(key, key + b"\0", keys_only=True)]
+        session.execute(op.txn(then=reads), render_in_transaction)
+        return
+    clerk = session.clerk  # a transaction would ignore --consistency
     remaining = clerk.ttl(key, consistency=consistency)
-    fields = json_field("key", key) | {"ttl": remaining, "revision": clerk.revision}
-    if remaining is not None:
-        session.finish(Result(fields, b"%.3f\n" % remaining))
-    elif clerk.exists(key, consistency=consistency):
-        session.finish(Result(fields, b"none\n"))
-    else:
-        session.finish(missing_key(key, fields))
+    exists = remaining is not None or clerk.exists(key, consistency=consistency)
+    session.finish(render(remaining, clerk.revision, exists=exists))
 
 
 def _print_count(session: Session, query: Query) -> None:

@@ -9,8 +9,8 @@ from contextlib import suppress
 import click
 
 from ...client import Clerk, KvorumError
-from ..commands import Command, describe_error
-from ..output import warn
+from ..commands import Command, CommandError, describe_error
+from ..output import ExitCode, warn
 from .output import write_line
 from .session import Session, pass_session
 
@@ -25,7 +25,8 @@ GREETING = "Type help for a list of commands, Tab to complete, and quit or Ctrl-
 def repl(session: Session) -> None:
     """Run commands interactively, one per line.
 
-    A failed command prints its error, and the REPL continues.
+    A failed command prints its error, and the REPL continues. If the input is not a terminal, the
+    exit code is that of the first command that failed.
     """
     if session.is_nested:
         raise ValueError("repl cannot be used in a REPL or a transaction")
@@ -33,33 +34,40 @@ def repl(session: Session) -> None:
     if is_terminal:
         _enable_completion(session.clerk)
         write_line(GREETING)
+    first_failure: int = ExitCode.OK
     while True:
         try:
             line = input("clerk> " if is_terminal else "")
             if line.strip() in {"quit", "exit"}:
-                return
-            _run_line(session, line)
+                break
+            code = _run_line(session, line)
+            first_failure = first_failure or code
         except EOFError:
             if is_terminal:
                 write_line("")  # so that the shell's prompt starts on a new line
-            return
+            break
         except KeyboardInterrupt:  # on a terminal it cancels only the current line
             if not is_terminal:
                 raise
             write_line("")
+    if not is_terminal:
+        raise click.exceptions.Exit(first_failure)
 
 
-def _run_line(session: Session, line: str) -> None:
+def _run_line(session: Session, line: str) -> int:
+    """Run one command, print its result or error, and return its exit code."""
     try:
         words = shlex.split(line, comments=True)
         if words:
             session.run_line([*words[1:], "--help"] if words[0] == "help" else words)
-    except click.exceptions.Exit:
-        pass  # the command has printed its result
+    except click.exceptions.Exit as request:  # the command has printed its result
+        return request.exit_code
     except BrokenPipeError:
         raise
     except (click.ClickException, ValueError, OSError) as error:
         warn(describe_error(error))
+        return error.code if isinstance(error, CommandError) else ExitCode.INVALID
+    return ExitCode.OK
 
 
 def _enable_completion(clerk: Clerk) -> None:

@@ -6,8 +6,9 @@ import os
 import stat
 import sys
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
+from functools import cache
 from itertools import islice
 from pathlib import Path
 from threading import Thread
@@ -15,7 +16,7 @@ from typing import Any, BinaryIO, NamedTuple
 
 import click
 
-from ...client import KEY_BYTES_LIMIT, VALUE_BYTES_LIMIT, Item, KvorumError, op
+from ...client import KEY_BYTES_LIMIT, VALUE_BYTES_LIMIT, Item, KvorumError, Request, op
 from ..commands import Command
 from ..files import FILE, STANDARD_STREAM, atomic_output, is_standard_output
 from ..output import ExitCode, print_json, warn
@@ -27,16 +28,16 @@ LINE_BYTES_MAX = 6 * (KEY_BYTES_LIMIT + VALUE_BYTES_LIMIT) + 1_024
 """A JSON escape takes up to six characters per byte."""
 
 CHUNK_KEYS, CHUNK_BYTES = 5_000, 4 * 1024 * 1024
-"""The most that an import has in flight."""
+"""The maximum number of keys and bytes that an import has in flight."""
 
 PROGRESS_KEYS = 1_000
 """The number of exported keys between updates of the progress bar."""
 
 
 class Chunk(NamedTuple):
-    """The keys and values of consecutive lines."""
+    """The writes for consecutive lines of an export, and the file offset after those lines."""
 
-    pairs: list[tuple[bytes, bytes]]
+    puts: list[Request[int]]
     end_offset: int
 
 
@@ -66,7 +67,8 @@ def export_keys(
 ) -> None:
     """Export keys and values as JSON Lines.
 
-    All keys are read at one revision. TTLs and leases are not exported; see `kvorum backup`.
+    All keys are read at one revision. A key with a TTL is exported with its remaining seconds.
+    Leases are not exported.
     """
     from ..progress import KeyCounter  # noqa: PLC0415 - slower to import than most commands run
 
@@ -84,8 +86,9 @@ def export_keys(
         if bar.is_visible:  # in the background, since counting a million keys takes a while
             Thread(target=count_keys, daemon=True).start()
         items = query.scan(clerk)
+        clock_ms = cache(lambda: clerk.call(op.clock(consistency=query.consistency)))
         while batch := list(islice(items, PROGRESS_KEYS)):
-            file.writelines(map(_format_line, batch))
+            file.writelines(_format_line(item, clock_ms) for item in batch)
             keys += len(batch)
             bar.advance(len(batch))
     _summarize(session, "exported", keys, started, stderr=is_stdout)
@@ -102,7 +105,8 @@ def export_keys(
 def import_keys(session: Session, file: Path) -> None:
     """Import the keys and values of an export.
 
-    FILE defaults to standard input. The import is not atomic, but it is safe to run again.
+    FILE defaults to standard input. The import is not atomic, but it is safe to run again. Each
+    TTL starts when its key is written.
     """
     from ..progress import KeyCounter  # noqa: PLC0415 - slower to import than most commands run
 
@@ -111,12 +115,12 @@ def import_keys(session: Session, file: Path) -> None:
         try:
             size = _file_size(lines)
             with KeyCounter() as bar, clerk.pipeline() as pipeline:
-                for pairs, end_offset in read_chunks(lines):
-                    for key, value in pairs:
-                        pipeline.submit(op.put(key, value))
+                for puts, end_offset in read_chunks(lines):
+                    for put in puts:
+                        pipeline.submit(put)
                     pipeline.wait()
-                    keys += len(pairs)
-                    bar.advance(len(pairs))
+                    keys += len(puts)
+                    bar.advance(len(puts))
                     if size and end_offset:
                         bar.set_total(keys * size // end_offset)  # an estimate
         except BaseException:
@@ -127,20 +131,20 @@ def import_keys(session: Session, file: Path) -> None:
 
 def read_chunks(file: BinaryIO) -> Iterator[Chunk]:
     """Parse an export. At an invalid line, yield the lines before it and raise ValueError."""
-    pairs: list[tuple[bytes, bytes]] = []
+    puts: list[Request[int]] = []
     start = end = 0
     for number, line in enumerate(iter(lambda: file.readline(LINE_BYTES_MAX), b""), 1):
         try:
             if line.strip():
-                pairs.append(_parse_line(line))
+                puts.append(_parse_line(line))
         except (ValueError, RecursionError) as error:
-            yield Chunk(pairs, end)
+            yield Chunk(puts, end)
             raise ValueError(f"line {number}: {error}") from None
         end += len(line)
-        if len(pairs) == CHUNK_KEYS or end - start > CHUNK_BYTES:
-            yield Chunk(pairs, end)
-            pairs, start = [], end
-    yield Chunk(pairs, end)
+        if len(puts) == CHUNK_KEYS or end - start > CHUNK_BYTES:
+            yield Chunk(puts, end)
+            puts, start = [], end
+    yield Chunk(puts, end)
 
 
 def _summarize(
@@ -157,19 +161,24 @@ def _count(keys: int) -> str:
     return "1 key" if keys == 1 else f"{keys:,} keys"
 
 
-def _format_line(item: Item) -> bytes:
+def _format_line(item: Item, clock_ms: Callable[[], int]) -> bytes:
     fields = json_field("key", item.key) | json_field("value", item.value)
+    if item.deadline_ms:  # an overdue key that has not been deleted yet must still get a TTL
+        fields["ttl"] = max(1, item.deadline_ms - clock_ms()) / 1000
     return encode_json(fields).encode() + b"\n"
 
 
-def _parse_line(line: bytes) -> tuple[bytes, bytes]:
+def _parse_line(line: bytes) -> Request[int]:
     if len(line) == LINE_BYTES_MAX:
         raise ValueError("the line is too long for any valid key and value")
     try:
         fields = json.loads(line)
     except json.JSONDecodeError as error:
         raise ValueError(f"invalid JSON: {error.msg} at column {error.colno}") from None
-    return op.encode_key(_parse_field(fields, "key")), _parse_field(fields, "value")
+    key, value, ttl = _parse_field(fields, "key"), _parse_field(fields, "value"), fields.get("ttl")
+    if ttl is not None and type(ttl) not in (int, float):
+        raise ValueError('"ttl" must be a number of seconds')
+    return op.put(key, value, ttl=ttl)
 
 
 def _parse_field(fields: object, name: str) -> bytes:

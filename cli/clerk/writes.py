@@ -79,7 +79,7 @@ def put(
     "del",
     cls=Command,
     examples=["clerk del color", "clerk del --prefix users/", "clerk del a c --prev-kv"],
-    exit_codes=WRITE_EXIT_CODES | MISSING_KEY,
+    exit_codes=WRITE_EXIT_CODES,
 )
 @click.argument("key", type=BYTES)
 @etcdctl_range
@@ -90,12 +90,18 @@ def delete(
 ) -> None:
     """Delete a key, or the keys in a range.
 
-    With END, the range is [KEY, END). For a range, it prints the number of deleted keys.
+    With END, the range is [KEY, END). It prints the number of deleted keys, which may be 0.
     """
-    if bounds := select_range(key, end, prefix=prefix, from_key=from_key):
-        _delete_range(session, bounds, previous=previous)
+
+    def render(existed: bool, revision: int) -> Result:  # noqa: FBT001
+        fields = json_field("key", key) | {"result": int(existed), "ok": True, "revision": revision}
+        return Result(fields, b"%d\n" % existed)
+
+    bounds = select_range(key, end, prefix=prefix, from_key=from_key)
+    if bounds or previous:
+        _delete_range(session, bounds or (op.encode_key(key), key + b"\0"), previous=previous)
     else:
-        write_key(session, key, op.delete(key), previous=previous, failure=missing_key(key, {}))
+        session.execute(op.delete(key), render)
 
 
 @click.command(
@@ -255,8 +261,6 @@ def write_key(
 
     def render(item: Item | None, revision: int) -> Result:
         fields = json_field("key", key) | {"previous": item and item_fields(item)}
-        if failure and not item:
-            return failure._replace(fields=fields | {"ok": False, "revision": revision})
         text = value_text(item.value, is_nested=session.is_nested) if item else b""
         return Result(fields | {"ok": True, "revision": revision}, text)
 

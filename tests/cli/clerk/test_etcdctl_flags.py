@@ -1,5 +1,7 @@
 """`clerk` accepts etcdctl's arguments and flags."""
 
+import json
+
 import pytest
 
 from kvorum import op
@@ -66,3 +68,20 @@ def test_put_without_a_value_reads_stdin_or_keeps_the_value(run, clerk, stdin):
     assert (item.value, item.version) == (b"piped", 3)
     assert item.lease == lease
     clerk.revoke(lease)
+
+
+def test_endpoint_health_reports_each_endpoint(run, cluster):
+    (address,) = cluster.endpoints
+    code, output, _ = run("endpoint", "health", "--cluster")
+    assert (code, output.startswith(f"{address} is healthy".encode())) == (ExitCode.OK, True)
+
+    options = "--endpoints", f"127.0.0.1:1,{address}", "--timeout", "0.2", "--json"
+    code, output, _ = run("endpoint", "health", *options)
+    dead, other = map(json.loads, output.splitlines())
+    assert (code, dead["health"], other["endpoint"]) == (ExitCode.FAILED, False, address)
+
+
+def test_endpoint_status_shows_the_same_table_as_status(run):
+    for options in ((), ("--cluster",)):
+        code, output, _ = run("endpoint", "status", *options)
+        assert (code, output.split()[7:9]) == (ExitCode.OK, [b"node1", b"leader"])

@@ -1,5 +1,6 @@
 """Conventions that hold across the `clerk` command: help, completion, environment and passwords."""
 
+import getpass
 import json
 import shlex
 import subprocess
@@ -137,6 +138,22 @@ def test_password_comes_from_stdin_or_the_environment(run, stdin, monkeypatch):
 
     monkeypatch.setenv("KVORUM_PASSWORD", "sesame")
     assert run("get", "pw-b")[1] == b"the value"
+
+
+@pytest.mark.usefixtures("bob")
+def test_password_option_works_as_in_etcdctl(run, cluster):
+    assert run("--user", "bob", "--password", "sesame", "put", "pw-c", "1")[0] == ExitCode.OK
+    url = f"kvorum://bob@{cluster.endpoints[0]}"
+    assert run("get", "pw-c", "--endpoints", url, "--password=sesame")[1] == b"1"
+    assert run("get", "pw-c", "--password=sesame")[2].endswith(b"pass --user NAME\n")
+    assert run("endpoint", "health")[0] == ExitCode.OK  # needs no login
+
+
+def test_missing_terminal_is_reported_instead_of_prompting(run, monkeypatch):
+    monkeypatch.setattr("getpass.getpass", getpass.fallback_getpass)  # type: ignore[attr-defined]
+    monkeypatch.delenv("KVORUM_PASSWORD", raising=False)
+    code, _, error = run("--user", "bob", "get", "k")
+    assert (code, error.count(b"\n"), b"--password-stdin" in error) == (ExitCode.INVALID, 1, True)
 
 
 def test_administrative_commands_reach_the_cluster(run, clerk):

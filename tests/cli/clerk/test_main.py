@@ -110,12 +110,8 @@ def test_rejected_write_has_a_message_and_an_exit_code(run):
     other = b"clerk: key cli-once does not have the expected value\n"
     assert run("cas", "cli-once", "b", "c") == (ExitCode.FAILED, b"", other)
     assert run("cas", "cli-once", "a", "c")[0] == ExitCode.OK
-    assert run("delete", "cli-once")[0] == ExitCode.OK
-    assert run("delete", "cli-once") == (
-        ExitCode.NOT_FOUND,
-        b"",
-        b"clerk: key cli-once does not exist\n",
-    )
+    assert run("delete", "cli-once") == (ExitCode.OK, b"1\n", b"")
+    assert run("delete", "cli-once") == (ExitCode.OK, b"0\n", b"")
 
 
 def test_command_aliases_and_prefix_flag(run):
@@ -131,7 +127,7 @@ def test_command_aliases_and_prefix_flag(run):
     assert run("get", "cli-etcd/2", "--rev", str(before)) == (
         *(ExitCode.NOT_FOUND, b"", b"clerk: key cli-etcd/2 does not exist\n"),
     )
-    assert run("del", "cli-etcd/1") == (ExitCode.OK, b"", b"")
+    assert run("del", "cli-etcd/1") == (ExitCode.OK, b"1\n", b"")
     assert run("del", "--prefix", "cli-etcd/")[1] == b"1\n"
 
 
@@ -145,11 +141,8 @@ def test_write_can_print_the_previous_value(run):
         "7",
         2,
     )
-    assert run("del", "cli-prev", "--previous")[1] == b"8"
-    assert run("del", "cli-prev", "--previous")[::2] == (
-        ExitCode.NOT_FOUND,
-        b"clerk: key cli-prev does not exist\n",
-    )
+    assert run("del", "cli-prev", "--previous")[1] == b"1\ncli-prev\t8\n"
+    assert run("del", "cli-prev", "--previous") == (ExitCode.OK, b"0\n", b"")
 
 
 def test_terminal_shows_a_scan_in_escaped_columns(run, clerk, monkeypatch):
@@ -228,12 +221,12 @@ def test_invalid_arguments_exit_with_2(run, tmp_path):
     assert b"Did you mean 'clerk lease grant'?" in error
 
 
-def test_repl_continues_after_errors(run, stdin):
+def test_piped_repl_continues_after_errors_and_exits_with_the_first(run, stdin):
     lines = b"""put 'a key' "a value"\nget 'a key'\nget\nget none\nput '' x\nput 'open\n\nquit\n!"""
     stdin(lines)
     code, output, errors = run("repl")
 
-    assert (code, output) == (ExitCode.OK, b"ok\na value\n")
+    assert (code, output) == (ExitCode.INVALID, b"ok\na value\n")
     assert errors.splitlines() == [
         b"clerk: Missing argument 'KEY'.",
         b"clerk: key none does not exist",

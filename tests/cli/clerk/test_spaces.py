@@ -42,7 +42,7 @@ def test_transaction_lines_can_select_a_space(run, stdin, clerk):
 @pytest.mark.usefixtures("_jobs")
 def test_repl_and_its_lines_can_select_a_space(run, stdin):
     stdin(b"put space-c 1 --space jobs\nget space-c\n")
-    assert run("repl") == (ExitCode.OK, b"ok\n", b"clerk: key space-c does not exist\n")
+    assert run("repl") == (ExitCode.NOT_FOUND, b"ok\n", b"clerk: key space-c does not exist\n")
     stdin(b"get space-c\n")
     assert run("repl", "--space", "jobs")[1] == b"1\n"
 

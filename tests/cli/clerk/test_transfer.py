@@ -44,6 +44,17 @@ def test_scan_output_can_be_imported(run, stdin):
     assert run("import", "-")[0] == ExitCode.OK
 
 
+def test_ttl_survives_a_round_trip(run, clerk, stdin):
+    clerk.put("move-ttl", "1", ttl=600)
+    exported = run("export", "move-ttl")[1]
+    assert 500 < json.loads(exported)["ttl"] <= 600
+    clerk.delete("move-ttl")
+
+    stdin(exported)
+    assert run("import")[0] == ExitCode.OK
+    assert 500 < clerk.ttl("move-ttl") <= 600
+
+
 def test_largest_value_survives_a_round_trip(run, clerk, tmp_path):
     clerk.put("move-long", LARGEST_VALUE)
     file = str(tmp_path / "long")
@@ -86,6 +97,7 @@ def test_terminal_shows_a_progress_bar(run, tmp_path, monkeypatch):
     [
         *(b"hello", b"[]", b'{"key": "x"}', b'{"key": "x", "value": 1}', b"[" * 100_000),
         *(b'{"key": "", "value": ""}', b'{"key": "x", "value_base64": "x"}', b"\xff"),
+        *(b'{"key": "x", "value": "", "ttl": "1"}', b'{"key": "x", "value": "", "ttl": 0}'),
     ],
 )
 def test_invalid_line_is_reported_after_importing_earlier_ones(run, stdin, line):

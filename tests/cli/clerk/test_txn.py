@@ -74,7 +74,7 @@ def test_json_lists_the_results_in_order(run, tmp_path):
     assert fields["succeeded"]
     assert results == [
         key | {"ok": True, "revision": revision},
-        {"key": "txn-none", "ok": False, "revision": revision},
+        {"key": "txn-none", "result": 0, "ok": True, "revision": revision},
         key | {"value": "x", "revision": revision},
     ]
     assert item == key | {
@@ -133,3 +133,12 @@ def test_terminal_prompts_allow_corrections_and_ctrl_d_cancels(run, monkeypatch)
 def test_repl_script_continues_after_a_transaction(run, stdin):
     stdin(b"txn\n\nput txn-d 1\n\n\nget txn-d\n")
     assert run("repl") == (ExitCode.OK, b"SUCCESS\nok\n1\n", b"")
+
+
+def test_ttls_can_be_set_and_read(run, stdin):
+    stdin(b"\nput txn-t 1 --ttl 60\nttl txn-t\npersist txn-t\nttl txn-t\nttl txn-none\n")
+    code, output, errors = run("txn")
+    _, _, remaining, *rest = output.split()
+
+    assert (code, round(float(remaining)), rest) == (ExitCode.OK, 60, [b"ok", b"none"])
+    assert errors == b"clerk: key txn-none does not exist\n"

@@ -1,0 +1,160 @@
+"""`clerk lock` and `clerk elect`: hold a lock or a leadership from a shell."""
+
+import os
+import signal
+import subprocess
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
+
+import click
+
+from ...client import KvorumError
+from ...recipes.lock import Lock
+from ..commands import Command, CommandError
+from ..output import ExitCode
+from .output import Result, json_field
+from .session import BYTES, Session, pass_session
+
+CHECK_S = 0.1
+"""How often the holder checks whether its lease has been lost."""
+
+ttl_option = click.option(
+    "--ttl",
+    type=float,
+    default=10.0,
+    show_default=True,
+    metavar="SECONDS",
+    help="If this process dies, the next client takes over after this long.",
+)
+wait_option = click.option(
+    "--wait",
+    type=click.FloatRange(0),
+    metavar="SECONDS",
+    help="Give up after waiting this long. 0 tries once. Default: wait forever.",
+)
+
+
+@click.command(
+    cls=Command,
+    examples=["clerk lock migrations -- ./migrate --all", "clerk lock backup --wait 0 ./backup.sh"],
+    exit_codes={
+        ExitCode.OK: "COMMAND succeeded. If it fails, clerk exits with its exit code.",
+        ExitCode.FAILED: "The lock was not acquired in time, or was lost.",
+    },
+)
+@click.argument("name", type=BYTES)
+@click.argument("command", nargs=-1, type=click.UNPROCESSED)
+@ttl_option
+@wait_option
+@pass_session
+def lock(
+    session: Session, name: bytes, command: tuple[str, ...], ttl: float, wait: float | None
+) -> None:
+    """Acquire a lock, and hold it while a command runs.
+
+    COMMAND gets the fencing token in KVORUM_LOCK_TOKEN, and receives SIGTERM if the lock is lost.
+    Put -- before a COMMAND that has options. Without COMMAND, clerk prints the token and holds the
+    lock until Ctrl-C or SIGTERM.
+    """
+    holder = session.clerk.lock(name, ttl=ttl, timeout=wait)
+    with _hold(holder, f"another client holds the lock {os.fsdecode(name)}"):
+        if command:
+            raise click.exceptions.Exit(_run_while_held(holder, command))
+        fields = json_field("lock", name) | {"token": holder.token}
+        session.finish(Result(fields, b"%d\n" % holder.token))
+        _wait_until_lost(holder)
+
+
+@click.command(
+    cls=Command,
+    examples=["clerk elect scheduler 10.0.0.7:80", "clerk elect --listen scheduler"],
+    exit_codes={ExitCode.FAILED: "The candidate was not elected in time, or lost its leadership."},
+)
+@click.argument("name", type=BYTES)
+@click.argument("value", type=BYTES, required=False)
+@click.option("-l", "--listen", is_flag=True, help="Print each leader's value; do not campaign.")
+@ttl_option
+@wait_option
+@pass_session
+def elect(
+    session: Session,
+    name: bytes,
+    value: bytes | None,
+    ttl: float,
+    wait: float | None,
+    *,
+    listen: bool,
+) -> None:
+    """Campaign in a leader election, or observe it.
+
+    Once elected, clerk prints VALUE and stays the leader until Ctrl-C or SIGTERM.
+    """
+    if listen == (value is not None):
+        raise ValueError("pass either VALUE to campaign, or --listen to observe")
+    election = session.clerk.election(name, value or b"", ttl=ttl, timeout=wait)
+
+    def print_leader(leader: bytes, **fields: int) -> None:
+        names = json_field("election", name) | json_field("value", leader)
+        session.finish(Result(names | fields, leader + b"\n"))
+
+    if value is None:
+        for leader in election.observe():
+            print_leader(leader)
+    else:
+        with _hold(election, f"another candidate leads {os.fsdecode(name)}"):
+            print_leader(value, token=election.token)
+            _wait_until_lost(election)
+
+
+@contextmanager
+def _hold(holder: Lock, timeout_message: str) -> Iterator[None]:
+    """Hold a lock during the block. SIGTERM acts like Ctrl-C, so that it releases the lock too."""
+    previous = signal.signal(signal.SIGTERM, signal.default_int_handler)
+    try:
+        try:
+            holder.acquire()
+        except KvorumError:  # some are also a TimeoutError
+            raise
+        except TimeoutError:
+            raise CommandError(timeout_message, ExitCode.FAILED) from None
+        try:
+            yield
+        except BaseException:
+            with suppress(KvorumError):  # the lease expires on its own
+                holder.release()
+            raise
+        holder.release()
+    finally:
+        signal.signal(signal.SIGTERM, previous)
+
+
+def _wait_until_lost(holder: Lock) -> None:
+    """Block for as long as the lock is held, and then raise `LeaseExpired`."""
+    while True:
+        holder.check()
+        time.sleep(CHECK_S)
+
+
+def _run_while_held(holder: Lock, command: Sequence[str]) -> int:
+    """Run a command and return its exit code. It has always exited when this function ends.
+
+    Raises:
+        LeaseExpired: The lock was lost, so the command was terminated.
+    """
+    environment = os.environ | {"KVORUM_LOCK_TOKEN": str(holder.token)}
+    process = subprocess.Popen(command, env=environment)  # noqa: S603 - the user's own command
+    try:
+        while process.poll() is None:
+            with suppress(subprocess.TimeoutExpired):
+                process.wait(CHECK_S)
+            holder.check()
+    finally:
+        process.terminate()
+        try:
+            process.wait()
+        except KeyboardInterrupt:  # the command ignores SIGTERM, and the user insists
+            process.kill()
+            process.wait()
+            raise
+    return process.returncode if process.returncode >= 0 else 128 - process.returncode
