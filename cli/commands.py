@@ -11,9 +11,10 @@ from itertools import pairwise, takewhile
 from typing import Any
 
 import click
-from click.shell_completion import get_completion_class, shell_complete
 
 from ..config import ConfigError
+from .completion import complete, completion_script, completion_variable
+from .global_options import global_options_end
 from .interrupt import exit_on_interrupt
 from .output import JSON_FLAG, ExitCode, print_json, report
 
@@ -25,14 +26,6 @@ EXIT_CODES = {
 }
 
 CONTEXT_SETTINGS = {"help_option_names": ["-h", "--help"], "max_content_width": 100}
-
-GLOBAL_OPTIONS = {
-    **dict.fromkeys(("--config", "--data", "--nodes", "--base-port"), 1),
-    **dict.fromkeys(("--endpoints", "--user", "--password", "--login", "--public-key"), 1),
-    **dict.fromkeys(("--space", "--timeout", "--command-timeout", "-w", "--write-out"), 1),
-    **dict.fromkeys(("--json", "--password-stdin"), 0),
-}
-"""Options that may also precede the command's name, with the number of values each takes."""
 
 
 class CommandError(click.ClickException):
@@ -92,6 +85,7 @@ class Group(click.Group):
         *args: Any,  # noqa: ANN401 - passed on to click
         lazy_commands: Mapping[str, str] | None = None,
         aliases: Mapping[str, str] | None = None,
+        suggestions: Mapping[str, str] | None = None,
         **kwargs: Any,  # noqa: ANN401
     ) -> None:
         """Create a group.
@@ -100,11 +94,13 @@ class Group(click.Group):
             *args: See `click.Group`.
             lazy_commands: Maps each command's name to the module that defines it under that name.
             aliases: Maps alternative names, which the help omits, to command names.
+            suggestions: Maps the names of missing commands to the command lines to use instead.
             **kwargs: See `click.Group`.
         """
         super().__init__(*args, **kwargs)
         self._lazy_commands = lazy_commands or {}
         self._aliases = aliases or {}
+        self._suggestions = suggestions or {}
 
     def list_commands(self, ctx: click.Context) -> list[str]:  # noqa: ARG002
         return [*self._lazy_commands, *self.commands]
@@ -118,11 +114,9 @@ class Group(click.Group):
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         """Parse the arguments, allowing global options to come before the subcommand's name.
 
-        Click expects a subcommand's options after its name, so `GLOBAL_OPTIONS` are moved there.
+        Click expects a subcommand's options after its name, so global options are moved there.
         """
-        end = 0
-        while end < len(args) and (option := args[end].partition("=")[0]) in GLOBAL_OPTIONS:
-            end += 1 if "=" in args[end] else 1 + GLOBAL_OPTIONS[option]
+        end = global_options_end(args)
         return super().parse_args(ctx, [*args[end : end + 1], *args[:end], *args[end + 1 :]])
 
     def resolve_command(
@@ -131,6 +125,8 @@ class Group(click.Group):
         """Resolve a command. For an unknown name, suggest a nested or similar command."""
         name = args[0]
         if not ctx.resilient_parsing and self.get_command(ctx, name) is None:
+            if suggestion := self._suggestions.get(name):
+                ctx.fail(f"No such command '{name}'. Did you mean '{suggestion}'?")
             groups = {other: self.get_command(ctx, other) for other in self.list_commands(ctx)}
             matches = [
                 f"'{ctx.command_path} {other} {name}'"
@@ -158,10 +154,7 @@ def completion_command(program: str) -> click.Command:
     @click.pass_context
     def completion(ctx: click.Context, /, shell: str) -> None:
         """Print a shell completion script."""
-        completer = get_completion_class(shell)
-        assert completer
-        root = ctx.find_root().command
-        report(completer(root, {}, program, _completion_variable(program)).source())
+        report(completion_script(ctx.find_root().command, shell))
 
     return completion
 
@@ -177,8 +170,10 @@ def run(
         failures: The exceptions that mean `ExitCode.FAILED`.
     """
     program, args = str(root.name), list(sys.argv[1:] if argv is None else argv)
-    if instruction := os.environ.get(variable := _completion_variable(program)):
-        return shell_complete(root, {}, program, variable, instruction)
+    if instruction := os.environ.get(completion_variable(program)):
+        shell, _, action = instruction.partition("_")
+        click.echo(completion_script(root, shell) if action == "source" else complete(root, shell))
+        return ExitCode.OK
     as_json = _requests_json(args)  # parsing may fail before click has seen the flag
     expected: tuple[type[Exception], ...] = (*failures, ConfigError, OSError)
     try:
@@ -231,7 +226,3 @@ def _requests_json(args: Sequence[str]) -> bool:
     args = list(takewhile("--".__ne__, args))
     flags = {*args, *(f"{option}={value}" for option, value in pairwise(args))}
     return not flags.isdisjoint({"--json", "-w=json", "-wjson", "--write-out=json"})
-
-
-def _completion_variable(program: str) -> str:
-    return f"_{program.upper()}_COMPLETE"

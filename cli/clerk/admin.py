@@ -120,7 +120,7 @@ def compact(session: Session, revision: int) -> None:
     write(session, op.compact(revision), {})
 
 
-@click.group(cls=Group)
+@click.group(cls=Group, suggestions={name: f"kvorum member {name}" for name in ("list", "add")})
 def member() -> None:
     """Edit the desired membership directly.
 

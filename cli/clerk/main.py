@@ -35,6 +35,12 @@ interrupt.raise_on_interrupt()
         "compare-and-set": "cas",
         "compaction": "compact",
     },
+    suggestions={
+        "set": "clerk put",
+        "version": "clerk --version",
+        "snapshot": "kvorum backup",
+        **{name: f"kvorum {name}" for name in ("user", "role", "auth")},
+    },
     context_settings=CONTEXT_SETTINGS,
     epilog="Run `clerk COMMAND --help` for options, examples and exit codes.",
 )

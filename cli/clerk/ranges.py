@@ -51,7 +51,7 @@ prefix_or_bounds = _combine(
     click.option("--start", type=BYTES, default="", metavar="KEY", help="Inclusive lower bound."),
     click.option("--end", type=BYTES, default="", metavar="KEY", help="Exclusive upper bound."),
 )
-"""The arguments of `op.key_range`."""
+"""Adds a PREFIX argument, and --start and --end as the alternative. See `op.key_range`."""
 
 consistency_option = click.option(
     "--consistency",
@@ -157,7 +157,7 @@ class Query(NamedTuple):
 
     def count(self, clerk: Clerk) -> int:
         """Count the matching keys, ignoring the limit."""
-        if self.has_filters:  # which only a scan supports
+        if self.has_filters:  # the count request has no revision filters
             return sum(1 for _ in self._replace(limit=0, keys_only=True).scan(clerk))
         return clerk.count(
             start=self.start, end=self.end, revision=self.revision, consistency=self.consistency

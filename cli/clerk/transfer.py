@@ -202,7 +202,7 @@ def _open_input(path: Path) -> Iterator[BinaryIO]:
 
 
 def _file_size(file: BinaryIO) -> int | None:
-    with suppress(OSError):  # it has no file descriptor
+    with suppress(OSError):  # an in-memory stream has no file descriptor
         status = os.fstat(file.fileno())
         return status.st_size if stat.S_ISREG(status.st_mode) else None
     return None

@@ -275,7 +275,7 @@ def status(admin: Admin) -> None:
 def _write_key(path: Path, name: str, register: Callable[[], bytes], target: Target) -> None:
     """Register a new secret and write it, with the cluster's public key, to a key file.
 
-    The file is created first, so that the cluster never accepts a secret that nobody has.
+    The file is created first, so that a secret is never registered and then lost.
     """
     public_key = target.encryption.key_for_clients(target.endpoints)
     with _new_private_file(path) as write:

@@ -61,14 +61,37 @@ def test_completion_script_is_available(shell, capsys):
 
 
 @pytest.mark.parametrize(
-    ("typed", "expected"), [("clerk lease ti", "timetolive"), ("clerk get --from", "--from-key")]
+    ("typed", "expected"),
+    [
+        ("clerk lease ti", "plain,timetolive"),
+        ("clerk get --from", "plain,--from-key"),
+        ("clerk --json --endp", "plain,--endpoints"),
+        ("clerk --config c", "file,c"),
+        ("clerk get a --consistency = st", "plain,stale"),
+    ],
 )
 def test_commands_and_options_are_completed(typed, expected, monkeypatch, capfd):
     monkeypatch.setenv("_CLERK_COMPLETE", "bash_complete")
     monkeypatch.setenv("COMP_WORDS", typed)
-    monkeypatch.setenv("COMP_CWORD", "2")
+    monkeypatch.setenv("COMP_CWORD", str(typed.count(" ")))
     assert main([]) == 0
-    assert capfd.readouterr().out.split() == [f"plain,{expected}"]
+    assert capfd.readouterr().out.split() == [expected]
+
+
+def test_zsh_keeps_the_option_when_it_completes_a_value_after_an_equals_sign(monkeypatch, capfd):
+    monkeypatch.setenv("_CLERK_COMPLETE", "zsh_complete")
+    monkeypatch.setenv("COMP_WORDS", "clerk get a --consistency=st")
+    monkeypatch.setenv("COMP_CWORD", "3")
+    assert main([]) == 0
+    assert capfd.readouterr().out.split() == ["plain", "--consistency=stale", "_"]
+
+
+@pytest.mark.parametrize(
+    ("guess", "suggestion"), [("set", "clerk put"), ("member list", "kvorum member list")]
+)
+def test_a_command_of_another_tool_gets_a_suggestion(guess, suggestion, capsys):
+    assert main(guess.split()) == ExitCode.INVALID
+    assert f"Did you mean '{suggestion}'?" in capsys.readouterr().err
 
 
 def test_write_out_json_is_the_same_as_json(run):
