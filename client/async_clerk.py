@@ -1134,12 +1134,14 @@ class AsyncClerk(hints.ClerkHints, Generic[V]):
         return derived
 
 
-class AsyncPipeline:
+class AsyncPipeline(hints.AttributeHints):
     """Sends requests without waiting for their results; see `AsyncClerk.pipeline`.
 
     Writes are applied in order. A failed request does not stop the others. Leaving the block waits
     for all requests, and raises the first error.
     """
+
+    _hints = hints.PIPELINE_METHODS
 
     def __init__(
         self, transport: AsyncTransport, space: bytes, codec: Codec[Any], timeout: float | None

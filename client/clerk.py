@@ -1124,12 +1124,14 @@ class Clerk(hints.ClerkHints, Generic[V]):
         return derived
 
 
-class Pipeline:
+class Pipeline(hints.AttributeHints):
     """Sends requests without waiting for their results; see `Clerk.pipeline`.
 
     Writes are applied in order. A failed request does not stop the others. Leaving the block waits
     for all requests, and raises the first error.
     """
+
+    _hints = hints.PIPELINE_METHODS
 
     def __init__(
         self, transport: Transport, space: bytes, codec: Codec[Any], timeout: float | None

@@ -50,6 +50,17 @@ WATCH_ARGUMENTS = {
     "prev_kv": "pass previous=True",
 }
 
+PIPELINE_METHODS = {
+    "execute": "use wait(), or the clerk's txn(then=[...]) to apply writes atomically",
+    **dict.fromkeys(("set", "put"), "use submit(op.put(key, value))"),
+    **{name: f"use submit(op.{name}(key))" for name in ("get", "delete")},
+}
+
+LEASE_METHODS = {
+    **dict.fromkeys(("refresh", "keep_alive"), "the clerk renews the lease in the background"),
+    **dict.fromkeys(("keys", "remaining_ttl"), "use the clerk's time_to_live(lease)"),
+}
+
 
 def argument_hints(hints: Mapping[str, str]) -> Callable[[F], F]:
     """Make a function reject these keyword arguments with a `TypeError` that includes the hint."""

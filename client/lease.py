@@ -14,22 +14,25 @@ from ..actors.clerk.aio import AsyncTransport
 from ..actors.clerk.threaded import Transport
 from ..kv.client import op
 from .errors import KvorumError, LeaseExpired
+from .hints import LEASE_METHODS, AttributeHints
 
 logger = logging.getLogger("kvorum")
 
 RENEWALS_PER_TTL = 3
-"""A lease survives two failed renewals in a row."""
+"""How often a lease is renewed within its TTL, so that one failed renewal does not lose it."""
 
 RENEWAL_BATCH_MAX = 1_000
 
 
-class BaseLease:
+class BaseLease(AttributeHints):
     """The state of a lease. Pass the lease itself wherever a lease ID is expected.
 
     Attributes:
         id: The lease ID.
         ttl: The time to live, in seconds.
     """
+
+    _hints = LEASE_METHODS
 
     def __init__(self, lease_id: int, ttl: float, requested_at: float) -> None:
         self.id = lease_id

@@ -61,8 +61,8 @@ class BaseWatch(Generic[V]):
         all writes that have completed so far.
 
         Args:
-            revision: If given, the notification is delivered after the events up to this revision
-                instead. Passing the store's current revision saves one read.
+            revision: Deliver the notification after the events up to this revision. By default, the
+                watch first reads the store's current revision.
         """
         self._loop.want_mark(revision)
         self._wake()

@@ -57,7 +57,7 @@ class AsyncCache(Mapping[Any, V]):
         self._snapshot = _Snapshot(0, {})
         self._publishing = threading.Lock()
         self._watch: AsyncWatch | None = None
-        self._process = 0  # the process that follows changes; 0 before open
+        self._process = 0  # the ID of the process that follows changes; 0 before `open`
         self._stop_reason = ""
 
     @property
@@ -155,7 +155,7 @@ class AsyncCache(Mapping[Any, V]):
             while not self._stop_reason:
                 try:
                     await self._apply_events()
-                except (Compacted, TooLarge):  # it fell too far behind, or a revision is huge
+                except (Compacted, TooLarge):  # the watch fell behind, or a revision is huge
                     await self._load(math.inf)
         except KvorumError as error:
             if not isinstance(error, ClerkClosed):

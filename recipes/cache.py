@@ -58,7 +58,7 @@ class Cache(Mapping[Any, V]):
         self._snapshot = _Snapshot(0, {})
         self._publishing = threading.Lock()
         self._watch: Watch | None = None
-        self._process = 0  # the process that follows changes; 0 before open
+        self._process = 0  # the ID of the process that follows changes; 0 before `open`
         self._stop_reason = ""
 
     @property
@@ -151,7 +151,7 @@ class Cache(Mapping[Any, V]):
             while not self._stop_reason:
                 try:
                     self._apply_events()
-                except (Compacted, TooLarge):  # it fell too far behind, or a revision is huge
+                except (Compacted, TooLarge):  # the watch fell behind, or a revision is huge
                     self._load(math.inf)
         except KvorumError as error:
             if not isinstance(error, ClerkClosed):

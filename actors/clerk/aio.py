@@ -292,7 +292,7 @@ class Batcher:
     def __init__(self, loop: AbstractEventLoop) -> None:
         self.scheduled: dict[AsyncRunner, None] = {}
         self._loop = loop
-        self._woken_runners = 0  # have delivered results since the last batch
+        self._woken_runners = 0  # how many runners have delivered results since the last batch
         self._is_batch_queued = False
         self._due: dict[AsyncRunner, float] = {}
         self._timer: TimerHandle | None = None

@@ -42,7 +42,7 @@ from ..net.sockets import (
 logger = logging.getLogger("kvorum")
 
 RECEIVE_FRAMES_MAX = 1_024
-"""The most frames received from one connection per loop iteration."""
+"""The maximum number of frames received from one connection per loop iteration."""
 
 UNSENT_FRAMES_MAX = CALLS_MAX
 """A server with more queued frames counts as unreachable. Each watched range is one frame, and all
@@ -280,7 +280,7 @@ class Connections:
         connection.socket.close()
 
     def close(self) -> list[Completion]:
-        """Close all connections. Return the calls that were pending."""
+        """Close all connections, fail the pending calls, and return their outcomes."""
         self._is_closed = True
         self._stop_probing()
         for endpoint in list(self._by_endpoint):

@@ -39,7 +39,7 @@ NO_THREAD = 0
 T = TypeVar("T")
 
 _lock = threading.Lock()
-"""Held briefly to create a Runner, or the lock of a PendingCall."""
+"""Held briefly while creating a Runner, or while creating the lock that a PendingCall waits on."""
 
 
 def _after_fork() -> None:
@@ -81,7 +81,7 @@ class PendingCall(Generic[T]):
                     ready.acquire()
                     self._ready = ready
             if self._outcome is None:
-                with self._ready:  # `complete` releases it once, and each waiter for the next
+                with self._ready:  # `complete` releases it, and each waiter releases it again
                     pass
         outcome = self._outcome
         assert outcome is not None

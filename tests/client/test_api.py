@@ -110,6 +110,7 @@ def test_public_objects_have_useful_reprs(clerk):
         (lambda db: type(db).from_url("kvorum://h"), AttributeError, "to the constructor"),
         (lambda db: type(db)(host="h", port=1), TypeError, 'pass "host:port"'),
         (lambda db: db.watch("k", callback=print), TypeError, "each(callback)"),
+        (lambda db: db.pipeline().execute(), AttributeError, "use wait()"),
         (lambda db: db["k"], TypeError, "use get(key)"),
         (list, TypeError, "scan(prefix) to iterate"),
         (lambda db: db.no_such_method, AttributeError, "has no attribute 'no_such_method'"),
