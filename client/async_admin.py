@@ -98,7 +98,7 @@ class AsyncAdmin:
             timeout: How long to wait for the slowest node.
 
         Returns:
-            The status by address, or None for a node that did not respond.
+            A dict from address to status, with None for a node that did not respond.
         """
         router = self._transport.router
         if endpoints is None:
@@ -250,6 +250,12 @@ class AsyncAdmin:
         """Raise or disarm an alarm. Return False if it was already in that state.
 
         While a NOSPACE alarm is active, writes that add data raise `QuotaExceeded`.
+
+        Args:
+            kind: `NOSPACE` or `CORRUPT`, from `kvorum.client`.
+            member: The ID of the node that the alarm is about.
+            active: True raises the alarm, and False disarms it.
+            timeout: How long to wait, in seconds.
         """
         return await self._call(op.set_alarm(kind, member, active=active, timeout=timeout))
 
@@ -281,9 +287,9 @@ class AsyncAdmin:
         return users
 
     async def add_user(self, name: str, password: str = "", *, roles: Iterable[str] = ()) -> bytes:
-        """Add a user, and return the secret with which it logs in.
+        """Add a user, and return the secret that the user can log in with.
 
-        Without a password, the secret is a random login key.
+        The secret is derived from the password. Without a password, it is a random login key.
 
         Raises:
             ValueError: The user already exists.
@@ -299,7 +305,7 @@ class AsyncAdmin:
         return secret
 
     async def delete_user(self, name: str) -> None:
-        """Delete a user. Its open connections lose access at once.
+        """Delete a user. The user's open connections lose access at once.
 
         Raises:
             LookupError: The user does not exist. All methods that change a user raise it.
@@ -411,7 +417,7 @@ class AsyncAdmin:
             access: "read", "write" or "admin". "admin" allows everything and takes no range.
             prefix: The keys with this prefix. The default is all keys.
             start: The start of an explicit range, inclusive.
-            end: Its end, exclusive.
+            end: The end of that range, exclusive.
             space: The named keyspace; "" is the default one, and None means all keyspaces.
         """
         if access == "admin" and (prefix or start or end or space is not None):

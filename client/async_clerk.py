@@ -585,7 +585,7 @@ class AsyncClerk(hints.ClerkHints, Generic[V]):
         Args:
             prefix: The keys with this prefix. The default is all keys.
             start: The start of an explicit range, inclusive.
-            end: Its end, exclusive. Empty means no upper bound.
+            end: The end of that range, exclusive. Empty means no upper bound.
             reverse: Iterate in descending order.
             limit: Stop after this many keys.
             keys_only: Do not transfer values; each item has the codec's empty value.
@@ -776,7 +776,7 @@ class AsyncClerk(hints.ClerkHints, Generic[V]):
             prefix: Watch the keys with this prefix. The default is all keys.
             key: Watch only this key.
             start: The start of an explicit range, inclusive.
-            end: Its end, exclusive.
+            end: The end of that range, exclusive.
             after: Start with the changes after this revision. The default is the current revision.
             previous: Include the key's previous item in each event.
             puts: Whether to report writes.
@@ -947,7 +947,7 @@ class AsyncClerk(hints.ClerkHints, Generic[V]):
             name: Up to 64 bytes.
             history: How many recent revisions stay readable in this space. By default it has the
                 store's whole history. With 0 it cannot be watched.
-            value_bytes_max: The size limit for its values.
+            value_bytes_max: The size limit for the values in this space.
             timeout: How long to wait, in seconds.
         """
         return await self._call(

@@ -7,7 +7,7 @@ from ..kv.client.op import Text, key_range, to_bytes
 from ..messages.access import ADMIN, PASSWORD_BYTES, READ, SALT_DIGITS, WRITE, Permission
 
 SECRET_BYTES = PASSWORD_BYTES + 8
-"""A key is longer than a password's secret, which is how servers tell them apart."""
+"""The length of a login key. Servers tell it from a password's secret by the extra bytes."""
 
 FINGERPRINT_DIGITS = 12
 

@@ -16,7 +16,7 @@ class Rpc(NamedTuple):
     """A type of Raft message, such as AppendEntries, as it appears in a node's message trace."""
 
     name: str
-    fields: tuple[str, ...]  # those after the term
+    fields: tuple[str, ...]  # the names of the traced values that follow the term
     is_reply: bool = False
 
     @property
@@ -52,4 +52,4 @@ RPCS = {
     ),
     TAGS[peer.TimeoutNow]: Rpc("TimeoutNow", ()),
 }
-"""The traced message types, by the tag in a trace row."""
+"""Maps the tag in a trace row to its message type."""

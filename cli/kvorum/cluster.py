@@ -137,7 +137,7 @@ def status(selector: Selector, connection: ConnectionOptions, *, watch: bool) ->
 def logs(selector: Selector, name: str | None, lines: int, *, follow: bool) -> None:
     """Print the nodes' logs.
 
-    Without NODE, all logs are merged by time. The NODE `launcher` is the supervisor's log.
+    Without NODE, all logs are merged by time. Pass `launcher` for the supervisor's log.
     """
     cluster = ClusterHandle.select(selector)
     names = [name] if name else [*(node.name for node in cluster.config.nodes), "launcher"]

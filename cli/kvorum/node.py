@@ -105,7 +105,7 @@ def stop(selector: Selector, name: str) -> None:
     examples=["kvorum node restart node2", "kvorum node restart        # rolling restart"]
 )
 @node_argument(required=False)
-@click.option("--force", is_flag=True, help="Do a rolling restart even if it costs the quorum.")
+@click.option("--force", is_flag=True, help="Do a rolling restart even if the quorum is lost.")
 @cluster_options
 def restart(selector: Selector, name: str | None, *, force: bool) -> None:
     """Restart one node, or all nodes one at a time.

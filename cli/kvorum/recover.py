@@ -28,7 +28,7 @@ from .selection import cluster_options, node_argument, report_node, selector_arg
     "--into",
     type=click.Path(path_type=Path),
     metavar="DIR",
-    help="The new data directory. Default: the old one plus -recovered.",
+    help="The new data directory. Default: the old path with the suffix -recovered.",
 )
 @click.option("--yes", is_flag=True, help="Recover, instead of only inspecting the node's log.")
 @cluster_options

@@ -103,7 +103,7 @@ def format_value(value: float, metric: str) -> str:
     if metric not in {"memory", "disk"}:
         return f"{value:,.0f}"
     for unit in ("B", "kB", "MB", "GB"):
-        if value < 1_000:
+        if value < 999.5:  # a larger value would be rounded to "1e+03"
             return f"{value:.3g} {unit}"
         value /= 1_000
     return f"{value:.3g} TB"
