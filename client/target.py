@@ -14,7 +14,7 @@ from urllib.parse import parse_qsl, unquote
 
 from ..actors.clerk.connections import Target, check_public_key
 from ..actors.host.members_file import read_members_file
-from ..actors.net.curve import encryption_with_key, configured_encryption
+from ..actors.net.curve import configured_encryption, encryption_with_key
 from ..actors.net.keys import read_key
 from ..config import LAUNCHER_RECORD, Config, ConfigError, load
 from ..kv.client.login import Credentials
@@ -89,7 +89,9 @@ def operator_target(config: Config) -> Target:
     credentials = None
     with suppress(ConfigError):
         credentials = Credentials(secret=operator_secret(read_key(config.data_directory).secret))
-    return Target([node.client for node in config.nodes], credentials, configured_encryption(config))
+    return Target(
+        [node.client for node in config.nodes], credentials, configured_encryption(config)
+    )
 
 
 def load_target(path: Path | None) -> Target:
