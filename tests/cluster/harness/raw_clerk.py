@@ -48,6 +48,7 @@ class RawClerk:
         self._context: zmq.Context[zmq.Socket[bytes]] = zmq.Context()
         self._socket = self._context.socket(zmq.DEALER)
         self._socket.setsockopt(zmq.LINGER, 0)
+        self._socket.setsockopt(zmq.SNDTIMEO, int(timeout_s * 1000))
         if tiny_buffers:
             self._socket.setsockopt(zmq.RCVHWM, 1)
             self._socket.setsockopt(zmq.RCVBUF, 65_536)

@@ -20,13 +20,19 @@ def test_silent_connections_do_not_crash_a_node(make_cluster):
     for node in cluster.nodes.values():
         prlimit(node.pid, RLIMIT_NOFILE, (DESCRIPTORS, DESCRIPTORS))
     with ExitStack() as attackers:
-        for node in cluster.nodes.values():
+
+        def flood(node_id: int) -> bool:
+            # On a busy machine, the first connections may time out before the last are accepted.
+            if cluster.has_logged(node_id, "flooded by clients"):
+                return True
             for _ in range(DESCRIPTORS):
                 attacker = attackers.enter_context(socket.socket())
                 attacker.setblocking(False)
                 with suppress(BlockingIOError):
-                    attacker.connect((HOST, node.client_port))
+                    attacker.connect((HOST, cluster.nodes[node_id].client_port))
+            return until(partial(cluster.has_logged, node_id, "flooded by clients"), 5.0, ok=True)
+
         for node_id in cluster.ids:
-            until(partial(cluster.has_logged, node_id, "flooded by clients"))
+            until(partial(flood, node_id))
         assert put(cluster, b"key", b"meanwhile") == ACKNOWLEDGED
     cluster.caught_up()

@@ -2,8 +2,10 @@
 
 import json
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
+
+import zmq
 
 from kvorum.actors.net.keys import CurveKeys, make_key
 from kvorum.actors.net.member_key import create_member_key, read_member_keys
@@ -101,9 +103,10 @@ def forge(
     )
     port = f"{HOST}:{cluster.nodes[target].peer_port}"
     connection = connections.enter_context(RawClerk(port, key=keys))
-    connection.send_bytes(
-        *pack_messages(cluster.key.cluster, source, target, incarnations, messages)
-    )
+    with suppress(zmq.Again):  # the node has already refused the handshake
+        connection.send_bytes(
+            *pack_messages(cluster.key.cluster, source, target, incarnations, messages)
+        )
 
 
 def stored_incarnation(cluster: Cluster, node_id: int) -> int:
