@@ -160,11 +160,12 @@ def membership_error(membership: Membership) -> str:
 def _parse(data: bytes) -> object:
     """Parse untrusted msgpack data, with limits on how much memory the data can allocate.
 
-    Arrays become tuples. In the worst measured cases, 3 kB of nested array headers briefly take 32
-    MiB (1024 levels of 4096 pointers), and a full frame of single-integer arrays takes 350 MiB.
+    Arrays become tuples.
     """
     if len(data) > FRAME_BYTES_MAX:
         raise CodecError(f"frame of {len(data)} bytes exceeds the limit of {FRAME_BYTES_MAX}")
+    # The worst cases measured under these limits: 3 kB of nested array headers briefly take 32 MiB
+    # (1024 levels of 4096 pointers), and a full frame of single-integer arrays takes 350 MiB.
     try:
         return msgpack.unpackb(
             data,

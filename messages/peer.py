@@ -140,9 +140,11 @@ class AppendEntries(NamedTuple):
 class AppendEntriesReply(NamedTuple):
     """Acknowledges or rejects an AppendEntries.
 
-    On success, the entries up to `match_index` are durable on the sender. On rejection,
-    `prev_log_index` identifies the rejected append, no entry after `match_index` can match, and
-    `hint_term` is the sender's term at `match_index`.
+    Attributes:
+        match_index: On success, the last index that the follower has durably stored and that
+            matches the leader's log. On rejection, the highest index that could still match.
+        prev_log_index: On rejection, the `prev_log_index` of the rejected AppendEntries.
+        hint_term: On rejection, the term of the follower's entry at `match_index`.
     """
 
     group: int
@@ -277,8 +279,9 @@ class SupportedLevel(NamedTuple):
 class PeerAddress(NamedTuple):
     """Tells another node at which address the sender can be reached.
 
-    Addresses are replicated in the log. The receiver accepts this one only if the sender's
-    `applied_index` is ahead of its own commit index, so a late message cannot undo a move.
+    The receiver ignores the message unless the sender's `applied_index` is higher than the
+    receiver's commit index. Otherwise a delayed message could overwrite a newer address that the
+    receiver learned from the Raft log.
     """
 
     group: int

@@ -203,7 +203,10 @@ def _handle_disk_stall(raft: Raft) -> bool:
 
 
 def _is_quorum_active(raft: Raft) -> bool:
-    """Return whether the candidate's log is at least as up-to-date as ours (§5.4.1)."""
+    """Return whether a majority has responded to this leader since the last check (CheckQuorum).
+
+    This also clears each follower's `recent_active` flag for the next check.
+    """
     active = {server: progress.recent_active for server, progress in raft.progress.items()}
     active[raft.server_id] = True
     for progress in raft.progress.values():

@@ -105,11 +105,9 @@ def on_heartbeat_reply(raft: Raft, message: HeartbeatReply) -> None:
 
 
 def forward(raft: Raft) -> None:
-    """Forward this follower's queued reads to the leader, as a single ReadIndex request.
-
-    The reads stay queued until the current term is on disk. Before that, outgoing messages are
-    buffered, and the buffer keeps only the latest ReadIndex request.
-    """
+    """Forward this follower's queued reads to the leader, as a single ReadIndex request."""
+    # Until the term is on disk, `send` buffers only the latest message of each type, so a second
+    # ReadIndex would replace the first. Keep the reads queued until then.
     if not raft.hard_state_is_durable:
         return
     assert raft.leader_id != NOBODY

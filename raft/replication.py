@@ -159,14 +159,11 @@ def on_heartbeat(raft: Raft, message: Heartbeat) -> None:
 
 
 def on_heartbeat_reply(raft: Raft, message: HeartbeatReply) -> None:
-    """Handle a follower's heartbeat reply, which may confirm pending reads.
-
-    If the follower's log is behind, an AppendEntries is scheduled in case an earlier one was lost.
-    An AppendEntries is also scheduled for an up-to-date follower in the PROBE state. Otherwise that
-    follower's next entry would have to wait for another heartbeat.
-    """
+    """Handle a follower's heartbeat reply: confirm pending reads, and resume replication."""
     reads.on_heartbeat_reply(raft, message)
     progress = raft.progress[message.source]
+    # A follower that is behind may have lost an append. An up-to-date follower in PROBE needs an
+    # append to leave that state; otherwise its next entry would wait for another heartbeat.
     if progress.match_index < raft.log.last_index or progress.state is ProgressState.PROBE:
         progress.probe_due = True
 

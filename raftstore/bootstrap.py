@@ -87,15 +87,13 @@ class Bootstrap:
         Call this periodically, because requests may be lost. If this node is joining an existing
         cluster, the requests ask the leader to add this node.
 
-        Nodes that have already responded are asked again. One of them may have created the cluster
-        in the meantime, and then this node can stop waiting for nodes that are down.
-
-        Args:
-            added: Nodes that are missing from the configuration because they were added later. One
-                of them may be the leader.
+        `added` lists further nodes to ask: members that joined later and are missing from this
+        node's configuration. One of them may be the leader.
         """
         if self.state.stage is MemberStage.INITIAL or self.decision:
             return []
+        # Nodes that have already responded are asked again. One of them may have created the
+        # cluster in the meantime, and then this node can stop waiting for nodes that are down.
         return [self._hello(other, self._number) for other in sorted(self._others.union(added))]
 
     def on_hello(self, hello: PeerHello) -> list[PeerHello]:

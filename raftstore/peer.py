@@ -421,9 +421,9 @@ class DelayedSends:
         """Handle a tick, and return whether all delayed messages must be sent now.
 
         They must be sent if a heartbeat is due, or if a write or read has waited a whole tick for a
-        quorum. After a process pause, one call covers several ticks, and the heartbeat may have
-        been due at any of them.
+        quorum.
         """
+        # After a process pause, one call covers several ticks. A heartbeat at any of them counts.
         is_heartbeat = raft.clock - self._clock > raft.heartbeat_elapsed
         awaited = _awaited(raft)
         pairs = zip(awaited, self._awaited, strict=True)
@@ -475,13 +475,10 @@ def _prompt_followers(
 ) -> frozenset[int]:
     """Choose the followers that get messages without delay: just enough to form a quorum.
 
-    Normally the followers with the longest acknowledged logs are chosen. The result is empty during
-    a membership change.
+    An empty result means that no messages are delayed, for example during joint consensus.
 
-    At a heartbeat, the caller passes `sent_to_all`, a log index that every follower was sent. Among
-    the followers that acknowledged this index, those with IDs closest to the leader's are
-    preferred. If all nodes share one machine, those followers use other CPU cores than the leader
-    (decision 0010).
+    `previous` is the current choice. `sent_to_all` is None except at a heartbeat, when it is a log
+    index that every follower has been sent.
     """
     voters = raft.membership.voters
     is_enabled = raft.config.majority_first and not raft.membership.outgoing
@@ -491,8 +488,10 @@ def _prompt_followers(
 
     def rank(peer: int) -> tuple[int, bool, int, int]:
         match_index, distance = progress[peer].match_index, abs(peer - leader)
-        if sent_to_all is None:
+        if sent_to_all is None:  # between heartbeats, prefer the longest acknowledged logs
             return -match_index, peer not in previous, distance, peer
+        # Among the followers that keep up, prefer the IDs closest to the leader's. If all nodes
+        # share one machine, those run on other CPU cores than the leader (decision 0010).
         return 0, match_index < sent_to_all, distance, peer
 
     candidates = [peer for peer in voters if peer != leader and _is_replicating(raft, peer)]

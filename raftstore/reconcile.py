@@ -53,13 +53,14 @@ def next_changes(
 ) -> list[Change]:
     """Return the next membership changes for a joining server, if any are safe.
 
+    A node that was wiped rejoins under a new server ID. The new ID replaces the node's old ID, but
+    only once the old ID has stopped responding.
+
     Args:
         raft: The leader.
         joining: The server ID that asks to join.
-        silent: The servers that have stopped responding. Nothing changes while an earlier server
-            ID of the same node still responds.
-        is_added: Whether an operator added the node. If not, the node may only replace an earlier
-            server ID of its own.
+        silent: The servers that have stopped responding.
+        is_added: Whether an operator added the node. If not, it may join only to replace an old ID.
         votes: False if the node should remain a learner.
     """
     membership = raft.membership

@@ -18,11 +18,9 @@ class RecoveredState(NamedTuple):
 
 
 def load_region(log: LogStore, state: StateStore, region: int) -> RecoveredState:
-    """Load a region's log, and reconcile it with the region's state.
+    """Load a region's Raft log, and check that it matches the stored state machine.
 
-    Installing a snapshot replaces the state first and the log second. After a crash between the
-    two, this function resets the log. A flushed state is never ahead of its log, because only
-    durable entries are applied; if it is, the log is stale or incomplete.
+    If the node crashed while installing a snapshot, this finishes the installation.
 
     Raises:
         StorageUnusable: The log is damaged or does not match the state.
@@ -31,6 +29,9 @@ def load_region(log: LogStore, state: StateStore, region: int) -> RecoveredState
     snapshot = state.last_included
     if not _contains(loaded, snapshot):
         committed = max(loaded.base.last_included_index, loaded.hard_state.commit_index)
+        # An install replaces the state first and the log second, so a crash in between leaves the
+        # state ahead of the log. A flush cannot do that, because only durable entries are applied.
+        # Any other mismatch therefore means that data is stale or missing.
         if not (state.installed and snapshot.last_included_index > committed):
             raise StorageUnusable(
                 f"the log of region {region} does not match the state at index "
@@ -63,11 +64,12 @@ def _hard_state_after(hard_state: HardState, snapshot: Snapshot) -> HardState:
     """Return a hard state whose term and commit index have caught up with an installed snapshot.
 
     This is needed if the node crashed after installing the snapshot but before updating its hard
-    state. If the term advances, the vote is cleared. That is safe, because a vote in the snapshot's
-    term would already have made that term durable.
+    state.
     """
     index, term, _ = snapshot
     if term > hard_state.current_term:
+        # This node cannot have voted in `term`: a vote is stored together with its term before it
+        # is sent, and the stored term is lower.
         return HardState(term, NOBODY, index)
     return hard_state._replace(commit_index=index)
 

@@ -119,8 +119,8 @@ class Disk:
         """Run a write transaction that is durable when the block exits.
 
         Args:
-            defer_meta_sync: Leave syncing the meta page to the next transaction. This is safe only
-                if the transaction writes a tail (see storage/tail.py).
+            defer_meta_sync: Save one fsync by leaving LMDB's meta page to the next transaction.
+                This is safe only if the transaction stores a recovery copy (see storage/tail.py).
 
         Raises:
             OutOfSpace: The disk is full, and nothing was written.

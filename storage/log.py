@@ -196,12 +196,12 @@ class LogStore:
         cached: EntryRange | None,
         tail: list[Row] | None,
     ) -> EntryRange:
-        """Write one region's log changes in the transaction `txn`.
+        """Write one region's log changes in `txn`, and return the range of entries now on disk.
 
-        The written rows are also added to `tail`, which becomes the copy kept for crash recovery. A
-        plain append takes only two calls into LMDB. That matters because each call releases the GIL
-        and must then wait to get it back.
+        `cached` is the range before the write, if known. If `tail` is a list, the written rows are
+        added to it, to be stored as a copy for crash recovery (see tail.py).
         """
+        # Keep a plain append at two LMDB calls: each call releases the GIL and must wait for it.
         region, hard_state, base, first_index, entries = write
         base_index, first_stored, last_index = cached or self._find_range(txn, region)
         row = _hard_state_row(region, hard_state)
@@ -252,9 +252,10 @@ class LogStore:
 def _fits_tail(writes: Sequence[LogWrite], ranges: Mapping[int, EntryRange]) -> bool:
     """Return whether all writes are small appends, which can commit with one fsync instead of two.
 
-    Such a commit stores an extra copy of its rows for crash recovery (see tail.py). That copy does
-    not record the deletion of compacted entries, because later writes delete them again.
+    Such a commit stores an extra copy of its rows for crash recovery (see tail.py).
     """
+    # An append may also delete compacted entries. The copy can omit those deletions, because later
+    # writes repeat them.
     size = 0
     for region, _, base, first_index, entries in writes:
         on_disk = ranges.get(region)

@@ -31,20 +31,15 @@ class Reserve:
     def has_space(self, unused: int = 0) -> bool:
         """Return whether there is enough free disk space to accept client writes.
 
-        Normally, 5/8 of the reserve's `size` must be available, including the reserve file itself.
-
-        The rule is stricter after the reserve file was freed in an emergency: twice `size` must be
-        free. Otherwise two nodes on one disk would each use up the space that the other freed. A
-        quarter of `size` is enough if that space is inside the log file, where no other process can
-        take it.
-
-        Args:
-            unused: The reusable bytes inside the log file.
+        `unused` is the number of reusable bytes inside the log file.
         """
         free, eighth = self._free_bytes, self._size // 8
         if self._was_released:
+            # The reserve file was freed in an emergency. Resume only with plenty of free space, or
+            # two nodes on one disk would each use up the space that the other freed. Less is enough
+            # if the space is inside the log file, where no other process can take it.
             return free >= 2 * self._size or (unused >= 2 * eighth and free >= eighth)
-        return free + unused >= 5 * eighth
+        return free + unused >= 5 * eighth  # `free` includes the reserve file
 
     def has_space_for_deletions(self, unused: int = 0) -> bool:
         """Return whether there is enough free disk space to accept commands that delete data.

@@ -140,12 +140,11 @@ class SnapshotReader:
         self._txn.abort()
 
     def _forward_to(self, offset: int) -> _Boundary:
-        """Skip to the chunk at `offset`, so that a follower can resume an interrupted transfer.
+        """Find the chunk that starts at `offset`, by reading and discarding the chunks before it.
 
-        This reader does not know where that chunk starts yet, so it reads all chunks before it.
-        Restarting the transfer would not work, because the follower would ask for the same offset
-        again.
+        This lets a follower resume an interrupted transfer from a newly opened reader.
         """
+        # Restarting from offset 0 is no alternative: the follower would ask for `offset` again.
         position = max(self._boundaries)
         while position < offset:
             data, done = self.chunk(position)

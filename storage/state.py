@@ -237,14 +237,15 @@ class StateStore:
     def release(self) -> None:
         """Drop the frozen memtables once they are flushed, and read their keys from disk instead.
 
-        This does nothing until the flush is durable. It also does nothing if a snapshot was
-        installed during the flush. Readers see that snapshot only after `adopt`, so they never see
-        a mixture of two states.
+        This does nothing until the flush is durable, or if a snapshot was installed in the
+        meantime.
         """
         if self._frozen is None:
             return
         newer = self.disk.environment.begin()
         saved = read_header(newer)
+        # Only `adopt` may switch to an installed snapshot, because it also discards the memtables.
+        # Switching here would show readers the old memtables on top of the new state.
         if saved.installed or saved.snapshot != self._frozen.snapshot:
             newer.abort()
             return

@@ -120,11 +120,11 @@ def sync_meta_pages(environment: lmdb.Environment) -> None:
 def replay_lost_appends(environment: lmdb.Environment) -> None:
     """Restore the log appends that reached the disk but that LMDB lost in a power failure.
 
-    LMDB loses a commit if its meta page was not synced. Each append also stores a recovery copy of
-    itself (a tail), from which it is replayed. Call this before any other write.
+    Each small append stores a recovery copy of itself, from which it is replayed here. Call this
+    before any other write.
 
     Raises:
-        ValueError: The tail that LMDB shows is damaged.
+        ValueError: The recovery copy of the last committed write is damaged.
     """
     directory = Path(environment.path())
     with environment.begin() as txn:
@@ -138,6 +138,7 @@ def replay_lost_appends(environment: lmdb.Environment) -> None:
 
 
 def _replay(environment: lmdb.Environment, prefix: bytes, lost: list[Tail]) -> None:
+    # The transaction below may overwrite the pages that hold the lost tails, so back them up first.
     _write_replay_file(Path(environment.path()), b"".join(_encode(prefix, tail) for tail in lost))
     with environment.begin(write=True) as txn:
         entries = environment.open_db(b"entries", txn)
@@ -192,10 +193,9 @@ def _tails_in(file: BinaryIO, prefix: bytes, visible: int) -> Iterator[Tail]:
 
 
 def _write_replay_file(directory: Path, raw: bytes) -> None:
-    """Atomically save the recovered log writes to a separate file before they are replayed.
+    """Durably save `raw`, the encoded log appends that a power failure lost, to REPLAY_FILE.
 
-    Replaying can overwrite the recovery copies in the LMDB file, so a second crash could otherwise
-    lose those writes.
+    The file is a backup in case the node crashes again while it restores those appends.
     """
     temporary = directory / f"{REPLAY_FILE}.new"
     with temporary.open("wb") as file:

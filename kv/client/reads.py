@@ -63,11 +63,11 @@ class ReadQueue:
     """A client's read requests that are waiting to be sent or waiting for a response.
 
     Attributes:
-        due: No deadline passes before this time.
-        lost_at: No request counts as lost before this time.
-        pending: How many reads callers are waiting for.
-        in_flight: How many reads are in requests that have no response yet.
-        cancelled: The IDs of waiting requests that the server should drop.
+        due: The earliest time at which a read may time out.
+        lost_at: The earliest time at which an unanswered long poll may have to be resent.
+        pending: The number of reads that callers are waiting for.
+        in_flight: The number of reads that were sent and have no response yet.
+        cancelled: The IDs of the long-poll requests that the server should drop.
     """
 
     def __init__(self, calls_max: int, region: int = SYSTEM_REGION) -> None:
@@ -147,10 +147,9 @@ class ReadQueue:
         return requests
 
     def is_stale(self, response: ReadResponse, revision: int) -> bool:
-        """Return whether a response contains older data than its consistency level allows.
+        """Return whether a response is older than `revision`, the highest that the client has seen.
 
-        That is the case if the response is older than `revision` and the caller did not ask for a
-        stale read.
+        Always return False if the caller asked for a stale read.
         """
         request = self._sent.get(response.request_id)
         return request is not None and request.consistency != STALE and response.revision < revision

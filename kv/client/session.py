@@ -158,12 +158,13 @@ class SharedState(NamedTuple):
 class FlowControl:
     """A send window with exponential backoff.
 
-    Writes and reads each have their own, so that a full disk stops only writes.
+    A client limits its writes and its reads separately, so that a server with a full disk slows
+    down only the writes.
 
     Attributes:
-        window: The most calls that may be in flight.
+        window: The maximum number of calls in flight.
         not_before: Nothing is sent before this time.
-        code: The error for a call that times out now.
+        code: The error to report if a call times out: the latest refusal, or UNAVAILABLE.
     """
 
     def __init__(self, random: Random) -> None:
@@ -268,7 +269,7 @@ class ServerSelector:
     def is_overdue(self, now: float) -> bool:
         """Return whether the current server has returned no result for SILENCE_S seconds.
 
-        If so, the client trusts other servers that name a different leader.
+        The client then asks the other servers who the leader is, and follows their redirects.
         """
         return now - self._result_at >= SILENCE_S
 
@@ -429,9 +430,10 @@ class Writer:
     def on_error(self, endpoint: str, reply: ErrorResponse, *, is_current: bool) -> bool:
         """Handle an error response to a write, and fail the writes that can never succeed.
 
-        Return True if the caller should follow a redirect or back off. An error for an earlier
-        attempt returns False, because those writes have already been resent. `is_current` says
-        whether the error came from the server that the client is using now.
+        `is_current` says whether the error came from the server that the client is using now.
+
+        Return True if the caller should follow a redirect or back off, and False if the error is
+        outdated or needs no further handling.
         """
         if not reply.session:
             self._open_request_id = None

@@ -79,9 +79,9 @@ class WriteQueue:
 
     Attributes:
         session: The session ID, or 0 if none is open.
-        due: No deadline passes before this time.
-        pending: How many writes callers are waiting for.
-        in_flight: How many writes have been sent to the current server.
+        due: The earliest time at which a write may time out.
+        pending: The number of writes that callers are waiting for.
+        in_flight: The number of writes that have been sent to the current server.
     """
 
     def __init__(self, bounds: Bounds, region: int = SYSTEM_REGION) -> None:
@@ -110,11 +110,9 @@ class WriteQueue:
         return self._servers_keep_results and not self.pending
 
     def acknowledgement(self) -> WriteRequest:
-        """Return a request with no writes, which tells servers to drop their cached write results.
-
-        It reuses the last write's sequence number. With the next number, an error for this request
-        could be mistaken for an error for the next write.
-        """
+        """Return a request with no writes, which tells servers to drop their cached results."""
+        # Reuse the last write's sequence number. With the next number, an error for this request
+        # could be mistaken for an error for the next write.
         return WriteRequest(self.session, self._first - 1, self._first, (), self._region)
 
     def submit(self, token: Token, operation: Operation, deadline: float) -> bool:
@@ -204,10 +202,6 @@ class WriteQueue:
         """Record that the server at `endpoint` refused the request containing write `sequence`.
 
         `is_certain` is True if the error code proves that the request was not executed.
-
-        The client may have sent the write to that server several times. The error then counts for
-        the oldest unanswered attempt. The write's outcome stays unknown, because the server may
-        have executed another attempt.
         """
         if sequence < self._first:
             return Refusal([], is_latest=False)
@@ -218,6 +212,8 @@ class WriteQueue:
             for sent in self._transmissions
             if sent.endpoint == endpoint and sent.first_sequence <= sequence <= sent.last_sequence
         ]
+        # If the write was sent to this server several times, attribute the error to the oldest
+        # unanswered attempt. The outcome then stays unknown: another attempt may have executed.
         refused = next((sent for sent in matches if sent.may_be_refused), None)
         is_latest = refused is not None and refused.is_latest
         if refused is not None:

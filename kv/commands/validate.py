@@ -107,7 +107,9 @@ class Validator:
             if Cost.HEAVY in costs:
                 raise CodecError("an expensive operation must be sent in a request of its own")
             if costs.count(Cost.LARGE_RESULT) > LARGE_RESULTS_MAX:
-                raise CodecError(f"more than {LARGE_RESULTS_MAX} operations with large results")
+                raise CodecError(
+                    f"a request may contain at most {LARGE_RESULTS_MAX} transactions that read keys"
+                )
         return None
 
     def _fits(

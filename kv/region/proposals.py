@@ -102,12 +102,10 @@ class Proposals:
         return not (self._new or self._overflow or self._proposed or self._appended)
 
     def has_capacity(self, client: bytes, size: int) -> bool:
-        """Return whether another request of `size` bytes may be added for this client.
-
-        A region without pending requests accepts one of any size. Otherwise another region that
-        has lost its quorum could hold the node's whole budget, and block this region's writes.
-        """
+        """Return whether another request of `size` bytes may be added for this client."""
         is_below_limit = self._count_by_client.get(client, 0) < self._client_requests_max
+        # All regions share the budget, and one that has lost its quorum can use all of it. A region
+        # with no pending requests ignores the budget, so that its writes are not blocked as well.
         return is_below_limit and (not self._bytes or self._budget.has_capacity(size))
 
     def add(self, pending: Pending, request: LogRequest) -> None:
@@ -176,8 +174,8 @@ class Proposals:
     def on_committed(self, index: int, term: int) -> tuple[tuple[Pending, ...], bool]:
         """Remove the requests that this node proposed at `index`, now that the index is committed.
 
-        Return the requests and a flag. The flag is False if another leader's entry replaced them,
-        which shows in a different `term`.
+        `term` is the term of the committed entry. Return `(requests, is_ours)`, where `is_ours` is
+        False if another leader's entry replaced this node's proposal.
         """
         if index not in self._appended:
             return (), True
@@ -275,10 +273,9 @@ class FairQueue(Generic[T]):
 class BatchDelay:
     """Delays a batch of writes briefly, so that more clients can join the batch.
 
-    Many clients send their next write as soon as they get a response. Without the delay, such
-    clients split into two groups that take turns, and each write waits for two batches. The delay
-    gives 50% more puts per second with two clients, and 25% more with 16 (decision 0017). A batch
-    waits only for clients that were in two of the last three batches.
+    Many clients send their next write as soon as they get a response. Without the delay, such a
+    write just misses the next batch and has to wait for the one after it. The delay gives 50% more
+    puts per second with two clients, and 25% more with 16 (decision 0017).
     """
 
     def __init__(self) -> None:
@@ -300,6 +297,7 @@ class BatchDelay:
         self._is_waiting = False
         if len(answered) + len(queued) == 1:
             return
+        # Wait only for frequent writers: those that were also in one of the two batches before.
         regulars = answered.intersection(previous | before_previous).difference(queued)
         self._missing = {
             client

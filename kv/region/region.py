@@ -163,12 +163,10 @@ class LeaderClock:
         return self._last_taken[1]
 
     def on_refused(self, proposal: int) -> None:
-        """Carry the elapsed time recorded in a refused proposal over to the next log entry.
-
-        The time is dropped if a later proposal exists. That proposal may have started TTLs, and
-        adding the time now would make them expire early.
-        """
+        """Carry the elapsed time recorded in a refused proposal over to the next log entry."""
         number, elapsed_ms = self._last_taken
+        # If a later proposal exists, drop the time instead. That proposal may have started TTLs,
+        # which would expire early if time from before their start were added now.
         if number == proposal:
             self.unlogged_ms += elapsed_ms
 
@@ -410,13 +408,11 @@ class Region:
             self._host.outbox.to_state_writer.append(FlushState(self.id))
 
     def on_flushed(self) -> None:
-        """Drop the memtables that were written to disk, and let Raft compact its log.
-
-        This does nothing if a snapshot from the leader was installed during the flush. Raft must
-        first reset its log to that snapshot (Figure 13), and must not compact the log before then.
-        """
+        """Drop the memtables that were written to disk, and let Raft compact its log."""
         was_flushing = self.state.is_flushing
         self.state.release()
+        # `release` does nothing if the leader's snapshot was installed during the flush. Raft must
+        # then reset its log to that snapshot (Figure 13) before it may compact the log.
         if was_flushing and not self.state.is_flushing:
             self._host.outbox.to_raft.append(StateSaved(self.id, self.state.applied_index))
 

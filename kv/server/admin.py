@@ -274,7 +274,7 @@ class Admin:
             self._system.refuse(client, 0, request.request_id, ErrorCode.PERMISSION_DENIED)
 
     def _list_members(self) -> tuple[ListedMember, ...]:
-        """List the cluster's members, both those that operators requested and those in Raft."""
+        """List the cluster's members, including nodes that are still joining or were removed."""
         membership, members = self._system.machine.membership, self._system.machine.catalog.members
         voting = {node_of(server) for server in (*membership.voters, *membership.outgoing)}
         in_raft = {node_of(server) for server in membership.servers()}

@@ -169,11 +169,7 @@ class LeaseTable:
             self._store(lease, state._replace(keys=attached(lease)))
 
     def next_expired(self, now_ms: int) -> int | None:
-        """Return the ID of the expired lease with the earliest deadline, or None.
-
-        A renewed lease is rescheduled when its old deadline comes. A replica that rebuilt the heap
-        after a restart therefore expires leases in the same order as one that did not.
-        """
+        """Return the ID of the expired lease with the earliest deadline, or None."""
         heap = self._heap
         while heap and heap[0][0] <= now_ms:
             scheduled, lease = heap[0]
@@ -183,6 +179,8 @@ class LeaseTable:
             deadline = self._scheduled[lease] = self.deadline(lease)
             if deadline == scheduled:
                 return lease
+            # The lease was renewed, so requeue it under its new deadline. Leases thus expire in the
+            # same order on every replica, including one that rebuilt its heap after a restart.
             heapreplace(heap, (deadline, lease))
         return None
 

@@ -173,11 +173,9 @@ class StateMachine:
         return self.revision > max(self._history_start, INITIAL_REVISION)
 
     def oldest_retained(self, space: Space) -> int:
-        """Return the oldest revision of a keyspace that storage must still be able to read.
-
-        After a client compacts at revision R, the result is R - 1. A watch may still start with the
-        events of R, and those events include each key's previous value.
-        """
+        """Return the oldest revision of a keyspace that storage must still be able to read."""
+        # After a client compacts at revision R, `_history_start` is R - 1: a watch may still start
+        # with the events of R, and those events include each key's previous value.
         return max(self._history_start, space.create_revision, self.revision - space.history)
 
     def retention_by_database(self) -> dict[int, int]:

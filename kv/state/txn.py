@@ -170,9 +170,10 @@ class WriteTxn(ReadView):
         self._undo_log.append(undo)
 
     def on_value_measured(self, size: int) -> None:
-        """Record that the transaction looked up the size of a value of `size` bytes.
+        """Record that the transaction looked up the metadata of a key whose value has `size` bytes.
 
-        These bytes count toward the work limit only if the transaction is rolled back.
+        A rollback charges these bytes as work, because a retry would read the value from disk
+        again.
         """
         self._reread_bytes += size
 
@@ -214,11 +215,11 @@ class WriteTxn(ReadView):
     def changed_keys(self, space: Space, since: int) -> list[bytes] | None:
         """Return the sorted keys changed after revision `since`, or None if there are too many.
 
-        A transaction uses this list to read an old revision, because the list is the same on every
-        replica. Searching storage directly would cost a different amount of work on each replica.
-        The replicas could then disagree on whether the transaction hit its work limit (decision
-        0038).
+        A transaction uses this list to read an old revision.
         """
+        # Every replica must charge the same work, or they could disagree on whether the transaction
+        # hit its work limit. This list is the same on all replicas, whereas the cost of searching
+        # storage directly is not (decision 0038).
         keyspace = self.machine.keyspaces[space.database]
         if self._changed_keys is None:
             self._changed_keys = {}
@@ -442,14 +443,14 @@ class SpaceWriter(SpaceReader):
         txn.on_lease_written(undo)
 
     def _check_may_share_lease(self, guard: Guard, lease: int, first: Attachment) -> None:
-        """Reject the command unless the user may write the keys already attached to `lease`.
+        """Check that the user may attach a key to a lease that already has keys.
 
         Revoking a lease requires write permission for all of its keys. Without this check, anyone
-        could attach a key to another user's lease and so prevent that user from revoking it. For
-        speed, permission for the lease's `first` key is accepted as enough.
+        could attach a key to another user's lease and so prevent that user from revoking it.
         """
         space_id, key = first
         space = self._view.catalog.space_by_id(space_id)
+        # For speed, write permission for the first key is enough. Otherwise check all the keys.
         if space is None or not guard.allows_key(WRITE, space.name, key):
             self._view.attached_keys(lease, WRITE)
 

@@ -373,15 +373,13 @@ class Keyspace:
     def _on_disk(self, start: bytes, end: bytes | None, *, reverse: bool = False) -> Iterator[Row]:
         """Yield the undecoded records on disk in `[start, end)`.
 
-        A corrupted key is out of order, and can make LMDB's search skip valid records. The search
-        then lands next to the corrupted key. To detect this, the rows just before and after the
-        range are verified too.
-
         Raises:
             CorruptRecord: The range may be incomplete because of corruption.
         """
         low, high = RECORD + start, RECORD_END if end is None else RECORD + end
         before = RECORD_END if reverse else b""
+        # A corrupted key can mislead LMDB's binary search into skipping valid records. The search
+        # then ends next to that key, so the rows on both sides of the range are verified too.
         for key, raw in self.rows.around(high if reverse else low, reverse=reverse):
             if (key > before) is reverse:
                 raise CorruptRecord(f"the keys around {key[len(RECORD) :]!r} are out of order")

@@ -162,12 +162,10 @@ class Memtable:
                     yield Transition(revision, key, record, before)
 
     def _cache_for_watches(self, index: int, record: Record | None) -> None:
-        """Cache the record produced by the change at `index`, so that other watches can reuse it.
-
-        A put's record needs little memory, because it shares its value with the change. An append's
-        record holds a copy of the whole value, so only one such record is cached per key.
-        """
+        """Cache the record produced by the change at `index`, for other watches to reuse."""
         _, key, mutation = self.changes[index]
+        # A put's record shares its value with the change, but an append's record holds a copy of
+        # the whole value. To save memory, keep only one such copy per key.
         if record is not None and record.value is not mutation_bytes(mutation):
             self._watch_cache.pop(self._copied.get(key, -1), None)
             self._copied[key] = index

@@ -133,7 +133,7 @@ def test_operations_with_large_results_are_limited_per_request(validator):
     reading = (16, (), (GET,), ())
 
     assert validator.first_too_large((reading,) * LARGE_RESULTS_MAX + (NOOP,) * 100) is None
-    with pytest.raises(CodecError, match="large results"):
+    with pytest.raises(CodecError, match="transactions that read keys"):
         validator.first_too_large((reading,) * (LARGE_RESULTS_MAX + 1))
 
 
