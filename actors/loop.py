@@ -179,14 +179,10 @@ def _drain_function(socket: Socket) -> Drain:
 def drain(socket: Socket, *, has_address: bool, with_user_id: bool = False) -> list[list[bytes]]:
     """Receive the messages waiting on a socket, up to `DRAIN_BYTES_MAX`, without blocking.
 
-    Checking the socket's EVENTS option is a system call, and raising `zmq.Again` costs twice as
-    much. Usually only one message is waiting, so this function checks EVENTS after the first
-    message. If more are waiting, it reads until `zmq.Again`.
-
     Args:
         socket: The socket to read from.
         has_address: Whether each message starts with a routing ID.
-        with_user_id: Replace the routing ID with the user ID that the ZAP handler assigned.
+        with_user_id: Replace the routing ID with the sender's authenticated identity.
     """
     messages: list[list[bytes]] = []
     size = 0
@@ -202,6 +198,8 @@ def drain(socket: Socket, *, has_address: bool, with_user_id: bool = False) -> l
             if with_user_id:
                 frames[0] = str(frame.get("User-Id")).encode()
             messages.append(frames)
+            # Usually only one message is waiting. After the first, check EVENTS, which costs half
+            # as much as raising zmq.Again. If more are waiting, read until zmq.Again.
             if has_more or (not size and not get_option(socket, _EVENTS) & _READABLE):
                 break
             size += MESSAGE_BYTES + sum(map(len, frames))

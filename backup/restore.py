@@ -34,8 +34,10 @@ TTL_PASS_REVISIONS = 10**9
 class Restore:
     """Writes a backup to a cluster, resuming an earlier attempt if there was one.
 
+    Keys with a TTL are written in a second pass, unless `force` is set.
+
     Attributes:
-        block_count: The number of blocks to write before the keys with a TTL.
+        block_count: The number of blocks (batches of keys) to write in the first pass.
         blocks_done: How many of those blocks an earlier attempt has written.
     """
 
@@ -87,7 +89,10 @@ class Restore:
             self._clerk.call(op.raise_revision(self._final_revision))
 
     def _numbered_blocks(self) -> Iterator[BackupBlock]:
-        """Yield the blocks of the first pass, each of which is written at its own revision."""
+        """Yield the blocks to restore first, leaving out keys with a TTL unless `force` is set.
+
+        Each block is written in one transaction, so the revision counts the restored blocks.
+        """
         for block in self._backup.blocks():
             items = tuple(entry for entry in block.items if self._force or not _ttl(entry))
             if items or block.options:
@@ -135,9 +140,10 @@ class Restore:
         )
 
     def _matches_backup(self) -> bool:
-        """Return whether the cluster holds exactly the backup, except for missing keys with a TTL.
+        """Compare the cluster's contents with the backup, allowing for keys that have expired.
 
-        Once keys can expire, the revision no longer shows whether another client has written.
+        This detects writes by other clients. The revision alone cannot, because expirations also
+        advance it.
         """
         summary = self._backup.summary
         if len(self._clerk.spaces()) != len(summary.spaces) - 1:

@@ -211,7 +211,8 @@ def describe_error(error: Exception) -> str:
 
 
 def _hide_passwords(message: str) -> str:
-    """Mask the password in any URL that an error quotes, even if `Path` has merged its slashes."""
+    """Replace the password of any URL in an error message with `***`."""
+    # Accept a single slash too: a URL that was parsed as a `Path` has lost its second one.
     return re.sub(r"(:/+[^\s:/]*:)\S*@", r"\1***@", message)
 
 

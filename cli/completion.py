@@ -21,7 +21,10 @@ def completion_script(root: click.Command, shell: str) -> str:
 
 
 def complete(root: click.Command, shell: str) -> str:
-    """Return the completions of the command line that the shell has put in the environment."""
+    """Return shell completions for a partly typed command line.
+
+    The shell passes that command line in environment variables.
+    """
     completer = _completer(root, shell)
     args, incomplete = completer.get_completion_args()
     args = [word for word in args if word != "="]  # bash splits --option=value into three words

@@ -61,10 +61,12 @@ Permissions = tuple[Permission, ...]
 class AsyncAdmin:
     """The administrative API, available as `clerk.admin`.
 
-    Monitoring calls go to one specific node. They need neither a leader nor, except for `clients`,
-    a login, and they raise `Unavailable` if the node does not respond. A node that is still
-    bootstrapping responds only to `status`. Identify a node by its client address (`host:port`), or
-    by its name or ID, which costs an extra round of status requests.
+    Monitoring calls, such as `status`, go to one specific node and work without a leader. They
+    raise `Unavailable` if the node does not respond. Of these calls, only `clients` needs a login,
+    and only `status` works while the node is bootstrapping.
+
+    Identify a node by its client address (`host:port`), name or ID. Looking up a name or ID costs
+    an extra round of status requests.
 
     When authentication is enabled, all changes require the `admin` permission. A client that can
     read the cluster key always has it, so the operator cannot be locked out.

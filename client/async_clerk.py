@@ -945,8 +945,8 @@ class AsyncClerk(hints.ClerkHints, Generic[V]):
 
         Args:
             name: Up to 64 bytes.
-            history: How many recent revisions stay readable in this space. By default it has the
-                store's whole history. With 0 it cannot be watched.
+            history: How many recent revisions stay readable in this space. The default is every
+                revision that has not been compacted. With 0, the space cannot be watched.
             value_bytes_max: The size limit for the values in this space.
             timeout: How long to wait, in seconds.
         """

@@ -130,7 +130,7 @@ class FutureRevision(NotApplied):
 
 
 class KeyNotFound(NotApplied, LookupError):
-    """The key does not exist, but `attach`, `must_exist` or `keep_value` requires it."""
+    """The request needs an existing key, as `attach` does, but the key does not exist."""
 
 
 class NoSuchSpace(NotApplied):

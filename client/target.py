@@ -72,11 +72,11 @@ def resolve_target(
 
 
 def check_target(target: Target) -> None:
-    """Raise now the error that a client without a required public key would raise on first use.
+    """Fail early if connecting needs the cluster's public key and that key is not known.
 
     Raises:
-        NoPublicKey: Every endpoint requires the public key, which is not known.
-        Unavailable: In addition, none of the host names can be resolved.
+        NoPublicKey: Every endpoint requires the public key.
+        Unavailable: Raised instead if none of the host names can be resolved.
     """
     check_public_key(target, make_error)
 

@@ -25,7 +25,7 @@ class Rpc(NamedTuple):
         return self.name in ("RequestVote", "PreVote")
 
     def decode(self, values: TraceRow) -> dict[str, int]:
-        """Map a traced message's values, which start with the term, to their field names."""
+        """Return a dict from field name to value for one traced message of this type."""
         return {
             name: bool(value) if name in _BOOLEAN_FIELDS else value
             for name, value in zip(("term", *self.fields), values, strict=False)

@@ -191,10 +191,10 @@ class Watch(BaseWatch[V]):
     ) -> Self:
         """Call a function for each event, on a new thread. Return the watch.
 
-        After a fork, as with `gunicorn --preload` or `multiprocessing`, the child gets its own
-        thread and continues from the last delivered revision. If the fork interrupts the callback,
-        the child repeats that revision. Children of `subprocess`, and those that a watch callback
-        forks, do not run callbacks.
+        After a fork, as with `gunicorn --preload` or `multiprocessing`, the watch also continues in
+        the child process, from the last delivered revision. The child repeats any revision that the
+        callback was still handling. The watch does not continue in a process that is started with
+        `subprocess`, or forked from inside a watch callback.
 
         Args:
             callback: Called with each event. If it raises, the exception goes to the `kvorum`

@@ -41,11 +41,9 @@ class LauncherRecord(NamedTuple):
 
 
 def acquire_supervisor_lock(data: Path) -> bool:
-    """Lock the directory until this process exits. Return False if another supervisor holds it.
-
-    The lock is a raw file descriptor, because Python would close a file object during shutdown,
-    before the process is gone.
-    """
+    """Lock the directory until this process exits. Return False if another supervisor holds it."""
+    # Use a raw descriptor: Python would close a file object during shutdown, which would release
+    # the lock before the process is gone.
     lock = os.open(data / LOCK, os.O_RDWR | os.O_CREAT, 0o600)
     deadline = time.monotonic() + LOCK_RETRY_S
     while not _lock(lock, fcntl.LOCK_EX):
@@ -113,7 +111,8 @@ def read_record(data: Path) -> LauncherRecord | None:
 def socket_path(data: Path) -> Path:
     """Return a path for the supervisor's control socket.
 
-    The path is in the data directory, or in a new temporary directory if it would be too long.
+    It is in the data directory unless that exceeds the length limit for Unix socket paths, in
+    which case a temporary directory is created.
     """
     path = data.absolute() / SOCKET
     if len(os.fsencode(path)) <= SOCKET_PATH_MAX:

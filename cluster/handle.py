@@ -60,9 +60,10 @@ class ClusterHandle(NamedTuple):
         """Load the cluster that the options select.
 
         Args:
-            selector: The options. The config file defaults to ./config.yaml, if that is Kvorum's.
-            use_record: Fill in the options of the last `kvorum up` in the data directory, unless
-                the selector contradicts them.
+            selector: The command-line options. Without --config, ./config.yaml is used if it is a
+                Kvorum config file.
+            use_record: Reuse the options that the last `kvorum up` saved in the data directory,
+                unless `selector` specifies other nodes or another config file.
 
         Raises:
             ConfigError: The config file or members.json is invalid.

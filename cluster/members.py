@@ -139,10 +139,13 @@ class MembersPoller:
         return self.poll()
 
     def persistent(self, problem: Callable[[MembersSnapshot], str]) -> str:
-        """Return a problem's description only if the problem lasts for a few seconds.
+        """Run a check for a few seconds, and report a problem only if it persists throughout.
 
-        `problem` is called with each new snapshot of the cluster, and returns a description or "".
-        This method returns "" as soon as `problem` does.
+        Args:
+            problem: Inspects the cluster's state, and returns a description of the problem or "".
+
+        Returns:
+            The last description, or "" as soon as the check passes once.
         """
         description = ""
         for snapshot in self.poll_for(GRACE_S):

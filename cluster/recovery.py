@@ -87,10 +87,7 @@ def _last_position(saved: RecoveredState) -> tuple[int, int]:
 
 
 def _copy(directory: NodeDirectory, name: str, node: int, into: Path, known: KnownMembers) -> None:
-    """Copy a node's data for recovery, using a temporary name until the copy is complete.
-
-    The final rename is synced. Otherwise a power failure could hide the new cluster's writes.
-    """
+    """Copy a node's data for recovery, using a temporary name until the copy is complete."""
     temporary = into.with_name(f"{into.name}.part")
     if temporary.exists():  # only the operator knows whether it is safe to delete
         raise ConfigError(f"{temporary} is left over from an interrupted recovery: remove it")
@@ -106,6 +103,7 @@ def _copy(directory: NodeDirectory, name: str, node: int, into: Path, known: Kno
         raise
     sync_directory(temporary)
     temporary.rename(into)
+    # If a power failure undid the rename, the new cluster's writes would vanish with the directory.
     sync_directory(into.parent)
 
 
@@ -137,16 +135,17 @@ def _force_single_voter(copy: NodeDirectory, server: int) -> None:
 
 
 def _recovery_write(state: StateStore, saved: RecoveredState, node: int) -> SessionWrite:
-    """Build the write that a cluster commits when it is recovered from a single node.
+    """Build the first write of a cluster that is recovered from a single node.
 
-    The write makes that node a voter and skips the revision far ahead, so that revisions of lost
-    writes are not reused. It runs as the administrator, in case authentication is enabled. The
-    node's log is first replayed in memory to find the current revision.
+    The write makes that node a voter. It also advances the revision by a large step, so that the
+    revisions of lost writes are never reused.
     """
+    # Replay the log in memory to find the current revision.
     machine = load_machine(StateMachine, state, saved.base)
     for entry in saved.entries[machine.applied_index - saved.base.last_included_index :]:
         machine.apply(machine.applied_index + 1, entry)
     operations = [encode(RaiseRevision(machine.revision + REVISIONS_SKIPPED))]
     if member := machine.catalog.members.get(node):
         operations.append(encode(set_member(node, member.name, member.client, member.peer).command))
+    # Write as the administrator, in case authentication is enabled.
     return SessionWrite(SESSION, 1, 1, tuple(operations), OPERATOR)

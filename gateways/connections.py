@@ -104,9 +104,7 @@ class ConnectionTracker:
         """Record how many bytes a connection has buffered, and enforce the memory budget.
 
         A connection that exceeds the whole budget on its own is aborted at once. If several
-        connections exceed it together, they get `DRAIN_S` seconds to drain their buffers. Size
-        alone does not identify the culprit: a healthy client that is reading one large response
-        may hold more than each of a thousand stalled clients.
+        connections exceed it together, they first get `DRAIN_S` seconds to drain their buffers.
         """
         if connection not in self._buffered:
             return
@@ -117,6 +115,8 @@ class ConnectionTracker:
             self._undrained[connection] += growth
         if size > self._buffered_bytes_max:
             self._drop(connection, OVER_BUDGET)
+        # Wait instead of aborting the largest: a healthy client that is reading one large response
+        # may hold more than each of a thousand stalled clients.
         self._start_drain_period_if_over_budget()
 
     def _start_drain_period_if_over_budget(self) -> None:
@@ -126,10 +126,10 @@ class ConnectionTracker:
             loop.call_later(DRAIN_S, self._end_drain_period, self._buffered.copy())
 
     def _end_drain_period(self, initial: Mapping[TrackedConnection, int]) -> None:
-        """Abort the slowest connections until the data that was not drained fits in the budget.
+        """Abort the slowest connections if buffers still exceed the memory budget after `DRAIN_S`.
 
-        `initial` maps each connection to its buffer size at the start of the period. A connection
-        is spared if it has drained that data, or keeps no more than an equal share of the budget.
+        `initial` maps each connection to its buffer size when the wait began. Data that was
+        buffered since then does not count.
         """
         assert self._undrained is not None
         undrained = {
@@ -148,6 +148,7 @@ class ConnectionTracker:
             reverse=True,
         )
         for connection in slowest_first:
+            # Spare a connection that holds no more than an equal share of the budget.
             if excess > 0 and undrained[connection] > self._buffered_bytes_max / len(undrained):
                 excess -= undrained[connection]
                 self._drop(connection, OVER_BUDGET)

@@ -39,8 +39,8 @@ AsyncPendingCall = Future
 class AsyncTransport:
     """Sends a client's requests to the cluster from asyncio tasks, on any event loop.
 
-    It connects on first use. When a loop closes, the next loop takes over its connections and its
-    session; loops that exist at the same time each get their own, and so does a forked child.
+    It connects on first use. Event loops that exist at the same time, and forked children, each
+    have their own connections and client session. A new loop reuses those of a closed loop.
 
     Args:
         target: The cluster.

@@ -83,14 +83,14 @@ class Target(NamedTuple):
 
 
 def check_public_key(target: Target, make_error: ErrorFactory) -> None:
-    """Raise `NoPublicKey` if no endpoint can be used without the public key, which is not known.
+    """Raise `NoPublicKey` if every endpoint needs the cluster's public key and it is not known.
 
-    If none of the hosts exists either, that is reported instead. Names are resolved only to choose
-    between these errors, so a call that succeeds does not block.
+    If none of the host names can be resolved, an "unknown host" error is raised instead.
     """
     endpoints, encryption = target.endpoints, target.encryption
     if encryption.public_key or not endpoints or not all(map(encryption.covers, endpoints)):
         return
+    # DNS lookups block, so they happen only here, to choose which error to raise.
     if any(map(_is_resolvable, endpoints)):
         raise NoPublicKey(
             f"connecting to {', '.join(endpoints)} requires the cluster's public key: run"
@@ -110,10 +110,7 @@ def _is_resolvable(endpoint: str) -> bool:
 
 
 class Connection:
-    """A client's socket to one server.
-
-    Outgoing frames are buffered only until the socket connects for the first time.
-    """
+    """A client's socket to one server."""
 
     def __init__(self, context: Context, endpoint: str, keys: CurveKeys | None, now: float) -> None:
         self.endpoint = endpoint
@@ -124,7 +121,8 @@ class Connection:
         self.created_at = now
         self.received_at = -NEVER
         self.is_up = False
-        self.buffered: list[bytes] | None = []  # None once connected, or after CONNECT_S
+        # Outgoing frames wait here for the first connect. None once connected, or after CONNECT_S.
+        self.buffered: list[bytes] | None = []
 
     def events(self) -> int:
         return get_option(self.socket, EVENTS)
@@ -146,14 +144,14 @@ class _LoggingObserver(Observer):
 class Connections:
     """The connections of one client.
 
-    ZeroMQ signals a descriptor only once for any number of frames, and any use of the socket may
-    consume the signal. After `flush` or `receive`, call `recheck` until it returns False.
+    ZeroMQ's file descriptors are edge-triggered, so polling alone can miss a response. After
+    `flush` or `receive`, call `recheck` until it returns False.
 
     Args:
         target: The cluster.
-        watch: Called with each new descriptor. Call `receive` when it becomes readable.
-        unwatch: Called before a descriptor is closed.
-        diagnose: Whether to probe why servers are unreachable, for `error`.
+        watch: Called with each new file descriptor. Call `receive` when it becomes readable.
+        unwatch: Called before a file descriptor is closed.
+        diagnose: Whether to find out why servers are unreachable, to improve error messages.
     """
 
     def __init__(

@@ -417,13 +417,11 @@ class Runner:
                 call.complete(self._connections.error(self._make_error, closed, call.request))
 
     def _deliver(self) -> None:
-        """Hand finished requests' results to their callers.
-
-        Each result is removed from the queue only afterwards. If Ctrl-C interrupts this, the result
-        is delivered twice, which is harmless; losing it would block its caller forever.
-        """
+        """Hand the results of finished requests to their callers."""
         undelivered = self._undelivered
         while undelivered:
+            # Dequeue last. If Ctrl-C interrupts this, delivering a result twice is harmless, but
+            # losing it would block its caller forever.
             call, outcome = undelivered[0]
             if isinstance(outcome, Ok):
                 call.complete(outcome)

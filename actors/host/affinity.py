@@ -111,14 +111,12 @@ class CpuAffinity:
             self.core = core
 
     def _preferred_core(self) -> int:
-        """Return the CPU core to pin this process to, provided that the core is not busy.
-
-        Under a write load, the nodes on one machine prefer different cores, so that they can fsync
-        in parallel. Otherwise all nodes prefer the last core. The nodes handle a read one after
-        another, so reads gain nothing from several cores.
-        """
+        """Return the CPU core that this process should use if that core is not busy."""
         written, before = blocks_written(), self._written
         self._written = written
+        # While writing, nodes on one machine use different cores so that they fsync in parallel.
+        # Otherwise they share the last core: a read passes through the nodes sequentially, so it
+        # gains nothing from several cores.
         return self._cores[self._number % len(self._cores) if written != before else -1]
 
 

@@ -45,8 +45,7 @@ class KnownMembers(NamedTuple):
     def merge(self, members: Iterable[ListedMember], nodes: Nodes) -> "KnownMembers":
         """Return a copy that includes the changes in a member list reported by the cluster.
 
-        `nodes` holds the addresses of the members known so far. It supplies the address of each
-        member that the list reports as removed.
+        The addresses of removed members are looked up in `nodes`, the members known so far.
         """
         updated = {node.node_id: node for node in self.updated}
         removed = {node.node_id: node for node in self.removed}
@@ -71,10 +70,11 @@ def read_members_file(data: Path) -> KnownMembers:
     A missing file, or one from a previous cluster, means that there are no changes.
 
     Raises:
-        ConfigError: The file is corrupt. Ignoring it would be unsafe: config.yaml may list only
-            removed nodes, which would bootstrap a new, empty cluster.
+        ConfigError: The file is corrupt.
     """
     empty = KnownMembers(read_cluster_id(data))
+    # Ignoring a corrupt file would be unsafe. config.yaml may list only nodes that have since been
+    # removed, and starting those nodes would bootstrap a new, empty cluster.
     corrupt = ConfigError(
         f"{data / FILE} is corrupt. It records added, moved and removed nodes: if no node was"
         " removed, move the file away and start the added nodes with `kvorum member add`"

@@ -38,7 +38,11 @@ OPEN_S_MAX = 5.0
 
 
 class Listener:
-    """A node's client port or peer port."""
+    """A node's client port or peer port.
+
+    Attributes:
+        router: The port's ZeroMQ socket. It is replaced whenever all connections are dropped.
+    """
 
     def __init__(
         self,
@@ -69,7 +73,8 @@ class Listener:
         This protects the node against a flood of connections or messages.
 
         Returns:
-            True if the connections were dropped. `router` is then a new socket.
+            True if the connections were dropped. That replaces the port's ZeroMQ socket, so the
+            caller must poll the new one.
         """
         size = allocated_bytes()
         self._baseline_bytes = min(self._baseline_bytes, size)

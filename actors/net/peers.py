@@ -98,16 +98,16 @@ class PeerTransport:
         self._seeds.update(endpoints)
 
     def receive(self, frames: list[bytes]) -> tuple[list[PeerMessage], int]:
-        """Decode a received frame. An invalid one is counted in `refused` and dropped.
+        """Decode and authenticate a message from another node, dropping it if it is invalid.
 
-        Another node's startup handshake (`PeerHello`) is answered immediately.
+        A startup handshake is answered immediately.
 
         Args:
-            frames: The sender's authenticated identity (its incarnation, see zap.py), and the
-                frame.
+            frames: The sender's authenticated identity, followed by the payload.
 
         Returns:
-            The Raft messages in the frame, and the ID of a server that asks to join (or `NOBODY`).
+            The Raft messages in the payload, and the ID of a server that asks to join the cluster
+            (`NOBODY` if there is no such request).
         """
         if self._partitioned.is_set():
             return [], NOBODY
@@ -175,17 +175,16 @@ class PeerTransport:
         return self._bootstrap.take_join_request()
 
     def _unpack(self, envelope: Envelope) -> list[PeerMessage]:
-        """Return the envelope's messages, after checking that the sender is in the same cluster.
+        """Return the envelope's Raft messages, after checking that the sender is in this cluster.
 
-        A shared cluster key is not enough, because wiped nodes can form a second cluster with the
-        same key. A node that returned with data from the first cluster could then overwrite writes
-        that the second cluster has acknowledged.
-
-        Messages that were sent to this node before its data was wiped are dropped.
+        Messages addressed to the server ID that this node had before it was wiped are dropped.
         """
         if self._state.stage is MemberStage.WAITING or envelope.target != self._server:
             self._note_member(envelope)
             return []
+        # A shared cluster key is not enough, because wiped nodes can form a second cluster with the
+        # same key. A node that returned with data from the first cluster could then overwrite
+        # writes that the second cluster has acknowledged.
         incarnations = (
             incarnation_of(envelope.source, self._state.initial_members),
             self._state.incarnation,

@@ -173,15 +173,13 @@ def tcp_dealer(
 
 
 def _ignore_requested_ids(router: Socket) -> None:
-    """Make libzmq assign every routing ID itself, ignoring the one a peer requests.
+    """Make a bound ROUTER socket ignore the routing IDs that connecting clients request.
 
-    Assigned IDs are predictable. An attacker who took the ID of a closed connection would inherit
-    its login, and one who took the next ID would abort this process inside libzmq.
-
-    Enabling ROUTER_RAW disables requested IDs permanently, and disabling it again undoes its other
-    effects. This must come after bind, so that the port keeps its earlier options and still speaks
-    ZMTP.
+    Otherwise an attacker could request the ID of a closed connection and inherit its login, or
+    crash libzmq by requesting the ID that it will assign next.
     """
+    # Enabling ROUTER_RAW disables requested IDs permanently, and disabling it again undoes its
+    # other effects. Do this after bind, so that the port keeps its earlier options and speaks ZMTP.
     router.setsockopt(zmq.ROUTER_RAW, 1)
     router.setsockopt(zmq.ROUTER_RAW, 0)
 

@@ -62,7 +62,7 @@ def drop(session: Session, name: bytes) -> None:
 @consistency_option
 @pass_session
 def list_spaces(session: Session, consistency: Consistency) -> None:
-    """List the spaces. A terminal also shows their limits."""
+    """List the spaces. In a terminal, also show their limits."""
     spaces = session.clerk.spaces(consistency=consistency)
     if sys.stdout.isatty() and not session.as_json:
         rows = [

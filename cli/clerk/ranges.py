@@ -168,7 +168,7 @@ class Query(NamedTuple):
         return op.page(limit=min(self.limit or PAGE_KEYS, PAGE_KEYS), **self._arguments())
 
     def sorted(self) -> Request[list[Item]]:
-        """Build a request for the first keys in the order of `sort_by`."""
+        """Build a request that sorts the range on the server and returns the first results."""
         return op.sort(by=self.sort_by, limit=self.limit or PAGE_KEYS, **self._arguments())
 
     def _arguments(self) -> dict[str, Any]:

@@ -136,7 +136,10 @@ def _read_transaction(
 
 
 def _read_section(lines: NumberedLines, parse: Callable[[str], T], prompt: str) -> list[T]:
-    """Parse up to the next empty line. With a prompt, an invalid line can be typed again."""
+    """Parse one section of a transaction, which ends at the next empty line.
+
+    If `prompt` is set, the input is interactive, so an invalid line only prints a warning.
+    """
     if prompt:
         print(prompt, file=sys.stderr)
     parsed: list[T] = []

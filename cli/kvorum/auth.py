@@ -99,7 +99,7 @@ def delete_user(admin: Admin, name: str) -> None:
 def list_users(admin: Admin) -> None:
     """List users with their roles and key fingerprints.
 
-    Fingerprints are listed oldest first. A password has one too.
+    Fingerprints are listed oldest first. A password also has a fingerprint.
     """
     users = admin.users()
     rows = [(name, ",".join(roles) or "-", ",".join(keys) or "-") for name, roles, keys in users]

@@ -42,7 +42,7 @@ def cluster_at(endpoints: list[str], url: str, encryption: Encryption) -> Served
     """Look up the names and IDs of the nodes at `endpoints`, for a standalone gateway.
 
     `url` is advertised to etcd clients as every node's address. A node that does not respond gets
-    its endpoint as its name, and a placeholder ID of at most 0.
+    its endpoint as its name, and a zero or negative placeholder ID.
     """
     responses = poll_once(
         {endpoint: endpoint for endpoint in endpoints}, DISCOVERY_TIMEOUT_S, encryption
@@ -72,7 +72,7 @@ async def serve(
         listener: The bound socket on which to accept clients.
         cluster: The nodes to forward requests to.
         operator: The gateway's own client settings and credentials. They are used for background
-            work and for clients identified by a certificate. Other calls run as the token's user.
+            work and to log in users who present a TLS client certificate.
         tls: The TLS context, or None for plaintext.
         stopping: A socket that becomes readable when the parent node exits.
         report: Called when a limit refuses or closes a connection.

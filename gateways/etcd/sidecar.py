@@ -14,10 +14,10 @@ EXIT_BAD_CONFIG = 2
 
 
 def serve(listener: socket.socket, stopping: socket.socket, command: Sequence[str]) -> None:
-    """Run the gateway until `stopping` becomes readable or the gateway rejects its configuration.
+    """Run the etcd gateway in a child process, and restart it whenever it exits.
 
-    The child inherits both sockets. The listener stays open across restarts, so clients are queued
-    instead of refused.
+    Returns when `stopping` becomes readable or the gateway rejects its configuration. `listener`
+    stays open across restarts, so new clients wait instead of being refused.
     """
     inherited = (listener.fileno(), stopping.fileno())
     command = [*command, *map(str, inherited)]

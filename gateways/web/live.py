@@ -29,7 +29,7 @@ T = TypeVar("T")
 
 
 class LiveCluster:
-    """Polls the nodes for the web page. All viewers share one poller, which stops with the last.
+    """Polls the nodes for the web page. Polling stops when the last viewer disconnects.
 
     Args:
         settings: The gateway's settings.

@@ -54,13 +54,12 @@ class Span(NamedTuple):
 def bounds(key: bytes, range_end: bytes) -> tuple[bytes, bytes]:
     """Convert etcd's `key` and `range_end` to `[start, end)`, where an empty `end` is unbounded.
 
-    Bounds longer than any key are truncated, which selects the same keys.
-
     Raises:
         CallFailed: The key is empty.
     """
     if not key:
         raise failed(EMPTY_KEY)
+    # No key is longer than KEY_BYTES_LIMIT, so truncating a longer bound selects the same keys.
     start = key[: KEY_BYTES_LIMIT + 1]
     if not range_end:
         return start, (start + b"\0")[: KEY_BYTES_LIMIT + 1]
@@ -75,15 +74,16 @@ def request_span(request: RangeRequest) -> Span:
 
 
 def mid_txn_spans(span: Span, written: Iterable[tuple[bytes, bytes]]) -> Iterator[Span]:
-    """Plan how to repeat a transaction's range read after the transaction has committed.
+    """Yield the reads that reconstruct a key range as it was in the middle of a transaction.
 
-    This is needed when the result was too large to return from the transaction itself.
+    This lets the gateway fetch a transaction's large read result after the commit.
 
-    `span.revision` is the revision at which the transaction committed. `written` lists the key
-    ranges that the transaction had written before that range read. Keys in those ranges are
-    read at the commit revision, and all other keys at the previous revision. The result is exact,
-    because an etcd transaction never writes a key twice.
+    Args:
+        span: The range to read, and the revision at which the transaction committed.
+        written: The key ranges that the transaction wrote before it read `span`.
     """
+    # Read keys that were already written at the commit revision, and all others just before it.
+    # This is exact, because an etcd transaction never writes a key twice.
     position, end, revision = span.start, span.end or _AFTER_ALL_KEYS, span.revision
     for written_start, written_end in sorted(written):
         low, high = max(position, written_start), min(end, written_end or _AFTER_ALL_KEYS)

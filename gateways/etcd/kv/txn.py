@@ -36,7 +36,7 @@ def validate(txn: pb.TxnRequest, ops_max: int) -> None:
 
     Args:
         txn: The transaction.
-        ops_max: The most compares, and operations per branch, like etcd's `--max-txn-ops`.
+        ops_max: The maximum length of the compare list and of each branch (`--max-txn-ops`).
     """
     _validate_shape(txn, ops_max, depth=1)
     _write_set(txn.success)

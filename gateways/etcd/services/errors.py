@@ -114,9 +114,9 @@ def failed(error: EtcdError) -> CallFailed:
 
 
 def to_etcd_error(error: KvorumError) -> CallFailed:
-    """Convert a client error to the error that etcd would report.
+    """Convert a Kvorum client error to the error that etcd would report.
 
-    An error that etcd lacks becomes a timeout. That includes an unknown outcome, because after a
-    timeout, etcd's clients neither retry a write nor assume that it failed.
+    Errors without an etcd equivalent, such as `OutcomeUnknown`, become timeouts. This is safe,
+    because etcd clients neither retry a write that timed out nor assume that it failed.
     """
     return failed(_BY_CODE.get(error.code) or _BY_ERROR.get(type(error), TIMED_OUT))

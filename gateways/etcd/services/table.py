@@ -53,7 +53,7 @@ async def serving(
         nodes: The known nodes. Others are discovered from them.
         client_url: Returns the etcd client URL to advertise for a node.
         own: The ID of this gateway's node, or None if it is standalone.
-        txn_ops_max: The most compares, and operations per branch, in a transaction.
+        txn_ops_max: The maximum length of a transaction's compare list and of each branch.
         progress_s: The interval of progress notifications for idle watches.
     """
     view, callers = ClusterView(nodes, client_url, own, clerk.target.encryption), Callers(clerk)

@@ -217,8 +217,9 @@ class ClusterView:
 def current_leader(statuses: Mapping[int, Status], own: int | None) -> int:
     """Return the leader ID to report to etcd clients, or 0 if there is none.
 
-    A gateway next to a node reports that node's view, so that clients notice when the node is
-    partitioned and move to another. A standalone gateway reports the leader of the highest term.
+    A gateway that runs next to a node (`own`) reports the leader known to that node. If the node
+    is partitioned, clients thus see no leader and switch to another gateway. A standalone gateway
+    reports the leader of the highest term.
     """
     if own is not None:
         return statuses[own].leader if own in statuses else 0

@@ -90,13 +90,14 @@ class _NodeState:
         return self.status.reason if self.status else ""
 
     def estimate_offset(self, node_clock: int, requested_at: int, now: int) -> int:
-        """Estimate and return the offset between this node's clock and the gateway's.
+        """Estimate the offset between this node's clock and the gateway's, as NTP does.
 
-        The node read its clock between request and response, so the fastest round trip gives the
-        best estimate. An offset smaller than the measurement error is taken as zero.
+        `node_clock` is the node's time in a response. `requested_at` and `now` are the gateway's
+        times of the request and the response.
         """
         offset, error = (requested_at + now) // 2 - node_clock, (now - requested_at) // 2 + 1
         self.clock_error += DRIFT_US
+        # The fastest round trip gives the best estimate. An offset within its error counts as zero.
         if self.clock_offset is None or error < self.clock_error:
             self.clock_offset, self.clock_error = (0 if abs(offset) <= error else offset), error
         return self.clock_offset

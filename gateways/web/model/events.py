@@ -101,10 +101,14 @@ class ClusterEvents:
         self._add(at, node, "member", MEMBER_TEXTS[kind].format(node))
 
     def on_condition(self, at: float, node: str, kind: str, value: object, text: str) -> None:
-        """Add an entry to the page's event list when a property of a node changes.
+        """Add an event to the page's list if a monitored condition of a node has changed.
 
-        For example, `kind` is "snapshot" and `value` is the follower that receives one. If `value`
-        differs from the last call's, `text` is added as an event, unless it is empty.
+        Args:
+            at: The time of the observation.
+            node: The node's name.
+            kind: The condition's name, such as "disk".
+            value: The condition's current value, such as whether the disk is full.
+            text: The event's description. If it is empty, no event is added.
         """
         previous = self._conditions.get((node, kind), value)
         self._conditions[node, kind] = value
