@@ -318,16 +318,12 @@ class WatchRounds:
         await self._round(1)
 
     async def run(self) -> None:
-        """Run the watch benchmark until the deadline.
-
-        A writing process repeatedly writes keys and waits for the watch events. Any other process
-        only receives events.
-        """
+        """Run the watch benchmark until the deadline."""
         while (remaining_s := self._recorder.deadline - time.perf_counter()) > 0:
             if self._plan.round_puts:
                 await self._round(self._plan.round_puts)
             else:
-                await asyncio.sleep(remaining_s)
+                await asyncio.sleep(remaining_s)  # this process only receives watch events
         for client in self._clients:
             client.cancel()
 

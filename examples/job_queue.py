@@ -26,7 +26,7 @@ def add(task: str, *arguments: str) -> None:
 
 
 def work() -> None:
-    """Run tasks one at a time, and record the last failure of each kind."""
+    """Run jobs one at a time, and store each task's latest failure under `failed/<task>`."""
     for job in queue:
         with suppress(LeaseExpired), job:  # the lease expires if this worker pauses for too long
             task, kwargs = job.value

@@ -14,7 +14,10 @@ NODE = [sys.executable, "-m", pysync_node.__name__]
 
 
 class PySyncObj(System):
-    """A PySyncObj cluster, which never fsyncs. Only puts are compared, because reads are local."""
+    """A PySyncObj cluster, which never fsyncs.
+
+    Only puts are benchmarked, because PySyncObj serves reads from local memory, without consensus.
+    """
 
     name = "pysyncobj"
     ops = ("put",)

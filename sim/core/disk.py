@@ -62,14 +62,14 @@ class SimulatedDisk:
     def load(self) -> PersistentState:
         """Return the persistent state that a restarting server loads.
 
-        If a crash interrupted a snapshot installation, the installation is completed first. That
-        may raise the term and clear the vote. This is safe: had the server voted in the snapshot's
-        term, that term would already be on disk.
+        If a crash interrupted a snapshot installation, the installation is completed first.
         """
         if self.installing is not None:
             index, term, _ = self.installing
             current_term, voted_for, _ = self.hard_state
             if term > current_term:
+                # A vote is persisted together with its term. The snapshot's term never reached
+                # the disk, so the server has sent no vote in it, and may start it without one.
                 current_term, voted_for = term, NOBODY
             self.hard_state = HardState(current_term, voted_for, index)
             self._restart_log_after(self.installing)

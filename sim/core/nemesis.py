@@ -131,9 +131,9 @@ class Nemesis:
                 server.crash()
 
     def _depose(self) -> None:
-        """Partition the leader, and later crash the new leader just as the partition heals.
+        """Isolate the leader, then crash its successor at the moment the partition heals.
 
-        This produces divergent logs, in which the outdated log may be the longer one.
+        The two leaders' logs diverge, and the old leader's outdated log may be the longer one.
         """
         victim = self._cluster.pick(leader=True)
         others = [other for other in self._cluster.disks if other != victim.server_id]

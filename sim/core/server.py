@@ -165,7 +165,7 @@ class SimulatedServer:
         self._wake()
 
     def crash_after(self, steps: int) -> None:
-        """Schedule a crash that happens after `steps - 1` more actions, such as sends or writes."""
+        """Schedule a crash before a later send or write. `steps=1` means the next one."""
         self._crash_countdown = steps
 
     def heal(self) -> None:
@@ -201,11 +201,7 @@ class SimulatedServer:
             self._turn()
 
     def _turn(self) -> None:
-        """Run one iteration of the server's event loop.
-
-        The iteration takes the queued messages, advances Raft's clock, and then handles the
-        messages.
-        """
+        """Run one iteration of the event loop: advance Raft's clock, then handle the messages."""
         self._turn_due = False
         self._taken, self._inbox = self._inbox, []
         self._deliver_ticks()

@@ -44,10 +44,7 @@ class Service:
         self._applying.clear()
 
     def expect(self, context: int) -> None:
-        """Record the cluster's commit index at the start of a read.
-
-        The read index is later checked against the recorded index, to detect stale reads.
-        """
+        """Record the commit index when a read starts, so that a stale result can be detected."""
         self._floors[context] = self._invariants.history.last_index
 
     def forget(self, context: int) -> None:

@@ -158,15 +158,13 @@ class ClientCalls:
             self._effects += _effects(call, before, self.model.state)
 
     def advance_clock(self, elapsed_ms: int) -> None:
-        """Advance the reference model's clock, expiring keys.
-
-        For the linearizability check, each expiry is recorded as a delete that was called but never
-        returned, so it may take effect at any later time.
-        """
+        """Advance the reference model's clock, expiring keys."""
         before = self.model.state
         self.model.advance_clock(elapsed_ms)
         for key in before.keys() - self.model.state.keys():
             self._stats["keys expired by " + ("lease" if before[key].lease else "TTL")] += 1
+            # No client observes when a key expires. The linearizability checker therefore gets
+            # a delete that never returns, which it may place at any later time.
             command = Delete(Key(key))
             call = ClientCall("expiry", 0, command, encode(command), self._next_time())
             self._effects.append((call, command, True))

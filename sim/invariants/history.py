@@ -56,12 +56,10 @@ class History:
         return next(item for item in reversed(self.memberships) if item[0] <= index)
 
     def check_base(self, base: Snapshot) -> None:
-        """Assert that a compaction point is committed, with the right term and membership.
-
-        The initial membership is not in the log, so a server that joined later may not know it.
-        """
+        """Assert that a compaction point is committed, with the right term and membership."""
         self._check_committed(base)
         index, membership = self.membership_at(base.last_included_index)
+        # The initial membership is not in the log, so a server that joined later may not know it.
         valid = membership == base.membership or (index == 0 and base.membership == Membership())
         assert valid, f"compaction: wrong membership at {base.last_included_index}"
 

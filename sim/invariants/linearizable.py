@@ -64,10 +64,10 @@ class Verdict(Enum):
 
 
 class Finding(NamedTuple):
-    """A linearizability verdict.
+    """The result of a linearizability check.
 
-    For a violation, `key` is the affected key, and `stuck` lists the candidate operations at the
-    furthest point that the search reached.
+    For a violation, `key` is the affected key, and `stuck` lists the operations that were next in
+    line when the search got furthest.
     """
 
     verdict: Verdict
@@ -141,30 +141,28 @@ class _Read(NamedTuple):
     def is_possible(self, value: bytes | None, done: int) -> bool:
         """Return whether this read could still return the value that the client observed.
 
-        Either appends can turn the key's current `value` into the observed one, or a write that is
-        not yet linearized can produce it. If neither holds, the search backtracks early.
+        Args:
+            value: The key's value at this point in the search.
+            done: A bitset of the operations that the search has already ordered.
         """
+        # The observed value can arise in two ways: by appending to the current value, or from
+        # a write that the search has not ordered yet.
         return _can_become(value, self.value) or not all(
             done >> position & 1 for position in self.origins
         )
 
 
 class _Search:
-    """A depth-first search for a valid sequential order of one key's operations.
-
-    `done` is a bitset of the operations that have been ordered. All operations before index `first`
-    are ordered. An operation can come next only if it started before every unordered operation
-    returned. That keeps the number of candidates small, even in a long history.
-    """
+    """A depth-first search for a valid sequential order of one key's operations."""
 
     def __init__(self, operations: list[ObservedOperation], ranks: list[int]) -> None:
         self._operations = operations  # sorted by call time
         self._ranks = ranks  # the order in which candidates are tried
         self._needed = sum(1 for operation in operations if operation.returned != NEVER)
         self._returned = 0
-        self._done = 0
+        self._done = 0  # a bitset of the operations that have been ordered
         self._value: bytes | None = None
-        self._first = 0
+        self._first = 0  # all operations before this index are ordered
         self._next = 0  # the first rank to try from here
         self._steps: list[_Step] = []
         self._seen: set[tuple[int, int, bytes | None]] = set()
@@ -206,16 +204,13 @@ class _Search:
         return False
 
     def backtrack(self) -> bool:
-        """Undo the last linearized write to try another order. Return False if none is left.
-
-        Reads are undone too, but not retried: postponing a read that matches the current value
-        never helps.
-        """
+        """Undo the last ordered write and the reads after it. Return False if there is none."""
         while self._steps:
             index, self._done, self._value, self._first, self._first_read = self._steps.pop()
             operation = self._operations[index]
             self._returned -= operation.returned != NEVER
             self._next = self._ranks[index] + 1
+            # Keep going past reads: postponing a read that matches the current value never helps.
             if not operation.is_read:
                 return True
         return False
@@ -270,10 +265,9 @@ def _read_indexes(operations: Sequence[ObservedOperation]) -> Iterable[int]:
 
 
 def _may_originate(operation: ObservedOperation, later: bytes | None) -> bool:
-    """Return whether a later read of the value `later` could be explained by this write.
+    """Return whether this operation, followed by appends, could leave the value `later`.
 
-    The write must overwrite the key, and zero or more appends must be able to turn the written
-    value into `later`.
+    Only an operation that overwrites the key counts.
     """
     if operation.is_read:
         return False

@@ -132,11 +132,7 @@ class RegionInvariants:
             )
 
     def is_prefix(self, backup: LogDisk, log: LogDisk) -> bool:
-        """Return whether a backup's log is a prefix of the current log.
-
-        If it is not, the backup ends with entries that were later overwritten. A leader then cannot
-        detect from the log's length that the node was restored from a backup.
-        """
+        """Return whether a backup's log is a prefix of the node's current log."""
         last, base = backup.last_index, log.base.last_included_index
         if last > log.last_index:
             return False

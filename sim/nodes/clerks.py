@@ -337,15 +337,12 @@ class SimulatedClerk:
                 self._calls.check_read(operation, reply.revision, value)
 
     def _check_session_rate(self) -> None:
-        """Check that the client does not retry OpenSession in a tight loop.
-
-        Any three consecutive requests must span at least one network round trip. Two requests may
-        be close together, because a timed retry can coincide with the rejection of an earlier
-        attempt.
-        """
+        """Check that the client does not retry OpenSession in a tight loop."""
         now, round_trip = self._timeline.now, 2 * self._timeline.swarm.delay_units
         self._timeline.stats["sessions requested"] += 1
         times = self._open_session_times
+        # Allow two requests per round trip, but not three: a retry after a timeout can coincide
+        # with a retry after a rejection.
         is_spaced = len(times) < 2 or now - times[0] >= round_trip
         assert is_spaced, f"sessions: {self.name} requested three within one round trip"
         times.append(now)

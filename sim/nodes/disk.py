@@ -82,10 +82,7 @@ class NodeDisk:
         return any(map(self.is_region_stale, self._before_restore))
 
     def is_region_stale(self, region: int) -> bool:
-        """Return whether one Raft group's log is behind where it was before a backup was restored.
-
-        Both the term and the last index are compared.
-        """
+        """Return whether a Raft group still lacks a term or entries lost in a backup restore."""
         term, last_index = self._before_restore.get(region, (0, 0))
         log = self.logs[region]
         return log.hard_state.current_term < term or log.last_index < last_index

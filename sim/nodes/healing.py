@@ -233,12 +233,7 @@ class NodeHealing:
                 self.wait("return of a replaced node", self._roster.is_complete)
 
     def _reset_stale_disks(self) -> None:
-        """Wait for the nodes restored from old backups to recover, and wipe any that cannot.
-
-        Such a node normally detects its data loss and wipes itself, or catches up with the leader.
-        A node that has caught up may still have lost a term or entries that no other node ever saw.
-        The cluster cannot detect that, so the simulated operator wipes the node.
-        """
+        """Wait for the nodes restored from old backups to recover, and wipe any that cannot."""
         disks, servers = self._cluster.disks, self._cluster.servers
 
         def stale() -> set[int]:
@@ -248,6 +243,8 @@ class NodeHealing:
             return not stale() or (stale() <= servers.keys() and self.has_converged())
 
         self.wait("catch-up of restored nodes", is_settled)
+        # These nodes have caught up with the leader, but lost a term or entries that no other
+        # node ever saw. The cluster cannot detect that, so an operator has to wipe them.
         for number in sorted(stale()):
             servers[number].reset_undetected_stale_disk()
 

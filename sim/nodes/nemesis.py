@@ -76,6 +76,8 @@ class NodeNemesis(Nemesis):
             self._backups[number] = deepcopy(disk)
         elif self._nodes.roster.may_lose(number) and not disk.is_stale:
             victim.crash()
+            # Skip a backup whose last entries have since been overwritten. A leader could not
+            # tell from the length of that log that the node has lost data.
             if all(
                 invariants.is_prefix(backup.logs[region], disk.logs[region])
                 for region, invariants in self._nodes.invariants.items()

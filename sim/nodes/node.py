@@ -405,14 +405,12 @@ class _ServerChecks:
         self._read_regions: dict[tuple[bytes, int], int] = {}  # (client, request ID) -> region
 
     def on_request(self, client: bytes, frame: bytes) -> None:
-        """Record the details of a client request that later invariant checks need.
-
-        For a read, that is the Raft group. For a write, it is the size: each region accepts a
-        single write beyond the server's memory limit, so the checked limit is raised to match.
-        """
+        """Record the details of a client request that later invariant checks need."""
         request = decode_request(frame)
         if isinstance(request, ReadRequest):
             self._read_regions[client, request.request_id] = request.region
+        # Each region may accept one write beyond the server's memory limit, so `check_bounds`
+        # needs the size of the largest write.
         operations = len(request.operations) if isinstance(request, WriteRequest) else 0
         size = len(frame) + OPERATION_OVERHEAD_BYTES * operations
         self._largest_write_bytes = max(self._largest_write_bytes, size)

@@ -36,7 +36,7 @@ class Process:
         self._actors.append(actor)
 
     def crash_after(self, effects: int) -> None:
-        """Schedule a crash that happens after `effects - 1` more sends or disk writes."""
+        """Schedule a crash before a later send or disk write. `effects=1` means the next one."""
         self._crash_countdown = effects
 
     def heal(self) -> None:
@@ -158,12 +158,10 @@ class SimulatedActor:
             self.wake()
 
     def _turn(self, _: object) -> None:
-        """Run one iteration of the simulated thread's event loop.
-
-        The thread takes its messages first and reads the clock second. In the opposite order, it
-        could handle a message with a clock that is older than the message's arrival.
-        """
+        """Run one iteration of the simulated thread's event loop."""
         self._turn_due = False
+        # Take the messages before reading the clock. Otherwise a message could be handled with
+        # a time from before its arrival.
         self._taken += self._inbox
         self._inbox.clear()
         if self._process.pauses_now():

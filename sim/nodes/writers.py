@@ -133,10 +133,7 @@ class LogWriterThread:
         self._start_batch()
 
     def tick(self) -> None:
-        """Run the log writer's periodic work.
-
-        If writes are waiting because the disk was full, retrying them takes simulated time.
-        """
+        """Run the log writer's periodic work, such as retrying writes after the disk was full."""
         if not self._writer.has_held_writes:
             self._deliver(self._writer.tick())
         elif self._job is None:
