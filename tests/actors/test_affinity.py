@@ -38,7 +38,7 @@ intr 1 2 3
 
 
 def choose(core, idle, own_use=0.1, preferred=0, *, is_waiting=True):
-    """Choose a core. By default the node waits for cores, uses little CPU and prefers core 0."""
+    """Call `choose_core` with defaults: the node is waiting for CPU time but uses little of it."""
     return choose_core(core, idle, own_use, preferred, is_waiting=is_waiting)
 
 
@@ -82,7 +82,7 @@ def test_blocks_written_are_counted(tmp_path):
 
 
 def bytes_written():
-    """Return the kernel's count for this process and its exited children."""
+    """Return how many bytes this process and its exited children have written to disk."""
     lines = Path("/proc/self/io").read_text().splitlines()
     return int(dict(line.split(": ") for line in lines)["write_bytes"])
 

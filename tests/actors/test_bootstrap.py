@@ -33,7 +33,7 @@ def test_a_node_that_was_never_added_says_how_to_add_it():
 
 
 def test_configuration_errors_are_reported_before_silent_nodes():
-    """A node with another key is silent too, but waiting for it does not help."""
+    """A node with the wrong cluster key also looks silent, but waiting for it would not help."""
     waiting = bootstrap()
     waiting.mismatched.add(3)
     assert "node3 and node1 list different nodes" in bootstrap_wait_reason(waiting, 1, NAMES)

@@ -94,9 +94,9 @@ def test_clients_can_reconnect_after_being_disconnected(connection):
 
 
 def test_a_client_cannot_choose_its_routing_id(connection):
-    """Routing IDs are sequential.
+    """Otherwise it could take over a logged-in client's ID, because the IDs are sequential.
 
-    An earlier ID may belong to a client that is logged in, and claiming a later one aborts libzmq.
+    Claiming an ID that libzmq has yet to assign would make libzmq abort later.
     """
     connection.deliver(b"first")
     chosen = (int.from_bytes(connection.routing_id) + 100).to_bytes(len(connection.routing_id))

@@ -15,7 +15,7 @@ NODES = {"behind": ("ours", 5), "latest": ("ours", 9), "foreign": ("theirs", 99)
 
 
 def members_at(index):
-    """Build a member list that identifies the applied index it is from."""
+    """Build a member list whose only member has the ID `index`, to tell responses apart."""
     return (ListedMember(index, "voter", "added", "host:1", "host:2"),)
 
 

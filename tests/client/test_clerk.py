@@ -338,7 +338,7 @@ def _error_of_background_call(clerk: Clerk) -> BaseException | None:
 
 
 def test_errors_name_the_limit_that_was_exceeded(clerk):
-    """Both before and after the clerk has learned the cluster's limits."""
+    """This holds both before and after the clerk has learned the cluster's limits."""
     for _ in range(2):
         with pytest.raises(TooLarge, match=r"value is too large; the limit is 1572864 bytes"):
             clerk.put("k", bytes(1_700_000))

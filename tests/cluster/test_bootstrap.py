@@ -240,7 +240,10 @@ def test_a_node_of_another_cluster_has_no_effect(make_cluster, tmp_path, encrypt
 
 
 def test_two_bootstraps_with_the_same_key_stay_separate(make_cluster, tmp_path):
-    """All volumes were unmounted while cluster.key remained, and then one volume came back."""
+    """The nodes lose their data but keep cluster.key, and bootstrap a second cluster.
+
+    One node then gets its old data back, and must not be accepted into the second cluster.
+    """
     cluster = make_cluster(3)
     for value in (b"old", b"older", b"oldest"):
         assert put(cluster, b"key", value) == ACKNOWLEDGED

@@ -190,13 +190,11 @@ def test_a_full_disk_refuses_writes_until_space_is_freed(make_cluster, small_dis
 
 
 def test_reads_and_elections_work_with_no_free_space(make_cluster):
-    """Another program fills the disk all at once.
-
-    Votes wait for the writes already accepted, which must fit in the reserve. Each node has its own
-    disk, because on a shared one the others would use the reserve that one node releases.
-    """
+    """Another program fills the disk all at once, so the nodes must use their reserved space."""
     cluster = make_cluster(3, start=False, **SMALL_DISK)
     with ExitStack() as mounts:
+        # Each node gets its own disk. On a shared one, a node could use up the reserved space
+        # that another node has released for its own pending writes and votes.
         disks = [cluster.directory / cluster.nodes[node_id].name for node_id in cluster.ids]
         for disk in disks:
             mounts.enter_context(mounted(disk, 4 * RESERVE_BYTES))
@@ -224,7 +222,10 @@ def test_reads_and_elections_work_with_no_free_space(make_cluster):
 
 
 def fill(ballast: Path, left_bytes: int) -> None:
-    """Fill the disk in one allocation, leaving `left_bytes`, without taking a released reserve."""
+    """Fill the disk until only `left_bytes` are free.
+
+    A single allocation is used, so that it cannot take the reserved space that a node then frees.
+    """
     size = shutil.disk_usage(ballast.parent).free - left_bytes
     with ballast.open("wb") as file:
         while size > 0:
@@ -261,22 +262,18 @@ def test_deletes_let_writes_resume_on_a_full_disk(make_cluster):
 
 
 def free_space(disk: Path) -> int:
-    """Return the space not used by the node's data. Its reserve can be released, so it is free."""
+    """Return the disk space not used by LMDB files. The node's reserved space counts as free."""
     used = sum(file.stat().st_blocks * 512 for file in disk.glob("*/data.mdb"))
     return shutil.disk_usage(disk).total - used
 
 
 def is_refused_for_space(clerk: Clerk) -> bool:
-    """Return whether a put fails because a disk is full.
-
-    After a slow response the clerk resends the put. The first attempt may have been accepted, so
-    the clerk then reports an unknown outcome.
-    """
+    """Return whether a put fails because a disk is full."""
     try:
         clerk.put("full", "?")
     except DiskFull:
         return True
-    except OutcomeUnknown as unknown:
+    except OutcomeUnknown as unknown:  # the clerk retried, and only the retry was refused
         if ErrorCode.DISK_FULL.message not in str(unknown):
             raise
         return True

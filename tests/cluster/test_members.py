@@ -105,9 +105,9 @@ def test_a_cluster_grows_and_shrinks_under_load(deployment):
 
 
 def test_a_node_that_missed_an_addition_follows_the_new_leader(deployment):
-    """Only the new leader can send the entries with its address, so it has to announce it.
+    """The node does not know the new leader's address, so the leader has to announce it.
 
-    The same holds after the node is wiped.
+    The address is in log entries that the node has missed. A wiped node has the same problem.
     """
     deployment.configure(1, 2, 3)
     deployment.run("up", "--detach")

@@ -135,7 +135,7 @@ def test_an_election_can_be_replayed_with_the_keyboard(cluster):
 
 
 def test_html_in_keys_and_values_is_shown_as_text(cluster):
-    """Also checks the diff and live updates."""
+    """The test also checks that the page highlights changes to a value, and updates it live."""
     page = cluster.open()
     page.keyboard.press("/")
     page.keyboard.type("users/")

@@ -66,7 +66,7 @@ def copy_source(folder: Path) -> Path:
 
 
 def check_baseline(tree: Path, mutants: Sequence[Mutant], seeds_first: int) -> None:
-    """Check that every mutant applies, and that its catcher passes on unmodified source."""
+    """Check that every mutant applies, and that the tests meant to catch them pass without them."""
     for mutant in mutants:
         mutate(mutant, (tree / mutant.file).read_text())
     catchers = {mutant.catcher for mutant in mutants}

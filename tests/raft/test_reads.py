@@ -222,7 +222,7 @@ def test_follower_fails_pending_reads_when_leader_changes():
 
 
 def test_reads_are_forwarded_only_when_the_term_is_durable():
-    """Otherwise only the last of several held requests would be sent."""
+    """Only the latest message of each type is held for the disk, so earlier reads would be lost."""
     follower = Server(1)
     follower.disk_paused = True
     follower.receive(Heartbeat, 2, term=1)

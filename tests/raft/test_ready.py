@@ -158,7 +158,7 @@ def test_entries_are_applied_only_once_locally_durable():
 
 
 def test_follower_postpones_apply_for_at_most_one_write():
-    """The leader is waiting for the write, but constant writes must not starve the apply loop."""
+    """Writes go first because the leader waits for them, but they must not starve applying."""
     raft = Server(1, term=1).raft
     write, apply_lag = None, []
 

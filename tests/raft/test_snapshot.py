@@ -321,7 +321,7 @@ def test_outdated_snapshot_is_followed_by_another():
 
 
 def test_state_without_voters_is_not_sent():
-    """§6: a server that joined empty learned the voters from an entry after that state."""
+    """§6: a server that joined later may save its state before it applies any membership entry."""
     first_membership = Entry(1, MEMBERSHIP, encode_membership(Membership((1, 2, 3))))
     successor = Server(1, voters=(), term=1, config=SHORT_LOG)
     successor.receive(

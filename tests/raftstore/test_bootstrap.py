@@ -138,7 +138,7 @@ def test_a_join_request_counts_only_in_the_same_cluster(cluster):
 
 
 def test_a_node_that_responded_is_polled_again(cluster):
-    """It may have decided since, and the last missing node may be gone for good."""
+    """Node 2 may have bootstrapped since it responded, and node 3 may never respond."""
     waiting = cluster.start_empty(1)
     cluster.start_empty(2)
     cluster.exchange(1, 2)
@@ -158,9 +158,9 @@ def test_an_initial_member_polls_nobody_after_a_restart(cluster):
 
 
 def test_one_round_is_not_enough(cluster):
-    """Node 1 would bootstrap with the new directory of node 3, whose old one has voted.
+    """After one round of polling, node 1 could bootstrap with node 3 although 3 was just wiped.
 
-    Nodes 1 and 3 could then elect a second leader in a term that nodes 2 and 3 already decided.
+    Node 3 may have voted before the wipe. It could then vote again, and elect a second leader.
     """
     for node in (1, 2, 3):
         cluster.start_empty(node)
@@ -278,7 +278,7 @@ def test_a_joined_member_also_knows_the_initial_members(cluster, incarnation, st
 
 
 def test_initial_members_agree_on_the_incarnation_of_a_wiped_node(cluster):
-    """Otherwise node 1 would refuse the new directory of node 3 forever."""
+    """If they disagreed, node 1 would reject the wiped node 3 forever."""
     for node in (1, 2, 3):
         cluster.start_empty(node)
     for other in (2, 3, 3):
@@ -298,7 +298,7 @@ def test_initial_members_agree_on_the_incarnation_of_a_wiped_node(cluster):
 
 
 def test_a_late_response_from_a_wiped_initial_member_is_ignored(cluster):
-    """Node 3 has since helped node 2 bootstrap with another incarnation of node 1."""
+    """Node 1 responds to node 3 and is then wiped. Its old incarnation must not become a member."""
     for node in (1, 2, 3):
         cluster.start_empty(node)
     for other in (2, 3, 2, 3):

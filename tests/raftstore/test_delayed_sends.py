@@ -82,7 +82,7 @@ def test_a_leader_that_wakes_late_misses_no_heartbeat(group):
 
 
 def test_delayed_appends_are_sent_when_a_write_waits_a_whole_tick(group):
-    """A stuck prompt follower then costs two ticks, not a heartbeat interval."""
+    """If the follower that is served first gets stuck, a write waits only two ticks."""
     raft, sends = group
     propose(raft, (b"x",))
     assert sends.release(after_ticks(raft), [append(3, 1)], has_ticked=True) == []
@@ -211,7 +211,10 @@ def test_the_prompt_follower_is_kept_on_a_tie(group):
 
 
 def test_a_responsive_neighbor_becomes_prompt_on_a_heartbeat(group):
-    """It is always behind, because its appends are delayed."""
+    """A *prompt* follower gets appends without delay. IDs next to the leader's are preferred.
+
+    A delayed follower is always behind, so it could never become prompt by log length alone.
+    """
     raft, sends = group
     raft.progress[3].match_index += 1
     sends.release(after_ticks(raft), [], has_ticked=True)

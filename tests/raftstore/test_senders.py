@@ -91,7 +91,7 @@ def elected() -> Peer:
 
 
 def test_a_responding_follower_is_never_silent():
-    """Otherwise a second process could replace it right after a quorum check."""
+    """A silent follower may be replaced by another process that claims to be the same node."""
     leader = elected()
     for tick in range(2 * LONG_TICKS):
         leader.tick()

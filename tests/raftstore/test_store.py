@@ -191,7 +191,10 @@ def test_a_full_disk_accepts_proposals_that_free_space_while_the_reserve_lasts(l
 
 @pytest.mark.parametrize("region", REGIONS)
 def test_a_full_disk_keeps_the_end_of_the_log(leader, region):
-    """Otherwise a full follower would need a snapshot, and a new leader could commit nothing."""
+    """If the whole log were compacted, a follower that lags slightly would need a snapshot.
+
+    If its disk is full too, it could not install one, and a new leader could commit nothing.
+    """
     raft = leader.peers[region].raft
     for number in range(10):
         leader.on_local([Propose(region, number, bytes(100_000))])

@@ -117,7 +117,7 @@ def test_sampling_stops_when_nobody_is_watching(network):
 
 
 def test_each_row_is_returned_once(network):
-    """A cursor from before a reboot is in the future, and gets all rows."""
+    """A cursor beyond the newest row must be from before a reboot, so it returns all rows."""
     rows = network.servers[1].view().trace
 
     assert network.servers[1].view(after=rows[1][0]).trace == rows[2:]

@@ -70,7 +70,6 @@ def run(cluster: Cluster) -> Iterator[Run]:
     def run(
         task: str, name: str, calls: int = 0, fault: signal.Signals = signal.SIGSTOP
     ) -> Program:
-        """Return a function that starts a program, which signals itself after `calls` requests."""
         programs.append(Program(",".join(cluster.endpoints), task, name, calls, fault))
         return programs[-1]
 

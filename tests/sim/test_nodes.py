@@ -132,7 +132,7 @@ def test_detects_a_retry_that_returns_the_current_revision(monkeypatch):
 
 
 def test_detects_reads_that_do_not_wait_for_their_index(monkeypatch):
-    """This shows mainly on followers, so the seeds need many read-only clerks."""
+    """The bug shows mainly on followers, so the simulation needs many read-only clients."""
     serve = ReadQueue.serve
     monkeypatch.setattr(ReadQueue, "serve", lambda reads, _, execute: serve(reads, 2**63, execute))
     override(
@@ -209,7 +209,7 @@ def test_detects_a_healthy_node_that_fails_the_hash_check(monkeypatch):
 
 
 def test_detects_a_watch_that_repeats_events(monkeypatch):
-    """The read for a progress mark may return the same events as the waiting read."""
+    """A progress request and a long poll may return the same events, which must be deduplicated."""
     take = WatchLoop.take
     monkeypatch.setattr(WatchLoop, "take", lambda loop, reply: take(loop, reply) or reply.events)
 

@@ -21,7 +21,7 @@ def test_core_simulation(request: pytest.FixtureRequest, piece: int) -> None:
 
 @pytest.mark.parametrize("piece", range(SLICES))
 def test_node_simulation(request: pytest.FixtureRequest, piece: int) -> None:
-    """Check linearizability and exactly-once execution, for half as many seeds."""
+    """Check linearizability and exactly-once execution, for half of the `--seeds` count."""
     seeds: int = request.config.getoption("--seeds") // 2
     start, end = seeds * piece // SLICES, seeds * (piece + 1) // SLICES
     if start < end:

@@ -63,7 +63,7 @@ def test_a_crash_between_installing_state_and_log_is_repaired(node, directory, l
 
 
 def test_a_repaired_log_adopts_the_snapshot_term(node, directory):
-    """The write that raised the term was lost, so no vote was cast in it."""
+    """The snapshot's term never reached the log, so the node cannot have voted in that term."""
     node.log.write(0, HardState(2, 1, 0), position(0, 0), 1, commands(1, b"a"))
     install(node.state, directory, position(5, 4))
 

@@ -154,7 +154,7 @@ DAMAGE: dict[str, Callable[[bytes, bytes], tuple[bytes, bytes | None]]] = {
 
 @pytest.mark.parametrize("damage", DAMAGE.values(), ids=DAMAGE.keys())
 def test_a_damaged_entry_is_refused(damage, environment):
-    """LMDB never leaves a torn write, so damage is never truncated away."""
+    """LMDB writes are atomic, so a damaged entry is corruption, not a torn write to truncate."""
     log = LogStore(environment)
     log.write(0, HARD_STATE, None, 1, commands(1, b"one", b"two", b"three", b"four"))
     key = bytes(15) + b"\x02"
@@ -208,7 +208,7 @@ def test_concurrent_writes_fail_an_assertion(environment, monkeypatch):
 
 
 def test_a_small_append_takes_one_sync(environment, monkeypatch):
-    """The first write, a conflict and a compaction leave an empty tail and take two."""
+    """The first write, a write that replaces entries, and a compaction each take two syncs."""
     log = LogStore(environment)
     tail_sizes = record_tail_sizes(log, monkeypatch)
 

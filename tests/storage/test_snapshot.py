@@ -160,7 +160,7 @@ def test_a_reader_remembers_a_bounded_number_of_offsets(source, monkeypatch):
 
 
 def test_a_chunk_always_fits_into_a_message(source, target):
-    """Even with the largest keys and incompressible values."""
+    """This holds even with the largest keys and incompressible values."""
     random = Random(1)
     values = {random.randbytes(KEY_BYTES_MAX): random.randbytes(3 << 20) for _ in range(2)}
     fill(source, 9, values)

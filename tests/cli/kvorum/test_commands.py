@@ -314,7 +314,7 @@ def test_wipe_needs_confirmation_and_spares_other_files(sandbox, capsys):
 
 
 def test_wipe_keeps_a_foreign_directory_named_like_a_node(sandbox):
-    """The node rejected that directory, and left only its empty lock file there."""
+    """A node that refuses to use a directory still leaves an empty lock file in it."""
     (sandbox.data / "node1/photos").mkdir(parents=True)
     (sandbox.data / "node1/member").touch()
     assert sandbox.run("wipe", "--yes", "--base-port", str(sandbox.base_port)) == 0

@@ -107,7 +107,7 @@ def test_detached_startup_error_reaches_the_terminal(tmp_path):
 
 
 def test_machine_without_a_supervisor_learns_the_members(sandbox, tmp_path):
-    """A node that was removed from that machine may have been added again since."""
+    """Its saved member list may be outdated, for example if its node was removed and re-added."""
     assert sandbox.up() == 0
     node2 = ListedMember(2, "joining", "node2", "127.0.0.1:9", "127.0.0.1:10")
     (sandbox.data / "listed.json").write_text(json.dumps([node2]))
@@ -129,7 +129,7 @@ def test_cluster_options_may_precede_the_command(sandbox):
 
 
 def test_machine_without_a_supervisor_sees_all_members_and_rebuilds_its_node(sandbox, capsys):
-    """Its config lists neither the leader nor the learner whose data it holds."""
+    """The machine holds a learner's data, but its config lists neither that node nor the leader."""
     assert sandbox.up(nodes=2) == 0
     kinds = zip(local_nodes(sandbox.base_port, 3), ("voter", "voter", "learner"), strict=True)
     (sandbox.data / "node3.behaviour").write_text("refuse it is damaged")

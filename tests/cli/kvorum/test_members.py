@@ -53,7 +53,7 @@ def test_member_with_an_invalid_name_is_ignored(name):
 
 
 def test_corrupt_members_file_is_rejected(tmp_path):
-    """The config may list only removed nodes, which would bootstrap a new cluster."""
+    """Falling back to config.yaml could bootstrap a new cluster from nodes that were removed."""
     known = KnownMembers(make_key(tmp_path).cluster, (NODE4,), INITIAL)
     write_members_file(tmp_path, known)
     assert read_members_file(tmp_path) == known
@@ -110,7 +110,7 @@ def test_supervisor_starts_moves_and_stops_members_and_remembers_them(sandbox, c
 
 
 def test_impossible_changes_are_rejected(sandbox, capsys):
-    """An unreachable address, somebody else's directory, and a concurrent change."""
+    """Covers an unreachable address, a non-empty data directory, and a concurrent change."""
     (sandbox.data / "photos/2026").mkdir(parents=True)
     set_members(sandbox, ListedMember(1, "voter", "", "", ""))
     assert sandbox.up() == 0
@@ -214,7 +214,7 @@ def test_voter_that_responds_but_cannot_vote_does_not_count(reported):
 
 @pytest.mark.parametrize("reported", [{"reason": JOINING}, {"role": "waiting"}])
 def test_empty_voter_does_not_count_while_there_is_no_leader(reported):
-    """Just after starting, it reports no reason yet."""
+    """A voter with an empty disk is recognized by its role, even before it reports a reason."""
     cluster = snapshot(3, 1, 2, 3)
     empty = cluster.statuses[3]._replace(**reported)
     cluster = cluster._replace(statuses={**cluster.statuses, 3: empty})

@@ -399,7 +399,7 @@ def resident_bytes(pid: int) -> int:
 
 
 def tracebacks(log: str) -> Iterator[str]:
-    """Yield the traceback of each actor failure in a log, and one on the first line, if any."""
+    """Yield the tracebacks in a node's log that come from a failed actor or a failed startup."""
     lines = log.splitlines()
     for position, line in enumerate(lines):
         if "actor failed" in line or (position == 0 and "Traceback" in line):

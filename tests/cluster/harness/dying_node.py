@@ -26,7 +26,7 @@ ACTORS: dict[str, Any] = {
 
 
 def fail_on_command(name: str, actor_type: Any, file: Path) -> None:  # noqa: ANN401 - an actor class
-    """Patch the actor class so that every tick checks the file."""
+    """Patch an actor class so that its next tick raises once `file` contains `name`."""
     tick = actor_type.tick
 
     def tick_or_die(self: object) -> None:

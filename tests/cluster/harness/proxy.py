@@ -116,7 +116,10 @@ class Link:
     async def _forward_greeting(
         self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
     ) -> None:
-        """Forward bytes as they arrive: each side waits for a partial greeting before finishing."""
+        """Forward the ZMTP greeting without buffering it.
+
+        Each side sends part of its greeting and waits for the other's, so buffering would deadlock.
+        """
         remaining = GREETING_BYTES
         while remaining:
             part = await reader.read(remaining)

@@ -18,7 +18,7 @@ from tests.cluster.harness.cluster import pause
 
 
 def slow_down_on_command(file: Path) -> None:
-    """Patch Disk so that every transaction checks the file."""
+    """Patch `Disk` so that each transaction pauses for the number of seconds in `file`, if any."""
     transaction = Disk.transaction
 
     @contextmanager

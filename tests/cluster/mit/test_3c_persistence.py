@@ -46,7 +46,7 @@ def test_persist_1_3c(make_cluster):
 
 
 def test_persist_2_3c(make_cluster):
-    """Two of five nodes crash, then the other three while the first two restart; three times."""
+    """Committed writes survive when two of five nodes crash, and then the other three."""
     cluster = make_cluster(5)
     texts = [b"%d " % number for number in range(10, 19)]
     with Clerk(cluster.endpoints(), timeout=30) as clerk:

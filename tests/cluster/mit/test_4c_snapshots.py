@@ -30,10 +30,8 @@ def test_snapshot_rpc_4c(make_cluster):
 
 
 def test_snapshot_size_4c(make_cluster):
-    """Without history, overwrites do not grow disk usage.
-
-    Snapshots would pin pages, so none is sent.
-    """
+    """With MVCC history disabled, overwriting keys does not increase disk usage."""
+    # Sending a snapshot would keep LMDB from reusing pages, so keep enough log to avoid one.
     no_snapshots = {"log_behind_bytes_max": 2**30}
     cluster = make_cluster(3, history_ms=0, history_bytes=0, **SNAPSHOTS | no_snapshots)
     sizes = []

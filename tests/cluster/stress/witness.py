@@ -17,7 +17,7 @@ class Witness:
     """Records the nodes' state before a stress test and compares it afterwards."""
 
     def __init__(self, cluster: Cluster, *, allow_elections: bool = False) -> None:
-        """Set `allow_elections` on a busy machine, where a stalled node can cause one."""
+        """Record the initial state. Set `allow_elections` if a busy machine may cause elections."""
         self._allow_elections = allow_elections
         self._cluster = cluster
         self._endpoints = dict(zip(cluster.names, cluster.endpoints, strict=True))

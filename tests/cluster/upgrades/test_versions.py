@@ -51,13 +51,10 @@ def follows(cluster: Cluster, node_id: int) -> bool:
 
 
 def can_increment(clerk: Clerk) -> bool:
-    """Return whether the cluster accepts the newer version's command.
-
-    If the request reached two leaders, the clerk cannot rule out that the first one accepted it.
-    """
+    """Return whether the cluster accepts `increment`, which only the newer version supports."""
     try:
         return clerk.increment("number") > 0
-    except (WrongVersion, OutcomeUnknown):
+    except (WrongVersion, OutcomeUnknown):  # the outcome is unknown if only a retry was refused
         return False
 
 

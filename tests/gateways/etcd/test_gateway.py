@@ -121,7 +121,7 @@ def test_a_signal_during_node_discovery_stops_the_gateway_cleanly(number: int):
 def test_a_sidecar_stops_cleanly_before_it_has_registered(
     tmp_path: Path, is_serving: bool, number: int | None
 ):
-    """The node never responds, so the gateway cannot register it."""
+    """The node never responds, so the gateway's registration never completes."""
     with ExitStack() as stack:
         node = stack.enter_context(socket.create_server(("127.0.0.1", 0)))
         listener = stack.enter_context(socket.create_server(("127.0.0.1", 0)))

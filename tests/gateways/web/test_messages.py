@@ -18,7 +18,7 @@ def matcher() -> MessageMatcher:
 
 @pytest.mark.parametrize("order", [1, -1])
 def test_a_send_and_a_receive_form_one_message(matcher, order):
-    """Clock offsets are applied, and incarnations map to the same node."""
+    """The records match despite a clock offset, and a server ID that includes an incarnation."""
     records = [
         (1, (100, SENT, 2 + 7 * NODE_IDS, *HEARTBEAT), 0),
         (2, (50, RECEIVED, 1, *HEARTBEAT), 60),
@@ -39,7 +39,7 @@ def test_a_message_is_never_received_before_it_was_sent(matcher):
 
 
 def test_unmatched_records_time_out(matcher):
-    """They are lost messages, or come from a dead node. Later duplicates stay separate."""
+    """A record has no match if its message was lost, or if the other node has died."""
     matcher.add(1, (100, SENT, 2, *HEARTBEAT), 0, 0)
     matcher.add(2, (120, RECEIVED, 1, *HEARTBEAT, 1), 0, 0)
     matcher.add(1, (900, SENT, 2, *HEARTBEAT), MATCH_TIMEOUT_US, 0)

@@ -147,7 +147,7 @@ def test_a_full_queue_refuses_reads_until_one_completes():
 
 @pytest.mark.parametrize("seed", range(20))
 def test_the_counters_match_the_contents(seed):
-    """A counter that drifted would close the window forever."""
+    """If the in-flight count drifted upward, the client would eventually stop sending reads."""
     random = Random(seed)
     reads = ReadQueue(50)
     sent: dict[int, ReadRequest] = {}

@@ -22,7 +22,7 @@ def test_a_mark_follows_all_pages_and_the_late_waiting_read_adds_no_duplicates()
 
 
 def test_compaction_during_a_mark_does_not_end_a_quiet_watch():
-    """The server that holds the waiting read knows that no event was missed."""
+    """A progress request fails as compacted, but the long poll shows that no event was missed."""
     loop = WatchLoop(after=1)
     loop.want_mark()
     waiting, request = loop.requests(0)

@@ -125,7 +125,7 @@ def test_results_are_acknowledged_by_the_next_write_or_on_their_own():
 
 
 def test_plain_results_need_no_acknowledgement():
-    """Otherwise every isolated put would cost a second log entry."""
+    """Otherwise a put that no other write follows would need a second log entry for its ack."""
     queue = queue_with(1)
     sizes(queue)
     queue.on_executed(1, executed(1))

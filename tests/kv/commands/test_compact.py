@@ -51,7 +51,7 @@ def test_raise_revision_keeps_keys_and_sets_the_next_revision(model):
 
 
 def test_revisions_before_a_raise_are_compacted(model):
-    """A client of the old cluster would otherwise miss deletions."""
+    """Recovery raises the revision. A client resuming from an earlier one would miss deletions."""
     do(model, raise_revision(1_000))
 
     requests: list[tuple[Request[Any], int]] = [

@@ -95,7 +95,7 @@ def test_entries_replayed_at_startup_are_not_treated_as_old():
     ("write", "compacts"), [(op.put("k", keep_value=True), True), (op.append("k", "+"), False)]
 )
 def test_retention_counts_the_bytes_that_a_write_stores(write, compacts):
-    """A put that keeps the value stores it again; appends within one flush do not."""
+    """A put with `keep_value` stores the whole value again, but an unflushed append does not."""
     node = Node(limits=LIMITS._replace(history_bytes=3_000))
     session = node.session()
     node.run(b"clerk", put(session, 1, value=bytes(1_000)))

@@ -146,7 +146,7 @@ def test_a_flush_needs_new_entries_and_no_flush_in_progress(harness):
 
 
 def test_a_flush_queued_behind_a_snapshot_is_not_reported(harness):
-    """StateSaved would name an index that Raft's log does not reflect yet (Figure 13)."""
+    """Reporting it would tell Raft about the snapshot's index before Raft has reset its log."""
     harness.commit(through=5)
     harness.server.on_raft(InstallState(SYSTEM_REGION, Snapshot(9, 3, MEMBERS)))
     assert harness.reach_flush_age()[1] == [

@@ -118,7 +118,7 @@ def test_appends_are_limited_by_the_leaders_setting_on_every_replica(node):
 
 
 def test_elapsed_time_of_a_refused_proposal_is_dropped_after_a_later_proposal():
-    """The later proposal may have started TTLs, which the extra time would expire early."""
+    """Adding that time to the clock afterwards would shorten TTLs set by the later proposal."""
     clock = LeaderClock()
     for now_ms in (0, 900):
         clock.advance(now_ms, is_running=True)

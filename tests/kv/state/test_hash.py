@@ -104,7 +104,7 @@ def test_flushes_restarts_and_snapshots_do_not_affect_the_hash(entries, steps):
 
 
 def add_entries(log, first, entries):
-    """Append entries and apply them on `first`, whose revision determines the compaction."""
+    """Append entries to `log`, and apply each one on the replica `first`."""
     payload = Payload(FEATURE_LEVEL, 0, 0, (SessionOpen(7, FAR_FUTURE),))
     log.append(Entry(1, COMMAND, encode_payload(payload)))
     first.apply_one()

@@ -82,7 +82,7 @@ def test_beyond_the_limit_a_range_counts_as_changed_and_cannot_be_scanned(machin
 
 
 def test_a_future_revision_does_not_refund_steps(machine, transactions):
-    """Negative steps would lift the limit for the whole entry."""
+    """Steps measure work. A negative count would let a log entry exceed its work limit."""
     assert do(machine, op.txn([op.unchanged(2**60)]))[1] == ErrorCode.FUTURE_REVISION
     assert transactions[-1].steps > 0
 

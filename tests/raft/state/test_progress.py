@@ -125,7 +125,7 @@ def test_empty_append_does_not_use_the_window():
 
 
 def test_probing_starts_after_match_index():
-    """The entries sent after it were probably lost."""
+    """The entries that were sent beyond `match_index` were probably lost."""
     streaming = replicating(match_index=4)
     streaming.on_sent(9, 10)
 
@@ -157,7 +157,7 @@ def test_stale_ack_is_ignored():
 
 
 def test_resuming_a_snapshot_requests_its_chunk_again():
-    """Figure 13: a report for the chunk requested before the rewind no longer counts."""
+    """Figure 13: after rewinding, the leader no longer waits for the chunk it had requested."""
     outgoing = OutgoingSnapshot(
         SNAPSHOT,
         5,

@@ -33,7 +33,7 @@ def test_a_log_survives_a_full_disk(opened, small_disk):
 
 
 def test_deleting_compacted_entries_makes_space_for_a_blocked_write(opened):
-    """Later writes would delete them, but those wait behind the blocked one."""
+    """Later writes normally delete compacted entries, but they queue behind the blocked write."""
     log = LogStore(opened.log, NO_RESERVE)
     last = write_until_full(log)
     log.write(0, HARD_STATE, position(last), last + 1, ())

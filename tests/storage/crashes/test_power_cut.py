@@ -73,9 +73,11 @@ class Host:
         return (self.path / "data.mdb").read_bytes()
 
     def do(self, action: Callable[[LogStore], None]) -> tuple[bytes, bytes, list[bytes]]:
-        """Run an action.
+        """Run an action on the log.
 
-        Return the file before and after, and the meta pages possible during it.
+        Returns:
+            The file's contents before and after the action, and each version of LMDB's meta pages
+            that a power failure during the action could leave on disk.
         """
         before, meta_pages, syncs = self.disk(), self.meta_pages, self.environment.syncs
         action(self.log)
@@ -100,7 +102,7 @@ def torn(before: bytes, after: bytes, random: Random) -> bytes:
 
 @pytest.mark.parametrize("seed", range(60))
 def test_a_power_failure_loses_nothing_that_was_acknowledged(seed, directory):
-    """Fails during and after writes, and during recovery."""
+    """The power fails during writes, after writes, and during recovery."""
     random = Random(seed)
     host, model = Host(directory), MemoryLog()
     for _ in range(40):
@@ -147,7 +149,7 @@ def summary(log: LogStore | MemoryLog) -> list[object]:
 
 @pytest.mark.parametrize("size", [1, 300, 20_000, TAIL_BYTES_MAX - 200])
 def test_a_small_append_is_recovered_without_its_meta_page(size, directory):
-    """Whether LMDB stores the tail inline or on overflow pages."""
+    """Recovery finds its copy of the append, whether stored inline or on LMDB overflow pages."""
     host = Host(directory)
     host.log.write(0, HARD_STATE, None, 1, commands(1, b"a"))
     _, after, _ = host.do(lambda log: log.write(0, HARD_STATE, None, 2, commands(1, b"b" * size)))
@@ -177,7 +179,7 @@ def test_writes_without_a_tail_are_synced_twice(action, directory):
 
 
 def test_the_last_attempt_of_a_retried_write_is_replayed(directory):
-    """A write aborted by a full disk may leave an intact tail behind."""
+    """A write aborted by a full disk may leave a valid recovery record, which must be ignored."""
     host = Host(directory)
     host.log.write(0, HARD_STATE, None, 1, commands(1, b"a"))
     txn = host.environment.begin(write=True)
@@ -216,7 +218,7 @@ def test_a_tail_is_not_replayed_over_a_later_transaction_without_one(size, direc
 
 
 def test_startup_rewrites_and_syncs_the_meta_pages(directory, monkeypatch):
-    """After a failed sync, the kernel shows pages that it will never write."""
+    """After a failed fsync, the page cache can hold data that will never reach the disk."""
     host = Host(directory)
     host.log.write(0, HARD_STATE, None, 1, commands(1, b"a"))
     disk = host.disk()

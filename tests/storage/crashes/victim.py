@@ -25,12 +25,12 @@ STEPS_PER_FLUSH = 5
 
 
 class Step(NamedTuple):
-    """A log write, whether a flush ends after it, and the position of a new flush, if any."""
+    """One step of the workload: a log write, after which a flush may end or start."""
 
     write: LogWrite
-    after: LoadedLog
+    after: LoadedLog  # the log after the write
     is_flush_over: bool
-    frozen: Snapshot | None
+    frozen: Snapshot | None  # the log position at which a new flush starts, if one does
 
 
 def steps(seed: int) -> Iterator[Step]:

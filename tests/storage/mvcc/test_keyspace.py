@@ -326,7 +326,7 @@ def test_flipped_bit_never_hides_a_key(bit, directory, state):
 
 
 def test_large_neighbour_is_verified_once(state, monkeypatch):
-    """Verification is not charged as work, and 4,096 reads of a missing key took seconds."""
+    """Reading a missing key verifies the adjacent rows' checksums, which is slow for large rows."""
     fill(state, 1, {b"a": bytes(2**20)})
     checked = []
     monkeypatch.setattr("kvorum.storage.mvcc.keyspace.check", lambda key, _: checked.append(key))
@@ -449,7 +449,10 @@ def test_reading_a_queue_head_skips_tombstones(state, reverse):
 
 @pytest.mark.parametrize("reverse", [False, True])
 def test_refilled_gap_does_not_cost_a_seek_per_key(state, reverse):
-    """Each key splits the gap, and skipping every piece made a scan 14 times slower."""
+    """Scans seek past runs of deleted keys. Recreating the keys splits a run into tiny pieces.
+
+    Regression: seeking past every piece made a scan 14 times slower.
+    """
     keys, keyspace = [b"%03d" % number for number in range(100)], state.keyspaces[0]
     for key in keys:
         keyspace.put(1, key, None)

@@ -247,7 +247,7 @@ def test_only_the_client_that_exceeds_the_memory_budget_is_disconnected():
 
 
 def test_an_open_stream_survives_when_other_clients_exhaust_the_memory_budget():
-    """Each stalled client holds less than the response that the healthy client is reading."""
+    """The stalled clients are dropped, although each uses less memory than the healthy one."""
 
     async def scenario(_: Service, port: Port, healthy: GrpcClient) -> None:
         stream = healthy.start_call("Count", Int64Value(value=1), is_last=False)
