@@ -193,7 +193,10 @@ class MemberSearch:
         self._cluster_id = key.cluster
 
     def poll(self) -> dict[int, str]:
-        """Poll without blocking, and return a dict from node ID to peer address for each member."""
+        """Return the members discovered so far, as a dict from node ID to peer address.
+
+        This does not block. Call it repeatedly to keep querying the other nodes.
+        """
         members = self._probe.members(self._cluster_id)
         return {node.node_id: node.peer for node in map(member_address, members) if node}
 

@@ -43,7 +43,7 @@ class KVServerActor(Actor):
 
     Args:
         context: The node's ZeroMQ context.
-        server: The core to drive.
+        server: The request-handling logic, for which this thread does the I/O.
         bind: The host and port for clients.
         keys: The CURVE keys for the client port, or None for plaintext only.
         stop_s_max: How long a shutdown waits for leadership transfers and flushes.

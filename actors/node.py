@@ -146,7 +146,7 @@ class Node:
         log: EventLog,
         partitioned: Event,
     ) -> None:
-        """Load the log and the state, or raise `StorageUnusable`."""
+        """Load the node's Raft log and key-value data from disk, or raise `StorageUnusable`."""
         self._config = config
         self._address = address
         self._key = key

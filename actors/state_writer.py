@@ -9,7 +9,7 @@ from .net.sockets import INPROC_STATEWRITER, Context, Socket, local_router
 
 
 class StateWriterActor(Actor):
-    """The thread that writes the key-value state to disk. See storage/state.py for the design."""
+    """The thread that writes the state machine's changes to disk, and handles Raft snapshots."""
 
     def __init__(self, context: Context, writer: StateWriter[StateStore]) -> None:
         self._writer = writer

@@ -75,7 +75,7 @@ class BackupSummary(NamedTuple):
 
     @property
     def keys(self) -> int:
-        """The number of keys in all spaces."""
+        """The total number of keys in the backup."""
         return sum(space.keys for space in self.spaces)
 
 
@@ -211,8 +211,8 @@ class BackupReader:
             if 0 < zstandard.frame_content_size(frame.payload) <= FRAME_BYTES_MAX:
                 return zstandard.ZstdDecompressor().decompress(frame.payload)
         except zstandard.ZstdError:
-            raise self._corrupt("a frame cannot be decompressed") from None
-        raise self._corrupt("a frame is too large")
+            raise self._corrupt("part of the file cannot be decompressed") from None
+        raise self._corrupt("part of the file is too large to decompress")
 
     def _corrupt(self, reason: str) -> BackupError:
         return BackupError(f"{self._name} is corrupt: {reason}")

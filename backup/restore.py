@@ -34,7 +34,8 @@ TTL_PASS_REVISIONS = 10**9
 class Restore:
     """Writes a backup to a cluster, resuming an earlier attempt if there was one.
 
-    Keys with a TTL are written in a second pass, unless `force` is set.
+    The first pass writes the keys that have no TTL, and a second pass writes the rest. With
+    `force`, the first pass writes all keys.
 
     Attributes:
         block_count: The number of blocks (batches of keys) to write in the first pass.
@@ -89,10 +90,11 @@ class Restore:
             self._clerk.call(op.raise_revision(self._final_revision))
 
     def _numbered_blocks(self) -> Iterator[BackupBlock]:
-        """Yield the blocks to restore first, leaving out keys with a TTL unless `force` is set.
+        """Yield the backup's blocks without the keys that have a TTL, which are restored later.
 
-        Each block is written in one transaction, so the revision counts the restored blocks.
+        With `force`, no keys are left out.
         """
+        # Each block is written in one transaction, so the revision counts the restored blocks.
         for block in self._backup.blocks():
             items = tuple(entry for entry in block.items if self._force or not _ttl(entry))
             if items or block.options:

@@ -26,9 +26,9 @@ class Recorder:
         self.minute: Latencies = Counter()
 
     def start(self, now: float, seconds: float) -> None:
-        """Start measuring for `seconds`. If `end` was already called, no operations will run."""
+        """Start the clock, and set the deadline to `seconds` from `now`."""
         self.started = self.ended = now
-        self.deadline = min(self.deadline, now + seconds)
+        self.deadline = min(self.deadline, now + seconds)  # `end` may have been called already
 
     @property
     def ops(self) -> int:
@@ -40,7 +40,7 @@ class Recorder:
         self.deadline = -math.inf
 
     def finish(self, now: float) -> None:
-        """Stop measuring, and update the longest interval without a successful operation."""
+        """Count the time since the last successful operation toward the longest pause."""
         self.longest_pause_s = max(self.longest_pause_s, now - self.ended)
 
     def end_minute(self) -> None:

@@ -95,7 +95,7 @@ def _arguments() -> argparse.Namespace:
 def _rows(text: str) -> list[str]:
     rows = text.split(",")
     if unknown := set(rows) - set(ROWS):
-        raise argparse.ArgumentTypeError(f"unknown row: {', '.join(sorted(unknown))}")
+        raise argparse.ArgumentTypeError(f"unknown workload:  {', '.join(sorted(unknown))}")
     return rows
 
 
@@ -124,7 +124,7 @@ def _systems(arguments: argparse.Namespace) -> Systems:
 
 
 def _by_value_size(rows: list[str]) -> list[list[str]]:
-    """Group the named workloads by value size. Each group runs on fresh clusters."""
+    """Group workload names by the size of the values that each workload uses."""
     sizes = sorted({LOADS[row][2] for row in rows}, key=lambda size: (size != VALUE_BYTES, size))
     return [[row for row in rows if LOADS[row][2] == size] for size in sizes]
 

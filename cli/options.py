@@ -127,7 +127,7 @@ def _with_connection(command: Callable[..., Any], *, hide_endpoints: bool) -> Ca
 def read_new_password(name: str) -> str:
     """Get a new password from KVORUM_NEW_PASSWORD, piped input, or a prompt with confirmation.
 
-    It is never an argument, because other users of the machine can see a process's arguments.
+    Prefer these to a command-line argument, which other users of the machine can see.
     """
     if password := os.environ.get("KVORUM_NEW_PASSWORD"):
         return password

@@ -70,7 +70,7 @@ class Admin:
     an extra round of status requests.
 
     When authentication is enabled, all changes require the `admin` permission. A client that can
-    read the cluster key always has it, so the operator cannot be locked out.
+    read the cluster.key file is always an administrator, so the operator cannot be locked out.
     """
 
     def __init__(self, transport: Transport) -> None:
@@ -131,12 +131,14 @@ class Admin:
     def raft_view(
         self, node: Node, *, after: int = 0, every: int = 1, timeout: float = STATUS_TIMEOUT_S
     ) -> RaftView:
-        """Return a node's Raft state and recent messages, and enable tracing for a few seconds.
+        """Return a node's Raft state and the Raft messages that it has recently recorded.
+
+        A node records messages only for a few seconds after each call, so call this repeatedly.
 
         Args:
             node: The node.
             after: Return only messages recorded after this timestamp.
-            every: The sampling rate: record one message per this many log entries or read rounds.
+            every: Record only one message per this many log entries or ReadIndex rounds.
             timeout: How long to wait, in seconds.
         """
         build = partial(RaftViewRequest, after=after, every=every)
@@ -169,9 +171,8 @@ class Admin:
         """List the members of the cluster.
 
         Args:
-            node: If given, return the raw member list that this node stores, which works without a
-                quorum. A raw list includes removed members, and has no names for the initial
-                members.
+            node: Read this node's local copy of the list, which needs no quorum. That copy
+                includes removed members, and lacks the names of the cluster's original members.
             timeout: How long to wait for each request, in seconds.
         """
         if node is not None:
@@ -290,7 +291,8 @@ class Admin:
     def add_user(self, name: str, password: str = "", *, roles: Iterable[str] = ()) -> bytes:
         """Add a user, and return the secret that the user can log in with.
 
-        The secret is derived from the password. Without a password, it is a random login key.
+        With a password, the secret is a salted hash of it. Without one, the secret is random and
+        is the only way to log in.
 
         Raises:
             ValueError: The user already exists.
@@ -309,7 +311,7 @@ class Admin:
         """Delete a user. The user's open connections lose access at once.
 
         Raises:
-            LookupError: The user does not exist. All methods that change a user raise it.
+            LookupError: The user does not exist.
         """
         self._update_user(name, lambda _: None)
 
@@ -423,7 +425,8 @@ class Admin:
         """
         if access == "admin" and (prefix or start or end or space is not None):
             raise ValueError(
-                "admin access covers everything and takes no range; grant read and write instead"
+                "admin access cannot be limited to a key range or keyspace; grant read and write"
+                " access instead"
             )
         added = make_permission(access, prefix, start, end, space)
         self.update_role(role, lambda old: old if added in old else (*old, added))

@@ -969,8 +969,8 @@ class AsyncClerk(hints.ClerkHints, Generic[V]):
     def space(self, name: Text) -> Self:
         """Return a client whose requests use a named keyspace; "" is the default keyspace.
 
-        The new client shares these connections, so it is cheap and closing it does nothing. Its
-        requests raise `NoSuchSpace` until the keyspace has been created. Keyspaces do not nest.
+        The new client shares this client's connections, so closing it does nothing. Its requests
+        raise `NoSuchSpace` until the keyspace has been created. Keyspaces do not nest.
         """
         return self._derive(op.space_name(name) if name else b"", self._codec)
 
@@ -989,8 +989,8 @@ class AsyncClerk(hints.ClerkHints, Generic[V]):
     def as_user(self, login: LoginArgument) -> "AsyncClerk[V]":
         """Return a client for the same cluster, keyspace and codec, logged in as another user.
 
-        A login belongs to a connection, so the new clerk has its own and must be closed separately.
-        With None it is anonymous. Passing `Credentials` with a secret avoids hashing a password.
+        The new client opens its own connections and must be closed separately. If `login` is None,
+        the client is anonymous. To skip password hashing, pass `Credentials` that hold a secret.
         """
         target = self.target._replace(credentials=None)
         return AsyncClerk(target, codec=self._codec, timeout=self._transport.timeout, login=login)

@@ -130,7 +130,7 @@ class FutureRevision(NotApplied):
 
 
 class KeyNotFound(NotApplied, LookupError):
-    """The request needs an existing key, as `attach` does, but the key does not exist."""
+    """The key does not exist. Raised by calls that require it to, such as `attach`."""
 
 
 class NoSuchSpace(NotApplied):

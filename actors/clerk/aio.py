@@ -39,8 +39,8 @@ AsyncPendingCall = Future
 class AsyncTransport:
     """Sends a client's requests to the cluster from asyncio tasks, on any event loop.
 
-    It connects on first use. Event loops that exist at the same time, and forked children, each
-    have their own connections and client session. A new loop reuses those of a closed loop.
+    It connects on first use. Each event loop and each forked process has its own connections and
+    client session. After an event loop closes, the next new loop takes over its connections.
 
     Args:
         target: The cluster.
@@ -197,7 +197,7 @@ class AsyncRunner:
                 future.set_exception(error)
 
     def move_to(self, loop: AbstractEventLoop) -> None:
-        """Switch to a new event loop after the old one has closed, dropping its pending calls."""
+        """Move the connections from a closed event loop to `loop`. Pending calls are dropped."""
         self.router.close()
         self._shared_reads.clear()
         self.loop, self._batcher = loop, _batcher_for(loop)
@@ -286,7 +286,7 @@ class Batcher:
     """Batches the socket I/O of all clients on one event loop into a single callback.
 
     Attributes:
-        scheduled: The connections of each client that has I/O to do in the next callback.
+        scheduled: The clients that have I/O to do in the next callback, as an ordered set.
     """
 
     def __init__(self, loop: AbstractEventLoop) -> None:
@@ -304,10 +304,9 @@ class Batcher:
             self._queue_batch()
 
     def schedule_after_tasks(self, runner: AsyncRunner) -> None:
-        """Schedule a client's socket I/O to run after the tasks that have just been woken.
+        """Delay a client's socket I/O until the tasks that just received responses have run.
 
-        Those tasks have received responses and may issue new requests, which are then sent
-        together.
+        Any new requests from those tasks can then be sent in one batch.
         """
         self.scheduled[runner] = None
         if not self._woken_runners:

@@ -142,7 +142,7 @@ class _LoggingObserver(Observer):
 
 
 class Connections:
-    """The connections of one client.
+    """One client's sockets to the servers. The caller polls them and drives their I/O.
 
     ZeroMQ's file descriptors are edge-triggered, so polling alone can miss a response. After
     `flush` or `receive`, call `recheck` until it returns False.
@@ -203,9 +203,9 @@ class Connections:
         return self.router.take_completed()
 
     def step(self) -> list[Completion]:
-        """Process timeouts and retries, and encode the messages to send.
+        """Handle due timeouts and retries, and return the requests that have finished.
 
-        Returns the requests that have finished.
+        Outgoing messages are buffered until `flush` is called.
         """
         if self._is_closed:
             return []

@@ -54,13 +54,13 @@ class NodeReport(NamedTuple):
 class StatusPoller:
     """Polls nodes for their status, and remembers each node's latest response.
 
-    The poller has no thread of its own, so call `turn` repeatedly.
+    The poller has no thread of its own. Call its `turn` method in a loop to do the polling.
 
     Args:
         endpoints: A mapping from node name to client address.
         interval_s: How often to poll each node.
         encryption: Which connections to encrypt, and with which key.
-        operator_secret: Lets `has_majority` work when authentication is enabled.
+        operator_secret: The admin login that `has_majority` needs if authentication is enabled.
         with_counters: Whether reports include the nodes' counters.
 
     Raises:

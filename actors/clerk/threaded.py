@@ -267,7 +267,7 @@ class Runner:
         return None
 
     def cancel_if_cancelled(self, future: _FutureCall[Any], read: ReadCall) -> None:
-        """Cancel a long-poll read on the server if its future was cancelled."""
+        """Tell the server to abandon a long-poll read if the caller has cancelled `future`."""
         if not future.cancelled():
             return
         future.set_running_or_notify_cancel()

@@ -111,7 +111,7 @@ class CpuAffinity:
             self.core = core
 
     def _preferred_core(self) -> int:
-        """Return the CPU core that this process should use if that core is not busy."""
+        """Return this process's first choice of CPU core, ignoring how busy the cores are."""
         written, before = blocks_written(), self._written
         self._written = written
         # While writing, nodes on one machine use different cores so that they fsync in parallel.

@@ -43,9 +43,11 @@ class KnownMembers(NamedTuple):
         return tuple((remaining | updated).values())
 
     def merge(self, members: Iterable[ListedMember], nodes: Nodes) -> "KnownMembers":
-        """Return a copy that includes the changes in a member list reported by the cluster.
+        """Return a copy of these membership changes, updated from the cluster's member list.
 
-        The addresses of removed members are looked up in `nodes`, the members known so far.
+        Args:
+            members: The member list that the cluster reported.
+            nodes: The members known so far, which supply the addresses of removed members.
         """
         updated = {node.node_id: node for node in self.updated}
         removed = {node.node_id: node for node in self.removed}

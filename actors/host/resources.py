@@ -93,10 +93,10 @@ def _measure(data: Path, started_s: int) -> CounterList:
 def sizes(data: Path) -> tuple[int, int]:
     """Return the process's resident memory and the data directory's disk usage, in bytes.
 
-    The call takes about 50 us. Both values are 0 if the process is out of file descriptors.
+    Both values are 0 if the process is out of file descriptors.
     """
     with suppress(OSError):
-        return _memory_bytes(), _disk_bytes(data)
+        return _memory_bytes(), _disk_bytes(data)  # takes about 50 microseconds
     return 0, 0
 
 

@@ -24,10 +24,10 @@ STOP_S = 1.0
 
 
 class Gateway(NamedTuple):
-    """Describes an optional service of a node, such as the web UI.
+    """The address and settings of an optional service of a node, such as the web UI.
 
-    A service has a port, and a module with a `serve(listener, stopping, settings)` function. That
-    function must return when the socket `stopping` becomes readable.
+    `module` names the module that implements the service. Its function
+    `serve(listener, stopping, settings)` must run until the socket `stopping` becomes readable.
     """
 
     name: str

@@ -84,7 +84,7 @@ WITHOUT_KEY = Encryption()
 
 
 def port_keys(config: Config, node: NodeAddress, key: ClusterKey) -> CurveKeys | None:
-    """Return the keys of a node's client port, or None if the port is not encrypted."""
+    """Return the encryption keys for a node's client port, or None if it is not encrypted."""
     keys = client_port_keys(key)
     encryption = Encryption(config.security.client_encryption, keys.public)
     return keys if encryption.covers(node.client) else None

@@ -83,7 +83,7 @@ def peer_port_keys(key: ClusterKey) -> CurveKeys:
 
 
 def read_cluster_id(data: Path) -> str:
-    """Return the cluster ID from a data directory's key, or "" if it cannot be read."""
+    """Return the cluster ID in a data directory's cluster.key, or "" if it is unreadable."""
     try:
         return read_key(data).cluster
     except ConfigError:
@@ -99,7 +99,7 @@ def make_key(data: Path) -> ClusterKey:
 
 
 def renew_key(data: Path) -> None:
-    """Replace the secret in cluster.key. The cluster ID and each node's own key are kept."""
+    """Replace the secret in cluster.key with a new random one, keeping the cluster ID."""
     key, before = read_key(data), (data / FILE).stat()
     _write(data, key._replace(secret=_new_secret()), os.replace)
     os.chown(data / FILE, before.st_uid, -1)  # root may be rotating a service's key

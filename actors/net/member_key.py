@@ -27,10 +27,10 @@ days.
 
 
 def create_member_key(directory: Path) -> int:
-    """Create a node's private key in its data directory, and return the node's incarnation.
+    """Create a node's private key file, with mode 600, and return the node's incarnation.
 
-    The incarnation is a number derived from the key. It distinguishes this data directory from
-    earlier ones of the same node that were wiped. Only the file's owner can read the key.
+    The incarnation is a hash of the public key. It changes whenever the node's data is wiped, so
+    peers can tell that the node has lost its log.
     """
     public, secret = zmq.curve_keypair()
     descriptor = os.open(directory / MEMBER_KEY, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600)
@@ -42,10 +42,11 @@ def create_member_key(directory: Path) -> int:
 
 
 def read_member_keys(directory: Path, incarnation: int, cluster_key: ClusterKey) -> CurveKeys:
-    """Return the keys with which this node connects to the others.
+    """Load the CURVE keys with which this node authenticates to its peers.
 
     Raises:
-        StorageUnusable: The key file is missing, damaged, or does not match `incarnation`.
+        StorageUnusable: The key file is missing or damaged, or its public key does not hash to
+            `incarnation`, the identity recorded in the node's data.
     """
     port = peer_port_keys(cluster_key)
     file = directory / MEMBER_KEY

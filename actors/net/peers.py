@@ -123,9 +123,9 @@ class PeerTransport:
             return [], NOBODY
 
     def send(self, messages: Iterable[PeerMessage]) -> set[int]:
-        """Send Raft messages in order, and return the IDs of the servers for which a send failed.
+        """Send Raft messages in order, and return the IDs of servers whose send queue was full.
 
-        A message to a server whose address is unknown is dropped without being reported.
+        Messages to a server with no known address are dropped, and its ID is not returned.
         """
         if self._partitioned.is_set():
             return set()
@@ -153,7 +153,7 @@ class PeerTransport:
                 send(connection, [pack_hello(self._cluster, hello)])
 
     def request_join(self) -> None:
-        """Ask all other nodes to add this node to the cluster. Only the leader does so."""
+        """Send a request to join the cluster to every other node. Only the leader acts on it."""
         self.send_hellos(self._bootstrap.requests(self._connections))
 
     def _check_envelope(
@@ -166,7 +166,7 @@ class PeerTransport:
         if node_of(envelope.target) != self._node or node_of(envelope.source) == self._node:
             raise CodecError("peer message has the wrong source or target node")
         if int(frames[0]) != (hello.incarnation if hello else envelope.incarnations[0]):
-            raise CodecError("sender does not match its key")
+            raise CodecError("peer is impersonating another node")
 
     def _on_hello(self, hello: PeerHello) -> int:
         if hello.source not in self._connections:
@@ -175,9 +175,9 @@ class PeerTransport:
         return self._bootstrap.take_join_request()
 
     def _unpack(self, envelope: Envelope) -> list[PeerMessage]:
-        """Return the envelope's Raft messages, after checking that the sender is in this cluster.
+        """Return the Raft messages in an envelope, after checking that a member sent them.
 
-        Messages addressed to the server ID that this node had before it was wiped are dropped.
+        Returns [] if they were meant for this node as it was before its data was wiped.
         """
         if self._state.stage is MemberStage.WAITING or envelope.target != self._server:
             self._note_member(envelope)
@@ -191,16 +191,13 @@ class PeerTransport:
         )
         if envelope.incarnations != incarnations:
             self.foreign |= {node_of(envelope.source)} & self._connections.keys()
-            raise CodecError("different bootstrap")
+            raise CodecError("peer was bootstrapped as a separate cluster")
         return unpack_messages(envelope)
 
     def _note_member(self, envelope: Envelope) -> None:
-        """Record the sender of a message as a cluster member, along with its address.
-
-        After this node's data is wiped, the other members keep sending messages to its old server
-        ID. Those messages are dropped, but they reveal members that are missing from the config
-        file.
-        """
+        """Learn the ID and address of a member that is missing from this node's config file."""
+        # After this node is wiped, the other members keep sending to its old server ID. Those
+        # messages are dropped, but they reveal who the members are.
         node = node_of(envelope.source)
         is_unknown = node not in self._connections and len(self._seeds) < MEMBERS_MAX
         if is_unknown and self._state.stage is not MemberStage.INITIAL:

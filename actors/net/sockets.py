@@ -85,7 +85,10 @@ def local_router(context: Context, endpoint: str) -> Socket:
 
 
 def local_dealer(context: Context, endpoint: str, name: bytes) -> Socket:
-    """Connect a socket to another actor. The queue is unbounded, so senders limit themselves."""
+    """Connect an in-process socket to another actor.
+
+    The send queue is unbounded, so the caller must limit how much it has in flight.
+    """
     socket = context.socket(zmq.DEALER)
     _set(socket, _OPTIONS | {zmq.SNDHWM: 0})
     socket.setsockopt(zmq.ROUTING_ID, name)

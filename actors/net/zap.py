@@ -58,7 +58,7 @@ class ZapActor(Actor):
         send(self._socket, reply)  # lost if the connection closed during its handshake
 
     def _authenticate(self, credentials: list[bytes]) -> int:
-        """Return the node identity (incarnation) derived from a connection's key, or 0 if none."""
+        """Identify a peer by a hash of its CURVE public key. Return 0 if it presented no key."""
         match credentials:
             case [b"CURVE", public]:
                 return derive_incarnation(public)

@@ -27,7 +27,7 @@ class Point(NamedTuple):
 
 
 class Range(NamedTuple):
-    """The values to benchmark for each parameter (keys, nodes, ...), and each run's duration."""
+    """The settings of the scaling benchmarks: which key counts, cluster sizes, etc. to try."""
 
     keys: Sequence[int]
     values: Sequence[int]
@@ -99,7 +99,7 @@ def by_conns(ranges: Range) -> Iterator[Point]:
 
 
 def by_hours(ranges: Range) -> Iterator[Point]:
-    """Keep one cluster under load and measure it every minute."""
+    """Benchmark one cluster continuously for `ranges.hours`, yielding a result every minute."""
     count = max(1, round(ranges.hours * 3600 / MINUTE_S))
     seconds = ranges.hours * 3600 / count / len(OPS)
     with Kvorum(NODES) as system:

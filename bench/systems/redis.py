@@ -50,7 +50,9 @@ class Redis(System):
     def load_command(self, load: Load, *, nodes_fail: bool = False) -> Command:
         """Return the redis-benchmark command. It always uses one connection per client."""
         if nodes_fail or load.op not in {"put", "get"}:
-            raise SystemFailed(f"redis cannot run {load}")
+            raise SystemFailed(
+                f"Redis is benchmarked only with puts and gets, and no faults: {load}"
+            )
         options = {
             "-p": self.nodes[0].client_port,
             "-t": {"put": "set", "get": "get"}[load.op],

@@ -124,7 +124,7 @@ def compact(session: Session, revision: int) -> None:
 def member() -> None:
     """Edit the desired membership directly.
 
-    These commands neither start nor stop nodes. Prefer `kvorum member`, which does both.
+    Prefer `kvorum member`, which also starts and stops the affected nodes.
     """
 
 

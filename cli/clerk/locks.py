@@ -137,7 +137,7 @@ def _wait_until_lost(holder: Lock) -> None:
 
 
 def _run_while_held(holder: Lock, command: Sequence[str]) -> int:
-    """Run a command and return its exit code. It has always exited when this function ends.
+    """Run a command for as long as the lock is held, and return its exit code.
 
     Raises:
         LeaseExpired: The lock was lost, so the command was terminated.

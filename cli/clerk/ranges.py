@@ -116,7 +116,7 @@ listing_options = _combine(
 
 
 def select_range(key: bytes, end: bytes | None, *, prefix: bool, from_key: bool) -> KeyRange | None:
-    """Return the range that etcdctl's arguments select, or None if they select only KEY."""
+    """Convert KEY, END, --prefix and --from-key to a key range, or None for a single key."""
     if bool(end) + prefix + from_key > 1:
         raise ValueError("pass at most one of END, --prefix and --from-key")
     if prefix:

@@ -193,7 +193,9 @@ def _open_session(
     if isinstance(ctx.obj, Session):
         if explicit:
             option = min(explicit).replace("_", "-")
-            raise ValueError(f"--{option} cannot be changed here: pass it when starting clerk")
+            raise ValueError(
+                f"--{option} cannot be used in a REPL or a transaction: pass it when starting clerk"
+            )
         yield ctx.obj
         return
     if "endpoints" in explicit and not options.endpoints:

@@ -35,7 +35,7 @@ PROGRESS_KEYS = 1_000
 
 
 class Chunk(NamedTuple):
-    """The writes for consecutive lines of an export, and the file offset after those lines."""
+    """A batch of puts parsed from an export file, and the file offset at which the batch ends."""
 
     puts: list[Request[int]]
     end_offset: int
@@ -75,7 +75,7 @@ def export_keys(
     clerk, query = session.clerk, Query(*op.key_range(prefix, start, end), **options)
     looks_like_file = prefix == b"-" or (prefix or b"").endswith((b".json", b".jsonl"))
     if looks_like_file and not query.count(clerk):
-        raise ValueError("no key has this prefix; to name the output file, use --output")
+        raise ValueError("no key starts with PREFIX; if you meant it as a file name, use --output")
     started, keys, is_stdout = time.monotonic(), 0, is_standard_output(output)
     with atomic_output(output) as file, KeyCounter(hidden=is_stdout and sys.stdout.isatty()) as bar:
 

@@ -117,7 +117,7 @@ def delete_range(
 ) -> None:
     """Delete the keys with a prefix or in a range."""
     if prefix is None and not (start or end):
-        raise ValueError("pass PREFIX, --start or --end; an empty PREFIX deletes all keys")
+        raise ValueError("pass PREFIX, --start or --end; to delete all keys, pass '' as PREFIX")
     _delete_range(session, op.key_range(prefix, start, end), previous=previous)
 
 
@@ -231,7 +231,7 @@ def rejected(message: str, exit_code: ExitCode = ExitCode.FAILED) -> Result:
 def write(
     session: Session, request: Request[Any], fields: dict[str, Any], failure: Result | None = None
 ) -> None:
-    """Execute a write that has no output of its own.
+    """Execute a write, and report only whether it succeeded.
 
     Args:
         session: The session to run it in.

@@ -273,11 +273,9 @@ def status(admin: Admin) -> None:
 
 
 def _write_key(path: Path, name: str, register: Callable[[], bytes], target: Target) -> None:
-    """Register a new secret and write it, with the cluster's public key, to a key file.
-
-    The file is created first, so that a secret is never registered and then lost.
-    """
+    """Create a login secret by calling `register`, and save it to a new credentials file."""
     public_key = target.encryption.key_for_clients(target.endpoints)
+    # Create the file first, so that a secret is never registered and then lost.
     with _new_private_file(path) as write:
         write(json.dumps({"user": name, "secret": register().hex(), "public_key": public_key}))
 

@@ -48,8 +48,8 @@ def create(
 ) -> None:
     """Back up a running cluster to FILE.
 
-    The backup is a consistent snapshot of all spaces at one revision. FILE can be - for standard
-    output.
+    The backup is a consistent snapshot of all keyspaces at one revision. FILE can be - for
+    standard output.
     """
     started = time.monotonic()
     with _as_failure(), Clerk(client_target(selector, connection)) as clerk, KeyCounter() as bar:

@@ -177,7 +177,7 @@ def wipe(selector: Selector, *, yes: bool) -> None:
 
 
 def _prepare(selector: Selector) -> ClusterHandle:
-    """Create the data directory and the key, and check that there is a node to start."""
+    """Create the data directory and cluster.key, and check that there is a node to start."""
     cluster = select_to_start(selector)
     if data_directory.has_supervisor(cluster.data):
         raise ConfigError(f"a cluster is already running in {cluster.data}: see `kvorum status`")

@@ -86,7 +86,9 @@ def gateway(
         (address,) = parse_endpoints([address])
         host, _, port = address.rpartition(":")
         if host == "0.0.0.0" and not advertise:  # noqa: S104 - only compared
-            raise ConfigError("--listen 0.0.0.0 needs --advertise: clients cannot connect to it")
+            raise ConfigError(
+                "--listen 0.0.0.0 needs --advertise with an address clients can reach"
+            )
         target = connection._replace(endpoints=None).target(lambda: operator)
         listener = listen(host, int(port))
     except (ValueError, PortUnavailable) as error:

@@ -19,7 +19,7 @@ def key() -> None:
 @key.command(examples=["kvorum key create --data /var/lib/kvorum"])
 @cluster_options
 def create(selector: Selector) -> None:
-    """Create the key of a new multi-host cluster.
+    """Create cluster.key for a new multi-host cluster.
 
     Run this once, and copy cluster.key to the data directory of every host. For a cluster on a
     single machine, `kvorum up` creates the key itself.
@@ -50,9 +50,10 @@ def show(selector: Selector) -> None:
 @key.command(examples=["kvorum down && kvorum key rotate"])
 @cluster_options
 def rotate(selector: Selector) -> None:
-    """Replace the secret of a stopped cluster.
+    """Replace the secret in cluster.key.
 
-    Use this if cluster.key or a disk was stolen. The public key changes too.
+    Use this if that file or a disk was stolen. The cluster must be stopped. The public key that
+    remote clients use changes too.
     """
     cluster = ClusterHandle.select(selector)
     check_stopped(cluster)

@@ -139,7 +139,7 @@ def move(
 def rebuild(selector: Selector, connection: ConnectionOptions, name: str, *, force: bool) -> None:
     """Wipe a node and resync it from its peers.
 
-    Run this on the node's machine. Its old data is kept in NODE.damaged.
+    Run this on the node's machine. The node's old data directory is renamed to NODE.damaged.
     """
     _change(selector, connection, lambda changes: changes.rebuild(name), force=force)
 

@@ -47,7 +47,8 @@ def recover(selector: Selector, name: str, into: Path | None, *, yes: bool) -> N
     if not yes:
         raise ConfigError(
             f"the log of {name} ends at index {index} in term {term}, and any later writes will be"
-            " lost. Choose the node with the highest term, then the highest index, and add --yes"
+            " lost. Run this for each surviving node, then add --yes for the one with the highest"
+            " term (or, in a tie, the highest index)"
         )
     options = shlex.join(selector_arguments(cluster.selector._replace(data=into)))
     public_key = client_port_keys(read_key(into)).public.hex()
@@ -65,6 +66,6 @@ def _check(cluster: ClusterHandle, name: str, into: Path) -> None:
     if not (cluster.data / name).exists():
         raise ConfigError(f"{name} has no data in {cluster.data}")
     if not (cluster.data / FILE).exists():
-        raise ConfigError(f"there is no {FILE} in {cluster.data}: restore the old cluster's key")
+        raise ConfigError(f"there is no {FILE} in {cluster.data}: restore that file from a copy")
     if into.exists():
         raise ConfigError(f"{into} already exists: choose another directory with --into")

@@ -99,7 +99,7 @@ def sparkline(values: Iterable[float | None], top: float) -> str:
 
 
 def format_value(value: float, metric: str) -> str:
-    """Format a value in at most VALUE_WIDTH characters."""
+    """Format a metric's value compactly, to fit a table column."""
     if metric not in {"memory", "disk"}:
         return f"{value:,.0f}"
     for unit in ("B", "kB", "MB", "GB"):

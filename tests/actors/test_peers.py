@@ -78,7 +78,9 @@ def test_only_nodes_from_the_same_bootstrap_are_accepted(transports, incarnation
     (frame,) = pack_messages(cluster, 2, 1, incarnations, [message])
 
     assert transport.receive([b"%d" % incarnations[0], frame])[0] == ([message] if accepted else [])
-    assert transport.refused == ({} if accepted else {"different bootstrap": 1})
+    assert transport.refused == (
+        {} if accepted else {"peer was bootstrapped as a separate cluster": 1}
+    )
     assert transport.foreign == (set() if accepted else {2})
 
 
@@ -89,7 +91,7 @@ def test_a_join_request_must_match_the_senders_key(transports):
     frame = pack_hello(cluster, PeerHello(0, 2, 1, 7, False, 33, MemberStage.NEW, initial_members))
 
     assert transport.receive([b"44", frame]) == ([], 0)
-    assert transport.refused == {"sender does not match its key": 1}
+    assert transport.refused == {"peer is impersonating another node": 1}
     assert transport.receive([b"33", frame]) == ([], 2 + 33 * NODE_IDS)
 
 

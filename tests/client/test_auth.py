@@ -93,7 +93,7 @@ def test_no_user_is_added_if_its_key_or_password_cannot_be_obtained(
 
 
 def test_admin_access_cannot_be_limited_to_a_prefix(cluster):
-    with cluster.clerk() as clerk, pytest.raises(ValueError, match="everything"):
+    with cluster.clerk() as clerk, pytest.raises(ValueError, match="cannot be limited"):
         clerk.admin.grant_permission("shop", "admin", prefix="shop/")
 
 

@@ -145,7 +145,7 @@ def test_password_in_the_user_option_is_never_printed(run, stdin, monkeypatch):
     monkeypatch.setattr("sys.stdin.isatty", lambda: True)
     code, output, errors = run("--user", "bob:sesame", "repl")
     assert (code, b"clerk> ok\n" in output) == (ExitCode.OK, True)
-    assert b"--user cannot be changed here" in errors
+    assert b"--user cannot be used in a REPL" in errors
     assert b"sesame" not in output + errors
 
 

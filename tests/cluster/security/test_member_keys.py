@@ -44,7 +44,7 @@ def test_forged_messages_from_a_non_member_have_no_effect(make_cluster, tmp_path
                 forge(connections, cluster, keys, member, target)
                 forge(connections, cluster, keys, member + incarnation * NODE_IDS, target)
         for node_id in cluster.ids:
-            until(partial(cluster.has_logged, node_id, "sender does not match its key"))
+            until(partial(cluster.has_logged, node_id, "peer is impersonating another node"))
             until(partial(cluster.has_logged, node_id, "peer messages dropped"))
 
 
@@ -53,7 +53,7 @@ def test_a_member_cannot_impersonate_another(make_cluster):
     cluster = make_cluster(3, **SLOW_ELECTIONS)
     with assert_undisturbed(cluster) as connections:
         forge(connections, cluster, member_keys(cluster, 1), 2, 3)
-        until(partial(cluster.has_logged, 3, "sender does not match its key"))
+        until(partial(cluster.has_logged, 3, "peer is impersonating another node"))
 
 
 def test_key_rotation_locks_out_a_stolen_key(make_cluster):
