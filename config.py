@@ -599,11 +599,11 @@ def _convert(key: str, value: object, annotation: Any) -> Any:  # noqa: ANN401 -
 
 def _decode_path(_: type, value: object) -> Path:
     if not isinstance(value, str) or not value or "\0" in value:
-        raise ValueError("not a path")
+        raise ValueError("a path must be a non-empty string without NUL characters")
     try:
         return Path(value).expanduser()
     except RuntimeError:
-        raise ValueError("unknown user") from None
+        raise ValueError(f"cannot find the home directory that {value} refers to") from None
 
 
 def _describe(expected: inspect.Type) -> str:

@@ -13,10 +13,10 @@ from hatchling.builders.hooks.plugin.interface import BuildHookInterface
 
 
 class EditableLink(BuildHookInterface):
-    """Creates the link for editable installs; wheels and sdists do not use it."""
+    """A build hook that makes the checkout importable as `kvorum` in an editable install."""
 
     def initialize(self, version: str, build_data: dict[str, Any]) -> None:  # noqa: ARG002
-        """Create the link unless it exists."""
+        """For an editable install, link `build/editable/kvorum` to the repository root."""
         link = Path(self.root, "build", "editable", "kvorum")
         if version != "editable" or link.exists():
             return

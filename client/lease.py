@@ -145,7 +145,10 @@ class Lease(BaseLease):
         return self._is_held and self._keeper.revoke(self)
 
     def forget(self) -> None:
-        """Stop renewing the lease without revoking it, for example after `op.revoke`."""
+        """Stop renewing the lease, and send no request to revoke it.
+
+        Use this to let the lease expire, or if a transaction has already revoked it.
+        """
         self._keeper.forget(self)
 
     def __enter__(self) -> Self:
@@ -234,7 +237,10 @@ class AsyncLease(BaseLease):
         return self._is_held and await self._keeper.revoke(self)
 
     def forget(self) -> None:
-        """Stop renewing the lease without revoking it, for example after `op.revoke`."""
+        """Stop renewing the lease, and send no request to revoke it.
+
+        Use this to let the lease expire, or if a transaction has already revoked it.
+        """
         self._keeper.forget(self)
 
     async def __aenter__(self) -> Self:

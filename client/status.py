@@ -38,9 +38,9 @@ def leadership(statuses: Iterable[Status]) -> Leadership:
 
 
 def is_from(status: Status, cluster: str, cluster_id: str, node: NodeAddress) -> bool:
-    """Return whether a status response is from this node of this cluster.
+    """Return whether a status response came from the expected node and cluster.
 
-    An empty `cluster_id` matches any cluster.
+    `cluster` is the cluster's name. `cluster_id` is compared only if it is not empty.
     """
     is_same_cluster = cluster_id in ("", status.cluster_id)
     return is_same_cluster and (status.cluster, status.name, status.node) == (cluster, *node[:2])

@@ -72,11 +72,11 @@ def resolve_target(
 
 
 def check_target(target: Target) -> None:
-    """Fail early if connecting needs the cluster's public key and that key is not known.
+    """Check, before connecting, that the client has the cluster's public key if it needs one.
 
     Raises:
-        NoPublicKey: Every endpoint requires the public key.
-        Unavailable: Raised instead if none of the host names can be resolved.
+        NoPublicKey: The public key is missing, and every endpoint requires it.
+        Unavailable: The public key is missing, and no endpoint's host name can be resolved.
     """
     check_public_key(target, make_error)
 
@@ -110,7 +110,9 @@ def read_key_file(path: Path) -> KeyFile:
         return KeyFile(credentials, fields.get("public_key"))
     except OSError as error:
         if ":" in path.name:  # probably "user:password"
-            raise ConfigError("login must be (user, password) or the path of a key file") from None
+            raise ConfigError(
+                "login must be a (user, password) tuple or the path of a key file"
+            ) from None
         raise ConfigError(f"cannot read the key file {path}: {error.strerror}") from None
     except (ValueError, TypeError, KeyError, RecursionError):
         raise ConfigError(f"{path} is not a user's key file") from None

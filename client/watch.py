@@ -191,10 +191,10 @@ class Watch(BaseWatch[V]):
     ) -> Self:
         """Call a function for each event, on a new thread. Return the watch.
 
-        After a fork, as with `gunicorn --preload` or `multiprocessing`, the watch also continues in
-        the child process, from the last delivered revision. The child repeats any revision that the
-        callback was still handling. The watch does not continue in a process that is started with
-        `subprocess`, or forked from inside a watch callback.
+        If the process forks, as with `gunicorn --preload` or `multiprocessing`, the callback runs
+        in both the parent and the child. The child may receive again the events that were being
+        handled during the fork. Children that are started with `subprocess`, or forked by a watch
+        callback, do not run the callback.
 
         Args:
             callback: Called with each event. If it raises, the exception goes to the `kvorum`
@@ -406,11 +406,8 @@ class AsyncWatch(BaseWatch[V]):
         return not self._is_closed
 
     async def _receive_directly(self) -> None:
-        """Send the watch's next long-poll request, await the response and buffer its events.
-
-        This is a fast path. It saves a third of the time per event when many watches share one
-        request.
-        """
+        """Send the watch's next long-poll request, await the response and buffer its events."""
+        # This fast path saves a third of the time per event when many watches share one request.
         future: asyncio.Future[Any] = self._submit(self._loop.next())
         self._wakeup = future
         try:

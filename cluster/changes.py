@@ -75,8 +75,8 @@ def change_members(
             yield MemberChanges(cluster, target, poller, listener, force=force)
         except Unavailable:
             raise OperationError(
-                "the cluster has no leader, which even --force needs: start a majority of the"
-                " voters and try again, or run `kvorum recover` if they are permanently lost"
+                "cannot change the membership without a leader, even with --force: start a"
+                " majority of the voters, or run `kvorum recover` if they are permanently lost"
             ) from None
 
 
@@ -140,7 +140,11 @@ class MemberChanges:
         )
 
     def replace(self, old: str, new: str) -> ChangeResult:
-        """Replace a member with a new node, keeping as many voters healthy as possible."""
+        """Replace the member `old` with the node `new`.
+
+        `new` catches up as a learner first, and becomes a voter before `old` is removed. If `old`
+        is down, the last two steps are swapped.
+        """
         old_id = self._node_id(old)
         node = self._node_to_add(new, replacing=old_id)
         if old_id == node.node_id:
@@ -166,8 +170,9 @@ class MemberChanges:
             raise ConfigError(f"the data of {name} is on {node.host}: run this command there")
         if kind == "voter" and len(self._snapshot.voters) <= 2:
             raise ConfigError(
-                f"wiping {name} would lose the quorum permanently: add nodes until there are three"
-                " voters. If its data is corrupt, recover another node or restore a backup"
+                f"wiping {name} would lose the quorum permanently: grow the cluster to three"
+                f" voters first. If {name} cannot start, run `kvorum recover` on another node or"
+                " restore a backup"
             )
         self._check(partial(safety.rebuild_risk, node_id=node.node_id, name=name))
         if directory.exists() and not was_interrupted:
@@ -244,7 +249,9 @@ class MemberChanges:
 
         is_done = self._wait(node, is_voting)
         if self._snapshot.nodes.get(node.node_id, node).name != node.name:
-            raise ConfigError(f"a concurrent command took the ID of {node.name}: add it again")
+            raise ConfigError(
+                f"another node was added at the same time with the same ID: add {node.name} again"
+            )
         return ChangeResult(f"{node.name} is a voter", node) if is_done else _pending(node)
 
     def _register(self, node: NodeAddress, *, voter: bool) -> None:
@@ -320,7 +327,7 @@ class MemberChanges:
         self._check_address(node, replacing)
         was_removed = self._snapshot.kind(node.node_id) == "removed"
         if was_removed and is_local(node.host) and directory.exists():
-            raise ConfigError(f"{directory} has data from before {name} was removed: delete it")
+            raise ConfigError(f"{name} was removed, but its old data remains: delete {directory}")
         return node
 
     def _allocate_node(self, name: str) -> NodeAddress:
@@ -329,8 +336,8 @@ class MemberChanges:
         local = [node for node in nodes.values() if is_local(node.host)]
         if not local:
             raise ConfigError(
-                f"no node of this cluster runs on this machine: add {name} and its host to the"
-                " config file, or run this command on the machine that will host it"
+                f"cannot choose an address for {name}, because no member runs on this machine:"
+                f" add {name} to the config file, or run this command on a member's machine"
             )
         host = local[0].host
         taken = {port for node in nodes.values() for port in config.ports(node).values()}

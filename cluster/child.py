@@ -83,7 +83,7 @@ class Child:
         return self._process.pid if self._process else None
 
     def start(self, now: float) -> str:
-        """Start the node's process, and reset the delay for restarting it after a crash."""
+        """Start the node's process, and reset its restart backoff."""
         if self._process:
             self._start_again = True  # takes effect if the process is stopping
             return f"{self.name} is already running, or will start again once it has stopped"
@@ -120,7 +120,7 @@ class Child:
         return ""  # turn() reports the exit
 
     def crash(self) -> str:
-        """Kill the process with SIGKILL. Unlike after `kill`, it stays down until it is started."""
+        """Kill the process with SIGKILL, and do not restart it automatically."""
         self._start_again = False
         self._signal(signal.SIGKILL)
         self.state = ChildState.KILLED

@@ -16,7 +16,10 @@ Report = dict[str, Any]
 
 
 class ControlRequest(NamedTuple):
-    """A command for the supervisor, such as "stop". `node` is empty for "report" and "down"."""
+    """A command for the supervisor, such as "stop".
+
+    `node` is the target node's name, or empty if the command applies to the whole cluster.
+    """
 
     sender: bytes
     action: str

@@ -48,7 +48,10 @@ class MembersSnapshot(NamedTuple):
 
     @property
     def active(self) -> set[int]:
-        """The IDs of nodes that respond, take part in Raft, and know the leader, if any."""
+        """The IDs of the nodes that are responding and taking part in Raft.
+
+        If the cluster has a leader, nodes that know of no leader are left out.
+        """
         connected = {
             node for node, status in self.statuses.items() if status.leader or not self.leader
         }

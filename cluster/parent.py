@@ -14,12 +14,9 @@ POLL_INTERVAL_S = 0.2
 
 
 def exit_with_parent(parent: int) -> None:
-    """Arrange for this process to be killed when the process `parent` exits.
-
-    On Linux the kernel sends SIGKILL, which works even on a paused node and loses no acknowledged
-    writes. Elsewhere a thread polls.
-    """
+    """Arrange for this process to be killed when the process `parent` exits."""
     if sys.platform == "linux":
+        # SIGKILL works even on a paused node, and acknowledged writes survive it.
         ctypes.CDLL(None, use_errno=True).prctl(PR_SET_PDEATHSIG, signal.SIGKILL)
     else:
         threading.Thread(target=_poll_parent, args=(parent,), daemon=True).start()

@@ -91,7 +91,7 @@ class Supervisor:
             config: The cluster's settings and current members.
             node_command: Returns the command line that runs the node with a given name.
             endpoint: The ipc:// endpoint on which to accept control requests.
-            observer: Receives events and views.
+            observer: Receives log messages and the cluster's status, for display.
             waiter: Is notified when startup has succeeded or failed.
         """
         self._config = config
@@ -141,9 +141,9 @@ class Supervisor:
         return self._exit_code
 
     def request_stop(self) -> None:
-        """Ask `run` to stop all nodes.
+        """Request a graceful shutdown of all nodes. Safe to call from a signal handler.
 
-        A second call kills them. Safe to call from a signal handler.
+        If this is called a second time, the nodes are killed.
         """
         self._stops_requested += 1
 
@@ -323,12 +323,9 @@ class Supervisor:
         )
 
     def _is_serving(self) -> bool:
-        """Return whether startup has succeeded, meaning that a quorum follows one leader.
-
-        If this machine hosts too few nodes for a quorum, startup succeeds once the local nodes are
-        up.
-        """
+        """Return whether the cluster has started successfully."""
         if len(self._children) < self._quorum():
+            # An election needs nodes on other machines, so wait only for the local ones.
             return all(map(self._is_up, self._local_nodes()))
         leader, term = self._leadership
         if leader is None:
@@ -340,10 +337,7 @@ class Supervisor:
         return followers >= self._quorum() and self._poller.has_majority(leader)
 
     def _is_up(self, node: NodeAddress) -> bool:
-        """Return whether a node has finished starting.
-
-        A node has finished once it has joined the cluster, or has reported why it cannot join yet.
-        """
+        """Return whether a node has joined the cluster, or has reported why it cannot join yet."""
         response = self._response(node)
         return response is not None and (
             response.status.role != MemberStage.WAITING or bool(response.status.reason)

@@ -55,7 +55,7 @@ class ConnectionTracker:
     Attributes:
         connections_max: The connection limit.
         buffered_bytes: The total size of the buffers of all connections.
-        dropped: A counter from log event name to the number of connections closed for that reason.
+        dropped: How many connections the tracker has closed, counted separately for each reason.
         is_empty: Set while no connection is open.
     """
 
@@ -128,10 +128,10 @@ class ConnectionTracker:
     def _end_drain_period(self, initial: Mapping[TrackedConnection, int]) -> None:
         """Abort the slowest connections if buffers still exceed the memory budget after `DRAIN_S`.
 
-        `initial` maps each connection to its buffer size when the wait began. Data that was
-        buffered since then does not count.
+        `initial` maps each connection to its buffer size `DRAIN_S` seconds ago.
         """
         assert self._undrained is not None
+        # Data that was buffered during the drain period does not count.
         undrained = {
             connection: size
             for connection, size in self._undrained.items()

@@ -31,7 +31,7 @@ class ServedCluster(NamedTuple):
 
 
 def exit_on_stop_signals() -> None:
-    """Exit with status 0 on SIGTERM or SIGINT, until `serve` installs its own handlers."""
+    """Make SIGTERM and SIGINT exit the process with status 0 while the gateway is starting."""
     for number in STOP_SIGNALS:
         # There is nothing to clean up yet. SystemExit would be ignored if the signal interrupted a
         # finalizer, and could leave a half-created socket that blocks the exit.
@@ -41,8 +41,8 @@ def exit_on_stop_signals() -> None:
 def cluster_at(endpoints: list[str], url: str, encryption: Encryption) -> ServedCluster:
     """Look up the names and IDs of the nodes at `endpoints`, for a standalone gateway.
 
-    `url` is advertised to etcd clients as every node's address. A node that does not respond gets
-    its endpoint as its name, and a zero or negative placeholder ID.
+    `url` is the gateway's own URL, which etcd clients are given for every member. Nodes that do not
+    respond get a placeholder name and ID.
     """
     responses = poll_once(
         {endpoint: endpoint for endpoint in endpoints}, DISCOVERY_TIMEOUT_S, encryption

@@ -16,7 +16,13 @@ It returns the supervisor's response, or None on timeout.
 
 
 class PageSettings(NamedTuple):
-    """Settings for the web page: the cluster, the serving node, and its supervisor if any."""
+    """Settings for the web page.
+
+    Attributes:
+        config: The cluster's configuration.
+        node: The node that serves the page.
+        supervisor: Sends a command to the node's supervisor. None if there is no supervisor.
+    """
 
     config: Config
     node: NodeAddress

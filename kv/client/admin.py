@@ -23,7 +23,7 @@ _CODES = {int(code): code for code in ErrorCode}
 
 
 class NodeRequest(NamedTuple, Generic[T]):
-    """A request for the node at `endpoint`, whose result is the response message."""
+    """A request that only the node at `endpoint` can answer, such as a status request."""
 
     endpoint: str
     build: Callable[[int], ClientRequest]  # takes the request ID

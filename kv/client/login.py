@@ -18,10 +18,10 @@ class Credentials(NamedTuple):
 
 
 class Authenticator:
-    """Produces Login requests once a server has demanded authentication.
+    """Builds a client's Login requests.
 
-    A password never goes over the wire. The first Login fetches the user's salt, and later ones
-    carry the secret derived from the password and the salt.
+    The password itself is never sent. The first Login fetches the user's salt. Later Logins send
+    a secret that is derived from the password and the salt.
     """
 
     def __init__(self, credentials: Credentials | None) -> None:
@@ -41,10 +41,9 @@ class Authenticator:
         return Login(request_id, self._user, self.secret.hex())
 
     def on_response(self, salt: str) -> bool:
-        """Handle a server's response to a Login request, and return whether the login succeeded.
+        """Handle the response to a Login request. Return whether the client is now logged in.
 
-        The first response for a password only carries the salt. In that case, derive the login
-        secret from the salt and return False.
+        A password login takes two round trips. The first only fetches the salt, and returns False.
         """
         if self.secret:
             return True
@@ -52,8 +51,8 @@ class Authenticator:
         return False
 
     def on_refused(self) -> None:
-        """Handle a refused login by sending the next request without logging in.
+        """Stop logging in until a server demands it again, because a login was rejected.
 
-        That request succeeds if an operator has disabled authentication in the meantime.
+        This lets the client keep working if an operator has disabled authentication.
         """
         self.is_required = False

@@ -352,7 +352,12 @@ class Event(NamedTuple, Generic[V]):
 
 
 class WatchResponse(NamedTuple, Generic[V]):
-    """All events in a range after the requested revision, up to and including `revision`."""
+    """One batch of a watch's events.
+
+    Attributes:
+        revision: The last revision that this batch covers. Request the next batch after it.
+        events: The changes to the watched keys, oldest first.
+    """
 
     revision: int
     events: list[Event[V]]
@@ -523,10 +528,11 @@ def changes(
     consistency: Consistency | Literal["wait"] = "linearizable",
     timeout: float | None = None,
 ) -> Request[WatchResponse[Any]]:
-    """Read one page of the changes to `[start, end)` after a revision.
+    """Read one page of the changes to the keys in `[start, end)` since revision `after`.
 
-    Without `after`, it reads only the current revision. With `consistency="wait"` any node may
-    serve it, and the response is delayed until there is an event or a minute has passed.
+    If `after` is omitted, the result has no events, only the store's current revision.
+    `consistency="wait"` makes this a long poll: any node may serve it, and responds once there is
+    an event or a minute has passed.
     """
     options = PREVIOUS * previous | NO_PUTS * (not puts) | NO_DELETES * (not deletes)
     command = Changes(Bound(to_bytes(start)), Bound(to_bytes(end)), after, options)
@@ -589,9 +595,9 @@ def make_event(
 
 
 def _encode_now(value: Any) -> Value:  # noqa: ANN401 - anything that a codec accepts
-    """Convert a string or bytes-like value to bytes, and return any other value unchanged.
+    """Convert a string or bytes-like value to bytes.
 
-    The client's codec encodes the other values later, when the request is submitted.
+    Any other value is returned unchanged, for the client's codec to encode later.
     """
     if type(value) is bytes or not isinstance(value, str | bytes | bytearray | memoryview):
         return Value(value)
@@ -885,7 +891,10 @@ def compact(revision: int, *, timeout: float | None = None) -> Request[bool]:
 
 
 def raise_revision(revision: int, *, timeout: float | None = None) -> Request[bool]:
-    """Advance the store to `revision`. The result is False if it has already reached it."""
+    """Increase the store's revision to `revision`, and compact all history.
+
+    The result is False if the store's revision was already that high.
+    """
     return Request(RaiseRevision(revision), timeout)
 
 

@@ -34,7 +34,9 @@ class Ok(NamedTuple):
 class Failed(NamedTuple):
     """The operation was not applied and never will be.
 
-    `limit` is the size limit or revision that the error `code` refers to, or 0.
+    Attributes:
+        code: Why the operation failed.
+        limit: A number for the error message, such as the size limit that was exceeded, or 0.
     """
 
     code: ErrorCode
@@ -56,5 +58,6 @@ Completion = tuple[Token, Outcome]
 
 
 def rejected(code: int, limit: int) -> Failed:
-    """Return the outcome of a rejected operation. An unknown code comes from a newer server."""
+    """Return the outcome of an operation that a server rejected with the error `code`."""
+    # An unknown code comes from a newer server.
     return Failed(ErrorCode(code) if code in REJECTED else ErrorCode.BAD_VERSION, limit)

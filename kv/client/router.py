@@ -23,13 +23,14 @@ NODE_CALLS_RANGE = 2**20
 
 
 class Router:
-    """All pending calls of one client.
+    """Tracks a client's pending calls and decides which messages to send to which server.
 
-    The caller supplies the time, in seconds that never decrease. After submitting calls or passing
-    in responses, it calls `turn` to get the messages to send and the calls that have completed.
+    It does no I/O and reads no clock. The caller submits calls, passes in responses and the
+    monotonic time, and then calls `turn()` to get the messages to send and the completed calls.
 
     Attributes:
-        limits: The cluster's size limits; the protocol's maximums until a server reports them.
+        limits: The cluster's size limits. Until a server reports them, these are the largest
+            values that the protocol allows.
     """
 
     def __init__(
@@ -83,7 +84,7 @@ class Router:
 
     @property
     def revision(self) -> int:
-        """The highest revision that the system region has reported to this client."""
+        """The highest revision that this client has seen from the cluster's main Raft group."""
         return self.session().revision
 
     @property
@@ -187,7 +188,7 @@ class Router:
         return self._node_calls.take_timed_out() - in_use
 
     def due(self, now: float) -> float:
-        """Return the time at which `turn` must run next to handle timeouts and retries."""
+        """Return the time when the next timeout or retry is due. Call `turn()` at that time."""
         due = self._node_calls.due(now) if self._node_calls.pending else NEVER
         for session in self._id_ranges:
             due = min(due, session.due(now))

@@ -164,7 +164,8 @@ class FlowControl:
     Attributes:
         window: The maximum number of calls in flight.
         not_before: Nothing is sent before this time.
-        code: The error to report if a call times out: the latest refusal, or UNAVAILABLE.
+        code: The error to report if a call times out. It is UNAVAILABLE, unless a server has
+            refused a request with another error since the last result.
     """
 
     def __init__(self, random: Random) -> None:
@@ -277,9 +278,9 @@ class ServerSelector:
         return self.not_before if now < self.not_before else now + CHECK_S
 
     def search_targets(self, now: float) -> list[str]:
-        """Return the servers to ask for the current leader's address.
+        """Return the servers to ask for the leader's address.
 
-        The current server is always asked. The other servers take turns.
+        These are the current server and one more, chosen round-robin.
         """
         self._searched_at = now
         self._cursor = (self._cursor + 1) % len(self.endpoints)
@@ -357,10 +358,8 @@ class Writer:
 
     @property
     def needs_welcome(self) -> bool:
-        """Whether writes are blocked until the server answers the client's Hello.
-
-        The answer (a Welcome) contains a deadline that the client needs to open a session.
-        """
+        """Whether writes are waiting for the server's handshake response (a Welcome message)."""
+        # OpenSession must carry a deadline, which the client learns from the Welcome.
         return bool(self.queue.pending) and not self.queue.session and self._open_before_ms is None
 
     @property
@@ -428,12 +427,12 @@ class Writer:
         return reply.session != 0 or reply.number == self._open_request_id
 
     def on_error(self, endpoint: str, reply: ErrorResponse, *, is_current: bool) -> bool:
-        """Handle an error response to a write, and fail the writes that can never succeed.
+        """Handle a server's error response to a write.
 
-        `is_current` says whether the error came from the server that the client is using now.
+        `is_current` says whether the client is still using the server that sent the error.
 
-        Return True if the caller should follow a redirect or back off, and False if the error is
-        outdated or needs no further handling.
+        Returns:
+            True if the caller must also act on the error, by following a redirect or backing off.
         """
         if not reply.session:
             self._open_request_id = None
@@ -493,13 +492,15 @@ class Writer:
 
 
 class Greeting:
-    """Decides when a client sends a Hello: once after connecting, and then as a liveness probe.
+    """Tracks a client's handshake with a server, which starts with a Hello message.
+
+    The client also repeats the Hello to check that a silent server is still alive.
 
     Attributes:
-        is_sent: The current server has been greeted.
-        is_unanswered: No message has arrived from it since the last Hello.
-        is_logging_in: A Login followed the Hello, and other requests wait for its response.
-        probe_at: When to probe next.
+        is_sent: A Hello has been sent to the current server.
+        is_unanswered: The server has sent nothing since the last Hello.
+        is_logging_in: A Login request is in flight, and other requests must wait for it.
+        probe_at: The time of the next liveness check.
     """
 
     def __init__(self, now: float) -> None:
@@ -529,7 +530,8 @@ class Session:
 
     Attributes:
         revision: The highest revision seen in any response.
-        stale_responses: How many responses were older than `revision`. Each is a server bug.
+        stale_responses: The number of read responses that were discarded because their revision
+            went backwards. It stays 0 unless a server has a bug.
     """
 
     def __init__(
@@ -638,7 +640,7 @@ class Session:
         return messages
 
     def due(self, now: float) -> float:
-        """Return the time at which `turn` must run next to handle timeouts and retries."""
+        """Return the time when the next timeout or retry is due. Call `turn()` at that time."""
         due = self._writer.acknowledge_at
         if not self.has_work:
             return due

@@ -128,10 +128,11 @@ def _overlaps(keys: set[bytes], deletes: list[tuple[bytes, bytes]]) -> bool:
 def translate(txn: pb.TxnRequest, *, defer_reads: bool = False) -> Request[TxnResult]:
     """Translate a validated etcd transaction into a Kvorum request.
 
-    With `defer_reads`, range reads return no keys; they only check the revision and the
-    permissions. The caller fetches the keys after the commit, so that large results are not stored
-    in every replica's deduplication table.
+    With `defer_reads`, the transaction's range reads return no keys, and the caller must fetch the
+    keys after the commit.
     """
+    # Deferring keeps large results out of every replica's deduplication table. A deferred read
+    # still checks the revision and the permissions.
     then, otherwise = (
         [request for operation in branch for request in _requests(operation, defer_reads)]
         for branch in (txn.success, txn.failure)

@@ -89,11 +89,7 @@ class Callers:
 
     @property
     def revision(self) -> int:
-        """The latest store revision known for the current call.
-
-        This is the maximum of the revisions seen by two Kvorum clients: the calling user's client,
-        and the client that all anonymous calls share.
-        """
+        """The highest store revision seen so far by this user's calls or by anonymous calls."""
         return max(self._anonymous.revision, self.clerk.revision)
 
     @contextmanager

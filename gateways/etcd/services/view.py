@@ -36,9 +36,8 @@ class ClusterView:
     Args:
         nodes: The nodes that are known at startup.
         client_url: Returns the etcd client URL to advertise for a node, or "" if it has none.
-        own: The ID of this gateway's node. A standalone gateway passes None, and reports the
-            leader's ID as its own.
-        encryption: How to connect to the nodes.
+        own: The ID of the node that this gateway runs next to, or None for a standalone gateway.
+        encryption: The encryption settings for connections to the nodes.
     """
 
     def __init__(

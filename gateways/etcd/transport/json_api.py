@@ -76,14 +76,12 @@ class JsonApi:
         return _json(200, {"etcdserver": version, "etcdcluster": cluster})
 
     async def _health(self) -> HttpResponse:
-        """Serve `/health` by attempting a linearizable read.
-
-        If authentication is enabled, the read is rejected for lack of a login. That rejection also
-        counts as healthy, because the gateway first checks that the cluster has a leader.
-        """
+        """Serve `/health` by attempting a linearizable read."""
         try:
             await self._call(RANGE_PATH, {"key": "aGVhbHRo", "keys_only": True}, hasleader="true")
         except CallFailed as failure:
+            # With authentication enabled, this anonymous read is rejected. That still counts as
+            # healthy, because the `hasleader` check has already passed.
             if failure.code != StatusCode.INVALID_ARGUMENT:  # "user name is empty"
                 return _json(503, {"health": "false"})
         return _json(200, {"health": "true"})

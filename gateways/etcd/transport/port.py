@@ -124,7 +124,7 @@ class ProtocolDetector(asyncio.Protocol):
         protocol.data_received(self._received)
 
     def connection_lost(self, _: Exception | None) -> None:
-        """Cancel the timeout and release the connection's slot."""
+        """Cancel the timeout and stop tracking the connection."""
         self._timer.cancel()
         self._tracker.remove(self)
 

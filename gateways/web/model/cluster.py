@@ -109,7 +109,7 @@ class ClusterModel:
     Args:
         config: The cluster's configuration.
         node: The node that serves the page.
-        epoch_ms: The Unix time at which the gateway's clock was zero.
+        epoch_ms: The offset that converts this process's monotonic time to Unix time.
     """
 
     def __init__(self, config: Config, node: NodeAddress, epoch_ms: float) -> None:
@@ -211,7 +211,7 @@ class ClusterModel:
             state.process = processes.get(name)
 
     def unix_ms(self, at: int) -> float:
-        """Convert a time on the gateway's clock to Unix milliseconds."""
+        """Convert this process's monotonic time, in microseconds, to Unix milliseconds."""
         return round(at / 1000 + self._epoch_ms, 3)
 
     def role(self, name: str) -> str | None:

@@ -63,7 +63,7 @@ class LagTracker:
 
 
 class Sample(NamedTuple):
-    """A node's metrics for one second. The counters start at 0 when the node starts."""
+    """A node's metrics, sampled once a second. Counters are totals since the node started."""
 
     ago_ms: int
     term: int

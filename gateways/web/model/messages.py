@@ -19,7 +19,7 @@ PENDING_MAX = 20_000
 
 
 class Message(NamedTuple):
-    """A message between two nodes. Times are in microseconds on the gateway's clock."""
+    """A Raft message between two nodes. Times are this process's monotonic microseconds."""
 
     sent_at: int
     received_at: int | None  # None if the message was lost
@@ -39,7 +39,7 @@ class Message(NamedTuple):
 
         Args:
             names: A mapping from node ID to name.
-            epoch_ms: The Unix time at which the gateway's clock was zero.
+            epoch_ms: The offset that converts this process's monotonic time to Unix time.
         """
         rpc, received_at = RPCS[self.tag], self.received_at
         return {
