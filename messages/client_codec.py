@@ -204,10 +204,7 @@ def _read_result(value: object) -> Result:
 
 
 def _check_code(code: object, *rest: object) -> None:
-    """Validate the error code in a decoded result.
-
-    Every code except OK must be followed by a number in `rest`.
-    """
+    """Validate a result's status code and, unless it is OK, the integer that must follow it."""
     if _read_integer(code) != ErrorCode.OK:
         _read_integer(rest[0] if rest else None)
 
@@ -238,7 +235,7 @@ def _read_watches(value: object) -> tuple[WatchedRange, ...]:
     rows = _read_array(value)
     for row in rows:
         if tuple(map(type, _read_array(row))) != (bytes, bytes, bytes, int):
-            raise CodecError("expected [space, start, end, clients]")
+            raise CodecError("a watched range must be an array of [space, start, end, clients]")
         _read_integer(row[-1])
     return tuple(map(WatchedRange._make, rows))
 
@@ -256,10 +253,10 @@ _READERS: dict[object, _Reader] = {
 
 
 def _schema(message_type: type) -> tuple[type, int, list[int], list[tuple[int, _Reader]]]:
-    """Return the information needed to decode one type of message.
+    """Return how to validate the fields of a message type.
 
-    The tuple holds the type, the number of fields, the positions of the integer fields, and the
-    position and validator of each other field.
+    The result is (the type, its number of fields, the indexes of its integer fields, an (index,
+    validator) pair for each remaining field).
     """
     hints = list(enumerate(get_type_hints(message_type).values()))
     integers = [index for index, hint in hints if hint is int]

@@ -8,8 +8,8 @@ class ErrorCode(IntEnum):
     """Why a request or an operation failed.
 
     The numbers are part of the wire and log formats: add new ones, never reuse old ones. A request
-    that fails with one of these codes was not executed, with two exceptions: after LEADERSHIP_LOST
-    it may still be, and after OUT_OF_ORDER a part of it may have been.
+    that fails with one of these codes was not executed, with two exceptions. After LEADERSHIP_LOST,
+    the request may still be executed. After OUT_OF_ORDER, some of its writes may have executed.
 
     Attributes:
         message: A description for users.

@@ -115,7 +115,7 @@ def decode_hello(data: bytes) -> PeerHello:
         if type(value) is not int or not low <= value <= high:
             raise CodecError("hello field is not an integer in the allowed range")
     if type(is_response) is not bool or stage not in list(MemberStage):
-        raise CodecError("hello has an invalid response flag or stage")
+        raise CodecError("handshake message has an invalid `is_response` or `stage` field")
     header = (nodes, source, target, number)
     return PeerHello(
         *header,
@@ -136,7 +136,7 @@ def parse_initial_members(value: object) -> InitialMembers:
             raise CodecError("initial member is not a [node, incarnation] pair")
         node, incarnation = raw
         if not previous < node <= INTEGER_MAX or not 1 <= incarnation <= INCARNATION_MAX:
-            raise CodecError("initial members are unsorted or out of range")
+            raise CodecError("initial members are not sorted by node ID, or have an invalid ID")
         initial_members.append((node, incarnation))
         previous = node
     return tuple(initial_members)

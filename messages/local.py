@@ -124,7 +124,7 @@ class TransferLeadership(NamedTuple):
 
 
 class DesiredMembers(NamedTuple):
-    """The nodes that operators have added, moved or removed since the cluster was bootstrapped."""
+    """Tells Raft which nodes were added, removed or given a new address since bootstrap."""
 
     region: int
     endpoints: tuple[tuple[int, str], ...]  # (node ID, peer address as host:port)

@@ -20,7 +20,10 @@ REQUESTS_MAX = 4_096
 
 
 class SessionOpen(NamedTuple):
-    """Open a session, unless the replicated clock has passed `before_ms`."""
+    """A logged request to open a client session.
+
+    The request is refused if the replicated clock has passed the deadline `before_ms`.
+    """
 
     session: int
     before_ms: int

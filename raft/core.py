@@ -231,10 +231,10 @@ HANDLERS: dict[type, Callable[[Raft, Any], None]] = {
 
 
 def _is_disruptive(raft: Raft, message: RequestVote | PreVote) -> bool:
-    """Return whether to ignore a vote request without adopting its term (thesis §4.2.3).
+    """Return whether to ignore a vote request, including its higher term (thesis §4.2.3).
 
-    A request is ignored while a leader is active, or if the candidate has been removed from the
-    group. A server that never learned of its removal would otherwise keep forcing elections.
+    A request is ignored while a leader is active. It is also ignored if the candidate was removed
+    from the group, because a candidate that is unaware of its removal would keep forcing elections.
     """
     if message.term < raft.current_term:
         return False

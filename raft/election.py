@@ -216,7 +216,10 @@ def _is_quorum_active(raft: Raft) -> bool:
 
 
 def _must_honor_lease(raft: Raft) -> bool:
-    """Return whether a leader's lease may still depend on this server not voting or campaigning."""
+    """Return whether this server must not vote or campaign yet, because of a leader lease.
+
+    A leader with a lease serves reads on the assumption that no other leader can be elected.
+    """
     return raft.config.lease_reads and raft.clock < raft.no_vote_before
 
 

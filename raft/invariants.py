@@ -30,10 +30,8 @@ def checked(
 
 
 def check(raft: Raft) -> None:
-    """Assert that the indexes are ordered and monotonic, and that the state matches the role.
-
-    The checks are in one function for speed: it runs 17 times per client write.
-    """
+    """Assert Raft's invariants on this server's log indexes, term, vote and role."""
+    # The checks are in one function for speed: it runs 17 times per client write.
     log, role = raft.log, raft.role
     truncated, stable, last = log.truncated_index, log.stable_index, log.last_index
     applied, applying, commit = raft.last_applied, raft.applying_index, raft.commit_index

@@ -204,5 +204,5 @@ def reject_stale_leader(raft: Raft, source: int) -> None:
 
 
 def is_leader_of(raft: Raft, source: int) -> bool:
-    """Return whether this server is the leader and `source` is still a member."""
+    """Return whether this server is the leader and replicates its log to server `source`."""
     return raft.role is LEADER and source in raft.progress

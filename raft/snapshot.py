@@ -117,8 +117,8 @@ def on_install_snapshot_reply(raft: Raft, message: InstallSnapshotReply) -> None
 def on_tick(raft: Raft) -> None:
     """Resend snapshot chunks that a follower has not acknowledged in time.
 
-    The chunks may have been lost, or the follower may have restarted. Unresponsive followers are
-    skipped, because they may be down and each retry sends many chunks.
+    Chunks are resent only to followers that have recently sent some message. The others may be
+    down, and each retry sends many chunks.
     """
     for progress in raft.progress.values():
         install = progress.install
@@ -257,9 +257,9 @@ def _receiving_for(raft: Raft, message: InstallSnapshot) -> IncomingSnapshot | N
 def _unverified_snapshot(
     raft: Raft, source: int, last_included_index: int
 ) -> IncomingSnapshot | None:
-    """Return the snapshot being received, if it has this sender and index.
+    """Return the incoming snapshot from `source` that ends at `last_included_index`.
 
-    Returns None if there is no such snapshot, or if it is already complete and verified.
+    Return None if there is no such snapshot, or if it has already been verified.
     """
     receiving = raft.receiving
     if receiving is None or receiving.verified or receiving.source != source:

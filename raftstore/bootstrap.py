@@ -41,14 +41,15 @@ ROUND_NUMBER_BITS = 62
 class Bootstrap:
     """One node's side of the startup handshake that decides the cluster's initial members.
 
-    When `decision` is set, the caller must make it durable and then call `on_saved`. The node sends
-    no handshake messages in between.
+    The handshake ends by setting `decision`: this node either bootstraps the cluster or joins it.
+    The caller must save the decision to disk and then call `on_saved`. The node sends no handshake
+    messages in between.
 
     Args:
         node: This node's ID.
         others: The IDs of the other configured nodes.
         config_digest: A digest of the node list. All initial members must have the same one.
-        state: The directory's durable state.
+        state: The membership state that is stored in this node's data directory.
         random: The source of round numbers.
     """
 
@@ -113,11 +114,10 @@ class Bootstrap:
         return self._on_response(hello)
 
     def on_member(self, node: int) -> None:
-        """Add `node` to the startup handshake, because a Raft message has arrived from that node.
+        """Include `node`, which has sent a Raft message, in the startup handshake.
 
-        A sender that is missing from the configuration was added to the cluster later. This matters
-        when a cluster has grown from a single node and that first node is wiped. Without asking the
-        added nodes, the wiped node would create a second cluster.
+        The configuration does not list nodes that were added later. If a cluster's only initial
+        member is wiped, it must ask those nodes, or it would bootstrap a second cluster.
         """
         is_unlisted = self.state.stage is MemberStage.WAITING and node not in self._others
         if is_unlisted and len(self._others) < MEMBERS_MAX:
@@ -126,7 +126,7 @@ class Bootstrap:
             self.decision = None
 
     def on_saved(self, state: MemberState) -> None:
-        """Act on the decision to bootstrap or join the cluster, now that it is stored on disk."""
+        """Adopt this node's decision to bootstrap or join the cluster, once it is saved to disk."""
         assert state == self.decision
         self.state, self.decision = state, None
 

@@ -370,11 +370,11 @@ class SenderFilter:
 
 
 class DelayedSends:
-    """Saves work by sending a leader's messages immediately to only a quorum of the servers.
+    """Delays a leader's messages to the followers that it does not need for a quorum.
 
-    The followers in that quorum are called *prompt*. The other followers get their messages with
-    the next heartbeat, and so handle many appends with one disk sync. To Raft, they just appear to
-    have a slower network. Raft's in-flight window limits how many messages are delayed.
+    Those followers get their messages with the next heartbeat, and so handle many appends with one
+    disk sync. To Raft, they just appear to have a slower network. Raft's in-flight window limits
+    how many messages are delayed. The other followers are *prompt*: they get messages immediately.
 
     If a write or read waits for its quorum for a whole tick, a prompt follower may be stuck. All
     delayed messages are then sent.
@@ -473,12 +473,12 @@ def _awaited(raft: Raft) -> tuple[int | None, int | None]:
 def _prompt_followers(
     raft: Raft, previous: frozenset[int], sent_to_all: int | None
 ) -> frozenset[int]:
-    """Choose the followers that get messages without delay: just enough to form a quorum.
+    """Choose just enough followers to form a quorum. Messages to the others can be delayed.
 
-    An empty result means that no messages are delayed, for example during joint consensus.
+    Return an empty set to turn delaying off, for example during joint consensus.
 
-    `previous` is the current choice. `sent_to_all` is None except at a heartbeat, when it is a log
-    index that every follower has been sent.
+    `previous` is the result of the last call. At a heartbeat, `sent_to_all` is a log index that was
+    sent to every follower. Between heartbeats, it is None.
     """
     voters = raft.membership.voters
     is_enabled = raft.config.majority_first and not raft.membership.outgoing

@@ -17,15 +17,15 @@ WatchRequest = Request[WatchResponse]
 
 
 class WatchLoop:
-    """Yields every change to a range once and in order, whichever servers respond.
+    """The client-side state of one watch. It delivers each event exactly once and in order.
 
     The driver sends what `requests` returns, reports the results with `on_response` and
     `on_compacted`, and consumes `events`. The arguments are those of `Clerk.watch`.
 
     Attributes:
-        events: Received events that the application has not consumed; at most two responses.
+        events: The received events that the application has not consumed yet.
         after: All events up to this revision have been received.
-        mark_at: When the next periodic progress mark is due.
+        mark_at: When the next periodic progress notification is due.
     """
 
     def __init__(  # noqa: PLR0913
@@ -119,9 +119,9 @@ class WatchLoop:
             self._is_mark_wanted = True
 
     def requests(self, now: float) -> list[WatchRequest]:
-        """Return the requests to send, once the application has consumed all buffered events.
+        """Return the watch requests that should be sent now.
 
-        This may also add a progress notification to `events`.
+        Call this only when `events` is empty. The call may add a progress notification to `events`.
         """
         requests = []
         if self._waiting_request is None:
@@ -150,7 +150,10 @@ class WatchLoop:
         self._add_mark_if_reached()
 
     def on_compacted(self, request: WatchRequest, first_available: int) -> bool:
-        """Handle a COMPACTED error. Return False if events were lost, which ends the watch."""
+        """Handle a COMPACTED error for `request`, and return whether the watch can continue.
+
+        The watch ends if its long poll finds that events it has not received were compacted.
+        """
         has_gap = first_available > self.after + 1
         if request is self._waiting_request:
             self._waiting_request = None

@@ -68,7 +68,7 @@ class Transmission:
 
 
 class Refusal(NamedTuple):
-    """Describes which pending writes a server's error response refers to."""
+    """The pending writes that a server has refused with an error response."""
 
     cleared: list[QueuedWrite]  # the writes of an attempt that certainly was not executed
     is_latest: bool  # it refers to the latest transmission of these writes
@@ -165,7 +165,10 @@ class WriteQueue:
         self.bytes_in_flight = sum(call.size for call in islice(self._calls, self.in_flight))
 
     def write_off(self, endpoint: str) -> None:
-        """Treat the requests sent to `endpoint` as lost, and stop expecting errors for them."""
+        """Stop expecting error responses to the requests that were sent to `endpoint`.
+
+        Call this when those requests may have been lost. The writes in them stay pending.
+        """
         for transmission in self._transmissions:
             if transmission.endpoint == endpoint:
                 transmission.may_be_refused = False
@@ -310,7 +313,10 @@ class WriteQueue:
 
 
 def _outcomes(executed: Sequence[BatchResult], first: int, last: int) -> list[Outcome]:
-    """Return the outcomes of sequence numbers `first` to `last`, stopping at the first gap."""
+    """Return the outcome of each write from sequence number `first` to `last`, inclusive.
+
+    The list ends early at the first write that has no result in `executed`.
+    """
     outcomes: list[Outcome] = []
     for last_sequence, revision, results in executed:
         sequence, end = first + len(outcomes), min(last_sequence, last)

@@ -78,10 +78,16 @@ class Keys(KeyReader, Protocol):
         """The size limit for values in this keyspace; the same on every replica."""
 
     def exists(self, key: bytes) -> bool:
-        """Return whether the key exists. Requires only write permission."""
+        """Return whether the key exists.
+
+        Write commands use this, so it checks for write permission instead of read permission.
+        """
 
     def size(self, key: bytes) -> int:
-        """Return the value's length, or 0 for a missing key. Requires only write permission."""
+        """Return the length of the key's value, or 0 if the key does not exist.
+
+        Write commands use this, so it checks for write permission instead of read permission.
+        """
 
     def names(self, start: bytes, end: bytes) -> Iterator[bytes]:
         """Iterate over the keys of a range without their values.
@@ -93,7 +99,11 @@ class Keys(KeyReader, Protocol):
         """Return whether any key in the range was written or deleted after revision `since`."""
 
     def put(self, key: bytes, value: bytes, expiry: int = 0) -> None:
-        """Set the value. `expiry` is a lease ID, a negated deadline in ms, or 0 for neither."""
+        """Set a key's value and when the key expires.
+
+        A positive `expiry` is a lease ID. A negative one is a deadline, as returned by
+        `expiry_after`. With 0, the key never expires.
+        """
 
     def append(self, key: bytes, value: bytes) -> None:
         """Append to the value, creating the key if it does not exist."""
@@ -219,7 +229,8 @@ class Rejected(Exception):  # noqa: N818 - an expected outcome, not a fault
 
     Attributes:
         code: Why the command was rejected.
-        limit: The limit or revision that `code` refers to, or 0.
+        limit: A number for the error message, such as the size limit for TOO_LARGE or the oldest
+            available revision for COMPACTED. It is 0 if the error has no such number.
     """
 
     def __init__(self, code: ErrorCode, limit: int = 0) -> None:
@@ -252,13 +263,17 @@ def charge(view: View, steps: int) -> None:
 def expiry_after(view: View, ttl_ms: int) -> int:
     """Convert a TTL into the `expiry` value that is stored with a key.
 
-    That value is the key's deadline as a negative number, or 0 if `ttl_ms` is 0.
+    The result is the key's deadline, negated to distinguish it from a lease ID, which is positive.
+    A `ttl_ms` of 0 returns 0, which means that the key never expires.
     """
     return -min(view.now_ms + ttl_ms, DEADLINE_MS_MAX) if ttl_ms else 0
 
 
 def record_steps(record: Record) -> int:
-    """Return the cost of visiting this record during a scan."""
+    """Return how much reading this record counts toward a request's work limit.
+
+    A record costs 1, plus 1 for every STEP_BYTES bytes of its value.
+    """
     return 1 + len(record.value) // STEP_BYTES
 
 

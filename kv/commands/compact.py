@@ -9,10 +9,10 @@ REVISION_MAX = 2**62
 
 
 class Compact(NamedTuple):
-    """Discard the history before a revision.
+    """Discard the key versions that are older than `revision`.
 
-    As in etcd, reads at `revision` still succeed and a watch can still start with its events.
-    Rejected with COMPACTED if the history is already compacted that far.
+    As in etcd, clients can still read at `revision` and watch from `revision`. The command fails
+    with COMPACTED if the history is already compacted that far.
     """
 
     revision: int

@@ -29,7 +29,11 @@ class DropSpace(NamedTuple):
 
 
 class ListSpaces(NamedTuple):
-    """Return (name, create_revision, history, value_bytes_max) for each named keyspace."""
+    """List all keyspaces except the default one.
+
+    Each result is (name, create_revision, history, value_bytes_max), where `history` is the number
+    of revisions that stay readable.
+    """
 
     def apply(self, view: View) -> tuple[tuple[bytes, int, int, int], ...]:
         return tuple(

@@ -41,7 +41,8 @@ class UnknownOperation(CodecError):  # noqa: N818 - mirrors ErrorCode.UNSUPPORTE
     """A write has an opcode that only a newer version knows.
 
     Attributes:
-        index: The position in the request of the operation that is or contains the unknown one.
+        index: The write's position in the request. For a write inside a transaction, this is the
+            position of the outermost transaction.
     """
 
     def __init__(self, opcode: int, index: int) -> None:
@@ -131,7 +132,7 @@ class Validator:
                 raise CodecError("an operation has a field of the wrong type")
             size = field if exact_type is int else len(field)
             if size < minimum:
-                raise CodecError("an operation has an empty key or a number below its range")
+                raise CodecError("an operation has an empty key, or a number that is too small")
             if size > maximum:
                 return False
             if exact_type is tuple and opcode != TRANSACTION and set(map(type, field)) - {int}:

@@ -16,14 +16,14 @@ class Checkpoint(NamedTuple):
 
 
 class AutoCompaction:
-    """Tracks the revision up to which the history is old enough to compact.
+    """Decides up to which revision the key history can be compacted automatically.
 
-    Every replica starts tracking when its process starts, so a new leader may compact late but
-    never early.
+    The age of the history is not persisted. After a restart, compaction may therefore happen late,
+    but never early.
 
     Args:
-        history_ms: History older than this may be compacted.
-        history_bytes: History may also be compacted once this much has been written after it.
+        history_ms: A revision may be compacted once it is this old.
+        history_bytes: A revision may also be compacted once this many newer bytes were written.
 
     Attributes:
         revision: The revision to compact to.
@@ -41,7 +41,10 @@ class AutoCompaction:
         self._applied_bytes += size
 
     def update(self, now_ms: int, revision: int) -> None:
-        """Record the store's current revision and advance `self.revision`."""
+        """Recompute `self.revision`, the revision up to which the history can be compacted.
+
+        The `revision` argument is the store's current revision.
+        """
         checkpoints = self._checkpoints
         while checkpoints and (
             now_ms - checkpoints[0].at_ms > self._history_ms

@@ -32,10 +32,10 @@ class FeatureLevelNegotiation:
         self._reports[message.source] = message.level, now_ms
 
     def turn(self, now_ms: int, machine: StateMachine, leader: int) -> list[SupportedLevel]:
-        """Return a message that tells the leader the newest log format that this node supports.
+        """Return the messages, if any, that report this node's feature level to the leader.
 
-        The message is repeated periodically, and is sent at once when the leader changes. The list
-        is empty if no message is due or the cluster already uses that format.
+        The feature level is the newest log format that the node supports. It is reported
+        periodically and after a leader change, until the cluster uses that format.
         """
         if machine.supported_level <= machine.feature_level or leader in (NOBODY, self._server_id):
             return []

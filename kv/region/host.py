@@ -63,7 +63,7 @@ class Outbox:
 
 
 class WriteBudget:
-    """Bounds the memory of all write requests that have been admitted but not answered."""
+    """Limits the total memory that a node's pending write requests may use."""
 
     def __init__(self, bytes_max: int) -> None:
         self.used_bytes = 0
@@ -110,9 +110,8 @@ class ResponseBudget:
 class DiskStatus:
     """Tracks whether the node's disk is full, and decides which writes the node accepts.
 
-    While the disk is full, the node accepts only writes that free space, such as deletes. Some disk
-    space is reserved for those writes. Other writes are accepted again once enough data has been
-    deleted.
+    The disk counts as full when only a reserved amount of space is left. The node then accepts only
+    writes that free space, such as deletes, until enough space is free again.
     """
 
     def __init__(self) -> None:

@@ -68,7 +68,7 @@ Batch = list[tuple[Pending, LogRequest]]
 
 
 class Proposals:
-    """All write requests of a region that have been admitted but not answered.
+    """A region's pending write requests, from when they are queued until they are answered.
 
     Args:
         budget: The node-wide limit on their memory.
@@ -117,7 +117,7 @@ class Proposals:
         self._new.append((pending, request))
 
     def on_request(self, client: bytes) -> None:
-        """Record that a client's request has arrived, so the next batch stops waiting for it."""
+        """Stop delaying the next batch of writes for `client`, whose request has now arrived."""
         self._delay.on_request(client)
 
     def is_batch_due(self, now_ms: int) -> bool:
@@ -157,7 +157,7 @@ class Proposals:
             yield batch
 
     def on_proposed(self, batch: Batch) -> int:
-        """Record that a batch is being proposed, and return its proposal number."""
+        """Record that a batch of writes is being proposed to Raft, and return an ID for it."""
         self._number += 1
         self._proposed[self._number] = tuple([pending for pending, _ in batch])
         return self._number

@@ -59,8 +59,8 @@ class Reads:
     Args:
         region: The region that owns this object.
         host: The node's shared services.
-        startup_index: The commit index in the log at startup. Even stale reads wait for it, so that
-            a restart never moves a node's responses back in time.
+        startup_index: The commit index at startup. No read is served until it has been applied, so
+            that a node does not return older data after a restart than before.
     """
 
     def __init__(self, region: "Region", host: Host, startup_index: int) -> None:
@@ -223,7 +223,7 @@ class ReadQueue:
 
     @property
     def has_postponed(self) -> bool:
-        """Whether some ready reads were deferred because this loop iteration hit its work limit."""
+        """Whether some reads were deferred to keep the current event loop iteration short."""
         return bool(self._postponed)
 
     def has_capacity(self, client: bytes) -> bool:
@@ -237,15 +237,15 @@ class ReadQueue:
         self._unbatched.setdefault(lease, []).append(read)
 
     def add_with_index(self, read: WaitingRead, read_index: int) -> None:
-        """Add a read that needs no confirmation from Raft."""
+        """Queue a read to run once `read_index` is applied, skipping the ReadIndex protocol."""
         self.waiting += 1
         self._indexed.append((read_index, [read]))
 
     def start_batches(self, now_ms: int) -> list[tuple[int, bool]]:
         """Group the new reads into batches, and return the ReadIndex requests to send to Raft.
 
-        Each request is a pair: the batch's ID, and whether Raft may use the leader lease. The list
-        is empty while an earlier batch is waiting for Raft, for at most BATCH_MS_MAX.
+        Each request is a pair: the batch's ID, and whether Raft may use the leader lease. No batch
+        is started until Raft has answered the earlier ones, or BATCH_MS_MAX has passed.
         """
         if self._batches and now_ms - self._batch_started_ms < BATCH_MS_MAX:
             return []
@@ -330,8 +330,8 @@ def split_values(values: tuple[Any, ...], size: int) -> Iterator[tuple[int, tupl
 def _execute(command: Command, view: View) -> Any:  # noqa: ANN401 - any command's result
     """Run a read command, and return its result in the format that is sent to clients.
 
-    A rejected read returns (error code, limit). A result that is itself a tuple gets the code OK
-    prepended, so that clients can tell the two apart.
+    An error is returned as a tuple that starts with the error code. To avoid ambiguity, a
+    successful result that is a tuple gets the code OK prepended.
     """
     try:
         value = command.apply(view)

@@ -57,7 +57,7 @@ class DurableState(Protocol):
 
     @property
     def keyspaces(self) -> Keyspaces:
-        """The keys that the state machine reads and writes. `adopt` replaces this object."""
+        """The storage for the region's keys. Installing a snapshot replaces this object."""
 
     @property
     def last_included(self) -> Snapshot:
@@ -81,7 +81,7 @@ class DurableState(Protocol):
 
     @property
     def is_flushing(self) -> bool:
-        """Whether a frozen memtable is waiting to be flushed or released."""
+        """Whether a flush has started and its memtables have not been freed yet."""
 
     def load(self) -> tuple[int, bytes]:
         """Return the applied index and the state machine's metadata as stored on disk."""
@@ -89,7 +89,7 @@ class DurableState(Protocol):
     def freeze(
         self, meta: bytes, snapshot: Snapshot, revision: int, compacted: Mapping[int, int], /
     ) -> None:
-        """Set the memtables aside for a background flush, and start new ones."""
+        """Make the active memtables immutable for a background flush, and start empty ones."""
 
     def has_space(self, times: int = 1, /) -> bool:
         """Return whether the disk has enough free space to flush the memtables `times` times.
@@ -117,7 +117,7 @@ def load_machine(factory: MachineFactory, state: DurableState, base: Snapshot) -
 
 
 class RegionSetup(NamedTuple):
-    """What a server needs to start hosting a region."""
+    """The stored state and the settings that a server needs to host a region (a Raft group)."""
 
     id: int
     server_id: int  # this node's Raft ID in the region
@@ -163,7 +163,11 @@ class LeaderClock:
         return self._last_taken[1]
 
     def on_refused(self, proposal: int) -> None:
-        """Carry the elapsed time recorded in a refused proposal over to the next log entry."""
+        """Handle a proposal that Raft refused, so that the replicated clock does not fall behind.
+
+        The proposal would have advanced that clock by some milliseconds. The next log entry adds
+        them instead.
+        """
         number, elapsed_ms = self._last_taken
         # If a later proposal exists, drop the time instead. That proposal may have started TTLs,
         # which would expire early if time from before their start were added now.
@@ -205,7 +209,10 @@ class Region:
 
     @property
     def unlogged_ms(self) -> int:
-        """The milliseconds since this leader last recorded the time in the log; 0 on a follower."""
+        """The milliseconds that this leader has yet to add to the replicated clock.
+
+        The leader's next log entry adds them. The value is 0 on a follower.
+        """
         return self._clock.unlogged_ms if self.is_leader else 0
 
     @property
@@ -216,7 +223,11 @@ class Region:
     # Client requests
 
     def submit(self, pending: Pending, request: LogRequest) -> None:
-        """Queue an admitted request for the next batch, or refuse it."""
+        """Queue a client's request to be proposed to Raft in the next batch.
+
+        The client gets an error instead if this node is not the leader, its disk is full, or too
+        many requests are pending.
+        """
         client, session, number, size, _ = pending
         if not self.is_leader:
             self.redirect(client, session, number)

@@ -82,13 +82,13 @@ class Watches:
         return len(self) < WATCHES_MAX and self._count_by_client[client] < WATCHES_PER_CLIENT_MAX
 
     def add(self, client: bytes, request: ReadRequest, now_ms: int) -> None:
-        """Add a poll, replacing any earlier one with the same request ID.
+        """Add a watch's long-poll request, replacing the client's earlier one with the same ID.
 
         Raises:
-            CodecError: The request is not a single Changes command.
+            CodecError: The request does not consist of exactly one `Changes` command.
         """
         if [operation[0] for operation in request.operations] != [OPCODES[Changes]]:
-            raise CodecError("a long-poll read must be a single Changes command")
+            raise CodecError("a watch request must contain exactly one operation, of type Changes")
         command = decode(request.operations[0])
         assert isinstance(command, Changes)
         self.cancel(client, request.request_id)
@@ -147,7 +147,10 @@ class Watches:
             self._resume([watch])
 
     def oldest(self, count: int) -> list[WaitingWatch]:
-        """Return up to `count` long polls, listing the awake ones before the suspended ones."""
+        """Return up to `count` of the pending long polls, without removing them.
+
+        The polls that are queued to be checked for new events come first.
+        """
         return list(islice(chain(self._due, self._suspended), count))
 
     def top_ranges(self) -> tuple[WatchedRange, ...]:

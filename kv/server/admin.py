@@ -70,10 +70,11 @@ class Admin:
     Args:
         info: The node's identity.
         host: The node's shared services.
-        endpoints: The mapping behind `host.endpoints`, which this object keeps up to date.
+        endpoints: Each node's client address. This object updates the dict in place, and
+            `host.endpoints` shows the changes.
         regions: The node's regions.
         metrics: The KVServer's timing counters.
-        probe: Measures the process.
+        probe: Reports process metrics, such as memory and disk usage.
     """
 
     def __init__(
@@ -107,11 +108,14 @@ class Admin:
 
     @property
     def waiting_for_raft(self) -> int:
-        """The number of status and counter requests that wait for Raft's log status."""
+        """The number of status and metrics requests that are waiting for data from Raft."""
         return sum(map(len, self._status_requests.values()))
 
     def on_request(self, client: bytes, request: AdminRequest) -> None:
-        """Answer or queue a request. Any region that it names must be hosted here."""
+        """Answer an administrative request, or queue it to be answered later.
+
+        The caller must have checked that this node hosts the request's region.
+        """
         if isinstance(request, Hello):
             self._welcome(client, request)
         elif isinstance(request, StatusRequest | CountersRequest):
@@ -204,14 +208,12 @@ class Admin:
         )
 
     def _why_not_participating(self) -> str:
-        """Return the reason why this node is not an active cluster member, or "" if it is one.
-
-        A removed node keeps running, because the other nodes need it to commit the removal.
-        """
+        """Return REMOVED or JOINING, or "" if this node is an active cluster member."""
         machine, server_id = self._system.machine, self._info.server_id
         desired = machine.catalog.members.get(self._info.node, INITIAL_MEMBER)
         voters, outgoing, learners, *_ = machine.membership
         if desired is None:
+            # A removed node keeps running, because the other nodes need it to commit the removal.
             return "" if voters == (server_id,) else REMOVED  # the last voter has the only copy
         is_voter = server_id in voters and server_id in (outgoing or voters)
         is_permanent_learner = server_id in learners and not desired.votes

@@ -55,7 +55,10 @@ class RateLimiter:
         return self._counts[key] >= self._limit
 
     def add(self, key: bytes) -> None:
-        """Count an event for `key`. Call `is_exhausted` first, which tracks the current second."""
+        """Count one event against the per-second limit for `key`.
+
+        Call `is_exhausted` first, because that call resets the counts when a new second begins.
+        """
         self._counts[key] += 1
 
 
@@ -132,7 +135,7 @@ class Admission:
     def user_of(self, client: bytes) -> bytes | None:
         """Return the name of the user who is logged in on a connection.
 
-        Return None if the client has not logged in, or if the secret it used has been revoked.
+        Return None if the client has not logged in, or if its credentials are no longer valid.
         """
         login = self._logins.get(client)
         if login is None:

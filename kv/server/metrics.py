@@ -116,9 +116,9 @@ class ServerMetrics:
         self._oldest_at = now  # for the requests that did not fit into the batch
 
     def on_applied(self, committed_at: int, now: int) -> None:
-        """Record how long the current batch of writes took to commit and to apply.
+        """Record the commit latency and the apply latency of the write batch that is being timed.
 
-        Raft reported the commit at time `committed_at`, and applying finished at time `now`.
+        The batch was committed at time `committed_at`, and was fully applied at time `now`.
         """
         assert self._in_flight is not None
         proposed_at, frames, oldest_at = self._in_flight
@@ -165,5 +165,5 @@ class SampleHistory:
         self._rows.append((now_ms, *values))
 
     def rows(self, now_ms: int) -> tuple[TraceRow, ...]:
-        """Return all rows, oldest first, each starting with its age in milliseconds."""
+        """Return one (age in milliseconds, *metrics) tuple per sample, oldest first."""
         return tuple([(now_ms - at_ms, *values) for at_ms, *values in self._rows])

@@ -63,7 +63,7 @@ class Server:
         flush_limits: When to flush the memtables.
         regions: The regions to host. They must include the system region.
         now_s: The current time on the clock that is passed to `tick`.
-        probe: Measures the process for the metrics.
+        probe: Reports process metrics, such as memory and disk usage.
     """
 
     def __init__(

@@ -32,13 +32,13 @@ RECENT_MAX = 4_096
 
 
 class HashChain:
-    """A running hash of the state machine, and its recent values, used to compare replicas.
+    """A running hash of every change to the state machine, used to compare replicas.
 
-    It covers every applied change. Stored keys are also rehashed a few at a time (scrubbing), to
-    detect corruption on disk.
+    The hashes at recent log indexes are kept. To detect corruption on disk, stored keys are also
+    added to the hash, a few at a time (scrubbing).
 
     Args:
-        scrub_interval_ms: See SCRUB_INTERVAL_MS.
+        scrub_interval_ms: How often the next few stored keys are hashed.
         index: The log index that `value` belongs to.
         value: The hash at that index.
         scrub_position: The space and the key at which scrubbing resumes.
@@ -73,10 +73,9 @@ class HashChain:
         self.value = extend_hash(self.value, (counters, changes))
 
     def is_scrub_due(self, clock_ms: int, elapsed_ms: int, changes: int) -> bool:
-        """Return whether it is time to add the next few stored keys to the state hash.
+        """Return whether it is time to hash a few more stored keys, to detect corruption on disk.
 
-        This happens periodically: whenever the entry being applied moves the replicated clock into
-        a new interval.
+        This is the case about once per `scrub_interval_ms`, and less often under heavy write load.
         """
         interval_ms = self._scrub_interval_ms * (BUSY_INTERVALS if changes > BUSY_CHANGES else 1)
         return clock_ms % interval_ms < elapsed_ms

@@ -48,9 +48,7 @@ class Lease(NamedTuple):
 
 
 class LeaseTable:
-    """All leases by ID. Times are on the replicated clock.
-
-    The columns hold plain values, so that a flush can serialize them without a Python loop.
+    """The table of all leases. Times are on the replicated clock.
 
     Args:
         dump: The result of `dump()` to restore, or None to start empty.
@@ -59,6 +57,7 @@ class LeaseTable:
     def __init__(self, dump: tuple[Any, ...] | None = None) -> None:
         header, *columns = dump or ((0, 0, 0, 0), {}, {}, {})
         self._all_renewed_ms, self._last_id, self._full_lease, self._pruned_ms = header
+        # These dicts hold plain values, so that a flush can serialize them without a Python loop.
         self._ttls: dict[int, int]
         self._renewed: dict[int, int]
         self._ttls, self._renewed, keys = columns
@@ -94,7 +93,7 @@ class LeaseTable:
         return max(self._renewed[lease], self._all_renewed_ms) + self._ttls[lease]
 
     def unused_id(self) -> int:
-        """Return the ID for the next lease whose client does not choose one."""
+        """Return an unused lease ID, for a client that did not request a specific ID."""
         lease: int = self._last_id + 1
         while lease in self._ttls:  # only possible above ALLOCATED_ID_MAX
             lease += 1
@@ -156,10 +155,10 @@ class LeaseTable:
         self._all_renewed_ms = now_ms
 
     def prune_if_due(self, now_ms: int, attached: Callable[[int], list[Attachment]]) -> None:
-        """Clean up the key list of the lease that recently reached the limit on attached keys.
+        """Remove deleted and detached keys from the lease that last ran into its key limit.
 
-        The list still contains keys that were deleted or detached. `attached` returns the keys that
-        really belong to a lease. The cleanup runs at most once per PRUNE_INTERVAL_MS.
+        `attached` returns the keys that are still attached to a lease. The cleanup runs at most
+        once per PRUNE_INTERVAL_MS.
         """
         lease = self._full_lease
         if not lease or now_ms - self._pruned_ms < PRUNE_INTERVAL_MS:

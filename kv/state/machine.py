@@ -65,7 +65,8 @@ class StateMachine:
         applied: The log position of the stored state.
         meta: What `meta()` returned at that position, or b"" for a new cluster.
         session_idle_ms: How long an unused session lives. Must be the same on all replicas.
-        scrub_interval_ms: How often stored keys are added to the state hash. Likewise.
+        scrub_interval_ms: How often stored keys are hashed to detect corruption. Must be the same
+            on all replicas.
 
     Attributes:
         revision: The revision of the last change.
@@ -169,7 +170,7 @@ class StateMachine:
 
     @property
     def has_history(self) -> bool:
-        """Whether compacting up to the current revision would free anything."""
+        """Whether the store has old revisions that a compaction could discard."""
         return self.revision > max(self._history_start, INITIAL_REVISION)
 
     def oldest_retained(self, space: Space) -> int:
@@ -191,8 +192,8 @@ class StateMachine:
     def read_view(self, user: bytes | None, unlogged_ms: int = 0) -> ReadView:
         """Return a read-only view of the state, restricted to what `user` may read.
 
-        `user` is None for a client that has not logged in. `unlogged_ms` is the time that has
-        passed on the leader since the last log entry.
+        `user` is None for a client that has not logged in. `unlogged_ms` is the leader's time
+        since the last log entry; the view adds it to the replicated clock.
         """
         return ReadView(self, self.auth.guard(user), self.sessions.clock_ms + unlogged_ms)
 
@@ -258,7 +259,10 @@ class StateMachine:
         self._expire_keys(EXPIRED_KEYS_MAX)
 
     def _expire_keys(self, steps_max: int) -> None:
-        """Delete keys whose deadline has passed, each in its own revision."""
+        """Delete keys whose TTL has run out, until the work limit `steps_max` is reached.
+
+        Each deletion creates a new revision.
+        """
         now_ms, steps = self.sessions.clock_ms, 0
         for entry in self.expirations.due(now_ms, steps_max):
             txn = WriteTxn(self, None, now_ms)

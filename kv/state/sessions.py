@@ -154,7 +154,7 @@ class Sessions:
             self._remove_oldest()
 
     def evict_all(self) -> None:
-        """Remove all sessions, and refuse the delayed requests that could reopen them."""
+        """Remove all sessions. A delayed OpenSession request cannot reopen them afterwards."""
         self._sessions.clear()
         self.result_bytes = 0
         self._evicted_at_ms = self.clock_ms

@@ -46,13 +46,20 @@ class Keyspace(Protocol):
         """Iterate over the changes to a range after a revision, oldest first."""
 
     def keys_after(self, revision: int) -> Iterator[bytes] | None:
-        """Return the keys changed after `revision`, or None if some changes are only on disk."""
+        """Return the keys that changed after `revision`, without reading from disk.
+
+        Return None if `revision` is older than the last memtable flush.
+        """
 
     def changed_after(self, revision: int) -> Iterator[bytes]:
         """Yield the key of every change after `revision`, in no particular order."""
 
     def put(self, revision: int, key: bytes, value: bytes | None, expiry: int = 0) -> None:
-        """Set the key's value and expiry. A value of None deletes the key."""
+        """Set the key's value, or delete the key if `value` is None.
+
+        `expiry` is a lease ID if positive, and a negated deadline if negative. With 0, the key
+        never expires.
+        """
 
     def append(self, revision: int, key: bytes, value: bytes) -> None:
         """Append to the key's value."""

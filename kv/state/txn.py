@@ -170,10 +170,10 @@ class WriteTxn(ReadView):
         self._undo_log.append(undo)
 
     def on_value_measured(self, size: int) -> None:
-        """Record that the transaction looked up the metadata of a key whose value has `size` bytes.
+        """Record that the transaction loaded a value of `size` bytes only for its metadata.
 
-        A rollback charges these bytes as work, because a retry would read the value from disk
-        again.
+        The bytes count toward the work limit only if the transaction is rolled back, because a
+        retry would then read the value from disk again.
         """
         self._reread_bytes += size
 
@@ -382,11 +382,8 @@ class SpaceWriter(SpaceReader):
     def _scan_history(
         self, start: bytes, end: bytes, revision: int, *, reverse: bool
     ) -> Iterator[tuple[bytes, Record]]:
-        """Yield the keys in `[start, end)` and their records as of the past `revision`.
-
-        This scans the current keys, and reads the history only for keys that changed after
-        `revision`.
-        """
+        """Yield the keys in `[start, end)` and their records as they were at `revision`."""
+        # Scan the current keys, and read the history only for those that changed since `revision`.
         keyspace = self._keyspace
         if end == start + b"\0":
             yield from keyspace.scan(start, end, revision)

@@ -51,17 +51,14 @@ class OutgoingSnapshot:
         self.backoff = 1
 
     def resume(self) -> None:
-        """Prepare to resend the unacknowledged chunks, and double the retransmission timeout.
-
-        The backoff keeps duplicate chunks from congesting a slow link. If the follower acknowledged
-        every chunk but never reported the installation, it may have crashed. The transfer then
-        restarts from offset 0.
-        """
+        """Prepare to resend the unacknowledged chunks, and double the retransmission timeout."""
         if self.next_offset == self.total_bytes:
+            # The follower has every chunk but never reported the installation. It may have crashed.
             self.next_offset = 0
         self.acked_offset = self.sent_offset = self.next_offset
         self.chunk_requested = self.all_sent = False
         self.idle_ticks = 0
+        # The backoff keeps duplicate chunks from congesting a slow link.
         self.backoff = min(2 * self.backoff, BACKOFF_MAX)
 
 

@@ -137,7 +137,7 @@ class RoleChangeCause(Enum):
 
 
 class RoleChangeReason(NamedTuple):
-    """Why a server changed its Raft role, for log messages.
+    """The reason for a change of Raft role. It is used only for logging.
 
     For a timeout, `ticks` is how long the server waited. If another server triggered the change,
     `server` is its ID.
