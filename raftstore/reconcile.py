@@ -39,9 +39,9 @@ def has_quorum_without(raft: Raft, server: int) -> bool:
 def admit_server(
     raft: Raft, joining: int, silent: set[int], *, is_added: bool, votes: bool
 ) -> None:
-    """Propose the next membership change needed to add a server that wants to join.
+    """Propose the next membership change needed to add the server `joining`.
 
-    The arguments are those of `next_changes`.
+    See `next_changes` for the meaning of the other arguments.
     """
     changes = next_changes(raft, joining, silent, is_added=is_added, votes=votes)
     if changes:

@@ -223,10 +223,9 @@ class Store:
 class AddressBook:
     """The addresses of nodes that were added, or changed their address, after cluster creation.
 
-    These addresses are normally replicated through the Raft log. That is not enough for a follower
-    that was down while the current leader was added. The follower needs the leader's address to
-    respond, but must respond to receive the entry with that address. Nodes therefore also announce
-    their addresses directly to each other.
+    Addresses are replicated through the Raft log, and nodes also announce them directly. Without
+    the announcements, a follower that was down while the current leader was added could not reply
+    to that leader, and so could never catch up.
     """
 
     def __init__(self, system: Raft) -> None:
@@ -270,7 +269,7 @@ class AddressBook:
     def endpoints(self) -> dict[int, str]:
         """Return a dict from node ID to address.
 
-        A node that an operator has removed stays in the dict until Raft has committed the removal.
+        A node that is being removed is included until its removal is committed.
         """
         raft = self._raft
         servers = raft.membership.servers() | membership_at(raft, raft.commit_index).servers()

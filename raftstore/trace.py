@@ -272,7 +272,7 @@ class RaftCounters:
     def on_turn_end(self, now: int, last_index: int, applying_index: int) -> None:
         """Update the loop duration and commit latency metrics after an event loop iteration.
 
-        `last_index` is the last log index if this node is the leader, and 0 otherwise.
+        On a node that is not the leader, pass 0 as `last_index`.
         """
         if self._turn_started:
             self._turns += 1

@@ -145,7 +145,7 @@ class AsyncQueue(AttributeHints, Generic[V]):
         return f"<{type(self).__name__} {self._name!r}>"
 
     async def _find_unclaimed(self) -> tuple[int, list[bytes]]:
-        """Return the revision that was read, and the keys of the oldest unclaimed jobs."""
+        """Return the store's current revision, and the keys of the oldest unclaimed jobs."""
         revision, keys = 0, list[bytes]()
         rest: tuple[bytes, bytes] | None = op.key_range(self._prefix)
         unclaimed: list[bytes] = []

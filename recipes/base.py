@@ -73,7 +73,10 @@ def check_clerk(clerk: object, recipe: str) -> None:
 
 
 def key_prefix(name: Text, kind: bytes) -> bytes:
-    """Return the key prefix for a named lock, election or queue. No two prefixes overlap."""
+    """Return the key prefix under which a named lock, election or queue stores its keys.
+
+    Different names never share keys, even if one name is a prefix of the other.
+    """
     encoded = op.to_bytes(name)
     if b"//" in encoded + b"/":
         raise ValueError(f"a name must not contain // or end with /: {name!r}")

@@ -56,7 +56,7 @@ class Lock(LeaseHolder):
         Args:
             blocking: If False, return 0 at once when another client holds the lock. A token is
                 never 0, so `if lock.acquire(blocking=False):` works as with `threading.Lock`.
-            timeout: Seconds to wait, instead of the lock's own timeout. 0 tries only once.
+            timeout: Seconds to wait, or 0 to try once. Defaults to the timeout set on the lock.
 
         Raises:
             TimeoutError: Another client held the lock for the whole timeout.
@@ -92,7 +92,7 @@ class Lock(LeaseHolder):
             UsageError: This instance does not hold the lock.
         """
         if not self._is_held:
-            raise UsageError(f"cannot release {self!r}")
+            raise UsageError(f"cannot release {self!r}, because it is not held")
         key, lease, self._is_held = self._key, self.lease, False
         self._in_use.release()
         if not lease.revoke():

@@ -9,7 +9,7 @@ from .state import StateStore
 
 
 class RecoveredState(NamedTuple):
-    """The durable Raft state that a replica loads at startup. It mirrors `PersistentState`."""
+    """The hard state, log and applied index that a replica loads from disk at startup."""
 
     hard_state: HardState
     base: Snapshot

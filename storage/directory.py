@@ -63,8 +63,8 @@ def open_node(
 ) -> NodeDirectory:
     """Lock and open a node's data directory, initializing it on first use.
 
-    A directory that a member has used is never treated as new, even if its data is missing: the
-    node would forget its votes and acknowledgements.
+    If an initialized directory has lost a database, this fails instead of creating an empty one,
+    because the node would forget its votes and the entries that it acknowledged.
 
     Raises:
         StorageUnusable: The directory is locked, damaged or incomplete, or has another owner.
@@ -105,20 +105,21 @@ def set_aside(
     old: MemberState,
     new_incarnation: IncarnationFactory,
 ) -> None:
-    """Move stale data to `destination`, and create an empty directory that rejoins the cluster.
+    """Move an outdated data directory to `destination`, and create an empty one at `path`.
 
-    A crash between the two steps leaves no directory, so the node bootstraps as usual and learns
-    from its peers that the cluster exists.
+    The node then rejoins the cluster as a new member.
 
     Raises:
         StorageUnusable: The directory cannot be moved.
     """
+    # A crash between the two steps leaves no directory. The node then bootstraps as usual, and
+    # learns from its peers that the cluster exists.
     try:
         shutil.rmtree(destination, ignore_errors=True)
         path.rename(destination)
     except OSError as error:
         raise StorageUnusable(
-            f"{path} is older than what the node has acknowledged, and cannot be moved aside"
+            f"{path} has lost acknowledged log entries, and moving it aside failed"
             f" ({error.strerror}): delete its contents and restart the node"
         ) from error
     with closing(open_node(path, identity, new_incarnation)) as directory:
@@ -158,7 +159,7 @@ def _check_complete(path: Path) -> None:
         # Without both of its meta pages, LMDB would silently create a new environment.
         if not file.exists() or file.stat().st_size < 2 * os.sysconf("SC_PAGE_SIZE"):
             raise StorageUnusable(
-                f"{path} belongs to a member, but {name}/ is missing: restore it, or {REBUILD_HINT}"
+                f"{path} was used before, but {name}/ is missing: restore it, or {REBUILD_HINT}"
             )
 
 

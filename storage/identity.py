@@ -24,7 +24,7 @@ _PARSE_ERRORS = (ValueError, TypeError, LookupError, AttributeError, RecursionEr
 
 
 class Identity(NamedTuple):
-    """The cluster and node that own some data, and the format it is stored in."""
+    """Identifies a data directory's cluster, node and storage format version."""
 
     cluster: str  # the random cluster ID, because two clusters may have the same name
     node: int
@@ -94,11 +94,11 @@ class MemberFile:
         return True
 
     def create(self, state: MemberState) -> None:
-        """Durably write the initial membership state of a new data directory."""
+        """Write and fsync the first record of a new data directory's `member` file."""
         self._append(state)
 
     def advance(self, state: MemberState) -> None:
-        """Durably record whether this node is an initial member or joins the cluster later."""
+        """Durably record the outcome of bootstrap: this node forms the cluster, or joins it."""
         assert self.state.stage is MemberStage.WAITING, "the bootstrap outcome is final"
         self._append(state)
 
@@ -135,7 +135,7 @@ def _checksum(fields: dict[str, Any]) -> int:
 def _parse_line(line: bytes) -> dict[str, Any]:
     fields: dict[str, Any] = json.loads(line)
     if fields.pop("crc") != _checksum(fields):
-        raise ValueError("checksum mismatch")
+        raise ValueError("a line of the member file does not match its checksum")
     return fields
 
 

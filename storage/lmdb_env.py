@@ -119,8 +119,8 @@ class Disk:
         """Run a write transaction that is durable when the block exits.
 
         Args:
-            defer_meta_sync: Save one fsync by leaving LMDB's meta page to the next transaction.
-                This is safe only if the transaction stores a recovery copy (see storage/tail.py).
+            defer_meta_sync: Skip the second of LMDB's two fsyncs. A power failure may then roll
+                the commit back, so the caller must be able to redo it (see storage/tail.py).
 
         Raises:
             OutOfSpace: The disk is full, and nothing was written.
@@ -140,11 +140,13 @@ class Disk:
                 self.environment.sync(True)  # noqa: FBT003 - before lmdb 3.0 it takes no keyword
         except lmdb.Error as error:
             if not is_committed and _is_full(error, self.path):
-                raise OutOfSpace(f"{self.path}: {error}") from error
+                raise OutOfSpace(
+                    f"not enough disk space to write to {self.path}: {error}"
+                ) from error
             self._failed = True
             if isinstance(error, _DAMAGE_ERRORS):
                 raise StorageUnusable(f"{self.path} is damaged: {error}: {REBUILD_HINT}") from error
-            raise DiskFailed(f"{self.path}: {error}") from error
+            raise DiskFailed(f"cannot write to {self.path}: {error}") from error
         finally:
             self._is_busy = False
 
@@ -156,11 +158,9 @@ def free_bytes(path: Path | str) -> int:
 
 
 def open_log(path: Path, identity: Identity, *, must_exist: bool = False) -> lmdb.Environment:
-    """Open the Raft log's LMDB environment, and recover appends after a power failure.
+    """Open the Raft log's LMDB environment, and redo appends that a power failure rolled back.
 
-    A small append is acknowledged before LMDB has synced the page that points to it, so it may have
-    to be restored from its recovery copy (see storage/tail.py). The arguments and errors are those
-    of `open_environment`.
+    The arguments and errors are those of `open_environment`.
     """
     environment = open_environment(path, identity, must_exist=must_exist, metasync=False)
     try:
@@ -169,7 +169,7 @@ def open_log(path: Path, identity: Identity, *, must_exist: bool = False) -> lmd
     except (ValueError, OSError, lmdb.Error) as error:
         environment.close()
         if _is_full(error, path):
-            raise OutOfSpace(f"{path}: {error}") from error
+            raise OutOfSpace(f"not enough disk space to open {path}: {error}") from error
         raise StorageUnusable(f"{path} is damaged, or cannot be written: {error}") from error
     return environment
 
@@ -253,7 +253,7 @@ def _open(path: Path, readers_max: int, *, metasync: bool) -> lmdb.Environment:
             )
         except lmdb.Error as error:
             if _is_full(error, path) and map_bytes == MAP_BYTES:
-                raise OutOfSpace(f"{path}: {error}") from error
+                raise OutOfSpace(f"not enough disk space to open {path}: {error}") from error
             if not _mentions(error, _MAP_TOO_LARGE_MESSAGES) or map_bytes <= MAP_BYTES_MIN:
                 raise StorageUnusable(f"cannot open {path}: {error}") from error
             map_bytes //= 2

@@ -48,7 +48,7 @@ _NO_BASE = Snapshot(0, 0, Membership())
 
 
 class LogWrite(NamedTuple):
-    """One transaction's changes to one region's Raft log. See `LogStore.write` for the fields."""
+    """An atomic update of one region's Raft log: new hard state, entries and compaction point."""
 
     region: int
     hard_state: HardState
@@ -150,7 +150,8 @@ class LogStore:
         self._ranges = ranges
 
     def reset(self, region: int, hard_state: HardState, snapshot: Snapshot) -> None:
-        """Discard a region's log and restart it after an installed snapshot (Figure 13, step 7)."""
+        """Discard a region's log, so that it continues after the newly installed `snapshot`."""
+        # Raft paper, Figure 13, step 7.
         self._ranges = {}
         with self._disk.transaction() as txn:
             cursor = txn.cursor(self._entries)
@@ -196,10 +197,13 @@ class LogStore:
         cached: EntryRange | None,
         tail: list[Row] | None,
     ) -> EntryRange:
-        """Write one region's log changes in `txn`, and return the range of entries now on disk.
+        """Write one region's log changes in `txn`, and return the index range now on disk.
 
-        `cached` is the range before the write, if known. If `tail` is a list, the written rows are
-        added to it, to be stored as a copy for crash recovery (see tail.py).
+        Args:
+            txn: The open write transaction.
+            write: The changes.
+            cached: The index range before the write, if known.
+            tail: If given, collects the written key-value pairs for crash recovery.
         """
         # Keep a plain append at two LMDB calls: each call releases the GIL and must wait for it.
         region, hard_state, base, first_index, entries = write
@@ -370,7 +374,7 @@ def _add_checksum(body: bytes) -> bytes:
 def _strip_checksum(raw: bytes) -> bytes:
     body = raw[: -_CRC.size]
     if _add_checksum(body) != raw:
-        raise ValueError("the hard state or base does not match its checksum")
+        raise ValueError("the hard state or compaction point does not match its checksum")
     return body
 
 

@@ -16,13 +16,13 @@ LogResponse = LogWritten | DiskSpace
 
 
 class Log(Protocol):
-    """The part of `LogStore` that the writer uses."""
+    """The interface through which `LogWriter` stores the Raft logs on disk."""
 
     def write_all(self, writes: Sequence[LogWrite], /) -> None:
         """Commit the writes in one transaction, or raise `OutOfSpace`."""
 
     def reset(self, region: int, hard_state: HardState, snapshot: Snapshot, /) -> None:
-        """Restart a region's log after a snapshot, or raise `OutOfSpace`."""
+        """Empty a region's log so that it continues after `snapshot`, or raise `OutOfSpace`."""
 
     def delete_compacted(self) -> None:
         """Free the space of compacted entries."""
@@ -41,7 +41,10 @@ class DiskReserve(Protocol):
         """Return whether there is enough free disk space to accept client writes."""
 
     def has_space_for_deletions(self, unused: int, /) -> bool:
-        """Return whether there is enough disk space for commands that delete data."""
+        """Return whether there is enough disk space to accept commands that delete data.
+
+        `unused` is the number of reusable bytes inside the log file.
+        """
 
     def release(self) -> bool:
         """Free the reserved disk space for use. Return False if no space was reserved."""
@@ -53,9 +56,8 @@ class DiskReserve(Protocol):
 class LogWriter:
     """Writes the logs of all regions on a node, with one sync per batch.
 
-    A write that does not fit on the disk is held and retried on every tick. Other regions are not
-    blocked by it, so they can still persist terms and votes. Any other storage error propagates and
-    stops the node.
+    If the disk is full, the failed write is retried on every tick. Meanwhile, other regions can
+    still persist their terms and votes. Any other storage error stops the node.
 
     Args:
         log: The node's log store.
@@ -98,7 +100,10 @@ class LogWriter:
         return responses
 
     def tick(self) -> list[LogResponse]:
-        """Check the free space, retry held writes, and return the responses for Raft."""
+        """Report the free disk space, and retry the writes that found the disk full.
+
+        Returns the responses for Raft.
+        """
         responses: list[LogResponse] = []
         unused, reserve = self._log.unused_bytes(), self._reserve
         space = DiskSpace(reserve.has_space(unused), reserve.has_space_for_deletions(unused))

@@ -27,7 +27,7 @@ class Mapping:
         """Unmap the first `size` bytes. The next read maps them again."""
         length = min(size, self._end - self._start)
         if length and self._madvise(self._start, length, MADV_DONTNEED):
-            raise OSError(ctypes.get_errno(), "madvise")
+            raise OSError(ctypes.get_errno(), "madvise failed to unmap the database pages")
 
 
 def _address_range(file: Path) -> tuple[int, int]:

@@ -17,7 +17,7 @@ from .lmdb_env import free_bytes
 class Reserve:
     """Reserves `size` bytes of disk space, so that a node with a full disk can still delete data.
 
-    The space is on the file system that contains `file`.
+    Half of the space is preallocated as `file`, and the other half is left free.
     """
 
     def __init__(self, file: Path, size: int) -> None:
@@ -44,12 +44,12 @@ class Reserve:
     def has_space_for_deletions(self, unused: int = 0) -> bool:
         """Return whether there is enough free disk space to accept commands that delete data.
 
-        At least a quarter of the reserve's `size` must be available.
+        `unused` is the number of reusable bytes inside the log file.
         """
         return self._free_bytes + unused >= self._size // 4
 
     def refill(self) -> None:
-        """Preallocate the emergency space file again, once the disk has enough free space."""
+        """Recreate the file that reserves disk space for emergencies, if there is room for it."""
         required = 2 * self._size if self._was_released else self._size
         if self._file_bytes or self._free_bytes < required:
             return

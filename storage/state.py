@@ -73,10 +73,10 @@ class LmdbRows:
             yield row
 
     def around(self, key: bytes, *, reverse: bool = False) -> Iterator[Row]:
-        """Iterate over the rows, starting one row before `key`.
+        """Iterate over the rows from `key` on, plus one extra row to check for corruption.
 
-        A forward iteration starts at the last row below `key`. A reverse iteration starts at the
-        first row at or above `key`.
+        The extra row comes first. It is the last row below `key` or, with `reverse`, the first row
+        at or above `key`.
 
         Raises:
             CorruptRecord: The database's keys are out of order around `key`.
@@ -135,7 +135,7 @@ class StateStore:
 
     @property
     def applied_index(self) -> int:
-        """The index of the state on disk. A restart reapplies all later entries."""
+        """The index of the last log entry that the state on disk includes."""
         return self._saved.snapshot.last_included_index
 
     @property
@@ -197,24 +197,25 @@ class StateStore:
         self._frozen = Frozen(self.keyspaces.freeze(), snapshot, revision, compacted, meta, size)
 
     def thaw(self) -> None:
-        """Merge the frozen changes back into the memtables after a flush found the disk full.
+        """Undo `freeze` after a flush failed because the disk was full.
 
-        The next flush may need less space, if values are deleted or history is compacted by then.
+        The frozen changes return to the active memtables, where later deletions and compactions can
+        shrink them before the next flush.
         """
         if self._frozen is not None:
             self.keyspaces.thaw(self._frozen.changes)
             self._frozen = None
 
     def flush(self) -> None:
-        """Durably write the changes that `freeze` set aside. This runs on a background thread.
+        """Write the frozen memtables to disk. This runs on a background thread.
 
-        A flush may use the disk space reserved for emergencies, because deletions free space only
-        once they are flushed. The changes are skipped if a newer snapshot was installed after
-        `freeze`.
+        Nothing is written if a newer Raft snapshot has replaced the state since `freeze`.
 
         Raises:
             OutOfSpace: The disk is full. Nothing was written, and the flush may be retried.
         """
+        # A flush may use the emergency disk space, because deletions free space only once they are
+        # flushed.
         frozen = self._frozen
         if frozen is None:
             return  # a snapshot was adopted meanwhile
@@ -235,10 +236,9 @@ class StateStore:
         self.disk.unmap_pages()
 
     def release(self) -> None:
-        """Drop the frozen memtables once they are flushed, and read their keys from disk instead.
+        """Free the frozen memtables after a flush, so that reads get their keys from disk.
 
-        This does nothing until the flush is durable, or if a snapshot was installed in the
-        meantime.
+        Does nothing if the flush has not finished, or if a Raft snapshot has replaced the state.
         """
         if self._frozen is None:
             return
@@ -255,14 +255,17 @@ class StateStore:
         self.keyspaces.release(self._rows, saved.revision)
 
     def adopt(self) -> None:
-        """Switch to the installed snapshot, and discard the memtables."""
+        """Start reading from a newly installed Raft snapshot, and discard all unflushed writes."""
         self._frozen = None
         self._read.abort()
         self._switch_to(self.disk.environment.begin())
         self.keyspaces = Keyspaces(self._rows, self._saved.revision)
 
     def close(self) -> None:
-        """End the read transaction. Unflushed changes are lost, but the log still has them."""
+        """Close the store without flushing.
+
+        After a restart, the unflushed changes are reapplied from the Raft log.
+        """
         self._read.abort()
 
     def _reuse_freed_pages(self) -> None:

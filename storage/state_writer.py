@@ -34,14 +34,14 @@ By then the follower has finished or died. One that only lost chunks asks again 
 
 
 class State(Protocol):
-    """The part of `StateStore` that the writer uses."""
+    """The interface through which `StateWriter` flushes a key-value store to disk."""
 
     def flush(self) -> None:
         """Write the frozen memtable, or raise `OutOfSpace`."""
 
 
 class Reader(Protocol):
-    """The part of `SnapshotReader` that the writer uses."""
+    """The interface through which `StateWriter` reads a snapshot to send to a follower."""
 
     @property
     def index(self) -> int:
@@ -51,19 +51,19 @@ class Reader(Protocol):
         """Return a chunk and whether it is the last, or raise `UnknownOffset`."""
 
     def expected_bytes(self, offset: int, /) -> int:
-        """Estimate the snapshot's total size, or return 0."""
+        """Estimate the snapshot's size from its first `offset` bytes. Return 0 if unknown."""
 
     def close(self) -> None:
         """Close the reader, and release its view of the stored state."""
 
 
 class Stager(Protocol):
-    """The part of `SnapshotWriter` that the writer uses."""
+    """The interface through which `StateWriter` stores a snapshot from the leader."""
 
     snapshot: Snapshot
 
     def stage(self, offset: int, data: bytes, done: bool, /) -> None:  # noqa: FBT001 - Figure 13
-        """Store a chunk, or raise `SnapshotCorrupt` or `OutOfSpace`."""
+        """Store a received snapshot chunk, or raise `SnapshotCorrupt` or `OutOfSpace`."""
 
     def install(self) -> None:
         """Switch to the snapshot that was received, or raise `OutOfSpace`."""
@@ -167,7 +167,9 @@ class StateWriter(Generic[StateT]):
             )
         self._readers[key] = reader, self._clock()
         if reader.index != index:
-            raise UnknownOffset(f"the state is at index {reader.index}, not {index}")
+            raise UnknownOffset(
+                f"cannot read snapshot {index}: the disk holds index {reader.index}"
+            )
         return reader
 
     def _close_reader(self, key: tuple[int, int]) -> None:

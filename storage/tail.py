@@ -44,7 +44,7 @@ _NO_TAIL = 0
 
 
 class Row(NamedTuple):
-    """One LMDB key and value that a log write stores, as recorded in the write's recovery copy."""
+    """An LMDB key-value pair that a Raft log write stores: a log entry or the hard state."""
 
     key: bytes
     value: bytes
@@ -52,7 +52,14 @@ class Row(NamedTuple):
 
 
 class Tail(NamedTuple):
-    """A recovery copy of one log write: its rows, and the number of the preceding copy."""
+    """A checksummed copy of one Raft log write, used to redo the write after a power failure.
+
+    Attributes:
+        number: The sequence number of this write.
+        follows: The sequence number of the previous committed write.
+        txn_id: The LMDB transaction that made the write.
+        rows: The key-value pairs to redo. Empty if the write does not depend on this copy.
+    """
 
     number: int
     follows: int
@@ -61,17 +68,18 @@ class Tail(NamedTuple):
 
 
 class Tails:
-    """Adds a recovery copy (a tail) to each log write, so that the write needs only one sync."""
+    """Stores a second copy of each small Raft log append, to save one of LMDB's two fsyncs.
+
+    If a power failure rolls back the last LMDB commit, the append is replayed from that copy.
+    """
 
     def __init__(self) -> None:
         self._prefix = b""  # read from the environment at the first write
         self._last_committed = self._last_used = _NO_TAIL
 
     def put(self, txn: "lmdb.Transaction[bytes]", rows: Iterable[Row]) -> None:
-        """Add a crash-recovery copy of `rows` (a tail) to the transaction.
-
-        Tails are numbered, and a number is never reused, even if the write fails.
-        """
+        """Store a second copy of the key-value pairs `rows` in `txn`, for crash recovery."""
+        # A number is never reused, even if the write fails.
         if not self._prefix:
             self._begin(txn)
         self._last_used += 1
@@ -79,11 +87,8 @@ class Tails:
         txn.put(KEY, _encode(self._prefix, tail))
 
     def _begin(self, txn: "lmdb.Transaction[bytes]") -> None:
-        """Choose the starting number for the recovery copies of log writes.
-
-        If the last transaction stored a copy, the numbering continues from that copy. Otherwise a
-        new series begins.
-        """
+        # Continue the numbering if the previous transaction stored a tail. Otherwise start a new
+        # series.
         raw = txn.get(KEY)
         visible = _decode_visible(raw) if raw else None
         if raw and visible and visible.txn_id == txn.id() - 1:
@@ -93,15 +98,12 @@ class Tails:
             self._prefix = _MAGIC + os.urandom(_FILE_ID_BYTES)
 
     def on_committed(self) -> None:
-        """Record that the last log write is durable.
-
-        The recovery copy of the next write will name this write as its predecessor.
-        """
+        """Record that the transaction last passed to `put` has committed."""
         self._last_committed = self._last_used
 
 
 def row_size(row: Row) -> int:
-    """Return the bytes that a row takes in the recovery copy of a log write."""
+    """Return the encoded size of a key-value pair, in bytes."""
     return _ROW.size + len(row.key) + len(row.value)
 
 
@@ -118,13 +120,13 @@ def sync_meta_pages(environment: lmdb.Environment) -> None:
 
 
 def replay_lost_appends(environment: lmdb.Environment) -> None:
-    """Restore the log appends that reached the disk but that LMDB lost in a power failure.
+    """Redo the Raft log appends whose LMDB commit was rolled back by a power failure.
 
-    Each small append stores a recovery copy of itself, from which it is replayed here. Call this
-    before any other write.
+    Each small append also writes a checksummed copy of itself, which this function finds by
+    scanning the database file. Call it at startup, before any other write.
 
     Raises:
-        ValueError: The recovery copy of the last committed write is damaged.
+        ValueError: The copy of the last committed write is damaged.
     """
     directory = Path(environment.path())
     with environment.begin() as txn:
@@ -150,11 +152,11 @@ def _replay(environment: lmdb.Environment, prefix: bytes, lost: list[Tail]) -> N
 
 
 def _find_lost(directory: Path, prefix: bytes, visible: Tail) -> list[Tail]:
-    """Search the data files for log writes that LMDB lost in a power failure.
+    """Return the Raft log writes that a power failure rolled back, oldest first.
 
-    `visible` is the last write that LMDB still has. Return the recovery copies of the later writes,
-    in order. If a write was retried, only the copy from the last attempt is returned.
+    `visible` is the last write that was not rolled back.
     """
+    # If a write was retried, only its last attempt counts.
     successors: dict[int, Tail] = {}
     for name in ("data.mdb", REPLAY_FILE):
         with suppress(FileNotFoundError), (directory / name).open("rb") as file:
@@ -171,10 +173,9 @@ def _find_lost(directory: Path, prefix: bytes, visible: Tail) -> list[Tail]:
 
 
 def _tails_in(file: BinaryIO, prefix: bytes, visible: int) -> Iterator[Tail]:
-    """Search the log's LMDB file for writes that a crash left synced but not visible in LMDB.
+    """Scan `file` for copies of the Raft log writes that came after write number `visible`.
 
-    Each such write has a checksummed copy that starts with the marker `prefix`. Writes are numbered
-    in order, and `visible` is the number of the last one that LMDB shows.
+    Each copy starts with the bytes `prefix`.
     """
     start, overlap = 0, len(prefix) - 1
     while len(block := os.pread(file.fileno(), _BLOCK_BYTES, start)) > overlap:
@@ -193,10 +194,7 @@ def _tails_in(file: BinaryIO, prefix: bytes, visible: int) -> Iterator[Tail]:
 
 
 def _write_replay_file(directory: Path, raw: bytes) -> None:
-    """Durably save `raw`, the encoded log appends that a power failure lost, to REPLAY_FILE.
-
-    The file is a backup in case the node crashes again while it restores those appends.
-    """
+    """Back up the log appends that are about to be replayed, in case the node crashes again."""
     temporary = directory / f"{REPLAY_FILE}.new"
     with temporary.open("wb") as file:
         file.write(raw)
@@ -213,7 +211,7 @@ def _write_replay_file(directory: Path, raw: bytes) -> None:
 def _decode_visible(raw: bytes) -> Tail:
     tail = _decode(raw[_PREFIX_BYTES:])
     if tail is None or not raw.startswith(_MAGIC):
-        raise ValueError("the log tail does not match its checksum")
+        raise ValueError("the copy of the last Raft log write does not match its checksum")
     return tail
 
 
@@ -227,7 +225,7 @@ def _encode(prefix: bytes, tail: Tail) -> bytes:
 
 
 def _decode(raw: bytes) -> Tail | None:
-    """Decode the recovery copy of a log write, or return None if it is incomplete."""
+    """Decode a `Tail`, or return None if the bytes are truncated or corrupt."""
     if len(raw) < _HEADER.size:
         return None
     *header, size, crc = _HEADER.unpack_from(raw)

@@ -109,12 +109,12 @@ class Nemesis:
         self._separate([victim.server_id], others, units)
 
     def _hand_over(self, victim: SimulatedServer) -> None:
-        """Start a leadership transfer just before the leader is cut off by a partition."""
+        """Make `victim`, a leader that is about to be partitioned, start a leadership transfer."""
         victim.call(core.transfer_leader, self._random.choice(sorted(self._cluster.disks)))
         victim.run_turn()
 
     def _skew_clocks(self, victim: SimulatedServer) -> None:
-        """Make the leader's clock as slow, and the others as fast, as the settings allow."""
+        """Slow down the clock of `victim` and speed up all others, by the maximum allowed drift."""
         percent = self._timeline.swarm.clock_percent
         for server in self._cluster.running():
             skew = percent if server is victim else -percent

@@ -16,7 +16,10 @@ def count_steps(ready: Ready) -> int:
 
 
 def first_steps(ready: Ready, count: int) -> Ready:
-    """Return a `Ready` cut down to its first `count` actions, to simulate a crash partway."""
+    """Return a copy of `ready` with only its first `count` actions, such as sends and writes.
+
+    This simulates a server that crashes before it performs the rest.
+    """
     remaining = count
     kept: list[Any] = [ready.soft_state]
     for item in ready[1:]:

@@ -108,7 +108,10 @@ class SimulatedServer:
     def call(
         self, event: Callable[Concatenate[Raft, P], R], *args: P.args, **kwargs: P.kwargs
     ) -> R:
-        """Call a Raft function, check the invariants, and schedule an event loop iteration."""
+        """Call `event(raft, *args, **kwargs)` on this server's Raft state, and return the result.
+
+        This also checks the invariants, and schedules an event loop iteration.
+        """
         result = event(self.raft, *args, **kwargs)
         self._timeline.note(self.server_id, f"{event.__name__} {args} ->", result)
         self._invariants.observe(self.raft)

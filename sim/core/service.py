@@ -48,7 +48,7 @@ class Service:
         self._floors[context] = self._invariants.history.last_index
 
     def forget(self, context: int) -> None:
-        """Drop a read that the core refused."""
+        """Stop tracking a read request that Raft rejected."""
         del self._floors[context]
 
     def is_waiting(self, context: int) -> bool:

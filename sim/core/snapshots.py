@@ -10,7 +10,10 @@ PINNED_MAX = 4
 
 
 class StagedChunk(NamedTuple):
-    """A received snapshot chunk. `state` is set for the last chunk of a valid snapshot."""
+    """The result of storing a received snapshot chunk.
+
+    `state` is the decoded snapshot if this chunk completed a valid one, and None otherwise.
+    """
 
     chunk: InstallSnapshot
     next_offset: int

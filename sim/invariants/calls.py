@@ -79,7 +79,7 @@ class ClientCalls:
     def begin(self, clerk: str, command: Any, *, stale: bool = False) -> ClientCall:  # noqa: ANN401
         """Record that a clerk has started a call, and return the record.
 
-        `stale` marks a stale read.
+        Set `stale` for a read that is allowed to return outdated data.
         """
         operation = encode(command)
         call = ClientCall(clerk, len(self._calls) + 1, command, operation, self._next_time(), stale)

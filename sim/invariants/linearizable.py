@@ -278,7 +278,7 @@ def _may_originate(operation: ObservedOperation, later: bytes | None) -> bool:
 
 
 def _can_become(value: bytes | None, later: bytes | None) -> bool:
-    """Return whether appends alone can turn `value` into `later`."""
+    """Return whether `later` could be the result of appending zero or more bytes to `value`."""
     return value == later if later is None else later.startswith(value or b"")
 
 

@@ -354,7 +354,7 @@ class _Write:
 
 
 class ModelKeys:
-    """Implements `Keys` for one keyspace of the model."""
+    """Lets commands read and write one keyspace of the reference model."""
 
     def __init__(self, model: Model, space: Space) -> None:
         self._model = model

@@ -142,7 +142,7 @@ class Roster:
             self._env.network.send([cast("Message", hello)])
 
     def request_join(self, node: SimulatedNode) -> None:
-        """Ask all other nodes to admit this one."""
+        """Send a request to join the cluster from `node` to all other nodes."""
         self.send(node, self.new_core(node.number).requests())
 
     def receive(self, hello: PeerHello, node: SimulatedNode | None) -> None:

@@ -217,7 +217,7 @@ class SimulatedClerk:
         self._start()
 
     def pause(self) -> None:
-        """Freeze the client process. Its timeouts keep running."""
+        """Suspend the client process, as SIGSTOP would. Its deadlines may pass in the meantime."""
         self._is_paused = True
 
     def resume(self) -> None:
@@ -442,7 +442,7 @@ class Workload:
 
 
 def was_executed(call: ClientCall) -> bool:
-    """Return whether a completed call succeeded or was rejected by the state machine."""
+    """Return whether a completed call reached the state machine, even if it was rejected there."""
     outcome = call.outcome
     assert outcome is not None
     return isinstance(outcome, Ok) or outcome.code in REJECTED

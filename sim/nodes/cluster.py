@@ -75,7 +75,7 @@ class NodeCluster:
         self._feature_levels[number] = UPGRADED_LEVEL
 
     def heal(self) -> None:
-        """End all faults, upgrade the remaining nodes, and start every node."""
+        """End all faults, and bring every node up on the latest software version."""
         self.timeline.swarm = without_faults(self.timeline.swarm)
         self.timeline.note(0, "all faults end")
         self.network.heal_all()

@@ -34,7 +34,7 @@ class LogDisk:
         return LoadedLog(self.hard_state, self.base, tuple(self.entries))
 
     def reset(self, _region: int, hard_state: HardState, snapshot: Snapshot) -> None:
-        """Restart the log after an installed snapshot (Figure 13, step 7)."""
+        """Discard the log, so that it continues after the newly installed `snapshot`."""
         self.hard_state, self.base, self.entries = hard_state, snapshot, []
 
     def write(self, write: LogWrite) -> None:
@@ -82,7 +82,11 @@ class NodeDisk:
         return any(map(self.is_region_stale, self._before_restore))
 
     def is_region_stale(self, region: int) -> bool:
-        """Return whether a Raft group still lacks a term or entries lost in a backup restore."""
+        """Return whether a region has yet to catch up after the disk was restored from a backup.
+
+        It has caught up once its term and last log index are at least as high as before the
+        restore.
+        """
         term, last_index = self._before_restore.get(region, (0, 0))
         log = self.logs[region]
         return log.hard_state.current_term < term or log.last_index < last_index

@@ -95,7 +95,7 @@ class NodeHealing:
     def run(self, *, change_members: bool = True) -> None:
         """Check that the cluster recovers, serves requests, converges and empties its queues.
 
-        With `change_members`, one node is also replaced and one is wiped.
+        If `change_members` is set, also test removing a node and wiping a disk.
         """
         workloads, random = self._workloads.values(), self._timeline.random
         for workload in workloads:

@@ -93,8 +93,8 @@ class NodeNemesis(Nemesis):
         self._nodes.servers[victim.server_id].transfer_leadership(target)
 
     def _transfer(self) -> None:
-        """Request a leadership transfer. A target of 0 lets the leader choose, as on shutdown."""
-        target = self._random.choice((0, *self._nodes.disks))
+        """Request a leadership transfer to a random node, or to one that the leader chooses."""
+        target = self._random.choice((0, *self._nodes.disks))  # 0 lets the leader choose
         self._nodes.pick(leader=True).transfer_leadership(target)
 
     def _disrupt_region(self) -> None:

@@ -151,7 +151,7 @@ class SimulatedNode(Process):
     def transfer_leadership(self, target: int) -> None:
         """Request a leadership transfer to `target` for each Raft group that this node leads.
 
-        If the node leads no group, the request is made for all groups.
+        A node that leads no group gets the request anyway, for every group.
         """
         regions = self._led_regions() or self.server.regions
         self._actor.raft.put(self._on_local, [TransferLeadership(each, target) for each in regions])
@@ -170,11 +170,11 @@ class SimulatedNode(Process):
         self.tick_units = tick_units
 
     def reset_undetected_stale_disk(self) -> None:
-        """Wipe this node, which was restored from an old backup but has not noticed.
+        """Simulate an operator who wipes a node that is running on an outdated backup.
 
-        This simulates an operator's intervention. Kvorum is not safe if such a node votes before a
-        leader has detected the data loss.
+        This is needed when the cluster has not detected the data loss by itself.
         """
+        # It is unsafe for such a node to vote before a leader has detected the loss.
         self.timeline.stats["stale disks reset by the operator"] += 1
         self._reset_disk()
 
@@ -314,7 +314,10 @@ class SimulatedNode(Process):
                 self.raft_store.on_unreachable(message.target)
 
     def _through_envelopes(self, messages: list[PeerMessage]) -> list[PeerMessage]:
-        """Encode and decode messages as the network would, dropping those in corrupted frames."""
+        """Pass messages through the wire encoding, and return those that are delivered.
+
+        Some frames are corrupted at random, and their messages are lost.
+        """
         delivered: list[PeerMessage] = []
         for target in sorted({message.target for message in messages}):
             batch = [message for message in messages if message.target == target]
@@ -416,10 +419,7 @@ class _ServerChecks:
         self._largest_write_bytes = max(self._largest_write_bytes, size)
 
     def check_reply(self, client: bytes, reply: ClientReply) -> None:
-        """Check that a read response is not stale after a restart.
-
-        The read must include every entry that the node knew to be committed when it started.
-        """
+        """Check that a read reflects every entry that the node knew was committed at startup."""
         if isinstance(reply, ReadResponse):
             region = self._read_regions[client, reply.request_id]
             revision = self._env.invariants[region].revisions.get(self.commit_at_start[region])

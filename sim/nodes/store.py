@@ -62,10 +62,10 @@ class DictRows:
         return ((key, self._rows[key]) for key in (reversed(keys) if reverse else keys))
 
     def around(self, start: bytes, *, reverse: bool = False) -> Iterator[Row]:
-        """Iterate over the rows, beginning one row before `start`.
+        """Iterate over the rows from `start` on, plus one extra row to check for corruption.
 
-        Forward iteration begins at the last key that is less than `start`. Reverse iteration begins
-        at the first key that is greater than or equal to `start`.
+        The extra row comes first. It is the last row below `start` or, with `reverse`, the first
+        row at or above `start`.
         """
         index = bisect_left(self._keys, start)
         keys = reversed(self._keys[: index + 1]) if reverse else self._keys[max(0, index - 1) :]
@@ -185,10 +185,7 @@ class SimulatedStore:
             )
 
     def release(self) -> None:
-        """Free the frozen memtables after they have been flushed to the simulated disk.
-
-        Does nothing if a snapshot was installed in the meantime. Call `adopt` in that case.
-        """
+        """Free the frozen memtables after a flush, unless a snapshot has replaced the state."""
         durable = self._disk.durable
         if self._frozen is None or durable.installed or durable.snapshot != self._frozen.snapshot:
             return

@@ -48,7 +48,10 @@ RESPONSE_STATS = {
 
 
 class SimulatedLog:
-    """Stands in for `LogStore`. A write that contains commands fails while the disk is full."""
+    """An in-memory replacement for `LogStore`, the on-disk Raft log.
+
+    While the simulated disk is full, appending client commands fails.
+    """
 
     def __init__(self, process: Process, disk: NodeDisk) -> None:
         self._stats = process.timeline.stats
@@ -74,7 +77,7 @@ class SimulatedLog:
         self._stats["writes shared by two regions"] += len(writes) > 1
 
     def reset(self, region: int, hard_state: HardState, snapshot: Snapshot) -> None:
-        """Restart the log after an installed snapshot."""
+        """Discard a region's log, so that it continues after the newly installed `snapshot`."""
         self._disk.logs[region].reset(region, hard_state, snapshot)
         self._stats["writes"] += 1
 
@@ -172,7 +175,7 @@ class LogWriterThread:
 
 
 class SimulatedState:
-    """The part of the simulated key-value storage that the background flush thread uses."""
+    """Flushes one region's simulated key-value store, on behalf of `StateWriter`."""
 
     def __init__(self, disk: NodeDisk, region: int, store: SimulatedStore) -> None:
         self.disk = disk

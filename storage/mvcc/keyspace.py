@@ -280,7 +280,10 @@ class Keyspace:
         return chain.from_iterable(layer.keys_after(revision) for layer in self._layers)
 
     def changed_after(self, revision: int) -> Iterator[bytes]:
-        """Yield the key of each change after `revision`, in an order that varies by replica."""
+        """Yield the keys that changed after `revision`, in no particular order.
+
+        A key is yielded once for each change.
+        """
         for layer in self._layers:
             yield from layer.keys_after(revision)
         for flush in flushes_after(self.rows, revision) if revision < self.revision else ():
@@ -350,11 +353,9 @@ class Keyspace:
             yield from _sorted_changes(read_histories(self.rows, flush, start, end), after)
 
     def _record_at(self, key: bytes, revision: int) -> Record | None:
-        """Return a key's record as of a past revision that is already on disk.
-
-        Each flush stores the previous record of every key that it changed, so this looks for the
-        first flush that changed the key after `revision`.
-        """
+        """Return a key's record as of a past revision that is already on disk."""
+        # Each flush stores the previous record of every key that it changed, so look for the first
+        # flush that changed the key after `revision`.
         record = self._record_on_disk(key)
         if record is None or record.mod_revision > revision:
             for flush in flushes_after(self.rows, revision):

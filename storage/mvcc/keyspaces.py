@@ -9,7 +9,7 @@ from .rows import Row, Rows
 
 
 class NoRows:
-    """Implements `Rows` for a space that has nothing on disk yet."""
+    """An empty database, used for a keyspace that has nothing on disk yet."""
 
     def get(self, _: bytes) -> None:
         """Return None."""

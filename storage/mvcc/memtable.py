@@ -253,11 +253,8 @@ class Memtable:
 
 
 def _change_size(key: bytes, mutation: Mutation, *, is_first: bool) -> int:
-    """Estimate the size of one change to a key, in bytes.
-
-    The first append to a key counts the size of the whole value, because a flush rewrites the whole
-    value.
-    """
+    """Estimate how many bytes one change to a key adds to the next flush."""
+    # The first append to a key counts the whole value, because the flush rewrites all of it.
     if is_first and type(mutation) is tuple and type(mutation[1]) is int:
         return CHANGE_OVERHEAD_BYTES + len(key) + mutation[1]
     return CHANGE_OVERHEAD_BYTES + len(key) + len(mutation_bytes(mutation))

@@ -61,10 +61,10 @@ class Rows(Protocol):
         """Iterate over the rows in `[start, end)`."""
 
     def around(self, key: bytes, *, reverse: bool = False) -> Iterator[Row]:
-        """Iterate over the rows, starting one row before `key`.
+        """Iterate over the rows from `key` on, plus one extra row to check for corruption.
 
-        A forward iteration starts at the last row below `key`. A reverse iteration starts at the
-        first row at or above `key`.
+        The extra row comes first. It is the last row below `key` or, with `reverse`, the first row
+        at or above `key`.
         """
 
     def keys(self, start: bytes, end: bytes, *, reverse: bool = False) -> Iterator[bytes]:
@@ -126,7 +126,10 @@ def flush_part(
 
 
 def order_rows(memtable: Memtable, flush: int, compacted: int) -> Iterator[Row]:
-    """Yield the index rows that list a flush's changed keys in revision order."""
+    """Yield the LMDB rows of an index that lists a memtable's changed keys by revision.
+
+    Watches use this index to read flushed changes in order.
+    """
     changes, after = memtable.changes, compacted
     start = bisect_right(changes, compacted, key=itemgetter(0))
     while start < len(changes):
@@ -174,10 +177,10 @@ def read_history(rows: Rows, flush: int, key: bytes) -> KeyHistory | None:
 
 
 def order_after(rows: Rows, flush: int, revision: int) -> ChangedKeys | None:
-    """Return the index row that lists which keys changed next after `revision`, or None.
+    """Return the next batch of keys that changed after `revision`, in revision order.
 
-    Each memtable flush writes such rows, so that watches can read the flushed changes in revision
-    order. Only the rows of the given `flush` are searched.
+    Only the changes written by the memtable flush with ID `flush` are searched. Returns None if
+    there are no more, or if the next batch is missing.
     """
     for key, raw in rows.between(_row_key(ORDER, flush, revision + 1), _row_key(ORDER, flush + 1)):
         check(key, raw)
@@ -195,10 +198,8 @@ def history_bytes(history: KeyHistory) -> int:
 
 
 def _history_rows(histories: list[KeyHistory], revision: int) -> Iterator[Row]:
-    """Pack the histories of many keys into a few database rows.
-
-    A row's database key consists of the flush's `revision` and the first user key in the row.
-    """
+    """Pack the histories of many user keys into a few LMDB key-value pairs."""
+    # Each LMDB key consists of the flush's revision and the first user key in the block.
     prefix = _row_key(HISTORY, revision)
     block: list[KeyHistory] = []
     size = 0
@@ -217,7 +218,7 @@ def _row(key: bytes, raw: bytes) -> Row:
 
 
 def _row_key(kind: bytes, *revisions: int) -> bytes:
-    """Build the database key of a history or index row, or a prefix of that key."""
+    """Build an LMDB key from the prefix `kind` and big-endian revision numbers."""
     return kind + b"".join([revision.to_bytes(REVISION_BYTES, "big") for revision in revisions])
 
 

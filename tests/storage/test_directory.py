@@ -87,7 +87,7 @@ def test_a_member_with_missing_data_never_starts_empty(lose, directory):
     open_node(directory / "n1", IDENTITY).close()
     lose(directory / "n1")
 
-    with pytest.raises(StorageUnusable, match=r"belongs to a member, but (log|state)/ is missing"):
+    with pytest.raises(StorageUnusable, match=r"was used before, but (log|state)/ is missing"):
         open_node(directory / "n1", IDENTITY)
 
 
