@@ -411,7 +411,7 @@ class Clerk(hints.ClerkHints, Generic[V]):
 
         Raises:
             NotANumber: The value is not a 64-bit integer, or the result would overflow.
-            TypeError: The codec could not read the counter back, as with msgpack.
+            TypeError: The codec does not support counters, as with msgpack. Nothing is sent.
         """
         request: Request[Any] = op.increment(key, amount, ttl=ttl, timeout=timeout)
         return self._call(op.previous(request) if previous else request)
@@ -986,7 +986,7 @@ class Clerk(hints.ClerkHints, Generic[V]):
         """Return a client for the same cluster, keyspace and codec, logged in as another user.
 
         The new client opens its own connections and must be closed separately. If `login` is None,
-        the client is anonymous. To skip password hashing, pass `Credentials` that hold a secret.
+        the client is anonymous. Passing another clerk's `credentials` reuses its password hash.
         """
         target = self.target._replace(credentials=None)
         return Clerk(target, codec=self._codec, timeout=self._transport.timeout, login=login)

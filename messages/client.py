@@ -129,15 +129,11 @@ class Result(NamedTuple):
 
 
 class BatchResult(NamedTuple):
-    """The results of consecutive writes that were executed together, ending at `last_sequence`.
+    """The results of consecutive writes of one session that were executed together."""
 
-    To save space, `results` is empty if every write succeeded, created one revision and returned no
-    value. In that case the last write created `revision`, the write before it created `revision -
-    1`, and so on.
-    """
-
-    last_sequence: int
-    revision: int
+    last_sequence: int  # the sequence number of the last write
+    revision: int  # the store's revision after the last write
+    # Empty if each write succeeded, took the next revision and returned no value.
     results: tuple[Result, ...]
 
 

@@ -460,10 +460,9 @@ class DelayedSends:
 
 
 def _awaited(raft: Raft) -> tuple[int | None, int | None]:
-    """Return the leader's progress on writes and reads, so that the caller can detect a stall.
+    """Identify the oldest write and the oldest read that are waiting for a quorum.
 
-    The first value is the commit index, or None if all entries are committed. The second value is
-    the oldest ReadIndex round that is waiting for a quorum, or None if there is no such round.
+    Each value is None if nothing is waiting. A value that stays the same shows a stall.
     """
     is_committed = raft.commit_index == raft.log.last_index
     oldest = raft.read_rounds[0].read_round if raft.read_rounds else None

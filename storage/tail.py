@@ -68,9 +68,10 @@ class Tail(NamedTuple):
 
 
 class Tails:
-    """Stores a second copy of each small Raft log append, to save one of LMDB's two fsyncs.
+    """Adds a self-contained copy of each small Raft log append to the LMDB transaction.
 
-    If a power failure rolls back the last LMDB commit, the append is replayed from that copy.
+    The commit can then skip the fsync of LMDB's meta page. If a power failure loses that page, the
+    append is replayed from the copy.
     """
 
     def __init__(self) -> None:

@@ -80,11 +80,8 @@ class Sessions:
 
     @property
     def open_before_ms(self) -> int:
-        """The deadline that a client must put in its OpenSession request, on the replicated clock.
-
-        The deadline passes long before the new session can expire. A delayed duplicate of the
-        request therefore cannot reopen the expired session.
-        """
+        """The time until which servers accept an OpenSession request that is created now."""
+        # This passes long before the session can expire, so a delayed duplicate cannot reopen it.
         return self.clock_ms + self._idle_ms // 2
 
     def most_recent(self, count: int) -> list[Session]:

@@ -406,7 +406,7 @@ class Workload:
                 clerk.restart(gracefully=True)
 
     def call_everything(self) -> list[ClientCall]:
-        """Make each client call every command on every key, and return the calls."""
+        """Have each client run every command on every key, and return the calls."""
         return [
             clerk.call_random(command_type, key)
             for clerk in self.clerks
