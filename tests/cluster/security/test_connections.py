@@ -22,15 +22,16 @@ def test_silent_connections_do_not_crash_a_node(make_cluster):
     with ExitStack() as attackers:
 
         def flood(node_id: int) -> bool:
+            has_noticed = partial(cluster.has_logged, node_id, "flooded by clients")
             # On a busy machine, the first connections may time out before the last are accepted.
-            if cluster.has_logged(node_id, "flooded by clients"):
+            if has_noticed():
                 return True
             for _ in range(DESCRIPTORS):
                 attacker = attackers.enter_context(socket.socket())
                 attacker.setblocking(False)
                 with suppress(BlockingIOError):
                     attacker.connect((HOST, cluster.nodes[node_id].client_port))
-            return until(partial(cluster.has_logged, node_id, "flooded by clients"), 5.0, ok=True)
+            return bool(until(has_noticed, 5.0, ok=True))
 
         for node_id in cluster.ids:
             until(partial(flood, node_id))
