@@ -97,6 +97,30 @@ def test_a_watch_does_not_join_a_call_from_a_closed_event_loop(cluster, clerk):
         asyncio.run(main())
 
 
+# This runs before the next test, whose leftover watches would crowd out the listing for a minute.
+def test_closing_a_watch_cancels_its_read_on_the_server(cluster, clerk):
+    def is_watched() -> bool:
+        watches = clerk.admin.clients(cluster.endpoints[0], timeout=DEADLINE_S).watches
+        return b"cancelled" in [watched.start for watched in watches]
+
+    async def main():
+        async with cluster.async_clerk(DEADLINE_S) as other:
+            first, second = [await other.watch(key="cancelled") for _ in range(2)]
+            waiting = asyncio.ensure_future(anext(first, None))
+            assert await second.poll(0.01) is None
+            await asyncio.to_thread(until, is_watched)
+            first.close()
+            assert await waiting is None and is_watched()
+            second.close()
+            await asyncio.to_thread(until, lambda: not is_watched())
+
+    with clerk.watch(key="cancelled") as watch:
+        assert watch.poll(0) is None
+        until(is_watched)
+    until(lambda: not is_watched())
+    asyncio.run(main())
+
+
 def test_one_clerk_watches_thousands_of_keys(cluster):
     """All requests are sent in one turn, and exceed a socket's default queue."""
 
@@ -139,29 +163,6 @@ def test_an_event_has_the_full_item_before_and_after(clerk):
 
     assert [event.item for event in events] == [*items, None]
     assert [event.previous for event in events] == [None, *items]
-
-
-def test_closing_a_watch_cancels_its_read_on_the_server(cluster, clerk):
-    def is_watched() -> bool:
-        watches = clerk.admin.clients(cluster.endpoints[0], timeout=DEADLINE_S).watches
-        return b"cancelled" in [watched.start for watched in watches]
-
-    async def main():
-        async with cluster.async_clerk(DEADLINE_S) as other:
-            first, second = [await other.watch(key="cancelled") for _ in range(2)]
-            waiting = asyncio.ensure_future(anext(first, None))
-            assert await second.poll(0.01) is None
-            await asyncio.to_thread(until, is_watched)
-            first.close()
-            assert await waiting is None and is_watched()
-            second.close()
-            await asyncio.to_thread(until, lambda: not is_watched())
-
-    with clerk.watch(key="cancelled") as watch:
-        assert watch.poll(0) is None
-        until(is_watched)
-    until(lambda: not is_watched())
-    asyncio.run(main())
 
 
 def test_an_async_watch_continues_on_the_next_event_loop_in_whole_revisions(cluster, clerk):

@@ -64,6 +64,16 @@ def test_a_quorum_gets_appends_at_once_and_the_rest_with_the_next_heartbeat(grou
     assert sends.release(after_heartbeat(raft), [], has_ticked=True) == [append(3, 1), append(3, 2)]
 
 
+def test_nothing_is_delayed_while_too_few_followers_replicate():
+    elected = Server(1, voters=FIVE, config=PAPER).lead().acked_by(2)
+    raft, sends = elected.raft, DelayedSends()
+    sends.release(after_heartbeat(raft), [], has_ticked=True)
+
+    sent = sends.release(raft, appends((2, 3, 4, 5), 1), has_ticked=False)
+
+    assert sorted(sent) == appends((2, 3, 4, 5), 1)
+
+
 def test_a_heartbeat_among_several_ticks_is_noticed(group):
     raft, sends = group
     sends.release(raft, [append(3, 1)], has_ticked=False)

@@ -175,7 +175,7 @@ def test_client_traffic_is_encrypted(tmp_path, machines):
         assert VALUE in cluster.clerk("get", "secret", "--config", str(config))
 
         output = cluster.clerk("get", "secret", *endpoints, code=2)
-        assert "`kvorum key show` prints it" in output
+        assert "run `kvorum key show`" in output
         output = cluster.clerk("get", "secret", *endpoints, "--public-key", "none", code=1)
         assert "public_key" in output
         output = cluster.clerk("get", "secret", *endpoints, "--public-key", 64 * "7", code=1)

@@ -279,5 +279,5 @@ def test_a_damaged_tail_is_refused(directory):
         raw = txn.get(tail.KEY)
         txn.put(tail.KEY, raw[:-1] + bytes([raw[-1] ^ 1]))
 
-    with pytest.raises(StorageUnusable, match="tail does not match"):
+    with pytest.raises(StorageUnusable, match="last Raft log write does not match"):
         host.start(host.disk())
