@@ -37,8 +37,8 @@ replication:  # flow control, log compaction and snapshots
   promote_lag_entries_max: 1000    # a learner can be promoted once it is at most this far behind
 
 limits:  # client requests; exceeding one of the last three fails with Overloaded
-  key_bytes_max: 500           # LMDB allows 511 bytes, including Kvorum's prefix
-  value_bytes_max: 1572864     # 1.5 MiB, as in etcd; at most 1835008, to fit in one log entry
+  key_bytes_max: 16384         # 16 KiB, which is also the highest setting
+  value_bytes_max: 1572864     # 1.5 MiB, as in etcd; at most 16 MiB. Requests may be 512 KiB larger
   pending_bytes_max: 67108864  # total size of the writes in progress on a node
   client_inflight_max: 4096    # write requests in progress per connection
   reads_max: 65536             # reads waiting for a read index

@@ -19,7 +19,7 @@ from ..messages.client import (
     StatusRequest,
     WriteRequest,
 )
-from ..messages.client_codec import REQUEST_BYTES_MAX, decode_request, encode
+from ..messages.client_codec import REQUEST_BYTES_MIN, decode_request, encode
 from ..messages.codec import CodecError
 from ..messages.errors import ErrorCode
 from ..messages.hello import MemberStage, MemberState
@@ -78,7 +78,7 @@ class BootstrapActor(Actor):
         self._log = log
         bind = (address.host, address.client_port)
         keys = port_keys(config, address, key)
-        self._listener = Listener(context, *bind, REQUEST_BYTES_MAX, CLIENT_DOMAIN, keys)
+        self._listener = Listener(context, *bind, REQUEST_BYTES_MIN, CLIENT_DOMAIN, keys)
         self._names = {node.node_id: node.name for node in config.nodes}
         others = {node.name: node.client for node in config.nodes if node is not address}
         encryption = Encryption(config.security.client_encryption, client_port_keys(key).public)

@@ -10,7 +10,7 @@ from ..kv.region.reads import LARGE_BYTES
 from ..kv.server.server import Server
 from ..messages import local_codec
 from ..messages.client import ReadResponse
-from ..messages.client_codec import REQUEST_BYTES_MAX, encode
+from ..messages.client_codec import encode, request_bytes_max
 from ..messages.hello import node_of
 from ..messages.local import Committed, ProposalRefused, Propose, RoleChanged
 from .host.logging import EventLog
@@ -64,7 +64,8 @@ class KVServerActor(Actor):
         self._log = log
         self._stop_s_max = stop_s_max
         self._stop_deadline: float | None = None
-        self._listener = Listener(context, *bind, REQUEST_BYTES_MAX, CLIENT_DOMAIN, keys)
+        request_bytes = request_bytes_max(server.limits.value_bytes_max)
+        self._listener = Listener(context, *bind, request_bytes, CLIENT_DOMAIN, keys)
         self._raft = local_dealer(context, INPROC_KVSERVER, KVSERVER)
         self._state_writer = local_dealer(context, INPROC_STATEWRITER, KVSERVER)
         self._large_responses = LargeResponses(server.response_budget)

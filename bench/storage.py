@@ -21,7 +21,6 @@ from ..messages.peer import COMMAND, Entry, HardState, Membership, Snapshot
 from ..storage.directory import NodeDirectory, open_node
 from ..storage.identity import Identity
 from ..storage.log import LogStore
-from ..storage.mvcc.rows import ORDER, RECORD_END
 from ..storage.snapshot import SnapshotReader, SnapshotWriter
 from ..storage.state import StateStore
 
@@ -86,7 +85,7 @@ def _state(directory: Path, keys: int) -> None:
     for round_, count in enumerate((keys, keys // 10), 1):
         for number in range(count) if round_ == 1 else random.sample(range(keys), count):
             state.keyspaces[0].put(round_, b"key/%09d" % number, random.randbytes(VALUE_BYTES))
-        state.freeze(b"meta", Snapshot(round_, 1, MEMBERS), round_, {0: 0})
+        state.freeze(b"meta", Snapshot(round_, 1, MEMBERS), {0: 0})
         elapsed = _seconds(state.flush)
         released = _seconds(state.release)
         _print(f"flush of {count:,} keys", f"{elapsed:.2f} s")
@@ -122,8 +121,7 @@ def _snapshot(directory: Path) -> None:
         reading += read - started
         staging += perf_counter() - read
         offset += len(data)
-    rows = sending.keyspaces[0].rows.between(ORDER, RECORD_END)  # every row
-    raw = sum(len(key) + len(value) for key, value in rows) / 1e6
+    raw = sending.data_bytes / 1e6
     _print(f"read a snapshot of {raw:,.0f} MB", f"{raw / reading:,.0f} MB/s")
     _print("stage it", f"{raw / staging:,.0f} MB/s")
     _print("install it", f"{_seconds(writer.install) * 1e3:.1f} ms")

@@ -13,7 +13,6 @@ from ..kv.client.login import Credentials
 from ..kv.client.op import (
     Codec,
     Consistency,
-    CountPage,
     Event,
     Item,
     LeaseInfo,
@@ -27,10 +26,9 @@ from ..kv.client.op import (
     WithRevision,
 )
 from ..kv.commands.compact import REVISION_MAX
-from ..kv.commands.delete import DELETED_KEYS_MAX
 from ..kv.commands.scan import PAGE_BYTES, PAGE_KEYS, SortOrder
 from ..kv.commands.transaction import RESULT_BYTES_MAX, Compare
-from ..kv.commands.validate import LIST_LENGTH_MAX, NESTING_MAX, TXN_BYTES_MAX
+from ..kv.commands.validate import LIST_LENGTH_MAX, NESTING_MAX
 from ..messages.access import ADMIN, READ, USERS, WRITE, Permission
 from ..messages.client import (
     KEY_BYTES_LIMIT,
@@ -82,7 +80,6 @@ from .watch import AsyncWatch, Watch
 __all__ = [
     "ADMIN",
     "CORRUPT",
-    "DELETED_KEYS_MAX",
     "INTEGER_MAX",
     "KEY_BYTES_LIMIT",
     "LIST_LENGTH_MAX",
@@ -93,7 +90,6 @@ __all__ = [
     "READ",
     "RESULT_BYTES_MAX",
     "REVISION_MAX",
-    "TXN_BYTES_MAX",
     "USERS",
     "VALUE_BYTES_LIMIT",
     "WRITE",
@@ -115,7 +111,6 @@ __all__ = [
     "Compare",
     "Conflict",
     "Consistency",
-    "CountPage",
     "Credentials",
     "DecodeError",
     "DiskFull",

@@ -22,7 +22,7 @@ from ..kv.commands.command import Name
 from ..kv.commands.get import Get
 from ..kv.commands.leases import PAGE_LEASES
 from ..kv.commands.put import Put
-from ..kv.commands.scan import PAGE_KEYS, SortOrder
+from ..kv.commands.scan import SortOrder
 from ..kv.commands.transaction import Compare
 from ..messages.client import VALUE_BYTES_LIMIT
 from ..messages.codec import INTEGER_MAX
@@ -209,7 +209,7 @@ class Clerk(hints.ClerkHints, Generic[V]):
         `get(key, None)` to tell a missing key from an empty one.
         """
         # The hot path: it builds the request directly, which saves a third of the client's time.
-        command = Get(op.encode_key(key), revision, Name(self._space) or None)
+        command = Get(op.encode_key(key), revision, 0, Name(self._space) or None)
         level = op.read_level(consistency)
         value: bytes | None = self._transport.call(Request(command, timeout, level))
         if value is None:
@@ -625,7 +625,7 @@ class Clerk(hints.ClerkHints, Generic[V]):
         end: Text = b"",
         by: SortOrder = "key",
         reverse: bool = False,
-        limit: int = PAGE_KEYS,
+        limit: int | None = None,
         keys_only: bool = False,
         min_create_revision: int = 0,
         max_create_revision: int = 0,
@@ -635,13 +635,10 @@ class Clerk(hints.ClerkHints, Generic[V]):
         consistency: Consistency = "linearizable",
         timeout: float | None = None,
     ) -> list[Item[V]]:
-        """Sort a range on the server, and return the first `limit` items, at most 1,000.
+        """Return the items of a range in the given order, or only the first `limit` of them.
 
         `by` is "key", "create_revision", "mod_revision", "version" or "value". The other arguments
         are those of `scan`.
-
-        Raises:
-            TooLarge: The range has more than 10,000 keys, or the result exceeds 512 KiB.
         """
         request = op.sort(
             prefix,
@@ -672,14 +669,15 @@ class Clerk(hints.ClerkHints, Generic[V]):
         timeout: float | None = None,
     ) -> int:
         """Count the keys with a prefix, or in `[start, end)`; by default all keys."""
-        total = 0
-        rest: tuple[bytes, bytes] | None = op.key_range(prefix, start, end)
-        while rest is not None:
-            revision, keys, rest = self._call(
-                op.count_page(*rest, revision=revision, consistency=consistency, timeout=timeout)
-            )
-            total += keys
-        return total
+        request = op.count(
+            prefix,
+            start=start,
+            end=end,
+            revision=revision,
+            consistency=consistency,
+            timeout=timeout,
+        )
+        return self._call(request)
 
     # Transactions
 

@@ -8,7 +8,8 @@ from ..kv.client.outcomes import Failed, Unknown
 from ..kv.commands.command import Command
 from ..kv.commands.leases import Renew
 from ..kv.commands.transaction import RESULT_BYTES_MAX, Transaction
-from ..kv.commands.validate import LIST_LENGTH_MAX, TXN_BYTES_MAX, SizeLimits
+from ..kv.commands.validate import LIST_LENGTH_MAX, SizeLimits
+from ..messages.client_codec import request_bytes_max
 from ..messages.codec import INTEGER_MAX
 from ..messages.errors import ErrorCode
 
@@ -187,9 +188,7 @@ EXCEPTIONS: dict[ErrorCode, type[NotApplied]] = {
     ErrorCode.DISK_FULL: DiskFull,
     ErrorCode.QUOTA_EXCEEDED: QuotaExceeded,
     ErrorCode.TOO_LARGE: TooLarge,
-    ErrorCode.TOO_MANY_KEYS: TooLarge,
     ErrorCode.TOO_MANY_SPACES: TooLarge,
-    ErrorCode.TOO_MANY_LEASES: TooLarge,
     ErrorCode.COMPACTED: Compacted,
     ErrorCode.FUTURE_REVISION: FutureRevision,
     ErrorCode.KEY_NOT_FOUND: KeyNotFound,
@@ -208,9 +207,7 @@ EXCEPTIONS: dict[ErrorCode, type[NotApplied]] = {
 _LIMIT_TEXTS = {
     ErrorCode.COMPACTED: "the first available revision is {}",
     ErrorCode.FUTURE_REVISION: "the current revision is {}",
-    ErrorCode.TOO_MANY_KEYS: "the limit is {}",
     ErrorCode.TOO_MANY_SPACES: "the limit is {}",
-    ErrorCode.TOO_MANY_LEASES: "the limit is {}",
 }
 
 
@@ -250,7 +247,10 @@ def _exceeded_limit(command: Iterable[Any], limit: int, limits: SizeLimits) -> t
         return "number", str(INTEGER_MAX)
     longest = max((len(field) for field in fields if type(field) is bytes), default=0)
     if isinstance(command, Transaction) and longest <= limits.value_bytes_max:
-        return "transaction", f"{TXN_BYTES_MAX} bytes and {LIST_LENGTH_MAX} operations"
+        return (
+            "transaction",
+            f"{request_bytes_max(limits.value_bytes_max)} bytes and {LIST_LENGTH_MAX} operations",
+        )
     return "value", f"{limits.value_bytes_max} bytes"
 
 

@@ -12,10 +12,10 @@ from .peer import SYSTEM_REGION
 VERSION = 1
 """The protocol version. A server refuses a Hello with any other."""
 
-KEY_BYTES_LIMIT = 500
-"""The highest allowed `key_bytes_max`. LMDB keys have at most 511 bytes, including our prefix."""
+KEY_BYTES_LIMIT = 16 * 1024
+"""The highest allowed `key_bytes_max`."""
 
-VALUE_BYTES_LIMIT = 1_835_008
+VALUE_BYTES_LIMIT = 16 * 1024 * 1024
 """The highest allowed `value_bytes_max`. A value has to fit into one log entry."""
 
 LINEARIZABLE, LEASE, STALE, WAIT = 0, 1, 2, 3

@@ -44,14 +44,22 @@ from .client import (
     WriteRequest,
     WriteResponse,
 )
-from .codec import ENTRY_BYTES_MAX, INTEGER_MAX, CodecError
+from .codec import INTEGER_MAX, CodecError
 from .errors import ErrorCode
 
-REQUEST_BYTES_MAX = ENTRY_BYTES_MAX - 8_192
-"""The size limit for a request, which must fit into one log entry along with the batch header."""
+REQUEST_OVERHEAD_BYTES = 512 * 1024
+"""A request may exceed the largest value by this much, for its keys and other operations."""
 
-REPLY_BYTES_MAX = 12 * 1024 * 1024
-"""The size limit for a response. Servers split large results to stay well below it."""
+REQUEST_BYTES_MAX = VALUE_BYTES_LIMIT + REQUEST_OVERHEAD_BYTES
+"""The size limit for a request under any setting. It fits into one log entry."""
+
+REQUEST_BYTES_MIN = 2 * 1024 * 1024
+
+REQUEST_HEADER_BYTES = 1_024
+"""More than a request needs besides its operations."""
+
+REPLY_BYTES_MAX = 2 * VALUE_BYTES_LIMIT + 8 * 1024 * 1024
+"""The size limit for a response. A watch event can carry both a new and a previous value."""
 
 OPERATIONS_MAX = 4_096
 """The most operations in one request."""
@@ -87,6 +95,11 @@ TAGS: dict[type, int] = {  # part of the wire format: never reuse a tag
 _FIRST_REPLY_TAG = 65
 
 _Reader = Callable[[object], object]
+
+
+def request_bytes_max(value_bytes_max: int) -> int:
+    """Return the size of the largest request that a node accepts, given its limit for values."""
+    return max(REQUEST_BYTES_MIN, value_bytes_max + REQUEST_OVERHEAD_BYTES)
 
 
 def encode(message: ClientRequest | ClientReply) -> bytes:

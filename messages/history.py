@@ -1,17 +1,34 @@
-"""A key's record and its change history, as stored on disk and sent in snapshots."""
+"""The types that describe a key and its place in the history of a space."""
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable
 from struct import Struct
-from typing import NamedTuple
-from zlib import crc32
+from typing import Any, NamedTuple
 
-import msgpack
+Position = bytes
+"""Identifies one change: its revision, and its index among that revision's changes to the space.
 
-LATEST = 2**63 - 1
-"""Passed as a revision, selects the current state."""
+Positions sort in the order in which the changes were made. A read *before* a position sees exactly
+the changes with lower positions.
+"""
 
-_HEADER = Struct(">IQQQq")
-_CRC_BYTES = 4
+_POSITION = Struct(">QI")
+
+OFFSET_MAX = 2**32 - 1
+
+position_of: Callable[[int, int], Position] = _POSITION.pack
+"""Returns the position of a revision's change with the given index."""
+
+split_position: Callable[[Position], tuple[Any, ...]] = _POSITION.unpack
+"""Returns the revision and the index of a position."""
+
+LATEST: Position = b"\xff" * _POSITION.size
+"""A read before this position sees all changes, including those of an uncommitted transaction."""
+
+Row = tuple[bytes, int, int, int, bytes, int]
+"""A key followed by the fields of its `Record`. A row with version 0 stands for a deletion."""
+
+KeyRange = tuple[bytes, bytes]
+"""The keys in `[start, end)`. An empty end means no upper bound."""
 
 
 class Record(NamedTuple):
@@ -34,144 +51,26 @@ class Record(NamedTuple):
         return max(0, -self.expiry)
 
 
-_MISSING = Record(0, 0, 0, b"")
+class Chunk(NamedTuple):
+    """The part of a key range that storage can read with a small, bounded amount of work.
+
+    Chunks end at different keys on different replicas, so a write's result must not depend on where
+    they end.
+    """
+
+    rows: list[Row]  # may be empty even though the range continues
+    rest: KeyRange | None  # the part of the range that is still unread
+    work: int  # roughly the number of stored rows visited
 
 
-class Transition(NamedTuple):
-    """The effect of one revision on one key."""
+class EventChunk(NamedTuple):
+    """The part of a range's history that storage can read with a small, bounded amount of work."""
 
-    revision: int
-    key: bytes
-    record: Record | None  # None if the key was deleted
-    before: Record | None  # None if the key did not exist
-
-
-Mutation = bytes | None | tuple[bytes, int] | tuple[int, bytes]
-"""A put is its value, or (expiry, value) if it has an expiry. A delete is None. An append is
-(appended bytes, new length)."""
-
-Change = tuple[int, Mutation]
-"""A mutation and its revision."""
-
-
-class KeyHistory(NamedTuple):
-    """One key's changes between two memtable flushes, oldest first."""
-
-    key: bytes
-    before: bytes | None  # the encoded record before these changes; None if there was none
-    changes: tuple[Change, ...]  # on disk, the last change has only its revision
-
-
-class ChangedKeys(NamedTuple):
-    """An ordered list of the keys that changed in the revision range `(after, through]`."""
-
-    after: int
-    through: int
-    changes: Sequence[tuple[int, bytes]]  # (revision, key)
+    rows: list[Row]  # the key after each change
+    previous: list[Row | None]  # the key before each change; empty unless it was requested
+    resume: Position | None  # where the next chunk starts, or None after the last one
+    work: int
 
 
 class CorruptRecord(Exception):  # noqa: N818 - names the condition
-    """Stored data fails its checksum or is out of order."""
-
-
-def mutation_bytes(mutation: Mutation) -> bytes:
-    """Return the bytes that a mutation writes or appends."""
-    if not isinstance(mutation, tuple):
-        return mutation or b""
-    first, second = mutation
-    if isinstance(first, bytes):
-        return first
-    assert isinstance(second, bytes)
-    return second
-
-
-def length_after(mutation: Mutation) -> int:
-    """Return the length of the value after a mutation."""
-    if isinstance(mutation, tuple):
-        _, second = mutation
-        return second if isinstance(second, int) else len(second)
-    return len(mutation or b"")
-
-
-def replay(
-    record: Record | None, changes: Iterable[Change], revision: int = LATEST
-) -> Record | None:
-    """Apply the changes up to `revision` to a record, and return the result.
-
-    Several changes in one revision increment the version once. Appended pieces are joined only at
-    the end, so that a thousand appends do not copy the value a thousand times.
-    """
-    create_revision, mod_revision, version, value, expiry = record or _MISSING
-    parts: list[bytes] = [value]
-    for at, mutation in changes:
-        if at > revision:
-            break
-        if mutation is None:
-            version, expiry, parts = 0, 0, []
-            continue
-        if not version:
-            create_revision, mod_revision = at, 0
-        if mod_revision != at:
-            version, mod_revision = version + 1, at
-        if isinstance(mutation, bytes):
-            expiry, parts = 0, [mutation]
-            continue
-        first, second = mutation
-        if isinstance(first, bytes):
-            parts.append(first)
-        else:
-            assert isinstance(second, bytes)
-            expiry, parts = first, [second]
-    if not version:
-        return None
-    return Record(create_revision, mod_revision, version, b"".join(parts), expiry)
-
-
-def encode_record(key: bytes, record: Record) -> bytes:
-    """Encode a record for storage, with a checksum.
-
-    The checksum also covers the key, to detect a record that is stored under the wrong key.
-    """
-    create_revision, mod_revision, version, value, expiry = record
-    body = _HEADER.pack(0, create_revision, mod_revision, version, expiry)[_CRC_BYTES:] + value
-    return crc32(body, crc32(key)).to_bytes(_CRC_BYTES, "big") + body
-
-
-def decode_record(key: bytes, raw: bytes) -> Record:
-    """Decode a stored record, or raise CorruptRecord if it fails its checksum."""
-    if len(raw) < _HEADER.size:
-        raise CorruptRecord(f"the record of key {key!r} is truncated")
-    crc, create_revision, mod_revision, version, expiry = _HEADER.unpack_from(raw)
-    if crc != crc32(raw[_CRC_BYTES:], crc32(key)):
-        raise CorruptRecord(f"the record of key {key!r} does not match its checksum")
-    fields = (create_revision, mod_revision, version, raw[_HEADER.size :], expiry)
-    return tuple.__new__(Record, fields)  # twice as fast as calling the class
-
-
-def encode_histories(histories: Sequence[KeyHistory]) -> bytes:
-    """Encode several keys' histories as one row. A row per key would double the flush time."""
-    packed: bytes = msgpack.packb(histories)
-    return packed
-
-
-def decode_histories(data: bytes, start: bytes, end: bytes | None) -> list[KeyHistory]:
-    """Decode a stored row of key histories, and return those for the keys in `[start, end)`.
-
-    The caller must have verified the row's checksum.
-    """
-    return [
-        KeyHistory(*fields)
-        for fields in msgpack.unpackb(data, use_list=False)
-        if start <= fields[0] and (end is None or fields[0] < end)
-    ]
-
-
-def encode_changed_keys(keys: ChangedKeys) -> bytes:
-    """Encode one row of the index that maps revisions to the keys they changed."""
-    packed: bytes = msgpack.packb(keys)
-    return packed
-
-
-def decode_changed_keys(data: bytes) -> ChangedKeys:
-    """Decode one row of the index that maps revisions to the keys they changed."""
-    return ChangedKeys(*msgpack.unpackb(data, use_list=False))
+    """Stored rows fail their checksum, or some are missing or out of order."""

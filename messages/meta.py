@@ -15,8 +15,8 @@ ENDPOINT = re.compile(r"[A-Za-z0-9][A-Za-z0-9.-]*:[0-9]{1,5}")
 SPACES_MAX = 64
 """Each space needs two LMDB databases, and every LMDB transaction pays for all open databases."""
 
-EXPIRATIONS_DATABASE = SPACES_MAX
-"""The database after those of the spaces holds the index of keys with a TTL."""
+INDEX_DATABASE = SPACES_MAX
+"""The database after those of the spaces holds the leases, their keys, and the keys with a TTL."""
 
 DATABASES = SPACES_MAX + 1
 
@@ -67,7 +67,8 @@ class Meta(NamedTuple):
     """All replicated state except the keys."""
 
     feature_level: int
-    revision: int
+    revisions: tuple[int, int, int]  # of the keys, of the users space, and of the index database
+    last_positions: dict[int, bytes]  # of each database's latest change; reveals an outdated one
     compacted: int  # the oldest revision that clients can read
     history_start: int  # the oldest revision that storage retains: `compacted`, or one below
     state_hash: int
@@ -77,7 +78,7 @@ class Meta(NamedTuple):
     members: Members
     alarms: tuple[Alarm, ...]
     leases: tuple[Any, ...]
-    expirations: tuple[Any, ...]
+    earliest_deadline_ms: int | None  # a lower bound for the keys with a TTL
     sessions: tuple[Any, ...]
 
 

@@ -55,6 +55,7 @@ class Payload(NamedTuple):
     value_bytes_max: int = VALUE_BYTES_LIMIT  # the leader's setting
     is_over_quota: bool = False  # raise the NOSPACE alarm before executing the requests
     ends_sessions: bool = False  # expire all sessions before executing the requests
+    lease_grace_ms: int = 0  # only leases that are overdue by at least this long expire
 
 
 class UnsupportedFeatureLevel(Exception):  # noqa: N818 - mirrors ErrorCode.UNSUPPORTED
@@ -84,16 +85,8 @@ def decode_payload(data: bytes, supported_level: int) -> Payload:
                 f"the log requires feature level {feature_level}, but this version supports only"
                 f" {supported_level}; install the version the other nodes run"
             )
-        elapsed_ms, compact, tagged, value_bytes_max, is_over_quota, ends_sessions = rest
+        elapsed_ms, compact, tagged, *settings = rest
         requests = tuple([_TYPES[request[0]]._make(request[1:]) for request in tagged])
-        return Payload(
-            feature_level,
-            elapsed_ms,
-            compact,
-            requests,
-            value_bytes_max,
-            is_over_quota,
-            ends_sessions,
-        )
+        return Payload._make((feature_level, elapsed_ms, compact, requests, *settings))
     except (ValueError, TypeError, LookupError) as error:
         raise CodecError("malformed command payload") from error

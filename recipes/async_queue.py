@@ -151,7 +151,7 @@ class AsyncQueue(AttributeHints, Generic[V]):
         unclaimed: list[bytes] = []
         while rest and not unclaimed:
             page = op.page(*rest, revision=revision, limit=PAGE_KEYS, keys_only=True)
-            revision, items, rest = await self._raw_clerk.call(page)
+            revision, items, rest, _ = await self._raw_clerk.call(page)
             # Carry over a page's last key, because the next page may start with its claim.
             keys = [*keys[-1:], *(item.key for item in items), *([] if rest else [b""])]
             unclaimed = [

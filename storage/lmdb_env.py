@@ -2,6 +2,7 @@
 
 import errno
 import os
+import time
 from collections.abc import Iterable, Iterator
 from contextlib import closing, contextmanager, suppress
 from pathlib import Path
@@ -31,6 +32,8 @@ FULL_BYTES = 1024 * 1024
 
 UNWRITTEN_PAGES_MAX = 64
 """How many pages may be missing at the end of an intact file (see `_check_length`)."""
+
+UNMAP_INTERVAL_S = 0.1
 
 META_PAGES = 2
 BLOCK_BYTES = 512
@@ -66,6 +69,7 @@ class Disk:
         self._directory = environment.path()  # checked on every write, and a Path is slower
         self._reserve_bytes = reserve_bytes
         self._failed = self._is_busy = False
+        self._unmap_at = 0.0
         self._mapping = Mapping(self.path / "data.mdb")
         self._page_bytes = environment.stat()["psize"]
         self._always_syncs_meta_page = environment.flags()["metasync"]
@@ -113,6 +117,12 @@ class Disk:
         """Unmap the pages that were read, so that they no longer count as resident memory."""
         pages = self.environment.info()["last_pgno"] + 1
         self._mapping.unmap(pages * self._page_bytes)
+
+    def unmap_pages_if_due(self) -> None:
+        """Call `unmap_pages` unless this was done recently. Mapping the pages again takes time."""
+        if time.monotonic() >= self._unmap_at:
+            self.unmap_pages()
+            self._unmap_at = time.monotonic() + UNMAP_INTERVAL_S
 
     @contextmanager
     def transaction(self, *, defer_meta_sync: bool = False) -> Iterator["lmdb.Transaction[bytes]"]:

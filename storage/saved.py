@@ -29,21 +29,20 @@ META_BYTES_MAX = 256 * 1024 * 1024
 
 _SAVED = b"saved"
 _FLAGS = Struct(">BB")
-_POSITION = Struct(">QQQI")
+_POSITION = Struct(">QQI")
 _CRC = Struct(">I")
 
 
 class StateHeader(NamedTuple):
-    """The stored state machine's log position, revision and metadata, saved with its keys."""
+    """The stored state machine's log position and metadata, saved with its keys."""
 
     slot: int
     installed: bool  # the state came from a snapshot, so it may be ahead of the log
     snapshot: Snapshot
-    revision: int
     meta: bytes
 
 
-EMPTY = StateHeader(0, installed=False, snapshot=Snapshot(0, 0, Membership()), revision=0, meta=b"")
+EMPTY = StateHeader(0, installed=False, snapshot=Snapshot(0, 0, Membership()), meta=b"")
 """The header of a state to which nothing has been applied."""
 
 
@@ -85,27 +84,30 @@ def read_header(txn: "lmdb.Transaction[bytes]") -> StateHeader:
     return StateHeader(slot, bool(installed), *decode_position(body[_FLAGS.size :]))
 
 
+def read_slot(txn: "lmdb.Transaction[bytes]") -> int:
+    """Return the active slot, without the cost of verifying the header's metadata."""
+    return (txn.get(_SAVED) or b"\0")[0] & 1
+
+
 def write_header(txn: "lmdb.Transaction[bytes]", saved: StateHeader) -> None:
     """Write the state's header. Call this in the transaction that writes the keys."""
     assert len(saved.meta) < META_BYTES_MAX // 2
-    body = _FLAGS.pack(saved.slot, saved.installed) + encode_position(
-        saved.snapshot, saved.revision, saved.meta
-    )
+    body = _FLAGS.pack(saved.slot, saved.installed) + encode_position(saved.snapshot, saved.meta)
     txn.put(_SAVED, body + _CRC.pack(crc32(body)))
 
 
-def encode_position(snapshot: Snapshot, revision: int, meta: bytes) -> bytes:
-    """Encode a state machine's log position, revision and metadata for a snapshot stream."""
+def encode_position(snapshot: Snapshot, meta: bytes) -> bytes:
+    """Encode a state machine's log position and metadata for a snapshot stream."""
     index, term, membership = snapshot
     raw = encode_membership(membership)
-    return _POSITION.pack(index, term, revision, len(raw)) + raw + meta
+    return _POSITION.pack(index, term, len(raw)) + raw + meta
 
 
-def decode_position(raw: bytes) -> tuple[Snapshot, int, bytes]:
+def decode_position(raw: bytes) -> tuple[Snapshot, bytes]:
     """Decode the result of `encode_position`, or raise ValueError."""
     try:
-        index, term, revision, length = _POSITION.unpack_from(raw)
+        index, term, length = _POSITION.unpack_from(raw)
         membership = decode_membership(raw[_POSITION.size : _POSITION.size + length])
     except (struct.error, CodecError) as error:
         raise ValueError("invalid log position") from error
-    return Snapshot(index, term, membership), revision, raw[_POSITION.size + length :]
+    return Snapshot(index, term, membership), raw[_POSITION.size + length :]

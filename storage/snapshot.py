@@ -10,6 +10,7 @@ The last block holds the record count and a digest of all raw bytes. The same st
 the same stream, so a lost chunk can be read again.
 """
 
+import sys
 from collections.abc import Iterator
 from hashlib import blake2b
 from itertools import groupby, islice
@@ -23,7 +24,6 @@ import zstandard
 
 from ..messages.meta import DATABASES
 from ..messages.peer import Snapshot
-from .mvcc.rows import check
 from .saved import (
     META_BYTES_MAX,
     Slot,
@@ -33,7 +33,7 @@ from .saved import (
     read_header,
     write_header,
 )
-from .state import StateStore
+from .state import StateStore, databases_of
 
 BLOCK_BYTES = 1024 * 1024
 """The raw size of a chunk. Even incompressible data stays far below `ENTRY_BYTES_MAX`."""
@@ -94,9 +94,10 @@ class SnapshotReader:
         self._txn = state.disk.environment.begin()
         saved = read_header(self._txn)
         self.snapshot = saved.snapshot
-        self._position = encode_position(saved.snapshot, saved.revision, saved.meta)
+        self._position = encode_position(saved.snapshot, saved.meta)
         self._databases = state.slots[saved.slot]
         self._records = 1 + sum(self._txn.stat(database)["entries"] for database in self._databases)
+        self._verifier = state.new_verifier()
         self._boundaries = {0: _Boundary(0, 0, b"", 0, 0)}
         self._compressor = zstandard.ZstdCompressor(level=COMPRESSION_LEVEL)
         self._digest = blake2b(digest_size=32)
@@ -112,10 +113,14 @@ class SnapshotReader:
 
         Raises:
             UnknownOffset: No known chunk starts there.
+            CorruptRecord: The state is damaged. The last chunk of such a state is never returned.
         """
         boundary = self._boundaries.get(offset) or self._forward_to(offset)
         block, next_boundary = self._block(boundary)
         done = not block
+        # The stream has more bytes than the verifier counts, so the verifier finishes first.
+        size = sys.maxsize if done else len(block)
+        self._verifier.step(databases_of(self._txn, self._databases), size)
         if done:
             assert boundary.sequence == self._digested
             block = _TRAILER.pack(self._records, self._digest.digest())
@@ -184,7 +189,6 @@ class SnapshotReader:
             cursor = self._txn.cursor(self._databases[database])
             if cursor.set_range(start) if start else cursor.first():
                 for key, value in cursor.iternext():
-                    check(key, value)  # otherwise damage would spread to the followers
                     yield _Row(database, key, value)
             start = b""
 
@@ -242,9 +246,8 @@ class SnapshotWriter:
             if saved.snapshot.last_included_index < self.snapshot.last_included_index:
                 assert self._slot != saved.slot
                 _clear(txn, self._slots[saved.slot])
-                revision, meta = self._position
                 installed = StateHeader(
-                    self._slot, installed=True, snapshot=self.snapshot, revision=revision, meta=meta
+                    self._slot, installed=True, snapshot=self.snapshot, meta=self._meta
                 )
                 write_header(txn, installed)
         self.is_complete = False
@@ -260,7 +263,7 @@ class SnapshotWriter:
         self._sequence = 0
         self._rest = b""  # the start of a record that continues in the next block
         self._records = 0
-        self._position = (0, b"")  # the revision and the state machine's metadata
+        self._meta = b""
         self._digest = blake2b(digest_size=32)
 
     def _drop_staged(self) -> None:
@@ -274,9 +277,9 @@ class SnapshotWriter:
         If the write fails, the transfer's position is unchanged, so the chunk can be retried.
         """
         rows, rest = _split(self._rest + block)
-        position = self._position
+        meta = self._meta
         if rows and not self._records:
-            position = self._check_position(rows[0])
+            meta = self._check_position(rows[0])
         keys = rows if self._records else rows[1:]
         if any(not 0 < len(key) <= _KEY_BYTES_MAX for _, key, _ in keys):
             raise SnapshotCorrupt("a key is empty or too long")
@@ -284,7 +287,7 @@ class SnapshotWriter:
         with self._disk.transaction() as txn:
             for space, group in groupby(keys, itemgetter(0)):
                 self._put(txn.cursor(self._slots[self._slot][space]), group)
-        self._position, self._rest = position, rest
+        self._meta, self._rest = meta, rest
         self._records += len(rows)
         self._digest.update(block)
 
@@ -294,19 +297,19 @@ class SnapshotWriter:
             if not consumed == added == len(chunk):
                 raise SnapshotCorrupt("the keys are not in ascending order")
 
-    def _check_position(self, first: _Row) -> tuple[int, bytes]:
+    def _check_position(self, first: _Row) -> bytes:
         """Check that a snapshot's first record has the log position that the leader announced.
 
-        Return the revision and the state machine metadata that the record contains.
+        Return the state machine metadata that the record contains.
         """
         _, key, raw = first
         try:
-            snapshot, revision, meta = decode_position(raw)
+            snapshot, meta = decode_position(raw)
         except ValueError as error:
             raise SnapshotCorrupt(str(error)) from error
         if key or snapshot != self.snapshot:
             raise SnapshotCorrupt("the snapshot's log position is not the one the leader announced")
-        return revision, meta
+        return meta
 
     def _verify(self, trailer: bytes) -> None:
         if self._rest or not self._records:

@@ -1,36 +1,28 @@
 """A region's keys: an LMDB environment plus memtables that are flushed in the background.
 
 Two threads share a `StateStore` without a lock. The KVServer owns it. The StateWriter calls only
-`flush`, which reads the frozen, immutable memtable and uses its own write transaction.
+`flush` and `verify`, which use their own transactions and read only the frozen, immutable memtable.
 """
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
-from itertools import chain
+from functools import partial
+from itertools import chain, takewhile
+from operator import gt
 from typing import NamedTuple
 
 import lmdb
 
-from ..messages.history import CorruptRecord
+from ..messages.meta import DATABASES
 from ..messages.peer import Snapshot
 from .errors import OutOfSpace
 from .lmdb_env import RESERVE_BYTES, Disk
-from .mvcc.keyspaces import Keyspaces, Unflushed
-from .mvcc.memtable import Memtable
-from .mvcc.rows import Row, flush_part, obsolete_rows, order_rows
-from .saved import Slot, open_slots, read_header, write_header
+from .mvcc.database import RawRow
+from .mvcc.keyspaces import Databases, Keyspaces, Unflushed, Verifier, flush
+from .mvcc.tables import Layout
+from .saved import Slot, open_slots, read_header, read_slot, write_header
 
-CHUNK_KEYS_MAX = 1_000
-"""The most keys per call into LMDB, so that no call blocks the KVServer for long."""
-
-FIRST_CHUNK_KEYS, CHUNK_BYTES = 16, 16_777_216
-"""A flush starts with a small chunk of keys and sizes later ones to about `CHUNK_BYTES`.
-
-A thousand large values at once would use too much memory.
-"""
-
-COMPACTED_ROWS_MAX = 20_000
-"""The most rows of compacted history that one flush deletes. Later flushes delete the rest."""
+LAYOUT = Layout()
 
 _FREED = b"freed"
 """A dummy key for `StateStore._reuse_freed_pages`."""
@@ -41,76 +33,42 @@ class Frozen(NamedTuple):
 
     changes: Unflushed
     snapshot: Snapshot
-    revision: int
-    compacted: Mapping[int, int]  # by space: the oldest revision that can be read
+    retention: Mapping[int, int]  # by database: the oldest revision that must stay readable
     meta: bytes
     size: int = 0  # an estimate of the bytes that the flush writes
 
 
-class LmdbRows:
-    """Ordered read access to one LMDB database within one transaction."""
+class LmdbDatabase:
+    """Implements `Database` for one LMDB database within one transaction."""
 
     def __init__(self, txn: "lmdb.Transaction[bytes]", database: "lmdb._Database") -> None:
         self._txn = txn
         self._database = database
 
     def get(self, key: bytes) -> bytes | None:
-        """Return the key's value, or None."""
-        return self._txn.get(key, db=self._database)
+        return self._txn.get(key, None, self._database)
 
     def get_many(self, keys: Sequence[bytes]) -> dict[bytes, bytes]:
-        """Return the values of the keys that exist, using one call into LMDB."""
         return dict(self._txn.cursor(self._database).getmulti(keys))
 
-    def between(self, start: bytes, end: bytes, *, reverse: bool = False) -> Iterator[Row]:
-        """Yield the rows in `[start, end)`, in ascending or descending order."""
-        cursor = self._cursor_at(end if reverse else start, reverse=reverse)
-        if cursor is None:
-            return
-        for row in cursor.iterprev() if reverse else cursor.iternext():
-            if row[0] < start if reverse else row[0] >= end:
-                return
-            yield row
-
-    def around(self, key: bytes, *, reverse: bool = False) -> Iterator[Row]:
-        """Iterate over the rows from `key` on, plus one extra row to check for corruption.
-
-        The extra row comes first. It is the last row below `key` or, with `reverse`, the first row
-        at or above `key`.
-
-        Raises:
-            CorruptRecord: The database's keys are out of order around `key`.
-        """
+    def between(self, start: bytes, end: bytes) -> Iterator[RawRow]:
         cursor = self._txn.cursor(self._database)
-        above = cursor.key() if cursor.set_range(key) else b""
-        below = cursor.key() if (cursor.prev() if above else cursor.last()) else b""
-        if below >= key or (above and above < key):
-            raise CorruptRecord(f"a search for {key[1:]!r} found keys out of order")
-        if above and (reverse or not below):
-            cursor.set_range(above)
-        return cursor.iterprev() if reverse else cursor.iternext()
+        if not cursor.set_range(start):
+            return iter(())
+        return takewhile(partial(gt, (end,)), cursor.iternext())  # no Python call per row
 
-    def keys(self, start: bytes, end: bytes, *, reverse: bool = False) -> Iterator[bytes]:
-        """Like `between`, but yield only the keys, which avoids reading large values."""
-        cursor = self._cursor_at(end if reverse else start, reverse=reverse)
-        if cursor is None:
-            return
-        step = cursor.iterprev if reverse else cursor.iternext
-        for key in step(keys=True, values=False):
-            if key < start or key >= end:
-                return
-            yield key
+    def put_many(self, rows: Iterable[RawRow]) -> None:
+        consumed, added = self._txn.cursor(self._database).putmulti(rows)
+        assert consumed == added, "LMDB skipped a row"
 
-    def _cursor_at(self, key: bytes, *, reverse: bool) -> "lmdb.Cursor[bytes] | None":
-        """Return a cursor on the first row at or after `key`, or None if there is no such row.
+    def delete_many(self, keys: Iterable[bytes]) -> None:
+        for key in keys:
+            self._txn.delete(key, b"", self._database)
 
-        With `reverse`, the cursor is on the last row before `key` instead.
-        """
-        cursor = self._txn.cursor(self._database)
-        has_row = cursor.set_range(key)
-        if reverse:
-            has_row = cursor.prev() if has_row else cursor.last()
-        return cursor if has_row else None
+
+def databases_of(txn: "lmdb.Transaction[bytes]", slot: Slot) -> Databases:
+    """Return a function from a database number to the transaction's view of that database."""
+    return lambda number: LmdbDatabase(txn, slot[number])
 
 
 class StateStore:
@@ -125,8 +83,9 @@ class StateStore:
         self.disk.track_databases(chain(*self.slots))
         self._reserve_bytes = reserve_bytes
         self._frozen: Frozen | None = None
+        self.has_garbage = False  # the last flush left compacted versions for the next to delete
         self._switch_to(environment.begin())
-        self.keyspaces = Keyspaces(self._rows, self._saved.revision)
+        self.keyspaces = Keyspaces(self._databases, LAYOUT)
 
     @property
     def last_included(self) -> Snapshot:
@@ -184,17 +143,15 @@ class StateStore:
         """Return the applied index of the state on disk, and the state machine's metadata."""
         return self.applied_index, self._saved.meta
 
-    def freeze(
-        self, meta: bytes, snapshot: Snapshot, revision: int, compacted: Mapping[int, int]
-    ) -> None:
+    def freeze(self, meta: bytes, snapshot: Snapshot, retention: Mapping[int, int]) -> None:
         """Set the current memtables aside for `flush` to write, and start new memtables.
 
         `snapshot` is the log position of the last change in the frozen memtables.
         """
         assert self._frozen is None, "the previous frozen memtable was not released"
-        assert snapshot.last_included_index > self.applied_index
+        assert snapshot.last_included_index >= self.applied_index
         size = self.memtable_bytes
-        self._frozen = Frozen(self.keyspaces.freeze(), snapshot, revision, compacted, meta, size)
+        self._frozen = Frozen(self.keyspaces.freeze(), snapshot, retention, meta, size)
 
     def thaw(self) -> None:
         """Undo `freeze` after a flush failed because the disk was full.
@@ -221,19 +178,40 @@ class StateStore:
             return  # a snapshot was adopted meanwhile
         with self.disk.transaction() as txn:
             saved = read_header(txn)
-            if saved.snapshot.last_included_index < frozen.snapshot.last_included_index:
-                self._write(txn, self.slots[saved.slot], frozen)
+            if not is_superseded(frozen.snapshot, saved.snapshot, installed=saved.installed):
+                slot = self.slots[saved.slot]
+                for database in frozen.changes.emptied:
+                    txn.drop(slot[database], delete=False)
+                # Without unmapping pages along the way, the whole file would end up mapped.
+                self.has_garbage = flush(
+                    databases_of(txn, slot),
+                    LAYOUT,
+                    frozen.changes,
+                    frozen.retention,
+                    self.disk.unmap_pages_if_due,
+                )
                 written = saved._replace(
-                    installed=False,
-                    snapshot=frozen.snapshot,
-                    revision=frozen.revision,
-                    meta=frozen.meta,
+                    installed=False, snapshot=frozen.snapshot, meta=frozen.meta
                 )
                 write_header(txn, written)
         if not self.disk.has_space(2 * self._reserve_bytes):
             self._reuse_freed_pages()
         self.disk.preallocate(self._reserve_bytes // 2)
         self.disk.unmap_pages()
+
+    def new_verifier(self) -> Verifier:
+        """Start a pass over all stored rows. Advance it with `verify`."""
+        return Verifier(DATABASES, LAYOUT)
+
+    def verify(self, verifier: Verifier, size: int) -> None:
+        """Check about `size` more bytes of the state on disk. This runs on a background thread.
+
+        Raises:
+            CorruptRecord: Rows are missing, extra or altered.
+        """
+        with self.disk.environment.begin() as txn:
+            verifier.step(databases_of(txn, self.slots[read_slot(txn)]), size)
+        self.disk.unmap_pages_if_due()
 
     def release(self) -> None:
         """Free the frozen memtables after a flush, so that reads get their keys from disk.
@@ -252,14 +230,14 @@ class StateStore:
         self._read.abort()  # lets LMDB reuse the pages that only this transaction saw
         self._switch_to(newer)
         self._frozen = None
-        self.keyspaces.release(self._rows, saved.revision)
+        self.keyspaces.release(self._databases)
 
     def adopt(self) -> None:
-        """Start reading from a newly installed Raft snapshot, and discard all unflushed writes."""
-        self._frozen = None
+        """Switch to the installed snapshot, and discard the memtables."""
+        self._frozen, self.has_garbage = None, False
         self._read.abort()
         self._switch_to(self.disk.environment.begin())
-        self.keyspaces = Keyspaces(self._rows, self._saved.revision)
+        self.keyspaces = Keyspaces(self._databases, LAYOUT)
 
     def close(self) -> None:
         """Close the store without flushing.
@@ -286,50 +264,13 @@ class StateStore:
             stat["branch_pages"] + stat["overflow_pages"] for stat in stats
         )
         self._page_bytes = stats[0]["psize"]
+        self._databases = databases_of(newer, self.slots[self._saved.slot])
 
-    def _rows(self, database: int) -> LmdbRows:
-        return LmdbRows(self._read, self.slots[self._saved.slot][database])
 
-    def _write(self, txn: "lmdb.Transaction[bytes]", slot: Slot, frozen: Frozen) -> None:
-        for database in frozen.changes.emptied:
-            txn.drop(slot[database], delete=False)
-        for database, memtable in frozen.changes.memtables.items():
-            if memtable.newest:
-                compacted = frozen.compacted[database]
-                self._write_keys(txn, slot[database], memtable, frozen.revision, compacted)
-        remaining = COMPACTED_ROWS_MAX
-        for database, compacted in frozen.compacted.items():
-            rows = obsolete_rows(LmdbRows(txn, slot[database]), compacted, remaining)
-            remaining -= len(rows)
-            for key in rows:
-                txn.delete(key, db=slot[database])
+def is_superseded(frozen: Snapshot, saved: Snapshot, *, installed: bool) -> bool:
+    """Return whether a flush at position `frozen` must be skipped, given the state on disk.
 
-    def _write_keys(
-        self,
-        txn: "lmdb.Transaction[bytes]",
-        database: "lmdb._Database",
-        memtable: Memtable,
-        revision: int,
-        compacted: int,
-    ) -> None:
-        """Write a memtable's changes to an LMDB database.
-
-        The keys are written in sorted order, which is faster in LMDB.
-        """
-        rows, cursor = LmdbRows(txn, database), txn.cursor(database)
-        keys_max = FIRST_CHUNK_KEYS
-        for part in memtable.parts(CHUNK_KEYS_MAX):
-            while part:
-                keys = part[:keys_max]
-                del part[:keys_max]
-                written, deleted, histories = flush_part(memtable, revision, compacted, rows, keys)
-                for chunk in (written, histories):
-                    consumed, added = cursor.putmulti(chunk)
-                    assert consumed == added == len(chunk), "LMDB skipped a key"
-                for key in deleted:
-                    txn.delete(key, db=database)
-                size = sum(len(value) for _, value in chain(written, histories))
-                keys_max = min(CHUNK_KEYS_MAX, len(keys) * CHUNK_BYTES // (size + 1) + 1)
-            self.disk.unmap_pages()  # otherwise the whole file would end up mapped
-        for row in order_rows(memtable, revision, compacted):
-            cursor.put(*row)
+    A flush at the same position only deletes compacted versions. It must not clear the `installed`
+    flag, which tells a restarting node that its state may be ahead of its log.
+    """
+    return saved.last_included_index + installed > frozen.last_included_index

@@ -34,8 +34,6 @@ PREVIEW_BYTES = 96
 VALUE_BYTES = 65_536
 """How many bytes of a value are sent for a single key, unless the page requests the full value."""
 
-COUNT_MAX = 100_000
-"""Counting stops at this many keys, to limit the load on the node. The result is a lower bound."""
 
 HISTORY_PAGES_MAX = 20
 REVISIONS_MAX = 100
@@ -153,13 +151,9 @@ class KeyBrowser:
         return items, remaining
 
     async def _count(self, start: bytes, end: bytes) -> dict[str, Any]:
-        count, revision = 0, 0
-        remaining: KeyRange | None = (start, end)
-        while remaining and count < COUNT_MAX:
-            request = op.count_page(*remaining, revision=revision, consistency=STALE)
-            page = await self._clerk.call(request)
-            revision, remaining, count = page.revision, page.rest, count + page.keys
-        return {"revision": revision, "count": count, "count_exact": remaining is None}
+        request = op.with_revision(op.count(start=start, end=end, consistency=STALE))
+        revision, count = await self._clerk.call(request)
+        return {"revision": revision, "count": count}
 
     async def _revisions(self, key: bytes) -> list[tuple[int, int | None]]:
         """Return a key's recent history as `(revision, value size)` pairs.

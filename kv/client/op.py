@@ -8,16 +8,18 @@ Compares are the conditions of a transaction: `op.version("a") == 0`, `op.exists
 """
 
 import math
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from datetime import timedelta
 from enum import Enum
 from functools import partial
+from itertools import repeat
 from operator import eq, gt, index, lt, ne
 from typing import TYPE_CHECKING, Any, Generic, Literal, NamedTuple, SupportsIndex, overload
 
 from ...messages.client import LEASE as LEASE_READ
 from ...messages.client import LINEARIZABLE, STALE, VALUE_BYTES_LIMIT, WAIT
 from ...messages.codec import INTEGER_MAX
+from ...messages.history import Row
 from ...messages.meta import Alarm
 from ..commands.alarms import ListAlarms, SetAlarm
 from ..commands.command import NAME_BYTES_MAX, Bound, Command, Key, Name, Signed, Value
@@ -274,21 +276,16 @@ class Page(NamedTuple, Generic[V]):
 
     Attributes:
         revision: The revision that was read.
-        items: The keys in order. A page can be empty even though more pages follow.
+        items: The keys in order.
         rest: The `(start, end)` of the remaining range, or None after the last page.
+        offset: For a page that a transaction read after some of its own writes, their number. Pass
+            it along with `revision` to read the remaining range as the transaction saw it.
     """
 
     revision: int
     items: list[Item[V]]
     rest: tuple[bytes, bytes] | None
-
-
-class CountPage(NamedTuple):
-    """A partial count of a range. `rest` is the range that is still uncounted, or None."""
-
-    revision: int
-    keys: int
-    rest: tuple[bytes, bytes] | None
+    offset: int = 0
 
 
 class TxnResult(NamedTuple):
@@ -441,6 +438,7 @@ def page(  # noqa: PLR0913
     end: Text = b"",
     *,
     revision: int = 0,
+    offset: int = 0,
     limit: int = PAGE_KEYS,
     reverse: bool = False,
     keys_only: bool = False,
@@ -455,14 +453,14 @@ def page(  # noqa: PLR0913
     low, high = Bound(to_bytes(start)), Bound(to_bytes(end))
 
     def parse(raw: "tuple[Any, ...]", codec: "Codec[Any]") -> "Page[Any]":
-        read_revision, next_key, rows = raw
+        read_revision, next_key, rows, read_offset = raw
         rest = (low, next_key + b"\0") if reverse else (next_key, high)
         items = _items(rows, codec, keys_only=keys_only)
-        return Page(read_revision, items, rest if next_key else None)
+        return Page(read_revision, items, rest if next_key else None, read_offset)
 
     options = REVERSE * reverse | KEYS_ONLY * keys_only
     filters = (min_create_revision, max_create_revision, min_mod_revision, max_mod_revision)
-    command = Scan(low, high, revision, limit, options, *filters)
+    command = Scan(low, high, revision, limit, options, *filters, offset)
     return Request(command, timeout, read_level(consistency), parse)
 
 
@@ -473,7 +471,7 @@ def sort(  # noqa: PLR0913
     end: Text = b"",
     by: SortOrder = "key",
     reverse: bool = False,
-    limit: int = PAGE_KEYS,
+    limit: int | None = None,
     keys_only: bool = False,
     revision: int = 0,
     min_create_revision: int = 0,
@@ -483,11 +481,9 @@ def sort(  # noqa: PLR0913
     consistency: Consistency = "linearizable",
     timeout: float | None = None,
 ) -> Request[list[Item[Any]]]:
-    """Sort a range of up to 10,000 keys on the server, and read the first `limit` of them."""
+    """Read a whole range in the given order, or the first `limit` keys in that order."""
     if by not in SORT_OPTIONS:
         raise ValueError(f"by must be one of {', '.join(SORT_OPTIONS)}, not {by!r}")
-    if limit > PAGE_KEYS:
-        raise ValueError(f"sort returns at most {PAGE_KEYS:,} keys; use scan and sort locally")
 
     def parse(raw: "tuple[Any, ...]", codec: "Codec[Any]") -> "list[Item[Any]]":
         return _items(raw[2], codec, keys_only=keys_only)
@@ -495,26 +491,24 @@ def sort(  # noqa: PLR0913
     low, high = map(Bound, key_range(prefix, start, end))
     options = SORT_OPTIONS[by] | REVERSE * reverse | KEYS_ONLY * keys_only
     filters = (min_create_revision, max_create_revision, min_mod_revision, max_mod_revision)
-    command = Scan(low, high, revision, limit, options, *filters)
+    command = Scan(low, high, revision, INTEGER_MAX if limit is None else limit, options, *filters)
     return Request(command, timeout, read_level(consistency), parse)
 
 
-def count_page(
+def count(
+    prefix: Text | None = None,
+    *,
     start: Text = b"",
     end: Text = b"",
-    *,
     revision: int = 0,
+    offset: int = 0,
     consistency: Consistency = "linearizable",
     timeout: float | None = None,
-) -> Request[CountPage]:
-    """Count the keys in `[start, end)`, stopping after about 10,000."""
-    low, high = Bound(to_bytes(start)), Bound(to_bytes(end))
-
-    def parse(raw: "tuple[int, bytes, int]", _: "Codec[Any]") -> CountPage:
-        read_revision, next_key, count = raw
-        return CountPage(read_revision, count, (next_key, high) if next_key else None)
-
-    return Request(Count(low, high, revision), timeout, read_level(consistency), parse)
+) -> Request[int]:
+    """Count the keys with a prefix, or in `[start, end)`."""
+    low, high = map(Bound, key_range(prefix, start, end))
+    command = Count(low, high, revision, offset)
+    return Request(command, timeout, read_level(consistency), lambda raw, _: raw[1])
 
 
 def changes(
@@ -573,22 +567,26 @@ def _items(rows: Iterable[tuple[Any, ...]], codec: Codec[Any], *, keys_only: boo
     ]
 
 
-def _watch_response(raw: tuple[int, tuple[Any, ...]], codec: Codec[Any]) -> WatchResponse[Any]:
-    revision, rows = raw
-    events = [make_event(*row) for row in rows]
+def _watch_response(raw: tuple[Any, ...], codec: Codec[Any]) -> WatchResponse[Any]:
+    revision, rows, previous, _ = raw
+    events = make_events(rows, previous)
     if codec is not BYTES:
         events = [decode_event(event, codec) for event in events]
     return WatchResponse(revision, events)
 
 
-def make_event(
-    revision: int, key: bytes, record: tuple[Any, ...] | None, before: tuple[Any, ...] | None
-) -> Event:
-    """Build an event from a key's stored records after and before a change."""
-    create_revision, _, version, value, expiry = record or (0, 0, 0, None, 0)
-    previous = None if before is None else _item(key, before, BYTES)
-    lease, deadline_ms = (expiry, 0) if expiry >= 0 else (0, -expiry)
-    return Event(key, value, revision, version, previous, create_revision, lease, deadline_ms)
+def make_events(rows: Iterable[Row], previous: Sequence[Row | None]) -> list[Event]:
+    """Build events from the keys after each change and, if known, before it."""
+    new: Any = tuple.__new__  # twice as fast as calling the class
+    befores = [row and _item(row[0], row[1:], BYTES) for row in previous] or repeat(None)
+    return [
+        new(Event, (key, value if version else None, modified, version, before, created, expiry, 0))
+        if expiry >= 0
+        else Event(key, value, modified, version, before, created, 0, -expiry)
+        for (key, created, modified, version, value, expiry), before in zip(
+            rows, befores, strict=False
+        )
+    ]
 
 
 # Writes
@@ -823,6 +821,12 @@ def keep_alive(*leases: SupportsIndex, timeout: float | None = None) -> Request[
     return Request(command, timeout, None, lambda raw, _: list(map(bool, raw)))
 
 
+def renew(*leases: SupportsIndex, timeout: float | None = None) -> Request[list[float]]:
+    """Like `keep_alive`, but the result has each lease's TTL in seconds, or 0 if it has expired."""
+    command = Renew(tuple(map(index, leases)))
+    return Request(command, timeout, None, lambda raw, _: [ttl_ms / 1000 for ttl_ms in raw])
+
+
 def revoke(lease: SupportsIndex, *, timeout: float | None = None) -> Request[bool]:
     """Revoke a lease and delete its keys. The result is whether it existed."""
     return Request(Revoke(index(lease)), timeout)
@@ -831,21 +835,20 @@ def revoke(lease: SupportsIndex, *, timeout: float | None = None) -> Request[boo
 def time_to_live(
     lease: SupportsIndex,
     *,
+    keys: bool = True,
     consistency: Consistency = "linearizable",
     timeout: float | None = None,
 ) -> Request[LeaseInfo | None]:
-    """Read a lease's remaining time and its keys. A lease that does not exist yields None."""
+    """Read a lease's remaining time and, with `keys`, its keys. A missing lease yields None."""
 
-    def parse(
-        raw: "tuple[int, int, tuple[Any, ...]] | None", _: "Codec[Any]"
-    ) -> "LeaseInfo | None":
+    def parse(raw: "tuple[Any, ...] | None", _: "Codec[Any]") -> "LeaseInfo | None":
         if raw is None:
             return None
-        ttl_ms, remaining_ms, keys = raw
-        names = [space + b"/" + key if space else key for space, key in keys]
+        ttl_ms, remaining_ms, attached, _next_page = raw
+        names = [space + b"/" + key if space else key for space, key in sorted(attached)]
         return LeaseInfo(ttl_ms / 1000, remaining_ms / 1000, names)
 
-    return Request(TimeToLive(index(lease)), timeout, read_level(consistency), parse)
+    return Request(TimeToLive(index(lease), int(keys)), timeout, read_level(consistency), parse)
 
 
 def leases(
@@ -948,7 +951,7 @@ def with_revision(request: Request[T]) -> Request[WithRevision[T]]:
 def previous(write: Request[Any]) -> Request[Item[Any] | None]:
     """Make a write to one key return the key's previous item, or None if it did not exist."""
     command: Any = write.command
-    before = lookup(command.key)._replace(command=Lookup(command.key, 0, command.space))
+    before = lookup(command.key)._replace(command=Lookup(command.key, space=command.space))
     both = txn(then=[before, write])
 
     def parse(raw: "tuple[bool, tuple[Any, ...]]", codec: "Codec[Any]") -> "Item[Any] | None":
@@ -1162,7 +1165,7 @@ class Paginator:
 
     def take(self, response: Page[V]) -> list[Item[V]]:
         """Return the items of a received page, and move the scan on to the next page."""
-        self._revision, items, self._rest = response
+        self._revision, items, self._rest, _ = response
         if self._remaining is not None:
             self._remaining -= len(items)
         return items

@@ -19,7 +19,11 @@ from .outcomes import NEVER, Completion, Failed, Ok, Outcome, Token, rejected
 LOST_CHECK_S = 1.0
 """The shortest interval between scans for lost requests, since a scan visits every request."""
 
+REQUEST_KEY_BYTES = 1_048_576
+"""A request ends once its keys reach this size."""
+
 _HEAVY_OPCODES = {opcode for opcode, spec in COMMANDS.items() if spec.cost is Cost.HEAVY}
+_SINGLE_KEY_OPCODES = {opcode for opcode, spec in COMMANDS.items() if spec.single_key}
 
 
 @dataclass(slots=True)
@@ -271,9 +275,13 @@ def _next_batch(calls: list[ReadCall]) -> list[ReadCall]:
 
     An expensive read always gets a request of its own.
     """
+    size = 0
     for index, call in enumerate(calls):
-        if call.operation[0] in _HEAVY_OPCODES:
+        operation = call.operation
+        if operation[0] in _HEAVY_OPCODES or size >= REQUEST_KEY_BYTES:
             return calls[: index or 1]
+        if operation[0] in _SINGLE_KEY_OPCODES:
+            size += len(operation[1])
     return calls
 
 

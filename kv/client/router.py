@@ -4,14 +4,24 @@ from collections.abc import Iterable
 from random import Random
 from typing import Any
 
-from ...messages.client import ClientReply, ErrorResponse, Operation, Welcome, WriteResponse
+from ...messages.client import (
+    LINEARIZABLE,
+    ClientReply,
+    ErrorResponse,
+    Operation,
+    Welcome,
+    WriteResponse,
+)
+from ...messages.client_codec import request_bytes_max
 from ...messages.codec import CodecError
 from ...messages.errors import ErrorCode
 from ...messages.peer import SYSTEM_REGION
+from ..commands import encode, is_write
 from ..commands.validate import SizeLimits, Validator
 from .admin import NodeCalls, NodeRequest
+from .follow_up import PARTIAL_OPCODES, FollowedCall, follow_up, is_complete
 from .login import Authenticator, Credentials
-from .outcomes import NEVER, Completion, Failed, Token
+from .outcomes import NEVER, Completion, Failed, Ok, Outcome, Token, Unknown
 from .reads import ReadCall
 from .session import WATCH_LOST_S, Observer, Outgoing, Session, SharedState
 
@@ -51,6 +61,7 @@ class Router:
         self._shared = SharedState(
             Authenticator(credentials), self._completed, observer or Observer(), watch_lost_s
         )
+        self._has_unsent_follow_ups = False
         self._sessions: dict[int, Session] = {}  # by region
         self._id_ranges: list[Session] = []
         if self._initial_endpoints:
@@ -107,8 +118,10 @@ class Router:
         session = self._sessions.get(region) or self.session(region)
         if failure := _validate(self._write_validator, operation):
             self._completed.append((token, failure))
-        else:
-            session.write(token, operation, deadline)
+            return
+        if operation[0] in PARTIAL_OPCODES:
+            token = FollowedCall(token, operation, LINEARIZABLE, deadline, region)
+        session.write(token, operation, deadline)
 
     def read(self, consistency: int, call: ReadCall, region: int = SYSTEM_REGION) -> None:
         """Submit a read. It may overtake writes that were submitted earlier."""
@@ -116,8 +129,12 @@ class Router:
         if failure := _validate(self._read_validator, call.operation):
             self._completed.append((call.token, failure))
             call.token = None
-        else:
-            session.read(consistency, call)
+            return
+        if call.operation[0] in PARTIAL_OPCODES:
+            call.token = FollowedCall(
+                call.token, call.operation, consistency, call.deadline, region
+            )
+        session.read(consistency, call)
 
     def cancel(self, call: ReadCall, region: int = SYSTEM_REGION) -> None:
         """Cancel a long-poll read. It produces no result, and its server is told to drop it."""
@@ -165,18 +182,44 @@ class Router:
     def turn(self, now: float) -> tuple[list[Outgoing], list[Completion]]:
         """Return the messages to send now, in order, and the calls that have completed."""
         self._now = now
+        completed = self.take_completed() if self._completed else []  # may queue follow-up reads
+        self._has_unsent_follow_ups = False
         messages: list[Outgoing] = []
         for session in self._id_ranges:
             messages += session.turn(now)
         if self._node_calls.pending:
             messages += self._node_calls.turn(now)
-        return messages, self.take_completed()
+        return messages, completed + self.take_completed() if self._completed else completed
 
     def take_completed(self) -> list[Completion]:
         """Remove and return the calls that have completed."""
-        completed = self._completed.copy()
+        completed: list[Completion] = []
+        for completion in self._completed:  # a follow-up read that fails at once extends the list
+            if type(completion[0]) is not FollowedCall:
+                completed.append(completion)
+            elif (outcome := self._follow_up(*completion)) is not None:
+                completed.append((completion[0].token, outcome))
         self._completed.clear()
         return completed
+
+    def _follow_up(self, call: FollowedCall, outcome: Outcome) -> Outcome | None:
+        """Return the outcome of a call, or submit the next read that it needs and return None."""
+        if not isinstance(outcome, Ok):
+            # If the results of a transaction cannot be fetched, it has still been applied.
+            return Unknown(outcome.code) if call.reads and is_write(call.operation) else outcome
+        reads, value = call.reads, outcome.value
+        if reads is None:
+            if is_complete(call.operation, value):
+                return outcome
+            reads, value = follow_up(call.operation, value), None
+            call = call._replace(reads=reads, revision=outcome.revision)
+        try:
+            read = ReadCall(call, encode(reads.send(value)), call.deadline)
+        except StopIteration as stop:
+            return Ok(stop.value, call.revision)
+        self._has_unsent_follow_ups = True
+        self.session(call.region).read(call.consistency, read)
+        return None
 
     def take_unresponsive(self) -> set[str]:
         """Return the endpoints whose connections seem dead, so that the caller can reconnect.
@@ -188,7 +231,9 @@ class Router:
         return self._node_calls.take_timed_out() - in_use
 
     def due(self, now: float) -> float:
-        """Return the time when the next timeout or retry is due. Call `turn()` at that time."""
+        """Return the time at which `turn` must run next to handle timeouts and retries."""
+        if self._has_unsent_follow_ups:
+            return now
         due = self._node_calls.due(now) if self._node_calls.pending else NEVER
         for session in self._id_ranges:
             due = min(due, session.due(now))
@@ -199,10 +244,11 @@ class Router:
 
         A write that a server may have executed is reported as having an unknown outcome.
         """
+        completed = self.take_completed()  # may queue follow-up reads, which must fail too
         self._node_calls.fail(ErrorCode.CLOSED)
         for session in self._id_ranges:
             session.fail_all(ErrorCode.CLOSED)
-        return self.take_completed()
+        return completed + self.take_completed()
 
     def _on_write_reply(
         self, endpoint: str, reply: WriteResponse | ErrorResponse, now: float
@@ -218,6 +264,9 @@ class Router:
         limits = SizeLimits(reply.key_bytes_max, reply.value_bytes_max)
         if limits != self.limits:
             self._set_limits(limits)
+            # A server closes the connection of an oversized request instead of responding.
+            for session in self._id_ranges:
+                session.fail_oversized_writes(request_bytes_max(limits.value_bytes_max))
 
     def _set_limits(self, limits: SizeLimits) -> None:
         self.limits = limits

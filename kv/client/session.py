@@ -31,6 +31,7 @@ from ...messages.client import (
     WriteRequest,
     WriteResponse,
 )
+from ...messages.client_codec import REQUEST_HEADER_BYTES
 from ...messages.errors import ErrorCode
 from .login import Authenticator
 from .outcomes import NEVER, Completion, Failed, Token
@@ -597,6 +598,10 @@ class Session:
 
     def cancel(self, call: ReadCall) -> None:
         self._watches.cancel(call)
+
+    def fail_oversized_writes(self, size: int) -> None:
+        """Fail the pending writes that would not fit into a request of `size` bytes."""
+        self._completed += self._writes.abandon_larger_than(size - REQUEST_HEADER_BYTES)
 
     def fail_all(self, code: ErrorCode) -> None:
         """Complete every pending call with this error."""

@@ -41,9 +41,6 @@ class OneKey:
     def get(self, _key: bytes) -> bytes | None:
         return self.value
 
-    def exists(self, _key: bytes) -> bool:
-        return self.value is not None
-
     def size(self, _key: bytes) -> int:
         return len(self.value or b"")
 
@@ -56,8 +53,9 @@ class OneKey:
     def append(self, _key: bytes, value: bytes) -> None:
         self.value = (self.value or b"") + value
 
-    def delete(self, _key: bytes) -> None:
-        self.value = None
+    def delete(self, _key: bytes) -> bool:
+        existed, self.value = self.value is not None, None
+        return existed
 
 
 class TxnBuffer:

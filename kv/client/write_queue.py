@@ -251,6 +251,9 @@ class WriteQueue:
     def abandon_all(self, code: ErrorCode) -> list[Completion]:
         return self.abandon(list(self._calls), code)
 
+    def abandon_larger_than(self, size: int) -> list[Completion]:
+        return self.abandon([call for call in self._calls if call.size > size], ErrorCode.TOO_LARGE)
+
     def expire(self, now: float, code: ErrorCode) -> list[Completion]:
         """Abandon the writes whose deadline has passed."""
         if now < self.due:

@@ -42,7 +42,7 @@ class Cost(Enum):
 
     LIGHT = auto()  # thousands
     LARGE_RESULT = auto()  # LARGE_RESULTS_MAX, because the session has to keep their results
-    HEAVY = auto()  # only one, because it may visit thousands of keys
+    HEAVY = auto()  # only one, because it may visit any number of keys
 
 
 LARGE_RESULTS_MAX = 16
@@ -90,7 +90,7 @@ COMMANDS: dict[int, Spec] = {
     23: Spec(Count, Kind.READ, Cost.HEAVY, on_full_disk=True),
     24: Spec(Changes, Kind.WATCH, Cost.HEAVY),
     25: Spec(ListSpaces, Kind.READ, on_full_disk=True),
-    26: Spec(TimeToLive, Kind.READ, on_full_disk=True),
+    26: Spec(TimeToLive, Kind.READ, Cost.HEAVY, on_full_disk=True),
     27: Spec(ListLeases, Kind.READ, Cost.HEAVY, on_full_disk=True),
     28: Spec(ListAlarms, Kind.READ, on_full_disk=True),
     29: Spec(Expire, Kind.WRITE, single_key=True, adds_data=True),

@@ -2,14 +2,23 @@
 
 A command is a NamedTuple with an `apply` method. Its fields are its wire and log format, and their
 types tell the validator which values to accept. Reads get a `View`; writes get a `Txn`.
+
+A command that may visit any number of keys implements `apply` as a generator, which yields after
+each chunk. The node can then do other work before it resumes the command (decision 0050).
 """
 
-from collections.abc import Iterable, Iterator, Mapping
-from typing import Any, NamedTuple, NewType, Protocol
+from collections.abc import Generator, Iterator, Mapping
+from types import GeneratorType
+from typing import Any, NamedTuple, NewType, Protocol, TypeVar
 
 from ...messages.errors import ErrorCode
-from ...messages.history import Record, Transition
+from ...messages.history import Chunk, EventChunk, KeyRange, Record
 from ...messages.meta import Alarm, MemberAddress, Space
+
+T = TypeVar("T")
+
+Sliced = Generator[int, None, T]
+"""A computation that can pause. It yields the work done since it last paused, and returns a T."""
 
 Key = NewType("Key", bytes)
 """A key of 1 to `key_bytes_max` bytes."""
@@ -34,40 +43,60 @@ NAME_BYTES_MAX = 64
 STEP_BYTES = 16_384
 """Work is measured in steps. Visiting a key is one step, and so is reading this many bytes."""
 
-HISTORY_STEPS = 100
-"""The cost of one lookup in the history, which may have to search many flushes."""
+HISTORY_STEPS = 50
+"""The cost of reading a key at a past revision, which may follow dozens of its versions."""
 
 REWRITTEN_BYTES_PER_STEP = 256
 """Changing a key's expiry writes its value again, which a tiny request must not get for free."""
 
 DEADLINE_MS_MAX = 2**62
 
-STEPS_MAX = 20_000
-"""The work limit of one transaction or read request, roughly in keys visited."""
-
-LeaseStatus = tuple[int, int, tuple[tuple[bytes, bytes], ...]]
-"""A lease's granted and remaining time in milliseconds, and its keys as (space, key)."""
+Attachment = tuple[int, bytes]
+"""The ID of a space, and a key in that space."""
 
 
 class KeyReader(Protocol):
     """Read access to one space (a namespace of keys).
 
-    Ranges are `[start, end)`; an empty end means no upper bound.
+    Ranges are `[start, end)`; an empty end means no upper bound. A `revision` of 0 reads the
+    current state. Any other reads that revision plus the first `offset` changes of the next one.
     """
 
-    def get(self, key: bytes) -> bytes | None:
-        """Return the key's value, or None if the key does not exist."""
+    @property
+    def revision(self) -> int:
+        """The last committed revision."""
 
-    def record(self, key: bytes) -> Record | None:
+    @property
+    def offset(self) -> int:
+        """The number of changes that the current transaction has made to this space."""
+
+    @property
+    def has_history(self) -> bool:
+        """Whether past revisions of this space stay readable."""
+
+    def get(self, key: bytes) -> bytes | None:
+        """Return the key's current value, or None if the key does not exist."""
+
+    def record(self, key: bytes, revision: int = 0, offset: int = 0) -> Record | None:
         """Return the key's value and metadata, or None if the key does not exist."""
 
     def scan(
-        self, start: bytes, end: bytes, revision: int = 0, *, reverse: bool = False
-    ) -> Iterator[tuple[bytes, Record]]:
-        """Iterate over a range as of `revision`; 0 means the current state."""
+        self,
+        keys: KeyRange,
+        revision: int = 0,
+        offset: int = 0,
+        *,
+        reverse: bool = False,
+        values: bool = True,
+        limit: int = 0,
+    ) -> Chunk:
+        """Read the first keys of a range, but at most `limit` unless that is 0."""
 
-    def transitions(self, start: bytes, end: bytes, after: int) -> Iterator[Transition]:
-        """Iterate over the changes to a range after a revision, oldest first."""
+    def count(self, keys: KeyRange, revision: int, offset: int) -> tuple[int, KeyRange | None, int]:
+        """Count the first keys of a range. Return the count, the remaining range and the work."""
+
+    def events(self, keys: KeyRange, after: int, offset: int, *, previous: bool) -> EventChunk:
+        """Read the first committed changes to a range after a revision and an offset."""
 
 
 class Keys(KeyReader, Protocol):
@@ -77,26 +106,11 @@ class Keys(KeyReader, Protocol):
     def value_bytes_max(self) -> int:
         """The size limit for values in this keyspace; the same on every replica."""
 
-    def exists(self, key: bytes) -> bool:
-        """Return whether the key exists.
-
-        Write commands use this, so it checks for write permission instead of read permission.
-        """
-
     def size(self, key: bytes) -> int:
         """Return the length of the key's value, or 0 if the key does not exist.
 
         Write commands use this, so it checks for write permission instead of read permission.
         """
-
-    def names(self, start: bytes, end: bytes) -> Iterator[bytes]:
-        """Iterate over the keys of a range without their values.
-
-        Range deletes use this, so it checks for write permission instead of read permission.
-        """
-
-    def is_changed(self, start: bytes, end: bytes, since: int) -> bool:
-        """Return whether any key in the range was written or deleted after revision `since`."""
 
     def put(self, key: bytes, value: bytes, expiry: int = 0) -> None:
         """Set a key's value and when the key expires.
@@ -108,8 +122,11 @@ class Keys(KeyReader, Protocol):
     def append(self, key: bytes, value: bytes) -> None:
         """Append to the value, creating the key if it does not exist."""
 
-    def delete(self, key: bytes) -> None:
-        """Delete a key that exists."""
+    def delete(self, key: bytes) -> bool:
+        """Delete a key, and return whether it existed."""
+
+    def delete_chunk(self, keys: KeyRange) -> Chunk:
+        """Delete the first keys of a range, and return them with empty values."""
 
 
 class Leases(Protocol):
@@ -118,10 +135,10 @@ class Leases(Protocol):
     def grant(self, lease: int, ttl_ms: int) -> int:
         """Grant a lease and return its ID, or 0 if the ID is taken. An ID of 0 allocates one."""
 
-    def renew(self, lease: int) -> bool:
-        """Reset a lease's remaining time to its TTL. Return False if it does not exist."""
+    def renew(self, lease: int) -> int:
+        """Reset a lease's remaining time and return its TTL in ms, or 0 if it does not exist."""
 
-    def revoke(self, lease: int) -> bool:
+    def revoke(self, lease: int) -> Sliced[bool]:
         """Revoke a lease and delete its keys. Return False if it does not exist."""
 
 
@@ -160,7 +177,10 @@ class View(Protocol):
     """What a read command can see."""
 
     steps: int
-    """The work done so far, in steps. Commands add work that the view cannot see."""
+    """The work done so far, which decides how many of a session's writes fit into one log entry.
+
+    It must be equal on all replicas, unlike the work that a sliced command yields.
+    """
 
     @property
     def revision(self) -> int:
@@ -184,11 +204,14 @@ class View(Protocol):
     def keys(self, space: bytes | None) -> KeyReader:
         """Return the keys of a keyspace, or reject the command if the keyspace does not exist."""
 
-    def lease_ids(self) -> Iterable[int]:
-        """Return the IDs of all leases, in no particular order."""
+    def lease_ids(self, after: int, limit: int) -> Sliced[list[int]]:
+        """Return the first `limit` lease IDs above `after`, in ascending order."""
 
-    def time_to_live(self, lease: int) -> LeaseStatus | None:
-        """Return a lease's status, or None if it does not exist."""
+    def lease_times(self, lease: int) -> tuple[int, int] | None:
+        """Return a lease's granted and remaining time in ms, or None if it does not exist."""
+
+    def lease_keys(self, lease: int, start: Attachment, limit: int) -> Sliced[list[Attachment]]:
+        """Return the first `limit` keys of a lease from `start` on, in ascending order."""
 
 
 class Txn(View, Protocol):
@@ -210,7 +233,10 @@ class Command(Protocol):
     def __iter__(self) -> Iterator[Any]: ...
 
     def apply(self, context: Any, /) -> Any:  # noqa: ANN401 - a View or a Txn; results vary
-        """Execute the command. If a write returns None, the client receives the new revision."""
+        """Execute the command, or return a `Sliced` generator that does.
+
+        If the result of a write is None, the client receives the new revision.
+        """
 
 
 class Noop(NamedTuple):
@@ -239,25 +265,20 @@ class Rejected(Exception):  # noqa: N818 - an expected outcome, not a fault
         self.limit = limit
 
 
-class ScanInterrupted(Rejected):
-    """Raised when a scan of an old revision hits its work limit; it can resume at `key`.
-
-    This happens when the scan skips many keys that did not exist at that revision.
-    """
-
-    def __init__(self, key: bytes, skipped: int) -> None:
-        super().__init__(ErrorCode.TOO_MANY_KEYS, skipped)
-        self.key = key
+def execute(command: Command, context: View) -> Sliced[Any]:
+    """Run a command, whether or not it is sliced, and return its result."""
+    result = command.apply(context)
+    return (yield from result) if type(result) is GeneratorType else result
 
 
-def charge(view: View, steps: int) -> None:
-    """Add `steps` to a transaction's work, and reject the transaction if it exceeds STEPS_MAX.
-
-    A step is the unit of work: about the cost of visiting one small key.
-    """
-    view.steps += steps
-    if view.steps > STEPS_MAX:
-        raise Rejected(ErrorCode.TOO_MANY_KEYS, STEPS_MAX)
+def complete(computation: Sliced[T]) -> T:
+    """Run a sliced computation to its end without pausing."""
+    try:
+        while True:
+            next(computation)
+    except StopIteration as stop:
+        result: T = stop.value
+        return result
 
 
 def expiry_after(view: View, ttl_ms: int) -> int:
@@ -267,14 +288,6 @@ def expiry_after(view: View, ttl_ms: int) -> int:
     A `ttl_ms` of 0 returns 0, which means that the key never expires.
     """
     return -min(view.now_ms + ttl_ms, DEADLINE_MS_MAX) if ttl_ms else 0
-
-
-def record_steps(record: Record) -> int:
-    """Return how much reading this record counts toward a request's work limit.
-
-    A record costs 1, plus 1 for every STEP_BYTES bytes of its value.
-    """
-    return 1 + len(record.value) // STEP_BYTES
 
 
 def approximate_size(value: Any) -> int:  # noqa: ANN401 - any operation or result

@@ -2,11 +2,8 @@
 
 from typing import NamedTuple
 
-from ...messages.errors import ErrorCode
-from .command import Bound, Key, Rejected, SpaceName, Txn
-
-DELETED_KEYS_MAX = 10_000
-"""The most keys that one DeleteRange removes; fewer if their values are large."""
+from ...messages.history import KeyRange
+from .command import Bound, Key, Sliced, SpaceName, Txn
 
 
 class Delete(NamedTuple):
@@ -16,11 +13,7 @@ class Delete(NamedTuple):
     space: SpaceName = None
 
     def apply(self, txn: Txn) -> bool:
-        keys = txn.keys(self.space)
-        existed = keys.exists(self.key)
-        if existed:
-            keys.delete(self.key)
-        return existed
+        return txn.keys(self.space).delete(self.key)
 
 
 class DeleteRange(NamedTuple):
@@ -30,14 +23,12 @@ class DeleteRange(NamedTuple):
     end: Bound
     space: SpaceName = None
 
-    def apply(self, txn: Txn) -> int:
-        keys = txn.keys(self.space)
-        matches: list[bytes] = []
-        steps_before = txn.steps
-        for key in keys.names(self.start, self.end):
-            if txn.steps - steps_before > DELETED_KEYS_MAX:
-                raise Rejected(ErrorCode.TOO_MANY_KEYS, len(matches))
-            matches.append(key)
-        for key in matches:
-            keys.delete(key)
-        return len(matches)
+    def apply(self, txn: Txn) -> Sliced[int]:
+        keys, count = txn.keys(self.space), 0
+        rest: KeyRange | None = self.start, self.end
+        while rest is not None:
+            rows, rest, work = keys.delete_chunk(rest)
+            count += len(rows)
+            yield work
+        txn.steps += count
+        return count

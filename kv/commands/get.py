@@ -3,7 +3,7 @@
 from typing import NamedTuple
 
 from ...messages.history import Record
-from .command import Key, KeyReader, SpaceName, View
+from .command import Key, SpaceName, View
 
 
 class Get(NamedTuple):
@@ -11,13 +11,14 @@ class Get(NamedTuple):
 
     key: Key
     revision: int = 0  # 0 reads the current state
+    offset: int = 0  # also include this many changes of the next revision
     space: SpaceName = None
 
     def apply(self, view: View) -> bytes | None:
-        key, revision, space = self
+        key, revision, offset, space = self
         if not revision:
             return view.keys(space).get(key)
-        record = _record_at(view.keys(space), key, revision)
+        record = view.keys(space).record(key, revision, offset)
         return record.value if record else None
 
 
@@ -26,12 +27,8 @@ class Lookup(NamedTuple):
 
     key: Key
     revision: int = 0  # 0 reads the current state
+    offset: int = 0  # also include this many changes of the next revision
     space: SpaceName = None
 
     def apply(self, view: View) -> Record | None:
-        keys = view.keys(self.space)
-        return _record_at(keys, self.key, self.revision) if self.revision else keys.record(self.key)
-
-
-def _record_at(keys: KeyReader, key: bytes, revision: int) -> Record | None:
-    return next((record for _, record in keys.scan(key, key + b"\0", revision)), None)
+        return view.keys(self.space).record(self.key, self.revision, self.offset)

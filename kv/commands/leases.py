@@ -1,14 +1,14 @@
 """Lease commands. When a lease expires or is revoked, the keys attached to it are deleted."""
 
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
-from .command import LeaseStatus, Txn, View
+from .command import Bound, Sliced, Txn, View
 
 PAGE_LEASES = 1_000
 """The most lease IDs that one ListLeases returns."""
 
-LEASES_PER_STEP = 10
-"""Listing this many leases costs one step of work."""
+PAGE_KEYS, PAGE_BYTES = 1_000, 131_072
+"""One TimeToLive returns keys until it reaches either limit."""
 
 LeaseIds = tuple[int, ...]
 
@@ -24,13 +24,13 @@ class Grant(NamedTuple):
 
 
 class Renew(NamedTuple):
-    """Renew leases. Returns one byte per lease: 1 if it was renewed, 0 if it does not exist."""
+    """Renew leases. Returns the TTL of each in milliseconds, or 0 if it does not exist."""
 
     leases: LeaseIds
 
-    def apply(self, txn: Txn) -> bytes:
+    def apply(self, txn: Txn) -> tuple[int, ...]:
         txn.steps += len(self.leases)
-        return bytes(map(txn.leases().renew, self.leases))
+        return tuple(map(txn.leases().renew, self.leases))
 
 
 class Revoke(NamedTuple):
@@ -38,17 +38,39 @@ class Revoke(NamedTuple):
 
     lease: int
 
-    def apply(self, txn: Txn) -> bool:
+    def apply(self, txn: Txn) -> Sliced[bool]:
         return txn.leases().revoke(self.lease)
 
 
 class TimeToLive(NamedTuple):
-    """Return a lease's granted time, remaining time and keys, or None if it does not exist."""
+    """Return a lease's status and one page of its keys, or None if it does not exist.
+
+    The status is (granted ms, remaining ms, keys, next page). Each key is (space, key). The next
+    page is the `space_id` and `start` to continue with, or () after the last page.
+    """
 
     lease: int
+    with_keys: int = 1
+    space_id: int = 0
+    start: Bound = Bound(b"")
 
-    def apply(self, view: View) -> LeaseStatus | None:
-        return view.time_to_live(self.lease)
+    def apply(self, view: View) -> Sliced[tuple[Any, ...] | None]:
+        lease, with_keys, space_id, start = self
+        times = view.lease_times(lease)
+        if times is None or not with_keys:
+            return times and (*times, (), ())
+        attachments = yield from view.lease_keys(lease, (space_id, start), PAGE_KEYS + 1)
+        view.steps += len(attachments)
+        names = {space.id: name for name, space in view.spaces.items()}
+        keys: list[tuple[bytes, bytes]] = []
+        size = 0
+        for count, (space_id, key) in enumerate(attachments):
+            if count == PAGE_KEYS or size >= PAGE_BYTES:
+                return *times, tuple(keys), (space_id, key)
+            if space_id in names:  # otherwise its space was dropped
+                keys.append((names[space_id], key))
+                size += len(key)
+        return *times, tuple(keys), ()
 
 
 class ListLeases(NamedTuple):
@@ -56,7 +78,7 @@ class ListLeases(NamedTuple):
 
     after: int
 
-    def apply(self, view: View) -> LeaseIds:
-        leases = list(view.lease_ids())
-        view.steps += 1 + len(leases) // LEASES_PER_STEP
-        return tuple(sorted(lease for lease in leases if lease > self.after)[:PAGE_LEASES])
+    def apply(self, view: View) -> Sliced[LeaseIds]:
+        leases = yield from view.lease_ids(self.after, PAGE_LEASES)
+        view.steps += len(leases)
+        return tuple(leases)

@@ -1,13 +1,11 @@
-"""Commands that read a range of keys, one page at a time."""
+"""Commands that read a range of keys."""
 
-from collections.abc import Iterator
-from heapq import nlargest, nsmallest
+from collections.abc import Callable, Iterable
 from operator import itemgetter
-from typing import Any, Literal, NamedTuple
+from typing import Literal, NamedTuple
 
-from ...messages.errors import ErrorCode
-from ...messages.history import Record
-from .command import Bound, Rejected, ScanInterrupted, SpaceName, View
+from ...messages.history import KeyRange, Row
+from .command import STEP_BYTES, Bound, KeyReader, Sliced, SpaceName, View
 
 PAGE_KEYS = 1_000
 """The most keys in one page."""
@@ -15,8 +13,10 @@ PAGE_KEYS = 1_000
 PAGE_BYTES = 524_288
 """A page ends once its keys and values reach this size."""
 
-PAGE_STEPS = 10_000
-"""One request visits about this many keys, or fewer if values are large. That takes about 10 ms."""
+SORTED_KEYS_MAX, SORTED_BYTES_MAX = 10_000, 4_194_304
+"""A server leaves a sort to the client if it would have to hold more keys or bytes than this."""
+
+COUNTED_KEYS_PER_STEP = 100
 
 SortOrder = Literal["key", "create_revision", "mod_revision", "version", "value"]
 
@@ -30,15 +30,18 @@ SORT_OPTIONS: dict[SortOrder, int] = {
 }
 """The option bit for each sort order, listed in the order of a row's columns."""
 
-Row = tuple[Any, ...]
-"""(key, create_revision, mod_revision, version, value, expiry)"""
+SORT_BITS = sum(SORT_OPTIONS.values())
 
 
 class Scan(NamedTuple):
-    """Return one page of `[start, end)` as (revision, next key, rows).
+    """Return one page of `[start, end)` as (revision, next key, rows, offset).
 
-    The next key is where the following page starts; it is empty after the last page. A scan with a
-    sort option returns only one page. The revision filters are inclusive, and 0 disables them.
+    The next key is where the following page starts; it is empty after the last page. That page must
+    be read at the returned revision and offset. The revision filters are inclusive, and 0 disables
+    them.
+
+    With a sort option, the page has the first `limit` rows of the whole range in that order. If
+    those are too large, it has no rows and a next key, and the client has to sort the range itself.
     """
 
     start: Bound
@@ -50,88 +53,134 @@ class Scan(NamedTuple):
     max_create_revision: int = 0
     min_mod_revision: int = 0
     max_mod_revision: int = 0
+    offset: int = 0  # also include this many changes of the next revision
     space: SpaceName = None
 
-    def apply(self, view: View) -> tuple[int, bytes, tuple[Row, ...]]:
-        revision = self.revision or view.revision
-        if self.options >= SORT_OPTIONS["key"]:
-            return revision, b"", tuple(self._sorted_rows(view))
-        rows: list[Row] = []
-        try:
-            next_key = self._fill_page(rows, view)
-        except ScanInterrupted as interrupted:
-            next_key = interrupted.key
-        return revision, next_key, tuple(rows)
+    def apply(self, view: View) -> Sliced[tuple[int, bytes, tuple[Row, ...], int]]:
+        keys = view.keys(self.space)
+        read = self._sorted_page if self.options & SORT_BITS else self._page
+        next_key, rows = yield from read(view, keys)
+        view.steps += _size(rows) // STEP_BYTES
+        if self.revision:
+            return self.revision, next_key, tuple(rows), self.offset
+        return keys.revision, next_key, tuple(rows), keys.offset
 
-    def _fill_page(self, rows: list[Row], view: View) -> bytes:
-        """Append one page to `rows` and return the next page's first key, if there is one."""
-        start, end, revision, limit, options, *filters, space = self
-        size, steps_before, visited = 0, view.steps, 0
-        limit, is_filtered = min(limit, PAGE_KEYS), any(filters)
-        records = view.keys(space).scan(start, end, revision, reverse=bool(options & REVERSE))
-        if revision and not limit and not options & REVERSE:
-            return start or b"\0"  # the revision and the permissions are checked; skip the history
-        for key, record in records:
-            is_over_budget = visited and view.steps - steps_before > PAGE_STEPS
-            if len(rows) == limit or size >= PAGE_BYTES or is_over_budget:
-                return key
-            visited += 1
-            if is_filtered and not self._matches(record):
-                continue
-            create_revision, mod_revision, version, value, expiry = record
-            size += len(key) + len(value)
-            value = b"" if options & KEYS_ONLY else value
-            rows.append((key, create_revision, mod_revision, version, value, expiry))
-        return b""
-
-    def _sorted_rows(self, view: View) -> Iterator[Row]:
-        """Yield the first `limit` rows in the requested order, breaking ties by key."""
+    def first_in_order(self, rows: list[Row]) -> list[Row]:
+        """Return the first `limit` rows in the requested order, breaking ties by key."""
         columns = [index for index, bit in enumerate(SORT_OPTIONS.values()) if self.options & bit]
-        select = nlargest if self.options & REVERSE else nsmallest
-        rows = select(min(self.limit, PAGE_KEYS), self._all_rows(view), itemgetter(*columns, 0))
+        rows.sort(key=itemgetter(*columns, 0), reverse=bool(self.options & REVERSE))
+        return rows[: self.limit]
+
+    def _page(self, view: View, keys: KeyReader) -> Sliced[tuple[bytes, list[Row]]]:
+        """Return the first key of the next page, if there is one, and the rows of this page."""
+        limit, matches = min(self.limit, PAGE_KEYS), self._filter()
+        page: list[Row] = []
         size = 0
-        for count, full_row in enumerate(rows):
-            if size >= PAGE_BYTES:
-                raise Rejected(ErrorCode.TOO_MANY_KEYS, count)
-            row = (*full_row[:4], b"", full_row[5]) if self.options & KEYS_ONLY else full_row
-            size += len(row[0]) + len(row[4])
-            yield row
+        rest: KeyRange | None = self.start, self.end
+        while rest is not None:
+            is_full = len(page) == limit or size >= PAGE_BYTES
+            rows, rest, work = keys.scan(
+                rest,
+                self.revision,
+                self.offset,
+                reverse=bool(self.options & REVERSE),
+                values=not (is_full or self.options & KEYS_ONLY),
+                limit=1 if is_full else 0 if matches else limit - len(page),
+            )
+            for row in rows:
+                if len(page) == limit or size >= PAGE_BYTES:
+                    return row[0], page
+                view.steps += 1
+                if matches is None or matches(row):
+                    page.append(row)
+                    size += len(row[0]) + len(row[4])
+            yield work
+        return b"", page
 
-    def _all_rows(self, view: View) -> Iterator[Row]:
-        steps_before = view.steps
-        records = view.keys(self.space).scan(self.start, self.end, self.revision)
-        for count, (key, record) in enumerate(records):
-            if view.steps - steps_before > PAGE_STEPS:
-                raise Rejected(ErrorCode.TOO_MANY_KEYS, count)
-            if self._matches(record):
-                yield key, *record
+    def _sorted_page(self, view: View, keys: KeyReader) -> Sliced[tuple[bytes, list[Row]]]:
+        if self.options & SORT_BITS == SORT_OPTIONS["key"]:
+            next_key, page = yield from self._page(view, keys)
+            return (next_key, []) if next_key and len(page) < self.limit else (b"", page)
+        rows = yield from self._select(view, keys)
+        if rows is None:
+            return b"\0", []
+        if self.options & KEYS_ONLY:
+            return b"", without_values(rows)
+        size = 0
+        for index, (key, *_) in enumerate(rows):
+            record = keys.record(key, self.revision, self.offset)
+            assert record is not None
+            rows[index] = key, *record
+            size += len(key) + len(record.value)
+            if size > SORTED_BYTES_MAX:
+                return b"\0", []
+            yield 5 + len(record.value) // STEP_BYTES
+        return b"", rows
 
-    def _matches(self, record: Record) -> bool:
-        created, modified = record.create_revision, record.mod_revision
-        if not self.min_create_revision <= created <= (self.max_create_revision or created):
-            return False
-        return self.min_mod_revision <= modified <= (self.max_mod_revision or modified)
+    def _select(self, view: View, keys: KeyReader) -> Sliced[list[Row] | None]:
+        """Return the first rows in the requested order, or None if there are too many to hold.
+
+        Their values are loaded only if the order depends on them.
+        """
+        by_value, matches = bool(self.options & SORT_OPTIONS["value"]), self._filter()
+        selected: list[Row] = []
+        size = 0
+        rest: KeyRange | None = self.start, self.end
+        while rest is not None:
+            rows, rest, work = keys.scan(rest, self.revision, self.offset, values=by_value)
+            for row in rows:  # one by one, so that the outcome does not depend on the chunks
+                view.steps += 1
+                if matches is None or matches(row):
+                    selected.append(row)
+                    size += len(row[0]) + len(row[4])
+                if len(selected) > self.limit + PAGE_KEYS or size > SORTED_BYTES_MAX:
+                    selected = self.first_in_order(selected)
+                    size = _size(selected)
+                    if size > SORTED_BYTES_MAX // 2:
+                        return None
+                if len(selected) > SORTED_KEYS_MAX:
+                    return None
+            yield work + len(rows)
+        return self.first_in_order(selected)
+
+    def _filter(self) -> Callable[[Row], bool] | None:
+        """Return a function that tests a row against the revision filters, if there are any."""
+        filters = min_created, max_created, min_modified, max_modified = self[5:9]
+        if not any(filters):
+            return None
+        return lambda row: (
+            min_created <= row[1] <= (max_created or row[1])
+            and min_modified <= row[2] <= (max_modified or row[2])
+        )
 
 
 class Count(NamedTuple):
-    """Count keys in `[start, end)` and return (revision, next key, count).
-
-    One request does a bounded amount of work, and the client continues from the next key. That key
-    is empty once the whole range is counted.
-    """
+    """Count the keys in `[start, end)` and return (revision, count)."""
 
     start: Bound
     end: Bound
     revision: int  # 0 reads the current state
+    offset: int = 0  # also include this many changes of the next revision
     space: SpaceName = None
 
-    def apply(self, view: View) -> tuple[int, bytes, int]:
-        revision, count, steps_before = self.revision or view.revision, 0, view.steps
-        try:
-            for key, _ in view.keys(self.space).scan(self.start, self.end, self.revision):
-                if count and view.steps - steps_before > PAGE_STEPS:
-                    return revision, key, count
-                count += 1
-        except ScanInterrupted as interrupted:
-            return revision, interrupted.key, count
-        return revision, b"", count
+    def apply(self, view: View) -> Sliced[tuple[int, int]]:
+        keys, total = view.keys(self.space), 0
+        rest: KeyRange | None = self.start, self.end
+        while rest is not None:
+            count, rest, work = keys.count(rest, self.revision, self.offset)
+            total += count
+            yield work
+        view.steps += total if self.revision else total // COUNTED_KEYS_PER_STEP
+        return self.revision or keys.revision, total
+
+
+def without_values(rows: Iterable[Row]) -> list[Row]:
+    """Return the rows with empty values."""
+    return [
+        (key, created, modified, version, b"", expiry)
+        for key, created, modified, version, _, expiry in rows
+    ]
+
+
+def _size(rows: Iterable[Row]) -> int:
+    return sum([len(row[0]) + len(row[4]) for row in rows])

@@ -1,16 +1,26 @@
 """etcd-style transactions: compare, then run one of two lists of commands atomically."""
 
 from collections.abc import Callable
-from operator import attrgetter, eq, gt, lt, ne
+from operator import eq, gt, itemgetter, lt, ne
 from typing import Any, NamedTuple
 
 from ...messages.errors import ErrorCode
-from ...messages.history import Record
-from .command import Command, Rejected, Txn, approximate_size, charge
+from ...messages.history import KeyRange, Row, split_position
+from .command import STEP_BYTES, Command, Keys, Rejected, Sliced, Txn, approximate_size, execute
+from .get import Get, Lookup
 from .put import Append, Put, PutWithOptions
+from .scan import Scan
 
 RESULT_BYTES_MAX = 262_144
-"""The size limit for a transaction's results, which stay in the session until acknowledged."""
+"""Results stay in the session until they are acknowledged, so reads beyond this size are deferred.
+
+The transaction then reports where in the history the read took place, and the client repeats it.
+"""
+
+SMALL_RESULT_BYTES = 64
+
+REVISIONS_PER_STEP = 10
+"""An UNCHANGED compare may have to examine every later change."""
 
 VALUE, VERSION, CREATE_REVISION, MOD_REVISION, LEASE, UNCHANGED = range(6)
 """Compare targets. UNCHANGED holds if no key in the range changed after revision `operand`."""
@@ -18,13 +28,14 @@ VALUE, VERSION, CREATE_REVISION, MOD_REVISION, LEASE, UNCHANGED = range(6)
 RELATIONS: tuple[Callable[[Any, Any], bool], ...] = (eq, ne, lt, gt)
 """The comparison operators. `Compare.relation` is an index into this tuple."""
 
-_FIELDS = {
-    VERSION: attrgetter("version"),
-    CREATE_REVISION: attrgetter("create_revision"),
-    MOD_REVISION: attrgetter("mod_revision"),
-    LEASE: attrgetter("lease"),
+_OPERANDS: dict[int, Callable[[Row], Any]] = {
+    CREATE_REVISION: itemgetter(1),
+    MOD_REVISION: itemgetter(2),
+    VERSION: itemgetter(3),
+    VALUE: itemgetter(4),
+    LEASE: lambda row: max(0, row[5]),
 }
-_MISSING = Record(0, 0, 0, b"")
+_MISSING = (b"", 0, 0, 0, b"", 0)
 _RETURN_REVISION = (Put, PutWithOptions, Append)
 
 
@@ -49,31 +60,52 @@ class Compare(NamedTuple):
         """
         raise TypeError("a compare has no truth value; pass each compare separately in `when`")
 
-    def holds(self, txn: Txn) -> bool:
+    def holds(self, txn: Txn) -> Sliced[bool]:
         """Evaluate the condition."""
         target, _, start, end, operand, space = self
         keys = txn.keys(space)
+        txn.steps += 1
         if target == UNCHANGED:
             assert isinstance(operand, int)
-            charge(txn, 1)
-            return not keys.is_changed(start, end, operand)
-        if end == start + b"\0":
-            charge(txn, 1)
-            return self._holds_for(keys.record(start))
-        is_empty = True
-        for _, record in keys.scan(start, end):
-            charge(txn, 0)
-            if not self._holds_for(record):
-                return False
-            is_empty = False
-        charge(txn, int(is_empty))
-        return not is_empty or self._holds_for(None)
+            txn.steps += max(0, keys.revision - operand) // REVISIONS_PER_STEP
+            return (yield from _is_unchanged(keys, (start, end), operand))
+        if end != start + b"\0":
+            return (yield from self._holds_for_range(txn, keys))
+        record = keys.record(start)
+        if record is None:
+            return self._holds_for_missing()
+        if len(record.value) >= STEP_BYTES:
+            yield len(record.value) // STEP_BYTES
+        return RELATIONS[self.relation](_OPERANDS[target]((start, *record)), operand)
 
-    def _holds_for(self, record: Record | None) -> bool:
-        relation = RELATIONS[self.relation]
-        if self.target == VALUE:
-            return record is not None and relation(record.value, self.operand)
-        return relation(_FIELDS[self.target](record or _MISSING), self.operand)
+    def _holds_for_range(self, txn: Txn, keys: Keys) -> Sliced[bool]:
+        relation, operand_of = RELATIONS[self.relation], _OPERANDS[self.target]
+        rest: KeyRange | None = self.start, self.end
+        is_empty = True
+        while rest is not None:
+            rows, rest, work = keys.scan(rest, values=self.target == VALUE)
+            for row in rows:
+                txn.steps += 1 + len(row[4]) // STEP_BYTES
+                if not relation(operand_of(row), self.operand):
+                    return False
+                is_empty = False
+            yield work
+        return not is_empty or self._holds_for_missing()
+
+    def _holds_for_missing(self) -> bool:
+        operand = _OPERANDS[self.target](_MISSING)
+        return self.target != VALUE and RELATIONS[self.relation](operand, self.operand)
+
+
+def _is_unchanged(keys: Keys, key_range: KeyRange, since: int) -> Sliced[bool]:
+    offset = 0
+    while True:
+        chunk = keys.events(key_range, since, offset, previous=False)
+        if chunk.rows or chunk.resume is None:
+            return not chunk.rows
+        revision, offset = split_position(chunk.resume)
+        since = revision - 1
+        yield chunk.work
 
 
 class Transaction(NamedTuple):
@@ -81,21 +113,31 @@ class Transaction(NamedTuple):
 
     All writes share one revision. As in etcd, every compare is evaluated before the first command
     runs, including the compares of nested transactions.
+
+    If reads were deferred, their results are None, and a third element lists (index, revision,
+    offset) for each. Repeating the read with that revision and offset yields its result.
     """
 
     compares: tuple[Compare, ...]
     then: tuple[Command, ...]
     otherwise: tuple[Command, ...]
 
-    def apply(self, txn: Txn) -> tuple[bool, tuple[Any, ...]]:
-        return self._choose_branch(txn).apply(txn)
+    def apply(self, txn: Txn) -> Sliced[tuple[Any, ...]]:
+        branch = yield from self._choose_branch(txn)
+        result, _ = yield from branch.run(txn, 0)
+        return result
 
-    def _choose_branch(self, txn: Txn) -> "_Branch":
-        succeeded = all(compare.holds(txn) for compare in self.compares)
-        commands = [
-            command._choose_branch(txn) if type(command) is Transaction else command  # noqa: SLF001
-            for command in (self.then if succeeded else self.otherwise)
-        ]
+    def _choose_branch(self, txn: Txn) -> Sliced["_Branch"]:
+        succeeded = True
+        for compare in self.compares:
+            succeeded = yield from compare.holds(txn)
+            if not succeeded:
+                break
+        commands: list[Any] = list(self.then if succeeded else self.otherwise)
+        for index, command in enumerate(commands):
+            if type(command) is Transaction:
+                commands[index] = yield from command._choose_branch(txn)  # noqa: SLF001
+                yield 1 + len(command.compares)
         return _Branch(succeeded, commands)
 
 
@@ -103,18 +145,42 @@ class _Branch(NamedTuple):
     """The branch of a transaction (`then` or `otherwise`) that its compares have selected."""
 
     succeeded: bool
-    commands: list[Command]
+    commands: list[Any]  # a nested transaction is represented by its own branch
 
-    def apply(self, txn: Txn) -> tuple[bool, tuple[Any, ...]]:
+    def run(self, txn: Txn, size: int) -> Sliced[tuple[tuple[Any, ...], int]]:
+        """Run the commands, given the size of all earlier results. Return the result and size."""
         results: list[Any] = []
-        size = 0
+        deferred: list[tuple[int, int, int]] = []
         for command in self.commands:
-            result = command.apply(txn)
+            steps_before = txn.steps
+            txn.steps += 1
+            if type(command) is _Branch:
+                nested_result, size = yield from command.run(txn, size)
+                results.append(nested_result)
+                continue
+            result = yield from execute(command, txn)
             if type(command) in _RETURN_REVISION:
-                result = txn.revision + 1
-            charge(txn, 1)
+                result = txn.keys(command.space).revision + 1
+            result_size = approximate_size(result)
+            is_too_large = result_size > max(SMALL_RESULT_BYTES, RESULT_BYTES_MAX - size)
+            if is_too_large and (position := _position_of_read(command, txn)):
+                deferred.append((len(results), *position))
+                result, result_size = None, SMALL_RESULT_BYTES
             results.append(result)
-            size += approximate_size(result)
-            if size > RESULT_BYTES_MAX:
-                raise Rejected(ErrorCode.TOO_LARGE, RESULT_BYTES_MAX)
-        return self.succeeded, tuple(results)
+            size += result_size
+            if size > 2 * RESULT_BYTES_MAX:
+                raise Rejected(ErrorCode.TOO_LARGE, 2 * RESULT_BYTES_MAX)
+            yield txn.steps - steps_before
+        if deferred:
+            return (self.succeeded, tuple(results), tuple(deferred)), size
+        return (self.succeeded, tuple(results)), size
+
+
+def _position_of_read(command: Command, txn: Txn) -> tuple[int, int] | None:
+    """Return the revision and offset at which a read can be repeated, or None if it cannot."""
+    if not isinstance(command, Get | Lookup | Scan):
+        return None
+    keys = txn.keys(command.space)
+    if not keys.has_history:
+        return None
+    return (command.revision, command.offset) if command.revision else (keys.revision, keys.offset)

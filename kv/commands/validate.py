@@ -3,7 +3,7 @@
 from typing import Any, NamedTuple
 
 from ...messages.client import KEY_BYTES_LIMIT, VALUE_BYTES_LIMIT, Operation
-from ...messages.client_codec import REQUEST_BYTES_MAX
+from ...messages.client_codec import REQUEST_HEADER_BYTES, request_bytes_max
 from ...messages.codec import INTEGER_MAX, CodecError
 from . import COMMANDS, LARGE_RESULTS_MAX, TRANSACTION, Cost, Kind, cost_of
 from .command import (
@@ -25,9 +25,6 @@ LIST_LENGTH_MAX = 1_024
 
 NESTING_MAX = 16
 """How deeply transactions may be nested."""
-
-TXN_BYTES_MAX = REQUEST_BYTES_MAX - 1_024
-"""The size limit for a whole transaction, which has to fit into one request."""
 
 
 class SizeLimits(NamedTuple):
@@ -81,6 +78,7 @@ class Validator:
             tuple[Command, ...]: _Rule(tuple, 0, LIST_LENGTH_MAX),
         }
         self._reads = reads
+        self._txn_bytes_max = request_bytes_max(limits.value_bytes_max) - REQUEST_HEADER_BYTES
         self._top_level: dict[int, tuple[_Rule, ...]] = {}
         self._nested: dict[int, tuple[_Rule, ...]] = {}
         for opcode, spec in COMMANDS.items():
@@ -156,7 +154,7 @@ class Validator:
                 raise CodecError("an operation is not an array that starts with an opcode")
             if not self._fits(nested, self._nested, index, depth + 1):
                 return False
-        return depth > 1 or approximate_size(operation) <= TXN_BYTES_MAX
+        return depth > 1 or approximate_size(operation) <= self._txn_bytes_max
 
 
 def _compare_fits(compare: object) -> bool:

@@ -1,61 +1,71 @@
 """The command behind watches: read the changes to a range since a revision."""
 
+from bisect import bisect_left
+from itertools import compress
+from operator import itemgetter
 from typing import NamedTuple
 
 from ...messages.codec import INTEGER_MAX
-from ...messages.errors import ErrorCode
-from ...messages.history import Transition
-from .command import Bound, Rejected, SpaceName, View
+from ...messages.history import Row, split_position
+from .command import Bound, SpaceName, View
 
 PAGE_EVENTS, PAGE_BYTES = 1_000, 524_288
-"""A response ends once it reaches either limit, but never in the middle of a revision."""
+"""A response ends soon after it reaches either limit."""
 
-PAGE_STEPS = 10_000
-"""A response also ends after this much work, even if the filters dropped every event."""
-
-REVISION_BYTES_MAX = 8_388_608
-"""If the events of one revision exceed this size, the watch fails with TOO_LARGE."""
+PAGE_STEPS = 5_000
+"""A response also ends after this much work, even if no change was in the range."""
 
 PREVIOUS, NO_PUTS, NO_DELETES = 1, 2, 4
-"""The option bits: include each key's previous record, omit puts, omit deletes."""
+"""The option bits: include each key's previous row, omit puts, omit deletes."""
 
 NOW = INTEGER_MAX
 """Passed as `after`, requests only the current revision."""
+
+ChangesResult = tuple[int, tuple[Row, ...], tuple[Row | None, ...], int]
 
 
 class Changes(NamedTuple):
     """Read the changes to the keys in `[start, end)` that happened after revision `after`.
 
-    Returns (revision, events). The events include every change up to the returned revision.
+    Returns (revision, rows, previous rows, offset). The rows include every change up to the
+    returned revision, in the order of the operations. A response ends between two revisions unless
+    one revision fills it. It then has a nonzero offset, and the client continues from there.
     """
 
     start: Bound
     end: Bound
     after: int
     options: int
+    offset: int = 0  # skip this many changes of the revision that follows `after`
     space: SpaceName = None
 
-    def apply(self, view: View) -> tuple[int, tuple[Transition, ...]]:
-        start, end, after, options, space = self
+    def apply(self, view: View) -> ChangesResult:
+        start, end, after, options, offset, space = self
         keys = view.keys(space)
         if after == NOW:
-            return view.revision, ()
-        events: list[Transition] = []
-        current = after
-        size = size_before_current = 0
-        steps_before = view.steps
-        for event in keys.transitions(start, end, after):
-            revision, key, record, previous = event
-            if revision > current:
-                is_over_budget = current > after and view.steps - steps_before > PAGE_STEPS
-                if len(events) >= PAGE_EVENTS or size >= PAGE_BYTES or is_over_budget:
-                    return current, tuple(events)
-                current, size_before_current = revision, size
-            if options & (NO_PUTS if record else NO_DELETES):
-                continue
-            previous = previous if options & PREVIOUS else None
-            size += len(key) + sum(len(each.value) for each in (record, previous) if each)
-            if size - size_before_current > REVISION_BYTES_MAX:
-                raise Rejected(ErrorCode.TOO_LARGE, REVISION_BYTES_MAX)
-            events.append(Transition(revision, key, record, previous))
-        return view.revision, tuple(events)
+            return keys.revision, (), (), 0
+        rows: list[Row] = []
+        previous: list[Row | None] = []
+        size, steps_max = 0, view.steps + PAGE_STEPS
+        while len(rows) < PAGE_EVENTS and size < PAGE_BYTES and view.steps < steps_max:
+            chunk = keys.events((start, end), after, offset, previous=bool(options & PREVIOUS))
+            view.steps += chunk.work
+            rows += chunk.rows
+            previous += chunk.previous
+            if chunk.resume is None:
+                return self._filtered(keys.revision, rows, previous, 0)
+            size += sum([len(row[0]) + len(row[4]) for row in chunk.rows + chunk.previous if row])
+            revision, offset = split_position(chunk.resume)
+            after = revision - 1
+        if after > self.after:  # leave the incomplete revision to the next response
+            count = bisect_left(rows, after + 1, key=itemgetter(2))
+            return self._filtered(after, rows[:count], previous[:count], 0)
+        return self._filtered(after, rows, previous, offset)
+
+    def _filtered(
+        self, revision: int, rows: list[Row], previous: list[Row | None], offset: int
+    ) -> ChangesResult:
+        if self.options & (NO_PUTS | NO_DELETES):
+            kept = [not self.options & (NO_PUTS if row[3] else NO_DELETES) for row in rows]
+            return revision, tuple(compress(rows, kept)), tuple(compress(previous, kept)), offset
+        return revision, tuple(rows), tuple(previous), offset

@@ -31,6 +31,7 @@ class Limits(NamedTuple):
     history_ms: int  # history is compacted when it is older than this,
     history_bytes: int  # or when this much has been written since
     quota_bytes: int = 0  # 0 for no quota
+    slice_steps: int = 5_000  # the work of applying entries, or of reading, in one turn (5 ms)
 
 
 class Outgoing(NamedTuple):
@@ -91,7 +92,9 @@ class ResponseBudget:
 
     def has_capacity(self, client: bytes, size: int) -> bool:
         """Return whether another response of `size` bytes may be queued for the client."""
-        fits_client = self._by_client.get(client, 0) + size <= UNSENT_BYTES_MAX
+        fits_client = (
+            client not in self._by_client or self._by_client[client] + size <= UNSENT_BYTES_MAX
+        )
         return fits_client and self._total + size <= TOTAL_UNSENT_BYTES_MAX
 
     def reserve(self, client: bytes, size: int) -> None:

@@ -6,15 +6,18 @@ answered once the state machine has applied that index.
 
 from collections import deque
 from collections.abc import Callable, Iterator
+from types import GeneratorType
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from ...messages.access import USERS
 from ...messages.client import LEASE, STALE, WAIT, ReadRequest, ReadResponse
 from ...messages.errors import ErrorCode
 from ...messages.local import ReadIndexRequest, ReadIndexResponse
 from ...messages.payload import UnsupportedFeatureLevel
 from ..auth import Guard
 from ..commands import Cost, cost_of, decode
-from ..commands.command import STEPS_MAX, Command, Rejected, View, approximate_size
+from ..commands.command import Command, Rejected, Sliced, View, approximate_size
+from ..commands.watch import Changes
 from .host import Host
 from .proposals import BATCH_MS_MAX, FairQueue
 from .watches import WATCHES_PER_TURN, WaitingWatch, Watches
@@ -37,6 +40,12 @@ HEAVY_COST = 100
 POSTPONED_PER_CLIENT_MAX = 8_192
 """The most requests of one client that may wait for a later event loop iteration."""
 
+REQUEST_STEPS_MAX = 20_000
+"""The work limit for a request with several reads. On TOO_LARGE, the client splits the request."""
+
+PAUSED_MAX, PAUSED_PER_CLIENT_MAX = 256, 32
+"""The most long reads in progress. Each holds a partial result, and further ones are OVERLOADED."""
+
 LARGE_BYTES = 65_536
 """Responses of at least this size are charged to the response budget."""
 
@@ -51,6 +60,14 @@ class WaitingRead(NamedTuple):
 
     client: bytes
     request: ReadRequest
+
+
+class PausedRead(NamedTuple):
+    """A long read that continues in a later event loop iteration."""
+
+    client: bytes
+    request_id: int
+    slices: Sliced[Any]
 
 
 class Reads:
@@ -69,6 +86,7 @@ class Reads:
         self._region = region
         self._host = host
         self._queue = ReadQueue(host.limits.reads_max)
+        self._paused: dict[bytes, deque[PausedRead]] = {}  # by client, in the order of their turns
         self._startup_index = startup_index
         self._leader_seen_ms = 0
         self._now_ms = 0
@@ -82,9 +100,14 @@ class Reads:
         return self._queue.waiting
 
     @property
+    def paused(self) -> int:
+        """The number of long reads that have started but not finished."""
+        return sum(map(len, self._paused.values()))
+
+    @property
     def has_work(self) -> bool:
         """Whether some reads are ready but were deferred to the next event loop iteration."""
-        return self.watches.has_due or self._queue.has_postponed
+        return self.watches.has_due or self._queue.has_postponed or bool(self._paused)
 
     def submit(self, client: bytes, request: ReadRequest) -> None:
         """Queue a validated request, or refuse it if the queue is full."""
@@ -114,10 +137,13 @@ class Reads:
     def turn(self, now_ms: int) -> None:
         """Request a read index for the next batch, and serve the reads that are ready."""
         self._now_ms = now_ms
+        if self._paused:
+            self._continue_paused()
         if self._queue.waiting:
             for context, lease in self._queue.start_batches(now_ms):
                 self._host.outbox.to_raft.append(ReadIndexRequest(self._region.id, context, lease))
-            self._queue.serve(self._region.machine.applied_index, self._serve)
+            applied_index = self._region.machine.applied_index
+            self._queue.serve(applied_index, self._serve, self._host.limits.slice_steps)
         if self._region.leader_endpoint:
             self._leader_seen_ms = now_ms
         if now_ms - self._leader_seen_ms >= LEADERLESS_MS_MAX:
@@ -126,6 +152,13 @@ class Reads:
             self.watches.wake(self._region.machine, now_ms)
             if self.watches.has_due:
                 self._serve_watches()
+
+    def abandon_paused(self) -> None:
+        """Make clients retry their long reads, because a snapshot has replaced the state."""
+        paused, self._paused = self._paused, {}
+        for client, reads in paused.items():
+            for read in reads:
+                self._refuse(client, read.request_id, ErrorCode.OVERLOADED)
 
     def _serve(self, client: bytes, request: ReadRequest) -> int:
         """Execute a read, send the response, and return the work done, roughly in keys visited."""
@@ -138,8 +171,10 @@ class Reads:
                 value = _execute(decode(operation), view)
             except UnsupportedFeatureLevel:
                 value = ErrorCode.UNSUPPORTED, 0
+            if type(value) is GeneratorType:  # such a command is alone in its request
+                return self._advance(PausedRead(client, request.request_id, value))
             size += len(value) if type(value) is bytes else approximate_size(value)
-            if size > RESPONSE_BYTES_MAX or (view.steps > STEPS_MAX and values):
+            if values and (size > RESPONSE_BYTES_MAX or view.steps > REQUEST_STEPS_MAX):
                 self._refuse(client, request.request_id, ErrorCode.TOO_LARGE)
                 return view.steps
             values.append(value)
@@ -147,17 +182,52 @@ class Reads:
         self._respond(client, request.request_id, tuple(values), size)
         return view.steps
 
+    def _continue_paused(self) -> None:
+        """Run the next slice of some long reads. Clients take turns, and so do a client's reads."""
+        steps = 0
+        while self._paused and steps < self._host.limits.slice_steps:
+            client = next(iter(self._paused))
+            reads = self._paused.pop(client)
+            read = reads.popleft()
+            if reads:
+                self._paused[client] = reads
+            steps += self._advance(read)
+
+    def _advance(self, read: PausedRead) -> int:
+        """Run one slice of a long read, respond if it has finished, and return the work done."""
+        client, request_id, slices = read
+        steps = 1
+        try:
+            while steps <= self._host.limits.slice_steps:
+                steps += next(slices)
+        except StopIteration as stop:
+            value = _wire_format(stop.value)
+        except Rejected as rejected:
+            value = rejected.code, rejected.limit
+        else:
+            is_full = len(self._paused.get(client, ())) >= PAUSED_PER_CLIENT_MAX
+            if is_full or self.paused >= PAUSED_MAX:
+                self._refuse(client, request_id, ErrorCode.OVERLOADED)
+            else:
+                self._paused.setdefault(client, deque()).append(read)
+            return steps
+        self.operations_served += 1
+        self._respond(client, request_id, (value,), approximate_size(value))
+        return steps
+
     def _serve_watches(self) -> None:
         """Check the ready long polls for new events, and respond to those that have events.
 
         A poll without events is suspended until its deadline. Identical polls share one lookup.
         """
         machine = self._region.machine
-        no_events = _OK, machine.revision, ()
-        results: dict[tuple[Guard | None, Command], tuple[Any, int]] = {}  # with their sizes
+        results: dict[tuple[Guard | None, Changes], tuple[Any, int]] = {}  # with their sizes
         steps = 0
         for _ in range(WATCHES_PER_TURN):
-            if steps > STEPS_MAX or (watch := self.watches.pop_due()) is None:
+            if (
+                steps > 4 * self._host.limits.slice_steps
+                or (watch := self.watches.pop_due()) is None
+            ):
                 return
             user = self._host.user_of(watch.client)
             cache_key = machine.auth.guard(user), watch.command
@@ -167,9 +237,11 @@ class Reads:
                 results[cache_key] = value, approximate_size(value)
                 steps += view.steps
             value, size = results[cache_key]
+            revision = machine.users_revision if watch.space == USERS else machine.revision
             is_lagging = value[0] == ErrorCode.FUTURE_REVISION
-            if watch.deadline_ms > self._now_ms and (is_lagging or value == no_events):
-                self.watches.suspend(watch)
+            is_idle = value == (_OK, revision, (), (), 0) and not watch.command.offset
+            if watch.deadline_ms > self._now_ms and (is_lagging or is_idle):
+                self.watches.suspend(watch, revision)
             elif is_lagging:  # this node is still behind the client after a whole timeout
                 self._redirect(watch)
             else:
@@ -271,7 +343,9 @@ class ReadQueue:
         self.waiting -= len(reads)
         return reads
 
-    def serve(self, applied_index: int, execute: Callable[[bytes, ReadRequest], int]) -> None:
+    def serve(
+        self, applied_index: int, execute: Callable[[bytes, ReadRequest], int], steps_max: int
+    ) -> None:
         """Run the reads whose read index has been applied, by passing them to `execute`.
 
         `execute` returns the work that a read did, roughly in keys visited. If the reads exceed the
@@ -286,7 +360,7 @@ class ReadQueue:
         ):
             self._postpone(ready)
         operations = steps = 0
-        while (ready or self._postponed) and operations < READS_PER_TURN and steps <= STEPS_MAX:
+        while (ready or self._postponed) and operations < READS_PER_TURN and steps <= steps_max:
             client, request = ready.popleft() if ready else self._next_postponed()
             self.waiting -= 1
             operations += len(request.operations)
@@ -337,4 +411,8 @@ def _execute(command: Command, view: View) -> Any:  # noqa: ANN401 - any command
         value = command.apply(view)
     except Rejected as rejected:
         return rejected.code, rejected.limit
+    return value if type(value) is bytes else _wire_format(value)
+
+
+def _wire_format(value: Any) -> Any:  # noqa: ANN401 - any command's result
     return (_OK, *value) if isinstance(value, tuple) else value

@@ -7,7 +7,6 @@ from ...messages.client import ErrorResponse, SessionOpened, WriteResponse
 from ...messages.errors import ErrorCode
 from ...messages.hello import node_of
 from ...messages.local import (
-    Applied,
     Committed,
     FlushState,
     ProposalRefused,
@@ -19,10 +18,11 @@ from ...messages.local import (
     TransferLeadership,
 )
 from ...messages.payload import LogRequest, Payload, SessionWrite, encode_payload
-from ...messages.peer import Snapshot, StateHashReply, StateHashRequest, SupportedLevel
+from ...messages.peer import Entry, Snapshot, StateHashReply, StateHashRequest, SupportedLevel
 from ..commands import specs_in
 from ..state.machine import Response, StateMachine
 from ..state.stores import Keyspaces
+from .applier import Applier, LeaseGrace
 from .compaction import AutoCompaction
 from .feature_level import FeatureLevelNegotiation
 from .hash_check import CHECK_INTERVAL_MS, HashCheck
@@ -35,10 +35,6 @@ PARKED_MAX = 4_096
 next leader as soon as it is elected. Further requests are refused immediately."""
 
 PARKED_MS_MAX = 1_000
-
-APPLIED_REPORT_BYTES, APPLIED_REPORT_MS = 1_048_576, 10
-"""Raft is told the applied index after this many bytes or milliseconds. It needs the index only for
-limits measured in megabytes, so a message per entry would be wasted."""
 
 TIMER_INTERVAL_MS = 10
 """Periodic work runs at most this often, so that it does not slow down every request."""
@@ -83,13 +79,15 @@ class DurableState(Protocol):
     def is_flushing(self) -> bool:
         """Whether a flush has started and its memtables have not been freed yet."""
 
+    @property
+    def has_garbage(self) -> bool:
+        """Whether the last flush left compacted versions for the next one to delete."""
+
     def load(self) -> tuple[int, bytes]:
         """Return the applied index and the state machine's metadata as stored on disk."""
 
-    def freeze(
-        self, meta: bytes, snapshot: Snapshot, revision: int, compacted: Mapping[int, int], /
-    ) -> None:
-        """Make the active memtables immutable for a background flush, and start empty ones."""
+    def freeze(self, meta: bytes, snapshot: Snapshot, retention: Mapping[int, int], /) -> None:
+        """Set the memtables aside for a background flush, and start new ones."""
 
     def has_space(self, times: int = 1, /) -> bool:
         """Return whether the disk has enough free space to flush the memtables `times` times.
@@ -186,6 +184,7 @@ class Region:
         self.proposals = Proposals(host.write_budget, host.limits.client_requests_max)
         self.reads = Reads(self, host, setup.commit_index)
         self.hash_check = HashCheck(setup.id, setup.server_id, setup.hash_check_ms)
+        self.applier = Applier(setup.id, self.machine, host.limits.slice_steps, self._on_applied)
         self.unflushed_log_bytes = 0  # what a restart would have to replay
         self._setup = setup
         self._host = host
@@ -194,8 +193,8 @@ class Region:
         self._parked: list[_Parked] = []
         self._now_ms = self._timers_due_ms = 0
         self._clock = LeaderClock()
-        self._unreported_bytes: int | None = None  # None if Raft knows the applied index
-        self._reported_at_ms = 0
+        self._lease_grace = LeaseGrace()
+        self._wants_flush = False
 
     @property
     def is_leader(self) -> bool:
@@ -269,10 +268,14 @@ class Region:
         machine, proposals, to_raft = self.machine, self.proposals, self._host.outbox.to_raft
         if now_ms >= self._timers_due_ms:
             self._run_timers(now_ms)
+        to_raft += self.applier.turn(now_ms)
+        # While an entry is being applied, more entries would only lengthen the wait behind it.
+        may_propose = may_propose and not self.applier.has_work
+        self._lease_grace.update(now_ms, is_blocked=not may_propose)
         if proposals.is_batch_due(now_ms) and proposals.queued and may_propose:
             for batch in proposals.take_batches(now_ms):
                 self._propose(batch)
-        elif self._needs_empty_entry():
+        elif may_propose and self._needs_empty_entry():
             self._propose([])
         target = machine.take_leader_transfer()
         if target is not None and self.is_leader:
@@ -280,8 +283,6 @@ class Region:
         self.reads.turn(now_ms)
         while self._parked and self._parked[0].since_ms <= now_ms - PARKED_MS_MAX:
             self.refuse(*self._parked.pop(0)[1:], ErrorCode.NOT_LEADER)
-        if self._unreported_bytes is not None:
-            self._report_applied(self._unreported_bytes)
 
     def _run_timers(self, now_ms: int) -> None:
         self._timers_due_ms = now_ms + TIMER_INTERVAL_MS
@@ -301,7 +302,7 @@ class Region:
             return False
         if not disk.has_space:
             return machine.has_history and disk.has_space_for_deletions
-        timeout_ms = machine.next_timeout_ms
+        timeout_ms = machine.next_timeout_ms(self._lease_grace.ms)
         if timeout_ms is not None and self._clock.unlogged_ms >= timeout_ms:
             return True
         return self._feature_level.agreed_level(self._now_ms, machine) > machine.feature_level
@@ -319,6 +320,7 @@ class Region:
             requests,
             limits.value_bytes_max,
             bool(limits.quota_bytes) and self._exceeds_quota(batch),
+            lease_grace_ms=self._lease_grace.ms,
         )
         fits_reserve = not disk.has_space and all(map(disk.accepts, requests))
         proposal = Propose(self.id, number, encode_payload(payload), fits_reserve)
@@ -332,12 +334,6 @@ class Region:
         added_bytes = sum(pending.size for pending, request in batch if _adds_data(request))
         total_bytes = self.state.data_bytes + added_bytes
         return added_bytes > 0 and total_bytes > self._host.limits.quota_bytes
-
-    def _report_applied(self, unreported_bytes: int) -> None:
-        is_overdue = self._now_ms - self._reported_at_ms >= APPLIED_REPORT_MS
-        if is_overdue or unreported_bytes >= APPLIED_REPORT_BYTES:
-            self._host.outbox.to_raft.append(Applied(self.id, self.machine.applied_index))
-            self._unreported_bytes, self._reported_at_ms = None, self._now_ms
 
     # Messages from Raft
 
@@ -353,21 +349,22 @@ class Region:
         self._refuse_all(self.proposals.on_refused(message.number), message.code)
 
     def on_committed(self, message: Committed) -> None:
-        """Apply committed log entries, and respond to the write requests in those entries."""
-        machine = self.machine
-        payload_bytes, stored_before = 0, machine.keyspaces.stored_bytes
-        for index, entry in enumerate(message.entries, message.first_index):
-            responses = machine.apply(index, entry)
-            requests, is_ours = self.proposals.on_committed(index, entry.term)
-            if is_ours:
-                self._respond(requests, responses)
-            else:  # another leader overwrote the entry that was proposed here
-                self._refuse_all(requests, ErrorCode.NOT_LEADER)
-            payload_bytes += len(entry.payload)
-        stored_bytes = machine.keyspaces.stored_bytes - stored_before
-        self._compaction.on_applied(max(payload_bytes, stored_bytes))
-        self.unflushed_log_bytes += payload_bytes
-        self._unreported_bytes = (self._unreported_bytes or 0) + payload_bytes
+        """Start applying committed log entries. What does not fit continues in the next turns."""
+        self.applier.add(message.first_index, message.entries)
+
+    def _on_applied(
+        self, index: int, entry: Entry, responses: list[Response], stored_bytes: int
+    ) -> None:
+        """Respond to the write requests in an entry that has just been applied."""
+        requests, is_ours = self.proposals.on_committed(index, entry.term)
+        if is_ours:
+            self._respond(requests, responses)
+        else:  # another leader overwrote the entry that was proposed here
+            self._refuse_all(requests, ErrorCode.NOT_LEADER)
+        self._compaction.on_applied(max(len(entry.payload), stored_bytes))
+        self.unflushed_log_bytes += len(entry.payload)
+        if self._wants_flush:
+            self.flush()
 
     def on_role_changed(self, message: RoleChanged) -> None:
         """Handle a change of this node's Raft role, leader or term.
@@ -410,12 +407,16 @@ class Region:
     # Flushes and snapshots
 
     def flush(self) -> None:
-        """Start a flush, unless one is in progress or nothing was applied since the last one."""
+        """Start a flush, unless one is in progress or there is nothing to write or delete.
+
+        If an entry is partly applied, the flush starts at the end of that entry.
+        """
         machine, state = self.machine, self.state
-        if machine.applied_index > state.applied_index and not state.is_flushing:
+        self._wants_flush = self.applier.is_mid_entry
+        is_needed = machine.applied_index > state.applied_index or state.has_garbage
+        if is_needed and not state.is_flushing and not self._wants_flush:
             self.unflushed_log_bytes = 0
-            retention = machine.retention_by_database()
-            state.freeze(machine.meta(), machine.applied, machine.revision, retention)
+            state.freeze(machine.meta(), machine.applied, machine.retention_by_database())
             self._host.outbox.to_state_writer.append(FlushState(self.id))
 
     def on_flushed(self) -> None:
@@ -431,7 +432,8 @@ class Region:
         """Replace the state machine with the one in the snapshot that was just installed."""
         self.state.adopt()
         self.machine = load_machine(self._setup.machine_factory, self.state, self._setup.log_base)
-        self._unreported_bytes = None  # Raft learns the new applied index from StateInstalled
+        self.applier.restart(self.machine)
+        self.reads.abandon_paused()
 
 
 def _adds_data(request: LogRequest) -> bool:

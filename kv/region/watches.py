@@ -11,11 +11,15 @@ from dataclasses import dataclass
 from itertools import chain, islice
 from typing import TypeVar
 
+from ...messages.access import USERS
 from ...messages.client import ReadRequest, WatchedRange
 from ...messages.codec import CodecError
+from ...messages.history import position_of
+from ...messages.meta import Space
 from ..commands import OPCODES, decode
 from ..commands.watch import Changes
 from ..state.machine import StateMachine
+from ..state.system import Revisions
 
 T = TypeVar("T")
 
@@ -62,7 +66,6 @@ class Watches:
     """
 
     def __init__(self) -> None:
-        self._revision = 0  # `wake` has examined the changes up to here
         self._by_request: dict[tuple[bytes, int], WaitingWatch] = {}
         self._due: OrderedDict[WaitingWatch, None] = OrderedDict()
         self._suspended: OrderedDict[WaitingWatch, None] = OrderedDict()  # oldest first
@@ -109,7 +112,7 @@ class Watches:
         self._due.pop(watch, None)
         if watch in self._suspended:
             del self._suspended[watch]
-            self._indexes[watch.space].remove(watch)
+            self._unindex(watch)
         self._count_by_client[watch.client] -= 1
         if not self._count_by_client[watch.client]:
             del self._count_by_client[watch.client]
@@ -121,10 +124,15 @@ class Watches:
         """
         return self._due.popitem(last=False)[0] if self._due else None
 
-    def suspend(self, watch: WaitingWatch) -> None:
-        """Suspend a long poll that found no events. A change to a watched key wakes the poll."""
+    def suspend(self, watch: WaitingWatch, revision: int) -> None:
+        """Suspend a long poll that found no events up to `revision`, the current one.
+
+        A change to a watched key wakes the poll.
+        """
         self._suspended[watch] = None
-        self._indexes.setdefault(watch.space, RangeIndex()).add(watch)
+        if watch.space not in self._indexes:
+            self._indexes[watch.space] = RangeIndex(revision)
+        self._indexes[watch.space].add(watch)
 
     def wake(self, machine: StateMachine, now_ms: int) -> None:
         """Wake the suspended long polls that may now need a response.
@@ -132,15 +140,12 @@ class Watches:
         A poll wakes when a key that it watches was written or deleted, when the poll times out, or
         when its start revision was compacted. `pop_due` then returns the poll.
         """
-        if self._suspended and machine.revision != self._revision:
-            for space, index in self._indexes.items():
-                self._resume(list(self._affected(index, space, machine)))
-            for dropped in self._indexes.keys() - machine.catalog.spaces.keys():
-                del self._indexes[dropped]  # all of its polls have been resumed
-        self._revision = machine.revision
+        for name, index in list(self._indexes.items()) if self._indexes else ():
+            self._wake_space(index, machine.catalog.spaces.get(name), machine)
         while self._suspended:
             watch = next(iter(self._suspended))
-            if watch.deadline_ms > now_ms and watch.requested_after >= machine.compacted:
+            is_compacted = watch.requested_after < machine.compacted and watch.space != USERS
+            if watch.deadline_ms > now_ms and not is_compacted:
                 break
             # After a compaction, respond now so that the client has a revision it can resume from.
             watch.deadline_ms = min(watch.deadline_ms, now_ms)
@@ -159,35 +164,54 @@ class Watches:
         counts = Counter([(each.space, each.command.start, each.command.end) for each in sample])
         return tuple([WatchedRange(*key, count) for key, count in counts.most_common(RANGES_MAX)])
 
-    def _affected(
-        self, index: "RangeIndex", name: bytes, machine: StateMachine
-    ) -> Iterator[WaitingWatch]:
-        """Return the long polls on keyspace `name` that watch a key changed since the last `wake`.
+    def _wake_space(self, index: "RangeIndex", space: Space | None, machine: StateMachine) -> None:
+        """Wake the polls on one keyspace that watch a key changed since the last call.
 
-        If the changed keys cannot be determined, return all long polls on the keyspace.
+        If the changed keys cannot be determined quickly, wake all of them.
         """
-        space = machine.catalog.spaces.get(name)
-        if space is None or space.create_revision > self._revision:
-            return index.all()
-        keys = machine.keyspaces[space.database].keys_after(self._revision)
-        return index.all() if keys is None else index.matching(keys)
+        if space is None or space.create_revision > index.revision:  # it was dropped
+            self._resume(list(index.all()))
+            return
+        revision = machine.last_revision(Revisions.of(space))
+        if revision != index.revision:
+            keys = machine.keyspaces[space.database].changed_keys(
+                position_of(index.revision + 1, 0)
+            )
+            self._resume(list(index.all() if keys is None else index.matching(keys)))
+            index.revision = revision
 
     def _resume(self, watches: list[WaitingWatch]) -> None:
         for watch in watches:
             # Skip the revisions already examined: they have no events, and may be compacted by now.
-            if watch.command.after < self._revision:
-                watch.command = watch.command._replace(after=self._revision)
+            examined = self._indexes[watch.space].revision
+            if watch.command.after < examined and not watch.command.offset:
+                watch.command = watch.command._replace(after=examined)
             del self._suspended[watch]
-            self._indexes[watch.space].remove(watch)
+            self._unindex(watch)
             self._due[watch] = None
+
+    def _unindex(self, watch: WaitingWatch) -> None:
+        index = self._indexes[watch.space]
+        index.remove(watch)
+        if index.is_empty:
+            del self._indexes[watch.space]
 
 
 class RangeIndex:
-    """Finds the watch requests whose key ranges contain any of a set of changed keys."""
+    """Finds the watch requests whose key ranges contain any of a set of changed keys.
 
-    def __init__(self) -> None:
+    Attributes:
+        revision: The changes up to this revision have been examined.
+    """
+
+    def __init__(self, revision: int) -> None:
+        self.revision = revision
         self._by_key: dict[bytes, OrderedSet] = {}
         self._by_range: dict[tuple[bytes, bytes], OrderedSet] = {}
+
+    @property
+    def is_empty(self) -> bool:
+        return not (self._by_key or self._by_range)
 
     def add(self, watch: WaitingWatch) -> None:
         start, end = watch.command[:2]

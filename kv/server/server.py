@@ -76,6 +76,7 @@ class Server:
         probe: HostProbe | None = None,
     ) -> None:
         self.regions: dict[int, Region] = {}
+        self.limits = limits
         self.metrics = ServerMetrics()
         self.disk = DiskStatus()
         self.response_budget = ResponseBudget()
@@ -106,7 +107,7 @@ class Server:
     @property
     def backlog(self) -> Backlog:
         """The requests that await a response, in all regions."""
-        reads = sum(region.reads.waiting for region in self.regions.values())
+        reads = sum(region.reads.waiting + region.reads.paused for region in self.regions.values())
         parked = sum(region.parked for region in self.regions.values())
         return Backlog(self._write_budget.used_bytes, reads, parked, self._admin.waiting_for_raft)
 
@@ -114,7 +115,7 @@ class Server:
     def needs_turn(self) -> bool:
         """Whether work is pending, so the event loop must run again within a millisecond."""
         for region in self.regions.values():
-            if region.proposals.is_delayed or region.reads.has_work:
+            if region.proposals.is_delayed or region.reads.has_work or region.applier.has_work:
                 return True
         return self._admin.has_work
 

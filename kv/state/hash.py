@@ -1,16 +1,16 @@
 """A running hash of the state, which replicas compare to detect divergence.
 
 Each entry adds its changes to the hash, at about 0.2 us per put. That alone would miss a stored
-value that is corrupted and never written again. So all replicas also *scrub*: at the same entries,
-they add a slice of the stored keys, and start over after the last key.
+value that a bug has changed together with its checksum. So all replicas also *scrub*: at the same
+entries, they add some of the stored keys, and start over after the last key.
 """
 
 from bisect import bisect_right
-from collections.abc import Mapping, Sequence
-from typing import Any
+from collections.abc import Mapping
 
-from ...messages.history import LATEST
+from ...messages.history import KeyRange, Position, Row
 from ...messages.meta import extend_hash
+from ..commands.command import Sliced
 from .stores import Keyspace
 
 SCRUB_INTERVAL_MS = 10_000
@@ -26,6 +26,8 @@ SCRUB_KEYS, SCRUB_BYTES = 1_000, 1_048_576
 BUSY_CHANGES, BUSY_INTERVALS = 16, 30
 """An entry with more than BUSY_CHANGES changes indicates load. Sorting a large memtable for a scan
 takes up to 100 ms, so a busy region scrubs only once in BUSY_INTERVALS intervals."""
+
+CHANGES_PER_SLICE = 2_000
 
 RECENT_MAX = 4_096
 """How many past hashes are kept for replicas that ask about a slightly older index."""
@@ -56,6 +58,7 @@ class HashChain:
         self._scrub_interval_ms = scrub_interval_ms
         self._first_index = index
         self._recent = [0] * RECENT_MAX
+        self.remember(index)
 
     def remember(self, index: int) -> None:
         """Save the current state hash under log index `index`, so that `at` can return it later."""
@@ -63,14 +66,24 @@ class HashChain:
 
     def at(self, index: int, applied_index: int) -> int | None:
         """Return the hash after entry `index`, or None if it is too old or not applied yet."""
-        if index == applied_index:
-            return self.value
-        is_kept = max(self._first_index, applied_index - RECENT_MAX) <= index < applied_index
+        is_kept = max(self._first_index, applied_index - RECENT_MAX + 1) <= index <= applied_index
         return self._recent[index % RECENT_MAX] if is_kept else None
 
-    def add(self, counters: tuple[int, ...], changes: Sequence[Any]) -> None:
-        """Update the state hash with one log entry's key changes and the resulting counters."""
-        self.value = extend_hash(self.value, (counters, changes))
+    def add_counters(self, counters: tuple[int, ...]) -> None:
+        """Update the state hash with the counters that result from a log entry."""
+        self.value = extend_hash(self.value, counters)
+
+    def add_changes(self, keyspace: Keyspace, since: Position) -> Sliced[int]:
+        """Update the state hash with a log entry's changes to a keyspace, and count them."""
+        count = 0
+        while True:
+            changes, resume = keyspace.recent_changes(since, CHANGES_PER_SLICE)
+            self.value = extend_hash(self.value, changes)
+            count += len(changes)
+            if resume is None:
+                return count
+            since = resume
+            yield len(changes) // 2
 
     def is_scrub_due(self, clock_ms: int, elapsed_ms: int, changes: int) -> bool:
         """Return whether it is time to hash a few more stored keys, to detect corruption on disk.
@@ -80,7 +93,7 @@ class HashChain:
         interval_ms = self._scrub_interval_ms * (BUSY_INTERVALS if changes > BUSY_CHANGES else 1)
         return clock_ms % interval_ms < elapsed_ms
 
-    def scrub(self, keyspaces: Mapping[bytes, Keyspace]) -> None:
+    def scrub(self, keyspaces: Mapping[bytes, Keyspace]) -> Sliced[None]:
         """Add the next few stored keys to the state hash, to detect corruption on disk.
 
         `keyspaces` maps the name of each keyspace to its storage.
@@ -91,12 +104,16 @@ class HashChain:
         if names[index] != space:
             space, start = names[index], b""
         self.scrub_position = names[(index + 1) % len(names)], b""
-        rows: list[tuple[Any, ...]] = []
+        scrubbed: list[Row] = []
         size = 0
-        for key, record in keyspaces[space].scan(start, None, LATEST):
-            rows.append((key, *record))
-            size += len(record.value)
-            if len(rows) == SCRUB_KEYS or size >= SCRUB_BYTES:
-                self.scrub_position = space, key + b"\0"
-                break
-        self.value = extend_hash(self.value, rows)
+        rest: KeyRange | None = start, b""
+        while rest is not None:
+            rows, rest, work = keyspaces[space].scan(*rest)
+            for row in rows:
+                scrubbed.append(row)
+                size += len(row[4])
+                if len(scrubbed) == SCRUB_KEYS or size >= SCRUB_BYTES:
+                    self.scrub_position, rest = (space, row[0] + b"\0"), None
+                    break
+            yield work
+        self.value = extend_hash(self.value, scrubbed)

@@ -1,8 +1,12 @@
-"""The apply loop: executes committed log entries, with the same result on every replica."""
+"""The apply loop: executes committed log entries, with the same result on every replica.
 
-from bisect import bisect_right
-from collections.abc import Sequence
-from operator import itemgetter
+An entry is applied in slices, between which the node can serve reads. Each of its operations
+becomes visible at once, when it commits. The state may be flushed only between two entries, so a
+node that crashes in the middle of one applies it again from the start.
+"""
+
+from collections.abc import Collection
+from types import GeneratorType
 from typing import Any
 
 from ...messages.access import USERS
@@ -17,9 +21,10 @@ from ...messages.client import (
 )
 from ...messages.codec import decode_membership
 from ...messages.errors import ErrorCode
+from ...messages.history import CorruptRecord, position_of
 from ...messages.meta import (
     DEFAULT_SPACE,
-    EXPIRATIONS_DATABASE,
+    INDEX_DATABASE,
     QUOTA_ALARM,
     Meta,
     Space,
@@ -30,13 +35,13 @@ from ...messages.payload import SessionOpen, SessionWrite, UnsupportedFeatureLev
 from ...messages.peer import COMMAND, MEMBERSHIP, NOOP, Entry, Membership, Snapshot
 from ..auth import Authorizer
 from ..commands import FEATURE_LEVEL, decode
-from ..commands.command import NAME_BYTES_MAX, Rejected, record_steps
-from .expirations import Expirations
+from ..commands.command import NAME_BYTES_MAX, Rejected, Sliced, complete
+from . import index
 from .hash import SCRUB_INTERVAL_MS, HashChain
-from .leases import EXPIRED_KEYS_MAX, Attachment, LeaseTable
+from .leases import LeaseTable, encode_lease
 from .sessions import SESSION_IDLE_MS, Session, Sessions
 from .stores import Keyspaces
-from .system import Catalog
+from .system import Catalog, Revisions
 from .txn import ReadView, WriteTxn
 
 Response = SessionOpened | WriteResponse | ErrorResponse
@@ -50,11 +55,25 @@ INITIAL_REVISION = 1
 SESSION_STEPS_MAX = 20_000
 """One session's share of the work in one entry. The operation that exceeds it still completes."""
 
-_EXPIRATIONS_NAME = b"\xff" * (NAME_BYTES_MAX + 1)
-"""The TTL index's name in the state hash. It is too long to clash with a keyspace's name."""
+EXPIRED_KEYS_MAX = 1_000
+"""One log entry expires leases until it has deleted this many keys, and as many keys with a TTL.
+
+If more are due, the leader immediately proposes another entry.
+"""
+
+EXPIRY_STEPS = 10
+"""The work of a transaction that expires one key or lease."""
+
+USERS_HISTORY = 1_000
+"""How many past revisions of the users space stay readable."""
+
+_INDEX_NAME = b"\xff" * (NAME_BYTES_MAX + 1)
+"""The index database's name in the state hash. It is too long to clash with a keyspace's name."""
 
 ENTRY_STEPS_MAX = 100_000
 """The most work in one entry. Clients resend the operations that did not fit."""
+
+_KEYS, _USERS, _INDEX = Revisions  # looking up an enum member would slow down a put
 
 
 class StateMachine:
@@ -69,13 +88,16 @@ class StateMachine:
             on all replicas.
 
     Attributes:
-        revision: The revision of the last change.
+        revision: The revision of the last change to a key.
+        users_revision: The same for the users space, which has its own revisions.
+        index_revision: The same for the index database.
         compacted: Reads before this revision fail with COMPACTED.
         value_bytes_max: The limit up to which appends may grow a value. Each entry carries the
             leader's setting, so that replicas with different configurations still agree.
 
     Raises:
         UnsupportedFeatureLevel: The state was written by a newer version.
+        CorruptRecord: The keys do not belong to the metadata.
     """
 
     supported_level = FEATURE_LEVEL
@@ -90,14 +112,14 @@ class StateMachine:
         scrub_interval_ms: int = SCRUB_INTERVAL_MS,
     ) -> None:
         self.keyspaces = keyspaces
-        self.applied_index, self._applied_term, self._membership = applied
+        self.applied = applied
+        self.applied_index = applied.last_included_index
         self.feature_level = INITIAL_FEATURE_LEVEL
-        self.revision = INITIAL_REVISION
+        self.revision = self.users_revision = self.index_revision = INITIAL_REVISION
         self.compacted = self._history_start = 0
         self.value_bytes_max = VALUE_BYTES_LIMIT
         self.catalog = Catalog()
-        self.leases = LeaseTable()
-        self.expirations = Expirations(keyspaces[EXPIRATIONS_DATABASE])
+        self.deadlines = index.DeadlineBounds()
         self.sessions = Sessions(session_idle_ms)
         self.hashes = HashChain(scrub_interval_ms, self.applied_index)
         self.auth = Authorizer(self._read_users_space)
@@ -105,6 +127,8 @@ class StateMachine:
         self._leader_transfer: int | None = None
         if meta:
             self._restore(decode_meta(meta), session_idle_ms, scrub_interval_ms)
+        else:
+            self.leases = LeaseTable(keyspaces[INDEX_DATABASE])
 
     def _restore(self, meta: Meta, session_idle_ms: int, scrub_interval_ms: int) -> None:
         if meta.feature_level > self.supported_level:
@@ -112,12 +136,15 @@ class StateMachine:
                 f"the stored state requires feature level {meta.feature_level}, but this version"
                 f" supports only {self.supported_level}; install the version the other nodes run"
             )
-        self.feature_level, self.revision = meta.feature_level, meta.revision
+        self.feature_level = meta.feature_level
+        self.revision, self.users_revision, self.index_revision = meta.revisions
         self.compacted, self._history_start = meta.compacted, meta.history_start
         spaces = {space.name: space for space in (DEFAULT_SPACE, *meta.spaces)}
         self.catalog = Catalog(spaces, meta.last_space_id, meta.members, meta.alarms)
-        self.leases = LeaseTable(meta.leases)
-        self.expirations = Expirations(self.keyspaces[EXPIRATIONS_DATABASE], meta.expirations)
+        if self._last_positions() != meta.last_positions:
+            raise CorruptRecord("a database is older or newer than the state's header")
+        self.leases = LeaseTable(self.keyspaces[INDEX_DATABASE], meta.leases)
+        self.deadlines = index.DeadlineBounds(meta.earliest_deadline_ms)
         self.sessions = Sessions.load(meta.sessions, session_idle_ms)
         self.hashes = HashChain(
             scrub_interval_ms, self.applied_index, meta.state_hash, meta.scrub_position
@@ -129,7 +156,8 @@ class StateMachine:
         return encode_meta(
             Meta(
                 feature_level=self.feature_level,
-                revision=self.revision,
+                revisions=(self.revision, self.users_revision, self.index_revision),
+                last_positions=self._last_positions(),
                 compacted=self.compacted,
                 history_start=self._history_start,
                 state_hash=self.hashes.value,
@@ -139,30 +167,29 @@ class StateMachine:
                 members=members,
                 alarms=alarms,
                 leases=self.leases.dump(),
-                expirations=self.expirations.dump(),
+                earliest_deadline_ms=self.deadlines.earliest_ms,
                 sessions=self.sessions.dump(),
             )
         )
 
-    @property
-    def applied(self) -> Snapshot:
-        """The log position of this state."""
-        return Snapshot(self.applied_index, self._applied_term, self._membership)
+    def _last_positions(self) -> dict[int, bytes]:
+        databases = [*(space.database for space in self.catalog.spaces.values()), INDEX_DATABASE]
+        return {database: self.keyspaces[database].last for database in databases}
 
     @property
     def membership(self) -> Membership:
         """The latest applied Raft membership."""
-        return self._membership
+        return self.applied.membership
 
-    @property
-    def next_timeout_ms(self) -> int | None:
-        """The milliseconds until the leader must append an entry to advance the replicated clock.
+    def next_timeout_ms(self, lease_grace_ms: int = 0) -> int | None:
+        """Return the milliseconds until the leader must append an entry to advance the clock.
 
-        Leases, keys and sessions expire only when a log entry advances that clock. The value is
-        None if nothing is waiting to expire.
+        Leases, keys and sessions expire only when a log entry advances the replicated clock. The
+        result is None if nothing is waiting to expire.
         """
-        timeout_ms, earliest_ms = self.sessions.clock_interval_ms, self.expirations.earliest_ms
-        for due_ms in (self.leases.next_expiry_ms, earliest_ms and earliest_ms + 1):
+        timeout_ms, earliest_ms = self.sessions.clock_interval_ms, self.deadlines.earliest_ms
+        lease_ms = self.leases.next_expiry_ms
+        for due_ms in (lease_ms and lease_ms + lease_grace_ms, earliest_ms and earliest_ms + 1):
             if due_ms is not None:
                 remaining_ms = max(0, due_ms - self.sessions.clock_ms)
                 timeout_ms = remaining_ms if timeout_ms is None else min(timeout_ms, remaining_ms)
@@ -174,16 +201,30 @@ class StateMachine:
         return self.revision > max(self._history_start, INITIAL_REVISION)
 
     def oldest_retained(self, space: Space) -> int:
-        """Return the oldest revision of a keyspace that storage must still be able to read."""
-        # After a client compacts at revision R, `_history_start` is R - 1: a watch may still start
-        # with the events of R, and those events include each key's previous value.
+        """Return the oldest revision of a keyspace that storage must still be able to read.
+
+        After a client compacts at revision R, the result is R - 1. A watch may still start with the
+        events of R, and those events include each key's previous value.
+        """
+        if space.name == USERS:
+            return max(space.create_revision, self.users_revision - USERS_HISTORY)
         return max(self._history_start, space.create_revision, self.revision - space.history)
+
+    def oldest_readable(self, space: Space) -> int:
+        """Return the oldest revision at which clients can read a keyspace."""
+        return max(self.oldest_retained(space), 0 if space.name == USERS else self.compacted)
+
+    def last_revision(self, counter: Revisions) -> int:
+        """Return the last committed revision of one of the revision counters."""
+        if counter is Revisions.KEYS:
+            return self.revision
+        return self.users_revision if counter is Revisions.USERS else self.index_revision
 
     def retention_by_database(self) -> dict[int, int]:
         """Return a dict from LMDB database number to the oldest revision that a flush must keep."""
         spaces = self.catalog.spaces.values()
         retention = {space.database: self.oldest_retained(space) for space in spaces}
-        return retention | {EXPIRATIONS_DATABASE: self.revision}
+        return retention | {INDEX_DATABASE: self.index_revision}
 
     def hash_at(self, index: int) -> int | None:
         """Return the state hash after a log index, or None if it is not available."""
@@ -205,85 +246,104 @@ class StateMachine:
         target, self._leader_transfer = self._leader_transfer, None
         return target
 
-    def apply(self, index: int, entry: Entry) -> list[Response]:
+    def apply(self, log_index: int, entry: Entry) -> list[Response]:
+        """Like `apply_in_slices`, but without pausing."""
+        return complete(self.apply_in_slices(log_index, entry))
+
+    def apply_in_slices(self, log_index: int, entry: Entry) -> Sliced[list[Response]]:
         """Apply the next log entry and return one response for each request in it.
 
         Raises:
             UnsupportedFeatureLevel: The entry needs a newer version. The node must stop, because
                 skipping the entry would make its state diverge.
         """
-        assert index == self.applied_index + 1, "an entry was skipped or applied twice"
-        self.hashes.remember(self.applied_index)
-        self.applied_index, self._applied_term = index, entry.term
-        if entry.kind == NOOP:
+        assert log_index == self.applied_index + 1, "an entry was skipped or applied twice"
+        responses: list[Response] = []
+        membership = self.applied.membership
+        if entry.kind == COMMAND:
+            responses = yield from self._apply_commands(entry.payload)
+        elif entry.kind == NOOP:
             self.leases.renew_all(self.sessions.clock_ms)
-        if entry.kind == MEMBERSHIP:
-            self._membership = decode_membership(entry.payload)
-        if entry.kind != COMMAND:
-            return []
-        revision_before = self.revision
-        payload = decode_payload(entry.payload, self.supported_level)
+        elif entry.kind == MEMBERSHIP:
+            membership = decode_membership(entry.payload)
+        self.applied_index, self.applied = log_index, Snapshot(log_index, entry.term, membership)
+        self.hashes.remember(log_index)
+        return responses
+
+    def _apply_commands(self, encoded: bytes) -> Sliced[list[Response]]:
+        revisions_before = self.revision, self.users_revision, self.index_revision
+        payload = decode_payload(encoded, self.supported_level)
         self.feature_level = max(self.feature_level, payload.feature_level)
         self.value_bytes_max = payload.value_bytes_max
-        self.advance_clock(payload.elapsed_ms)
+        yield from self.advance_clock(payload.elapsed_ms, payload.lease_grace_ms)
         if payload.compact:
             self.compact(payload.compact, keep_events=False)
         if payload.is_over_quota and not self.catalog.is_out_of_space:
             self.catalog = self.catalog._replace(alarms=(QUOTA_ALARM, *self.catalog.alarms))
         if payload.ends_sessions:
             self.sessions.evict_all()
-        budget, deadlines_before = EntryBudget(), self.expirations.added
-        responses = [
-            self._open(request)
-            if isinstance(request, SessionOpen)
-            else self._write(request, budget)
-            for request in payload.requests
-        ]
+        budget, deadlines_before = EntryBudget(), self.deadlines.added
+        responses: list[Response] = []
+        for request in payload.requests:
+            if isinstance(request, SessionWrite):
+                responses.append((yield from self._write(request, budget)))
+            else:
+                responses.append(self._open(request))
         # Expire one extra key for each TTL that this entry set, so that expiry keeps up.
-        if added := self.expirations.added - deadlines_before:
-            self._expire_keys(added)
-        self._update_hash(revision_before, payload.elapsed_ms)
+        if added := self.deadlines.added - deadlines_before:
+            yield from self._expire_keys(added)
+        if budget.total:  # only then can the entry have renewed a lease
+            yield from self._save_renewals()
+        yield from self._update_hash(revisions_before, payload.elapsed_ms, budget.total)
         return responses
 
-    def advance_clock(self, elapsed_ms: int) -> None:
+    def advance_clock(self, elapsed_ms: int, lease_grace_ms: int = 0) -> Sliced[None]:
         """Advance the replicated clock and expire sessions, leases and keys whose time is up."""
         self.sessions.advance(elapsed_ms)
-        now_ms = self.sessions.clock_ms
-        self.leases.prune_if_due(now_ms, self._attachments)
-        work = 0
-        while work < EXPIRED_KEYS_MAX and (lease := self.leases.next_expired(now_ms)) is not None:
+        now_ms, deleted = self.sessions.clock_ms, 0
+        while deleted < EXPIRED_KEYS_MAX:
+            lease = self.leases.next_expired(now_ms - lease_grace_ms)
+            if lease is None:
+                break
             txn = WriteTxn(self, None, now_ms)
-            txn.leases().revoke(lease)
+            yield from txn.leases().revoke(lease)
             txn.commit()
-            work += 1 + txn.steps
-        self._expire_keys(EXPIRED_KEYS_MAX)
+            deleted += 1 + txn.steps
+        if self.deadlines.earliest_ms is not None:
+            yield from self._expire_keys(EXPIRED_KEYS_MAX)
 
-    def _expire_keys(self, steps_max: int) -> None:
-        """Delete keys whose TTL has run out, until the work limit `steps_max` is reached.
-
-        Each deletion creates a new revision.
-        """
-        now_ms, steps = self.sessions.clock_ms, 0
-        for entry in self.expirations.due(now_ms, steps_max):
+    def _expire_keys(self, limit: int) -> Sliced[None]:
+        """Delete keys whose deadline has passed, each in its own revision."""
+        now_ms, keyspace = self.sessions.clock_ms, self.keyspaces[INDEX_DATABASE]
+        for row_key in (yield from self.deadlines.take_due(keyspace, now_ms, limit)):
             txn = WriteTxn(self, None, now_ms)
-            space = self.catalog.space_by_id(entry.space_id)
-            record = self.keyspaces[space.database].record(entry.key) if space else None
-            if space and record and record.deadline_ms == entry.deadline_ms:
-                txn.keys(space.name).delete(entry.key)
-            else:  # the space was dropped, and only the index entry is left
-                txn.on_key_written(self.expirations.remove(self.revision + 1, entry))
+            space_id, key = index.attachment_in(row_key)
+            if space := self.catalog.space_by_id(space_id):
+                txn.keys(space.name).delete(key)
+            else:  # the space was dropped, and only the index row is left
+                txn.write_index(row_key, None)
             txn.commit()
-            steps += record_steps(record) if record else 1
-            if steps >= steps_max:
-                return
+            yield EXPIRY_STEPS
+
+    def _save_renewals(self) -> Sliced[None]:
+        while leases := self.leases.take_unsaved(EXPIRED_KEYS_MAX):
+            txn = WriteTxn(self, None, self.sessions.clock_ms)
+            for lease, state in leases.items():
+                txn.write_index(index.lease_key(lease), encode_lease(state))
+            txn.commit()
+            yield 4 * len(leases)
 
     # The effects of a committing WriteTxn.
 
-    def publish(self, revision: int, catalog: Catalog) -> None:
-        """Make a committed transaction's revision, keyspaces, members and alarms visible."""
-        self.revision = revision
-        if catalog is not self.catalog:
-            self.catalog = catalog
+    def publish(self, counters: Collection[Revisions], catalog: Catalog) -> None:
+        """Make a transaction's changes visible by advancing the revision counters that it used."""
+        self.catalog = catalog
+        if _KEYS in counters:
+            self.revision += 1
+        if _INDEX in counters:
+            self.index_revision += 1
+        if _USERS in counters:
+            self.users_revision += 1
             self.auth.invalidate()
 
     def compact(self, revision: int, *, keep_events: bool) -> None:
@@ -311,7 +371,9 @@ class StateMachine:
             return SessionOpened(0, request.session)
         return ErrorResponse(0, 0, ErrorCode.SESSION_EXPIRED, "")
 
-    def _write(self, request: SessionWrite, budget: "EntryBudget") -> WriteResponse | ErrorResponse:
+    def _write(
+        self, request: SessionWrite, budget: "EntryBudget"
+    ) -> Sliced[WriteResponse | ErrorResponse]:
         """Execute a client's writes in order, skipping those that were already executed."""
         session_id, first_sequence, acknowledged_below, operations, user = request
         if user is None and self.auth.is_enabled:
@@ -329,7 +391,7 @@ class StateMachine:
                 return ErrorResponse(session_id, expected, ErrorCode.UNACKNOWLEDGED, "")
             if budget.total and budget.is_exhausted(session_id):
                 return ErrorResponse(session_id, expected, ErrorCode.OVERLOADED, "")
-            self._execute(session, new_operations, user, budget)
+            yield from self._execute(session, new_operations, user, budget)
             resume_at = session.last_sequence + 1
             if resume_at < expected + len(new_operations):
                 # OVERLOADED would wrongly promise that no part of the request was executed.
@@ -343,23 +405,29 @@ class StateMachine:
         operations: tuple[Operation, ...],
         user: bytes | None,
         budget: "EntryBudget",
-    ) -> None:
+    ) -> Sliced[None]:
         """Execute each write in its own transaction, until the entry's work `budget` runs out."""
         revision_before = self.revision
         values: list[Any] = []
         revisions: list[int] = []
         for operation in operations:
-            txn = WriteTxn(self, self.auth.guard(user), self.sessions.clock_ms)
+            txn = WriteTxn(self, self.auth.guard(user), self.sessions.clock_ms, user)
             try:
-                values.append(decode(operation).apply(txn))
+                value = decode(operation).apply(txn)
+                if type(value) is GeneratorType:
+                    value = yield from value
             except Rejected as rejected:
-                txn.rollback()
-                values.append(rejected)
+                yield from txn.rollback()
+                value = rejected
             else:
                 txn.commit()
+                if value is None and _USERS in txn.written.values():
+                    value = self.users_revision
+            values.append(value)
             revisions.append(self.revision)
             if txn.steps:
                 budget.spend(session.id, txn.steps)
+                yield min(txn.steps, SESSION_STEPS_MAX)
                 if budget.is_exhausted(session.id):
                     break
         count = len(values)
@@ -370,29 +438,31 @@ class StateMachine:
         batch = BatchResult(session.last_sequence + count, self.revision, results)
         self.sessions.record(session, batch)
 
-    def _update_hash(self, revision_before: int, elapsed_ms: int) -> None:
-        sessions, hashes, spaces = self.sessions, self.hashes, self.catalog.spaces
-        changes: list[Sequence[Any]] = []
-        for space in spaces.values():
-            log = self.keyspaces[space.database].changes
-            if log and log[-1][0] > revision_before:
-                changes.append(log[bisect_right(log, revision_before, key=itemgetter(0)) :])
-        counters = (self.feature_level, self.revision, self.compacted, sessions.clock_ms)
-        sizes = (len(self.leases), len(self.expirations), len(self.catalog.alarms), len(sessions))
-        hashes.add((*counters, *sizes, sessions.result_bytes), changes)
-        if hashes.is_scrub_due(sessions.clock_ms, elapsed_ms, sum(map(len, changes))):
-            keyspaces = {name: self.keyspaces[space.database] for name, space in spaces.items()}
-            if self.expirations.counts:
-                keyspaces[_EXPIRATIONS_NAME] = self.keyspaces[EXPIRATIONS_DATABASE]
-            hashes.scrub(keyspaces)
-
-    def _attachments(self, lease: int) -> list[Attachment]:
-        attached = ReadView(self, None, 0).attached_keys(lease, permission=0)
-        return [(space.id, key) for space, key in attached]
+    def _update_hash(
+        self, revisions_before: tuple[int, int, int], elapsed_ms: int, steps: int
+    ) -> Sliced[None]:
+        sessions, hashes, changes = self.sessions, self.hashes, 0
+        keys_before, users_before, index_before = revisions_before
+        keyspaces = {
+            name: self.keyspaces[each.database] for name, each in self.catalog.spaces.items()
+        }
+        keyspaces[_INDEX_NAME] = self.keyspaces[INDEX_DATABASE]
+        before = {USERS: users_before, _INDEX_NAME: index_before}
+        for name, keyspace in keyspaces.items():
+            since = position_of(before.get(name, keys_before) + 1, 0)
+            if keyspace.last >= since:
+                changes += yield from hashes.add_changes(keyspace, since)
+        counters = (self.feature_level, self.revision, self.compacted, sessions.clock_ms, steps)
+        hashes.add_counters(
+            (*counters, len(self.catalog.alarms), len(sessions), sessions.result_bytes)
+        )
+        if hashes.is_scrub_due(sessions.clock_ms, elapsed_ms, changes):
+            yield from hashes.scrub(keyspaces)
 
     def _read_users_space(self, key: bytes) -> bytes | None:
         space = self.catalog.spaces.get(USERS)
-        return self.keyspaces[space.database].get(key) if space else None
+        before = position_of(self.users_revision + 1, 0)
+        return self.keyspaces[space.database].get(key, before) if space else None
 
 
 class EntryBudget:

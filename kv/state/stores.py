@@ -1,71 +1,76 @@
 """The storage interface of the state machine, implemented by storage/mvcc/.
 
-Ranges are `[start, end)`, and an end of None is unbounded.
+Ranges are `[start, end)`, and an empty end is unbounded. A read sees the changes whose positions
+are below `before`. Every method does a small, bounded amount of work.
 """
 
-from collections.abc import Iterator, Sequence
 from typing import Any, Protocol
 
-from ...messages.history import Record, Transition
+from ...messages.history import LATEST, Chunk, EventChunk, KeyRange, Position, Record
 
 
 class Keyspace(Protocol):
     """Versioned storage for one space (a namespace of keys): current values and their history."""
 
-    revision: int
-    """The last revision that has been flushed to disk."""
+    live_bytes: int
+    """The total size of the current keys and values."""
 
     @property
-    def changes(self) -> Sequence[Any]:
-        """The changes in the active memtable, oldest first. Each starts with its revision."""
+    def last(self) -> Position:
+        """The position of the latest change, or b"" if there has been none."""
 
-    def get(self, key: bytes) -> bytes | None:
+    def get(self, key: bytes, before: Position = LATEST) -> bytes | None:
         """Return the key's value, or None if the key does not exist."""
 
-    def size(self, key: bytes) -> int:
-        """Return the length of the key's value, or 0 if the key does not exist."""
-
-    def record(self, key: bytes) -> Record | None:
+    def record(self, key: bytes, before: Position = LATEST) -> Record | None:
         """Return the key's value and metadata, or None if the key does not exist."""
 
+    def size(self, key: bytes) -> int:
+        """Return the length of the key's latest value, or 0 if the key does not exist."""
+
     def scan(
-        self, start: bytes, end: bytes | None, revision: int, /, *, reverse: bool = False
-    ) -> Iterator[tuple[bytes, Record]]:
-        """Iterate over a range as of `revision`."""
+        self,
+        start: bytes,
+        end: bytes,
+        before: Position = LATEST,
+        *,
+        reverse: bool = False,
+        values: bool = True,
+        limit: int = 0,
+    ) -> Chunk:
+        """Read the first keys of a range, but at most `limit` unless that is 0."""
 
-    def scan_history(
-        self, start: bytes, end: bytes | None, revision: int, /, *, reverse: bool
-    ) -> Iterator[tuple[bytes, Record | None]]:
-        """Iterate over a range as of `revision`, including keys that did not exist then.
+    def count(self, start: bytes, end: bytes, before: Position) -> tuple[int, KeyRange | None, int]:
+        """Count the first keys of a range. Return the count, the remaining range and the work."""
 
-        Such a key is yielded as (key, None). Replicas may yield different keys of this kind,
-        because they flush at different times.
-        """
+    def events(
+        self, start: bytes, end: bytes, since: Position, before: Position, *, previous: bool = False
+    ) -> EventChunk:
+        """Read the first changes to a range whose positions are in `[since, before)`."""
 
-    def transitions(self, start: bytes, end: bytes | None, after: int, /) -> Iterator[Transition]:
-        """Iterate over the changes to a range after a revision, oldest first."""
+    def changed_keys(self, since: Position) -> list[bytes] | None:
+        """Return the key of each change from `since` on, or None if that would take long."""
 
-    def keys_after(self, revision: int) -> Iterator[bytes] | None:
-        """Return the keys that changed after `revision`, without reading from disk.
+    def recent_changes(self, since: Position, limit: int) -> tuple[list[Any], Position | None]:
+        """Describe up to `limit` unflushed changes, and return the position of the next, if any."""
 
-        Return None if `revision` is older than the last memtable flush.
-        """
+    def put(self, revision: int, key: bytes, value: bytes, expiry: int = 0) -> int:
+        """Set the key's value and expiry, and return its previous expiry."""
 
-    def changed_after(self, revision: int) -> Iterator[bytes]:
-        """Yield the key of every change after `revision`, in no particular order."""
-
-    def put(self, revision: int, key: bytes, value: bytes | None, expiry: int = 0) -> None:
-        """Set the key's value, or delete the key if `value` is None.
-
-        `expiry` is a lease ID if positive, and a negated deadline if negative. With 0, the key
-        never expires.
-        """
-
-    def append(self, revision: int, key: bytes, value: bytes) -> None:
+    def append(self, revision: int, key: bytes, suffix: bytes) -> None:
         """Append to the key's value."""
 
-    def undo(self) -> None:
-        """Roll back the last `put` or `append`."""
+    def delete(self, revision: int, key: bytes) -> int | None:
+        """Delete a key and return its expiry, or return None if it does not exist."""
+
+    def delete_chunk(self, revision: int, start: bytes, end: bytes) -> Chunk:
+        """Delete the first keys of a range, and return them with empty values."""
+
+    def changes_in(self, revision: int) -> int:
+        """Return how many changes the uncommitted `revision` has made."""
+
+    def undo(self, revision: int) -> int:
+        """Undo a batch of the changes of an uncommitted revision, and return how many remain."""
 
 
 class Keyspaces(Protocol):

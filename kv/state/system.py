@@ -4,8 +4,10 @@ Leases, which also belong to it, are in leases.py.
 """
 
 from collections.abc import Collection, Mapping
+from enum import Enum, auto
 from typing import NamedTuple
 
+from ...messages.access import USERS
 from ...messages.codec import MEMBERS_MAX, REMOVED_MAX
 from ...messages.errors import ErrorCode
 from ...messages.hello import NODE_ID_MAX
@@ -21,6 +23,22 @@ from ...messages.meta import (
 from ..commands.command import Rejected
 
 ALARMS_MAX = 1_024
+
+
+class Revisions(Enum):
+    """The independent revision counters of a region.
+
+    Changes to users, roles and leases have their own, so that they consume no key revision.
+    """
+
+    KEYS = auto()
+    USERS = auto()
+    INDEX = auto()
+
+    @classmethod
+    def of(cls, space: Space) -> "Revisions":
+        """Return the counter that numbers the changes to a space."""
+        return cls.USERS if space.name == USERS else cls.KEYS
 
 
 class Catalog(NamedTuple):
@@ -73,7 +91,9 @@ class Catalog(NamedTuple):
         """Add or update a member; None marks the node as removed."""
         others = {other: address for other, address in self.members.items() if other != node}
         active = sum(address is not None for address in others.values())
-        if node > NODE_ID_MAX or len(others) >= REMOVED_MAX or (member and active >= MEMBERS_MAX):
+        if not 0 < node <= NODE_ID_MAX:
+            raise Rejected(ErrorCode.TOO_LARGE, NODE_ID_MAX)
+        if len(others) >= REMOVED_MAX or (member and active >= MEMBERS_MAX):
             raise Rejected(ErrorCode.TOO_LARGE, MEMBERS_MAX)
         return self._replace(members=others | {node: member})
 

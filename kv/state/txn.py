@@ -1,56 +1,53 @@
 """The contexts that commands run in: a `ReadView` for each read, a `WriteTxn` for each write.
 
-Both check the user's permissions where a command touches data, and count the work it does. A read
-runs on one replica, so it may count work that depends on when that replica flushed. A write runs on
-all replicas and can be rejected for doing too much, so all of them must count the same steps.
+Both check the user's permissions where a command touches data. A transaction writes the next
+revision in place, and a view reads the last committed one. A view therefore never sees a part of a
+transaction, even one that is paused between two slices.
 """
 
-from bisect import bisect_left
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Mapping
 from functools import partial
-from heapq import merge
-from itertools import groupby, islice
-from operator import itemgetter
 from typing import TYPE_CHECKING
 
 from ...messages.access import READ, USERS, WRITE
 from ...messages.errors import ErrorCode
-from ...messages.history import LATEST, Record, Transition
-from ...messages.meta import Alarm, MemberAddress, Space
+from ...messages.history import (
+    LATEST,
+    OFFSET_MAX,
+    Chunk,
+    EventChunk,
+    KeyRange,
+    Position,
+    Record,
+    position_of,
+)
+from ...messages.meta import INDEX_DATABASE, Alarm, MemberAddress, Space
 from ..auth import Guard
 from ..commands.command import (
     HISTORY_STEPS,
     STEP_BYTES,
-    LeaseStatus,
+    Attachment,
     Rejected,
-    ScanInterrupted,
-    charge,
-    record_steps,
+    Sliced,
+    complete,
 )
 from ..commands.compact import REVISION_MAX
-from .expirations import Expiration
-from .leases import KEYS_MAX, LEASES_MAX, Attachment, Undo
+from . import index
+from .leases import ALLOCATED_ID_MAX, Lease, encode_lease
 from .stores import Keyspace
-from .system import Catalog
+from .system import Catalog, Revisions
 
 if TYPE_CHECKING:
     from .machine import StateMachine
 
-SKIPPED_KEYS_MAX = 10_000
-"""A historical read ends its page after skipping this many keys that did not exist then."""
+UNDO_STEPS = 1_000
+"""The work of undoing one batch of changes."""
 
-SKIPPED_KEY_STEPS, FLUSHED_EVENT_STEPS = 1, 10
-"""The cost of skipping such a key, and the extra cost of a watch event that is read from disk."""
-
-CHANGES_MAX = 100_000
-"""A transaction can read a range's history across at most this many later changes to the space."""
-
-CHANGES_PER_STEP = 10
-"""Listing and sorting this many changes takes as long as reading one key."""
+_KEYS, _USERS = Revisions.KEYS, Revisions.USERS  # looking up an enum member would slow down a put
 
 
 class ReadView:
-    """One user's read-only view of the state machine. It is valid until the next entry is applied.
+    """One user's read-only view of the state machine, at the revision that was current.
 
     Args:
         machine: The state to read.
@@ -64,6 +61,7 @@ class ReadView:
         self.now_ms = now_ms
         self.catalog = machine.catalog
         self.revision = machine.revision
+        self.users_revision = machine.users_revision
         self.steps = 0
 
     @property
@@ -79,38 +77,39 @@ class ReadView:
     def keys(self, space: bytes | None) -> "SpaceReader":
         return SpaceReader(self, self._space(space))
 
-    def lease_ids(self) -> Iterable[int]:
-        return self.machine.leases
+    def lease(self, lease: int) -> Lease | None:
+        """Return a lease's state, or None if it does not exist."""
+        return self.machine.leases.get(lease)
 
-    def time_to_live(self, lease: int) -> LeaseStatus | None:
-        state = self.machine.leases.get(lease)
-        if state is None:
-            return None
-        keys = sorted((space.name, key) for space, key in self.attached_keys(lease, READ))
-        remaining_ms = self.machine.leases.deadline(lease) - self.now_ms
-        return state.ttl_ms, max(0, remaining_ms), tuple(keys)
+    def lease_ids(self, after: int, limit: int) -> Sliced[list[int]]:
+        keys = yield from self.index_keys((index.lease_key(after + 1), index.LEASES[1]), limit)
+        return list(map(index.number_in, keys))
 
-    def attached_keys(self, lease: int, permission: int) -> list[tuple[Space, bytes]]:
-        """Return the keys that are attached to a lease.
+    def lease_times(self, lease: int) -> tuple[int, int] | None:
+        state = self.lease(lease)
+        return state and (state[0], max(0, self.machine.leases.deadline(state) - self.now_ms))
 
-        The command is rejected unless the user has `permission` for every one of these keys.
-        """
-        state = self.machine.leases.get(lease)
-        if state is None:
-            return []
-        self.steps += len(state.keys)
-        spaces = {space.id: space for space in self.catalog.spaces.values()}
-        attached = []
-        for space_id, key in sorted(set(state.keys)):
-            space = spaces.get(space_id)
-            record = self.machine.keyspaces[space.database].record(key) if space else None
-            self.steps += len(record.value) // STEP_BYTES if record else 0
-            if space and record and record.lease == lease:
-                attached.append((space, key))
+    def lease_keys(self, lease: int, start: Attachment, limit: int) -> Sliced[list[Attachment]]:
+        keys = yield from self.index_keys(index.attachments(lease, start), limit)
+        attachments = list(map(index.attachment_in, keys))
+        self.check_attachments(READ, attachments)
+        return attachments
+
+    def check_attachments(self, permission: int, attachments: list[Attachment]) -> None:
+        """Reject the command unless the user has `permission` for all of these keys."""
         if self.guard is not None:
-            for space, key in attached:
-                self.guard.check_key(permission, space.name, key)
-        return attached
+            names = {space.id: name for name, space in self.catalog.spaces.items()}
+            for space_id, key in attachments:
+                if space_id in names:
+                    self.guard.check_key(permission, names[space_id], key)
+
+    def index_keys(self, keys: KeyRange, limit: int) -> Sliced[list[bytes]]:
+        """Return the first `limit` keys in a range of the index database."""
+        keyspace = self.machine.keyspaces[INDEX_DATABASE]
+        return index.first_keys(keyspace, keys, limit, self._index_position)
+
+    def _index_position(self) -> Position:
+        return position_of(self.machine.index_revision + 1, 0)
 
     def _space(self, name: bytes | None) -> Space:
         if self.guard is not None and name == USERS:
@@ -124,66 +123,66 @@ class ReadView:
 class WriteTxn(ReadView):
     """The transaction of one write operation.
 
-    Changes to keys and leases are made in place and recorded in an undo log. Changes to the catalog
-    are made on a private copy. All other effects are deferred until `commit`.
+    Keys and index rows are changed in place, under the next revision. Changes to the catalog and
+    the leases are made on private copies. All other effects are deferred until `commit`.
 
     Args:
         machine: The state to change.
         guard: The user's permissions, or None if the user may do everything.
         now_ms: The replicated clock.
+        user: The user's name, or None if the client has not logged in.
+
+    Attributes:
+        written: A dict from each changed keyspace to the revision counter that it uses.
     """
 
     # Most writes are plain puts, so the rarely used attributes have class-level defaults.
     dropped_databases: tuple[int, ...] = ()
-    _makes_revision = False
-    _reread_bytes = 0  # of values that a retry after a rollback would read from disk again
     _deferred: tuple[Callable[[], None], ...] = ()
-    _changed_keys: dict[tuple[int, int, int], list[bytes] | None] | None = None
+    _leases: "LeaseWriter | None" = None
 
-    def __init__(self, machine: "StateMachine", guard: Guard | None, now_ms: int) -> None:
+    def __init__(
+        self, machine: "StateMachine", guard: Guard | None, now_ms: int, user: bytes | None = None
+    ) -> None:
         super().__init__(machine, guard, now_ms)
-        self._undo_log: list[Undo] = []
+        self.user = user
+        self.written: dict[Keyspace, Revisions] = {}
 
     def keys(self, space: bytes | None) -> "SpaceWriter":
-        if space == USERS:
-            self.defer(self.machine.auth.invalidate)
         return SpaceWriter(self, self._space(space))
 
     def leases(self) -> "LeaseWriter":
-        return LeaseWriter(self)
+        if self._leases is None:
+            self._leases = LeaseWriter(self)
+            self.defer(self._leases.commit)
+        return self._leases
 
     def admin(self) -> "AdminWriter":
         if self.guard is not None:
             raise Rejected(ErrorCode.PERMISSION_DENIED)
         return AdminWriter(self)
 
-    def on_key_written(self, undo: Undo) -> None:
-        """Record a change to a key, so that the commit increments the store's revision.
+    def lease(self, lease: int) -> Lease | None:
+        if self._leases is not None and lease in self._leases.changes:
+            return self._leases.changes[lease]
+        return self.machine.leases.get(lease)
 
-        `undo` reverts the change if the transaction is rolled back.
-        """
-        self._makes_revision = True
-        self._undo_log.append(undo)
-
-    def on_lease_written(self, undo: Undo) -> None:
-        """Record a change to the lease table."""
-        self._undo_log.append(undo)
-
-    def on_value_measured(self, size: int) -> None:
-        """Record that the transaction loaded a value of `size` bytes only for its metadata.
-
-        The bytes count toward the work limit only if the transaction is rolled back, because a
-        retry would then read the value from disk again.
-        """
-        self._reread_bytes += size
+    def write_index(self, key: bytes, value: bytes | None) -> None:
+        """Write a row of the index database. A value of None deletes the row."""
+        keyspace, revision = self.machine.keyspaces[INDEX_DATABASE], self.machine.index_revision + 1
+        self.written[keyspace] = Revisions.INDEX
+        if value is None:
+            keyspace.delete(revision, key)
+        else:
+            keyspace.put(revision, key, value)
 
     def update_catalog(self, catalog: Catalog) -> None:
-        """Replace this transaction's copy of the keyspace list, membership and alarms.
-
-        If a keyspace was created or dropped, the commit increments the store's revision.
-        """
-        self._makes_revision |= catalog.spaces is not self.catalog.spaces
+        """Replace this transaction's copy of the keyspace list, membership and alarms."""
         self.catalog = catalog
+
+    def on_space_changed(self, space: Space) -> None:
+        """Record that a space was created or dropped, which takes a revision like a write does."""
+        self.written[self.machine.keyspaces[space.database]] = Revisions.of(space)
 
     def clear_on_commit(self, database: int) -> None:
         """Delete the contents of a dropped keyspace's database if the transaction commits."""
@@ -192,264 +191,198 @@ class WriteTxn(ReadView):
 
     def defer(self, effect: Callable[[], None]) -> None:
         """Run `effect` if the transaction commits."""
-        if effect not in self._deferred:
-            self._deferred += (effect,)
+        self._deferred += (effect,)
 
     def commit(self) -> None:
         """Publish the changes and run the deferred effects."""
-        self.machine.publish(self.revision + self._makes_revision, self.catalog)
+        self.machine.publish(self.written.values(), self.catalog)
         for effect in self._deferred:
             effect()
 
-    def rollback(self) -> None:
+    def rollback(self) -> Sliced[None]:
         """Undo all changes."""
-        self.steps += self._reread_bytes // STEP_BYTES
-        while self._undo_log:
-            self._undo_log.pop()()
+        for keyspace, counter in self.written.items():
+            while keyspace.undo(self.machine.last_revision(counter) + 1):
+                yield UNDO_STEPS
 
     def check_quota(self) -> None:
         """Reject the operation if a NOSPACE alarm is active."""
         if self.catalog.is_out_of_space:
             raise Rejected(ErrorCode.QUOTA_EXCEEDED)
 
-    def changed_keys(self, space: Space, since: int) -> list[bytes] | None:
-        """Return the sorted keys changed after revision `since`, or None if there are too many.
-
-        A transaction uses this list to read an old revision.
-        """
-        # Every replica must charge the same work, or they could disagree on whether the transaction
-        # hit its work limit. This list is the same on all replicas, whereas the cost of searching
-        # storage directly is not (decision 0038).
-        keyspace = self.machine.keyspaces[space.database]
-        if self._changed_keys is None:
-            self._changed_keys = {}
-        cache_key = space.id, since, len(keyspace.changes)  # our own writes invalidate the list
-        if cache_key not in self._changed_keys:
-            keys = list(islice(keyspace.changed_after(since), CHANGES_MAX + 1))
-            charge(self, HISTORY_STEPS + len(keys) // CHANGES_PER_STEP)
-            self._changed_keys[cache_key] = sorted(set(keys)) if len(keys) <= CHANGES_MAX else None
-        return self._changed_keys[cache_key]
+    def _index_position(self) -> Position:
+        return LATEST
 
 
 class SpaceReader:
     """Implements `KeyReader` for one keyspace of a view."""
 
-    __slots__ = ("_guard", "_keyspace", "_space", "_view")
+    __slots__ = ("_guard", "_keyspace", "_space", "_view", "revision")
 
     def __init__(self, view: ReadView, space: Space) -> None:
         self._view = view
         self._space = space
         self._guard = view.guard
         self._keyspace: Keyspace = view.machine.keyspaces[space.database]
+        self.revision = view.users_revision if space.name == USERS else view.revision
+
+    @property
+    def offset(self) -> int:
+        return 0
+
+    @property
+    def has_history(self) -> bool:
+        return self._space.history > 0
 
     def get(self, key: bytes) -> bytes | None:
         if self._guard is not None:
             self._guard.check_key(READ, self._space.name, key)
-        value = self._keyspace.get(key)
+        value = self._keyspace.get(key, self._current())
         if value:
             self._view.steps += len(value) // STEP_BYTES
         return value
 
-    def record(self, key: bytes) -> Record | None:
+    def record(self, key: bytes, revision: int = 0, offset: int = 0) -> Record | None:
         if self._guard is not None:
             self._guard.check_key(READ, self._space.name, key)
-        record = self._keyspace.record(key)
+        record = self._keyspace.record(key, self._position(revision, offset))
+        if revision:
+            self._view.steps += HISTORY_STEPS
         if record:
             self._view.steps += len(record.value) // STEP_BYTES
         return record
 
     def scan(
-        self, start: bytes, end: bytes, revision: int = 0, *, reverse: bool = False
-    ) -> Iterator[tuple[bytes, Record]]:
-        self._check_range(READ, start, end)
-        if not revision:
-            return self._charged(self._keyspace.scan(start, end or None, LATEST, reverse=reverse))
-        self._check_readable(revision)
-        self._view.steps += HISTORY_STEPS
-        return self._charged(self._scan_history(start, end, revision, reverse=reverse))
+        self,
+        keys: KeyRange,
+        revision: int = 0,
+        offset: int = 0,
+        *,
+        reverse: bool = False,
+        values: bool = True,
+        limit: int = 0,
+    ) -> Chunk:
+        self._check_range(READ, keys)
+        before = self._position(revision, offset)
+        return self._keyspace.scan(*keys, before, reverse=reverse, values=values, limit=limit)
 
-    def transitions(self, start: bytes, end: bytes, after: int) -> Iterator[Transition]:
-        self._check_range(READ, start, end)
-        self._check_changes_available(after)
-        view, keyspace = self._view, self._keyspace
-        view.steps += HISTORY_STEPS
-        for event in keyspace.transitions(start, end or None, after):
-            view.steps += record_steps(event.record) if event.record else 1
-            view.steps += FLUSHED_EVENT_STEPS if event.revision <= keyspace.revision else 0
-            yield event
+    def count(self, keys: KeyRange, revision: int, offset: int) -> tuple[int, KeyRange | None, int]:
+        self._check_range(READ, keys)
+        return self._keyspace.count(*keys, self._position(revision, offset))
 
-    def _scan_history(
-        self, start: bytes, end: bytes, revision: int, *, reverse: bool
-    ) -> Iterator[tuple[bytes, Record]]:
-        if revision == self._view.revision:
-            yield from self._keyspace.scan(start, end or None, LATEST, reverse=reverse)
-            return
-        skipped = 0
-        for key, record in self._keyspace.scan_history(
-            start, end or None, revision, reverse=reverse
-        ):
-            if record is not None:
-                yield key, record
-            elif skipped == SKIPPED_KEYS_MAX:
-                raise ScanInterrupted(key, skipped)
-            else:
-                skipped += 1
-                self._view.steps += SKIPPED_KEY_STEPS
-
-    def _charged(self, records: Iterator[tuple[bytes, Record]]) -> Iterator[tuple[bytes, Record]]:
-        view = self._view
-        for pair in records:
-            view.steps += record_steps(pair[1])
-            yield pair
-
-    def _check_range(self, permission: int, start: bytes, end: bytes) -> None:
-        if self._guard is not None:
-            self._guard.check(permission, self._space.name, start, end)
-
-    def _check_changes_available(self, after: int) -> None:
+    def events(self, keys: KeyRange, after: int, offset: int, *, previous: bool) -> EventChunk:
+        self._check_range(READ, keys)
         oldest = self._view.machine.oldest_retained(self._space)
-        self._check_revision(after, oldest, first_available=oldest + 1)
+        if after < oldest:
+            raise Rejected(ErrorCode.COMPACTED, oldest + 1)
+        since, before = self._checked_position(after, offset), position_of(self.revision + 1, 0)
+        return self._keyspace.events(*keys, since, before, previous=previous)
 
-    def _check_readable(self, revision: int) -> None:
-        oldest = max(self._view.machine.compacted, self._view.machine.oldest_retained(self._space))
-        self._check_revision(revision, oldest, first_available=oldest)
+    def _current(self) -> Position:
+        return position_of(self.revision + 1, 0)
 
-    def _check_revision(self, revision: int, oldest: int, *, first_available: int) -> None:
-        if revision < oldest:
-            raise Rejected(ErrorCode.COMPACTED, first_available)
-        if revision > self._view.revision:
-            raise Rejected(ErrorCode.FUTURE_REVISION, self._view.revision)
+    def _position(self, revision: int, offset: int) -> Position:
+        """Return the position to read before, or reject the command if it cannot be read."""
+        view, space = self._view, self._space
+        machine = view.machine
+        if view.revision == machine.revision and view.users_revision == machine.users_revision:
+            if not revision:
+                return self._current()
+        elif machine.catalog.spaces.get(space.name) is not space:  # while the read was paused
+            raise Rejected(ErrorCode.SPACE_NOT_FOUND)
+        revision, offset = (revision, offset) if revision else (self.revision, 0)
+        oldest = machine.oldest_readable(space)
+        # A space has no history before its creation, but it is safe to read inside that revision.
+        is_in_creation = offset and revision + 1 == oldest == space.create_revision
+        if revision < oldest and not is_in_creation:
+            raise Rejected(ErrorCode.COMPACTED, oldest)
+        return self._checked_position(revision, offset)
+
+    def _checked_position(self, revision: int, offset: int) -> Position:
+        if revision + bool(offset) > self.revision:
+            raise Rejected(ErrorCode.FUTURE_REVISION, self.revision)
+        return position_of(revision + 1, min(offset, OFFSET_MAX))
+
+    def _check_range(self, permission: int, keys: KeyRange) -> None:
+        if self._guard is not None:
+            self._guard.check(permission, self._space.name, *keys)
 
 
 class SpaceWriter(SpaceReader):
     """Implements `Keys` for one keyspace of a transaction."""
 
     __slots__ = ()
-
     _view: WriteTxn
+
+    @property
+    def offset(self) -> int:
+        return self._keyspace.changes_in(self.revision + 1)
 
     @property
     def value_bytes_max(self) -> int:
         return min(self._space.value_bytes_max, self._view.machine.value_bytes_max)
 
-    def exists(self, key: bytes) -> bool:
-        self._check_writable(key)
-        value = self._keyspace.get(key)
-        self._view.steps += len(value or b"") // STEP_BYTES
-        return value is not None
-
     def size(self, key: bytes) -> int:
         self._check_writable(key)
-        size = self._keyspace.size(key)
-        self._view.on_value_measured(size)
-        return size
-
-    def names(self, start: bytes, end: bytes) -> Iterator[bytes]:
-        self._check_range(WRITE, start, end)
-        return (key for key, _ in self._charged(self._keyspace.scan(start, end or None, LATEST)))
-
-    def is_changed(self, start: bytes, end: bytes, since: int) -> bool:
-        self._check_range(READ, start, end)
-        self._check_changes_available(since)
-        changed = self._view.changed_keys(self._space, since)
-        return changed is None or bool(_indexes_in_range(changed, start, end))
+        return self._keyspace.size(key)
 
     def put(self, key: bytes, value: bytes, expiry: int = 0) -> None:
-        txn, keyspace = self._view, self._keyspace
+        txn = self._view
         if self._guard is not None or txn.catalog.alarms:
             self._check_may_add_data(key)
         if len(value) > self._space.value_bytes_max:
             raise Rejected(ErrorCode.TOO_LARGE, self._space.value_bytes_max)
-        if expiry > 0:
-            self._attach(key, expiry)
-        if expiry < 0 or self._space.id in txn.machine.expirations.counts:
-            self._index_deadline(key, max(0, -expiry))
-        keyspace.put(txn.revision + 1, key, value, expiry)
-        txn.on_key_written(keyspace.undo)
+        old_expiry = self._keyspace.put(self.revision + 1, key, value, expiry)
+        self._on_written()
+        if expiry > 0 and expiry != old_expiry:
+            txn.leases().check_may_attach(expiry)
+        if expiry != old_expiry:
+            self._reindex(key, old_expiry, expiry)
 
     def append(self, key: bytes, value: bytes) -> None:
         self._check_may_add_data(key)
-        self._keyspace.append(self._view.revision + 1, key, value)
-        self._view.on_key_written(self._keyspace.undo)
+        self._keyspace.append(self.revision + 1, key, value)
+        self._on_written()
 
-    def delete(self, key: bytes) -> None:
+    def delete(self, key: bytes) -> bool:
         self._check_writable(key)
-        if self._space.id in self._view.machine.expirations.counts:
-            self._index_deadline(key, 0)
-        self._keyspace.put(self._view.revision + 1, key, None)
-        self._view.on_key_written(self._keyspace.undo)
+        return self.delete_unchecked(key)
 
-    def _scan_history(
-        self, start: bytes, end: bytes, revision: int, *, reverse: bool
-    ) -> Iterator[tuple[bytes, Record]]:
-        """Yield the keys in `[start, end)` and their records as they were at `revision`."""
-        # Scan the current keys, and read the history only for those that changed since `revision`.
-        keyspace = self._keyspace
-        if end == start + b"\0":
-            yield from keyspace.scan(start, end, revision)
-            return
-        changed = self._view.changed_keys(self._space, revision)
-        if changed is None:
-            raise Rejected(ErrorCode.TOO_MANY_KEYS, CHANGES_MAX)
-        indexes = _indexes_in_range(changed, start, end)[:: -1 if reverse else 1]
-        sources: list[Iterator[tuple[bytes, Record | None]]] = [
-            ((changed[index], None) for index in indexes),  # on a tie, merge() yields this first
-            keyspace.scan(start, end or None, LATEST, reverse=reverse),
-        ]
-        by_key = itemgetter(0)
-        for key, versions in groupby(merge(*sources, key=by_key, reverse=reverse), by_key):
-            _, record = next(versions)
-            if record is None:
-                charge(self._view, HISTORY_STEPS)
-                yield from keyspace.scan(key, key + b"\0", revision)
-            else:
-                yield key, record
+    def delete_unchecked(self, key: bytes) -> bool:
+        """Like `delete`, but the user needs no permission."""
+        expiry = self._keyspace.delete(self.revision + 1, key)
+        if expiry is None:
+            return False
+        self._on_written()
+        if expiry:
+            self._reindex(key, expiry, 0)
+        return True
 
-    def _index_deadline(self, key: bytes, deadline_ms: int) -> None:
-        """Update the TTL index for a key that is about to get a new deadline.
+    def delete_chunk(self, keys: KeyRange) -> Chunk:
+        self._check_range(WRITE, keys)
+        rows, rest, work = self._keyspace.delete_chunk(self.revision + 1, *keys)
+        if rows:
+            self._on_written()
+        expiring = [row for row in rows if row[5]]
+        for row in expiring:
+            self._reindex(row[0], row[5], 0)
+        return Chunk(rows, rest, work + 4 * len(expiring))
 
-        A `deadline_ms` of 0 removes the key from the index.
-        """
-        txn, index = self._view, self._view.machine.expirations
-        record = self._keyspace.record(key)
-        txn.on_value_measured(len(record.value) if record else 0)
-        old_deadline_ms = record.deadline_ms if record else 0
-        if old_deadline_ms == deadline_ms:
-            return
-        if old_deadline_ms:
-            entry = Expiration(old_deadline_ms, self._space.id, key)
-            txn.on_key_written(index.remove(txn.revision + 1, entry))
-        if deadline_ms:
-            entry = Expiration(deadline_ms, self._space.id, key)
-            txn.on_key_written(index.add(txn.revision + 1, entry))
+    def _current(self) -> Position:
+        return LATEST
 
-    def _attach(self, key: bytes, lease: int) -> None:
-        txn, table = self._view, self._view.machine.leases
-        state = table.get(lease)
-        if state is None:
-            raise Rejected(ErrorCode.LEASE_NOT_FOUND)
-        record = self._keyspace.record(key)
-        txn.on_value_measured(len(record.value) if record else 0)
-        if record is not None and record.lease == lease:
-            return
-        if self._guard is not None and state.keys:
-            self._check_may_share_lease(self._guard, lease, state.keys[0])
-        undo = table.attach(lease, (self._space.id, key))
-        if undo is None:
-            raise Rejected(ErrorCode.TOO_MANY_KEYS, KEYS_MAX)
-        txn.on_lease_written(undo)
+    def _on_written(self) -> None:
+        self._view.written[self._keyspace] = _USERS if self._space.name == USERS else _KEYS
 
-    def _check_may_share_lease(self, guard: Guard, lease: int, first: Attachment) -> None:
-        """Check that the user may attach a key to a lease that already has keys.
-
-        Revoking a lease requires write permission for all of its keys. Without this check, anyone
-        could attach a key to another user's lease and so prevent that user from revoking it.
-        """
-        space_id, key = first
-        space = self._view.catalog.space_by_id(space_id)
-        # For speed, write permission for the first key is enough. Otherwise check all the keys.
-        if space is None or not guard.allows_key(WRITE, space.name, key):
-            self._view.attached_keys(lease, WRITE)
+    def _reindex(self, key: bytes, old_expiry: int, expiry: int) -> None:
+        """Move a key from one lease or deadline to another in the index. 0 stands for neither."""
+        txn = self._view
+        if old_expiry:
+            txn.write_index(index.expiry_key(old_expiry, self._space.id, key), None)
+        if expiry:
+            txn.write_index(index.expiry_key(expiry, self._space.id, key), b"")
+        if expiry < 0:
+            txn.machine.deadlines.on_added(-expiry)
 
     def _check_writable(self, key: bytes) -> None:
         if self._guard is not None:
@@ -462,35 +395,92 @@ class SpaceWriter(SpaceReader):
 
 
 class LeaseWriter:
-    """Implements `Leases` for a transaction. Any user may grant a lease or renew one by its ID."""
+    """Implements `Leases` for a transaction.
+
+    Any user may grant a lease, and becomes its owner. A lease that was granted without a login has
+    no owner, and anyone may renew it.
+
+    Attributes:
+        changes: A dict from lease ID to its new state, or to None if it was revoked.
+    """
 
     def __init__(self, txn: WriteTxn) -> None:
+        self.changes: dict[int, Lease | None] = {}
         self._txn = txn
-        self._table = txn.machine.leases
+        self._last_id = txn.machine.leases.last_id
 
     def grant(self, lease: int, ttl_ms: int) -> int:
-        self._txn.check_quota()
-        if lease in self._table:
+        txn = self._txn
+        txn.check_quota()
+        if txn.lease(lease) is not None:
             return 0
-        if len(self._table) >= LEASES_MAX:
-            raise Rejected(ErrorCode.TOO_MANY_LEASES, LEASES_MAX)
-        lease = lease or self._table.unused_id()
-        self._txn.on_lease_written(self._table.grant(lease, ttl_ms, self._txn.now_ms))
+        unused = self._last_id + 1
+        while txn.lease(unused) is not None:  # only possible above ALLOCATED_ID_MAX
+            unused += 1
+        lease = lease or unused
+        if lease < ALLOCATED_ID_MAX or lease == unused:
+            self._last_id = max(self._last_id, lease)
+        state = self.changes[lease] = max(1, ttl_ms), txn.now_ms, txn.user
+        txn.write_index(index.lease_key(lease), encode_lease(state))
         return lease
 
-    def renew(self, lease: int) -> bool:
-        if lease not in self._table:
+    def renew(self, lease: int) -> int:
+        state = self._txn.lease(lease)
+        if state is None:
+            return 0
+        ttl_ms, _, owner = state
+        if owner is not None and not self._controls(state):
+            raise Rejected(ErrorCode.PERMISSION_DENIED)
+        self.changes[lease] = ttl_ms, self._txn.now_ms, owner
+        return ttl_ms
+
+    def revoke(self, lease: int) -> Sliced[bool]:
+        txn = self._txn
+        state = txn.lease(lease)
+        if state is None:
             return False
-        self._txn.on_lease_written(self._table.renew(lease, self._txn.now_ms))
+        keyspace, count = txn.machine.keyspaces[INDEX_DATABASE], 0
+        spaces = {space.id: SpaceWriter(txn, space) for space in txn.catalog.spaces.values()}
+        rest: KeyRange | None = index.attachments(lease)
+        while rest is not None:
+            rows, rest, work = keyspace.scan(*rest, values=False)
+            attachments = [index.attachment_in(row[0]) for row in rows]
+            if not self._controls(state):
+                txn.check_attachments(WRITE, attachments)
+            for space_id, key in attachments:
+                if space_id in spaces:
+                    count += spaces[space_id].delete_unchecked(key)
+                else:  # the space was dropped, and only the index row is left
+                    txn.write_index(index.expiry_key(lease, space_id, key), None)
+            yield work + 8 * len(rows)
+        if not count and state[2] is not None and not self._controls(state):
+            raise Rejected(ErrorCode.PERMISSION_DENIED)
+        txn.steps += count
+        self.changes[lease] = None
+        txn.write_index(index.lease_key(lease), None)
         return True
 
-    def revoke(self, lease: int) -> bool:
-        if lease not in self._table:
-            return False
-        for space, key in self._txn.attached_keys(lease, WRITE):
-            self._txn.keys(space.name).delete(key)
-        self._txn.on_lease_written(self._table.remove(lease))
-        return True
+    def check_may_attach(self, lease: int) -> None:
+        """Reject the command unless the lease exists and the user may attach a key to it.
+
+        As in etcd, a user cannot join a lease that holds other users' keys. For speed, permission
+        to write the lease's first key is accepted as enough.
+        """
+        txn = self._txn
+        state = txn.lease(lease)
+        if state is None:
+            raise Rejected(ErrorCode.LEASE_NOT_FOUND)
+        if not self._controls(state):
+            first = complete(txn.index_keys(index.attachments(lease), 1))
+            txn.check_attachments(WRITE, list(map(index.attachment_in, first)))
+
+    def commit(self) -> None:
+        """Apply the changes to the state machine's lease table."""
+        self._txn.machine.leases.commit(self.changes, self._last_id)
+
+    def _controls(self, state: Lease) -> bool:
+        """Return whether the user owns a lease or is an administrator."""
+        return self._txn.guard is None or state[2] == self._txn.user
 
 
 class AdminWriter:
@@ -504,10 +494,12 @@ class AdminWriter:
         txn = self._txn
         if name in txn.catalog.spaces:
             return False
+        revision = (txn.users_revision if name == USERS else txn.revision) + 1
         reserved = txn.dropped_databases  # these still hold keys until the transaction commits
         txn.update_catalog(
-            txn.catalog.with_space(name, txn.revision + 1, history, value_bytes_max, reserved)
+            txn.catalog.with_space(name, revision, history, value_bytes_max, reserved)
         )
+        txn.on_space_changed(txn.catalog.spaces[name])
         return True
 
     def drop_space(self, name: bytes) -> bool:
@@ -515,6 +507,7 @@ class AdminWriter:
         if space is None:
             return False
         self._txn.update_catalog(self._txn.catalog.without_space(name))
+        self._txn.on_space_changed(space)
         self._txn.clear_on_commit(space.database)
         return True
 
@@ -543,7 +536,3 @@ class AdminWriter:
         catalog = self._txn.catalog
         self._txn.update_catalog(catalog.with_alarm(alarm, active=active))
         return (alarm in catalog.alarms) != active
-
-
-def _indexes_in_range(keys: list[bytes], start: bytes, end: bytes) -> range:
-    return range(bisect_left(keys, start), bisect_left(keys, end) if end else len(keys))

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from enum import Enum
 from typing import NamedTuple, Protocol
 
-from ...messages.codec import FRAME_BYTES_MAX
+from ...messages.codec import ENTRY_BYTES_MAX, FRAME_BYTES_MAX
 from ...messages.peer import (
     NOBODY,
     Entry,
@@ -95,7 +95,9 @@ class RaftConfig(NamedTuple):
     def check(self) -> None:
         """Assert that the settings are consistent. User input is validated by config.py."""
         assert 0 < self.heartbeat_ticks < self.election_ticks_min < self.election_ticks_max
-        assert 0 < self.append_bytes_max <= FRAME_BYTES_MAX // 2, "append exceeds the frame limit"
+        assert 0 < self.append_bytes_max <= FRAME_BYTES_MAX - ENTRY_BYTES_MAX, (
+            "append exceeds the frame limit"
+        )
         assert min(self.inflight_messages_max, self.inflight_bytes_max) > 0, "empty send window"
         assert min(self.unapplied_bytes_max, self.apply_bytes_max) > 0, "empty apply window"
         assert min(self.snapshot_window_bytes, self.snapshot_retry_ticks) > 0

@@ -7,16 +7,18 @@ calls are executed in order, and each response matches its one execution.
 
 from collections import Counter
 from collections.abc import Iterator
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
 
 from ...kv.client.outcomes import Failed, Ok, Outcome, Unknown
 from ...kv.commands import decode, encode, is_write
-from ...kv.commands.command import Key, Value
+from ...kv.commands.command import Key, Rejected, Value
 from ...kv.commands.delete import Delete
 from ...kv.commands.get import Get
 from ...kv.commands.increment import Increment
 from ...kv.commands.put import Append, Put
+from ...kv.commands.scan import Count, Scan
 from ...kv.commands.watch import Changes
 from ...messages.client import Operation, Result, WriteRequest, WriteResponse
 from ...messages.errors import ErrorCode
@@ -157,10 +159,14 @@ class ClientCalls:
         if result.code == ErrorCode.OK:
             self._effects += _effects(call, before, self.model.state)
 
-    def advance_clock(self, elapsed_ms: int) -> None:
-        """Advance the reference model's clock, expiring keys."""
+    def advance_clock(self, elapsed_ms: int, lease_grace_ms: int = 0) -> None:
+        """Advance the reference model's clock, expiring keys.
+
+        For the linearizability check, each expiry is recorded as a delete that was called but never
+        returned, so it may take effect at any later time.
+        """
         before = self.model.state
-        self.model.advance_clock(elapsed_ms)
+        self.model.advance_clock(elapsed_ms, lease_grace_ms)
         for key in before.keys() - self.model.state.keys():
             self._stats["keys expired by " + ("lease" if before[key].lease else "TTL")] += 1
             # No client observes when a key expires. The linearizability checker therefore gets
@@ -169,8 +175,21 @@ class ClientCalls:
             call = ClientCall("expiry", 0, command, encode(command), self._next_time())
             self._effects.append((call, command, True))
 
-    def check_read(self, operation: Operation, revision: int, value: Any) -> None:  # noqa: ANN401
-        """Check a read's result against the model at the revision that served it."""
+    def check_read(self, operation: Operation, revisions: range, value: Any) -> None:  # noqa: ANN401
+        """Check a read's result against the model.
+
+        `revisions` runs from the oldest revision that the read may see to the one at which the
+        server responded. A read that was paused between slices started at any of them.
+        """
+        command: Any = decode(operation)
+        is_sliced = type(command) in (Scan, Count)
+        for revision in reversed(revisions) if is_sliced else ():
+            with suppress(AssertionError, Rejected):
+                self._check_read_at(operation, revision, value)
+                return
+        self._check_read_at(operation, revisions[-1], value)
+
+    def _check_read_at(self, operation: Operation, revision: int, value: Any) -> None:  # noqa: ANN401
         past = self.model.at(revision)
         command: Any = decode(operation)
         is_watch = type(command) is Changes

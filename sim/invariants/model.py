@@ -3,27 +3,17 @@
 It implements the interfaces of kv/commands/command.py, so the production commands run against it.
 """
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Mapping
 from copy import copy
-from itertools import pairwise
 from typing import Any, Self
 
 from ...kv.commands import decode
-from ...kv.commands.command import (
-    HISTORY_STEPS,
-    STEP_BYTES,
-    LeaseStatus,
-    Rejected,
-    charge,
-    record_steps,
-)
+from ...kv.commands.command import Attachment, Rejected, Sliced, complete, execute
 from ...kv.commands.compact import REVISION_MAX
-from ...kv.state.expirations import Expiration, index_key
-from ...kv.state.leases import EXPIRED_KEYS_MAX, KEYS_MAX, LEASES_MAX, PRUNE_INTERVAL_MS
-from ...kv.state.txn import CHANGES_MAX, CHANGES_PER_STEP
+from ...kv.state.machine import EXPIRED_KEYS_MAX
 from ...messages.client import VALUE_BYTES_LIMIT, Operation, Result
 from ...messages.errors import ErrorCode
-from ...messages.history import Record, Transition
+from ...messages.history import Chunk, EventChunk, KeyRange, Record, Row
 from ...messages.meta import (
     DEFAULT_SPACE,
     NOSPACE,
@@ -36,8 +26,11 @@ from ...messages.meta import (
 
 State = dict[bytes, Record]
 
-Attachments = tuple[tuple[int, bytes], ...]
-"""The space ID and the name of each key that was ever attached to a lease."""
+Change = tuple[int, bytes, Record | None]
+"""A space ID, a key, and the key's new record, or None if it was deleted."""
+
+Expiry = tuple[int, int, bytes]
+"""The `Record.expiry` of a key, the ID of its space, and the key."""
 
 
 class Contents:
@@ -50,10 +43,10 @@ class Contents:
         self.spaces: Mapping[bytes, Space] = {DEFAULT_SPACE.name: DEFAULT_SPACE}
         self.last_space_id = DEFAULT_SPACE.id
         self.states: dict[int, State] = {DEFAULT_SPACE.id: {}}  # space ID -> its keys
-        self.changes: tuple[tuple[int, bytes, int], ...] = ()  # space ID, key, revision
-        self.leases: dict[int, tuple[int, int, Attachments]] = {}  # TTL, last renewal, keys
+        self.changes: tuple[Change, ...] = ()  # made by the write that produced these contents
+        self.leases: dict[int, tuple[int, int]] = {}  # TTL and last renewal
         self.last_lease = 0
-        self.orphans: tuple[Expiration, ...] = ()  # TTL index entries of dropped spaces
+        self.orphans: tuple[Expiry, ...] = ()  # the leased and expiring keys of dropped spaces
         self.members: Members = {}
         self.alarms: tuple[Alarm, ...] = ()
         self.leader_transfer: int | None = None
@@ -62,7 +55,7 @@ class Contents:
         """Return a copy that can be changed independently."""
         other = copy(self)
         other.states = {space: dict(state) for space, state in self.states.items()}
-        other.leases = dict(self.leases)
+        other.leases, other.changes = dict(self.leases), ()
         return other
 
 
@@ -81,8 +74,6 @@ class Model:
         self.deadlines_added = 0  # in the current entry, including rejected writes
         self.write: _Write | None = None  # set while a write is executing
         self._all_renewed_ms = 0
-        self._full_lease = 0
-        self._pruned_ms = 0
 
     @property
     def state(self) -> State:
@@ -91,7 +82,7 @@ class Model:
 
     def read(self, operation: Operation) -> Any:  # noqa: ANN401 - any command's result
         """Execute a read and return its result."""
-        return decode(operation).apply(self)
+        return complete(execute(decode(operation), self))
 
     def do(self, operation: Operation) -> Result:
         """Execute a write and return its result. A rejected write is rolled back."""
@@ -99,7 +90,7 @@ class Model:
         self.steps = 0
         self.write = write = _Write()
         try:
-            value = decode(operation).apply(self)
+            value = complete(execute(decode(operation), self))
         except Rejected as rejected:
             self.contents = before
             return Result(self.revision, rejected.code, rejected.limit)
@@ -109,7 +100,7 @@ class Model:
         self.compacted = max(self.compacted, write.compact_to)
         self.history_start = max(self.history_start, write.compact_to - 1)
         if write.raise_to:
-            self.history += [self.contents] * (write.raise_to - self.revision)
+            self.history += [self.contents.copy()] * (write.raise_to - self.revision)
             self.revision = max(self.revision, write.raise_to)
             self.discard_history(self.revision)
         return Result(self.revision, ErrorCode.OK, value)
@@ -122,26 +113,20 @@ class Model:
         self.compacted = max(self.compacted, revision)
         self.history_start = max(self.history_start, revision)
 
-    def advance_clock(self, elapsed_ms: int) -> None:
+    def advance_clock(self, elapsed_ms: int, lease_grace_ms: int = 0) -> None:
         """Advance the model's clock, and expire the leases and keys whose TTL has run out.
 
         Like the real store, the model expires only a limited number of keys per log entry.
         """
         self.clock_ms += elapsed_ms
-        if self._full_lease and self.clock_ms - self._pruned_ms >= PRUNE_INTERVAL_MS:
-            lease, self._full_lease, self._pruned_ms = self._full_lease, 0, self.clock_ms
-            if lease in self.contents.leases:
-                self.contents = self.contents.copy()
-                self.contents.leases[lease] = (
-                    *self.contents.leases[lease][:2],
-                    self._attached(lease),
-                )
-        work = 0
-        for deadline, lease in sorted((self._deadline(each), each) for each in self.lease_ids()):
-            if deadline <= self.clock_ms and work < EXPIRED_KEYS_MAX:
+        deleted = 0
+        for deadline, lease in sorted(
+            (self._deadline(each), each) for each in self.contents.leases
+        ):
+            if deadline <= self.clock_ms - lease_grace_ms and deleted < EXPIRED_KEYS_MAX:
                 before, self.contents = self.contents, self.contents.copy()
-                work += 1 + self._lease_steps(lease)
-                self.revoke(lease)
+                complete(self.revoke(lease))
+                deleted += 1 + len(self.contents.changes)
                 self._commit(before)
         self._expire_keys(EXPIRED_KEYS_MAX)
 
@@ -154,25 +139,28 @@ class Model:
         added, self.deadlines_added = self.deadlines_added, 0
         self._expire_keys(added)
 
-    def deadlines(self) -> list[Expiration]:
-        """Return the entries that the real store's TTL index should contain, in index order."""
-        entries = [entry for space_id in self.contents.states for entry in self._ttls(space_id)]
-        return sorted([*self.contents.orphans, *entries], key=index_key)
+    def expiries(self) -> list[Expiry]:
+        """Return the leased and expiring keys that the real store's index must list, in order."""
+        entries = [entry for space_id in self.contents.states for entry in self._expiries(space_id)]
+        return sorted([*self.contents.orphans, *entries], key=lambda e: (abs(e[0]), *e[1:]))
 
-    def _expire_keys(self, steps_max: int) -> None:
-        steps = 0
-        for entry in self.deadlines():
-            if entry.deadline_ms < self.clock_ms and steps < steps_max:
-                before, self.contents = self.contents, self.contents.copy()
-                record = self.contents.states.get(entry.space_id, {}).pop(entry.key, None)
-                self.contents.orphans = tuple(each for each in before.orphans if each != entry)
-                self.contents.changes += ((entry.space_id, entry.key, self.revision + 1),)
-                self._commit(before)
-                steps += record_steps(record) if record else 1
+    def _expire_keys(self, limit: int) -> None:
+        for entry in [each for each in self.expiries() if -self.clock_ms < each[0] < 0][:limit]:
+            before, self.contents = self.contents, self.contents.copy()
+            self._delete_listed(entry)
+            self._commit(before)
 
-    def _ttls(self, space_id: int) -> list[Expiration]:
+    def _delete_listed(self, entry: Expiry) -> None:
+        contents, (_, space_id, key) = self.contents, entry
+        if space_id in contents.states:
+            del contents.states[space_id][key]
+            contents.changes += ((space_id, key, None),)
+        else:
+            contents.orphans = tuple(each for each in contents.orphans if each != entry)
+
+    def _expiries(self, space_id: int) -> list[Expiry]:
         records = self.contents.states[space_id].items()
-        return [Expiration(at.deadline_ms, space_id, key) for key, at in records if at.deadline_ms]
+        return [(record.expiry, space_id, key) for key, record in records if record.expiry]
 
     def renew_all(self) -> None:
         """Restart the TTL of every lease, as a new leader does."""
@@ -186,7 +174,7 @@ class Model:
 
     def _commit(self, before: Contents) -> None:
         contents = self.contents
-        if contents.changes is not before.changes or contents.spaces is not before.spaces:
+        if contents.changes or contents.spaces is not before.spaces:
             self.revision += 1
             self.history.append(contents)
 
@@ -222,70 +210,46 @@ class Model:
 
     # Leases
 
-    def lease_ids(self) -> Iterable[int]:
-        return self.contents.leases
+    def lease_ids(self, after: int, limit: int) -> Sliced[list[int]]:
+        yield 1
+        return sorted(lease for lease in self.contents.leases if lease > after)[:limit]
 
     def grant(self, lease: int, ttl_ms: int) -> int:
         self.check_quota()
         contents = self.contents
         if lease in contents.leases:
             return 0
-        if len(contents.leases) >= LEASES_MAX:
-            raise Rejected(ErrorCode.TOO_MANY_LEASES, LEASES_MAX)
         lease = lease or contents.last_lease + 1
         contents.last_lease = max(contents.last_lease, lease)
-        contents.leases[lease] = ttl_ms, self.clock_ms, ()
+        contents.leases[lease] = max(1, ttl_ms), self.clock_ms
         return lease
 
-    def renew(self, lease: int) -> bool:
-        leases = self.contents.leases
-        if lease in leases:
-            ttl_ms, _, keys = leases[lease]
-            leases[lease] = ttl_ms, self.clock_ms, keys
-        return lease in leases
+    def renew(self, lease: int) -> int:
+        ttl_ms, _ = self.contents.leases.get(lease, (0, 0))
+        if ttl_ms:
+            self.contents.leases[lease] = ttl_ms, self.clock_ms
+        return ttl_ms
 
-    def revoke(self, lease: int) -> bool:
-        if lease not in self.contents.leases:
-            return False
-        self.steps += self._lease_steps(lease)
-        for space_id, key in self._attached(lease):
-            del self.contents.states[space_id][key]
-            self.contents.changes += ((space_id, key, self.revision + 1),)
-        del self.contents.leases[lease]
-        return True
+    def revoke(self, lease: int) -> Sliced[bool]:
+        yield 1
+        for entry in self.expiries():
+            if entry[0] == lease:
+                self._delete_listed(entry)
+        return self.contents.leases.pop(lease, None) is not None
 
-    def time_to_live(self, lease: int) -> LeaseStatus | None:
+    def lease_times(self, lease: int) -> tuple[int, int] | None:
         if lease not in self.contents.leases:
             return None
-        self.steps += self._lease_steps(lease)
-        names = {space.id: name for name, space in self.spaces.items()}
-        keys = sorted((names[space_id], key) for space_id, key in self._attached(lease))
-        remaining_ms = max(0, self._deadline(lease) - self.clock_ms)
-        return self.contents.leases[lease][0], remaining_ms, tuple(keys)
+        return self.contents.leases[lease][0], max(0, self._deadline(lease) - self.clock_ms)
 
-    def attach(self, lease: int, space: Space, key: bytes) -> None:
-        """Attach a key to a lease. The write is rejected if the lease has too many keys."""
-        ttl_ms, renewed_ms, keys = self.contents.leases[lease]
-        if len(keys) >= KEYS_MAX:
-            self._full_lease = self._full_lease or lease
-            raise Rejected(ErrorCode.TOO_MANY_KEYS, KEYS_MAX)
-        self.contents.leases[lease] = ttl_ms, renewed_ms, (*keys, (space.id, key))
-
-    def _attached(self, lease: int) -> Attachments:
-        return tuple(
-            (space_id, key)
-            for space_id, state in self.contents.states.items()
-            for key, record in state.items()
-            if record.lease == lease
-        )
-
-    def _lease_steps(self, lease: int) -> int:
-        keys = self.contents.leases[lease][2]
-        records = [self.contents.states.get(space_id, {}).get(key) for space_id, key in set(keys)]
-        return len(keys) + sum(len(record.value) // STEP_BYTES for record in records if record)
+    def lease_keys(self, lease: int, start: Attachment, limit: int) -> Sliced[list[Attachment]]:
+        yield 1
+        return [each[1:] for each in self.expiries() if each[0] == lease and each[1:] >= start][
+            :limit
+        ]
 
     def _deadline(self, lease: int) -> int:
-        ttl_ms, renewed_ms, _ = self.contents.leases[lease]
+        ttl_ms, renewed_ms = self.contents.leases[lease]
         return max(renewed_ms, self._all_renewed_ms) + ttl_ms
 
     # Admin
@@ -310,7 +274,7 @@ class Model:
         if name not in contents.spaces:
             return False
         self.write.dropped_spaces += 1
-        contents.orphans += tuple(self._ttls(contents.spaces[name].id))
+        contents.orphans += tuple(self._expiries(contents.spaces[name].id))
         del contents.states[contents.spaces[name].id]
         contents.spaces = {other: space for other, space in self.spaces.items() if other != name}
         return True
@@ -350,7 +314,6 @@ class _Write:
     def __init__(self) -> None:
         self.dropped_spaces = 0
         self.compact_to = self.raise_to = 0
-        self.charged_lists: set[tuple[int, int, int]] = set()  # change lists already charged
 
 
 class ModelKeys:
@@ -362,6 +325,18 @@ class ModelKeys:
         self._state = model.contents.states[space.id]
 
     @property
+    def revision(self) -> int:
+        return self._model.revision
+
+    @property
+    def offset(self) -> int:
+        return len(self._changes(self._model.contents)) if self._model.write else 0
+
+    @property
+    def has_history(self) -> bool:
+        return self._space.history > 0
+
+    @property
     def value_bytes_max(self) -> int:
         return min(self._space.value_bytes_max, self._model.value_bytes_max)
 
@@ -369,44 +344,52 @@ class ModelKeys:
         record = self.record(key)
         return record.value if record else None
 
-    def exists(self, key: bytes) -> bool:
-        return self.record(key) is not None
-
     def size(self, key: bytes) -> int:
         return len(self._state[key].value) if key in self._state else 0
 
-    def record(self, key: bytes) -> Record | None:
-        self._model.steps += self.size(key) // STEP_BYTES
-        return self._state.get(key)
+    def record(self, key: bytes, revision: int = 0, offset: int = 0) -> Record | None:
+        return self._state_at(revision, offset).get(key)
 
     def scan(
-        self, start: bytes, end: bytes, revision: int = 0, *, reverse: bool = False
-    ) -> Iterator[tuple[bytes, Record]]:
-        if revision:
-            oldest = max(self._oldest_retained(), self._model.compacted)
-            self._check_revision(revision, oldest, oldest)
-            self._model.steps += HISTORY_STEPS
-        return self._scan(start, end, revision, reverse=reverse)
+        self,
+        keys: KeyRange,
+        revision: int = 0,
+        offset: int = 0,
+        *,
+        reverse: bool = False,
+        values: bool = True,
+        limit: int = 0,
+    ) -> Chunk:
+        del limit  # the whole range is one chunk
+        records = sorted(self._state_at(revision, offset).items(), reverse=reverse)
+        rows = [
+            (key, *(record if values else record._replace(value=b"")))
+            for key, record in records
+            if _in_range(key, *keys)
+        ]
+        return Chunk(rows, None, 1)
 
-    def names(self, start: bytes, end: bytes) -> Iterator[bytes]:
-        return (key for key, _ in self.scan(start, end))
+    def count(self, keys: KeyRange, revision: int, offset: int) -> tuple[int, None, int]:
+        return len(self.scan(keys, revision, offset).rows), None, 1
 
-    def transitions(self, start: bytes, end: bytes, after: int) -> Iterator[Transition]:
+    def events(self, keys: KeyRange, after: int, offset: int, *, previous: bool) -> EventChunk:
         model = self._model
-        self._check_revision(after, self._oldest_retained(), self._oldest_retained() + 1)
-        model.steps += HISTORY_STEPS
-        history = model.history[after : model.revision + 1]
-        states = [contents.states.get(self._space.id, {}) for contents in history]
-        for revision, (old, new) in enumerate(pairwise(states), after + 1):
-            for key in sorted(old.keys() | new.keys()):
-                if _in_range(key, start, end) and old.get(key) != new.get(key):
-                    model.steps += record_steps(new[key]) if key in new else 1
-                    yield Transition(revision, key, new.get(key), old.get(key))
-
-    def is_changed(self, start: bytes, end: bytes, since: int) -> bool:
-        self._check_revision(since, self._oldest_retained(), self._oldest_retained() + 1)
-        changed = self._changed_after(since)
-        return len(changed) > CHANGES_MAX or any(_in_range(key, start, end) for key in changed)
+        if after < self._oldest_retained() and model.enforces_retention:
+            raise Rejected(ErrorCode.COMPACTED, self._oldest_retained() + 1)
+        self._check_not_future(after, offset)
+        rows: list[Row] = []
+        befores: list[Row | None] = []
+        for revision in range(after + 1, model.revision + 1):
+            old = model.history[revision - 1].states.get(self._space.id, {})
+            changes = self._changes(model.history[revision])
+            last_changes = {key: index for index, (key, _) in enumerate(changes)}
+            for index, (key, record) in enumerate(changes):
+                is_skipped = revision == after + 1 and index < offset
+                is_event = index == last_changes[key] and (record or key in old)
+                if is_event and not is_skipped and _in_range(key, *keys):
+                    rows.append((key, *(record or Record(0, revision, 0, b""))))
+                    befores.append((key, *old[key]) if key in old else None)
+        return EventChunk(rows, befores if previous else [], None, 1)
 
     def put(self, key: bytes, value: bytes, expiry: int = 0) -> None:
         model, old, lease = self._model, self._state.get(key), max(0, expiry)
@@ -415,8 +398,6 @@ class ModelKeys:
             raise Rejected(ErrorCode.TOO_LARGE, self._space.value_bytes_max)
         if lease and lease not in model.contents.leases:
             raise Rejected(ErrorCode.LEASE_NOT_FOUND)
-        if lease and (old is None or old.lease != lease):
-            model.attach(lease, self._space, key)
         model.deadlines_added += expiry < 0 and (old is None or old.expiry != expiry)
         revision = model.revision + 1
         if old is None:
@@ -424,50 +405,50 @@ class ModelKeys:
         else:
             version = old.version + (old.mod_revision != revision)
             self._state[key] = Record(old.create_revision, revision, version, value, expiry)
-        model.contents.changes += ((self._space.id, key, revision),)
+        model.contents.changes += ((self._space.id, key, self._state[key]),)
 
     def append(self, key: bytes, value: bytes) -> None:
         old = self._state.get(key)
         self.put(key, (old.value if old else b"") + value, old.expiry if old else 0)
 
-    def delete(self, key: bytes) -> None:
+    def delete(self, key: bytes) -> bool:
+        if key not in self._state:
+            return False
         del self._state[key]
-        self._model.contents.changes += ((self._space.id, key, self._model.revision + 1),)
+        self._model.contents.changes += ((self._space.id, key, None),)
+        return True
 
-    def _scan(
-        self, start: bytes, end: bytes, revision: int, *, reverse: bool
-    ) -> Iterator[tuple[bytes, Record]]:
+    def delete_chunk(self, keys: KeyRange) -> Chunk:
+        chunk = self.scan(keys, values=False)
+        for key, *_ in chunk.rows:
+            self.delete(key)
+        return chunk
+
+    def _changes(self, contents: Contents) -> list[tuple[bytes, Record | None]]:
+        return [(key, record) for space, key, record in contents.changes if space == self._space.id]
+
+    def _state_at(self, revision: int, offset: int) -> State:
         model = self._model
-        state = model.history[revision].states[self._space.id] if revision else self._state
-        lists_changes = revision and model.write and end != start + b"\0"
-        changed = self._changed_after(revision) if lists_changes else []
-        if len(changed) > CHANGES_MAX:
-            raise Rejected(ErrorCode.TOO_MANY_KEYS, CHANGES_MAX)
-        keys = [key for key in {*state, *changed} if _in_range(key, start, end)]
-        for key in sorted(keys, reverse=reverse):
-            if key in changed:
-                charge(model, HISTORY_STEPS)
-            if key in state:
-                model.steps += record_steps(state[key])
-                yield key, state[key]
-
-    def _changed_after(self, since: int) -> list[bytes]:
-        model, here = self._model, self._space.id
-        assert model.write is not None
-        changed = [key for space, key, at in model.contents.changes if space == here and at > since]
-        if (here, since, len(changed)) not in model.write.charged_lists:
-            model.write.charged_lists.add((here, since, len(changed)))
-            charge(model, HISTORY_STEPS + min(len(changed), CHANGES_MAX + 1) // CHANGES_PER_STEP)
-        return changed
+        if not revision:
+            return self._state
+        oldest = max(self._oldest_retained(), model.compacted)
+        is_in_creation = offset and revision + 1 == oldest == self._space.create_revision
+        if revision < oldest and not is_in_creation and model.enforces_retention:
+            raise Rejected(ErrorCode.COMPACTED, oldest)
+        self._check_not_future(revision, offset)
+        state: dict[bytes, Record | None] = {
+            **model.history[revision].states.get(self._space.id, {})
+        }
+        if offset:
+            state.update(self._changes(model.history[revision + 1])[:offset])
+        return {key: record for key, record in state.items() if record}
 
     def _oldest_retained(self) -> int:
         model, space = self._model, self._space
         return max(model.history_start, space.create_revision, model.revision - space.history)
 
-    def _check_revision(self, revision: int, oldest: int, first_available: int) -> None:
-        if revision < oldest and self._model.enforces_retention:
-            raise Rejected(ErrorCode.COMPACTED, first_available)
-        if revision > self._model.revision:
+    def _check_not_future(self, revision: int, offset: int) -> None:
+        if revision + bool(offset) > self._model.revision:
             raise Rejected(ErrorCode.FUTURE_REVISION, self._model.revision)
 
 

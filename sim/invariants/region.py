@@ -6,14 +6,15 @@ covered by core.py; only those that a driver could break are checked again here.
 
 from collections import Counter
 from collections.abc import Sequence
-from typing import NamedTuple
 
+from ...kv.commands.command import Sliced
 from ...kv.state.machine import EntryBudget, Response, StateMachine
 from ...kv.state.sessions import Session
 from ...kv.state.stores import Keyspaces
 from ...messages.client import Operation, Result
 from ...messages.codec import decode_membership
 from ...messages.errors import ErrorCode
+from ...messages.history import position_of
 from ...messages.payload import decode_payload
 from ...messages.peer import (
     COMMAND,
@@ -31,9 +32,14 @@ from ...messages.peer import (
     ServerMessage,
     Snapshot,
 )
+from ...storage.mvcc.database import DictDatabase
+from ...storage.mvcc.keyspaces import Keyspaces as MemoryKeyspaces
+from ...storage.mvcc.tables import Layout
 from ..nodes.disk import LogDisk
 from ..nodes.store import digest
 from .calls import ClientCalls
+
+REFERENCE_NODE = -1
 
 
 class RegionInvariants:
@@ -49,6 +55,7 @@ class RegionInvariants:
         self._leaders: dict[int, int] = {}  # term -> its leader
         self.membership = Membership()  # as last applied; empty until the first change
         self._corrupt_node = 0
+        self.reference: ReferenceMachine | None = None  # created by the first node that starts
 
     @property
     def last_index(self) -> int:
@@ -131,6 +138,23 @@ class RegionInvariants:
                 f"state: S{node} differs from the other nodes at index {index}"
             )
 
+    def check_slice(self, node: int, machine: StateMachine) -> None:
+        """Check that readers see exactly the last committed revision while an entry is paused."""
+        self._stats["pauses inside an entry"] += 1
+        if node == self._corrupt_node:
+            return
+        contents, view = self.calls.model.history[machine.revision], machine.read_view(None)
+        assert view.spaces.keys() == contents.spaces.keys(), f"atomicity: the spaces of S{node}"
+        for name, space in view.spaces.items():
+            keys, state = view.keys(name), contents.states[space.id]
+            keyspace = machine.keyspaces[space.database]
+            is_uncommitted = keyspace.last >= position_of(machine.revision + 1, 0)
+            self._stats["pauses inside a transaction"] += is_uncommitted
+            for key in self._keys:
+                assert keys.record(key) == state.get(key), (
+                    f"atomicity: S{node} shows a partial write to {key!r} at {machine.revision}"
+                )
+
     def is_prefix(self, backup: LogDisk, log: LogDisk) -> bool:
         """Return whether a backup's log is a prefix of the node's current log."""
         last, base = backup.last_index, log.base.last_included_index
@@ -147,14 +171,8 @@ class RegionInvariants:
         assert entry is None or entry.term == term, f"snapshot: wrong term at index {index}"
 
 
-class _Replica(NamedTuple):
-    invariants: RegionInvariants
-    node: int
-    session_idle_ms: int
-
-
 class CheckedMachine(StateMachine):
-    """A state machine that reports everything it applies to the region's invariant checker."""
+    """A node's state machine, which reports everything it applies to the invariant checker."""
 
     def __init__(
         self,
@@ -169,30 +187,61 @@ class CheckedMachine(StateMachine):
     ) -> None:
         self.supported_level = supported_level
         super().__init__(stores, applied, meta, session_idle_ms, scrub_interval_ms)
-        self._replica = _Replica(invariants, node, session_idle_ms)
-        self._is_first = False
+        self._replica = invariants, node
+        if invariants.reference is None:
+            invariants.reference = ReferenceMachine(invariants, session_idle_ms, scrub_interval_ms)
         invariants.check_snapshot(applied)
         invariants.check_state(node, self.applied_index, self)
 
-    def apply(self, index: int, entry: Entry) -> list[Response]:
-        """Apply a log entry, and check that the result is the same on every node.
+    def apply_in_slices(self, log_index: int, entry: Entry) -> Sliced[list[Response]]:
+        """Apply a log entry, and check the state at every pause and at the end."""
+        invariants, node = self._replica
+        if invariants.on_apply(node, log_index, entry):
+            assert invariants.reference is not None
+            invariants.reference.apply(log_index, entry)
+        slices = super().apply_in_slices(log_index, entry)
+        while True:
+            try:
+                work = next(slices)
+            except StopIteration as stop:
+                invariants.check_state(node, log_index, self)
+                responses: list[Response] = stop.value
+                return responses
+            invariants.check_slice(node, self)
+            yield work
 
-        The first node that applies an entry also applies it to the reference model.
-        """
-        invariants, node, _ = self._replica
-        self._is_first = invariants.on_apply(node, index, entry)
-        if self._is_first and entry.kind == NOOP:
-            invariants.calls.model.renew_all()
-        if self._is_first and entry.kind == COMMAND:
+
+class ReferenceMachine(StateMachine):
+    """A replica that applies each entry before any node does, and compares it with the model.
+
+    It never pauses, flushes or restarts, so the nodes must reach the same states despite all that.
+    """
+
+    supported_level = 2**16
+
+    def __init__(
+        self, invariants: RegionInvariants, session_idle_ms: int, scrub_interval_ms: int
+    ) -> None:
+        keyspaces = MemoryKeyspaces(lambda _: DictDatabase(), Layout())
+        start = Snapshot(0, 0, Membership())
+        super().__init__(keyspaces, start, b"", session_idle_ms, scrub_interval_ms)
+        self._invariants = invariants
+        self._session_idle_ms = session_idle_ms
+
+    def apply(self, log_index: int, entry: Entry) -> list[Response]:
+        """Apply a log entry to this replica and to the reference model."""
+        invariants, model = self._invariants, self._invariants.calls.model
+        if entry.kind == NOOP:
+            model.renew_all()
+        if entry.kind == COMMAND:
             payload = decode_payload(entry.payload, self.supported_level)
-            invariants.calls.advance_clock(payload.elapsed_ms)
-            invariants.calls.model.discard_history(payload.compact)
-            invariants.calls.model.value_bytes_max = payload.value_bytes_max
-        responses = super().apply(index, entry)
-        if self._is_first:
-            invariants.calls.model.end_entry()
-        invariants.revisions[index] = self.revision
-        invariants.check_state(node, index, self)
+            invariants.calls.advance_clock(payload.elapsed_ms, payload.lease_grace_ms)
+            model.discard_history(payload.compact)
+            model.value_bytes_max = payload.value_bytes_max
+        responses = super().apply(log_index, entry)
+        model.end_entry()
+        invariants.revisions[log_index] = self.revision
+        invariants.check_state(REFERENCE_NODE, log_index, self)
         self._check_sessions()
         return responses
 
@@ -202,11 +251,9 @@ class CheckedMachine(StateMachine):
         operations: tuple[Operation, ...],
         user: bytes | None,
         budget: EntryBudget,
-    ) -> None:
+    ) -> Sliced[None]:
         first_sequence, revision_before = session.last_sequence + 1, self.revision
-        super()._execute(session, operations, user, budget)
-        if not self._is_first:
-            return
+        yield from super()._execute(session, operations, user, budget)
         operations = operations[: session.last_sequence + 1 - first_sequence]
         results = session.results[-1].results or [
             Result(revision_before + offset + 1, ErrorCode.OK, None)
@@ -214,7 +261,7 @@ class CheckedMachine(StateMachine):
         ]
         for offset, operation in enumerate(operations):
             result = results[offset]
-            self._replica.invariants.calls.on_executed(
+            self._invariants.calls.on_executed(
                 session.id, first_sequence + offset, operation, result
             )
 
@@ -222,6 +269,4 @@ class CheckedMachine(StateMachine):
         """Check that idle sessions expire as soon as the replicated clock passes their timeout."""
         clock_ms, _, rows = self.sessions.dump()
         oldest = min((used_at for _, used_at, *_ in rows), default=clock_ms)
-        assert clock_ms - oldest <= self._replica.session_idle_ms, (
-            "bounds: an idle session has not expired"
-        )
+        assert clock_ms - oldest <= self._session_idle_ms, "bounds: an idle session has not expired"

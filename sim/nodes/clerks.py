@@ -129,11 +129,12 @@ class CommandGenerator:
         if kind is Name:
             return random.choice(SPACES)
         if name == "lease" and self._model.contents.leases and random.random() < 0.7:
-            return random.choice(list(self._model.lease_ids()))
+            return random.choice(list(self._model.contents.leases))
         if name == "ttl_ms":
             return random.choice((0, 0, random.randint(1, 9), random.randint(10, TTL_MS_MAX)))
         if kind is int:
-            return random.choice((0, 0, random.randint(0, 9), self._recent_revision()))
+            large = 1 if name == "offset" else self._recent_revision()
+            return random.choice((0, 0, random.randint(0, 9), large))
         if kind == SpaceName:
             return None
         assert kind == LeaseIds
@@ -334,7 +335,7 @@ class SimulatedClerk:
             message = f"stale read: served at revision {reply.revision}; {floor} was acknowledged"
             assert reply.revision >= floor, message
             for operation, value in zip(operations[reply.offset :], reply.values, strict=False):
-                self._calls.check_read(operation, reply.revision, value)
+                self._calls.check_read(operation, range(floor, reply.revision + 1), value)
 
     def _check_session_rate(self) -> None:
         """Check that the client does not retry OpenSession in a tight loop."""

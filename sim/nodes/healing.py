@@ -11,7 +11,6 @@ from ...messages.client import LINEARIZABLE, ReadRequest, ReadResponse
 from ...messages.client_codec import decode_reply, encode
 from ...messages.meta import DEFAULT_SPACE
 from ...messages.peer import SYSTEM_REGION
-from ...storage.mvcc.rows import RECORD
 from ..core.simulation import settling_time
 from ..invariants.calls import ClientCall
 from ..transcript import TICK
@@ -179,12 +178,11 @@ class NodeHealing:
         """
         servers, disk, workload = self._cluster.servers, victim.disk, self._workloads[region]
         victim.crash()
-        rows = disk.states[region].durable.rows.get(DEFAULT_SPACE.database, {})
-        stored_keys = [key for key in self._keys if RECORD + key in rows]
-        if 2 * len(servers) <= len(self._cluster.disks) or not stored_keys:
+        disk.states[region].verify()
+        has_majority = 2 * len(servers) > len(self._cluster.disks)
+        if not (has_majority and any(map(disk.states[region].corrupt_value, self._keys))):
             return  # detection needs a majority of correct nodes, and something to corrupt
         self._cluster.invariants[region].expect_corruption(victim.number)
-        disk.states[region].corrupt_value(stored_keys[0])
 
         def is_resolved() -> bool:
             # Writes advance the replicated clock, which triggers scrubbing. Each write waits until

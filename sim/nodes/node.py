@@ -226,6 +226,7 @@ class SimulatedNode(Process):
             plan.reads_max,
             plan.history_ms,
             HISTORY_BYTES,
+            slice_steps=plan.slice_steps,
         )
         machine_args = (self.number, feature_level, plan.session_idle_ms, plan.scrub_interval_ms)
         regions = [

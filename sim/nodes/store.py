@@ -5,23 +5,27 @@ reference to an older value.
 """
 
 from ast import literal_eval
-from bisect import bisect_left
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 from zlib import crc32
 
-from ...messages.history import Record, decode_record, encode_record
-from ...messages.meta import DEFAULT_SPACE
+import msgpack
+
+from ...messages.history import Record
+from ...messages.meta import DATABASES, DEFAULT_SPACE
 from ...messages.peer import Membership, Snapshot
-from ...storage.mvcc.keyspaces import Keyspaces
-from ...storage.mvcc.rows import RECORD, Row, flush_part, obsolete_rows, order_rows
-from ...storage.state import Frozen
+from ...storage.mvcc.database import DictDatabase, LongKeys
+from ...storage.mvcc.keyspace import Keyspace
+from ...storage.mvcc.keyspaces import Keyspaces, Verifier, flush
+from ...storage.mvcc.table import SegmentLimit, Table
+from ...storage.mvcc.tables import Layout, Tables
+from ...storage.mvcc.version import POSITION, VALUE
+from ...storage.state import Frozen, is_superseded
 
-PART_KEYS = 2
-"""The number of keys in each part of a flush. It is tiny so that flushes have several parts."""
-
-OBSOLETE_ROWS_MAX = 3
-"""The maximum number of compacted history rows that one flush deletes."""
+TINY_LAYOUT = Layout(
+    SegmentLimit(3, 600), inline_bytes=30, checkpoint_interval=3, batch=2, compacted_min=1
+)
+"""With these sizes, a handful of keys exercises every split, merge and continuation."""
 
 CRC_CHARACTERS = 8
 """The length of the hexadecimal checksum at the start of a snapshot."""
@@ -31,67 +35,46 @@ class Durable(NamedTuple):
     """The part of a region's state that survives a crash."""
 
     snapshot: Snapshot
-    revision: int
     meta: bytes
     installed: bool  # came from a snapshot, which the log may not reflect yet
     rows: Mapping[int, Mapping[bytes, bytes]]  # database number -> its rows
 
-    def database_rows(self, database: int) -> "DictRows":
-        """Return the rows of one database."""
-        return DictRows(self.rows.get(database, {}))
-
-
-class DictRows:
-    """Implements `Rows` over an immutable dict."""
-
-    def __init__(self, rows: Mapping[bytes, bytes]) -> None:
-        self._rows = rows
-        self._keys = sorted(rows)
-
-    def get(self, key: bytes) -> bytes | None:
-        """Return the value, or None if the key does not exist."""
-        return self._rows.get(key)
-
-    def get_many(self, keys: Sequence[bytes]) -> dict[bytes, bytes]:
-        """Return the values of the keys that exist."""
-        return {key: self._rows[key] for key in keys if key in self._rows}
-
-    def between(self, start: bytes, end: bytes, *, reverse: bool = False) -> Iterator[Row]:
-        """Iterate over the rows in `[start, end)`."""
-        keys = self._keys[bisect_left(self._keys, start) : bisect_left(self._keys, end)]
-        return ((key, self._rows[key]) for key in (reversed(keys) if reverse else keys))
-
-    def around(self, start: bytes, *, reverse: bool = False) -> Iterator[Row]:
-        """Iterate over the rows from `start` on, plus one extra row to check for corruption.
-
-        The extra row comes first. It is the last row below `start` or, with `reverse`, the first
-        row at or above `start`.
-        """
-        index = bisect_left(self._keys, start)
-        keys = reversed(self._keys[: index + 1]) if reverse else self._keys[max(0, index - 1) :]
-        return ((key, self._rows[key]) for key in keys)
-
-    def keys(self, start: bytes, end: bytes, *, reverse: bool = False) -> Iterator[bytes]:
-        """Iterate over the keys in `[start, end)`."""
-        return (key for key, _ in self.between(start, end, reverse=reverse))
+    def database(self, number: int) -> DictDatabase:
+        """Return a copy of one database."""
+        return DictDatabase(dict(self.rows.get(number, {})))
 
 
 class StateDisk:
     """Holds one region's durable state across restarts."""
 
-    def __init__(self) -> None:
+    def __init__(self, layout: Layout = TINY_LAYOUT) -> None:
+        self.layout = layout
         position = Snapshot(0, 0, Membership())
-        self.durable = Durable(position, revision=0, meta=b"", installed=False, rows={})
+        self.durable = Durable(position, meta=b"", installed=False, rows={})
         self.has_space = True  # not counting the emergency reserve
 
-    def corrupt_value(self, key: bytes) -> None:
-        """Change a stored value, and give it a valid checksum."""
-        database = self.durable.rows[DEFAULT_SPACE.database]
-        raw = database[RECORD + key]
-        record = decode_record(key, raw)
-        changed = encode_record(key, record._replace(value=record.value + b"?"))
-        rows = {**self.durable.rows, DEFAULT_SPACE.database: {**database, RECORD + key: changed}}
+    def corrupt_value(self, key: bytes) -> bool:
+        """Change a stored value as a bug would: its checksum and summary stay consistent.
+
+        Returns False if the key is not on disk.
+        """
+        database = self.durable.database(DEFAULT_SPACE.database)
+        tables = Tables(database, self.layout)
+        head = tables.head(tables.live, key)
+        if head is None:
+            return False
+        (version,) = tables.versions([head[POSITION]])
+        value = Keyspace(database, self.layout).get(key) or b""
+        changed = (*version[:VALUE], value + b"?", *version[VALUE + 1 :])
+        versions = Table(LongKeys(database), b"v", self.layout.segment, set())
+        versions.put([head[POSITION]], [msgpack.packb(changed)])
+        rows = {**self.durable.rows, DEFAULT_SPACE.database: database.rows}
         self.durable = self.durable._replace(rows=rows)
+        return True
+
+    def verify(self) -> None:
+        """Raise CorruptRecord unless all stored rows match their checksums and summaries."""
+        Verifier(DATABASES, self.layout).step(self.durable.database, 2**62)
 
     def install(self, staged: Durable) -> None:
         """Replace the state with a fully received snapshot, if the snapshot is newer."""
@@ -152,13 +135,11 @@ class SimulatedStore:
         """Return the applied index and the metadata of the durable state."""
         return self.applied_index, self._visible.meta
 
-    def freeze(
-        self, meta: bytes, snapshot: Snapshot, revision: int, compacted: Mapping[int, int]
-    ) -> None:
+    def freeze(self, meta: bytes, snapshot: Snapshot, retention: Mapping[int, int]) -> None:
         """Set the memtables aside for `flush`, and start new ones."""
         assert self._frozen is None, "the previous flush was not released"
-        assert snapshot.last_included_index > self.applied_index
-        self._frozen = Frozen(self.keyspaces.freeze(), snapshot, revision, compacted, meta)
+        assert snapshot.last_included_index >= self.applied_index
+        self._frozen = Frozen(self.keyspaces.freeze(), snapshot, retention, meta)
 
     def has_space(self, _: int = 1) -> bool:
         """Return whether the disk has free space besides that reserved for emergencies."""
@@ -175,14 +156,17 @@ class SimulatedStore:
         frozen, durable = self._frozen, self._disk.durable
         if frozen is None:
             return
-        if durable.snapshot.last_included_index < frozen.snapshot.last_included_index:
-            rows = {
-                database: _rows_after_flush(durable, frozen, database)
-                for database in frozen.compacted
-            }
-            self._disk.durable = Durable(
-                frozen.snapshot, frozen.revision, frozen.meta, installed=False, rows=rows
-            )
+        if is_superseded(frozen.snapshot, durable.snapshot, installed=durable.installed):
+            return
+        databases = {
+            number: DictDatabase() if number in frozen.changes.emptied else durable.database(number)
+            for number in frozen.retention
+        }
+        self.has_garbage = flush(
+            databases.__getitem__, self._disk.layout, frozen.changes, frozen.retention, lambda: None
+        )
+        rows = {number: database.rows for number, database in databases.items()}
+        self._disk.durable = Durable(frozen.snapshot, frozen.meta, installed=False, rows=rows)
 
     def release(self) -> None:
         """Free the frozen memtables after a flush, unless a snapshot has replaced the state."""
@@ -190,32 +174,13 @@ class SimulatedStore:
         if self._frozen is None or durable.installed or durable.snapshot != self._frozen.snapshot:
             return
         self._visible, self._frozen = durable, None
-        self.keyspaces.release(durable.database_rows, durable.revision)
+        self.keyspaces.release(durable.database)
 
     def adopt(self) -> None:
         """Start reading from a newly installed snapshot, and discard all unflushed writes."""
         self._visible, self._frozen = self._disk.durable, None
-        self.keyspaces = Keyspaces(self._visible.database_rows, self._visible.revision)
-
-
-def _rows_after_flush(durable: Durable, frozen: Frozen, database: int) -> dict[bytes, bytes]:
-    """Return the rows of one database after a flush."""
-    emptied, memtables = frozen.changes
-    rows = {} if database in emptied else dict(durable.rows.get(database, {}))
-    compacted, before = frozen.compacted[database], DictRows(dict(rows))
-    if database in memtables:
-        memtable = memtables[database]
-        for part in memtable.parts(PART_KEYS):
-            written, deleted, histories = flush_part(
-                memtable, frozen.revision, compacted, before, part
-            )
-            rows.update((*written, *histories))
-            for key in deleted:
-                del rows[key]
-        rows.update(order_rows(memtable, frozen.revision, compacted))
-    for key in obsolete_rows(DictRows(rows), compacted, OBSOLETE_ROWS_MAX):
-        del rows[key]
-    return rows
+        self.has_garbage = False
+        self.keyspaces = Keyspaces(self._visible.database, self._disk.layout)
 
 
 def as_bytes(durable: Durable) -> bytes:
@@ -224,7 +189,7 @@ def as_bytes(durable: Durable) -> bytes:
     rows = [
         (database, sorted(contents.items())) for database, contents in sorted(durable.rows.items())
     ]
-    body = repr(((index, term, tuple(membership)), durable.revision, durable.meta, rows)).encode()
+    body = repr(((index, term, tuple(membership)), durable.meta, rows)).encode()
     return b"%08x" % crc32(body) + body
 
 
@@ -237,12 +202,12 @@ def from_bytes(data: bytes, announced: Snapshot) -> Durable | None:
     body = data[CRC_CHARACTERS:]
     if data[:CRC_CHARACTERS] != b"%08x" % crc32(body):
         return None
-    (index, term, membership), revision, meta, rows = literal_eval(body.decode())
+    (index, term, membership), meta, rows = literal_eval(body.decode())
     snapshot = Snapshot(index, term, Membership(*membership))
     if snapshot != announced:
         return None
     databases = {database: dict(pairs) for database, pairs in rows}
-    return Durable(snapshot, revision, meta, installed=True, rows=databases)
+    return Durable(snapshot, meta, installed=True, rows=databases)
 
 
 def digest(meta: bytes, records: Iterable[Record | None]) -> int:

@@ -68,6 +68,7 @@ class NodePlan(NamedTuple):
     connection_refused: float  # chance that a request to a stopped node fails at once
     duplicate: float  # chance that a client frame is duplicated
     history_ms: int
+    slice_steps: int  # the work per turn; small values pause commands after every chunk
     bootstrap_fault_ticks: int  # mean interval between faults of bootstrapping nodes; 0 for none
 
     def without_faults(self) -> "NodePlan":
@@ -127,5 +128,6 @@ def _draw_plan(random: Random) -> NodePlan:
         connection_refused=choice((0.0, 0.5, 1.0)),
         duplicate=choice((0.0, 0.0, 0.0, 0.1)),
         history_ms=choice((10, 200, 600_000)),
+        slice_steps=choice((20, 100, 5_000, 5_000)),
         bootstrap_fault_ticks=choice((0, 0, 0, 5, 20)),
     )

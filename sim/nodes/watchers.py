@@ -2,7 +2,7 @@
 
 from functools import partial
 
-from ...kv.client.op import Event, Request, WatchResponse, make_event
+from ...kv.client.op import Event, Request, WatchResponse, make_events
 from ...kv.client.outcomes import Failed, Ok, Outcome
 from ...kv.client.reads import ReadCall
 from ...kv.client.watch import WatchLoop
@@ -110,7 +110,7 @@ class SimulatedWatcher:
             self._check()
 
     def _check(self) -> None:
-        model = self._calls.model.at(self._loop.revision)
-        transitions = model.keys().transitions(b"", b"", self._report.after)
-        written = [make_event(*transition) for transition in transitions]
+        keys = self._calls.model.at(self._loop.revision).keys()
+        rows, previous, _, _ = keys.events((b"", b""), self._report.after, 0, previous=True)
+        written = make_events(rows, previous)
         check_watch(self._report, written, self._loop.revision)

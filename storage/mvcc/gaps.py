@@ -6,11 +6,15 @@ would step over all jobs that were dequeued since then.
 
 from bisect import bisect_left, bisect_right
 
+from ...messages.client import KEY_BYTES_LIMIT
+
 GAP_KEYS_MIN = 8
 """Scans step through up to this many consecutive tombstones, which is faster than seeking."""
 
 GAPS_MAX = 10_000
 """When there are more gaps than this, all are discarded, and scans rediscover them."""
+
+_AFTER_ALL_KEYS = b"\xff" * (2 * KEY_BYTES_LIMIT)
 
 
 class Gaps:
@@ -21,7 +25,8 @@ class Gaps:
 
     def add(self, start: bytes, end: bytes) -> None:
         """Record that `[start, end)` contains no live key."""
-        self._mark(start, end, is_gap=True)
+        if start < (end or _AFTER_ALL_KEYS):
+            self._mark(start, end or _AFTER_ALL_KEYS, is_gap=True)
 
     def __contains__(self, key: bytes) -> bool:
         return bisect_right(self.edges, key) % 2 == 1
@@ -36,11 +41,11 @@ class Gaps:
 
         Return the new range, or None if the whole range contains only deleted keys.
         """
-        edges = self.edges
+        edges, end = self.edges, end or _AFTER_ALL_KEYS
         index = bisect_left(edges, end) if reverse else bisect_right(edges, start)
         if index % 2:
             start, end = (start, edges[index - 1]) if reverse else (edges[index], end)
-        return (start, end) if start < end else None
+        return (start, b"" if end == _AFTER_ALL_KEYS else end) if start < end else None
 
     def _mark(self, start: bytes, end: bytes, *, is_gap: bool) -> None:
         """Mark or unmark a range as containing only deleted keys, merging adjacent ranges."""

@@ -1,498 +1,536 @@
-"""The keys of one space at current and past revisions: rows on disk, overlaid with memtables.
+"""The keys of one space at current and past revisions: tables on disk, overlaid with memtables.
 
-Each flush stores the previous records of the keys that it changed, so a scan can reconstruct a past
-revision from the flushes that follow it.
+Every read names a position and sees the changes before it. A transaction that is still being
+applied is therefore invisible to other readers. No method does more than a small, bounded amount of
+work, and none keeps a cursor, so a long operation can continue after a flush.
 """
 
-from bisect import bisect_left, bisect_right
-from collections.abc import Callable, Iterable, Iterator
-from functools import partial
-from heapq import merge
-from itertools import chain, groupby, islice
-from operator import itemgetter
-from typing import NamedTuple
+from bisect import bisect_left
+from collections.abc import Sequence
+from typing import Any
 
 from ...messages.history import (
     LATEST,
-    CorruptRecord,
-    KeyHistory,
-    Mutation,
+    Chunk,
+    EventChunk,
+    KeyRange,
+    Position,
     Record,
-    Transition,
-    decode_record,
-    length_after,
-    replay,
+    Row,
+    position_of,
 )
+from .database import Database
 from .gaps import GAP_KEYS_MIN, Gaps
 from .memtable import Memtable
-from .rows import (
-    BLOCK_BYTES,
-    CRC_BYTES,
-    HISTORY,
-    KEY_BYTES_MAX,
-    RECORD,
-    RECORD_END,
-    Row,
-    Rows,
-    check,
-    flushes_after,
-    history_bytes,
-    order_after,
-    read_histories,
-    read_history,
+from .tables import Layout, Tables, decode_heads
+from .version import (
+    DELTA,
+    DEPTH,
+    EXPIRY,
+    IS_OVERWRITTEN,
+    KEY,
+    MOD_REVISION,
+    POSITION,
+    PREVIOUS,
+    ROW,
+    VALUE,
+    VERSION,
+    Version,
+    value_length,
 )
 
-FIRST_CHUNK_KEYS, CHUNK_KEYS = 16, 1_000
-"""A historical scan reads in chunks.
+CHUNK_BYTES = 524_288
+"""A chunk ends once its values reach this size."""
 
-The first is small, because the caller may want only a few keys. The size then doubles up to
-CHUNK_KEYS.
-"""
+BYTES_PER_WORK = 4_096
+"""Loading this many bytes takes about as long as visiting one row."""
 
-CHUNK_BYTES = 1_048_576
-"""A chunk also ends after this many bytes of values, which bounds its memory."""
+RECENT_BATCHES_MAX = 20
+"""A past revision is counted from the current count if at most this many batches followed it."""
 
-NEIGHBOURS_MAX = 1_024
-"""How many large rows `_check_neighbour` remembers as verified before it clears its cache."""
+NARROW_KEYS_MAX = 64
+"""In a range with at most this many keys, a watch finds the next change by following the keys."""
 
-NARROW_KEYS = 64
-"""If a flush changed fewer keys than this in a watched range, their changes are sorted in memory.
-
-Otherwise the flush's order rows are read (see rows.py).
-"""
-
-KEYS_END = b"\xff" * (KEY_BYTES_MAX + 1)
-
-ScanEntry = tuple[bytes, Record | None]
-"""A key that a scan has visited, and its record; None if the key did not exist."""
-
-Source = Callable[..., Iterator[KeyHistory]]
-"""A function of `(start, end, reverse)` that yields the history of each key in the range."""
-
-
-class WatchedFlush(NamedTuple):
-    """A cache of the decoded key changes that one memtable flush wrote to disk.
-
-    A watch that is catching up may need the same changes for many pages of events.
-    """
-
-    query: tuple[int, bytes, bytes | None]  # (flush, start, end)
-    histories: dict[bytes, KeyHistory]
-    order: list[tuple[int, bytes]] | None  # revisions and keys; None: read the order rows
+_new: Any = tuple.__new__  # twice as fast as calling a NamedTuple class
 
 
 class Keyspace:
-    """Multi-version storage for one keyspace. `revision` is the last revision on disk."""
+    """Multi-version storage for one space. It implements `Keyspace` in kv/state/stores.py."""
 
-    def __init__(self, rows: Rows, revision: int) -> None:
-        self.rows = rows
-        self.revision = revision
+    def __init__(self, database: Database, layout: Layout) -> None:
         self.memtable = Memtable()
         self.frozen: Memtable | None = None  # immutable while it is being flushed
-        self._neighbours: dict[bytes, bytes] = {}  # the checksums of verified long rows, by key
-        self.gaps = Gaps()
-        self._watched: WatchedFlush | None = None  # only the most recent one is cached
+        self._layout = layout
+        self._disk = Tables(database, layout)
+        self._gaps = Gaps()
+        self.live_bytes = self._live_bytes_before = self._disk.status.live_bytes
+        self._revision = self._index = 0  # of the latest change
+        self._loads = 0  # the versions that the current read has followed
 
     @property
-    def _layers(self) -> list[Memtable]:
+    def last(self) -> Position:
+        """The position of the latest change, or b"" if there has been none."""
+        for memtable in (self.memtable, self.frozen):
+            if memtable is not None and memtable.versions:
+                position: Position = memtable.versions[-1][POSITION]
+                return position
+        return self._disk.status.last
+
+    @property
+    def _memtables(self) -> list[Memtable]:
         """The memtables, oldest first."""
         return [self.frozen, self.memtable] if self.frozen is not None else [self.memtable]
 
-    @property
-    def changes(self) -> list[tuple[int, bytes, Mutation]]:
-        """The changes in the active memtable, oldest first."""
-        return self.memtable.changes
+    # Flushes
 
-    def put(self, revision: int, key: bytes, value: bytes | None, expiry: int = 0) -> None:
-        """Set a key's value and `Record.expiry`. A value of None deletes the key."""
-        assert 0 < len(key) <= KEY_BYTES_MAX
-        if self.gaps.edges:
-            self.gaps.remove(key)
-        self.memtable.put(revision, key, (expiry, value) if expiry and value is not None else value)
-
-    def append(self, revision: int, key: bytes, value: bytes) -> None:
-        """Append to a key's value, creating the key if it does not exist."""
-        assert 0 < len(key) <= KEY_BYTES_MAX
-        self.gaps.remove(key)
-        self.memtable.put(revision, key, (value, self.size(key) + len(value)))
-
-    def undo(self) -> None:
-        """Roll back the last `put` or `append`."""
-        self.gaps.remove(self.changes[-1][1])
-        self.memtable.undo(len(self.changes) - 1)
+    def freeze(self) -> Memtable:
+        """Set the memtable aside for a flush and return it. Further changes go into a new one."""
+        self.frozen, self.memtable = self.memtable, Memtable()
+        return self.frozen
 
     def thaw(self) -> None:
-        """Make the frozen memtable active again after its flush failed.
-
-        The changes that were made during the flush are added to that memtable.
-        """
+        """Make the frozen memtable active again after its flush failed."""
         if self.frozen is not None:
-            for change in self.memtable.changes:
-                self.frozen.put(*change)
+            for version in self.memtable.versions:
+                self.frozen.add(version, 0)
+            self.frozen.data_bytes += self.memtable.data_bytes
             self.memtable, self.frozen = self.frozen, None
 
-    def release(self, rows: Rows, revision: int) -> None:
-        """Drop the frozen memtable, which has been flushed.
+    def release(self, database: Database) -> None:
+        """Drop the frozen memtable, and switch to a view of the database that contains it."""
+        self._disk = Tables(database, self._layout, self._disk.verified)
+        self.frozen, self._gaps = None, Gaps()
 
-        From now on, reads use `rows`, a view of the database that includes the flushed changes.
-        """
-        self.rows, self.revision, self.frozen = rows, revision, None
-        self.gaps, self._watched = Gaps(), None
+    # Writes
 
-    def get(self, key: bytes) -> bytes | None:
-        """Return a key's current value, or None if it does not exist."""
-        for layer in (self.memtable, self.frozen):
-            if layer is not None and (index := layer.newest.get(key)) is not None:
-                mutation = layer.changes[index][2]
-                if not isinstance(mutation, tuple):
-                    return mutation
-                break  # the change is an append, or a put with a lease or TTL
-        record = self.record(key)
-        return record.value if record else None
+    def put(self, revision: int, key: bytes, value: bytes, expiry: int = 0) -> int:
+        """Set a key's value and expiry, and return its previous expiry."""
+        return self._write(revision, key, self._head_for_write(key), value, len(value), expiry)
 
-    def size(self, key: bytes) -> int:
-        """Return the length of a key's current value, or 0 if it does not exist."""
-        for layer in (self.memtable, self.frozen):
-            if layer is not None and (index := layer.newest.get(key)) is not None:
-                mutation = layer.changes[index][2]
-                return length_after(mutation)
-        return len(self.get(key) or b"")
+    def append(self, revision: int, key: bytes, suffix: bytes) -> None:
+        """Append to a key's value, creating the key if it does not exist."""
+        head = self._head_for_write(key)
+        if head is not None and key in self.memtable.newest and type(head[VALUE]) is tuple:
+            buffer, length = head[VALUE]
+            del buffer[length:]  # left by a rollback
+            self.memtable.data_bytes -= length  # a flush writes the buffer only once
+        else:
+            buffer = bytearray(self._row(head)[4] if head else b"")
+        buffer += suffix
+        expiry = head[EXPIRY] if head else 0
+        self._write(revision, key, head, (buffer, len(buffer)), len(buffer), expiry)
 
-    def record(self, key: bytes) -> Record | None:
-        """Return a key's current record, or None if it does not exist."""
-        frozen = self.frozen
-        if frozen is None:
-            return self.memtable.record(key, self._record_on_disk)
-        return self.memtable.record(key, lambda key: frozen.record(key, self._record_on_disk))
+    def delete(self, revision: int, key: bytes) -> int | None:
+        """Delete a key and return its expiry, or return None if it does not exist."""
+        head = self._head(key, LATEST)
+        if head is None:
+            return None
+        self._delete_all(revision, [head])
+        expiry: int = head[EXPIRY]
+        return expiry
 
-    def scan(
-        self, start: bytes, end: bytes | None, revision: int = LATEST, *, reverse: bool = False
-    ) -> Iterator[tuple[bytes, Record]]:
-        """Iterate over the keys in `[start, end)` and their records as of `revision`.
+    def delete_chunk(self, revision: int, start: bytes, end: bytes) -> Chunk:
+        """Delete the first keys of a range, and return them with empty values."""
+        heads, rest, work = self._heads(start, end, LATEST, reverse=False)
+        self._delete_all(revision, heads)
+        return Chunk(_without_values(heads), rest, work + 2 * len(heads))
 
-        An `end` of None is unbounded. The keyspace must not be modified during the iteration.
-        """
-        if revision >= LATEST:
-            return self._scan_latest(start, KEYS_END if end is None else end, reverse=reverse)
-        entries = self.scan_history(start, end, revision, reverse=reverse)
-        return ((key, record) for key, record in entries if record is not None)
+    def changes_in(self, revision: int) -> int:
+        """Return how many changes `revision` has made. No later revision may have made any."""
+        return self._index + 1 if revision == self._revision else 0
 
-    def scan_history(
-        self, start: bytes, end: bytes | None, revision: int, *, reverse: bool
-    ) -> Iterator[ScanEntry]:
-        """Scan a range as of `revision`. A key that did not exist then has None as its record."""
-        if revision < self.revision and end == start + b"\0":
-            yield start, self._record_at(start, revision)  # a chunk would decode all later flushes
-            return
-        keys_max = FIRST_CHUNK_KEYS
-        while True:
-            entries, low, high = self._chunk(start, end, revision, keys_max, reverse=reverse)
-            for key in sorted(entries, reverse=reverse):
-                yield key, entries[key]
-            if (low, high) == (start, end):
-                return
-            if reverse:
-                end = low
-            else:
-                assert high is not None, "a partial chunk must have an upper bound"
-                start = high
-            keys_max = min(2 * keys_max, CHUNK_KEYS)
+    def undo(self, revision: int) -> int:
+        """Undo a batch of the changes of an uncommitted revision, and return how many remain."""
+        remaining = self.changes_in(revision)
+        if not remaining:
+            return 0
+        count = min(remaining, self._layout.batch)
+        for _ in range(count):
+            self._gaps.remove(self.memtable.pop()[KEY])
+        self._index -= count
+        if count == remaining:
+            self._revision, self.live_bytes = 0, self._live_bytes_before
+        return remaining - count
 
-    def _scan_latest(
-        self, start: bytes, end: bytes, *, reverse: bool
-    ) -> Iterator[tuple[bytes, Record]]:
-        """Yield the current keys and records in `[start, end)`.
-
-        Long runs of deleted keys are remembered, so that later scans can skip them.
-        """
-        edge, tombstones = end if reverse else start, 0  # the current run of tombstones
-        part = self.gaps.skip(start, end, reverse=reverse)
-        while part:
-            entries, part = self._merged(*part, reverse=reverse), None
-            for key, record in entries:
-                if record is not None:
-                    if tombstones > GAP_KEYS_MIN:
-                        self.gaps.add(*((key + b"\0", edge) if reverse else (edge, key)))
-                    edge, tombstones = key if reverse else key + b"\0", 0
-                    yield key, record
-                    continue
-                tombstones += 1
-                if tombstones > GAP_KEYS_MIN and key in self.gaps:  # skipping costs a new seek
-                    rest = (start, key) if reverse else (key, end)
-                    part = self.gaps.skip(*rest, reverse=reverse)
-                    break
-        if tombstones > GAP_KEYS_MIN:
-            self.gaps.add(*((start, edge) if reverse else (edge, end)))
-
-    def _merged(self, start: bytes, end: bytes, *, reverse: bool) -> Iterator[ScanEntry]:
-        """Merge the keys on disk with those in the memtables."""
-        changed_keys = self._changed_keys(start, end, reverse=reverse)
-        changed_key = next(changed_keys, None)
-        for key, raw in self._on_disk(start, end, reverse=reverse):
-            while changed_key is not None and changed_key != key and (changed_key > key) is reverse:
-                yield changed_key, self.record(changed_key)
-                changed_key = next(changed_keys, None)
-            if key == changed_key:
-                yield key, self.record(key)
-                changed_key = next(changed_keys, None)
-            else:
-                yield key, decode_record(key, raw)
-        while changed_key is not None:
-            yield changed_key, self.record(changed_key)
-            changed_key = next(changed_keys, None)
-
-    def _changed_keys(self, start: bytes, end: bytes | None, *, reverse: bool) -> Iterator[bytes]:
-        """Yield the keys in `[start, end)` that have unflushed changes, without duplicates."""
-        if self.frozen is None:
-            return self.memtable.keys(start, end, reverse=reverse)
-        layers = [layer.keys(start, end, reverse=reverse) for layer in self._layers]
-        return (key for key, _ in groupby(merge(*layers, reverse=reverse)))
-
-    def is_changed(self, start: bytes, end: bytes | None, since: int) -> bool:
-        """Return whether any key in `[start, end)` changed after revision `since`."""
-        if any(layer.is_changed(start, end, since) for layer in self._layers):
-            return True
-        return self.revision > since and any(
-            history.changes[-1][0] > since
-            for flush in flushes_after(self.rows, since)
-            for history in read_histories(self.rows, flush, start, end)
+    def _head_for_write(self, key: bytes) -> Version | None:
+        """Return a key's latest version, even if it is a deletion."""
+        head = self.memtable.newest.get(key) or (self.frozen and self.frozen.newest.get(key))
+        disk = self._disk
+        return (
+            head
+            or disk.head(disk.live, key, verify_absence=False)
+            or disk.head(disk.deleted, key, verify_absence=False)
         )
 
-    def transitions(self, start: bytes, end: bytes | None, after: int) -> Iterator[Transition]:
-        """Yield the changes in `[start, end)` after revision `after`, in revision order."""
-        if after < self.revision:
-            for flush in flushes_after(self.rows, after):
-                yield from self._flushed_transitions(flush, start, end, after)
-        frozen, base = self.frozen, self._record_on_disk
-        if frozen is not None:
-            yield from frozen.transitions(start, end, after, base)
-            base = partial(frozen.record, base=base)
-        yield from self.memtable.transitions(start, end, after, base)
+    def _write(
+        self, revision: int, key: bytes, head: Version | None, value: object, size: int, expiry: int
+    ) -> int:
+        position = self._next_position(revision)
+        if self._gaps.edges:
+            self._gaps.remove(key)
+        created, number, delta, old_expiry, depth, previous = revision, 1, 1, 0, 1, b""
+        self.live_bytes += size
+        if head is not None:
+            depth, previous = (head[DEPTH] + 1) % self._layout.checkpoint_interval, head[POSITION]
+            is_same_revision = head[MOD_REVISION] == revision
+            if is_same_revision:
+                self.memtable.mark_overwritten(head)
+            if head[VERSION]:
+                _, created, _, number, _, old_expiry = head[ROW]
+                number, delta = number + (not is_same_revision), 0
+                self.live_bytes -= value_length(head)
+        if delta:
+            self.live_bytes += len(key)
+        self.memtable.add(
+            (
+                key,
+                created,
+                revision,
+                number,
+                value,
+                expiry,
+                position,
+                depth,
+                previous,
+                delta,
+                False,
+            ),
+            len(key) + size,
+        )
+        return old_expiry
 
-    def keys_after(self, revision: int) -> Iterator[bytes] | None:
-        """Return the keys that changed after `revision`, using only the memtables.
+    def _delete_all(self, revision: int, heads: list[Version]) -> None:
+        memtable, interval = self.memtable, self._layout.checkpoint_interval
+        for head in heads:
+            key, position = head[KEY], self._next_position(revision)
+            if head[MOD_REVISION] == revision:
+                memtable.mark_overwritten(head)
+            self.live_bytes -= len(key) + value_length(head)
+            depth, previous = (head[DEPTH] + 1) % interval, head[POSITION]
+            memtable.add(
+                (key, 0, revision, 0, b"", 0, position, depth, previous, -1, False), len(key)
+            )
 
-        Return None if `revision` is older than the last flush, because some changes may then be
-        only on disk.
-        """
-        if revision < self.revision:
-            return None
-        return chain.from_iterable(layer.keys_after(revision) for layer in self._layers)
-
-    def changed_after(self, revision: int) -> Iterator[bytes]:
-        """Yield the keys that changed after `revision`, in no particular order.
-
-        A key is yielded once for each change.
-        """
-        for layer in self._layers:
-            yield from layer.keys_after(revision)
-        for flush in flushes_after(self.rows, revision) if revision < self.revision else ():
-            after = revision
-            while row := order_after(self.rows, flush, after):
-                yield from (key for at, key in row.changes if at > after)
-                after = row.through
-            if after < flush:  # an order row is missing
-                for key, _, changes in read_histories(self.rows, flush, b"", None):
-                    yield from (key for at, _ in changes if at > after)
-
-    def _flushed_transitions(
-        self, flush: int, start: bytes, end: bytes | None, after: int
-    ) -> Iterator[Transition]:
-        """Yield the changes to a range that one memtable flush wrote, decoding them lazily."""
-        _, histories, cached_order = self._watched_flush(flush, start, end)
-        if cached_order is None:
-            order = self._order(flush, start, end, after)
+    def _next_position(self, revision: int) -> Position:
+        if revision == self._revision:
+            self._index += 1
         else:
-            order = islice(cached_order, bisect_right(cached_order, after, key=itemgetter(0)), None)
-        replayed: dict[bytes, tuple[int, Record | None]] = {}  # by key: (next index, record)
-        for revision, key in order:
-            history = histories.get(key) or read_history(self.rows, flush, key)
-            if history is None:
-                raise CorruptRecord(f"the history of revision {flush} is missing the key {key!r}")
-            index, before = replayed.get(key) or _state_before(history, revision)
-            changes = history.changes
-            next_index = bisect_right(changes, revision, key=itemgetter(0))
-            is_last = next_index == len(changes)
-            record = (
-                self._record_at(key, flush)
-                if is_last
-                else replay(before, changes[index:next_index])
-            )
-            histories[key], replayed[key] = history, (next_index, record)
-            if record or before:
-                yield Transition(revision, key, record, before)
+            self._revision, self._index, self._live_bytes_before = revision, 0, self.live_bytes
+        return position_of(revision, self._index)
 
-    def _watched_flush(self, flush: int, start: bytes, end: bytes | None) -> WatchedFlush:
-        """Return a cache of the changes to `[start, end)` that one memtable flush wrote to disk.
+    # Reads of one key
 
-        Only one such cache is kept. A call with different arguments replaces the cache.
+    def get(self, key: bytes, before: Position = LATEST) -> bytes | None:
+        """Return a key's value, or None if it does not exist."""
+        head = self._head(key, before)
+        if head is None:
+            return None
+        value = head[VALUE]
+        return value if type(value) is bytes else self._row(head)[4]
+
+    def record(self, key: bytes, before: Position = LATEST) -> Record | None:
+        """Return a key's value and metadata, or None if it does not exist."""
+        head = self._head(key, before)
+        return None if head is None else _new(Record, self._row(head)[1:])
+
+    def size(self, key: bytes) -> int:
+        """Return the length of a key's latest value, or 0 if it does not exist."""
+        head = self._head(key, LATEST)
+        return 0 if head is None else value_length(head)
+
+    def _head(self, key: bytes, before: Position) -> Version | None:
+        """Return a key's last version before a position, or None if it did not exist then."""
+        head = self.memtable.newest.get(key) or (self.frozen and self.frozen.newest.get(key))
+        if not head:
+            disk = self._disk
+            head = disk.head(disk.live, key)
+            if head is None and before <= disk.status.last:
+                head = disk.head(disk.deleted, key)
+            if head is None:
+                return None
+        if head[POSITION] >= before:
+            return self._rewind(head, before)
+        return head if head[VERSION] else None
+
+    def _rewind(self, head: Version, before: Position) -> Version | None:
+        """Like `_head`, given a version of the key at or after `before`."""
+        first = self._first_since(head, before)
+        return None if first[DELTA] > 0 else self._version(first[PREVIOUS])
+
+    def _first_since(self, head: Version, position: Position) -> Version:
+        """Return a key's first version at or after a position, given a later one."""
+        version = self._version(head[POSITION]) if type(head[VALUE]) is int else head
+        may_skip = True
+        while version[PREVIOUS] >= position:
+            if may_skip and not version[DEPTH]:
+                version, may_skip = self._first_checkpoint(version[KEY], position), False
+            else:
+                version = self._version(version[PREVIOUS])
+        return version
+
+    def _first_checkpoint(self, key: bytes, position: Position) -> Version:
+        """Return a key's first checkpoint at or after a position. There must be one."""
+        is_on_disk = position <= self._disk.status.last
+        checkpoint = self._disk.first_checkpoint(key, position) if is_on_disk else None
+        for memtable in self._memtables:
+            positions = memtable.checkpoints.get(key)
+            if checkpoint is None and positions and positions[-1] >= position:
+                checkpoint = positions[bisect_left(positions, position)]
+        assert checkpoint is not None
+        return self._version(checkpoint)
+
+    def _version(self, position: Position) -> Version:
+        self._loads += 1
+        version = self.memtable.at(position) or (self.frozen and self.frozen.at(position))
+        return version or self._disk.version(position)
+
+    def _row(self, head: Version) -> Row:
+        """Load the value of one version or head."""
+        version = self._disk.version(head[POSITION]) if type(head[VALUE]) is int else head
+        return version[ROW] if type(version[VALUE]) is bytes else self._row_from_buffer(version)
+
+    def _rows(self, versions: Sequence[Version]) -> list[Row]:
+        """Load the values of versions or heads."""
+        unloaded = [version[POSITION] for version in versions if type(version[VALUE]) is int]
+        if unloaded:
+            loaded = iter(self._disk.versions(unloaded))
+            versions = [next(loaded) if type(each[VALUE]) is int else each for each in versions]
+        return [
+            version[ROW] if type(version[VALUE]) is bytes else self._row_from_buffer(version)
+            for version in versions
+        ]
+
+    def _row_from_buffer(self, version: Version) -> Row:
+        key, created, modified, number, (source, length), expiry = version[ROW]
+        buffer = source if type(source) is bytearray else self._disk.blob(source)
+        return key, created, modified, number, bytes(buffer[:length]), expiry
+
+    # Reads of a range
+
+    def scan(
+        self,
+        start: bytes,
+        end: bytes,
+        before: Position = LATEST,
+        *,
+        reverse: bool = False,
+        values: bool = True,
+        limit: int = 0,
+    ) -> Chunk:
+        """Read the first keys of `[start, end)`, or with `reverse` the last, in the scan's order.
+
+        Without `values`, every value is empty. A `limit` other than 0 bounds the number of rows.
         """
-        query = flush, start, end
-        if self._watched is None or self._watched.query != query:
-            batch, is_complete = _take(read_histories(self.rows, *query), NARROW_KEYS)
-            histories = {history.key: history for history in batch}
-            self._watched = WatchedFlush(
-                query, histories, _sorted_changes(batch, 0) if is_complete else None
-            )
-        return self._watched
+        heads, rest, work = self._heads(start, end, before, reverse=reverse)
+        if reverse:
+            heads.reverse()
+        count, size = min(limit or len(heads), len(heads)), 0
+        if values:
+            count, size = _within_chunk_bytes(heads[:count])
+        if count < len(heads):
+            last_key = heads[count - 1][KEY]
+            heads, rest = heads[:count], (start, last_key) if reverse else (last_key + b"\0", end)
+        if not values:
+            return Chunk(_without_values(heads), rest, work)
+        return Chunk(self._rows(heads), rest, work + count + size // BYTES_PER_WORK)
 
-    def _order(
-        self, flush: int, start: bytes, end: bytes | None, after: int
-    ) -> Iterator[tuple[int, bytes]]:
-        """Yield (revision, key) for each change to `[start, end)` that one memtable flush wrote.
+    def count(self, start: bytes, end: bytes, before: Position) -> tuple[int, KeyRange | None, int]:
+        """Count the first keys of `[start, end)`.
 
-        Only changes after revision `after` are yielded, oldest first.
+        Returns:
+            The count, the part of the range that is still uncounted, and the work done.
         """
-        high = KEYS_END if end is None else end
-        while row := order_after(self.rows, flush, after):
-            yield from sorted(
-                {(at, key) for at, key in row.changes if start <= key < high and at > after}
-            )
-            after = row.through
-        if after < flush:  # an order row is missing, for example because its key is corrupt
-            yield from _sorted_changes(read_histories(self.rows, flush, start, end), after)
+        if end and start >= end:
+            return 0, None, 1
+        memtables = self._memtables
+        later = sum(len(memtable.versions) - memtable.index_of(before) for memtable in memtables)
+        if before <= self._disk.status.last or later > RECENT_BATCHES_MAX * self._layout.batch:
+            heads, rest, work = self._heads(start, end, before, reverse=False)
+            return len(heads), rest, work
+        count, high = self._disk.live.count(start, end)
+        for memtable in memtables:
+            count += memtable.growth(start, high)
+            undone = _in_range(memtable.versions[memtable.index_of(before) :], start, high)
+            count -= sum([version[DELTA] for version in undone])
+        work = self._layout.segment.rows + count // self._layout.segment.rows + later // 10
+        return count, None if high == end else (high, end), work
 
-    def _record_at(self, key: bytes, revision: int) -> Record | None:
-        """Return a key's record as of a past revision that is already on disk."""
-        # Each flush stores the previous record of every key that it changed, so look for the first
-        # flush that changed the key after `revision`.
-        record = self._record_on_disk(key)
-        if record is None or record.mod_revision > revision:
-            for flush in flushes_after(self.rows, revision):
-                history = read_history(self.rows, flush, key)
-                if history and history.changes[-1][0] > revision:
-                    return _state_before(history, revision + 1)[1]
-        return record
+    def _heads(
+        self, start: bytes, end: bytes, before: Position, *, reverse: bool
+    ) -> tuple[list[Version], KeyRange | None, int]:
+        """Return the versions of the keys in one chunk, the unread range and the work done.
 
-    def _record_on_disk(self, key: bytes) -> Record | None:
-        raw = self.rows.get(RECORD + key)
-        if raw is not None:
-            return decode_record(key, raw)
-        row = next(self._on_disk(key, key + b"\0"), None)  # verifies that the key is absent
-        return None if row is None else decode_record(*row)
-
-    def _on_disk(self, start: bytes, end: bytes | None, *, reverse: bool = False) -> Iterator[Row]:
-        """Yield the undecoded records on disk in `[start, end)`.
-
-        Raises:
-            CorruptRecord: The range may be incomplete because of corruption.
+        The versions are in ascending order, and their values may not be loaded.
         """
-        low, high = RECORD + start, RECORD_END if end is None else RECORD + end
-        before = RECORD_END if reverse else b""
-        # A corrupted key can mislead LMDB's binary search into skipping valid records. The search
-        # then ends next to that key, so the rows on both sides of the range are verified too.
-        for key, raw in self.rows.around(high if reverse else low, reverse=reverse):
-            if (key > before) is reverse:
-                raise CorruptRecord(f"the keys around {key[len(RECORD) :]!r} are out of order")
-            before = key
-            if low <= key < high:
-                yield key[len(RECORD) :], raw
-                continue
-            if not key.startswith(HISTORY):
-                self._check_neighbour(key, raw)
-            if key < low if reverse else key >= high:
-                return
+        is_latest = before > self.last
+        part = self._gaps.skip(start, end, reverse=reverse) if is_latest else (start, end)
+        if part is None or (end and start >= end):
+            return [], None, 1
+        self._loads = 0
+        newest, (low, high) = self._newest(*part, before, reverse=reverse)
+        if not is_latest:
+            rewound = [self._rewind(v, before) if v[POSITION] >= before else v for v in newest]
+            heads = [head for head in rewound if head and head[VERSION]]
+        else:
+            heads = [head for head in newest if head[VERSION]]
+            if len(newest) - len(heads) > GAP_KEYS_MIN:
+                self._remember_gap(heads, low, high, reverse=reverse)
+        rest = None
+        if (low, high) != part:
+            rest = (part[0], low) if reverse else (high, part[1])
+        return heads, rest, 20 + len(newest) + 3 * self._loads
 
-    def _check_neighbour(self, key: bytes, raw: bytes) -> None:
-        """Verify the checksum of a row just outside a scanned range, to detect a corrupted key.
+    def _newest(
+        self, start: bytes, end: bytes, before: Position, *, reverse: bool
+    ) -> tuple[list[Version], KeyRange]:
+        """Return the latest version of each key in one chunk, and the range that the chunk covers.
 
-        Large rows are slow to verify, so a large row that has passed is not verified again.
+        Keys whose deletion is on disk are included only if they may have existed at `before`.
         """
-        if len(raw) < BLOCK_BYTES:
-            check(key, raw)
-        elif self._neighbours.get(key) != raw[:CRC_BYTES]:
-            check(key, raw)
-            if len(self._neighbours) >= NEIGHBOURS_MAX:
-                self._neighbours.clear()
-            self._neighbours[key] = raw[:CRC_BYTES]
+        disk = self._disk
+        keys, bodies, part = disk.live.read(start, end, reverse=reverse)
+        newest, others = decode_heads(keys, bodies), []
+        if before <= disk.status.last:
+            keys, bodies, part = disk.deleted.read(*part, reverse=reverse)
+            others += decode_heads(keys, bodies)
+        for memtable in self._memtables:
+            keys, part = memtable.keys.read(*part, self._layout.segment.rows, reverse=reverse)
+            others += filter(None, map(memtable.newest.get, keys))
+        if others:
+            by_key = {version[KEY]: version for version in (*newest, *others)}
+            newest = [by_key[key] for key in sorted(by_key)]
+        is_narrowed = newest and (newest[0][KEY] < part[0] or b"" < part[1] <= newest[-1][KEY])
+        return _in_range(newest, *part) if is_narrowed else newest, part
 
-    def _chunk(
-        self, start: bytes, end: bytes | None, revision: int, keys_max: int, *, reverse: bool
-    ) -> tuple[dict[bytes, Record | None], bytes, bytes | None]:
-        """Read the next batch of keys for a scan of `[start, end)` at `revision`.
+    def _remember_gap(
+        self, heads: list[Version], low: bytes, high: bytes, *, reverse: bool
+    ) -> None:
+        """Record the deleted keys that a scan of `[low, high)` passed before its first key."""
+        if heads:
+            low, high = (heads[-1][KEY] + b"\0", high) if reverse else (low, heads[0][KEY])
+        self._gaps.add(low, high)
 
-        Return a dict from key to record, followed by the start and end of the range that the batch
-        covers. That range is smaller than requested if the disk or a memtable has more than
-        `keys_max` keys in it.
+    # Reads of the history
+
+    def events(
+        self, start: bytes, end: bytes, since: Position, before: Position, *, previous: bool = False
+    ) -> EventChunk:
+        """Read the first changes to `[start, end)` whose positions are in `[since, before)`.
+
+        Several changes to one key in one revision are a single event. With `previous`, the chunk
+        includes each key's row from before the revision.
         """
-        parts: list[list[KeyHistory]] = []
-        for source in self._sources(revision):
-            part, is_complete = _take(source(start, end, reverse=reverse), keys_max)
-            if not is_complete:
-                edge = part[-1].key
-                start, end = (edge, end) if reverse else (start, edge + b"\0")
-            parts.append(part)
-        is_flushed = revision < self.revision
-        if is_flushed:
-            parts.append(parts.pop(0))  # use the record on disk only if no history applies
-        records: dict[bytes, Record | None] = {}
-        for key, before, changes in chain.from_iterable(parts):
-            if key < start or (end is not None and key >= end):
-                continue
-            if is_flushed and key in records:
-                continue  # an earlier flush already provided the record
-            if is_flushed and changes and changes[-1][0] <= revision:
-                continue  # a later source has the result of this flush's last change
-            record = records.get(key) if before is None else decode_record(key, before)
-            records[key] = replay(record, changes, revision) if changes else record
-        return records, start, end
+        self._loads = 0
+        versions, resume = self._versions_from(since)
+        work = 20 + (len(versions) if since <= self._disk.status.last else len(versions) // 10)
+        if versions and versions[-1][POSITION] >= before:
+            versions = [version for version in versions if version[POSITION] < before]
+        events = [
+            version
+            for version in _in_range(versions, start, end)
+            if not version[IS_OVERWRITTEN] and (version[VERSION] or self._has_existed(version))
+        ]
+        if not events and resume is not None and resume <= self._disk.status.last:
+            resume = self._skip_unrelated(start, end, resume)
+        count, size = _within_chunk_bytes(events)
+        replaced: list[Version | None] = []
+        for version in events[:count] if previous else ():
+            replaced.append(old := self._rewind(version, position_of(version[MOD_REVISION], 0)))
+            size += value_length(old) if old else 0
+            if size >= 2 * CHUNK_BYTES:
+                count = len(replaced)
+                break
+        if count < len(events):
+            events, resume = events[:count], events[count][POSITION]
+        old_rows = iter(self._rows([old for old in replaced if old]))
+        return EventChunk(
+            self._rows(events),
+            [next(old_rows) if old else None for old in replaced],
+            resume if resume is not None and resume < before else None,
+            work + count + 3 * self._loads + size // BYTES_PER_WORK,
+        )
 
-    def _sources(self, revision: int) -> list[Source]:
-        """Return the data sources that a scan at `revision` must merge.
+    def changed_keys(self, since: Position) -> list[bytes] | None:
+        """Return the key of each change from `since` on, or None if that would take long."""
+        if since <= self._disk.status.last:
+            return None
+        keys: list[bytes] = []
+        for memtable in self._memtables:
+            first = memtable.index_of(since)
+            if len(memtable.versions) - first > RECENT_BATCHES_MAX * self._layout.batch:
+                return None
+            keys += [version[KEY] for version in memtable.versions[first:]]
+        return keys
 
-        The first source reads the records on disk. The others read the memtables or, for an older
-        revision, the history on disk.
+    def recent_changes(self, since: Position, limit: int) -> tuple[list[Any], Position | None]:
+        """Describe up to `limit` unflushed changes from `since` on, equally on every replica.
+
+        Returns:
+            The descriptions, and the position of the next change, if there is one.
         """
-        if revision < self.revision:
-            flushes = flushes_after(self.rows, revision)
-            return [
-                self._records,
-                *(partial(read_histories, self.rows, flush) for flush in flushes),
-            ]
-        return [self._records, *(partial(_changes, layer) for layer in self._layers)]
+        versions, first = self.memtable.versions, self.memtable.index_of(since)
+        changes = [
+            each[ROW] if type(each[VALUE]) is bytes else (*each[:VALUE], each[VALUE][1])
+            for each in versions[first : first + limit]
+        ]
+        return changes, versions[first + limit][POSITION] if first + limit < len(versions) else None
 
-    def _records(
-        self, start: bytes, end: bytes | None, *, reverse: bool = False
-    ) -> Iterator[KeyHistory]:
-        """Yield each current on-disk record in a range, as a `KeyHistory` with no changes."""
-        for key, raw in self._on_disk(start, end, reverse=reverse):
-            yield KeyHistory(key, raw, ())
+    def _versions_from(self, since: Position) -> tuple[list[Version], Position | None]:
+        """Return a batch of consecutive versions, and the position at which to continue."""
+        if since <= self._disk.status.last:
+            versions, resume = self._disk.versions_from(since)
+            return versions, resume or self._first_unflushed()
+        versions, limit = [], self._layout.batch
+        for memtable in self._memtables:
+            first = memtable.index_of(since)
+            versions += memtable.versions[first : first + limit + 1]
+        return versions[:limit], versions[limit][POSITION] if len(versions) > limit else None
+
+    def _first_unflushed(self) -> Position | None:
+        return next((each.versions[0][POSITION] for each in self._memtables if each.versions), None)
+
+    def _has_existed(self, deletion: Version) -> bool:
+        """Return whether a deleted key existed before the revision that deleted it."""
+        revision_start = position_of(deletion[MOD_REVISION], 0)
+        return deletion[PREVIOUS] < revision_start or bool(self._rewind(deletion, revision_start))
+
+    def _skip_unrelated(self, start: bytes, end: bytes, since: Position) -> Position | None:
+        """Return a position at or after `since` before which `[start, end)` did not change.
+
+        None means that the range has not changed at all.
+        """
+        if end and start >= end:
+            return None
+        first, remaining = None, NARROW_KEYS_MAX
+        for _ in range(4):  # even a single key may be at the edge of a segment
+            newest, (_, high) = self._newest(start, end, since, reverse=False)
+            remaining -= len(newest)
+            if remaining < 0:
+                break
+            for head in newest:
+                if head[POSITION] >= since:
+                    first = min(first or LATEST, self._first_since(head, since)[POSITION])
+            if high == end:
+                return first
+            start = high
+        return since
 
 
-def _sorted_changes(histories: Iterable[KeyHistory], after: int) -> list[tuple[int, bytes]]:
-    """Return the sorted `(revision, key)` pairs of the changes after revision `after`."""
-    return sorted({(at, key) for key, _, changes in histories for at, _ in changes if at > after})
+def _in_range(versions: list[Version], start: bytes, end: bytes) -> list[Version]:
+    if end:
+        return [version for version in versions if start <= version[KEY] < end]
+    return [version for version in versions if start <= version[KEY]] if start else versions
 
 
-def _state_before(history: KeyHistory, revision: int) -> tuple[int, Record | None]:
-    """Return a key's state just before `revision`, computed from the key's `history`.
-
-    The result is a pair: the number of changes older than `revision`, and the record that those
-    changes produce.
-    """
-    key, raw, changes = history
-    index = bisect_left(changes, revision, key=itemgetter(0))
-    return index, replay(None if raw is None else decode_record(key, raw), changes[:index])
+def _without_values(versions: list[Version]) -> list[Row]:
+    return [(each[0], each[1], each[2], each[3], b"", each[EXPIRY]) for each in versions]
 
 
-def _changes(
-    layer: Memtable, start: bytes, end: bytes | None, *, reverse: bool
-) -> Iterator[KeyHistory]:
-    """Yield each key of a range that the memtable changed, together with its changes."""
-    for key in layer.keys(start, end, reverse=reverse):
-        yield KeyHistory(key, None, tuple(layer.key_changes(key)))
-
-
-def _take(histories: Iterator[KeyHistory], keys_max: int) -> tuple[list[KeyHistory], bool]:
-    """Take one batch from `histories`, limited to `keys_max` keys or about CHUNK_BYTES.
-
-    Return the batch, and whether the iterator is exhausted.
-    """
-    batch: list[KeyHistory] = []
+def _within_chunk_bytes(versions: list[Version]) -> tuple[int, int]:
+    """Return how many of the versions to put into one chunk, and the size of their values."""
     size = 0
-    for history in histories:
-        batch.append(history)
-        size += history_bytes(history)
-        if len(batch) == keys_max or size >= CHUNK_BYTES:
-            return batch, False
-    return batch, True
+    for count, length in enumerate(map(value_length, versions), 1):
+        size += length
+        if size >= CHUNK_BYTES:
+            return count, size
+    return len(versions), size

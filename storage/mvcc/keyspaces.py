@@ -1,60 +1,37 @@
 """The keyspaces of one region, indexed by database number (`Space.database`)."""
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping
 from typing import NamedTuple
 
+from ...messages.history import position_of
+from .database import Database, DictDatabase
 from .keyspace import Keyspace
-from .memtable import CHANGE_OVERHEAD_BYTES, Memtable
-from .rows import Row, Rows
+from .memtable import Memtable
+from .tables import Layout, Tables, VerificationCursor
 
-
-class NoRows:
-    """An empty database, used for a keyspace that has nothing on disk yet."""
-
-    def get(self, _: bytes) -> None:
-        """Return None."""
-
-    def get_many(self, _: Sequence[bytes]) -> dict[bytes, bytes]:
-        """Return an empty dict."""
-        return {}
-
-    def between(self, *_: bytes, reverse: bool = False) -> Iterator[Row]:
-        """Return an empty iterator."""
-        del reverse
-        return iter(())
-
-    around = between
-
-    def keys(self, *_: bytes, reverse: bool = False) -> Iterator[bytes]:
-        """Return an empty iterator."""
-        del reverse
-        return iter(())
+Databases = Callable[[int], Database]
+"""Returns a transaction's view of the database with the given number."""
 
 
 class Unflushed(NamedTuple):
-    """The changes that a flush has to write to each LMDB database."""
+    """The changes that a flush has to write to each database."""
 
     emptied: frozenset[int]  # databases to truncate first, because their space was dropped
-    memtables: dict[int, Memtable]
+    memtables: dict[int, tuple[Memtable, int]]  # each with the keyspace's `live_bytes`
 
 
 class Keyspaces:
-    """All keyspaces of one region, each created on first use.
+    """All keyspaces of one region, each created on first use."""
 
-    Args:
-        rows: Returns the rows on disk, given a database number.
-        revision: The last revision that is on disk.
-    """
-
-    def __init__(self, rows: Callable[[int], Rows], revision: int) -> None:
-        self._rows, self._revision = rows, revision
+    def __init__(self, databases: Databases, layout: Layout) -> None:
+        self._databases, self._layout = databases, layout
         self._emptied: set[int] = set()  # since the last freeze
         self._keyspaces: dict[int, Keyspace] = {}
 
     def __getitem__(self, database: int) -> Keyspace:
         keyspace = self._keyspaces.get(database)
         if keyspace is None:
-            keyspace = self._keyspaces[database] = Keyspace(self._rows(database), self._revision)
+            keyspace = self._keyspaces[database] = Keyspace(self._databases(database), self._layout)
         return keyspace
 
     @property
@@ -67,7 +44,7 @@ class Keyspaces:
         """The estimated size of all active memtables."""
         size = 0
         for keyspace in self._keyspaces.values():  # runs on every turn, and a generator is slower
-            size += keyspace.memtable.bytes
+            size += keyspace.memtable.memory_bytes
         return size
 
     @property
@@ -75,28 +52,28 @@ class Keyspaces:
         """The bytes of keys and values that the next flush will add to the on-disk history."""
         size = 0
         for keyspace in self._keyspaces.values():
-            size += keyspace.memtable.bytes - CHANGE_OVERHEAD_BYTES * len(keyspace.memtable.changes)
+            size += keyspace.memtable.data_bytes
         return size
 
     @property
     def unflushed_bytes(self) -> int:
         """The estimated size of all memtables, including frozen ones."""
         frozen = (keyspace.frozen for keyspace in self._keyspaces.values())
-        return self.memtable_bytes + sum(memtable.bytes for memtable in frozen if memtable)
+        return self.memtable_bytes + sum(memtable.memory_bytes for memtable in frozen if memtable)
 
     def clear(self, database: int) -> None:
         """Drop all keys of a database. The next flush removes them from disk."""
         self._emptied.add(database)
-        self._keyspaces[database] = Keyspace(NoRows(), 0)
+        self._keyspaces[database] = Keyspace(DictDatabase(), self._layout)
 
     def freeze(self) -> Unflushed:
         """Freeze the memtables and return them for a flush; further changes go into new ones."""
-        changes = Unflushed(frozenset(self._emptied), {})
-        self._emptied.clear()
-        for database, keyspace in self._keyspaces.items():
-            changes.memtables[database] = keyspace.frozen = keyspace.memtable
-            keyspace.memtable = Memtable()
-        return changes
+        memtables = {
+            database: (keyspace.freeze(), keyspace.live_bytes)
+            for database, keyspace in self._keyspaces.items()
+        }
+        emptied, self._emptied = frozenset(self._emptied), set()
+        return Unflushed(emptied, memtables)
 
     def thaw(self, frozen: Unflushed) -> None:
         """Make the frozen memtables of all keyspaces active again after their flush failed."""
@@ -104,13 +81,78 @@ class Keyspaces:
         for keyspace in self._keyspaces.values():
             keyspace.thaw()
 
-    def release(self, rows: Callable[[int], Rows], revision: int) -> None:
-        """Drop the frozen memtables, which have been flushed.
-
-        From now on, reads use `rows`, which returns a view of a database that includes the flushed
-        changes.
-        """
-        self._rows, self._revision = rows, revision
+    def release(self, databases: Databases) -> None:
+        """Drop the frozen memtables, and switch to views of the databases that contain them."""
+        self._databases = databases
         for database, keyspace in self._keyspaces.items():
             if database not in self._emptied:
-                keyspace.release(rows(database), revision)
+                keyspace.release(databases(database))
+
+
+def flush(
+    databases: Databases,
+    layout: Layout,
+    changes: Unflushed,
+    retention: Mapping[int, int],
+    after_batch: Callable[[], None],
+) -> bool:
+    """Write frozen memtables, and delete compacted versions.
+
+    Args:
+        databases: The write transaction. The caller has already truncated `changes.emptied`.
+        layout: The sizes to use.
+        changes: The memtables.
+        retention: A dict from each database in use to the oldest revision that must stay readable.
+        after_batch: Called after every thousand or so rows.
+
+    Returns:
+        Whether compacted versions are left for the next flush to delete.
+    """
+    has_garbage = False
+    for database, compacted in retention.items():
+        tables = Tables(databases(database), layout)
+        unchanged = Memtable(), tables.status.live_bytes
+        for _ in tables.flush(*changes.memtables.get(database, unchanged), compacted):
+            after_batch()
+        has_garbage |= tables.status.compacted < position_of(compacted + 1, 0)
+    return has_garbage
+
+
+class Verifier:
+    """Checks all stored rows of a region for damage, a few at a time.
+
+    Each step may use a newer transaction, so a pass never keeps old pages from being reused.
+
+    Args:
+        count: The number of databases.
+        layout: The sizes to use.
+
+    Attributes:
+        is_done: Whether all rows have been checked.
+        checked_bytes: The size of the rows checked so far.
+    """
+
+    def __init__(self, count: int, layout: Layout) -> None:
+        self.is_done = False
+        self.checked_bytes = 0
+        self._layout = layout
+        self._remaining: Iterator[int] = iter(range(1, count))
+        self._database, self._cursor = 0, VerificationCursor()
+
+    def step(self, databases: Databases, size: int) -> None:
+        """Check about `size` more bytes.
+
+        Raises:
+            CorruptRecord: Rows are missing, extra or altered.
+        """
+        goal = self.checked_bytes + size
+        while not self.is_done and self.checked_bytes < goal:
+            tables = Tables(databases(self._database), self._layout)
+            cursor: VerificationCursor | None = self._cursor
+            while cursor is not None and self.checked_bytes < goal:
+                checked, cursor = tables.verify(cursor)
+                self.checked_bytes += checked
+            if cursor is None:
+                self._database = next(self._remaining, -1)
+                self.is_done = self._database < 0
+            self._cursor = cursor or VerificationCursor()

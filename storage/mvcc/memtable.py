@@ -1,212 +1,149 @@
-"""Holds the changes since the last flush, as a list in revision order plus a sorted key index.
+"""Holds the versions that were written since the last flush, in order and indexed by key."""
 
-A put only appends to the list, which keeps it cheap. The key's record is computed later, by a read
-or a flush. An "index" in this module is a position in that list.
-"""
-
-from bisect import bisect_left, bisect_right, insort
-from collections.abc import Callable, Iterator
-from itertools import groupby, islice
+from bisect import bisect_left, bisect_right
+from collections.abc import Iterator
+from itertools import islice
 from operator import itemgetter
 
-from ...messages.history import Change, Mutation, Record, Transition, mutation_bytes, replay
+from ...messages.history import KeyRange, Position
+from .version import (
+    DELTA,
+    DEPTH,
+    IS_OVERWRITTEN,
+    KEY,
+    POSITION,
+    PREVIOUS,
+    Version,
+)
 
-CHANGE_OVERHEAD_BYTES = 160
-"""The estimated memory of a change beyond its key and value, so that empty values count too."""
-
-SHORT_MAX = 2_000
-"""New keys go into a short sorted list, which is merged into the long one at this length."""
+VERSION_OVERHEAD_BYTES = 250
+"""The estimated memory of a version beyond its key and value, so that empty values count too."""
 
 SAMPLE_STEP = 50
-"""parts() samples one key in this many to choose the boundaries of its parts."""
+"""`Memtable.parts` samples one key in this many to choose the boundaries of its parts."""
+
+_POSITION = itemgetter(POSITION)
+
+
+class SortedKeys:
+    """A multiset of keys that is cheap to add to, and is sorted only when a range is requested.
+
+    The keys are kept in sorted runs, each less than half as long as the one before it.
+    """
+
+    __slots__ = ("_runs", "_unsorted", "add")
+
+    def __init__(self) -> None:
+        self._runs: list[list[bytes]] = []
+        self._unsorted: list[bytes] = []
+        self.add = self._unsorted.append
+
+    def count(self, start: bytes, end: bytes) -> int:
+        """Return the number of keys in `[start, end)`."""
+        return sum(last - first for _, first, last in self._slices(start, end))
+
+    def read(
+        self, start: bytes, end: bytes, limit: int, *, reverse: bool
+    ) -> tuple[list[bytes], KeyRange]:
+        """Return the first `limit` keys of `[start, end)`, or with `reverse` the last ones.
+
+        The keys are in ascending order, and are followed by the part of the range that they cover.
+        """
+        keys: list[bytes] = []
+        for run, first, last in self._slices(start, end):
+            if reverse:
+                keys += run[max(first, last - limit) : last]
+            else:
+                keys += run[first : min(last, first + limit)]
+        keys.sort()
+        if len(keys) < limit:
+            return keys, (start, end)
+        if reverse:
+            return keys[-limit:], (keys[-limit], end)
+        return keys[:limit], (start, keys[limit - 1] + b"\0")
+
+    def _slices(self, start: bytes, end: bytes) -> list[tuple[list[bytes], int, int]]:
+        if self._unsorted:
+            run = sorted(self._unsorted)
+            self._unsorted.clear()
+            while self._runs and len(self._runs[-1]) <= 2 * len(run):
+                run = self._runs.pop() + run
+            run.sort()  # Timsort finds the sorted runs and merges them
+            self._runs.append(run)
+        return [
+            (run, bisect_left(run, start), bisect_left(run, end) if end else len(run))
+            for run in self._runs
+        ]
 
 
 class Memtable:
-    """The unflushed changes of one keyspace."""
+    """The unflushed versions of one keyspace.
 
-    __slots__ = (
-        "_copied",
-        "_earlier",
-        "_long",
-        "_read_cache",
-        "_short",
-        "_undo_cache",
-        "_undo_points",
-        "_unsorted",
-        "_watch_cache",
-        "bytes",
-        "changes",
-        "newest",
-    )
+    Attributes:
+        versions: All versions, oldest first.
+        newest: A dict from key to its latest version.
+        checkpoints: A dict from key to the positions of its checkpoints, oldest first.
+        keys: The keys of `newest`. After a rollback it may contain others, and duplicates.
+        data_bytes: The size of the keys and values that a flush will write.
+    """
 
     def __init__(self) -> None:
-        self.changes: list[tuple[int, bytes, Mutation]] = []
-        self.newest: dict[bytes, int] = {}  # the index of each key's latest change
-        self.bytes = 0
-        self._earlier: dict[int, int] = {}  # by index: the index of the key's previous change
-        # Caches that avoid replaying a key's changes from the beginning:
-        self._read_cache: dict[bytes, tuple[int, Record | None]] = {}  # (index, record) by key
-        self._undo_points: dict[bytes, int] = {}  # each key's latest index after its last undo
-        self._undo_cache: dict[bytes, tuple[int, Record | None]] = {}  # records at undo points
-        self._watch_cache: dict[int, Record | None] = {}  # the record after each index
-        self._copied: dict[bytes, int] = {}  # each key's _watch_cache index with a copied value
-        self._long: list[bytes] = []  # every key is in _long, _short (both sorted) or _unsorted
-        self._short: list[bytes] = []
-        self._unsorted: list[bytes] = []
+        self.versions: list[Version] = []
+        self.newest: dict[bytes, Version] = {}
+        self.checkpoints: dict[bytes, list[Position]] = {}
+        self.keys = SortedKeys()
+        self.data_bytes = 0
+        self._created, self._deleted = SortedKeys(), SortedKeys()
 
-    def put(self, revision: int, key: bytes, mutation: Mutation) -> None:
-        """Append a change."""
-        index = len(self.changes)
-        before = self.newest.get(key)
-        if before is None:
-            self._unsorted.append(key)
+    @property
+    def memory_bytes(self) -> int:
+        """The estimated memory use."""
+        return self.data_bytes + VERSION_OVERHEAD_BYTES * len(self.versions)
+
+    def add(self, version: Version, size: int) -> None:
+        """Append a version whose key and value take `size` bytes."""
+        key = version[KEY]
+        if key not in self.newest:
+            self.keys.add(key)
+        self.newest[key] = version
+        self.versions.append(version)
+        self.data_bytes += size
+        if version[DELTA]:
+            (self._created if version[DELTA] > 0 else self._deleted).add(key)
+        if not version[DEPTH]:
+            self.checkpoints.setdefault(key, []).append(version[POSITION])
+
+    def pop(self) -> Version:
+        """Remove and return the latest version. Its size still counts until the next flush."""
+        version = self.versions.pop()
+        key, previous = version[KEY], self.at(version[PREVIOUS])
+        if previous is None:
+            del self.newest[key]
         else:
-            self._earlier[index] = before
-        self.newest[key] = index
-        self.changes.append((revision, key, mutation))
-        self.bytes += _change_size(key, mutation, is_first=before is None)
+            self.newest[key] = previous
+        if version[DELTA]:  # cancels the entry that `add` made
+            (self._deleted if version[DELTA] > 0 else self._created).add(key)
+        if not version[DEPTH]:
+            self.checkpoints[key].pop()
+        return version
 
-    def undo(self, count: int) -> None:
-        """Keep the first `count` changes, and undo the others."""
-        while len(self.changes) > count:
-            _, key, mutation = self.changes.pop()
-            before = self._earlier.pop(len(self.changes), None)
-            self.bytes -= _change_size(key, mutation, is_first=before is None)
-            self._read_cache.pop(key, None)
-            self._watch_cache.pop(len(self.changes), None)
-            if key in self._undo_cache and self._undo_cache[key][0] >= count:
-                del self._undo_cache[key]
-            if before is None:
-                del self.newest[key]
-                self._undo_points.pop(key, None)
-                self._remove_sorted_key(key)
-            else:
-                self.newest[key] = self._undo_points[key] = before
+    def mark_overwritten(self, version: Version) -> None:
+        """Record that a version's revision has changed its key again."""
+        self.versions[self.index_of(version[POSITION])] = (*version[:IS_OVERWRITTEN], True)
 
-    def key_changes(self, key: bytes, after: int = -1, through: int | None = None) -> list[Change]:
-        """Return a key's changes, oldest first.
+    def index_of(self, position: Position) -> int:
+        """Return the index in `versions` of the first version at or after a position."""
+        return bisect_left(self.versions, position, key=_POSITION)
 
-        Only the changes at positions `(after, through]` of the memtable's change list are included.
-        """
-        changes: list[Change] = []
-        index = self.newest.get(key, -1) if through is None else through
-        while index > after:
-            revision, _, mutation = self.changes[index]
-            changes.append((revision, mutation))
-            index = self._earlier.get(index, -1)
-        changes.reverse()
-        return changes
+    def at(self, position: Position) -> Version | None:
+        """Return the version at a position, or None if it is older than this memtable."""
+        if self.versions and position >= self.versions[0][POSITION]:
+            return self.versions[self.index_of(position)]
+        return None
 
-    def record(self, key: bytes, base: Callable[[bytes], Record | None]) -> Record | None:
-        """Return a key's current record, or None if the key does not exist.
-
-        `base` looks up the record that a key had before the changes in this memtable.
-        """
-        newest = self.newest.get(key)
-        if newest is None:
-            return base(key)
-        index, record = self._read_cache.get(key, (-1, None))
-        if index != newest:
-            if index < 0:
-                index, record = (
-                    self._resume(key, base) if key in self._undo_points else (-1, base(key))
-                )
-            record = replay(record, self.key_changes(key, index))
-            self._read_cache[key] = newest, record
-        return record
-
-    def _resume(
-        self, key: bytes, base: Callable[[bytes], Record | None]
-    ) -> tuple[int, Record | None]:
-        """Rebuild a key's record after a transaction that wrote the key was rolled back.
-
-        Return the index of the key's last remaining change, and the record after that change. The
-        result is cached, so that repeated rollbacks do not each replay all changes of a hot key.
-        """
-        index, record = self._undo_cache.get(key) or (-1, base(key))
-        through = self._undo_points[key]
-        self._undo_cache[key] = through, replay(record, self.key_changes(key, index, through))
-        return self._undo_cache[key]
-
-    def keys_after(self, revision: int) -> Iterator[bytes]:
-        """Yield the key of each change after `revision`."""
-        first_index = bisect_right(self.changes, revision, key=itemgetter(0))
-        return (self.changes[index][1] for index in range(first_index, len(self.changes)))
-
-    def transitions(
-        self, start: bytes, end: bytes | None, after: int, base: Callable[[bytes], Record | None]
-    ) -> Iterator[Transition]:
-        """Yield the changes in `[start, end)` after revision `after`, by revision and then key.
-
-        `base` returns a key's record before this memtable.
-        """
-        if not self.is_changed(start, end, after):
-            return  # cheaper than iterating over all changes
-        first_index = bisect_right(self.changes, after, key=itemgetter(0))
-        inside = (
-            index
-            for index in range(first_index, len(self.changes))
-            if self.changes[index][1] >= start and (end is None or self.changes[index][1] < end)
-        )
-        for revision, group in groupby(inside, lambda index: self.changes[index][0]):
-            indexes: dict[bytes, list[int]] = {}
-            for index in group:
-                indexes.setdefault(self.changes[index][1], []).append(index)
-            for key, key_indexes in sorted(indexes.items()):
-                before = self._before(key_indexes[0], key, base)
-                record = replay(
-                    before, [(revision, self.changes[index][2]) for index in key_indexes]
-                )
-                self._cache_for_watches(key_indexes[-1], record)
-                if record or before:
-                    yield Transition(revision, key, record, before)
-
-    def _cache_for_watches(self, index: int, record: Record | None) -> None:
-        """Cache the record produced by the change at `index`, for other watches to reuse."""
-        _, key, mutation = self.changes[index]
-        # A put's record shares its value with the change, but an append's record holds a copy of
-        # the whole value. To save memory, keep only one such copy per key.
-        if record is not None and record.value is not mutation_bytes(mutation):
-            self._watch_cache.pop(self._copied.get(key, -1), None)
-            self._copied[key] = index
-        self._watch_cache[index] = record
-
-    def _before(
-        self, index: int, key: bytes, base: Callable[[bytes], Record | None]
-    ) -> Record | None:
-        """Return a key's record before the change at `index`, from a cache if possible."""
-        earlier = self._earlier.get(index)
-        if earlier is None:
-            return base(key)
-        if earlier in self._watch_cache:
-            return self._watch_cache[earlier]
-        cached_index, record = self._read_cache.get(key, (-1, None))
-        if cached_index == earlier:
-            return record
-        until = self.changes[earlier][0]
-        return replay(base(key), self.key_changes(key), until)
-
-    def is_changed(self, start: bytes, end: bytes | None, since: int) -> bool:
-        """Return whether any key in `[start, end)` was written or deleted after revision `since`.
-
-        There are two ways to find out: check every key in the range, or check every change after
-        `since`. Either list may be huge, so the loop walks both together and stops at the end of
-        the shorter list.
-        """
-        first_index = bisect_right(self.changes, since, key=itemgetter(0))
-        later = range(first_index, len(self.changes))
-        for index, key in zip(later, self.keys(start, end) if later else (), strict=False):
-            changed_key = self.changes[index][1]
-            is_inside = changed_key >= start and (end is None or changed_key < end)
-            if is_inside or self.newest[key] >= first_index:
-                return True
-        return False
-
-    def keys(self, start: bytes, end: bytes | None, *, reverse: bool = False) -> Iterator[bytes]:
-        """Iterate over the changed keys in `[start, end)`. An `end` of None is unbounded."""
-        self._sort()
-        parts = [_between(keys, start, end, reverse=reverse) for keys in (self._long, self._short)]
-        return _merged(*parts, reverse=reverse)
+    def growth(self, start: bytes, end: bytes) -> int:
+        """Return by how much these versions change the number of keys in `[start, end)`."""
+        return self._created.count(start, end) - self._deleted.count(start, end)
 
     def parts(self, size: int) -> Iterator[list[bytes]]:
         """Yield all keys in order, in lists of about `size`. This does not modify the memtable.
@@ -222,66 +159,3 @@ class Memtable:
         for part in parts:
             part.sort()
             yield part
-
-    def _sort(self) -> None:
-        if not self._unsorted:
-            return
-        if len(self._unsorted) > SHORT_MAX // 10:
-            self._short += self._unsorted
-            self._short.sort()
-        else:
-            for key in self._unsorted:
-                insort(self._short, key)
-        self._unsorted.clear()
-        if len(self._short) > SHORT_MAX:
-            self._long += self._short
-            self._long.sort()  # Timsort merges the two sorted runs in linear time
-            self._short.clear()
-
-    def _remove_sorted_key(self, key: bytes) -> None:
-        if self._unsorted and self._unsorted[-1] == key:
-            self._unsorted.pop()
-            return
-        if key in self._unsorted:
-            self._unsorted.remove(key)
-            return
-        for keys in (self._short, self._long):
-            index = bisect_left(keys, key)
-            if index < len(keys) and keys[index] == key:
-                del keys[index]
-                return
-
-
-def _change_size(key: bytes, mutation: Mutation, *, is_first: bool) -> int:
-    """Estimate how many bytes one change to a key adds to the next flush."""
-    # The first append to a key counts the whole value, because the flush rewrites all of it.
-    if is_first and type(mutation) is tuple and type(mutation[1]) is int:
-        return CHANGE_OVERHEAD_BYTES + len(key) + mutation[1]
-    return CHANGE_OVERHEAD_BYTES + len(key) + len(mutation_bytes(mutation))
-
-
-def _between(
-    keys: list[bytes], start: bytes, end: bytes | None, *, reverse: bool
-) -> Iterator[bytes]:
-    low = bisect_left(keys, start)
-    high = len(keys) if end is None else bisect_left(keys, end)
-    indexes = range(high - 1, low - 1, -1) if reverse else range(low, high)
-    return (keys[index] for index in indexes)
-
-
-def _merged(one: Iterator[bytes], other: Iterator[bytes], *, reverse: bool) -> Iterator[bytes]:
-    """Merge two sorted iterators that have no key in common."""
-    left, right = next(one, None), next(other, None)
-    while left is not None and right is not None:
-        if (left < right) is not reverse:
-            yield left
-            left = next(one, None)
-        else:
-            yield right
-            right = next(other, None)
-    if left is not None:
-        yield left
-    if right is not None:
-        yield right
-    yield from one
-    yield from other

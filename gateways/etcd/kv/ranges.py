@@ -245,7 +245,7 @@ class RangeReader:
             page = op.page(
                 *rest, revision=revision, limit=limit, keys_only=keys_only, consistency=consistency
             )
-            latest, (revision, page_items, rest) = await clerk.call(op.with_revision(page))
+            latest, (revision, page_items, rest, _) = await clerk.call(op.with_revision(page))
             store_revision = store_revision or latest
             items += page_items
             reserve(page_items)

@@ -1,0 +1,138 @@
+"""Completes results that a server returned only in part, so that callers see no size limits.
+
+A response has a bounded size. When a result is larger, the server says where the rest can be read:
+
+- A transaction defers large reads, and reports where in the history each took place.
+- A sort that is too large for the server is done here, from the pages of the range.
+- The events of a large revision, and the keys of a large lease, come in several pages.
+"""
+
+from collections.abc import Generator
+from typing import Any, NamedTuple
+
+from ...messages.client import Operation
+from ...messages.history import Row
+from ..commands import OPCODES, TRANSACTION, decode
+from ..commands.command import Bound, Command
+from ..commands.leases import TimeToLive
+from ..commands.scan import (
+    KEYS_ONLY,
+    PAGE_KEYS,
+    REVERSE,
+    SORT_BITS,
+    SORT_OPTIONS,
+    Scan,
+    without_values,
+)
+from ..commands.transaction import Transaction
+from ..commands.watch import Changes
+from .outcomes import Token
+
+FollowUpReads = Generator[Command, Any, Any]
+"""A generator that yields reads, is sent their results, and returns the complete result."""
+
+_SCAN, _CHANGES, _TIME_TO_LIVE = OPCODES[Scan], OPCODES[Changes], OPCODES[TimeToLive]
+
+PARTIAL_OPCODES = frozenset({TRANSACTION, _SCAN, _CHANGES, _TIME_TO_LIVE})
+"""The operations whose results may be incomplete."""
+
+
+class FollowedCall(NamedTuple):
+    """Stands in for a caller's token until the result of the call is known to be complete."""
+
+    token: Token
+    operation: Operation
+    consistency: int  # for the follow-up reads
+    deadline: float
+    region: int
+    reads: FollowUpReads | None = None  # set once the first result has arrived
+    revision: int = 0  # of the first result
+
+
+def is_complete(operation: Operation, result: Any) -> bool:  # noqa: ANN401 - any command's result
+    """Return whether an operation's result needs no follow-up reads."""
+    opcode = operation[0]
+    if opcode == TRANSACTION:
+        succeeded, results, *deferred = result
+        branch = operation[2 if succeeded else 3]
+        return not deferred and all(map(is_complete, branch, results))
+    if opcode == _SCAN:
+        return not (result[1] and operation[5] & SORT_BITS)
+    if opcode in (_CHANGES, _TIME_TO_LIVE):
+        return result is None or not result[3]
+    return True
+
+
+def follow_up(operation: Operation, result: Any) -> FollowUpReads:  # noqa: ANN401
+    """Fetch the missing parts of an operation's result."""
+    return _complete(decode(operation), result)
+
+
+def _complete(command: Command, result: Any) -> FollowUpReads:  # noqa: ANN401
+    if isinstance(command, Transaction):
+        return (yield from _complete_transaction(command, result))
+    if isinstance(command, Scan) and command.options & SORT_BITS and result[1]:
+        return (yield from _sort_locally(command._replace(revision=result[0], offset=result[3])))
+    if isinstance(command, Changes):
+        return (yield from _complete_revision(command, result))
+    if isinstance(command, TimeToLive) and result is not None:
+        return (yield from _complete_lease_keys(command, result))
+    return result
+
+
+def _complete_transaction(transaction: Transaction, result: tuple[Any, ...]) -> FollowUpReads:
+    succeeded, partial_results, *deferred = result
+    commands: list[Any] = list(transaction.then if succeeded else transaction.otherwise)
+    results = list(partial_results)
+    for index, revision, offset in deferred[0] if deferred else ():
+        results[index] = yield commands[index]._replace(revision=revision, offset=offset)
+    for index, command in enumerate(commands):
+        results[index] = yield from _complete(command, results[index])
+    return succeeded, tuple(results)
+
+
+def _sort_locally(sort: Scan) -> FollowUpReads:
+    is_by_key = sort.options & SORT_BITS == SORT_OPTIONS["key"]
+    options = sort.options & REVERSE if is_by_key else 0
+    if not sort.options & SORT_OPTIONS["value"]:
+        options |= sort.options & KEYS_ONLY
+    scan = sort._replace(limit=PAGE_KEYS, options=options)
+    selected: list[Row] = []
+    while True:
+        _, next_key, rows, _ = yield scan
+        selected += rows
+        if not next_key or (is_by_key and len(selected) >= sort.limit):
+            break
+        if len(selected) > 2 * sort.limit:
+            selected = sort.first_in_order(selected)
+        if options & REVERSE:
+            scan = scan._replace(end=next_key + b"\0")
+        else:
+            scan = scan._replace(start=next_key)
+    selected = sort.first_in_order(selected)
+    if sort.options & KEYS_ONLY:
+        selected = without_values(selected)
+    return sort.revision, b"", tuple(selected), sort.offset
+
+
+def _complete_revision(changes: Changes, result: tuple[Any, ...]) -> FollowUpReads:
+    rows: list[Row] = []
+    previous: list[Row | None] = []
+    while True:
+        revision, page_rows, page_previous, offset = result
+        rows += page_rows
+        previous += page_previous
+        if not offset:
+            return revision, tuple(rows), tuple(previous), 0
+        result = yield changes._replace(after=revision, offset=offset)
+
+
+def _complete_lease_keys(read: TimeToLive, result: tuple[Any, ...]) -> FollowUpReads:
+    keys: list[tuple[bytes, bytes]] = []
+    while result is not None:  # None if the lease has expired meanwhile
+        ttl_ms, remaining_ms, page, next_page = result
+        keys += page
+        if not next_page:
+            return ttl_ms, remaining_ms, tuple(keys), ()
+        result = yield read._replace(space_id=next_page[0], start=Bound(next_page[1]))
+    return None

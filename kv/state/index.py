@@ -1,0 +1,93 @@
+"""The index database, which lists the leases, the keys of each lease, and the keys with a TTL.
+
+    l lease                   the lease's TTL, last saved renewal and owner
+    a lease space-id key      the key is attached to the lease
+    t deadline space-id key   the key expires at the deadline
+
+It is an ordinary keyspace, so it is limited only by the disk, and it is flushed, verified, hashed
+and sent in snapshots like any other. It counts its own revisions, which clients never see.
+"""
+
+from collections.abc import Callable
+from struct import Struct
+
+from ...messages.history import LATEST, KeyRange, Position, Row
+from ..commands.command import Attachment, Sliced
+from .stores import Keyspace
+
+LEASES: KeyRange = b"l", b"m"
+
+_NUMBER = Struct(">cQ")
+_ENTRY = Struct(">cQQ")
+
+
+class DeadlineBounds:
+    """What the state machine keeps in memory about the keys with a TTL.
+
+    Attributes:
+        earliest_ms: A lower bound on all deadlines, or None if there are none.
+        added: The number of deadlines that this replica has ever set.
+    """
+
+    def __init__(self, earliest_ms: int | None = None) -> None:
+        self.earliest_ms = earliest_ms
+        self.added = 0
+
+    def on_added(self, deadline_ms: int) -> None:
+        """Record a new deadline. The bound stays valid if the transaction is rolled back."""
+        self.added += 1
+        if self.earliest_ms is None or deadline_ms < self.earliest_ms:
+            self.earliest_ms = deadline_ms
+
+    def take_due(self, index: Keyspace, now_ms: int, limit: int) -> Sliced[list[bytes]]:
+        """Return the keys of up to `limit` rows whose deadline has passed, earliest first."""
+        if self.earliest_ms is None or self.earliest_ms >= now_ms:
+            return []
+        start = _NUMBER.pack(b"t", self.earliest_ms)  # skips the rows that were deleted earlier
+        end = _NUMBER.pack(b"t", now_ms)
+        due = yield from first_keys(index, (start, end), limit, lambda: LATEST)
+        first = due or (yield from first_keys(index, (end, b"u"), 1, lambda: LATEST))
+        self.earliest_ms = number_in(first[0]) if first else None
+        return due
+
+
+def lease_key(lease: int) -> bytes:
+    """Return the key of a lease's own row."""
+    return _NUMBER.pack(b"l", lease)
+
+
+def expiry_key(expiry: int, space_id: int, key: bytes) -> bytes:
+    """Return the key of the row that lists a key under its lease or deadline (`Record.expiry`)."""
+    return _ENTRY.pack(b"a" if expiry > 0 else b"t", abs(expiry), space_id) + key
+
+
+def attachments(lease: int, start: Attachment = (0, b"")) -> KeyRange:
+    """Return the range of the rows that list a lease's keys, from `start` on."""
+    return _ENTRY.pack(b"a", lease, start[0]) + start[1], _NUMBER.pack(b"a", lease + 1)
+
+
+def number_in(row_key: bytes) -> int:
+    """Return the lease ID or the deadline with which a row's key starts."""
+    number: int = _NUMBER.unpack_from(row_key)[1]
+    return number
+
+
+def attachment_in(row_key: bytes) -> Attachment:
+    """Return the space ID and the key that an attachment row or a deadline row lists."""
+    return _ENTRY.unpack_from(row_key)[2], row_key[_ENTRY.size :]
+
+
+def first_keys(
+    index: Keyspace, keys: KeyRange, limit: int, before: Callable[[], Position]
+) -> Sliced[list[bytes]]:
+    """Return the first `limit` keys in a range of the index.
+
+    `before` is called for each chunk, because the index keeps no history for a paused reader.
+    """
+    rows: list[Row] = []
+    rest: KeyRange | None = keys
+    while rest is not None and len(rows) < limit:
+        chunk, rest, work = index.scan(*rest, before(), values=False, limit=limit - len(rows))
+        rows += chunk
+        yield work
+    return [row[0] for row in rows]

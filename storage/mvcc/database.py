@@ -1,0 +1,159 @@
+"""An ordered database with keys of any length, built on one whose keys are limited to 511 bytes.
+
+A key of up to PART_BYTES is stored as it is. A longer key is cut into parts, which form a path in a
+trie. Each inner part has a *link* row, which sorts where the keys below it belong:
+
+    first part + NUL                        a link
+    namespace 1 + second part + NUL         a link
+    namespace 2 + last part                the value
+
+A namespace is a hash of the parts above it. An ordered scan descends into each link that it meets,
+so it does not slow down however many keys share a long prefix.
+"""
+
+from collections.abc import Iterable, Iterator, Sequence
+from hashlib import blake2b
+from itertools import islice
+from operator import itemgetter
+from typing import Protocol
+
+PART_BYTES = 480
+
+NAMESPACE = b"\xff"
+"""The first byte of every namespace. No caller may start a key with it."""
+
+_LINK = b"\0"
+_AFTER_ALL_PARTS = b"\xff" * (PART_BYTES + 1)
+_KEY, _VALUE = itemgetter(0), itemgetter(1)
+
+RawRow = tuple[bytes, bytes]
+
+
+class Database(Protocol):
+    """A transaction's view of an ordered map from bytes to bytes."""
+
+    def get(self, key: bytes, /) -> bytes | None:
+        """Return the value, or None if the key does not exist."""
+
+    def get_many(self, keys: Sequence[bytes], /) -> dict[bytes, bytes]:
+        """Return a dict from key to value for the keys that exist."""
+
+    def between(self, start: bytes, end: bytes, /) -> Iterator[RawRow]:
+        """Iterate over the rows in `[start, end)` in ascending order."""
+
+    def put_many(self, rows: Iterable[RawRow], /) -> None:
+        """Insert or replace rows. Only a write transaction supports this."""
+
+    def delete_many(self, keys: Iterable[bytes], /) -> None:
+        """Delete the keys that exist. Only a write transaction supports this."""
+
+
+class DictDatabase:
+    """Implements `Database` in memory, for a space with nothing on disk and for simulations."""
+
+    def __init__(self, rows: dict[bytes, bytes] | None = None) -> None:
+        self.rows = {} if rows is None else rows
+        self.get = self.rows.get
+
+    def get_many(self, keys: Sequence[bytes]) -> dict[bytes, bytes]:
+        return {key: self.rows[key] for key in keys if key in self.rows}
+
+    def between(self, start: bytes, end: bytes) -> Iterator[RawRow]:
+        return iter(sorted([row for row in self.rows.items() if start <= row[0] < end]))
+
+    def put_many(self, rows: Iterable[RawRow]) -> None:
+        self.rows.update(rows)
+
+    def delete_many(self, keys: Iterable[bytes]) -> None:
+        for key in keys:
+            self.rows.pop(key, None)
+
+
+class LongKeys:
+    """Implements `Database` without a limit on the length of keys."""
+
+    def __init__(self, database: Database) -> None:
+        self._database = database
+
+    def get(self, key: bytes) -> bytes | None:
+        return self._database.get(key if len(key) <= PART_BYTES else _path(key)[-1])
+
+    def get_many(self, keys: Sequence[bytes]) -> dict[bytes, bytes]:
+        if _are_short(keys):
+            return self._database.get_many(keys)
+        return {key: value for key in keys if (value := self.get(key)) is not None}
+
+    def between(self, start: bytes, end: bytes) -> Iterator[RawRow]:
+        return self._walk(b"", b"", start, end)
+
+    def first_rows(self, start: bytes, end: bytes, limit: int) -> tuple[list[bytes], list[bytes]]:
+        """Return the keys and the values of the first `limit` rows in `[start, end)`."""
+        if _are_short([start, end]):
+            rows = list(islice(self._database.between(start, end), limit))
+            if _are_short(keys := list(map(_KEY, rows))):  # so none is a link
+                return keys, list(map(_VALUE, rows))
+        rows = list(islice(self.between(start, end), limit))
+        return list(map(_KEY, rows)), list(map(_VALUE, rows))
+
+    def put_many(self, keys: Sequence[bytes], values: Sequence[bytes]) -> None:
+        if _are_short(keys):
+            self._database.put_many(zip(keys, values, strict=True))
+            return
+        rows: dict[bytes, bytes] = {}
+        for key, value in zip(keys, values, strict=True):
+            *links, leaf = _path(key)
+            rows |= dict.fromkeys(links, b"") | {leaf: value}
+        self._database.put_many(rows.items())
+
+    def delete_many(self, keys: Sequence[bytes]) -> None:
+        if _are_short(keys):
+            self._database.delete_many(keys)
+            return
+        for key in keys:
+            *links, leaf = _path(key)
+            self._database.delete_many([leaf])
+            while links and self._is_empty(_namespace(links[-1])):
+                self._database.delete_many([links.pop()])
+
+    def _is_empty(self, namespace: bytes) -> bool:
+        return (
+            next(self._database.between(namespace, namespace + _AFTER_ALL_PARTS + _LINK), None)
+            is None
+        )
+
+    def _walk(self, namespace: bytes, prefix: bytes, start: bytes, end: bytes) -> Iterator[RawRow]:
+        """Yield the rows whose keys start with `prefix` and continue within `[start, end)`.
+
+        An empty `end` means no upper bound.
+        """
+        low, high, skip = start[:PART_BYTES], end or _AFTER_ALL_PARTS, len(namespace)
+        if len(high) > PART_BYTES:
+            high = high[:PART_BYTES] + _LINK + _LINK
+        for row in self._database.between(namespace + low, namespace + high):
+            part = row[0][skip:]
+            if len(part) <= PART_BYTES:
+                if part >= start:
+                    yield prefix + part, row[1]
+                continue
+            part = part[:PART_BYTES]
+            inner_start = start[PART_BYTES:] if start.startswith(part) else b""
+            inner_end = end[PART_BYTES:] if end.startswith(part) else b""
+            yield from self._walk(_namespace(row[0]), prefix + part, inner_start, inner_end)
+
+
+def _are_short(keys: Sequence[bytes]) -> bool:
+    return max(map(len, keys), default=0) <= PART_BYTES
+
+
+def _path(key: bytes) -> list[bytes]:
+    """Return the stored keys of a key's links, followed by the stored key of its value."""
+    path, namespace = [], b""
+    last = (len(key) - 1) // PART_BYTES * PART_BYTES
+    for start in range(0, last, PART_BYTES):
+        path.append(namespace + key[start : start + PART_BYTES] + _LINK)
+        namespace = _namespace(path[-1])
+    return [*path, namespace + key[last:]]
+
+
+def _namespace(link: bytes) -> bytes:
+    return NAMESPACE + blake2b(link, digest_size=24).digest()

@@ -1,0 +1,319 @@
+"""An ordered table that can count any range of its rows quickly, and that detects damage.
+
+Every row starts with a CRC-32 of its key and body, which reveals an altered row. That cannot reveal
+a missing or outdated one, so the rows are also divided into *segments* of consecutive keys. Each
+segment has a summary row with the number of its rows and the sum of their checksums. A scan reads
+whole segments and checks them against their summaries, and a count adds up the summaries.
+"""
+
+from bisect import bisect_left, bisect_right
+from collections.abc import Iterator, Sequence
+from itertools import islice, repeat
+from operator import add, itemgetter, lt
+from struct import Struct
+from typing import NamedTuple
+from zlib import crc32
+
+from ...messages.history import CorruptRecord, KeyRange
+from .database import LongKeys
+
+SUMMARY = b"s"
+"""The prefix of summary rows. Their keys continue with the end of the segment."""
+
+CACHED_SEGMENTS_MAX = 16
+VERIFIED_SEGMENTS_MAX = 100_000
+SUMMARIES_PER_COUNT = 2_000
+
+_CRC = Struct(">I")
+_TOTALS = Struct(">QQQ")
+_checksum_of, _body_of = itemgetter(slice(_CRC.size)), itemgetter(slice(_CRC.size, None))
+_without_prefix = itemgetter(slice(1, None))
+
+
+class SegmentLimit(NamedTuple):
+    """The most rows and bytes in a segment. A single row may be larger."""
+
+    rows: int = 256
+    size: int = 1_048_576
+
+
+class Totals(NamedTuple):
+    """The number of some rows, the size of their values, and the sum of their checksums."""
+
+    rows: int = 0
+    size: int = 0
+    digest: int = 0
+
+    @classmethod
+    def of(cls, values: Sequence[bytes]) -> "Totals":
+        digest = sum(map(int.from_bytes, map(_checksum_of, values)))
+        return cls(len(values), sum(map(len, values)), digest)
+
+    def plus(self, other: "Totals", sign: int = 1) -> "Totals":
+        rows, size, digest = other
+        return Totals(self.rows + sign * rows, self.size + sign * size, self.digest + sign * digest)
+
+
+class Segment(NamedTuple):
+    """The summary of the rows whose stored keys are in `[start, end)`."""
+
+    start: bytes
+    end: bytes
+    totals: Totals
+
+
+def seal(key: bytes, body: bytes) -> bytes:
+    """Return the value to store for a row: its checksum followed by its body."""
+    return _CRC.pack(crc32(body, crc32(key))) + body
+
+
+def unseal(key: bytes, value: bytes) -> bytes:
+    """Return the body of a stored value, or raise CorruptRecord if its checksum is wrong."""
+    body = value[_CRC.size :]
+    if crc32(body, crc32(key)) != int.from_bytes(value[: _CRC.size]):
+        raise CorruptRecord(f"the row {key[:80]!r} does not match its checksum")
+    return body
+
+
+class Table:
+    """The rows of a database whose keys start with one byte. Methods take keys without that byte.
+
+    Any method raises CorruptRecord if it finds damage.
+
+    Args:
+        database: The transaction to read from and write to.
+        prefix: The byte.
+        limit: When to split a segment.
+        verified: The ends of the segments that were found complete. It may outlive the transaction.
+    """
+
+    def __init__(
+        self, database: LongKeys, prefix: bytes, limit: SegmentLimit, verified: set[bytes]
+    ) -> None:
+        self._database = database
+        self._prefix, self._end = prefix, bytes([prefix[0] + 1])
+        self._limit = limit
+        self._verified = verified
+        self._cache: dict[bytes, tuple[list[bytes], list[bytes]]] = {}  # oldest first
+
+    # Reads
+
+    def get(self, key: bytes, *, verify_absence: bool = True) -> bytes | None:
+        """Return a row's body, or None if it does not exist.
+
+        With `verify_absence`, the key's segment is checked before the first None is returned for
+        it, because damage may have hidden the row.
+        """
+        key = self._prefix + key
+        value = self._database.get(key)
+        if value is not None:
+            return unseal(key, value)
+        if verify_absence and (segment := self._segment_of(key)).end not in self._verified:
+            self._verify(segment)
+        return None
+
+    def get_many(self, keys: Sequence[bytes]) -> list[bytes]:
+        """Return the bodies of rows that must exist."""
+        keys = self._stored(keys)
+        values = self._database.get_many(keys)
+        try:
+            return _unseal_all(keys, list(map(values.__getitem__, keys)))
+        except KeyError as error:
+            raise CorruptRecord(f"the row {error.args[0][:80]!r} is missing") from None
+
+    def read(
+        self, start: bytes, end: bytes, *, reverse: bool = False
+    ) -> tuple[list[bytes], list[bytes], KeyRange]:
+        """Read the first segment of the non-empty range `[start, end)`, or with `reverse` the last.
+
+        Returns:
+            The keys in ascending order, their bodies, and the part of the range that they cover.
+        """
+        low, high = self._bounds(start, end)
+        segment = next(self._segments(high if reverse else low + b"\0"))
+        if segment.start >= high if reverse else segment.start > low:
+            raise CorruptRecord(f"a summary of the rows after {low[:80]!r} is missing")
+        low, high = max(low, segment.start), min(high, segment.end)
+        keys, bodies = self._cached_rows(segment)
+        first = bisect_left(keys, low[1:])
+        last = len(keys) if high == segment.end else bisect_left(keys, high[1:])
+        return keys[first:last], bodies[first:last], (low[1:], high[1:])
+
+    def count(self, start: bytes, end: bytes) -> tuple[int, bytes]:
+        """Count the rows in `[start, end)`, or in a large first part of that range.
+
+        Returns:
+            The count, and the end of the part that was counted.
+        """
+        low, high = self._bounds(start, end)
+        count = 0
+        for segment in islice(self._segments(low + b"\0"), SUMMARIES_PER_COUNT):
+            if segment.start == low and segment.end <= high:
+                count += segment.totals.rows
+            else:
+                count += len(self.read(low[1:], end)[0])
+            low = segment.end
+            if low >= high:
+                return count, end
+        return count, low[1:]
+
+    def verify(self, start: bytes) -> tuple[int, bytes]:
+        """Check the segment that contains `start`, and that a search finds each of its rows.
+
+        Returns:
+            The number of bytes checked, and the start of the next segment, or b"" after the last.
+        """
+        segment = self._segment_of(self._prefix + start)
+        return self._verify(segment), segment.end[1:]
+
+    def _verify(self, segment: Segment) -> int:
+        keys, values = self._load(segment)
+        _unseal_all(keys, values)
+        if list(map(self._database.get_many(keys).get, keys)) != values:
+            raise CorruptRecord(f"a search does not find the rows at {segment.start[:80]!r}")
+        if len(self._verified) >= VERIFIED_SEGMENTS_MAX:
+            self._verified.clear()
+        self._verified.add(segment.end)
+        return segment.totals.size + sum(map(len, keys))
+
+    def _cached_rows(self, segment: Segment) -> tuple[list[bytes], list[bytes]]:
+        rows = self._cache.get(segment.end)
+        if rows is None:
+            keys, values = self._load(segment)
+            rows = list(map(_without_prefix, keys)), _unseal_all(keys, values)
+            if len(self._cache) >= CACHED_SEGMENTS_MAX:
+                del self._cache[next(iter(self._cache))]
+            if segment.totals.size <= self._limit.size:
+                self._cache[segment.end] = rows
+        return rows
+
+    def _load(self, segment: Segment) -> tuple[list[bytes], list[bytes]]:
+        """Return the stored keys and values of a segment, after comparing them with its summary."""
+        start, end, totals = segment
+        keys, values = self._database.first_rows(start, end, totals.rows + 1)
+        if Totals.of(values) != totals or not all(map(lt, keys, keys[1:])):
+            raise CorruptRecord(f"the rows at {start[:80]!r} do not match their summary")
+        return keys, values
+
+    def _segment_of(self, key: bytes) -> Segment:
+        segment = next(self._segments(key + b"\0"))
+        if segment.start > key:
+            raise CorruptRecord(f"the summary of the rows at {key[:80]!r} is missing")
+        return segment
+
+    def _segments(self, end: bytes) -> Iterator[Segment]:
+        """Yield the segments in order, starting with the first that ends at or after `end`."""
+        summaries = SUMMARY + end, SUMMARY + self._end + b"\0"
+        last_end = b""
+        for key, value in self._database.between(*summaries):
+            body = unseal(key, value)
+            segment = Segment(body[_TOTALS.size :], key[1:], Totals(*_TOTALS.unpack_from(body)))
+            if segment.end < end or last_end not in (b"", segment.start):
+                raise CorruptRecord(f"the summaries at {segment.start[:80]!r} are out of order")
+            yield segment
+            last_end = segment.end
+        if last_end == self._end:
+            return
+        # Only a table that was never written has no summary for its last segment.
+        if last_end or next(self._database.between(self._prefix, self._end), None):
+            raise CorruptRecord(f"the last summary of table {self._prefix!r} is missing")
+        yield Segment(self._prefix, self._end, Totals())
+
+    def _bounds(self, start: bytes, end: bytes) -> KeyRange:
+        return self._prefix + start, self._prefix + end if end else self._end
+
+    def _stored(self, keys: Sequence[bytes]) -> list[bytes]:
+        return list(map(add, repeat(self._prefix), keys))
+
+    # Writes
+
+    def put(self, keys: Sequence[bytes], bodies: Sequence[bytes], *, are_new: bool = False) -> None:
+        """Insert or replace rows. The keys must be in ascending order.
+
+        `are_new` promises that none of the keys exists, which saves looking them up.
+        """
+        keys = self._stored(keys)
+        checksums = map(_CRC.pack, map(crc32, bodies, map(crc32, keys)))
+        values = list(map(add, checksums, bodies))
+        replaced = {} if are_new else self._database.get_many(keys)
+        segments, first = [], 0
+        while first < len(keys):
+            start, end, totals = self._segment_of(keys[first])
+            last = bisect_left(keys, end, first)
+            totals = totals.plus(Totals.of(values[first:last]))
+            if replaced:
+                old_values = list(filter(None, map(replaced.get, keys[first:last])))
+                totals = totals.plus(Totals.of(old_values), -1)
+            segments.append(Segment(start, end, totals))
+            first = last
+        self._database.put_many(keys, values)
+        self._store_all(segments)
+
+    def delete(self, keys: Sequence[bytes]) -> None:
+        """Delete those of the rows that exist."""
+        keys = sorted(set(self._stored(keys)))
+        first = 0
+        while first < len(keys):  # one segment at a time, because its values may be large
+            start, end, totals = self._segment_of(keys[first])
+            last = bisect_left(keys, end, first)
+            deleted = self._database.get_many(keys[first:last]) if totals.rows else {}
+            first = last
+            if deleted:
+                self._database.delete_many(list(deleted))
+                remaining = totals.plus(Totals.of(list(deleted.values())), -1)
+                self._store_all([self._merged_if_small(Segment(start, end, remaining))])
+
+    def _store_all(self, segments: list[Segment]) -> None:
+        self._cache.clear()
+        keys, values = [], []
+        for segment in segments:
+            if min(segment.totals) < 0:
+                raise CorruptRecord(
+                    f"the rows at {segment.start[:80]!r} do not match their summary"
+                )
+            for start, end, totals in self._split(segment):
+                keys.append(SUMMARY + end)
+                values.append(seal(keys[-1], _TOTALS.pack(*totals) + start))
+        self._database.put_many(keys, values)
+
+    def _split(self, segment: Segment) -> Iterator[Segment]:
+        """Yield the segment, or its parts if it has outgrown the size limit."""
+        start, end, totals = segment
+        if totals.rows <= 1 or (
+            totals.rows <= self._limit.rows and totals.size <= self._limit.size
+        ):
+            yield segment
+            return
+        keys, values = self._load(segment)  # new summaries must not conceal existing damage
+        rows_max, bytes_max = max(1, self._limit.rows * 3 // 4), self._limit.size * 3 // 4
+        first = size = 0
+        for index, length in enumerate(map(len, values)):
+            if index - first == rows_max or (size + length > bytes_max and index > first):
+                boundary = _shortest_boundary(keys[index - 1], keys[index])
+                yield Segment(start, boundary, Totals.of(values[first:index]))
+                start, first, size = boundary, index, 0
+            size += length
+        yield Segment(start, end, Totals.of(values[first:]))
+
+    def _merged_if_small(self, segment: Segment) -> Segment:
+        """Merge a nearly empty segment into the next one, so that summaries do not accumulate."""
+        start, end, totals = segment
+        is_small = totals.rows <= self._limit.rows // 8 and totals.size <= self._limit.size // 8
+        if not is_small or end == self._end:
+            return segment
+        following = self._segment_of(end)
+        self._database.delete_many([SUMMARY + end])
+        return Segment(start, following.end, totals.plus(following.totals))
+
+
+def _shortest_boundary(below: bytes, key: bytes) -> bytes:
+    """Return the shortest prefix of `key` that is greater than `below`."""
+    return key[: bisect_right(range(len(key)), below, key=lambda length: key[:length])]
+
+
+def _unseal_all(keys: Sequence[bytes], values: Sequence[bytes]) -> list[bytes]:
+    bodies = list(map(_body_of, values))
+    checksums = map(crc32, bodies, map(crc32, keys))
+    if list(map(_CRC.pack, checksums)) != list(map(_checksum_of, values)):
+        return list(map(unseal, keys, values))  # raises, and names the row
+    return bodies

@@ -1,0 +1,281 @@
+"""The on-disk layout of one keyspace: five tables and a status row in one ordered database.
+
+    v position       every version that is current or has not been compacted, in the order written
+    b position       a blob: the value of that version, if it is large or was appended to
+    k key            the head of a key that exists: its metadata and the position of its version
+    d key            the head of a deleted key, until the deletion is compacted
+    c key position   a checkpoint, which lets a historical read skip many versions of a hot key
+
+Each value is written once, at the end of the database. Heads are small, so counting and listing
+keys never touches values. Each version points to the key's previous one.
+"""
+
+from collections.abc import Generator, Iterator, Sequence
+from itertools import starmap
+from operator import add, itemgetter
+from struct import Struct
+from typing import NamedTuple
+
+import msgpack
+
+from ...messages.history import CorruptRecord, Position, position_of, split_position
+from .database import Database, LongKeys
+from .memtable import Memtable
+from .table import SegmentLimit, Table, seal, unseal
+from .version import (
+    CREATE_REVISION,
+    DEPTH,
+    KEY,
+    POSITION,
+    PREVIOUS,
+    VALUE,
+    VERSION,
+    Version,
+    value_length,
+)
+
+BATCH_BYTES = 16_777_216
+"""A flush encodes blobs in batches of about this size, which bounds its memory."""
+
+COMPACTED_BATCHES = 16
+"""Compaction handles this many batches together, so that it visits each segment less often."""
+
+_STATUS_KEY = b"a"
+_HEAD = Struct(">QQQIq12sB")
+_POSITION = itemgetter(POSITION)
+_ARRAY_HEADER = Struct(">BI")
+_ARRAY_TAG = 0xDD
+
+
+class Layout(NamedTuple):
+    """The sizes of the pieces that storage works in. Simulations use tiny ones."""
+
+    segment: SegmentLimit = SegmentLimit()
+    inline_bytes: int = 1_500  # a longer value goes into a blob
+    checkpoint_interval: int = 32  # versions of one key; from 2 to 256
+    batch: int = 1_000  # versions or keys that are processed at once
+    compacted_min: int = 50_000  # versions that a flush may compact, however small it is
+
+
+class Status(NamedTuple):
+    """What the last flush recorded about a keyspace."""
+
+    last: Position = b""  # of the latest version
+    compacted: Position = b""  # the garbage left by versions before this one has been deleted
+    live_bytes: int = 0  # of the current keys and values
+
+
+class VerificationCursor(NamedTuple):
+    """The place at which verifying a keyspace resumes."""
+
+    table: int = 0
+    key: bytes = b""
+
+
+class Tables:
+    """One keyspace as a database transaction sees it.
+
+    Args:
+        database: The transaction.
+        layout: The sizes to use.
+        verified: See `Table`.
+    """
+
+    def __init__(
+        self, database: Database, layout: Layout, verified: set[bytes] | None = None
+    ) -> None:
+        self._database = LongKeys(database)
+        self._layout = layout
+        self.verified = set() if verified is None else verified
+        self._all = [
+            Table(self._database, prefix, layout.segment, self.verified)
+            for prefix in (b"k", b"v", b"b", b"d", b"c")
+        ]
+        self.live, self._versions, self._blobs, self.deleted, self._checkpoints = self._all
+        value = database.get(_STATUS_KEY)
+        self.status = Status(*msgpack.unpackb(unseal(_STATUS_KEY, value))) if value else Status()
+
+    # Reads
+
+    def head(self, table: Table, key: bytes, *, verify_absence: bool = True) -> Version | None:
+        """Return a key's head from `live` or `deleted`, or None if that table has none."""
+        body = table.get(key, verify_absence=verify_absence)
+        return None if body is None else (key, *_HEAD.unpack(body))
+
+    def version(self, position: Position) -> Version:
+        """Return the version at a position."""
+        body = self._versions.get(position, verify_absence=False)
+        if body is None:
+            raise CorruptRecord(f"the version at {split_position(position)} is missing")
+        version: Version = msgpack.unpackb(body, use_list=False)
+        return version
+
+    def versions(self, positions: Sequence[Position]) -> list[Version]:
+        """Return the versions at these positions."""
+        return _decode_versions(self._versions.get_many(positions))
+
+    def versions_from(self, position: Position) -> tuple[list[Version], Position]:
+        """Return a batch of consecutive versions, and the position that follows, or b""."""
+        _, bodies, (_, end) = self._versions.read(position, b"")
+        return _decode_versions(bodies), end and end.ljust(len(position_of(0, 0)), b"\0")
+
+    def blob(self, position: Position) -> bytes:
+        """Return the blob that the version at a position stores."""
+        return self._blobs.get_many([position])[0]
+
+    def first_checkpoint(self, key: bytes, position: Position) -> Position | None:
+        """Return the position of the key's first checkpoint at or after `position`, if any."""
+        start, end = _checkpoint_key(key, position), _checkpoint_key(key, b"\xff")
+        while start < end:
+            keys, _, (_, start) = self._checkpoints.read(start, end)
+            if keys:
+                return keys[0][len(end) - 1 :]
+        return None
+
+    def verify(self, cursor: VerificationCursor) -> tuple[int, VerificationCursor | None]:
+        """Check one segment for missing, extra and altered rows.
+
+        Returns:
+            The number of bytes checked, and the next cursor, or None after the last segment.
+
+        Raises:
+            CorruptRecord: The segment is damaged.
+        """
+        size, key = self._all[cursor.table].verify(cursor.key)
+        table = cursor.table + (not key)
+        return size, VerificationCursor(table, key) if table < len(self._all) else None
+
+    # Writes
+
+    def flush(self, memtable: Memtable, live_bytes: int, compacted: int) -> Iterator[None]:
+        """Write a memtable, and delete the versions that no read at `compacted` or later needs.
+
+        The generator yields after each batch. If it leaves `status.compacted` below the position
+        of revision `compacted + 1`, there is more to delete.
+        """
+        versions, horizon = memtable.versions, position_of(compacted + 1, 0)
+        reached = yield from self._compact(horizon, self._layout.compacted_min + 2 * len(versions))
+        # Versions must be compacted in order, or the pointers to older garbage would be lost.
+        already_compacted = versions[: memtable.index_of(horizon)] if reached == horizon else []
+        garbage: set[Position] = set()
+        for batch in _batches(already_compacted, COMPACTED_BATCHES * self._layout.batch):
+            garbage.update(self._delete_garbage(batch))
+            yield
+        if garbage:
+            versions = [version for version in versions if version[POSITION] not in garbage]
+        yield from self._write_versions(versions)
+        for keys in memtable.parts(self._layout.batch):
+            self._write_heads(list(map(memtable.newest.__getitem__, keys)), garbage)
+            yield
+        last = memtable.versions[-1][POSITION] if memtable.versions else self.status.last
+        status = Status(last, reached, live_bytes)
+        if status != self.status:
+            self._database.put_many([_STATUS_KEY], [seal(_STATUS_KEY, msgpack.packb(status))])
+            self.status = status
+
+    def _compact(self, horizon: Position, limit: int) -> Generator[None, None, Position]:
+        """Delete the garbage left by about `limit` versions before `horizon`; return how far."""
+        position = self.status.compacted
+        while position < horizon and position <= self.status.last:
+            if limit <= 0:
+                return position
+            batch: list[Version] = []
+            while position < horizon and len(batch) < COMPACTED_BATCHES * self._layout.batch:
+                versions, position = self.versions_from(position)
+                batch += [version for version in versions if version[POSITION] < horizon]
+                position = position or horizon
+            self._delete_garbage(batch)
+            limit -= len(batch)
+            yield
+        return horizon
+
+    def _delete_garbage(self, compacted: list[Version]) -> list[Position]:
+        """Delete the versions that these have replaced, and those of these that are deletions.
+
+        Returns:
+            The positions of the deleted versions.
+        """
+        deletions = [version for version in compacted if not version[VERSION]]
+        garbage = [version[PREVIOUS] for version in compacted if version[PREVIOUS]]
+        garbage += map(_POSITION, deletions)
+        self._versions.delete(garbage)
+        self._blobs.delete(garbage)
+        checkpoints = [(v[KEY], v[PREVIOUS]) for v in compacted if v[DEPTH] == 1 and v[PREVIOUS]]
+        checkpoints += [(v[KEY], v[POSITION]) for v in deletions if not v[DEPTH]]
+        self._checkpoints.delete(list(starmap(_checkpoint_key, checkpoints)))
+        self.deleted.delete(
+            [
+                version[KEY]
+                for version in deletions
+                if (head := self.head(self.deleted, version[KEY], verify_absence=False))
+                and head[POSITION] <= version[POSITION]
+            ]
+        )
+        return garbage
+
+    def _write_versions(self, versions: list[Version]) -> Iterator[None]:
+        # All appends to one buffer share the blob of the last one, which is compacted last.
+        owners = {id(v[VALUE][0]): v[POSITION] for v in versions if type(v[VALUE]) is tuple}
+        inline_bytes, pack = self._layout.inline_bytes, msgpack.Packer().pack
+        for batch in _batches(versions, self._layout.batch):
+            blobs: dict[Position, bytes] = {}
+            size = 0
+            for index, version in enumerate(batch):
+                value = version[VALUE]
+                if type(value) is bytes and len(value) <= inline_bytes:
+                    continue
+                position, length = version[POSITION], value_length(version)
+                owner = position if type(value) is bytes else owners[id(value[0])]
+                batch[index] = (*version[:VALUE], (owner, length), *version[VALUE + 1 :])
+                if owner == position:
+                    blobs[position] = value if type(value) is bytes else bytes(value[0][:length])
+                    size += length
+                if size >= BATCH_BYTES:
+                    self._blobs.put(list(blobs), list(blobs.values()), are_new=True)
+                    blobs, size = {}, 0
+                    yield
+            self._blobs.put(list(blobs), list(blobs.values()), are_new=True)
+            self._versions.put(list(map(_POSITION, batch)), list(map(pack, batch)), are_new=True)
+            checkpoints = sorted(
+                [_checkpoint_key(v[KEY], v[POSITION]) for v in batch if not v[DEPTH]]
+            )
+            self._checkpoints.put(checkpoints, [b""] * len(checkpoints), are_new=True)
+            yield
+
+    def _write_heads(self, newest: list[Version], garbage: set[Position]) -> None:
+        """Update the heads of some keys, given the latest version of each in key order."""
+        live = [version for version in newest if version[VERSION]]
+        deleted = [version for version in newest if not version[VERSION]]
+        self.live.put([version[KEY] for version in live], _encode_heads(live))
+        self.live.delete([version[KEY] for version in deleted])
+        deleted = [version for version in deleted if version[POSITION] not in garbage]
+        self.deleted.put([version[KEY] for version in deleted], _encode_heads(deleted))
+        last_revision = split_position(self.status.last)[0] if self.status.last else 0
+        self.deleted.delete([v[KEY] for v in live if v[CREATE_REVISION] > last_revision])
+
+
+def _batches(versions: list[Version], size: int) -> Iterator[list[Version]]:
+    return (versions[start : start + size] for start in range(0, len(versions), size))
+
+
+def decode_heads(keys: list[bytes], bodies: list[bytes]) -> list[Version]:
+    """Decode the rows that `Table.read` returned for `live` or `deleted`."""
+    return list(map(add, zip(keys, strict=True), _HEAD.iter_unpack(b"".join(bodies))))
+
+
+def _decode_versions(bodies: list[bytes]) -> list[Version]:
+    """Decode all versions in one call, by giving them the header of a msgpack array."""
+    array = b"".join([_ARRAY_HEADER.pack(_ARRAY_TAG, len(bodies)), *bodies])
+    return list(msgpack.unpackb(array, use_list=False))
+
+
+def _encode_heads(versions: list[Version]) -> list[bytes]:
+    pack = _HEAD.pack
+    return [
+        pack(created, modified, number, len(v) if type(v) is bytes else v[1], expiry, at, depth)
+        for _, created, modified, number, v, expiry, at, depth, _, _, _ in versions
+    ]
+
+
+def _checkpoint_key(key: bytes, position: Position) -> bytes:
+    return len(key).to_bytes(2) + key + position

@@ -1,0 +1,45 @@
+"""One version of a key, which is the unit that memtables and the disk store.
+
+A version is a plain tuple. The garbage collector stops tracking those, whereas it would pause all
+threads to traverse a million instances of a class. Its first six fields are a `Row`.
+"""
+
+from typing import Any
+
+Version = tuple[Any, ...]
+
+KEY, CREATE_REVISION, MOD_REVISION, VERSION = 0, 1, 2, 3
+
+VALUE = 4
+"""Holds one of:
+
+- bytes: The value.
+- (bytearray, length): The start of a buffer that consecutive appends share in a memtable.
+- (position, length): The start of the blob that the version at that position stores on disk.
+- int: The length of a value that was not loaded. Such a version is a *head*, and ends at DEPTH.
+"""
+
+EXPIRY, POSITION = 5, 6
+
+DEPTH = 7
+"""The number of earlier versions, modulo the checkpoint interval. At 0, it is a *checkpoint*."""
+
+PREVIOUS = 8
+"""The position of the key's previous version, which may be a deletion, or b"" if there is none."""
+
+DELTA = 9
+"""The effect on the number of keys: 1 if the version created the key, -1 if it deleted it, or 0."""
+
+IS_OVERWRITTEN = 10
+"""Whether the same revision changed the key again. Such a version is not a watch event."""
+
+ROW = slice(POSITION)
+
+
+def value_length(version: Version) -> int:
+    """Return the length of a version's value without loading it."""
+    value = version[VALUE]
+    if type(value) is bytes:
+        return len(value)
+    length: int = value if type(value) is int else value[1]
+    return length
