@@ -21,6 +21,7 @@ from kvorum.messages.client import (
     WriteRequest,
 )
 from kvorum.messages.client_codec import encode
+from kvorum.messages.history import KeyRange, Row
 from kvorum.messages.local import (
     Committed,
     Propose,
@@ -32,8 +33,10 @@ from kvorum.messages.local import (
 from kvorum.messages.peer import COMMAND, SYSTEM_REGION, Entry, Membership, Snapshot
 from kvorum.sim.invariants.model import Model
 from kvorum.sim.nodes.store import SimulatedStore, StateDisk
+from kvorum.storage.mvcc.database import DictDatabase
 from kvorum.storage.mvcc.keyspace import Keyspace
-from kvorum.storage.mvcc.keyspaces import Keyspaces, NoRows
+from kvorum.storage.mvcc.keyspaces import Keyspaces
+from kvorum.storage.mvcc.tables import Layout
 
 LEADER, FOLLOWER = (
     RoleChanged(SYSTEM_REGION, "leader", 1, 3),
@@ -50,11 +53,12 @@ LIMITS = Limits(
     history_ms=600_000,
     history_bytes=1_000_000,
 )
+LAYOUT = Layout()
 
 
-def make_keyspaces(values: Mapping[bytes, bytes] | None = None) -> Keyspaces:
+def make_keyspaces(values: Mapping[bytes, bytes] | None = None, layout=LAYOUT) -> Keyspaces:
     """Return unflushed keyspaces that hold these values at revision 1."""
-    stores = Keyspaces(lambda _: NoRows(), 0)
+    stores = Keyspaces(lambda _: DictDatabase(), layout)
     fill(stores[0], values or {})
     return stores
 
@@ -65,9 +69,19 @@ def fill(store: Keyspace, values: Mapping[bytes, bytes]) -> None:
         store.put(1, key, value)
 
 
+def rows_of(store: Keyspace) -> list[Row]:
+    """Return the rows of all current keys, including those of an uncommitted transaction."""
+    rows: list[Row] = []
+    rest: KeyRange | None = b"", b""
+    while rest is not None:
+        chunk, rest, _ = store.scan(*rest)
+        rows += chunk
+    return rows
+
+
 def values_of(store: Keyspace) -> dict[bytes, bytes]:
     """Return all current keys and values."""
-    return {key: record.value for key, record in store.scan(b"", None)}
+    return {row[0]: row[4] for row in rows_of(store)}
 
 
 def make_server(
@@ -82,8 +96,11 @@ def make_server(
 class Node:
     """A server with a fake Raft. Proposals wait in `log` until `commit` is called."""
 
-    def __init__(self, role=LEADER, limits=LIMITS, committed=0, info=NODE_INFO, probe=None) -> None:
-        self.durable = SimulatedStore(StateDisk())
+    def __init__(
+        self, role=LEADER, limits=LIMITS, committed=0, info=NODE_INFO, probe=None, disk=None
+    ) -> None:
+        self.disk = disk or StateDisk(LAYOUT)
+        self.durable = SimulatedStore(self.disk)
         self.server = make_server(self.durable, limits, committed, info, probe=probe)
         self.region = self.server.system
         self.server.on_raft(role)
@@ -124,13 +141,24 @@ class Node:
         for index, message in enumerate(self.log, first):
             self.server.on_raft(Proposed(SYSTEM_REGION, message.number, self.term, index))
 
-    def commit(self, term=None):
-        """Commit all proposals and return the responses."""
+    def start_commit(self, term=None):
+        """Commit all proposals, run one turn, and return its responses."""
         first = self.machine.applied_index + 1
         entries = [Entry(term or self.term, COMMAND, message.payload) for message in self.log]
         self.log.clear()
         self.server.on_raft(Committed(SYSTEM_REGION, first, tuple(entries)))
         return self.turn()
+
+    def commit(self, term=None):
+        """Commit and apply all proposals, and return the responses."""
+        return self.start_commit(term) + self.finish()
+
+    def finish(self):
+        """Run turns until no entry or read is paused, and return their responses."""
+        replies = []
+        while self.region.applier.has_work or self.region.reads.paused:
+            replies += self.turn()
+        return replies
 
     def run(self, client, *requests: ClientRequest):
         """Send, append and commit the requests, and return all responses."""

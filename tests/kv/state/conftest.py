@@ -3,7 +3,8 @@
 import pytest
 
 from kvorum.kv.commands import FEATURE_LEVEL, decode, encode
-from kvorum.kv.commands.command import Command, Key, Value
+from kvorum.kv.commands.command import Command, Key, Value, complete
+from kvorum.kv.commands.command import execute as execute_command
 from kvorum.kv.commands.put import Append, Put
 from kvorum.kv.state.machine import StateMachine
 from kvorum.messages.client import Result
@@ -33,7 +34,7 @@ def apply(machine, *requests: SessionOpen | SessionWrite, elapsed_ms=0, compact=
 
 def read(machine, operation):
     """Execute a read as the operator."""
-    return decode(operation).apply(machine.read_view(b""))
+    return complete(execute_command(decode(operation), machine.read_view(b"")))
 
 
 def execute(machine, *commands: Command, elapsed_ms=0) -> list[Result]:

@@ -21,7 +21,7 @@ T = TypeVar("T")
 SERVER = NODE_INFO.endpoints[1]
 DEADLINE = 1_000
 LIMITS = Limits(
-    key_bytes_max=500,
+    key_bytes_max=16_384,
     value_bytes_max=1_048_576,
     pending_bytes_max=8_388_608,
     client_requests_max=10,
@@ -58,7 +58,7 @@ class DirectTransport:
         node, router = self._node, self.router
         messages, completed = router.turn(self._now)
         replies = node.run(b"clerk", *(message for _, message in messages))
-        replies += node.confirm_reads(node.machine.applied_index)
+        replies += node.confirm_reads(node.machine.applied_index) + node.finish()
         for _, reply in replies:
             router.on_reply(SERVER, decode_reply(encode(reply)), self._now)
         return completed + router.take_completed()
