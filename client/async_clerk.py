@@ -3,6 +3,7 @@
 import asyncio
 import math
 import random
+import time
 from asyncio import Future
 from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
@@ -1094,6 +1095,20 @@ class AsyncClerk(hints.ClerkHints, Generic[V]):
             self._transport.close()
 
     # async-only: begin
+    @property
+    def value_bytes_max(self) -> int:
+        """The cluster's size limit for values; before the first request, the highest possible."""
+        router = self._transport.router
+        return router.limits.value_bytes_max if router else VALUE_BYTES_LIMIT
+
+    def extend_timeouts(self) -> None:
+        """Let no request time out until this clerk's default timeout has passed once more.
+
+        A proxy calls this repeatedly while it knows that the cluster is applying a large write.
+        """
+        if router := self._transport.router:
+            router.session().extend_timeouts(time.monotonic() + self._transport.timeout)
+
     async def aclose(self) -> None:
         """Close the connections, like `close`."""
         self.close()

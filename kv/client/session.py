@@ -559,6 +559,7 @@ class Session:
         self._members_at = now + MEMBERS_S if len(self.endpoints) > 1 else now
         self._is_at_follower = False  # stayed there because all reads were stale reads
         self._result_from = ""
+        self._no_timeouts_before = -NEVER
         self._now = now
         # A random start keeps responses meant for an earlier client from matching.
         self._request_id = id_base + random.getrandbits(40)
@@ -599,6 +600,10 @@ class Session:
     def cancel(self, call: ReadCall) -> None:
         self._watches.cancel(call)
 
+    def extend_timeouts(self, until: float) -> None:
+        """Let no call time out before the time `until`."""
+        self._no_timeouts_before = until
+
     def fail_oversized_writes(self, size: int) -> None:
         """Fail the pending writes that would not fit into a request of `size` bytes."""
         self._completed += self._writes.abandon_larger_than(size - REQUEST_HEADER_BYTES)
@@ -627,11 +632,12 @@ class Session:
         """Fail the requests whose deadline has passed, and return the messages to send."""
         self._now = now
         watches = self._watches
-        if now >= self._writes.due:
-            self._completed += self._writes.expire(now, self._writer.flow_control.code)
-        for queue in (self._reads, watches):
-            if now >= queue.due:
-                self._completed += queue.expire(now, self._read_flow_control.code)
+        if now >= self._no_timeouts_before:
+            if now >= self._writes.due:
+                self._completed += self._writes.expire(now, self._writer.flow_control.code)
+            for queue in (self._reads, watches):
+                if now >= queue.due:
+                    self._completed += queue.expire(now, self._read_flow_control.code)
         if now >= watches.lost_at:
             watches.resend_lost(now)
         messages: list[Outgoing] = []
@@ -650,7 +656,8 @@ class Session:
         if not self.has_work:
             return due
         writes, reads, watches = self._writes, self._reads, self._watches
-        due = min(due, writes.due, reads.due, watches.due, watches.lost_at)
+        timeout_at = max(self._no_timeouts_before, min(writes.due, reads.due, watches.due))
+        due = min(due, timeout_at, watches.lost_at)
         if writes.pending or reads.pending or self._greeting.is_unanswered or watches.has_unsent:
             due = min(due, self._selector.due(now))
         else:

@@ -741,3 +741,16 @@ def test_a_request_for_one_node_is_retried_there_until_its_deadline():
 
     assert client.completed == [("status", Failed(ErrorCode.UNAVAILABLE))]
     assert client.router.take_unresponsive() == {"z"}
+
+
+def test_extended_timeouts_keep_pending_calls_alive_until_the_given_time():
+    client = Harness()
+    client.put("write")
+    client.get("read")
+    client.router.session().extend_timeouts(20.0)
+    client.turn(19.0)
+    assert client.completed == []
+    assert client.now < client.router.due(client.now) <= 20.0
+    client.turn(1.0)
+
+    assert sorted(str(token) for token, _ in client.completed) == ["read", "write"]
