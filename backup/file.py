@@ -31,6 +31,7 @@ HEADER, BLOCK, SUMMARY = 1, 2, 3
 _FRAME_HEADER = Struct(">BII")
 _KIND_AND_LENGTH = Struct(">BI")
 _DIGEST_BYTES = 32
+_BBOLT_MAGIC = bytes.fromhex("edda0ced")  # in an etcd snapshot, where a backup's signature ends
 
 Entry = tuple[bytes, bytes, int]
 """A key, its value, and its remaining TTL in milliseconds (0 if it does not expire)."""
@@ -147,6 +148,13 @@ class BackupReader:
         if not file.seekable():
             raise BackupError(f"{self._name} is a pipe: copy the backup to a file first")
         signature = file.read(len(MAGIC + VERSION))
+        if (signature + file.read(len(_BBOLT_MAGIC))).endswith(_BBOLT_MAGIC):
+            raise BackupError(
+                f"{self._name} is an etcd snapshot, not a Kvorum backup. To restore it, run"
+                f" `etcdctl snapshot restore {self._name}`, start etcd on the restored directory,"
+                " and copy its keys with `kvorum etcd import HOST:PORT`"
+            )
+        file.seek(len(signature))
         if not signature.startswith(MAGIC):
             raise BackupError(f"{self._name} is not a backup")
         if signature != MAGIC + VERSION:

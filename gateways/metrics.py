@@ -148,8 +148,13 @@ def exposition(status: Status, counters: Counters, accept: str) -> tuple[str, by
         accept: The request's Accept header, which selects the exposition format.
     """
     encode, content_type = choose_encoder(accept)
+    return content_type, encode(node_metrics(status, counters))
+
+
+def node_metrics(status: Status, counters: Counters) -> "NodeMetrics":
+    """Return a Prometheus collector for a node's status and counters."""
     node = status.cluster, status.name, __version__
-    return content_type, encode(NodeMetrics(node, {**_status_counters(status), **counters}))
+    return NodeMetrics(node, {**_status_counters(status), **counters})
 
 
 def _status_counters(status: Status) -> Counters:

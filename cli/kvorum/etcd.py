@@ -112,7 +112,9 @@ def sidecar(selector: Selector, name: str, listener_fd: int, stop_fd: int) -> No
     from ...gateways.etcd.gateway import ServedCluster, serve  # noqa: PLC0415 - needs the extra
 
     config = ClusterHandle.select(selector, use_record=False).config
-    cluster = ServedCluster(config.nodes, config.etcd_url, config.node(name).node_id)
+    cluster = ServedCluster(
+        config.nodes, config.etcd_url, config.node(name).node_id, config.data_directory
+    )
     tls = _tls(config.etcd.cert, config.etcd.key, config.etcd.client_ca)
     listener, stopping = socket.socket(fileno=listener_fd), socket.socket(fileno=stop_fd)
     target, drops = operator_target(config), _drop_reporter(config, name)

@@ -1,10 +1,16 @@
 """The types that connect etcd services to their transports: methods, call context and errors."""
 
-from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Mapping
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from enum import IntEnum
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from google.protobuf.message import Message
+from prometheus_client.registry import Collector
+
+from ...client import VALUE_BYTES_LIMIT
+
+if TYPE_CHECKING:
+    from .composite import Response
 
 
 class StatusCode(IntEnum):
@@ -46,10 +52,10 @@ class Context(NamedTuple):
     """The common name in the client's verified TLS certificate, or empty if there is none."""
 
 
-Unary = Callable[[Message, Context], Awaitable[Message]]
+Unary = Callable[[Message, Context], Awaitable["Response"]]
 """A unary handler. It is cancelled if the client cancels, disconnects or exceeds its deadline."""
 
-Stream = Callable[[AsyncIterator[Message], Context], AsyncGenerator[Message, None]]
+Stream = Callable[[AsyncIterator[Message], Context], AsyncGenerator["Response", None]]
 """A streaming handler. It is paused for a slow client and closed when the client disconnects."""
 
 
@@ -59,7 +65,7 @@ class UnaryMethod(NamedTuple):
     path: str
     """The gRPC path, such as "/etcdserverpb.KV/Range"."""
     json_path: str
-    """The JSON API path, such as "/v3/kv/range"."""
+    """The JSON API path, such as "/v3/kv/range", or "" if only gRPC serves the method."""
     request: type[Message]
     handler: Unary
 
@@ -74,3 +80,21 @@ class StreamMethod(NamedTuple):
 
 
 Method = UnaryMethod | StreamMethod
+
+
+async def _no_metrics() -> None:
+    return None
+
+
+class Api(NamedTuple):
+    """What a port needs to serve the etcd API.
+
+    Attributes:
+        methods: The RPC methods.
+        request_bytes_max: Returns the current size limit for write requests.
+        node_metrics: Fetches the metrics of the gateway's node, or None if they are unavailable.
+    """
+
+    methods: Sequence[Method]
+    request_bytes_max: Callable[[], int] = lambda: VALUE_BYTES_LIMIT
+    node_metrics: Callable[[], Awaitable[Collector | None]] = _no_metrics

@@ -5,6 +5,7 @@ import os
 import signal
 import socket
 from collections.abc import Callable
+from pathlib import Path
 from ssl import SSLContext
 from typing import NamedTuple
 
@@ -28,6 +29,9 @@ class ServedCluster(NamedTuple):
     """Returns the etcd client URL to advertise for a node, or "" if it has none."""
     own: int | None
     """The ID of the node that this gateway is a sidecar of, or None if it is standalone."""
+
+    directory: Path | None = None
+    """Where to create temporary files for large responses, or None for the system's default."""
 
 
 def exit_on_stop_signals() -> None:
@@ -91,11 +95,13 @@ async def serve(
     own_first = sorted(cluster.nodes, key=lambda node: node.node_id != cluster.own)
     async with (
         AsyncClerk(operator._replace(endpoints=[node.client for node in own_first])) as clerk,
-        serving(clerk, *cluster) as methods,
+        serving(
+            clerk, cluster.nodes, cluster.client_url, cluster.own, directory=cluster.directory
+        ) as api,
     ):
         if stopped.is_set():
             return
-        port = Port(methods, ConnectionTracker(connection_limit(), report=report))
+        port = Port(api, ConnectionTracker(connection_limit(), report=report))
         await port.open(listener, tls)
         await stopped.wait()
         await port.close()

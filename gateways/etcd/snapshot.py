@@ -7,8 +7,9 @@ import struct
 from collections.abc import Iterable, Iterator, Mapping
 from typing import BinaryIO
 
+from ...client import Item
 from .bbolt import write_store
-from .protobuf.mvccpb_pb2 import KeyValue
+from .composite import VARINTS, encode_item
 
 EMPTY_BUCKETS = (
     *(b"alarm", b"auth", b"authRoles", b"authUsers"),
@@ -20,40 +21,37 @@ NUMBER = struct.Struct(">Q")
 
 
 def write_snapshot(
-    file: BinaryIO, revision: int, items: Iterable[KeyValue], leases: Mapping[int, int]
+    file: BinaryIO, revision: int, items: Iterable[Item], leases: Mapping[int, int]
 ) -> None:
-    """Write a snapshot of `items` at `revision`. `leases` maps lease IDs to TTLs in seconds."""
+    """Write a snapshot of `items` at `revision`.
+
+    The items must be sorted by their mod revision. `leases` maps lease IDs to TTLs in seconds. It
+    is read after the items, so iterating over them may still add to it.
+    """
     meta = {b"consistent_index": NUMBER.pack(1), b"finishedCompactRev": _revision_key(revision, 0)}
     buckets = {
         **dict.fromkeys(EMPTY_BUCKETS, ()),
         b"key": _key_rows(items),
-        b"lease": [(NUMBER.pack(lease), _lease(lease, ttl)) for lease, ttl in leases.items()],
+        b"lease": _lease_rows(leases),
         b"meta": sorted(meta.items()),
     }
     write_store(file, buckets)
 
 
-def _key_rows(items: Iterable[KeyValue]) -> Iterator[tuple[bytes, bytes]]:
+def _key_rows(items: Iterable[Item]) -> Iterator[tuple[bytes, bytes]]:
     """Yield the rows of etcd's key bucket, which are keyed by revision and sub-revision."""
     revision = sub_revision = 0
-    for item in sorted(items, key=lambda item: item.mod_revision):
+    for item in items:
         sub_revision = sub_revision + 1 if item.mod_revision == revision else 0
         revision = item.mod_revision
-        yield _revision_key(revision, sub_revision), item.SerializeToString()
+        yield _revision_key(revision, sub_revision), encode_item(item)
 
 
 def _revision_key(revision: int, sub_revision: int) -> bytes:
     return NUMBER.pack(revision) + b"_" + NUMBER.pack(sub_revision)
 
 
-def _lease(lease: int, ttl: int) -> bytes:
-    """Encode etcd's Lease protobuf message."""
-    return b"\x08" + _varint(lease) + b"\x10" + _varint(ttl)
-
-
-def _varint(number: int) -> bytes:
-    encoded = bytearray()
-    while number > 0x7F:
-        encoded.append(number & 0x7F | 0x80)
-        number >>= 7
-    return bytes([*encoded, number])
+def _lease_rows(leases: Mapping[int, int]) -> Iterator[tuple[bytes, bytes]]:
+    """Yield the rows of etcd's lease bucket, whose values are Lease protobuf messages."""
+    for lease, ttl in sorted(leases.items()):
+        yield NUMBER.pack(lease), b"\x08" + VARINTS[lease] + b"\x10" + VARINTS[ttl]

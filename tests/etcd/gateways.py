@@ -50,10 +50,10 @@ class Gateways:
         endpoints = [node.client for node in sorted(self._nodes, key=lambda n: n.node_id != own)]
         clerk = await stack.enter_async_context(AsyncClerk(endpoints, login=self._operator))
         options = self._flags._asdict()
-        methods = await stack.enter_async_context(
+        api = await stack.enter_async_context(
             serving(clerk, self._nodes, lambda node: urls.get(node.client, ""), own, **options)
         )
-        port = Port(methods)
+        port = Port(api)
         await port.open(self._listeners[index])
         stack.push_async_callback(_crash, port)
 

@@ -26,7 +26,7 @@ assert kvorum.actors.node, "imported once here, so that forked nodes start quick
 class Nodes:
     """The nodes of a cluster in a temporary directory."""
 
-    def __init__(self, size: int, quota_bytes: int) -> None:
+    def __init__(self, size: int, quota_bytes: int, request_bytes_max: int) -> None:
         self._directory = Path(tempfile.mkdtemp(prefix="kvorum-etcd-"))
         key = make_key(self._directory)
         self.operator = Credentials(secret=operator_secret(key.secret))
@@ -34,6 +34,7 @@ class Nodes:
         self._config.write_text(
             "host: {cpu_affinity: false}\n"  # other clusters share the cores
             f"storage: {{quota_bytes: {quota_bytes}}}\n"
+            f"limits: {{value_bytes_max: {request_bytes_max}}}\n"
         )
         self._base_port = free_base_port(size)
         self.addresses: tuple[NodeAddress, ...] = local_nodes(self._base_port, size)
@@ -87,10 +88,11 @@ def main() -> None:
     options.add_argument("--max-txn-ops", type=int, default=Flags().txn_ops_max)
     options.add_argument("--experimental-watch-progress-notify-interval", default="")
     options.add_argument("--quota-backend-bytes", type=int, default=0)
+    options.add_argument("--max-request-bytes", type=int, default=1_572_864)
     args, _ = options.parse_known_args()
     interval = args.experimental_watch_progress_notify_interval
     flags = Flags(args.max_txn_ops, parse_duration(interval))
-    nodes = Nodes(args.size, args.quota_backend_bytes)
+    nodes = Nodes(args.size, args.quota_backend_bytes, args.max_request_bytes)
     try:
         for index in range(args.size):
             nodes.start(index)

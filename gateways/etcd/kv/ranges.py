@@ -1,36 +1,37 @@
-"""Range reads: etcd's key ranges and options, and a reader that assembles responses from pages."""
+"""Range reads: etcd's key ranges and options, and reading a range of any size page by page."""
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import contextmanager
+import asyncio
+from collections.abc import AsyncIterator, Iterable, Iterator
 from operator import attrgetter
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from ....client import (
     INTEGER_MAX,
     KEY_BYTES_LIMIT,
+    PAGE_BYTES,
     PAGE_KEYS,
     AsyncClerk,
     Consistency,
     Item,
-    WithRevision,
+    Page,
+    Request,
     op,
 )
-from ..calls import CallFailed, StatusCode
-from ..protobuf.etcdserverpb_pb2 import RangeRequest, RangeResponse
-from ..protobuf.mvccpb_pb2 import KeyValue
+from ..composite import Part, encode_items
+from ..protobuf.etcdserverpb_pb2 import RangeRequest
 from ..services.errors import EMPTY_KEY, INVALID_SORT, failed
+from ..services.view import LONG_READ_TIMEOUT_S
+from ..spool import Spool
+from .sorting import ExternalSort
 
 NO_END = b"\0"
 """The value of etcd's `range_end` field that selects all keys greater than or equal to `key`."""
 
-BYTES_MAX = 268_435_456
-"""The memory budget for all range responses that are being assembled at once."""
-
-ITEM_OVERHEAD_BYTES = 64
+PAGES_IN_FLIGHT_MAX = 2
+"""Large ranges read this many pages at a time in total, so other requests can overtake them."""
 
 CACHED_COUNTS_MAX = 1_000
 
-_AFTER_ALL_KEYS = b"\xff" * (KEY_BYTES_LIMIT + 1)
 _SORT_ORDERS = frozenset(RangeRequest.SortOrder.values())
 _SORT_FIELDS = {
     RangeRequest.KEY: attrgetter("key"),
@@ -40,15 +41,25 @@ _SORT_FIELDS = {
     RangeRequest.VALUE: attrgetter("value"),
 }
 
-Reserve = Callable[[list[Item]], None]
+FirstResult = int | Item | Page | None
+"""The result of `first_read`: a count, one key if it exists, or the first page of a range."""
 
 
 class Span(NamedTuple):
-    """A key range `[start, end)` and the revision at which to read it."""
+    """A key range `[start, end)`, and the point in the history at which it is read."""
 
     start: bytes
     end: bytes  # empty for no upper bound
-    revision: int  # 0 for the current state
+    revision: int
+    offset: int = 0  # for a read inside a transaction; see `Page`
+
+
+class RangeResult(NamedTuple):
+    """The contents of the response to a range request."""
+
+    parts: list[Part]  # the serialized keys
+    total: int  # the number of keys in the range, regardless of filters and the limit
+    more: bool
 
 
 def bounds(key: bytes, range_end: bytes) -> tuple[bytes, bytes]:
@@ -68,34 +79,6 @@ def bounds(key: bytes, range_end: bytes) -> tuple[bytes, bytes]:
     return start, max(start, range_end[: KEY_BYTES_LIMIT + 1])
 
 
-def request_span(request: RangeRequest) -> Span:
-    """Return the keys and the revision that a request reads."""
-    return Span(*bounds(request.key, request.range_end), max(0, request.revision))
-
-
-def mid_txn_spans(span: Span, written: Iterable[tuple[bytes, bytes]]) -> Iterator[Span]:
-    """Yield the reads that reconstruct a key range as it was in the middle of a transaction.
-
-    This lets the gateway fetch a transaction's large read result after the commit.
-
-    Args:
-        span: The range to read, and the revision at which the transaction committed.
-        written: The key ranges that the transaction wrote before it read `span`.
-    """
-    # Read keys that were already written at the commit revision, and all others just before it.
-    # This is exact, because an etcd transaction never writes a key twice.
-    position, end, revision = span.start, span.end or _AFTER_ALL_KEYS, span.revision
-    for written_start, written_end in sorted(written):
-        low, high = max(position, written_start), min(end, written_end or _AFTER_ALL_KEYS)
-        if low < high:
-            if position < low:
-                yield Span(position, low, revision - 1)
-            yield Span(low, high, revision)
-            position = high
-    if position < end:
-        yield Span(position, end, revision - 1)
-
-
 def validate(request: RangeRequest) -> None:
     """Raise CallFailed if the key is empty or a sort option is unknown."""
     if not request.key:
@@ -104,180 +87,209 @@ def validate(request: RangeRequest) -> None:
         raise failed(INVALID_SORT)
 
 
-def is_lookup(request: RangeRequest) -> bool:
-    """Return whether a range request can be served by looking up one key instead of scanning."""
-    return not (request.range_end or request.count_only) and len(request.key) <= KEY_BYTES_LIMIT
+def first_read(
+    request: RangeRequest,
+    consistency: Consistency = "linearizable",
+    keys_max: int = PAGE_KEYS,
+    count_timeout_s: float | None = None,
+) -> Request[Any]:
+    """Return the read that starts a range request and fixes its revision.
 
-
-def needs_values(request: RangeRequest) -> bool:
-    """Return whether values must be fetched, either to return them or to sort by them."""
-    is_sorted_by_value = request.sort_target == RangeRequest.VALUE
-    return not request.count_only and (is_sorted_by_value or not request.keys_only)
-
-
-def build_response(
-    request: RangeRequest, items: list[Item], count: int | None = None
-) -> RangeResponse:
-    """Build an etcd range response by applying the request's filters, sort order and limit.
-
-    `count` is the total number of keys in the range. It defaults to `len(items)`.
+    Its result is a `FirstResult` with at most `keys_max` keys. Pass that to `RangeReader.finish`.
     """
-    matches = items
-    if _has_filters(request):
-        matches = [item for item in items if _passes_filters(request, item)]
-    if not _is_in_key_order(request):
-        is_descending = request.sort_order == RangeRequest.DESCEND
-        matches = sorted(matches, key=_SORT_FIELDS[request.sort_target], reverse=is_descending)
+    revision = max(0, request.revision)
+    if not (request.range_end or request.count_only) and len(request.key) <= KEY_BYTES_LIMIT:
+        return op.lookup(request.key, revision=revision, consistency=consistency)
+    span = Span(*bounds(request.key, request.range_end), revision)
     if request.count_only:
-        matches = []
-    returned = matches[: request.limit] if request.limit > 0 else matches
-    return RangeResponse(
-        kvs=[key_value(item, keys_only=request.keys_only) for item in returned],
-        more=len(returned) < len(matches),
-        count=len(items) if count is None else count,
-    )
+        return _count(span, consistency, count_timeout_s)
+    return _page(request, span, min(keys_max, _keys_needed(request)), consistency)
 
 
-def key_value(item: Item, *, keys_only: bool = False) -> KeyValue:
-    """Convert an item to etcd's KeyValue message."""
-    key, value, version, create_revision, mod_revision, lease, _ = item
-    return KeyValue(
-        key=key,
-        value=b"" if keys_only else value,
-        version=version,
-        create_revision=create_revision,
-        mod_revision=mod_revision,
-        lease=lease,
-    )
-
-
-class MemoryBudget:
-    """Limits the total size of the responses that are being assembled."""
-
-    def __init__(self) -> None:
-        self._used_bytes = 0
-
-    @contextmanager
-    def reservation(self) -> Iterator[Reserve]:
-        """Yield a function that charges the size of fetched items to the memory budget.
-
-        The memory is released when the block ends. The function raises CallFailed if the total for
-        all requests exceeds BYTES_MAX.
-        """
-        reserved_bytes = 0
-
-        def reserve(items: list[Item]) -> None:
-            nonlocal reserved_bytes
-            size = sum(ITEM_OVERHEAD_BYTES + len(item.key) + len(item.value) for item in items)
-            reserved_bytes += size
-            self._used_bytes += size
-            if self._used_bytes > BYTES_MAX:
-                message = f"range responses in progress exceed {BYTES_MAX} bytes; set a limit"
-                raise CallFailed(StatusCode.RESOURCE_EXHAUSTED, message)
-
-        try:
-            yield reserve
-        finally:
-            self._used_bytes -= reserved_bytes
+def is_in_stored_order(request: RangeRequest) -> bool:
+    """Return whether a request reads keys in ascending order, without revision filters."""
+    return not (_needs_sort(request) or _is_descending(request) or _has_filters(request))
 
 
 class RangeReader:
-    """Serves range requests by reading pages from the cluster.
+    """Reads the rest of a range after its first page, with bounded memory.
 
     Every etcd response includes the number of keys in the whole range. When a client pages through
     a long list, the reader caches the count for the client's next request, so that the list is
     counted only once.
+
+    Attributes:
+        spool: Holds the keys that have been read.
+        page_slots: Must be held while a page other than the first is read.
     """
 
-    def __init__(self) -> None:
-        self._memory = MemoryBudget()
+    def __init__(self, spool: Spool) -> None:
+        self.spool = spool
+        self.page_slots = asyncio.Semaphore(PAGES_IN_FLIGHT_MAX)
         self._counts: dict[Span, int] = {}  # oldest first
 
-    async def read(
-        self, clerk: AsyncClerk, request: RangeRequest, consistency: Consistency
-    ) -> WithRevision[RangeResponse]:
-        """Serve a range request. Return the store's revision and the response, without a header."""
-        if not is_lookup(request):
-            return await self.read_spans(clerk, request, [request_span(request)], consistency)
-        lookup = op.lookup(request.key, revision=max(0, request.revision), consistency=consistency)
-        revision, item = await clerk.call(op.with_revision(lookup))
-        return WithRevision(revision, build_response(request, [item] if item else []))
-
-    async def read_spans(
+    async def finish(
         self,
         clerk: AsyncClerk,
         request: RangeRequest,
-        spans: Sequence[Span],
-        consistency: Consistency,
-    ) -> WithRevision[RangeResponse]:
-        """Build a range response from several key ranges, each read at its own revision."""
-        items: list[Item] = []
-        revision = count = 0
-        with self._memory.reservation() as reserve:
-            for span in spans:
-                revision, span_items, span_count = await self._read_span(
-                    clerk, request, span, consistency, reserve
-                )
-                items += span_items
-                count += span_count
-            return WithRevision(revision, build_response(request, items, count))
+        first: FirstResult,
+        tag: bytes,
+        consistency: Consistency = "linearizable",
+    ) -> RangeResult:
+        """Complete a range request, given the result of its `first_read`.
 
-    async def _read_span(
-        self,
-        clerk: AsyncClerk,
-        request: RangeRequest,
-        span: Span,
-        consistency: Consistency,
-        reserve: Reserve,
-    ) -> tuple[int, list[Item], int]:
-        """Read one key range page by page.
-
-        Returns the store's revision, the items needed for the response, and the number of keys in
-        the range.
+        The keys are serialized as entries of the protobuf field with the given `tag`.
         """
-        start, end, revision = span
-        rest: tuple[bytes, bytes] | None = start, end
-        needed, keys_only = _keys_needed(request), not needs_values(request)
-        items: list[Item] = []
-        store_revision = 0
-        while rest is not None and (not store_revision or len(items) < needed):
-            limit = min(PAGE_KEYS, needed - len(items))
-            page = op.page(
-                *rest, revision=revision, limit=limit, keys_only=keys_only, consistency=consistency
-            )
-            latest, (revision, page_items, rest, _) = await clerk.call(op.with_revision(page))
-            store_revision = store_revision or latest
-            items += page_items
-            reserve(page_items)
-        count = self._counts.pop(Span(start, end, revision), None)
-        if count is None:
-            count = len(items)
-            if rest is not None:
-                count += await clerk.count(
-                    start=rest[0], end=end, revision=revision, consistency=consistency
-                )
-        if rest is not None and items:
-            if len(self._counts) >= CACHED_COUNTS_MAX:
-                del self._counts[next(iter(self._counts))]
-            next_start = items[request.limit - 1].key + b"\0"
-            self._counts[Span(next_start, end, revision)] = count - request.limit
-        return store_revision, items, count
+        if not isinstance(first, Page) or first.rest is None:
+            return select(request, first, tag)
+        scan = RangeScan(self, clerk, request, first, consistency)
+        encoded = (encode_items(tag, items, keys_only=request.keys_only) async for items in scan)
+        parts: list[Part]
+        if len(first.items) >= _keys_needed(request):
+            parts = [data async for data in encoded]
+        else:
+            async with self.spool.admission():
+                parts = [self.spool.store(data) async for data in encoded]
+        return RangeResult(parts, scan.total, scan.more)
+
+    async def count(self, clerk: AsyncClerk, span: Span, consistency: Consistency) -> int:
+        """Return the number of keys in a range."""
+        count = self._counts.pop(span, None)
+        return count or await clerk.call(_count(span, consistency, LONG_READ_TIMEOUT_S))
+
+    def remember_count(self, span: Span, count: int) -> None:
+        """Cache the number of keys in a range that a client is likely to request next."""
+        if len(self._counts) >= CACHED_COUNTS_MAX:
+            del self._counts[next(iter(self._counts))]
+        self._counts[span] = count
+
+
+class RangeScan:
+    """An async iterable over the keys of one range response, in batches of about one page.
+
+    Attributes:
+        total: The number of keys in the range. It is known once the iteration has ended.
+        more: Whether the limit left out matching keys. It is known once the iteration has ended.
+    """
+
+    def __init__(
+        self,
+        reader: RangeReader,
+        clerk: AsyncClerk,
+        request: RangeRequest,
+        first: Page,
+        consistency: Consistency,
+    ) -> None:
+        self.total = 0
+        self.more = False
+        self._reader, self._clerk, self._request = reader, clerk, request
+        self._first = first
+        self._consistency: Consistency = consistency
+
+    async def __aiter__(self) -> AsyncIterator[list[Item]]:
+        remaining = _limit(self._request)
+        async for items in self._sorted() if _needs_sort(self._request) else self._pages():
+            self.more |= len(items) > remaining
+            if returned := items[:remaining]:
+                remaining -= len(returned)
+                yield returned
+
+    async def _pages(self) -> AsyncIterator[list[Item]]:
+        """Yield the keys that pass the filters, stopping early if the limit allows it."""
+        request, reader, needed = self._request, self._reader, _keys_needed(self._request)
+        revision, items, rest, offset = self._first
+        span = Span(*bounds(request.key, request.range_end), revision, offset)
+        if rest is not None and needed < INTEGER_MAX:
+            # Count before reading further pages, because recent revisions are counted fastest.
+            self.total = await reader.count(self._clerk, span, self._consistency)
+        seen = len(items)
+        yield _filtered(request, items)
+        while rest is not None and seen < needed:
+            limit = min(PAGE_KEYS, needed - seen)
+            read = _page(request, Span(*rest, revision, offset), limit, self._consistency)
+            async with reader.page_slots:
+                _, items, rest, _ = await self._clerk.call(read)
+            seen += len(items)
+            yield _filtered(request, items)
+        if rest is None:
+            self.total = seen
+            return
+        self.more = True
+        if not _is_descending(request):
+            reader.remember_count(span._replace(start=items[-1].key + b"\0"), self.total - seen)
+
+    async def _sorted(self) -> AsyncIterator[list[Item]]:
+        request, limit, matches = self._request, _limit(self._request), 0
+        key = _SORT_FIELDS[request.sort_target]
+        sort = ExternalSort(self._reader.spool, key, reverse=_is_descending(request))
+        async for items in self._pages():
+            sort.add(items, limit)
+            matches += len(items)
+        self.more = matches > limit
+        for items in _paged(sort):
+            yield items
+            limit -= len(items)
+            if limit <= 0:
+                return
+            await asyncio.sleep(0)
+
+
+def select(request: RangeRequest, whole: FirstResult, tag: bytes) -> RangeResult:
+    """Apply a request's filters, sort order and limit to a result that covers the whole range."""
+    if isinstance(whole, int):
+        return RangeResult([], whole, more=False)
+    items = whole.items if isinstance(whole, Page) else [whole] if whole else []
+    matches, limit = _filtered(request, items), _limit(request)
+    if _needs_sort(request):
+        key = _SORT_FIELDS[request.sort_target]
+        matches = sorted(matches, key=key, reverse=_is_descending(request))
+    encoded = encode_items(tag, matches[:limit], keys_only=request.keys_only)
+    return RangeResult([encoded], len(items), len(matches) > limit)
+
+
+def _page(request: RangeRequest, span: Span, limit: int, consistency: Consistency) -> Request[Page]:
+    return op.page(
+        span.start,
+        span.end,
+        revision=span.revision,
+        offset=span.offset,
+        limit=limit,
+        reverse=_is_descending(request) and not _needs_sort(request),
+        keys_only=request.keys_only and request.sort_target != RangeRequest.VALUE,
+        consistency=consistency,
+    )
+
+
+def _count(span: Span, consistency: Consistency, timeout_s: float | None) -> Request[int]:
+    return op.count(**span._asdict(), consistency=consistency, timeout=timeout_s)
+
+
+def _paged(items: Iterable[Item]) -> Iterator[list[Item]]:
+    page: list[Item] = []
+    size = 0
+    for item in items:
+        page.append(item)
+        size += len(item.key) + len(item.value)
+        if len(page) == PAGE_KEYS or size >= PAGE_BYTES:
+            yield page
+            page, size = [], 0
+    yield page
+
+
+def _limit(request: RangeRequest) -> int:
+    return request.limit if request.limit > 0 else INTEGER_MAX
 
 
 def _keys_needed(request: RangeRequest) -> int:
-    """Return how many keys to fetch for a range request.
-
-    One more key than the request's limit is fetched, to find out whether the range has more keys.
-    """
-    if request.count_only:
-        return 0
-    if request.limit > 0 and _is_in_key_order(request) and not _has_filters(request):
-        return request.limit + 1
-    return INTEGER_MAX
+    return INTEGER_MAX if _needs_sort(request) or _has_filters(request) else _limit(request)
 
 
-def _is_in_key_order(request: RangeRequest) -> bool:
-    return request.sort_target == RangeRequest.KEY and request.sort_order != RangeRequest.DESCEND
+def _needs_sort(request: RangeRequest) -> bool:
+    return request.sort_target != RangeRequest.KEY
+
+
+def _is_descending(request: RangeRequest) -> bool:
+    return request.sort_order == RangeRequest.DESCEND
 
 
 def _has_filters(request: RangeRequest) -> bool:
@@ -289,10 +301,15 @@ def _has_filters(request: RangeRequest) -> bool:
     )
 
 
-def _passes_filters(request: RangeRequest, item: Item) -> bool:
-    max_create_revision = request.max_create_revision or item.create_revision
-    max_mod_revision = request.max_mod_revision or item.mod_revision
-    return (
-        request.min_create_revision <= item.create_revision <= max_create_revision
-        and request.min_mod_revision <= item.mod_revision <= max_mod_revision
-    )
+def _filtered(request: RangeRequest, items: list[Item]) -> list[Item]:
+    if not _has_filters(request):
+        return items
+    min_created, min_modified = request.min_create_revision, request.min_mod_revision
+    max_created = request.max_create_revision or INTEGER_MAX
+    max_modified = request.max_mod_revision or INTEGER_MAX
+    return [
+        item
+        for item in items
+        if min_created <= item.create_revision <= max_created
+        and min_modified <= item.mod_revision <= max_modified
+    ]

@@ -1,94 +1,107 @@
 """etcd's KV service: reads, writes, transactions and compaction."""
 
 import asyncio
+from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import suppress
 
-from ....client import Consistency, KvorumError, TooLarge, op
-from ..calls import CallFailed, Context
+from ....client import Compacted, Consistency, FutureRevision, KvorumError, Page, WithRevision, op
+from ..calls import CallFailed, Context, StatusCode
+from ..composite import Composite, Part, encode_items
 from ..protobuf import etcdserverpb_pb2 as pb
 from ..services.callers import Callers
 from ..services.errors import COMPACTED, REQUEST_TOO_LARGE, TIMED_OUT, failed
 from ..services.view import ClusterView
+from ..spool import Spool
 from . import ranges
-from .txn import ResponseBuilder, translate, translate_put, validate, validate_put
+from .ranges import FirstResult, RangeReader, RangeResult, RangeScan
+from .responses import KVS_TAG, ResponseBuilder, put_response, range_response
+from .txn import translate, translate_delete, translate_put, validate, validate_put
 
 CATCH_UP_S = 1.0
 """How long a serializable read waits for this gateway's last write before returning older data."""
 
-REQUEST_BYTES_MAX = 1_572_864
-"""The size limit for write requests; etcd's default for `--max-request-bytes`."""
+READ_ATTEMPTS = 3
+"""How often a range of the current state is started if its revision is compacted while reading."""
 
 
 class KeyValueService:
-    """Implements Range, Put, DeleteRange, Txn and Compact."""
+    """Implements Range, RangeStream, Put, DeleteRange, Txn and Compact."""
 
-    def __init__(self, callers: Callers, view: ClusterView, txn_ops_max: int) -> None:
+    def __init__(self, callers: Callers, view: ClusterView, spool: Spool, txn_ops_max: int) -> None:
         self._callers = callers
         self._view = view
         self._txn_ops_max = txn_ops_max
-        self._reader = ranges.RangeReader()
+        self._reader = RangeReader(spool)
 
-    async def range(self, request: pb.RangeRequest, _: Context) -> pb.RangeResponse:
+    async def range(self, request: pb.RangeRequest, _: Context) -> Composite[pb.RangeResponse]:
         """Read a key or a range, at the current or an earlier revision."""
         ranges.validate(request)
-        clerk = self._callers.clerk
-        consistency: Consistency = "stale" if request.serializable else "linearizable"
-        revision, response = await self._reader.read(clerk, request, consistency)
-        if request.serializable and revision < self._callers.revision:
-            # An etcd member serves its own acknowledged writes, even in serializable reads.
-            with suppress(KvorumError, TimeoutError):
-                async with asyncio.timeout(CATCH_UP_S):
-                    revision, response = await self._reader.read(clerk, request, "linearizable")
-        response.header.CopyFrom(self._view.header(revision))
-        return response
+        for _attempt in range(READ_ATTEMPTS):
+            revision, first = await self._first_read(request)
+            try:
+                result = await self._reader.finish(
+                    self._callers.clerk, request, first, KVS_TAG, _consistency(request)
+                )
+            except (Compacted, FutureRevision):  # a stale read may have moved to a lagging node
+                if request.revision > 0:
+                    raise
+            else:
+                return range_response(self._view.header(revision), result)
+        raise failed(TIMED_OUT)
 
-    async def put(self, request: pb.PutRequest, context: Context) -> pb.PutResponse:
+    async def range_stream(
+        self, requests: AsyncIterator[pb.RangeRequest], context: Context
+    ) -> AsyncGenerator[Composite[pb.RangeStreamResponse], None]:
+        """Stream a range in pages. Only the last response has the header, `more` and `count`."""
+        self._view.check_leader(context)
+        async for request in requests:
+            ranges.validate(request)
+            if not ranges.is_in_stored_order(request):
+                message = "RangeStream does not support sort orders or revision filters; use Range"
+                raise CallFailed(StatusCode.UNIMPLEMENTED, message)
+            revision, first = await self._first_read(request)
+            if isinstance(first, Page) and first.rest is not None:
+                clerk, consistency = self._callers.clerk, _consistency(request)
+                scan = RangeScan(self._reader, clerk, request, first, consistency)
+                async for items in scan:
+                    parts: list[Part] = [encode_items(KVS_TAG, items)]
+                    yield _stream_response(Composite(pb.RangeResponse, b"", "kvs", parts))
+                last = RangeResult([], scan.total, scan.more)
+            else:
+                last = ranges.select(request, first, KVS_TAG)
+            yield _stream_response(range_response(self._view.header(revision), last))
+            return
+
+    async def put(self, request: pb.PutRequest, _: Context) -> pb.PutResponse:
         """Set a key's value."""
-        if request.prev_kv:
-            txn = await self.txn(
-                pb.TxnRequest(success=[pb.RequestOp(request_put=request)]), context
-            )
-            response = txn.responses[0].response_put
-            response.header.CopyFrom(txn.header)
-            return response
         validate_put(request)
-        if request.ByteSize() > REQUEST_BYTES_MAX:
-            raise failed(REQUEST_TOO_LARGE)
-        revision = await self._callers.clerk.call(translate_put(request))
-        return pb.PutResponse(header=self._view.header(revision))
+        self._check_size(request)
+        clerk, put = self._callers.clerk, translate_put(request)
+        if not request.prev_kv:
+            return pb.PutResponse(header=self._view.header(await clerk.call(put)))
+        revision, previous = await clerk.call(op.with_revision(op.previous(put)))
+        return put_response(self._view.header(revision), previous)
 
     async def delete_range(
-        self, request: pb.DeleteRangeRequest, context: Context
-    ) -> pb.DeleteRangeResponse:
+        self, request: pb.DeleteRangeRequest, _: Context
+    ) -> Composite[pb.DeleteRangeResponse]:
         """Delete a key or a range in one revision."""
-        operation = pb.RequestOp(request_delete_range=request)
-        txn = await self.txn(pb.TxnRequest(success=[operation]), context)
-        response = txn.responses[0].response_delete_range
-        response.header.CopyFrom(txn.header)
-        return response
+        self._check_size(request)
+        clerk = self._callers.clerk
+        revision, result = await clerk.call(
+            op.with_revision(op.txn(then=translate_delete(request)))
+        )
+        builder = ResponseBuilder(self._reader, clerk, self._view.header(revision))
+        return await builder.delete_response(request, result)
 
-    async def txn(self, request: pb.TxnRequest, _: Context) -> pb.TxnResponse:
+    async def txn(self, request: pb.TxnRequest, _: Context) -> Composite[pb.TxnResponse]:
         """Evaluate the compares and atomically run one of the two branches."""
-        if request.ByteSize() > REQUEST_BYTES_MAX:
-            raise failed(REQUEST_TOO_LARGE)
+        self._check_size(request)
         validate(request, self._txn_ops_max)
         clerk = self._callers.clerk
-        try:
-            revision, result = await clerk.call(op.with_revision(translate(request)))
-        except TooLarge:  # the results of the transaction's reads may be what is too large
-            deferred = translate(request, defer_reads=True)
-            revision, result = await clerk.call(op.with_revision(deferred))
-        builder = ResponseBuilder(request, result, self._view.header(revision))
-        try:
-            for read in builder.deferred:
-                spans = read.spans(revision, has_written=builder.has_written)
-                keys = await self._reader.read_spans(clerk, read.request, spans, "linearizable")
-                read.fill(keys.result)
-        except (KvorumError, CallFailed):
-            if builder.has_written:  # any other error would tell the client that nothing changed
-                raise failed(TIMED_OUT) from None
-            raise
-        return builder.response
+        revision, result = await clerk.call(op.with_revision(translate(request)))
+        builder = ResponseBuilder(self._reader, clerk, self._view.header(revision))
+        return await builder.txn_response(request, result)
 
     async def compact(self, request: pb.CompactionRequest, _: Context) -> pb.CompactionResponse:
         """Discard the history before a revision. Fails if that revision is already compacted."""
@@ -96,3 +109,26 @@ class KeyValueService:
             raise failed(COMPACTED)
         result = await self._callers.clerk.call(op.with_revision(op.compact(request.revision)))
         return pb.CompactionResponse(header=self._view.header(result.revision))
+
+    async def _first_read(self, request: pb.RangeRequest) -> WithRevision[FirstResult]:
+        clerk, timeout_s = self._callers.clerk, self._view.long_read_timeout_s
+        read = ranges.first_read(request, _consistency(request), count_timeout_s=timeout_s)
+        result = await clerk.call(op.with_revision(read))
+        if request.serializable and result.revision < self._callers.revision:
+            # An etcd member serves its own acknowledged writes, even in serializable reads.
+            with suppress(KvorumError, TimeoutError):
+                async with asyncio.timeout(CATCH_UP_S):
+                    result = await clerk.call(op.with_revision(ranges.first_read(request)))
+        return result
+
+    def _check_size(self, request: pb.PutRequest | pb.DeleteRangeRequest | pb.TxnRequest) -> None:
+        if request.ByteSize() > self._callers.request_bytes_max():
+            raise failed(REQUEST_TOO_LARGE)
+
+
+def _consistency(request: pb.RangeRequest) -> Consistency:
+    return "stale" if request.serializable else "linearizable"
+
+
+def _stream_response(part: Composite[pb.RangeResponse]) -> Composite[pb.RangeStreamResponse]:
+    return Composite(pb.RangeStreamResponse, b"", "range_response", [part])

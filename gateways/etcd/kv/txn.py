@@ -1,15 +1,21 @@
-"""Validates etcd transactions, translates them to Kvorum's, and translates their results back."""
+"""Validates etcd transactions and translates them to Kvorum's."""
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterable
 from operator import eq, gt, lt, ne
 from typing import Any, NamedTuple
 
-from ....client import KEY_BYTES_LIMIT, NESTING_MAX, Compare, Page, Request, TxnResult, op
+from ....client import KEY_BYTES_LIMIT, NESTING_MAX, Compare, Request, TxnResult, op
 from ..calls import CallFailed, StatusCode
 from ..protobuf import etcdserverpb_pb2 as pb
 from ..services import errors
 from ..services.errors import failed
 from . import ranges
+
+FIRST_PAGE_KEYS = 100
+"""The most keys of one range that a transaction returns. The others are read after the commit.
+
+Every replica executes the transaction and stores its result, whereas one node serves a read.
+"""
 
 _TARGETS = {
     pb.Compare.VERSION: (op.version, "version"),
@@ -125,16 +131,10 @@ def _overlaps(keys: set[bytes], deletes: list[tuple[bytes, bytes]]) -> bool:
 # Requests
 
 
-def translate(txn: pb.TxnRequest, *, defer_reads: bool = False) -> Request[TxnResult]:
-    """Translate a validated etcd transaction into a Kvorum request.
-
-    With `defer_reads`, the transaction's range reads return no keys, and the caller must fetch the
-    keys after the commit.
-    """
-    # Deferring keeps large results out of every replica's deduplication table. A deferred read
-    # still checks the revision and the permissions.
+def translate(txn: pb.TxnRequest) -> Request[TxnResult]:
+    """Translate a validated etcd transaction into a Kvorum request."""
     then, otherwise = (
-        [request for operation in branch for request in _requests(operation, defer_reads)]
+        [request for operation in branch for request in _requests(operation)]
         for branch in (txn.success, txn.failure)
     )
     return op.txn(map(_compare, txn.compare), then, otherwise)
@@ -152,6 +152,21 @@ def translate_put(request: pb.PutRequest) -> Request[int]:
     )
 
 
+def translate_delete(request: pb.DeleteRangeRequest) -> list[Request[Any]]:
+    """Translate a delete. With `prev_kv`, a read of the deleted keys precedes it."""
+    delete: Request[Any]
+    if request.key and not request.range_end and len(request.key) <= KEY_BYTES_LIMIT:
+        delete = op.delete(request.key)
+    else:
+        delete = op.delete_range(*ranges.bounds(request.key, request.range_end))
+    return [_read(deleted_range(request)), delete] if request.prev_kv else [delete]
+
+
+def deleted_range(request: pb.DeleteRangeRequest) -> pb.RangeRequest:
+    """Return a request that reads the keys that `request` deletes."""
+    return pb.RangeRequest(key=request.key, range_end=request.range_end)
+
+
 def _compare(compare: pb.Compare) -> Compare:
     builder, field = _TARGETS[compare.target]
     start, end = ranges.bounds(compare.key, compare.range_end)
@@ -160,155 +175,21 @@ def _compare(compare: pb.Compare) -> Compare:
     return condition
 
 
-def _requests(operation: pb.RequestOp, defer_reads: bool) -> Iterator[Request[Any]]:  # noqa: FBT001
+def _requests(operation: pb.RequestOp) -> list[Request[Any]]:
     """Translate one operation of an etcd transaction into Kvorum requests.
 
     A write with `prev_kv` becomes two requests: a read of the old value, and then the write.
     """
     match operation.WhichOneof("request"):
         case "request_txn":
-            yield translate(operation.request_txn, defer_reads=defer_reads)
+            return [translate(operation.request_txn)]
         case "request_put":
             put = operation.request_put
-            if put.prev_kv:
-                yield _read(pb.RangeRequest(key=put.key), is_deferred=defer_reads)
-            yield translate_put(put)
+            return [op.lookup(put.key), translate_put(put)] if put.prev_kv else [translate_put(put)]
         case "request_delete_range":
-            delete = operation.request_delete_range
-            if delete.prev_kv:
-                yield _read(_deleted_range(delete), is_deferred=defer_reads)
-            if not delete.range_end and len(delete.key) <= KEY_BYTES_LIMIT:
-                yield op.delete(delete.key)
-            else:
-                yield op.delete_range(*ranges.bounds(delete.key, delete.range_end))
-        case _:
-            yield _read(operation.request_range, is_deferred=defer_reads)
+            return translate_delete(operation.request_delete_range)
+    return [_read(operation.request_range)]
 
 
-def _read(request: pb.RangeRequest, *, is_deferred: bool) -> Request[Any]:
-    start, end, revision = ranges.request_span(request)
-    if is_deferred:
-        return op.page(start, end, revision=revision, limit=0)
-    if ranges.is_lookup(request):
-        return op.lookup(request.key, revision=revision)
-    return op.page(start, end, revision=revision, keys_only=not ranges.needs_values(request))
-
-
-def _deleted_range(request: pb.DeleteRangeRequest) -> pb.RangeRequest:
-    return pb.RangeRequest(key=request.key, range_end=request.range_end)
-
-
-# Responses
-
-
-class DeferredRead(NamedTuple):
-    """A read whose result did not fit into its transaction, and is fetched after the commit."""
-
-    request: pb.RangeRequest
-    written: tuple[tuple[bytes, bytes], ...]  # the ranges that earlier operations changed
-    fill: Callable[[pb.RangeResponse], None]  # copies the result into the transaction's response
-
-    def spans(self, revision: int, *, has_written: bool) -> list[ranges.Span]:
-        """Return the key ranges to fetch for this read, each with the revision at which to read it.
-
-        `revision` is the store's revision after the transaction committed. `has_written` says
-        whether the transaction changed any key.
-        """
-        span = ranges.request_span(self.request)
-        if span.revision:
-            return [span]
-        span = span._replace(revision=revision)
-        return list(ranges.mid_txn_spans(span, self.written)) if has_written else [span]
-
-
-class ResponseBuilder:
-    """Builds the response to an etcd transaction from the result of the Kvorum transaction.
-
-    Attributes:
-        response: The response. It is complete once the deferred reads have been filled in.
-        deferred: The reads whose results are still missing from the response.
-    """
-
-    def __init__(self, txn: pb.TxnRequest, result: TxnResult, header: pb.ResponseHeader) -> None:
-        self.response = pb.TxnResponse(header=header)
-        self.deferred: list[DeferredRead] = []
-        self._revision = header.revision
-        self._written: list[tuple[bytes, bytes]] = []
-        self._headers: list[pb.ResponseHeader] = []
-        self._add_txn(txn, result, self.response)
-
-    @property
-    def has_written(self) -> bool:
-        """Whether the transaction changed any key."""
-        return bool(self._written)
-
-    def _add_txn(self, txn: pb.TxnRequest, result: TxnResult, response: pb.TxnResponse) -> None:
-        response.succeeded = result.succeeded
-        results = iter(result.results)
-        for operation in txn.success if result.succeeded else txn.failure:
-            part = response.responses.add()
-            match operation.WhichOneof("request"):
-                case "request_txn":
-                    part.response_txn.header.SetInParent()
-                    self._add_txn(operation.request_txn, next(results), part.response_txn)
-                case "request_put":
-                    self._add_put(operation.request_put, results, part.response_put)
-                case "request_delete_range":
-                    delete = operation.request_delete_range
-                    self._add_delete(delete, results, part.response_delete_range)
-                case _:
-                    fill = part.response_range.MergeFrom
-                    self._add_read(operation.request_range, next(results), fill)
-                    self._set_revision(part.response_range.header)
-
-    def _add_put(
-        self, request: pb.PutRequest, results: Iterator[Any], response: pb.PutResponse
-    ) -> None:
-        def fill(previous: pb.RangeResponse) -> None:
-            if previous.kvs:
-                response.prev_kv.CopyFrom(previous.kvs[0])
-
-        if request.prev_kv:
-            self._add_read(pb.RangeRequest(key=request.key), next(results), fill)
-        next(results)  # skip the put's own result, its revision
-        self._record_write(request.key, b"")
-        self._set_revision(response.header)
-
-    def _add_delete(
-        self,
-        request: pb.DeleteRangeRequest,
-        results: Iterator[Any],
-        response: pb.DeleteRangeResponse,
-    ) -> None:
-        def fill(previous: pb.RangeResponse) -> None:
-            response.prev_kvs.extend(previous.kvs)
-
-        if request.prev_kv:
-            self._add_read(_deleted_range(request), next(results), fill)
-        response.deleted = int(next(results))
-        if response.deleted:
-            self._record_write(request.key, request.range_end)
-        self._set_revision(response.header)
-
-    def _add_read(
-        self,
-        request: pb.RangeRequest,
-        result: Any,  # noqa: ANN401 - a page, an item or None
-        fill: Callable[[pb.RangeResponse], None],
-    ) -> None:
-        if not isinstance(result, Page):
-            fill(ranges.build_response(request, [result] if result else []))
-        elif result.rest is None:
-            fill(ranges.build_response(request, result.items))
-        else:
-            self.deferred.append(DeferredRead(request, tuple(self._written), fill))
-
-    def _set_revision(self, header: pb.ResponseHeader) -> None:
-        header.revision = self._revision
-        self._headers.append(header)
-
-    def _record_write(self, key: bytes, range_end: bytes) -> None:
-        if not self._written:  # as in etcd, operations before the first write get the old revision
-            for header in self._headers:
-                header.revision -= 1
-        self._written.append(ranges.bounds(key, range_end))
+def _read(request: pb.RangeRequest) -> Request[Any]:
+    return ranges.first_read(request, keys_max=FIRST_PAGE_KEYS)

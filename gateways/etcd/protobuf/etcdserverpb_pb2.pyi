@@ -670,6 +670,12 @@ class RangeResponse(_message.Message):
     more: bool
     def __init__(self, header: _Optional[_Union[ResponseHeader, _Mapping]] = ..., kvs: _Optional[_Iterable[_Union[_mvccpb_pb2.KeyValue, _Mapping]]] = ..., more: bool = ..., count: _Optional[int] = ...) -> None: ...
 
+class RangeStreamResponse(_message.Message):
+    __slots__ = ["range_response"]
+    RANGE_RESPONSE_FIELD_NUMBER: _ClassVar[int]
+    range_response: RangeResponse
+    def __init__(self, range_response: _Optional[_Union[RangeResponse, _Mapping]] = ...) -> None: ...
+
 class RequestOp(_message.Message):
     __slots__ = ["request_delete_range", "request_put", "request_range", "request_txn"]
     REQUEST_DELETE_RANGE_FIELD_NUMBER: _ClassVar[int]

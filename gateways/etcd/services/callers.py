@@ -66,9 +66,9 @@ class Callers:
             _login.set("")
 
     @property
-    def is_anonymous(self) -> bool:
-        """Whether the current call has neither a token nor a client certificate."""
-        return not _login.get()
+    def login(self) -> str:
+        """Identifies the current call's user. It is empty without a token or a certificate."""
+        return _login.get()
 
     @property
     def clerk(self) -> AsyncClerk:
@@ -92,13 +92,21 @@ class Callers:
         """The highest store revision seen so far by this user's calls or by anonymous calls."""
         return max(self._anonymous.revision, self.clerk.revision)
 
+    def request_bytes_max(self) -> int:
+        """Return the size limit for a write request, which is the cluster's limit for values."""
+        return self._operator.value_bytes_max
+
+    def extend_timeouts(self) -> None:
+        """Give all pending requests to the cluster a full timeout from now on."""
+        for clerk in (self._operator, *self._clerks()):
+            clerk.extend_timeouts()
+
     @contextmanager
-    def watch_clerk(self) -> Iterator[AsyncClerk]:
-        """Yield a Kvorum client for one watch, logged in as the calling user.
+    def watch_clerk(self, login: str) -> Iterator[AsyncClerk]:
+        """Yield a Kvorum client for one watch of the user with the given `login`.
 
         The client stays open until the block ends. Several watches of one user may share a client.
         """
-        login = _login.get()
         counts = self._watch_clerks.setdefault(login, Counter())
         available = (clerk for clerk, count in counts.items() if count < WATCHES_PER_CLERK_MAX)
         clerk = next(available, None) or self._connect(login)
@@ -130,9 +138,12 @@ class Callers:
 
     def close(self) -> None:
         """Close the Kvorum clients of all users."""
-        watch_clerks = [clerk for counts in self._watch_clerks.values() for clerk in counts]
-        for clerk in (self._anonymous, *self._users.values(), *watch_clerks):
+        for clerk in self._clerks():
             clerk.close()
+
+    def _clerks(self) -> list[AsyncClerk]:
+        watch_clerks = [clerk for counts in self._watch_clerks.values() for clerk in counts]
+        return [self._anonymous, *self._users.values(), *watch_clerks]
 
     async def _verify(self, name: str, password: str) -> str:
         async with self._operator.as_user((name, password)) as clerk:

@@ -6,17 +6,17 @@ two implementations interoperate.
 """
 
 from collections.abc import AsyncGenerator, AsyncIterator
-from contextlib import ExitStack
 from typing import NamedTuple
 
 from ....client import Compacted, op
 from ..calls import CallFailed, Context, StatusCode
+from ..composite import parsed
 from ..kv.service import KeyValueService
 from ..protobuf import etcdserverpb_pb2 as pb
 from ..protobuf import v3electionpb_pb2 as election
 from ..protobuf import v3lockpb_pb2 as locking
 from ..protobuf.mvccpb_pb2 import KeyValue
-from .errors import LEASE_NOT_FOUND, TOO_MANY_REQUESTS, failed
+from .errors import LEASE_NOT_FOUND, failed
 from .lease import LeaseService
 from .watch import WatchService
 
@@ -69,7 +69,7 @@ class Candidates:
         compare = pb.Compare(key=key, target=pb.Compare.CREATE, create_revision=revision)
         failure = [otherwise] if otherwise else []
         txn = pb.TxnRequest(compare=[compare], success=[then], failure=failure)
-        return await self._kv.txn(txn, NO_CONTEXT)
+        return parsed(await self._kv.txn(txn, NO_CONTEXT))
 
     async def wait_until_first(self, name: bytes, candidate: Candidate) -> pb.ResponseHeader:
         """Wait until a client is first in the queue, and so holds the lock or wins the election.
@@ -87,7 +87,7 @@ class Candidates:
                 if predecessor is None:
                     break
                 await self.wait_for_change(predecessor.key, b"", header.revision)
-            own = await self._kv.range(pb.RangeRequest(key=candidate.key), NO_CONTEXT)
+            own = parsed(await self._kv.range(pb.RangeRequest(key=candidate.key), NO_CONTEXT))
         except BaseException:
             await self.leave(candidate.key, candidate.create_revision)
             raise
@@ -114,14 +114,10 @@ class Candidates:
 
         Returns 0 if `after` has been compacted.
         """
-        if self._watches.is_full:
-            raise failed(TOO_MANY_REQUESTS)
-        with ExitStack() as stack:
-            request = pb.WatchCreateRequest(key=key, range_end=range_end)
-            try:
-                return (await anext(self._watches.open(request, after, stack))).revision
-            except Compacted:
-                return 0
+        try:
+            return await self._watches.next_change(key, range_end, after)
+        except Compacted:
+            return 0
 
     async def _find(
         self,
@@ -140,7 +136,7 @@ class Candidates:
             sort_order=order,
             max_create_revision=max_create_revision,
         )
-        response = await self._kv.range(request, NO_CONTEXT)
+        response = parsed(await self._kv.range(request, NO_CONTEXT))
         return response.header, response.kvs[0] if response.kvs else None
 
 
@@ -162,7 +158,7 @@ class LockService:
     ) -> locking.UnlockResponse:
         """Release the lock to the next waiting client."""
         deleted = await self._kv.delete_range(pb.DeleteRangeRequest(key=request.key), context)
-        return locking.UnlockResponse(header=deleted.header)
+        return locking.UnlockResponse(header=parsed(deleted).header)
 
 
 class ElectionService:

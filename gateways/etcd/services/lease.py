@@ -3,15 +3,21 @@
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator
 
-from ....client import op
+from ....client import KvorumError, WithRevision, op
 from ..calls import CallFailed, Context, StatusCode
 from ..protobuf import etcdserverpb_pb2 as pb
 from .callers import Callers
-from .errors import LEASE_EXISTS, LEASE_NOT_FOUND, LEASE_TTL_TOO_LARGE, failed
+from .errors import LEASE_EXISTS, LEASE_NOT_FOUND, LEASE_TTL_TOO_LARGE, failed, to_etcd_error
 from .view import ClusterView
 
 TTL_S_MIN = 2
 """The minimum lease TTL. Shorter TTLs are raised to it, as with etcd's default settings."""
+
+RENEWALS_IN_FLIGHT_MAX = 1_024
+"""The most unanswered requests of one keep-alive stream. Further ones are not read yet."""
+
+Renewal = tuple[int, asyncio.Future[WithRevision[list[float]]]]
+"""A lease ID and the pending result of its renewal."""
 
 
 class LeaseService:
@@ -46,21 +52,31 @@ class LeaseService:
         self, requests: AsyncIterator[pb.LeaseKeepAliveRequest], context: Context
     ) -> AsyncGenerator[pb.LeaseKeepAliveResponse, None]:
         """Renew each requested lease. The TTL in the response is 0 if the lease has expired."""
-        async for request in self._view.while_leader(requests, context):
-            lease = max(0, request.ID)
-            # Reading the TTL also lists the lease's keys, for which the caller may lack permission.
-            (revision, (exists,)), info = await asyncio.gather(
-                self._callers.clerk.call(op.with_revision(op.keep_alive(lease))),
-                self._callers.privileged_clerk.time_to_live(lease),
-            )
-            header, ttl = self._view.header(revision), int(info.ttl) if exists and info else 0
-            yield pb.LeaseKeepAliveResponse(header=header, ID=request.ID, TTL=ttl)
+        # A client sends the renewals of all its leases over one stream, so they must overlap.
+        renewals = asyncio.Queue[Renewal | CallFailed | None](RENEWALS_IN_FLIGHT_MAX)
+        receiver = asyncio.create_task(
+            self._submit_renewals(self._view.while_leader(requests, context), renewals)
+        )
+        try:
+            while renewal := await renewals.get():
+                if isinstance(renewal, CallFailed):
+                    raise renewal
+                lease, result = renewal
+                revision, (ttl,) = await result
+                header = self._view.header(revision)
+                yield pb.LeaseKeepAliveResponse(header=header, ID=lease, TTL=int(ttl))
+        finally:
+            receiver.cancel()
+            while not renewals.empty():
+                if isinstance(renewal := renewals.get_nowait(), tuple):
+                    renewal[1].cancel()
 
     async def time_to_live(
         self, request: pb.LeaseTimeToLiveRequest, _: Context
     ) -> pb.LeaseTimeToLiveResponse:
         """Return a lease's remaining TTL, or -1 if it does not exist."""
-        read = op.time_to_live(max(0, request.ID))
+        timeout_s = self._view.long_read_timeout_s if request.keys else None
+        read = op.time_to_live(max(0, request.ID), keys=request.keys, timeout=timeout_s)
         revision, info = await self._callers.clerk.call(op.with_revision(read))
         header = self._view.header(revision)
         if info is None:
@@ -70,7 +86,7 @@ class LeaseService:
             ID=request.ID,
             TTL=int(info.remaining),
             grantedTTL=int(info.ttl),
-            keys=info.keys if request.keys else [],
+            keys=info.keys,
         )
 
     async def leases(self, _: pb.LeaseLeasesRequest, __: Context) -> pb.LeaseLeasesResponse:
@@ -78,3 +94,24 @@ class LeaseService:
         leases = [pb.LeaseStatus(ID=lease) for lease in await self._callers.clerk.leases()]
         header = self._view.header(self._callers.revision)
         return pb.LeaseLeasesResponse(header=header, leases=leases)
+
+    async def _submit_renewals(
+        self,
+        requests: AsyncIterator[pb.LeaseKeepAliveRequest],
+        renewals: asyncio.Queue[Renewal | CallFailed | None],
+    ) -> None:
+        """Queue a renewal for each request, followed by None or by the stream's error."""
+        try:
+            async for request in requests:
+                result = self._callers.clerk.submit(op.with_revision(op.renew(max(0, request.ID))))
+                try:
+                    await renewals.put((request.ID, result))
+                except asyncio.CancelledError:
+                    result.cancel()
+                    raise
+        except CallFailed as failure:
+            await renewals.put(failure)
+        except KvorumError as error:
+            await renewals.put(to_etcd_error(error))
+        else:
+            await renewals.put(None)

@@ -3,19 +3,22 @@
 import asyncio
 import math
 import os
-from collections.abc import AsyncGenerator, AsyncIterator
+from collections.abc import AsyncGenerator, AsyncIterator, Iterable, Iterator
 from contextlib import suppress
 from hashlib import sha256
 from itertools import count
+from operator import attrgetter
+from pathlib import Path
 from tempfile import TemporaryFile
 from typing import BinaryIO
 from zlib import crc32
 
 from ....client import INTEGER_MAX, Compacted, Item, KvorumError, Page, op
 from ..calls import Context
-from ..kv.ranges import MemoryBudget, key_value
+from ..kv.sorting import ExternalSort
 from ..protobuf import etcdserverpb_pb2 as pb
 from ..snapshot import write_snapshot
+from ..spool import Spool, spool_failure
 from .callers import Callers
 from .errors import BAD_TRANSFEREE, NO_LEADER, NOT_LEADER, TIMED_OUT, failed
 from .view import ClusterView
@@ -27,13 +30,17 @@ STATUS_TIMEOUT_S = 1.0
 
 MOVE_LEADER_TIMEOUT_S = 5.0
 
-SNAPSHOT_CHUNK_BYTES = 65_536
+SNAPSHOT_CHUNK_BYTES = 524_288
 
 
 class MaintenanceService:
-    """Implements Alarm, Status, Defragment, Hash, HashKV, Snapshot and MoveLeader."""
+    """Implements Alarm, Status, Defragment, Hash, HashKV, Snapshot and MoveLeader.
 
-    def __init__(self, callers: Callers, view: ClusterView) -> None:
+    Snapshots are assembled in temporary files in `directory`.
+    """
+
+    def __init__(self, callers: Callers, view: ClusterView, directory: Path | None) -> None:
+        self._directory = directory
         self._callers = callers
         self._view = view
 
@@ -105,13 +112,18 @@ class MaintenanceService:
     ) -> AsyncGenerator[pb.SnapshotResponse, None]:
         """Stream a file from which `etcdctl snapshot restore` creates an etcd cluster."""
         async for _request in requests:
-            with TemporaryFile() as file:
-                await self._write_snapshot(file)
-                remaining, digest = os.fstat(file.fileno()).st_size, sha256()
-                while chunk := file.read(SNAPSHOT_CHUNK_BYTES):
-                    digest.update(chunk)
-                    remaining -= len(chunk)
-                    yield pb.SnapshotResponse(remaining_bytes=remaining, blob=chunk)
+            try:
+                with TemporaryFile(dir=self._directory) as file:
+                    await self._write_snapshot(file)
+                    remaining, digest = os.fstat(file.fileno()).st_size, sha256()
+                    while chunk := await asyncio.to_thread(file.read, SNAPSHOT_CHUNK_BYTES):
+                        digest.update(chunk)
+                        remaining -= len(chunk)
+                        yield pb.SnapshotResponse(remaining_bytes=remaining, blob=chunk)
+            except KvorumError:
+                raise  # some are also instances of OSError
+            except OSError as error:
+                raise spool_failure(error) from None
             yield pb.SnapshotResponse(blob=digest.digest())
 
     async def move_leader(self, request: pb.MoveLeaderRequest, _: Context) -> pb.MoveLeaderResponse:
@@ -147,33 +159,33 @@ class MaintenanceService:
 
     async def _write_snapshot(self, file: BinaryIO) -> None:
         clerk = self._callers.clerk
-        items: list[Item] = []
         revision, now_ms = await clerk.call(op.with_revision(op.clock()))
-        with MemoryBudget().reservation() as reserve:
-            async for page in self._pages(revision):
-                reserve(page.items)
-                items += page.items
-        leases = {}
-        for lease in {item.lease for item in items} - {0}:
-            info = await clerk.time_to_live(lease)
-            leases[lease] = math.ceil(info.ttl) if info else 1  # the lease expired after the scan
-        keys = map(key_value, _ttls_to_leases(items, leases, now_ms))
+        # A spool of its own keeps a snapshot of any size from delaying large responses.
+        items = ExternalSort(Spool(self._directory), attrgetter("mod_revision"))
+        leases: dict[int, int] = {}
+        async for page in self._pages(revision):
+            items.add(page.items)
+            new = {item.lease for item in page.items if item.lease and item.lease not in leases}
+            reads = (clerk.call(op.time_to_live(lease, keys=False)) for lease in new)
+            for lease, info in zip(new, await asyncio.gather(*reads), strict=True):
+                leases[lease] = math.ceil(info.ttl) if info else 1  # it has expired meanwhile
+        keys = _ttls_to_leases(items, leases, now_ms)
         await asyncio.to_thread(write_snapshot, file, revision, keys, leases)
 
 
-def _ttls_to_leases(items: list[Item], leases: dict[int, int], now_ms: int) -> list[Item]:
+def _ttls_to_leases(items: Iterable[Item], leases: dict[int, int], now_ms: int) -> Iterator[Item]:
     """Convert per-key TTLs, which etcd lacks, to leases for an etcd snapshot.
 
     Each key with a TTL is attached to a new lease, which is added to `leases`.
     """
     free_ids = (lease for lease in count(1) if lease not in leases)
     lease_by_ttl: dict[int, int] = {}
-
-    def convert(item: Item) -> Item:
+    for item in items:
+        if not item.deadline_ms:
+            yield item
+            continue
         ttl = max(1, math.ceil((item.deadline_ms - now_ms) / 1000))
         if ttl not in lease_by_ttl:
             lease_by_ttl[ttl] = next(free_ids)
             leases[lease_by_ttl[ttl]] = ttl
-        return item._replace(lease=lease_by_ttl[ttl])
-
-    return [convert(item) if item.deadline_ms else item for item in items]
+        yield item._replace(lease=lease_by_ttl[ttl])

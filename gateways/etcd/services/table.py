@@ -2,22 +2,26 @@
 
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Sequence
-from contextlib import aclosing, asynccontextmanager
+from contextlib import aclosing, asynccontextmanager, suppress
+from pathlib import Path
 from typing import Any
 
 from google.protobuf.message import Message
 from google.protobuf.message_factory import GetMessageClass
 
-from ....client import AsyncClerk, KvorumError
+from ....client import AsyncClerk, KvorumError, op
 from ....config import NodeAddress
-from ..calls import Context, Method, Stream, StreamMethod, Unary, UnaryMethod
+from ..calls import Api, Context, Method, Stream, StreamMethod, Unary, UnaryMethod
+from ..composite import Response
 from ..kv.service import KeyValueService
-from ..protobuf import etcdserverpb_pb2, v3electionpb_pb2, v3lockpb_pb2
+from ..protobuf import etcdserverpb_pb2, healthpb_pb2, v3electionpb_pb2, v3lockpb_pb2
+from ..spool import Spool
 from .auth import AuthService
 from .callers import Callers
 from .cluster import ClusterService, register_node
 from .concurrency import Candidates, ElectionService, LockService
 from .errors import to_etcd_error
+from .health import HealthService
 from .lease import LeaseService
 from .maintenance import MaintenanceService
 from .view import ClusterView
@@ -26,9 +30,12 @@ from .watch import PROGRESS_S, WatchService
 TXN_OPS_MAX = 128
 """The most compares, or operations per branch, in a transaction, like etcd's `--max-txn-ops`."""
 
+LIMITS_POLL_S, LIMITS_TIMEOUT_S = 5.0, 1.0
+"""The interval and the timeout of the gateway's requests for the cluster's size limits."""
+
 SERVICES = {
     name: service
-    for module in (etcdserverpb_pb2, v3electionpb_pb2, v3lockpb_pb2)
+    for module in (etcdserverpb_pb2, healthpb_pb2, v3electionpb_pb2, v3lockpb_pb2)
     for name, service in module.DESCRIPTOR.services_by_name.items()
 }
 
@@ -43,45 +50,70 @@ async def serving(
     client_url: Callable[[NodeAddress], str],
     own: int | None = None,
     *,
+    directory: Path | None = None,
     txn_ops_max: int = TXN_OPS_MAX,
     progress_s: float = PROGRESS_S,
-) -> AsyncIterator[list[Method]]:
-    """Run the etcd API services during the block, and yield their RPC methods.
+) -> AsyncIterator[Api]:
+    """Run the etcd API services during the block.
 
     Args:
         clerk: The gateway's own Kvorum client, from which a client for each user is derived.
         nodes: The known nodes. Others are discovered from them.
         client_url: Returns the etcd client URL to advertise for a node.
         own: The ID of this gateway's node, or None if it is standalone.
+        directory: Where to create temporary files for large responses, or None for the default.
         txn_ops_max: The maximum length of a transaction's compare list and of each branch.
         progress_s: The interval of progress notifications for idle watches.
     """
     view, callers = ClusterView(nodes, client_url, own, clerk.target.encryption), Callers(clerk)
-    watches = WatchService(callers, view, progress_s)
-    kv, leases = KeyValueService(callers, view, txn_ops_max), LeaseService(callers, view)
+    spool, health = Spool(directory), HealthService(clerk, view)
+    watches = WatchService(callers, view, spool, progress_s)
+    kv, leases = KeyValueService(callers, view, spool, txn_ops_max), LeaseService(callers, view)
     candidates = Candidates(kv, leases, watches)
-    handlers = {
+    handlers: Handlers = {
         **_kv_handlers(kv),
         "Watch/Watch": ("watch", watches.watch),
         **_lease_handlers(leases),
         **_concurrency_handlers(LockService(candidates, kv), ElectionService(candidates)),
-        **_cluster_handlers(ClusterService(callers, view), MaintenanceService(callers, view)),
+        **_cluster_handlers(
+            ClusterService(callers, view), MaintenanceService(callers, view, directory)
+        ),
         **_auth_handlers(AuthService(callers, view)),
+        "Health/Check": ("", health.check),
+        "Health/Watch": ("", health.watch),
     }
+    methods = [_method(name, *route, view, callers) for name, route in handlers.items()]
     async with view.polling():
-        node = view.nodes[own] if own else None
-        registration = node and asyncio.create_task(register_node(clerk, view, node))
+        if view.leader:
+            await _learn_limits(clerk)
+        # A request must not time out because it is, or waits behind, a large write.
+        background = [view.on_long_commands(callers.extend_timeouts), _poll_limits(clerk)]
+        if own:
+            background.append(register_node(clerk, view, view.nodes[own]))
+        tasks = [asyncio.create_task(coroutine) for coroutine in background]
         try:
-            yield [_method(name, *route, view, callers) for name, route in handlers.items()]
+            yield Api(methods, callers.request_bytes_max, health.node_metrics)
         finally:
-            if registration:
-                registration.cancel()
+            for task in tasks:
+                task.cancel()
             callers.close()
+
+
+async def _learn_limits(clerk: AsyncClerk) -> None:
+    with suppress(KvorumError):  # a node reports its limits even if it rejects the read
+        await clerk.call(op.changes(consistency="stale", timeout=LIMITS_TIMEOUT_S))
+
+
+async def _poll_limits(clerk: AsyncClerk) -> None:
+    while True:
+        await _learn_limits(clerk)
+        await asyncio.sleep(LIMITS_POLL_S)
 
 
 def _kv_handlers(kv: KeyValueService) -> Handlers:
     return {
         "KV/Range": ("kv/range", kv.range),
+        "KV/RangeStream": ("", kv.range_stream),
         "KV/Put": ("kv/put", kv.put),
         "KV/DeleteRange": ("kv/deleterange", kv.delete_range),
         "KV/Txn": ("kv/txn", kv.txn),
@@ -161,18 +193,19 @@ def _method(
     service, _, method = name.partition("/")
     descriptor = SERVICES[service].methods_by_name[method]
     request = GetMessageClass(descriptor.input_type)
-    path, json_path = f"/{descriptor.containing_service.full_name}/{method}", f"/v3/{json_path}"
+    path = f"/{descriptor.containing_service.full_name}/{method}"
+    json_path = json_path and f"/v3/{json_path}"
     if descriptor.server_streaming:
         return StreamMethod(path, json_path, request, _streaming(handler, callers))
     return UnaryMethod(path, json_path, request, _unary(handler, view, callers))
 
 
-def _streaming(handler: Callable[..., AsyncGenerator[Message, None]], callers: Callers) -> Stream:
+def _streaming(handler: Callable[..., AsyncGenerator[Response, None]], callers: Callers) -> Stream:
     """Wrap a streaming handler so that it runs as the caller and raises etcd's errors."""
 
     async def handle(
         requests: AsyncIterator[Message], context: Context
-    ) -> AsyncGenerator[Message, None]:
+    ) -> AsyncGenerator[Response, None]:
         callers.enter(context)
         try:
             async with aclosing(handler(requests, context)) as responses:
@@ -185,11 +218,11 @@ def _streaming(handler: Callable[..., AsyncGenerator[Message, None]], callers: C
 
 
 def _unary(
-    handler: Callable[..., Awaitable[Message]], view: ClusterView, callers: Callers
+    handler: Callable[..., Awaitable[Response]], view: ClusterView, callers: Callers
 ) -> Unary:
     """Wrap a unary handler so that it runs as the caller and raises etcd's errors."""
 
-    async def handle(request: Message, context: Context) -> Message:
+    async def handle(request: Message, context: Context) -> Response:
         view.check_leader(context)
         callers.enter(context)
         try:

@@ -23,8 +23,14 @@ UPDATE_INTERVAL_S = 0.1
 LEADERLESS_UPDATES_MAX = 10
 """Streams that require a leader fail after this many polls without one. Elections finish sooner."""
 
+LONG_COMMAND_S = 0.5
+"""A log entry counts as a long command once the leader has been applying it for this long."""
+
 STARTUP_TIMEOUT_S = 2.0
 """How long the gateway waits for a leader before it starts serving anyway."""
+
+LONG_READ_TIMEOUT_S = 600.0
+"""The timeout for a single read whose duration grows with the data, such as a count."""
 
 CLUSTER_ID_DIGITS = 16
 """The most hex digits of Kvorum's cluster ID that fit in etcd's 64-bit cluster ID."""
@@ -84,6 +90,21 @@ class ClusterView:
     def member_id(self) -> int:
         """The member ID that this gateway reports as its own."""
         return self.own or self._leader
+
+    @property
+    def long_read_timeout_s(self) -> float | None:
+        """The timeout for a read whose duration grows with the data; the default if leaderless."""
+        return LONG_READ_TIMEOUT_S if self._leader else None
+
+    async def on_long_commands(self, callback: Callable[[], None]) -> None:
+        """Call `callback` regularly while the leader is applying a long command. Never returns."""
+        applied_index = 0
+        while True:
+            await asyncio.sleep(LONG_COMMAND_S)
+            if status := self.statuses().get(self._leader):
+                if status.commit_index > status.applied_index == applied_index:
+                    callback()
+                applied_index = status.applied_index
 
     def header(self, revision: int) -> ResponseHeader:
         """Return the header for a response at this revision."""

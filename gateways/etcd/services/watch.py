@@ -2,25 +2,18 @@
 
 import asyncio
 import math
-from collections.abc import AsyncGenerator, AsyncIterator, Iterator
-from contextlib import ExitStack
+from collections import deque
+from collections.abc import AsyncGenerator, AsyncIterator
 
-from ....client import (
-    PAGE_BYTES,
-    AsyncWatch,
-    Compacted,
-    Event,
-    KvorumError,
-    PermissionDenied,
-    TooLarge,
-    op,
-)
+from ....client import Compacted, KvorumError, PermissionDenied, op
 from ..calls import CallFailed, Context
+from ..composite import Composite, Response
 from ..kv import ranges
-from ..protobuf import mvccpb_pb2 as mvcc
 from ..protobuf.etcdserverpb_pb2 import WatchCreateRequest, WatchRequest, WatchResponse
+from ..spool import Spool
 from .callers import Callers
-from .errors import PERMISSION_DENIED, TIMED_OUT, failed, to_etcd_error
+from .errors import PERMISSION_DENIED, TIMED_OUT, TOO_MANY_REQUESTS, failed, to_etcd_error
+from .feeds import Batch, Feed, Feeds, Subscription, fragments
 from .view import ClusterView
 
 PROGRESS_S = 60.0
@@ -33,19 +26,14 @@ resume.
 WATCHES_MAX = 50_000
 """The most watches per gateway. It is lower than a node's own limit on watches."""
 
-QUEUED_RESPONSES_MAX = 16
-"""The watches of a stream pause while this many responses are waiting for the client."""
+UNSENT_BATCHES_MAX = 2
+"""A watch is paused once this many of its batches are waiting for the client."""
+
+UNSENT_REPLIES_MAX = 16
+"""A stream handles no further requests while about this many replies are waiting for the client."""
 
 REVISION_CACHE_S = 0.02
 """How long the store's current revision is cached as the starting point for new watches."""
-
-BACKLOG_BYTES_MAX = 16_777_216
-"""As in etcd, a watch that has fallen behind gets its backlog in one response, up to this size."""
-
-FRAGMENT_BYTES_MAX = 1_572_864
-"""The size limit for each fragment of a response, if the client allows fragmentation."""
-
-FRAGMENT_OVERHEAD_BYTES, EVENT_OVERHEAD_BYTES = 128, 8
 
 ALL_WATCHES = -1
 """The watch ID of a response that concerns the whole stream."""
@@ -54,6 +42,8 @@ EMPTY_RANGE = "mvcc: watcher range is empty"
 DUPLICATE_ID = "mvcc: duplicate watch ID provided on the WatchStream"
 TOO_MANY_WATCHES = f"this gateway has reached its limit of {WATCHES_MAX} watches"
 
+_FRAGMENT = WatchResponse(fragment=True).SerializeToString()
+
 
 class WatchService:
     """Implements etcd's Watch call.
@@ -61,54 +51,50 @@ class WatchService:
     Attributes:
         callers: Provides a Kvorum client for the calling user.
         view: Provides the response headers.
+        feeds: Reads the events.
+        progress_s: The interval between progress notifications for idle watches.
+        watch_count: The number of open watches.
     """
 
-    def __init__(self, callers: Callers, view: ClusterView, progress_s: float = PROGRESS_S) -> None:
+    def __init__(
+        self, callers: Callers, view: ClusterView, spool: Spool, progress_s: float = PROGRESS_S
+    ) -> None:
         self.callers = callers
         self.view = view
-        self._progress_s = progress_s
-        self._watch_count = 0
+        self.feeds = Feeds(callers, view, spool)
+        self.progress_s = progress_s
+        self.watch_count = 0
         self._revision_read_at = -math.inf
-
-    @property
-    def is_full(self) -> bool:
-        """Whether the gateway has reached WATCHES_MAX."""
-        return self._watch_count >= WATCHES_MAX
 
     async def watch(
         self, requests: AsyncIterator[WatchRequest], context: Context
-    ) -> AsyncGenerator[WatchResponse, None]:
+    ) -> AsyncGenerator[Response, None]:
         """Create and cancel watches as the client requests, and stream their events."""
         stream = WatchStream(self)
         receiver = asyncio.create_task(stream.receive(self.view.while_leader(requests, context)))
         try:
             while True:
-                response = await stream.responses.get()
-                if isinstance(response, CallFailed):
-                    raise response
-                yield response
+                yield await stream.next_response()
         finally:
             receiver.cancel()
             stream.close()
 
-    def open(self, request: WatchCreateRequest, after: int, stack: ExitStack) -> AsyncWatch:
-        """Start watching for events after revision `after`, as the current user.
+    async def next_change(self, key: bytes, range_end: bytes, after: int) -> int:
+        """Wait for a key range to change after revision `after`, and return the new revision.
 
-        The watch ends when `stack` is closed.
+        Raises:
+            Compacted: The changes that follow `after` have been compacted.
         """
-        start, end = _watched_range(request)
-        watch = stack.enter_context(self.callers.watch_clerk()).watch(
-            start=start,
-            end=end,
-            after=after,
-            previous=request.prev_kv,
-            puts=WatchCreateRequest.NOPUT not in request.filters,
-            deletes=WatchCreateRequest.NODELETE not in request.filters,
-            progress=self._progress_s if request.progress_notify else None,
-        )
-        self._watch_count += 1
-        stack.callback(self._close, watch)
-        return watch
+        if self.watch_count >= WATCHES_MAX:
+            raise failed(TOO_MANY_REQUESTS)
+        start, end = ranges.bounds(key, range_end)
+        self.watch_count += 1
+        try:
+            with self.callers.watch_clerk(self.callers.login) as clerk:
+                async with clerk.watch(start=start, end=end, after=after) as watch:
+                    return (await anext(watch)).revision
+        finally:
+            self.watch_count -= 1
 
     async def recent_revision(self) -> int:
         """Return a recent store revision at which to start a new watch.
@@ -123,34 +109,63 @@ class WatchService:
             self._revision_read_at = now_s
         return self.callers.revision
 
-    def _close(self, watch: AsyncWatch) -> None:
-        watch.close()
-        self._watch_count -= 1
-
 
 class WatchStream:
-    """The watches that a client has created on one gRPC Watch stream.
+    """The watches that a client has created on one gRPC Watch stream, and their unsent responses.
+
+    A watch whose client does not keep up is detached from its feed, so that it delays no other
+    watch and buffers nothing more. It continues from the history once the client has caught up.
 
     Attributes:
         service: The service that owns the stream.
-        responses: The responses to send. An error ends the stream.
     """
 
     def __init__(self, service: WatchService) -> None:
         self.service = service
-        self.responses = asyncio.Queue[WatchResponse | CallFailed](QUEUED_RESPONSES_MAX)
         self._watchers: dict[int, Watcher] = {}
         self._next_id = 0
+        # The last response of each batch is paired with its watcher.
+        self._unsent: deque[tuple[Response, Watcher | None]] = deque()
+        self._paused: set[Watcher] = set()
+        self._failure: CallFailed | None = None
+        self._has_news = asyncio.Event()
+        self._has_sent = asyncio.Event()
+        self._lagging: set[Watcher] = set()  # the watchers that a progress request waits for
+        self._has_caught_up = asyncio.Event()
+
+    async def next_response(self) -> Response:
+        """Wait for the next response to send.
+
+        Raises:
+            CallFailed: The stream has failed.
+        """
+        while not self._unsent:
+            if self._failure is not None:
+                raise self._failure
+            self._has_news.clear()
+            await self._has_news.wait()
+        response, watcher = self._unsent.popleft()
+        self._has_sent.set()
+        if watcher is not None:
+            watcher.unsent_batches -= 1
+            if not watcher.unsent_batches and watcher in self._paused:
+                self._paused.remove(watcher)
+                self.service.feeds.attach(watcher)
+        return response
 
     async def receive(self, requests: AsyncIterator[WatchRequest]) -> None:
         """Handle the client's requests in order."""
         try:
             async for request in requests:
+                unsent_max = UNSENT_REPLIES_MAX + UNSENT_BATCHES_MAX * len(self._watchers)
+                while len(self._unsent) > unsent_max:
+                    self._has_sent.clear()
+                    await self._has_sent.wait()
                 match request.WhichOneof("request_union"):
                     case "create_request":
                         await self._create(request.create_request)
                     case "cancel_request":
-                        await self._cancel(request.cancel_request.watch_id)
+                        self._cancel(request.cancel_request.watch_id)
                     case "progress_request":
                         await self._report_progress()
         except CallFailed as failure:
@@ -158,27 +173,40 @@ class WatchStream:
         except KvorumError as error:
             self._fail(to_etcd_error(error))
 
-    async def on_watch_error(self, watch_id: int, error: KvorumError) -> None:
+    def send_batch(self, watcher: "Watcher", responses: list[Response]) -> None:
+        """Queue the responses for one batch, and pause the watcher if the client is behind."""
+        for fragment in responses[:-1]:
+            self._unsent.append((fragment, None))
+        self._unsent.append((responses[-1], watcher))
+        self._has_news.set()
+        watcher.unsent_batches += 1
+        if watcher.unsent_batches >= UNSENT_BATCHES_MAX:
+            self._paused.add(watcher)
+            self.service.feeds.detach(watcher)
+
+    def on_caught_up(self, watcher: "Watcher") -> None:
+        """Record that a pending progress request no longer has to wait for a watcher."""
+        self._lagging.discard(watcher)
+        if not self._lagging:
+            self._has_caught_up.set()
+
+    def on_watch_error(self, watcher: "Watcher", error: KvorumError | CallFailed) -> None:
         """Handle an error from one watch.
 
         A permanent error cancels only that watch. A temporary error fails the whole gRPC stream.
         """
-        if not isinstance(error, Compacted | PermissionDenied | TooLarge):
-            # Clients resume the watches of a failed stream, but never a cancelled watch.
-            self._fail(failed(TIMED_OUT))
-            return
-        response = self._cancel_response(watch_id)
         if isinstance(error, Compacted):
-            response.compact_revision = error.limit
-        else:
-            response.cancel_reason = str(error)
-        await self.responses.put(response)
-        self._watchers.pop(watch_id).close()
+            self._cancel(watcher.id, compact_revision=error.limit)
+        elif isinstance(error, PermissionDenied):
+            self._cancel(watcher.id, reason=str(error))
+        else:  # clients resume the watches of a failed stream, but never a cancelled watch
+            self._fail(failed(TIMED_OUT))
 
     def close(self) -> None:
-        """Stop all watches."""
-        while self._watchers:
-            self._watchers.popitem()[1].close()
+        """Stop all watches, and drop their unsent responses."""
+        for watcher in list(self._watchers.values()):
+            self._remove(watcher)
+        self._unsent.clear()
 
     async def _create(self, request: WatchCreateRequest) -> None:
         revision = await self.service.recent_revision()
@@ -186,12 +214,16 @@ class WatchStream:
         if reason := await self._reason_to_reject(request, revision):
             response.watch_id, response.canceled = ALL_WATCHES, True
             response.cancel_reason = reason
-            await self.responses.put(response)
+            self._send(response)
+            return
+        if self._failure is not None:
             return
         watch_id = response.watch_id = request.watch_id or self._allocate_id()
-        await self.responses.put(response)
+        self._send(response)
         after = max(0, request.start_revision - 1) if request.start_revision else revision
-        self._watchers[watch_id] = Watcher(self, watch_id, request, after)
+        watcher = self._watchers[watch_id] = Watcher(self, watch_id, request, after)
+        self.service.watch_count += 1
+        self.service.feeds.attach(watcher)
 
     async def _reason_to_reject(self, request: WatchCreateRequest, revision: int) -> str:
         end, callers = request.range_end, self.service.callers
@@ -199,9 +231,9 @@ class WatchStream:
             return EMPTY_RANGE
         if request.watch_id and request.watch_id in self._watchers:
             return DUPLICATE_ID
-        if self.service.is_full:
+        if self.service.watch_count >= WATCHES_MAX:
             return TOO_MANY_WATCHES
-        if not callers.is_anonymous:
+        if callers.login:
             try:
                 await callers.clerk.call(op.changes(*_watched_range(request), revision))
             except PermissionDenied:
@@ -214,14 +246,24 @@ class WatchStream:
         self._next_id += 1
         return self._next_id - 1
 
-    async def _cancel(self, watch_id: int) -> None:
-        if watcher := self._watchers.pop(watch_id, None):
-            watcher.close()
-            await self.responses.put(self._cancel_response(watch_id))
+    def _cancel(self, watch_id: int, compact_revision: int = 0, reason: str = "") -> None:
+        if watcher := self._watchers.get(watch_id):
+            self._remove(watcher)
+            response = WatchResponse(
+                header=self.service.view.header(self.service.callers.revision),
+                watch_id=watch_id,
+                canceled=True,
+                compact_revision=compact_revision,
+                cancel_reason=reason,
+            )
+            self._send(response)
 
-    def _cancel_response(self, watch_id: int) -> WatchResponse:
-        header = self.service.view.header(self.service.callers.revision)
-        return WatchResponse(header=header, watch_id=watch_id, canceled=True)
+    def _remove(self, watcher: "Watcher") -> None:
+        del self._watchers[watcher.id]
+        self._paused.discard(watcher)
+        self.service.watch_count -= 1
+        self.service.feeds.detach(watcher)
+        self.on_caught_up(watcher)
 
     async def _report_progress(self) -> None:
         """Answer a progress request by sending the store's current revision to the client.
@@ -230,132 +272,74 @@ class WatchStream:
         revision.
         """
         revision, _ = await self.service.callers.clerk.call(op.changes())
-        await asyncio.gather(*[watcher.catch_up(revision) for watcher in self._watchers.values()])
-        header = self.service.view.header(revision)
-        await self.responses.put(WatchResponse(header=header, watch_id=ALL_WATCHES))
+        self._lagging = {each for each in self._watchers.values() if each.after < revision}
+        for watcher in self._lagging:
+            watcher.wanted_revision = revision
+            if watcher.feed is not None:
+                watcher.feed.request_progress(revision)
+        if self._lagging:
+            self._has_caught_up.clear()
+            await self._has_caught_up.wait()
+        self._send(WatchResponse(header=self.service.view.header(revision), watch_id=ALL_WATCHES))
+
+    def _send(self, response: WatchResponse) -> None:
+        if self._failure is None:  # a progress report would claim that the dropped events were sent
+            self._unsent.append((response, None))
+            self._has_news.set()
 
     def _fail(self, failure: CallFailed) -> None:
+        self._failure = failure
         self.close()
-        while not self.responses.empty():
-            self.responses.get_nowait()
-        self.responses.put_nowait(failure)
+        self._has_news.set()
 
 
 class Watcher:
-    """Forwards the events of one watch to its stream, at the pace of the client."""
+    """One watch on a stream. It implements `Subscriber`.
+
+    Attributes:
+        id: The watch ID, which is unique within the stream.
+        unsent_batches: How many of its batches the stream has not sent yet.
+    """
 
     def __init__(
         self, stream: WatchStream, watch_id: int, request: WatchCreateRequest, after: int
     ) -> None:
+        self.id = watch_id
+        self.subscription = Subscription(
+            stream.service.callers.login,
+            *_watched_range(request),
+            previous=request.prev_kv,
+            puts=WatchCreateRequest.NOPUT not in request.filters,
+            deletes=WatchCreateRequest.NODELETE not in request.filters,
+            progress_s=stream.service.progress_s if request.progress_notify else None,
+        )
+        self.after = after
+        self.wanted_revision = 0
+        self.feed: Feed | None = None
+        self.unsent_batches = 0
         self._stream = stream
-        self._watch_id = watch_id
-        self._request = request
-        self._resources = ExitStack()
-        self._watch = stream.service.open(request, after, self._resources)
-        self._sent_revision = after  # all events up to this revision have been queued
-        self._catch_up: tuple[int, asyncio.Future[None]] | None = None
-        self._task = asyncio.create_task(self._run())
+        self._allows_fragments = request.fragment
+        self._id_field = WatchResponse(watch_id=watch_id).SerializeToString()
 
-    def catch_up(self, revision: int) -> asyncio.Future[None]:
-        """Return a future that completes once this watch has sent all events up to `revision`.
+    def on_batch(self, batch: Batch) -> None:
+        """Queue a batch's events, or a progress notification if the client has asked for those."""
+        self.after = batch.revision
+        if batch.parts or (self.subscription.progress_s and not self.wanted_revision):
+            head = batch.header + self._id_field
+            *others, last = fragments(batch.parts) if self._allows_fragments else (batch.parts,)
+            responses: list[Response] = [
+                Composite(WatchResponse, head + _FRAGMENT, "events", parts) for parts in others
+            ]
+            responses.append(Composite(WatchResponse, head, "events", last))
+            self._stream.send_batch(self, responses)
+        if 0 < self.wanted_revision <= self.after:
+            self.wanted_revision = 0
+            self._stream.on_caught_up(self)
 
-        The future also completes if the watch is closed.
-        """
-        future: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        self._catch_up = revision, future
-        if not self._finish_catch_up(self._sent_revision):
-            self._watch.request_progress(revision)
-        return future
-
-    def close(self) -> None:
-        """Stop the watch."""
-        self._task.cancel()
-        self._resources.close()
-        self._finish_catch_up(math.inf)
-
-    async def _run(self) -> None:
-        try:
-            while batch := await self._watch.poll_batch():
-                events = await self._with_backlog(batch)
-                revision = self._watch.revision
-                if events:
-                    await self._send(events, revision)
-                self._sent_revision = revision
-                was_requested = self._finish_catch_up(revision)
-                if self._request.progress_notify and not (events or was_requested):
-                    await self._notify_progress(revision)
-        except KvorumError as error:
-            await self._stream.on_watch_error(self._watch_id, error)
-
-    async def _with_backlog(self, batch: list[Event]) -> list[mvcc.Event]:
-        """Convert a batch of events to etcd's protobuf messages.
-
-        A large batch suggests that the watch is behind. In that case more events are fetched and
-        appended, up to about `BACKLOG_BYTES_MAX`.
-        """
-        events = _convert(batch)
-        size = sum(event.ByteSize() for event in events)
-        if size >= PAGE_BYTES:
-            self._watch.request_progress()
-            while size < BACKLOG_BYTES_MAX and batch and not batch[-1].is_progress:
-                batch = await self._watch.poll_batch()
-                more = _convert(batch)
-                size += sum(event.ByteSize() for event in more)
-                events += more
-        return events
-
-    async def _send(self, events: list[mvcc.Event], revision: int) -> None:
-        parts = list(_fragments(events)) if self._request.fragment else [events]
-        header = self._stream.service.view.header(revision)
-        for part in parts:
-            response = WatchResponse(
-                header=header, watch_id=self._watch_id, events=part, fragment=part is not parts[-1]
-            )
-            await self._stream.responses.put(response)
-
-    async def _notify_progress(self, revision: int) -> None:
-        if self._request.start_revision > revision:  # the watch may start in the future
-            current, _ = await self._stream.service.callers.clerk.call(op.changes())
-            if current < revision:
-                return
-        header = self._stream.service.view.header(revision)
-        await self._stream.responses.put(WatchResponse(header=header, watch_id=self._watch_id))
-
-    def _finish_catch_up(self, revision: float) -> bool:
-        if self._catch_up is None or self._catch_up[0] > revision:
-            return False
-        (_, future), self._catch_up = self._catch_up, None
-        if not future.cancelled():
-            future.set_result(None)
-        return True
+    def on_error(self, error: KvorumError | CallFailed) -> None:
+        """Cancel the watch or fail its stream."""
+        self._stream.on_watch_error(self, error)
 
 
 def _watched_range(request: WatchCreateRequest) -> tuple[bytes, bytes]:
     return ranges.bounds(request.key or ranges.NO_END, request.range_end)
-
-
-def _convert(events: list[Event]) -> list[mvcc.Event]:
-    """Convert events to etcd's messages, dropping progress notifications."""
-    messages = []
-    for event in events:
-        previous = event.previous and ranges.key_value(event.previous)
-        if item := event.item:
-            messages.append(mvcc.Event(kv=ranges.key_value(item), prev_kv=previous))
-        elif event.is_delete:
-            deleted = mvcc.KeyValue(key=event.key, mod_revision=event.revision)
-            messages.append(mvcc.Event(type=mvcc.Event.DELETE, kv=deleted, prev_kv=previous))
-    return messages
-
-
-def _fragments(events: list[mvcc.Event]) -> Iterator[list[mvcc.Event]]:
-    """Split events into groups that each fit into FRAGMENT_BYTES_MAX."""
-    part: list[mvcc.Event] = []
-    size = 0
-    for event in events:
-        length = event.ByteSize()
-        if part and size + length > FRAGMENT_BYTES_MAX - FRAGMENT_OVERHEAD_BYTES:
-            yield part
-            part, size = [], 0
-        part.append(event)
-        size += length + EVENT_OVERHEAD_BYTES
-    yield part

@@ -14,6 +14,7 @@ from google.protobuf.message import Message
 
 from ...connections import ConnectionTracker
 from ..calls import CallFailed, Context, Method, StatusCode, StreamMethod, UnaryMethod
+from ..composite import PIECE_BYTES, Composite, Response
 from .grpc import (
     NOT_GRPC_HEADERS,
     OK_TRAILERS,
@@ -21,15 +22,16 @@ from .grpc import (
     MessageBuffer,
     failure_trailers,
     framed,
+    length_prefix,
     read_headers,
 )
 from .http2 import BodyReceived, Http2Connection, Http2Error, RequestOpened
 
-REQUEST_BYTES_MAX = 2_097_152
-"""The largest request message, matching etcd's default."""
-
 UNSENT_BYTES_MAX = 262_144
-"""A streaming handler is paused while more bytes than this are waiting to be sent on its stream."""
+"""A call is paused while more bytes than this are waiting to be sent on its stream."""
+
+STALLED_S = 60.0
+"""A call is reset if its client stops reading a large message for this long, to free the spool."""
 
 WRITE_BYTES = 262_144
 """The maximum size of one socket write."""
@@ -51,11 +53,14 @@ class RequestStream:
 
     Args:
         message_type: The protobuf type of the requests.
+        bytes_max: The size limit for one message.
         acknowledge: Called with the number of bytes consumed, for flow control.
     """
 
-    def __init__(self, message_type: type[Message], acknowledge: Callable[[int], None]) -> None:
-        self._buffer = MessageBuffer(message_type, REQUEST_BYTES_MAX)
+    def __init__(
+        self, message_type: type[Message], bytes_max: int, acknowledge: Callable[[int], None]
+    ) -> None:
+        self._buffer = MessageBuffer(message_type, bytes_max)
         self._acknowledge = acknowledge
         self._waiter: Future[None] | None = None
         self._is_complete = False
@@ -108,10 +113,22 @@ class OpenCall:
 
 
 class GrpcConnection(asyncio.Protocol):
-    """The server side of one gRPC connection."""
+    """The server side of one gRPC connection.
 
-    def __init__(self, methods: Mapping[str, Method], tracker: ConnectionTracker) -> None:
+    Args:
+        methods: The methods to serve, by path.
+        tracker: Enforces the port's limits.
+        message_bytes_max: Returns the current size limit for one request message.
+    """
+
+    def __init__(
+        self,
+        methods: Mapping[str, Method],
+        tracker: ConnectionTracker,
+        message_bytes_max: Callable[[], int],
+    ) -> None:
         self._methods, self._tracker = methods, tracker
+        self._message_bytes_max = message_bytes_max
         self._loop = asyncio.get_running_loop()
         self._http2 = Http2Connection()
         self._calls: dict[int, OpenCall] = {}
@@ -188,7 +205,9 @@ class GrpcConnection(asyncio.Protocol):
             message = f"unknown method {headers.path}"
             self._fail(stream, CallFailed(StatusCode.UNIMPLEMENTED, message))
             return
-        requests = RequestStream(method.request, partial(self._acknowledge, stream))
+        requests = RequestStream(
+            method.request, self._message_bytes_max(), partial(self._acknowledge, stream)
+        )
         call = OpenCall(method, Context(headers.metadata, self._peer, self._common_name), requests)
         self._calls[stream] = call
         if headers.timeout_s is not None:
@@ -212,21 +231,23 @@ class GrpcConnection(asyncio.Protocol):
             self._fail(stream, error)
             return
         if request is not None:
-            coroutine = self._run_unary(stream, call.method, request, call.context)
+            coroutine = self._run_unary(stream, call.method, request, call)
             call.task = self._loop.create_task(coroutine)
         elif is_last:
             self._fail(stream, MISSING_REQUEST)
 
     async def _run_unary(
-        self, stream: int, method: UnaryMethod, request: Message, context: Context
+        self, stream: int, method: UnaryMethod, request: Message, call: OpenCall
     ) -> None:
         try:
-            response = await method.handler(request, context)
+            response = await method.handler(request, call.context)
+            self._http2.send_headers(stream, RESPONSE_HEADERS)
+            call.headers_sent = True
+            if not self._send_if_small(stream, response):
+                await self._send_in_pieces(stream, response)
         except Exception as error:  # noqa: BLE001 - a bug in one call must not affect others
             self._fail(stream, error)
         else:
-            self._http2.send_headers(stream, RESPONSE_HEADERS)
-            self._http2.send_body(stream, framed(response))
             self._http2.send_trailers(stream, OK_TRAILERS)
             self._close(stream)
 
@@ -237,16 +258,43 @@ class GrpcConnection(asyncio.Protocol):
         try:
             async with aclosing(method.handler(call.requests, call.context)) as responses:
                 async for response in responses:
-                    self._http2.send_body(stream, framed(response))
-                    self._flush_soon()
+                    if not self._send_if_small(stream, response):
+                        await self._send_in_pieces(stream, response)
+                    del response  # an idle stream must not keep its spooled data alive
                     if self._http2.unsent_bytes(stream) > UNSENT_BYTES_MAX:
-                        self._paused[stream] = self._loop.create_future()
-                        await self._paused[stream]
+                        await self._pause(stream)
         except Exception as error:  # noqa: BLE001 - a bug in one call must not affect others
             self._fail(stream, error)
         else:
             self._http2.send_trailers(stream, OK_TRAILERS)
             self._close(stream)
+
+    def _send_if_small(self, stream: int, response: Response) -> bool:
+        if isinstance(response, Composite) and response.size > PIECE_BYTES:
+            return False
+        self._http2.send_body(stream, framed(response))
+        self._flush_soon()
+        return True
+
+    async def _send_in_pieces(self, stream: int, response: Response) -> None:
+        """Send one large message at the pace at which the client reads it."""
+        assert isinstance(response, Composite)
+        self._http2.send_body(stream, length_prefix(response.size))
+        for piece in response.pieces():
+            while self._http2.unsent_bytes(stream) > UNSENT_BYTES_MAX:
+                unsent_bytes = self._http2.unsent_bytes(stream)
+                await asyncio.wait([self._pause(stream)], timeout=STALLED_S)
+                if self._http2.unsent_bytes(stream) == unsent_bytes:
+                    self._http2.reset(stream)  # trailers would have to wait behind the data
+                    raise CallFailed(StatusCode.UNAVAILABLE, "the client has stopped reading")
+            self._http2.send_body(stream, piece)
+        self._flush_soon()
+
+    def _pause(self, stream: int) -> Future[None]:
+        """Return a future that completes once the stream's unsent data is within the limit."""
+        self._flush_soon()
+        resumed = self._paused[stream] = self._loop.create_future()
+        return resumed
 
     def _fail(self, stream: int, error: Exception) -> None:
         if not isinstance(error, CallFailed):

@@ -9,10 +9,13 @@ from urllib.parse import quote
 from google.protobuf.message import DecodeError, Message
 
 from ..calls import CallFailed, StatusCode
+from ..composite import Composite, Response
 from .http2 import Headers
 
 PREFIX_BYTES = 5
 """Each message is prefixed by a one-byte compression flag and a four-byte length."""
+
+RESPONSE_BYTES_MAX = 2**32 - 1
 
 CONTENT_TYPE = b"application/grpc"
 
@@ -52,10 +55,25 @@ def failure_trailers(error: CallFailed) -> Headers:
     return ((b"grpc-status", b"%d" % error.code), (b"grpc-message", reason))
 
 
-def framed(message: Message) -> bytes:
+def framed(message: Response) -> bytes:
     """Serialize a message and add gRPC's length prefix."""
+    if isinstance(message, Composite):
+        return b"".join([length_prefix(message.size), *message.pieces()])
     data = message.SerializeToString()
-    return b"\0" + len(data).to_bytes(4, "big") + data
+    return length_prefix(len(data)) + data
+
+
+def length_prefix(message_bytes: int) -> bytes:
+    """Return the bytes that precede a message of the given size.
+
+    Raises:
+        CallFailed: gRPC cannot express the size.
+    """
+    if message_bytes > RESPONSE_BYTES_MAX:
+        sizes = f"({message_bytes} vs. {RESPONSE_BYTES_MAX})"
+        reason = f"grpc: trying to send message larger than max {sizes}"
+        raise CallFailed(StatusCode.RESOURCE_EXHAUSTED, reason)
+    return message_bytes.to_bytes(PREFIX_BYTES, "big")
 
 
 class MessageBuffer:

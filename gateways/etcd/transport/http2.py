@@ -10,6 +10,7 @@ from typing import NamedTuple
 import ngh2
 from ngh2 import Setting
 
+from ....client import VALUE_BYTES_LIMIT
 from .authority import AuthorityRewriter
 
 PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
@@ -18,8 +19,12 @@ PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 STREAMS_MAX = 4096
 """The maximum number of concurrent streams per connection."""
 
-STREAM_WINDOW_BYTES = 4_194_304
-"""The flow control window of a stream. It must be larger than the largest request."""
+STREAM_WINDOW_BYTES = 2 * (VALUE_BYTES_LIMIT + 1_048_576)
+"""The flow control window of a stream.
+
+A request is acknowledged only once it is complete, and nghttp2 reopens the window only once half of
+it is acknowledged. The largest request must therefore fit into half of the window.
+"""
 
 CONNECTION_WINDOW_BYTES = 1_073_741_824
 """The flow control window of a connection, large enough that streams do not block each other."""
@@ -123,6 +128,11 @@ class Http2Connection:
         """Queue trailers, which end the stream."""
         with suppress(ngh2.NGH2Error):
             self._connection.send_trailers(stream, headers)
+
+    def reset(self, stream: int) -> None:
+        """End a stream with an error at once, and drop its unsent data."""
+        with suppress(ngh2.NGH2Error):
+            self._connection.reset_stream(stream, ngh2.ErrorCode.INTERNAL_ERROR)
 
     def refuse_new_streams(self) -> None:
         """Queue a GOAWAY frame. Streams that are already open continue."""

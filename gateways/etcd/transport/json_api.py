@@ -3,16 +3,19 @@
 Field names match the .proto files, bytes are base64-encoded and 64-bit integers are strings.
 """
 
+import asyncio
 import json
 from collections.abc import AsyncGenerator, AsyncIterator, Iterable, Iterator
 from contextlib import aclosing
-from typing import Any
+from typing import Any, TypeGuard
 
 from google.protobuf.json_format import MessageToDict, ParseDict, ParseError
 from google.protobuf.message import Message
 
 from ...http import HttpRequest, HttpResponse
 from ..calls import CallFailed, Context, Method, StatusCode, StreamMethod, UnaryMethod
+from ..composite import PIECE_BYTES, Composite, Response, parsed
+from .probes import Probes
 
 JSON = "application/json"
 
@@ -37,23 +40,26 @@ METADATA_PREFIX = "grpc-metadata-"
 """The prefix of HTTP headers that carry gRPC metadata."""
 
 STATUS_PATH = "/v3/maintenance/status"
-RANGE_PATH = "/v3/kv/range"
 
 
 class JsonApi:
     """Translates JSON requests into calls to etcd API methods."""
 
     def __init__(self, methods: Iterable[Method]) -> None:
-        self._methods = {method.json_path: method for method in methods}
+        self._methods = {method.json_path: method for method in methods if method.json_path}
+        self._probes = Probes(self._call)
 
     async def handle(self, request: HttpRequest) -> HttpResponse:
-        """Serve an API method, `/version` or `/health`. Failed calls become error responses."""
+        """Serve an API method, `/version` or a health check. Failed calls become errors."""
         if "origin" in request.headers:
             return _text(403, "browser requests (with an Origin header) are not allowed")
         if request.path == "/version":
             return await self._version()
         if request.path == "/health":
-            return await self._health()
+            is_healthy = await self._probes.is_healthy()
+            return _json(200 if is_healthy else 503, {"health": str(is_healthy).lower()})
+        if outcome := await self._probes.run(request.path, request.query):
+            return _text(*outcome)
         method = self._methods.get(_canonical_path(request.path))
         if method is None:
             return _text(404, "Not Found")
@@ -75,17 +81,6 @@ class JsonApi:
         cluster = ".".join([*version.split(".")[:2], "0"])
         return _json(200, {"etcdserver": version, "etcdcluster": cluster})
 
-    async def _health(self) -> HttpResponse:
-        """Serve `/health` by attempting a linearizable read."""
-        try:
-            await self._call(RANGE_PATH, {"key": "aGVhbHRo", "keys_only": True}, hasleader="true")
-        except CallFailed as failure:
-            # With authentication enabled, this anonymous read is rejected. That still counts as
-            # healthy, because the `hasleader` check has already passed.
-            if failure.code != StatusCode.INVALID_ARGUMENT:  # "user name is empty"
-                return _json(503, {"health": "false"})
-        return _json(200, {"health": "true"})
-
     async def _call(self, path: str, fields: dict[str, Any], **metadata: str) -> dict[str, Any]:
         method = self._methods[path]
         assert isinstance(method, UnaryMethod)
@@ -102,7 +97,10 @@ async def _dispatch(method: Method, requests: list[Message], context: Context) -
     if isinstance(method, StreamMethod):
         return HttpResponse(200, JSON, _stream_responses(method, requests, context))
     request = requests[0] if requests else method.request()
-    return _json(200, _as_json(await method.handler(request, context)))
+    response = await method.handler(request, context)
+    if _is_large(response):
+        return HttpResponse(200, JSON, _large_line(response))
+    return _json(200, _as_json(response))
 
 
 async def _stream_responses(
@@ -112,11 +110,50 @@ async def _stream_responses(
     try:
         async with aclosing(method.handler(_async_iter(requests), context)) as responses:
             async for response in responses:
-                yield _line({"result": _as_json(response)})
+                if _is_large(response):
+                    async for piece in _large_line(response, b'{"result":', b"}"):
+                        yield piece
+                else:
+                    yield _line({"result": _as_json(response)})
+                del response  # an idle stream must not keep its spooled data alive
     except CallFailed as failure:
         status = _http_status(failure)
         error = {"grpc_code": failure.code, "http_code": status, "message": failure.message}
         yield _line({"error": error})
+
+
+def _is_large(response: Response) -> TypeGuard[Composite[Any]]:
+    return isinstance(response, Composite) and response.size > PIECE_BYTES
+
+
+async def _large_line(
+    response: Composite[Any], before: bytes = b"", after: bytes = b""
+) -> AsyncGenerator[bytes, None]:
+    """Yield a response as one line of JSON, letting other calls run between its pieces."""
+    for piece in _json_pieces(response):
+        yield before + piece
+        before = b""
+        await asyncio.sleep(0)
+    yield after + b"\n"
+
+
+def _json_pieces(response: Composite[Any]) -> Iterator[bytes]:
+    """Convert a response to JSON, one part at a time."""
+    if not _is_large(response):
+        yield _dumps(_as_json(response))
+        return
+    message_type, field = response.message_type, response.field
+    is_list = message_type.DESCRIPTOR.fields_by_name[field].is_repeated
+    head = _as_json(message_type.FromString(response.head))
+    yield _dumps(head | {field: []}).removesuffix(b"]}" if is_list else b"[]}")
+    for index, part in enumerate(filter(len, response.parts)):
+        separator = b"," if index else b""
+        if isinstance(part, Composite):
+            yield from filter(None, [separator])
+            yield from _json_pieces(part)
+        else:
+            yield separator + _dumps(_as_json(message_type.FromString(part[:]))[field])[1:-1]
+    yield b"]}" if is_list else b"}"
 
 
 async def _async_iter(requests: list[Message]) -> AsyncIterator[Message]:
@@ -143,8 +180,8 @@ def _context(request: HttpRequest) -> Context:
     return Context({name.removeprefix(METADATA_PREFIX): value for name, value in headers}, "")
 
 
-def _as_json(message: Message) -> dict[str, Any]:
-    return MessageToDict(message, preserving_proto_field_name=True)
+def _as_json(response: Response) -> dict[str, Any]:
+    return MessageToDict(parsed(response), preserving_proto_field_name=True)
 
 
 def _error_response(failure: CallFailed) -> HttpResponse:
@@ -162,7 +199,11 @@ def _json(status: int, payload: dict[str, Any]) -> HttpResponse:
 
 
 def _line(payload: dict[str, Any]) -> bytes:
-    return json.dumps(payload, separators=(",", ":")).encode() + b"\n"
+    return _dumps(payload) + b"\n"
+
+
+def _dumps(payload: object) -> bytes:
+    return json.dumps(payload, separators=(",", ":")).encode()
 
 
 def _text(status: int, message: str) -> HttpResponse:

@@ -1,4 +1,4 @@
-"""The Prometheus metrics of an etcd gateway's connections. docs/etcd.md lists them."""
+"""The Prometheus metrics of an etcd gateway and its node. docs/etcd.md lists them."""
 
 from collections.abc import Iterator
 
@@ -13,11 +13,11 @@ DROP_REASONS = {"refused": REFUSED, "idle": EVICTED, "memory": OVER_BUDGET}
 """Maps each value of the `reason` label to the log event that it counts."""
 
 
-class ConnectionMetrics(Collector):
-    """A Prometheus collector for the connections of one port."""
+class GatewayMetrics(Collector):
+    """A Prometheus collector for the connections of one port, and for a node if one is given."""
 
-    def __init__(self, tracker: ConnectionTracker) -> None:
-        self._tracker = tracker
+    def __init__(self, tracker: ConnectionTracker, node: Collector | None) -> None:
+        self._tracker, self._node = tracker, node
 
     def respond(self, request: HttpRequest) -> HttpResponse:
         """Return the metrics in the exposition format that the request accepts."""
@@ -46,3 +46,5 @@ class ConnectionMetrics(Collector):
         for reason, event in DROP_REASONS.items():
             dropped.add_metric([reason], tracker.dropped[event])
         yield dropped
+        if self._node is not None:
+            yield from self._node.collect()

@@ -4,24 +4,27 @@ import asyncio
 import socket
 import ssl
 from asyncio import StreamReader, StreamReaderProtocol, Transport
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 from typing import cast
 
 from ...connections import ConnectionTracker, connection_limit
 from ...http import HttpRequest, HttpResponse, HttpServer
-from ..calls import Method
+from ..calls import Api
 from .connection import GrpcConnection
 from .http2 import PREFACE
 from .json_api import JsonApi
-from .metrics import ConnectionMetrics
+from .metrics import GatewayMetrics
 
 HANDSHAKE_TIMEOUT_S = 10.0
 """How long a client has for the TLS handshake, and then again to send its first bytes."""
 
-JSON_BYTES_MAX = 4_194_304
-"""The largest JSON request body. Base64 makes a request a third larger than in gRPC."""
+MESSAGE_OVERHEAD_BYTES = 524_288
+"""As in etcd, a gRPC message may be this much larger than the size limit for write requests."""
+
+JSON_EXPANSION = 2
+"""A JSON request may be this many times as large as a gRPC message, because it uses base64."""
 
 SHUTDOWN_GRACE_S = 1.0
 """How long in-flight gRPC calls may continue after the port is closed."""
@@ -46,19 +49,16 @@ class Port:
     """Serves etcd API methods over gRPC and JSON, and the gateway's `/metrics`, on one port.
 
     Args:
-        methods: The methods to serve.
+        api: The methods and metrics to serve.
         connections: Enforces the limits for both protocols. By default the connection limit is
             derived from the file descriptor limit.
     """
 
-    def __init__(
-        self, methods: Iterable[Method], connections: ConnectionTracker | None = None
-    ) -> None:
-        methods = list(methods)
+    def __init__(self, api: Api, connections: ConnectionTracker | None = None) -> None:
         self.connections = connections or ConnectionTracker(connection_limit())
-        self._methods = {method.path: method for method in methods}
-        self._json_api, self._metrics = JsonApi(methods), ConnectionMetrics(self.connections)
-        self._http = HttpServer(self._handle_http, JSON_BYTES_MAX, self.connections)
+        self._api = api
+        self._methods = {method.path: method for method in api.methods}
+        self._json_api = JsonApi(api.methods)
 
     async def open(self, listener: socket.socket, tls: ssl.SSLContext | None = None) -> None:
         """Start accepting connections on a bound socket."""
@@ -85,13 +85,18 @@ class Port:
 
     async def _handle_http(self, request: HttpRequest) -> HttpResponse:
         if request.path == "/metrics":
-            return self._metrics.respond(request)
+            return GatewayMetrics(self.connections, await self._api.node_metrics()).respond(request)
         return await self._json_api.handle(request)
 
     def _protocol_for(self, first_bytes: bytes) -> asyncio.Protocol:
         if first_bytes.startswith(PREFACE):
-            return GrpcConnection(self._methods, self.connections)
-        return StreamReaderProtocol(StreamReader(), self._http.serve)
+            return GrpcConnection(self._methods, self.connections, self._message_bytes_max)
+        body_bytes_max = JSON_EXPANSION * self._message_bytes_max()
+        server = HttpServer(self._handle_http, body_bytes_max, self.connections)
+        return StreamReaderProtocol(StreamReader(), server.serve)
+
+    def _message_bytes_max(self) -> int:
+        return self._api.request_bytes_max() + MESSAGE_OVERHEAD_BYTES
 
 
 class ProtocolDetector(asyncio.Protocol):

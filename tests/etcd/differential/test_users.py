@@ -125,7 +125,10 @@ SCENARIO: list[tuple[str, Message]] = [
     ("ann", pb.AuthUserChangePasswordRequest(name="ann", password="q")),
     ("ann", pb.LeaseGrantRequest(TTL=60, ID=5)),
     ("root", pb.PutRequest(key=b"z", lease=5)),
-    ("ann", pb.LeaseRevokeRequest(ID=5)),
+    ("root", pb.LeaseGrantRequest(TTL=60, ID=6)),
+    ("root", pb.PutRequest(key=b"y", lease=6)),
+    ("ann", pb.LeaseRevokeRequest(ID=6)),
+    ("root", pb.LeaseRevokeRequest(ID=6)),
     ("ann", pb.LeaseTimeToLiveRequest(ID=5, keys=True)),
     ("ann", pb.LeaseTimeToLiveRequest(ID=5)),
     ("root", pb.LeaseRevokeRequest(ID=5)),
@@ -177,7 +180,7 @@ def transcript(connection: EtcdConnection) -> list[str]:
             tokens[request.name] = response.token  # type: ignore[attr-defined]
             response.token = "any"
         fields: Any = normalize(response, base)
-        if isinstance(fields, dict):  # in Kvorum, user changes also advance the revision
+        if isinstance(fields, dict) and method_name(request).startswith(("Auth", "Cluster")):
             fields = {name: value for name, value in fields.items() if name not in IGNORED}
         responses.append(f"{user}: {method_name(request)} {request} -> {fields}")
     return responses

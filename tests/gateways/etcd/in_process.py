@@ -1,8 +1,9 @@
 """Calls the gateway's services directly, without a transport, on a real single-node cluster."""
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
+from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import aclosing, asynccontextmanager
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -12,7 +13,8 @@ from kvorum import AsyncClerk, Cluster
 from kvorum.actors.net.keys import read_key
 from kvorum.client import Credentials
 from kvorum.config import local_nodes
-from kvorum.gateways.etcd.calls import CallFailed, Context, Method
+from kvorum.gateways.etcd.calls import Api, CallFailed, Context, StreamMethod, UnaryMethod
+from kvorum.gateways.etcd.composite import parsed
 from kvorum.gateways.etcd.services.table import serving
 from kvorum.messages.access import operator_secret
 
@@ -22,14 +24,15 @@ TIMEOUT_S = 60
 class Gateway:
     """The methods of one gateway, and a native clerk for the same cluster."""
 
-    def __init__(self, methods: Iterable[Method], clerk: AsyncClerk) -> None:
-        self.clerk = clerk
-        self._methods: dict[type[Message], Any] = {method.request: method for method in methods}
+    def __init__(self, api: Api, clerk: AsyncClerk) -> None:
+        self.api, self.clerk = api, clerk
+        self._methods = {(type(method), method.request): method.handler for method in api.methods}
 
     async def call(self, request: Message, token: str = "", common_name: str = "") -> Any:  # noqa: ANN401
         """Make a unary call. `common_name` stands in for a client certificate."""
         context = Context({"token": token}, "", common_name)
-        return await self._methods[type(request)].handler(request, context)
+        handler: Any = self._methods[UnaryMethod, type(request)]
+        return parsed(await handler(request, context))
 
     async def error(self, request: Message, token: str = "", common_name: str = "") -> str:
         """Make a unary call that must fail, and return the error message."""
@@ -48,12 +51,16 @@ class Gateway:
             while True:
                 yield await queue.get()
 
-        handler = self._methods[request_type].handler
+        handler: Any = self._methods[StreamMethod, request_type]
         async with aclosing(handler(requests(), Context({}, ""))) as responses:
-            yield queue.put_nowait, responses
+            yield queue.put_nowait, (parsed(response) async for response in responses)
 
 
-def run(scenario: Callable[[Gateway], Awaitable[None]], progress_s: float = 60) -> None:
+def run(
+    scenario: Callable[[Gateway], Awaitable[None]],
+    progress_s: float = 60,
+    config: Path | None = None,
+) -> None:
     """Run a scenario against a gateway for a new cluster."""
 
     async def main(cluster: Cluster) -> None:
@@ -61,10 +68,10 @@ def run(scenario: Callable[[Gateway], Awaitable[None]], progress_s: float = 60) 
         operator = Credentials(secret=operator_secret(read_key(cluster.directory).secret))
         async with (
             AsyncClerk(cluster.endpoints, login=operator) as clerk,
-            serving(clerk, [node], lambda _: "", progress_s=progress_s) as methods,
+            serving(clerk, [node], lambda _: "", progress_s=progress_s) as api,
             asyncio.timeout(TIMEOUT_S),
         ):
-            await scenario(Gateway(methods, clerk))
+            await scenario(Gateway(api, clerk))
 
-    with Cluster(1) as cluster:
+    with Cluster(1, config=config) as cluster:
         asyncio.run(main(cluster))

@@ -6,7 +6,7 @@ import socket
 import subprocess
 import sys
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, closing, contextmanager, suppress
 from http.client import HTTPConnection, HTTPException
 from pathlib import Path
 from typing import Any
@@ -93,6 +93,17 @@ def test_a_sidecar_starts_and_stops_with_its_node(cluster: Cluster):
     cluster.start("node1")
     response = until(lambda: call(PORT, "/v3/kv/range", key="YQ=="), what="the gateway restarts")
     assert response["count"] == "1"
+
+
+def test_a_sidecar_serves_health_checks_and_its_nodes_metrics(cluster: Cluster):  # noqa: ARG001
+    def get(path: str) -> str:
+        with closing(HTTPConnection("127.0.0.1", PORT, timeout=TIMEOUT_S)) as connection:
+            connection.request("GET", path)
+            return connection.getresponse().read().decode()
+
+    until(lambda: get("/readyz") == "ok\n", what="the gateway is ready")
+    assert get("/livez") == "ok\n"
+    assert {"kvorum_raft_is_leader 1.0", "kvorum_spaces 1.0"} <= set(get("/metrics").splitlines())
 
 
 def test_a_standalone_gateway_advertises_its_own_url(cluster: Cluster):

@@ -9,6 +9,7 @@ from google.protobuf.descriptor_pb2 import FileDescriptorProto, FileDescriptorSe
 from kvorum.gateways.etcd.protobuf import (
     authpb_pb2,
     etcdserverpb_pb2,
+    healthpb_pb2,
     mvccpb_pb2,
     v3electionpb_pb2,
     v3lockpb_pb2,
@@ -20,7 +21,8 @@ FOLDER = "kvorum/gateways/etcd/protobuf"
 
 @pytest.mark.skipif(shutil.which("protoc") is None, reason="protoc is not installed")
 @pytest.mark.parametrize(
-    "module", [authpb_pb2, etcdserverpb_pb2, mvccpb_pb2, v3electionpb_pb2, v3lockpb_pb2]
+    "module",
+    [authpb_pb2, etcdserverpb_pb2, healthpb_pb2, mvccpb_pb2, v3electionpb_pb2, v3lockpb_pb2],
 )
 def test_generated_modules_are_up_to_date(module, tmp_path):
     """Compares descriptors, because the generated code differs between protoc versions."""

@@ -1,11 +1,17 @@
-"""The KV and Maintenance services."""
+"""The KV, Lease, Maintenance and Health services."""
 
 import asyncio
 from io import BytesIO
+from typing import Any
+
+import pytest
 
 from kvorum import AsyncClerk, op
-from kvorum.gateways.etcd.kv import service
+from kvorum.gateways.etcd import spool
+from kvorum.gateways.etcd.calls import CallFailed, StatusCode
+from kvorum.gateways.etcd.kv import ranges, service
 from kvorum.gateways.etcd.protobuf import etcdserverpb_pb2 as pb
+from kvorum.gateways.etcd.protobuf.healthpb_pb2 import HealthCheckRequest, HealthCheckResponse
 from kvorum.gateways.etcd.protobuf.mvccpb_pb2 import KeyValue
 from kvorum.gateways.etcd.services.callers import Callers
 from kvorum.messages.client import STALE
@@ -40,9 +46,124 @@ def test_paginated_list_is_counted_only_once(monkeypatch):
 
         await gateway.clerk.put_many(dict.fromkeys("abcdefghi", "1"))
         assert await count_from(b"a") == 9
-        monkeypatch.delattr(AsyncClerk, "count")
+        monkeypatch.delattr(op, "count")
 
         assert [await count_from(b"b\0"), await count_from(b"d\0")] == [7, 5]
+
+    run(scenario)
+
+
+def test_large_ranges_are_spooled_and_served_in_parallel(monkeypatch):
+    monkeypatch.setattr(spool, "MEMORY_BYTES_MAX", 0)
+    monkeypatch.setattr(spool, "WRITERS_MAX", 2)
+    keys = [b"%05d" % number for number in range(2_500)]
+    everything: dict[str, Any] = {"key": b"0", "range_end": b"9"}
+
+    async def scenario(gateway: Gateway) -> None:
+        await gateway.clerk.batch([op.put(key, key) for key in keys])
+        for response in await asyncio.gather(
+            *(gateway.call(pb.RangeRequest(**everything)) for _ in range(4))
+        ):
+            assert ([kv.value for kv in response.kvs], response.count) == (keys, len(keys))
+        deleted = await gateway.call(pb.DeleteRangeRequest(**everything, prev_kv=True))
+        assert ([kv.value for kv in deleted.prev_kvs], deleted.deleted) == (keys, len(keys))
+
+    run(scenario)
+
+
+def test_range_of_the_current_state_survives_a_compaction_between_its_pages(monkeypatch):
+    finish, values = ranges.RangeReader.finish, list[str]()
+
+    async def scenario(gateway: Gateway) -> None:
+        async def compact_first(*args: Any):  # noqa: ANN401
+            if values:
+                await gateway.clerk.admin.compact(await gateway.clerk.put("b", values.pop()))
+            return await finish(*args)
+
+        monkeypatch.setattr(ranges.RangeReader, "finish", compact_first)
+        await gateway.clerk.batch([op.put("a", "x" * 600_000), op.put("b", "1")])
+        request = pb.RangeRequest(key=b"a", range_end=b"z")
+        values.append("2")
+        response = await gateway.call(request)
+        assert response.kvs[1].value == b"2"
+        values.append("3")
+        request.revision = response.header.revision
+        assert "compacted" in await gateway.error(request)
+
+    run(scenario)
+
+
+def test_merged_range_stream_equals_the_range():
+    async def streamed(gateway: Gateway, request: pb.RangeRequest) -> list[pb.RangeResponse]:
+        async with gateway.stream(pb.RangeRequest) as (send, responses):
+            send(request)
+            return [response.range_response async for response in responses]
+
+    async def scenario(gateway: Gateway) -> None:
+        await gateway.clerk.batch([op.put(key, "x" * 600_000) for key in "abc"])
+        for options, messages in (
+            ({}, 4),
+            ({"limit": 2}, 3),
+            ({"count_only": True}, 1),
+            ({"keys_only": True}, 1),
+        ):
+            request, merged = pb.RangeRequest(key=b"a", range_end=b"z"), pb.RangeResponse()
+            request.MergeFrom(pb.RangeRequest(**options))
+            parts = await streamed(gateway, request)
+            for part in parts:
+                merged.MergeFrom(part)
+            assert merged == await gateway.call(request)
+            assert [part.HasField("header") for part in parts] == [False] * (messages - 1) + [True]
+        with pytest.raises(CallFailed) as failure:
+            await streamed(gateway, pb.RangeRequest(key=b"a", min_mod_revision=1))
+        assert failure.value.code == StatusCode.UNIMPLEMENTED
+
+    run(scenario)
+
+
+def test_request_size_limit_follows_the_clusters_setting(tmp_path):
+    value, config = bytes(5 * 2**20), tmp_path / "config.yaml"
+    config.write_text(f"limits: {{value_bytes_max: {len(value) + 100}}}")
+
+    async def scenario(gateway: Gateway) -> None:
+        assert gateway.api.request_bytes_max() == len(value) + 100
+        await gateway.call(pb.PutRequest(key=b"a", value=value))
+        assert (await gateway.call(pb.RangeRequest(key=b"a"))).kvs[0].value == value
+        too_large = pb.PutRequest(key=b"a" * 100, value=value)
+        assert await gateway.error(too_large) == "request is too large"
+
+    run(scenario, config=config)
+
+
+def test_renewals_of_one_stream_overlap_and_are_answered_in_order(monkeypatch):
+    submit, submitted = AsyncClerk.submit, []
+
+    def record(clerk, request):
+        submitted.append(request)
+        return submit(clerk, request)
+
+    async def scenario(gateway: Gateway) -> None:
+        await gateway.clerk.batch([op.grant(100, lease=1), op.grant(300, lease=3)])
+        monkeypatch.setattr(AsyncClerk, "submit", record)
+        async with gateway.stream(pb.LeaseKeepAliveRequest) as (send, responses):
+            for lease in (3, 2, 1):
+                send(pb.LeaseKeepAliveRequest(ID=lease))
+            received = [await anext(responses)]
+            assert len(submitted) == 3
+            received += [await anext(responses), await anext(responses)]
+        assert [(each.ID, each.TTL) for each in received] == [(3, 300), (2, 0), (1, 100)]
+
+    run(scenario)
+
+
+def test_health_service_knows_only_the_empty_service_name():
+    async def scenario(gateway: Gateway) -> None:
+        assert (await gateway.call(HealthCheckRequest())).status == HealthCheckResponse.SERVING
+        assert await gateway.error(HealthCheckRequest(service="other")) == "unknown service"
+        for name, status in (("", "SERVING"), ("other", "SERVICE_UNKNOWN")):
+            async with gateway.stream(HealthCheckRequest) as (send, responses):
+                send(HealthCheckRequest(service=name))
+                assert await anext(responses) == HealthCheckResponse(status=status)
 
     run(scenario)
 

@@ -9,6 +9,8 @@ from io import BytesIO
 
 import pytest
 
+from kvorum.backup.file import BackupError, BackupReader
+from kvorum.client import Item
 from kvorum.gateways.etcd import bbolt
 from kvorum.gateways.etcd.protobuf.mvccpb_pb2 import KeyValue
 from kvorum.gateways.etcd.snapshot import write_snapshot
@@ -17,14 +19,10 @@ REVISION = 4_000
 LARGE_VALUE = b"v" * 3 * bbolt.PAGE_BYTES
 
 
-def items() -> list[KeyValue]:
+def items() -> list[Item]:
     """Return enough keys to need branch pages, two per revision, with one overflowing value."""
     return [
-        KeyValue(
-            key=b"%d" % number,
-            value=LARGE_VALUE if number == 7 else b"v",
-            mod_revision=2 + number // 2,
-        )
+        Item(b"%d" % number, LARGE_VALUE if number == 7 else b"v", 1, 2, 2 + number // 2)
         for number in range(3_000)
     ]
 
@@ -57,11 +55,14 @@ def read_buckets(data: bytes) -> dict[bytes, list[tuple[bytes, bytes]]]:
 
 def test_buckets_are_sorted_by_revision_and_lease_id():
     file = BytesIO()
-    write_snapshot(file, REVISION, items(), {7: 60, 300: 5})
+    write_snapshot(file, REVISION, items(), {300: 5, 7: 60})
 
     buckets = read_buckets(file.read())
     keys = buckets[b"key"]
-    assert [KeyValue.FromString(value) for _, value in keys] == items()
+    assert [KeyValue.FromString(value) for _, value in keys] == [
+        KeyValue(key=key, value=value, version=1, create_revision=2, mod_revision=revision)
+        for key, value, _, _, revision, *_ in items()
+    ]
     assert [key for key, _ in keys] == sorted({key for key, _ in keys})
     assert keys[3][0] == (3).to_bytes(8, "big") + b"_" + (1).to_bytes(8, "big")
     assert buckets[b"lease"] == [
@@ -69,6 +70,13 @@ def test_buckets_are_sorted_by_revision_and_lease_id():
         ((300).to_bytes(8, "big"), b"\x08\xac\x02\x10\x05"),
     ]
     assert buckets[b"authUsers"] == []
+
+
+def test_backup_reader_says_how_to_restore_an_etcd_snapshot():
+    file = BytesIO()
+    write_snapshot(file, REVISION, [], {})
+    with pytest.raises(BackupError, match=r"etcdctl snapshot restore .* `kvorum etcd import"):
+        BackupReader(file)
 
 
 @pytest.mark.skipif(shutil.which("etcdctl") is None, reason="etcdctl is not installed")

@@ -1,12 +1,17 @@
 """Translated etcd transactions, executed by the reference model."""
 
+import asyncio
 from typing import Any
 
 import pytest
 
-from kvorum.client import NESTING_MAX
+from kvorum.client import NESTING_MAX, Compacted
 from kvorum.gateways.etcd.calls import CallFailed
-from kvorum.gateways.etcd.kv.txn import ResponseBuilder, translate, validate
+from kvorum.gateways.etcd.composite import parsed
+from kvorum.gateways.etcd.kv import txn as translation
+from kvorum.gateways.etcd.kv.ranges import RangeReader
+from kvorum.gateways.etcd.kv.responses import ResponseBuilder
+from kvorum.gateways.etcd.kv.txn import translate, validate
 from kvorum.gateways.etcd.protobuf.etcdserverpb_pb2 import (
     Compare,
     DeleteRangeRequest,
@@ -16,6 +21,7 @@ from kvorum.gateways.etcd.protobuf.etcdserverpb_pb2 import (
     ResponseHeader,
     TxnRequest,
 )
+from kvorum.gateways.etcd.spool import Spool
 from kvorum.kv.commands.command import Rejected
 from kvorum.sim.invariants.model import Model
 from tests.kv.requests import do, fill, values_of
@@ -52,17 +58,29 @@ def request(*success: RequestOp, when=(), failure=()):
     return TxnRequest(compare=compares, success=success, failure=failure)
 
 
-def execute(model, outer, *, defer_reads=False):
+class ModelClerk:
+    """Serves the reads that follow a transaction from the model."""
+
+    def __init__(self, model: Model) -> None:
+        self._model = model
+
+    async def call(self, read):
+        return do(self._model, read)
+
+
+def execute(model, outer, clerk_type: Any = ModelClerk):  # noqa: ANN401
     validate(outer, ops_max=128)
-    result = do(model, translate(outer, defer_reads=defer_reads))
-    return ResponseBuilder(outer, result, ResponseHeader(revision=model.revision))
+    result = do(model, translate(outer))
+    header = ResponseHeader(revision=model.revision)
+    builder = ResponseBuilder(RangeReader(Spool()), clerk_type(model), header)
+    return parsed(asyncio.run(builder.txn_response(outer, result)))
 
 
 def test_nested_compares_are_evaluated_before_the_first_write(model):
     inner = txn(put(b"b", b"it was missing"), get(b"a"), when=[(b"a", IS_MISSING)])
     other = txn(put(b"c", b"1"), when=[(b"a", EXISTS)], failure=[get(b"b"), put(b"c", b"2")])
 
-    response = execute(model, request(put(b"a", b"1"), inner, other)).response
+    response = execute(model, request(put(b"a", b"1"), inner, other))
 
     first, second = (response.responses[index].response_txn for index in (1, 2))
     assert (response.succeeded, first.succeeded, second.succeeded) == (True, True, False)
@@ -76,25 +94,46 @@ def test_prev_kv_returns_the_replaced_and_deleted_keys(model):
     fill(model, {"a": "1", "b": "2", "c": "3"})
 
     outer = request(put(b"a", b"4", prev_kv=True), delete(b"b", b"d", prev_kv=True))
-    first, second = execute(model, outer).response.responses
+    first, second = execute(model, outer).responses
 
     assert first.response_put.prev_kv.value == b"1"
     assert [kv.value for kv in second.response_delete_range.prev_kvs] == [b"2", b"3"]
     assert second.response_delete_range.deleted == 2
 
 
-def test_deferred_reads_see_the_state_at_their_position(model):
-    fill(model, {"a": "1"})
-
-    outer = request(get(b"a"), put(b"a", b"2", prev_kv=True), get(b"a", b"c"), put(b"b"))
-    builder = execute(model, outer, defer_reads=True)
-
-    assert builder.has_written
-    assert [read.spans(3, has_written=True) for read in builder.deferred] == [
-        [(b"a", b"a\0", 2)],
-        [(b"a", b"a\0", 2)],
-        [(b"a", b"a\0", 3), (b"a\0", b"c", 2)],
+def test_later_pages_of_a_read_see_the_state_at_its_position(model, monkeypatch):
+    monkeypatch.setattr(translation, "FIRST_PAGE_KEYS", 1)
+    fill(model, {"a": "1", "b": "2", "c": "3", "e": "4"})
+    everything, limited = get(b"a", b"z"), get(b"a", b"z", limit=2)
+    outer = request(
+        *(everything, put(b"d", b"5"), everything, limited),
+        *(delete(b"a", b"d", prev_kv=True), everything, get(b"a", b"z", count_only=True)),
+        put(b"e", b"6"),
+    )
+    responses = execute(model, outer).responses
+    reads = [each.response_range for each in responses if each.HasField("response_range")]
+    assert [(b"".join(kv.value for kv in read.kvs), read.count, read.more) for read in reads] == [
+        (b"1234", 4, False),
+        (b"12354", 5, False),
+        (b"12", 5, True),
+        (b"54", 2, False),
+        (b"", 2, False),
     ]
+    assert [model.revision - read.header.revision for read in reads] == [1, 0, 0, 0, 0]
+    assert [kv.value for kv in responses[4].response_delete_range.prev_kvs] == [b"1", b"2", b"3"]
+
+
+def test_failed_read_after_the_commit_does_not_claim_that_nothing_changed(model, monkeypatch):
+    class CompactedClerk(ModelClerk):
+        async def call(self, read):  # noqa: ARG002
+            raise Compacted("the revision is compacted")
+
+    monkeypatch.setattr(translation, "FIRST_PAGE_KEYS", 1)
+    fill(model, {"a": "1", "b": "2"})
+    with pytest.raises(Compacted):
+        execute(model, request(get(b"a", b"z")), CompactedClerk)
+    with pytest.raises(CallFailed, match="request timed out"):
+        execute(model, request(get(b"a", b"z"), put(b"c")), CompactedClerk)
 
 
 def test_key_may_be_written_twice_only_in_alternative_branches():
@@ -141,7 +180,7 @@ def test_ignore_lease_requires_an_existing_key(model):
 def test_negative_operand_is_compared_normally(model):
     outer = TxnRequest(compare=[Compare(result=Compare.GREATER, key=b"a", version=-1)])
 
-    assert execute(model, outer).response.succeeded
+    assert execute(model, outer).succeeded
 
 
 def test_many_sibling_transactions_are_accepted(model):

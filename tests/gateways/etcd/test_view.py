@@ -32,6 +32,23 @@ def test_current_leader(own: int | None, leader: int):
     assert current_leader({each.node: each for each in statuses}, own) == leader
 
 
+def test_only_an_entry_that_the_leader_keeps_applying_counts_as_a_long_command(monkeypatch):
+    monkeypatch.setattr("kvorum.gateways.etcd.services.view.LONG_COMMAND_S", 0)
+    view = ClusterView([], lambda _: "", 1, Encryption())
+    indexes = [(5, 5), (5, 5), (7, 6), (9, 8), (9, 8), (9, 8), (9, 9)]  # committed and applied
+    reported_at = []
+
+    def statuses():
+        committed, applied = indexes.pop(0)
+        return {2: status(2, 2, 1)._replace(commit_index=committed, applied_index=applied)}
+
+    monkeypatch.setattr(view, "statuses", statuses)
+    monkeypatch.setattr(view, "_leader", 2)
+    with pytest.raises(IndexError):
+        asyncio.run(view.on_long_commands(lambda: reported_at.append(len(indexes))))
+    assert reported_at == [2, 1]
+
+
 def test_stream_survives_an_election_but_not_a_lost_quorum(monkeypatch):
     """Kubernetes lists everything again whenever its watches end."""
     monkeypatch.setattr("kvorum.gateways.etcd.services.view.UPDATE_INTERVAL_S", 0)

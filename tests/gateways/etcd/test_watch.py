@@ -1,5 +1,7 @@
 """The Watch service."""
 
+import asyncio
+import random
 from typing import Any
 
 import pytest
@@ -7,13 +9,14 @@ import pytest
 from kvorum import Unavailable, op
 from kvorum.client import AsyncWatch
 from kvorum.gateways.etcd.calls import CallFailed, StatusCode
+from kvorum.gateways.etcd.composite import encode_events
 from kvorum.gateways.etcd.protobuf.etcdserverpb_pb2 import (
     WatchCancelRequest,
     WatchCreateRequest,
     WatchProgressRequest,
     WatchRequest,
 )
-from kvorum.gateways.etcd.services import callers
+from kvorum.gateways.etcd.services import callers, feeds
 from kvorum.gateways.etcd.services.watch import ALL_WATCHES
 from tests.gateways.etcd.in_process import Gateway, run
 
@@ -78,6 +81,97 @@ def test_backlog_comes_in_one_response_or_in_fragments():
         assert (len(whole.events), whole.fragment) == (3, False)
         assert [len(part.events) for part in parts] == [1, 1, 1]
         assert [part.fragment for part in parts] == [True, True, False]
+
+    run(scenario)
+
+
+def test_large_revision_is_delivered_whole(monkeypatch):
+    monkeypatch.setattr(feeds, "SLICE_EVENTS", 300)
+    monkeypatch.setattr(feeds, "FRAGMENT_BYTES_MAX", 20_000)
+    keys = [b"%05d" % number for number in range(2_500)]
+
+    async def scenario(gateway: Gateway) -> None:
+        last = (await gateway.clerk.batch([op.put(key, key) for key in keys]))[-1]
+        await gateway.clerk.delete_prefix("0")
+        _, whole = await exchange(gateway, create(start_revision=last + 1, prev_kv=True))
+        _, *parts = await exchange(gateway, create(start_revision=last + 1, fragment=True))
+        assert [event.prev_kv.value for event in whole.events] == keys
+        assert [event.kv.key for part in parts for event in part.events] == keys
+        assert [part.fragment for part in parts] == [True] * (len(parts) - 1) + [False]
+        assert len(parts) > 1
+
+    run(scenario)
+
+
+def test_watchers_of_one_range_share_one_encoding_once_they_have_caught_up(monkeypatch):
+    encoded: list[bytes] = []
+
+    def record(events):
+        encoded.extend(event.key for event in events)
+        return encode_events(events)
+
+    monkeypatch.setattr(feeds, "encode_events", record)
+
+    async def scenario(gateway: Gateway) -> None:
+        await gateway.clerk.batch([op.put(key, "") for key in "abc"])
+        async with gateway.stream(WatchRequest) as (send, responses):
+            for start_revision in (0, 2, 3, 4, 0):
+                send(create(start_revision=start_revision))
+            for key in (b"d", b"e"):
+                send(PROGRESS)
+                while (await anext(responses)).watch_id != ALL_WATCHES:
+                    pass
+                await gateway.clerk.put(key, "")
+                assert len({(await anext(responses)).watch_id for _ in range(5)}) == 5
+        assert encoded.count(b"e") == 1
+
+    run(scenario)
+
+
+def test_stalled_stream_delays_no_other_and_misses_nothing():
+    async def scenario(gateway: Gateway) -> None:
+        async with (
+            gateway.stream(WatchRequest) as (send_slow, slow),
+            gateway.stream(WatchRequest) as (send_fast, fast),
+        ):
+            for send, responses in ((send_slow, slow), (send_fast, fast)):
+                send(create())
+                await anext(responses)
+            for revision in range(2, 12):
+                await gateway.clerk.put("a", "")
+                assert (await anext(fast)).events[0].kv.mod_revision == revision
+            batches = [(await anext(slow)).events for _ in range(3)]
+        revisions = [[event.kv.mod_revision for event in events] for events in batches]
+        assert revisions == [[2], [3], list(range(4, 12))]
+
+    run(scenario)
+
+
+def test_every_watcher_gets_each_event_once_wherever_it_starts():
+    """Watchers join at random revisions, including future ones, while keys are being written."""
+    last, choice = 300, random.Random(1)
+
+    async def watch(gateway: Gateway, joins_at: int, start: int) -> None:
+        await gateway.clerk.call(op.changes(after=joins_at - 1, consistency="wait"))
+        received: list[int] = []
+        async with gateway.stream(WatchRequest) as (send, responses):
+            send(create(start_revision=start))
+            while last not in received:
+                received += [event.kv.mod_revision for event in (await anext(responses)).events]
+                if choice.random() < 0.1:
+                    await gateway.clerk.get("a")  # falls behind
+                    send(PROGRESS)
+        assert received == list(range(start, last + 1))
+
+    async def write(gateway: Gateway) -> None:
+        revision = 1
+        while revision < last:
+            count = min(choice.randint(1, 9), last - revision)
+            revision = (await gateway.clerk.batch([op.put("a", "")] * count))[-1]
+
+    async def scenario(gateway: Gateway) -> None:
+        starts = [(choice.randint(2, last), choice.randint(2, last)) for _ in range(60)]
+        await asyncio.gather(write(gateway), *(watch(gateway, *each) for each in starts))
 
     run(scenario)
 

@@ -6,13 +6,16 @@ from collections.abc import AsyncGenerator, AsyncIterator
 
 import pytest
 from google.protobuf.descriptor_pb2 import UninterpretedOption as Payload
+from google.protobuf.json_format import MessageToDict
 from google.protobuf.message import Message
 
 from kvorum.gateways.etcd.calls import CallFailed, Context, StatusCode, StreamMethod, UnaryMethod
-from kvorum.gateways.etcd.protobuf.etcdserverpb_pb2 import RangeRequest
+from kvorum.gateways.etcd.composite import parsed
+from kvorum.gateways.etcd.protobuf import etcdserverpb_pb2 as pb
 from kvorum.gateways.etcd.services.errors import NO_LEADER, USER_EMPTY, failed
 from kvorum.gateways.etcd.transport.json_api import JsonApi
 from kvorum.gateways.http import HttpRequest, HttpResponse
+from tests.gateways.etcd.test_composite import large_txn_response
 
 
 async def put(request: Message, context: Context) -> Message:
@@ -41,9 +44,9 @@ API = JsonApi(
 )
 
 
-async def fetch(request: HttpRequest) -> tuple[int, str]:
+async def fetch(request: HttpRequest, api: JsonApi = API) -> tuple[int, str]:
     """Return the response's status and complete body."""
-    response: HttpResponse = await API.handle(request)
+    response: HttpResponse = await api.handle(request)
     if isinstance(response.body, bytes):
         return response.status, response.body.decode()
     return response.status, b"".join([part async for part in response.body]).decode()
@@ -127,12 +130,68 @@ def test_older_paths_are_served(path: str):
     assert asyncio.run(fetch(request))[0] == 200
 
 
+def test_large_response_is_converted_piece_by_piece():
+    response = large_txn_response()
+
+    async def unary(_: Message, __: Context):
+        return response
+
+    async def stream(_: AsyncIterator[Message], __: Context):
+        yield response
+
+    api = JsonApi(
+        [UnaryMethod("", "/one", Payload, unary), StreamMethod("", "/many", Payload, stream)]
+    )
+    expected = MessageToDict(parsed(response), preserving_proto_field_name=True)
+    for path, line in (("/one", expected), ("/many", {"result": expected})):
+        _, text = asyncio.run(fetch(HttpRequest("POST", path, {}, {}, b""), api))
+        assert (json.loads(text), text.count("\n")) == (line, 1)
+
+
+@pytest.mark.parametrize(
+    ("path", "query", "status", "text"),
+    [
+        ("/livez", {}, 200, "ok"),
+        ("/livez", {"verbose": ""}, 200, "[+]serializable_read ok\nok"),
+        ("/readyz/data_corruption", {}, 503, "[-]data_corruption failed: alarm activated: CORRUPT"),
+        (
+            "/readyz/linearizable_read",
+            {},
+            503,
+            "[-]linearizable_read failed: etcdserver: no leader",
+        ),
+        ("/readyz/non_learner", {}, 503, "[-]non_learner failed: the member is a learner"),
+        ("/readyz", {"exclude": "data_corruption,linearizable_read,non_learner"}, 200, "ok"),
+        ("/livez/non_learner", {}, 404, "Not Found"),
+    ],
+)
+def test_a_live_member_can_be_unready(path: str, query: dict[str, str], status: int, text: str):
+    async def respond(request: Message, _: Context) -> Message:
+        if isinstance(request, pb.AlarmRequest):
+            return pb.AlarmResponse(alarms=[pb.AlarmMember(alarm=request.alarm)])
+        if isinstance(request, pb.RangeRequest) and not request.serializable:
+            raise failed(NO_LEADER)
+        return pb.StatusResponse(isLearner=True)
+
+    api = JsonApi(
+        [
+            UnaryMethod("", "/v3/kv/range", pb.RangeRequest, respond),
+            UnaryMethod("", "/v3/maintenance/alarm", pb.AlarmRequest, respond),
+            UnaryMethod("", "/v3/maintenance/status", pb.StatusRequest, respond),
+        ]
+    )
+    assert asyncio.run(fetch(HttpRequest("GET", path, query, {}, b""), api)) == (
+        status,
+        text + "\n",
+    )
+
+
 @pytest.mark.parametrize(("error", "status"), [(USER_EMPTY, 200), (NO_LEADER, 503)])
 def test_the_health_check_needs_a_leader_but_no_credentials(error, status: int):
 
     async def refuse(_: Message, __: Context) -> Message:
         raise failed(error)
 
-    api = JsonApi([UnaryMethod("/test.KV/Range", "/v3/kv/range", RangeRequest, refuse)])
+    api = JsonApi([UnaryMethod("/test.KV/Range", "/v3/kv/range", pb.RangeRequest, refuse)])
 
     assert asyncio.run(api.handle(HttpRequest("GET", "/health", {}, {}, b""))).status == status

@@ -12,6 +12,7 @@ from google.protobuf.wrappers_pb2 import BytesValue, Int64Value
 
 from kvorum.gateways.connections import ConnectionTracker
 from kvorum.gateways.etcd.calls import (
+    Api,
     CallFailed,
     Context,
     Method,
@@ -19,9 +20,13 @@ from kvorum.gateways.etcd.calls import (
     StreamMethod,
     UnaryMethod,
 )
+from kvorum.gateways.etcd.composite import Response
+from kvorum.gateways.etcd.spool import Spool
+from kvorum.gateways.etcd.transport import connection as grpc_connection
 from kvorum.gateways.etcd.transport.connection import UNSENT_BYTES_MAX, GrpcConnection
 from kvorum.gateways.etcd.transport.grpc import framed
 from kvorum.gateways.etcd.transport.port import Port
+from tests.gateways.etcd.test_composite import large_txn_response
 
 TIMEOUT_S = 20
 
@@ -32,10 +37,16 @@ class Service:
     def __init__(self) -> None:
         self.ended = asyncio.Event()
         self.sent = 0
+        self.spool = Spool()
         self.methods: list[Method] = [
             UnaryMethod("/test.Test/Call", "/v3/call", BytesValue, self.call),
             StreamMethod("/test.Test/Count", "/v3/count", Int64Value, self.count),
+            UnaryMethod("/test.Test/Large", "", BytesValue, self.large),
         ]
+
+    async def large(self, _: Message, __: Context) -> Response:
+        """Return a spooled response of several megabytes."""
+        return large_txn_response(self.spool)
 
     async def call(self, request: Message, context: Context) -> Message:
         """Echo the request, unless its value is one of the commands "wait", "fail" or "context"."""
@@ -133,7 +144,7 @@ def run_scenario(scenario: Scenario, tracker: ConnectionTracker | None = None) -
 
     async def run() -> None:
         service = Service()
-        port = Port(service.methods, tracker)
+        port = Port(Api(service.methods, lambda: 1_572_864), tracker)
         listener = socket.create_server(("127.0.0.1", 0))
         await port.open(listener)
         try:
@@ -226,6 +237,32 @@ def test_a_slow_reader_pauses_its_handler_without_blocking_other_clients():
         slow.http2.reset_stream(stream)
         slow.flush()
         await ended(service)
+
+    run_scenario(scenario)
+
+
+def test_a_spooled_response_may_exceed_the_memory_budget():
+    async def scenario(service: Service, port: Port, client: GrpcClient) -> None:
+        stream = client.start_call("Large", BytesValue())
+        assert await client.result(stream) == (framed(large_txn_response()), b"0", b"")
+        assert not (port.connections.dropped or service.spool.memory_bytes)
+
+    run_scenario(scenario, ConnectionTracker(10, buffered_bytes_max=1_000_000))
+
+
+def test_a_client_that_stops_reading_a_spooled_response_loses_only_that_call(monkeypatch):
+    monkeypatch.setattr(grpc_connection, "STALLED_S", 0.01)
+
+    async def scenario(service: Service, _: Port, client: GrpcClient) -> None:
+        stream = client.start_call("Large", BytesValue())
+        events: list[ngh2.Event] = []
+        async with asyncio.timeout(TIMEOUT_S):
+            while not any(isinstance(event, ngh2.StreamClosed) for event in events):
+                client.http2.receive_data(await client.reader.read(65_536))  # sends no credit
+                events += client.http2.events()
+        assert stream not in client.trailers
+        assert (await client.result(client.start_call("Call", BytesValue())))[1] == b"0"
+        assert not service.spool.memory_bytes
 
     run_scenario(scenario)
 

@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from kvorum.gateways.etcd.calls import Api
 from kvorum.gateways.etcd.transport.port import Port, tls_context
 
 REQUEST = b"GET /nothing HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n"
@@ -49,7 +50,7 @@ def test_clients_need_a_trusted_certificate_and_http1_is_preferred(tmp_path: Pat
         return negotiated, line
 
     async def run() -> None:
-        port = Port([])
+        port = Port(Api([]))
         listener = socket.create_server(("127.0.0.1", 0))
         address = listener.getsockname()
         await port.open(listener, tls_context(*server, client_ca=client[0]))

@@ -1,0 +1,156 @@
+"""Responses that are assembled from serialized parts instead of being built as protobuf objects.
+
+Concatenating two serialized protobuf messages merges them. A response with a million keys can
+therefore be encoded page by page and sent piece by piece, and many watchers can share the encoding
+of the same events.
+"""
+
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Any, Generic, TypeVar
+
+from google.protobuf.message import Message
+
+from ...client import Event, Item
+from .spool import Chunk
+
+M = TypeVar("M", bound=Message)
+
+PIECE_BYTES = 131_072
+"""How much of a spooled chunk is loaded at a time while a response is being sent."""
+
+_LENGTH_DELIMITED = 2
+_CACHED_VARINTS = 16_384
+_KEY_VALUE = b"\x0a%b%b\x10%b\x18%b\x20%b\x2a%b%b\x30%b"
+"""The fields of a KeyValue: key, create revision, mod revision, version, value and lease."""
+
+
+class _Varints(dict[int, bytes]):
+    """Maps non-negative integers to their protobuf encodings. Lookups are faster than calls."""
+
+    def __missing__(self, number: int) -> bytes:
+        if number >= _CACHED_VARINTS:
+            return _LOW_BITS[number & 0x3FFF] + self[number >> 14]
+        encoded = bytes([number] if number < 0x80 else [number & 0x7F | 0x80, number >> 7])
+        self[number] = encoded
+        return encoded
+
+
+_LOW_BITS = [bytes([low & 0x7F | 0x80, low >> 7 | 0x80]) for low in range(_CACHED_VARINTS)]
+VARINTS = _Varints()
+
+
+class Composite(Generic[M]):
+    """A serialized protobuf message, of which one field is kept in separate parts.
+
+    Args:
+        message_type: The type of the message.
+        head: All other fields, serialized.
+        field: The name of the field.
+        parts: The field's contents. A part is either a nested message, or some serialized entries
+            of the field, including their tags.
+
+    Attributes:
+        size: The length of the serialized message.
+    """
+
+    __slots__ = ("field", "head", "message_type", "parts", "size")
+
+    def __init__(
+        self, message_type: type[M], head: bytes, field: str, parts: Sequence["Part"]
+    ) -> None:
+        self.message_type, self.head, self.field, self.parts = message_type, head, field, parts
+        self.size: int = len(head)
+        for part in parts:
+            is_nested = isinstance(part, Composite)
+            self.size += len(part) + (len(self._prefix(part)) if is_nested else 0)
+
+    @classmethod
+    def of(cls, head: M, field: str, parts: Sequence["Part"]) -> "Composite[M]":
+        """Combine a message with the separately serialized contents of one of its fields."""
+        return cls(type(head), head.SerializeToString(), field, parts)
+
+    def __len__(self) -> int:
+        return self.size
+
+    def pieces(self) -> Iterator[bytes]:
+        """Yield the serialized message in pieces, loading spooled parts only when they are due."""
+        yield self.head
+        for part in self.parts:
+            if isinstance(part, bytes):
+                yield part
+            elif isinstance(part, Composite):
+                yield self._prefix(part)
+                yield from part.pieces()
+            else:
+                for start in range(0, len(part), PIECE_BYTES):
+                    yield part[start : start + PIECE_BYTES]
+
+    def _prefix(self, nested: "Part") -> bytes:
+        return field_tag(self.message_type, self.field) + VARINTS[len(nested)]
+
+
+Part = bytes | Chunk | Composite[Any]
+Response = Message | Composite[Any]
+
+
+def parsed(response: M | Composite[M]) -> M:
+    """Return a response as a protobuf object. This loads all of it into memory."""
+    if isinstance(response, Composite):
+        return response.message_type.FromString(b"".join(response.pieces()))
+    return response
+
+
+def field_tag(message_type: type[Message], field: str) -> bytes:
+    """Return the tag that precedes each entry of a field whose type is a message."""
+    number: int = message_type.DESCRIPTOR.fields_by_name[field].number
+    return VARINTS[number << 3 | _LENGTH_DELIMITED]
+
+
+def encode_items(tag: bytes, items: Iterable[Item], *, keys_only: bool = False) -> bytes:
+    """Serialize items as the entries of a KeyValue field that has the given tag."""
+    if keys_only:
+        items = [Item(item.key, b"", *item[2:]) for item in items]
+    return b"".join([b"%b%b%b" % (tag, VARINTS[len(kv)], kv) for kv in map(encode_item, items)])
+
+
+def encode_item(item: Item) -> bytes:
+    """Serialize an item as a KeyValue message, without creating a protobuf object."""
+    key, value, version, created, modified, lease, _ = item
+    n = VARINTS
+    return _KEY_VALUE % (
+        n[len(key)],
+        key,
+        n[created],
+        n[modified],
+        n[version],
+        n[len(value)],
+        value,
+        n[lease],
+    )
+
+
+def encode_events(events: Iterable[Event]) -> list[bytes]:
+    """Serialize each event as an entry of the `events` field of a WatchResponse."""
+    n, entries = VARINTS, []
+    for key, value, revision, version, previous, created, lease, _ in events:
+        if value is None:
+            kv = b"\x0a%b%b\x18%b" % (n[len(key)], key, n[revision])
+            rest = b"\x08\x01"  # the event type DELETE
+        else:
+            kv = _KEY_VALUE % (
+                n[len(key)],
+                key,
+                n[created],
+                n[revision],
+                n[version],
+                n[len(value)],
+                value,
+                n[lease],
+            )
+            rest = b""
+        if previous is not None:
+            rest += encode_items(b"\x1a", [previous])  # prev_kv
+        kv_size = n[len(kv)]
+        size = 1 + len(kv_size) + len(kv) + len(rest)
+        entries.append(b"\x5a%b\x12%b%b%b" % (n[size], kv_size, kv, rest))
+    return entries

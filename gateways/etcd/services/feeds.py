@@ -1,0 +1,298 @@
+"""Reads and encodes the events of a key range once, for all watchers of that range.
+
+A feed is one Kvorum watch and the watchers that it serves. A watcher that starts in the past, or
+whose client has fallen behind, gets a feed of its own until it has caught up with the shared one.
+"""
+
+import asyncio
+from collections.abc import Iterator, Sequence
+from contextlib import nullcontext, suppress
+from typing import NamedTuple, Protocol, TypeVar
+
+from ....client import PAGE_BYTES, AsyncClerk, AsyncWatch, Compacted, Event, KvorumError, op
+from ..calls import CallFailed
+from ..composite import encode_events
+from ..protobuf.etcdserverpb_pb2 import WatchResponse
+from ..spool import Chunk, Spool
+from .callers import Callers
+from .view import ClusterView
+
+Data = TypeVar("Data", bytes, bytes | Chunk)
+
+BACKLOG_EVENTS_MAX, BACKLOG_BYTES_MAX = 1_000, 16_777_216
+"""As in etcd, a watch that has fallen behind gets its backlog in one response, up to this size."""
+
+FRAGMENT_BYTES_MAX = 1_572_864 - 128
+"""The most event data in one fragment of a response. The rest of 1.5 MiB is for the header."""
+
+SLICE_EVENTS = 2_000
+"""A larger batch is encoded in several event loop iterations."""
+
+SPOOLED_BYTES_MIN = 65_536
+"""Encoded events of this size count against the memory for large responses."""
+
+
+class Subscription(NamedTuple):
+    """The properties that watchers must have in common to share a feed."""
+
+    login: str
+    start: bytes
+    end: bytes
+    previous: bool
+    puts: bool
+    deletes: bool
+    progress_s: float | None
+
+
+class Batch(NamedTuple):
+    """The encoded events of whole revisions. A batch without events only reports progress.
+
+    Attributes:
+        first_revision: The revision of the first event, or 0 if there is none.
+        revision: The batch contains all events up to this revision.
+        header: A serialized WatchResponse that has only its header.
+        parts: The serialized events.
+    """
+
+    first_revision: int
+    revision: int
+    header: bytes
+    parts: Sequence[bytes | Chunk]
+
+
+class Subscriber(Protocol):
+    """A watcher, as a feed sees it.
+
+    Attributes:
+        subscription: What it watches.
+        after: It has received all events up to this revision.
+        wanted_revision: It needs a batch that reaches this revision, even one without events.
+        feed: The feed that serves it, if any.
+    """
+
+    subscription: Subscription
+    after: int
+    wanted_revision: int
+    feed: "Feed | None"
+
+    def on_batch(self, batch: Batch) -> None:
+        """Take the next batch, and advance `after` to its revision."""
+
+    def on_error(self, error: KvorumError | CallFailed) -> None:
+        """End the watch. It has already been removed from its feed."""
+
+
+class Feeds:
+    """Assigns watchers to feeds.
+
+    Attributes:
+        callers: Provides the Kvorum clients.
+        view: Provides the response headers.
+        spool: Holds large batches until all watchers have sent them.
+    """
+
+    def __init__(self, callers: Callers, view: ClusterView, spool: Spool) -> None:
+        self.callers, self.view, self.spool = callers, view, spool
+        self._by_position: dict[tuple[Subscription, int], Feed] = {}
+        self._live: dict[Subscription, Feed] = {}  # the feeds that have reached the present
+
+    def attach(self, watcher: Subscriber) -> None:
+        """Start delivering the events after `watcher.after`, from an existing feed if possible."""
+        subscription, after = watcher.subscription, watcher.after
+        feed = self._live.get(subscription)
+        if feed is None or feed.read_revision > after:
+            feed = self._by_position.get((subscription, after))
+        if feed is None or feed.read_revision > after:
+            feed = Feed(self, subscription, after)
+            self._register(feed, is_live=after == self.callers.revision)
+        feed.watchers[watcher] = None
+        watcher.feed = feed
+        if watcher.wanted_revision > after:
+            feed.request_progress(watcher.wanted_revision)
+
+    def detach(self, watcher: Subscriber) -> None:
+        """Stop delivering events to a watcher. Does nothing if it is not attached."""
+        feed, watcher.feed = watcher.feed, None
+        if feed is not None:
+            del feed.watchers[watcher]
+            if not feed.watchers:
+                self.close(feed)
+
+    def publish(self, feed: "Feed", batch: Batch, *, is_live: bool, is_last: bool) -> None:
+        """Deliver a feed's next batch, and then merge the feed into another one if possible.
+
+        Args:
+            feed: The feed that has read the batch.
+            batch: The events after `feed.after`.
+            is_live: Whether the batch reaches the store's latest known revision.
+            is_last: Whether the feed cannot continue, so that its watchers need another.
+        """
+        self._unregister_position(feed)
+        feed.after = batch.revision
+        twin = self._by_position.get((feed.subscription, feed.after))
+        is_duplicate = twin is not None and twin.read_revision == feed.after
+        if not is_duplicate:
+            self._register(feed, is_live=is_live)
+        for watcher in list(feed.watchers):
+            if watcher.feed is not feed or watcher.after > batch.revision:
+                continue
+            if not batch.parts or watcher.after < batch.first_revision:
+                watcher.on_batch(batch)
+            elif watcher.after < batch.revision:  # it starts in the middle of this batch
+                self.detach(watcher)
+                self.attach(watcher)
+        live = self._live.get(feed.subscription, feed)
+        can_join_live = live is not feed and live.read_revision <= feed.after
+        if is_last or is_duplicate or can_join_live:
+            for watcher in self.close(feed):
+                self.attach(watcher)
+
+    def fail(self, feed: "Feed", error: KvorumError | CallFailed) -> None:
+        """Report a feed's error to its watchers, except to those that a compaction has spared."""
+        watchers = self.close(feed)
+        first_available = error.limit if isinstance(error, Compacted) else float("inf")
+        for watcher in watchers:
+            if watcher.after + 1 >= first_available:
+                self.attach(watcher)
+        for watcher in watchers:
+            if watcher.after + 1 < first_available:
+                watcher.on_error(error)
+
+    def close(self, feed: "Feed") -> list[Subscriber]:
+        """Stop a feed, and return the watchers that it had."""
+        self._unregister_position(feed)
+        if self._live.get(feed.subscription) is feed:
+            del self._live[feed.subscription]
+        feed.stop()
+        watchers, feed.watchers = list(feed.watchers), {}
+        for watcher in watchers:
+            watcher.feed = None
+        return watchers
+
+    def _register(self, feed: "Feed", *, is_live: bool) -> None:
+        if is_live:
+            self._live.setdefault(feed.subscription, feed)
+        self._by_position[feed.subscription, feed.after] = feed
+
+    def _unregister_position(self, feed: "Feed") -> None:
+        if self._by_position.get((feed.subscription, feed.after)) is feed:
+            del self._by_position[feed.subscription, feed.after]
+
+
+class Feed:
+    """Follows the changes to one range, and publishes them in encoded batches.
+
+    Attributes:
+        subscription: What it watches.
+        after: It has published all events up to this revision.
+        watchers: The watchers that it serves, as an ordered set.
+    """
+
+    def __init__(self, feeds: Feeds, subscription: Subscription, after: int) -> None:
+        self.subscription = subscription
+        self.after = after
+        self.watchers: dict[Subscriber, None] = {}
+        self._feeds = feeds
+        self._watch: AsyncWatch | None = None
+        self._wanted_revision = 0
+        self._task = asyncio.create_task(self._run())
+
+    @property
+    def read_revision(self) -> int:
+        """The revision up to which it has read. Watchers that start earlier cannot join it."""
+        return max(self.after, self._watch.revision) if self._watch else self.after
+
+    def request_progress(self, revision: int) -> None:
+        """Make the feed publish a batch that reaches `revision`, even if it has no events."""
+        if revision > self._wanted_revision:
+            self._wanted_revision = revision
+            if self._watch is not None:
+                self._watch.request_progress(revision)
+
+    def stop(self) -> None:
+        """Stop reading."""
+        self._task.cancel()
+
+    async def _run(self) -> None:
+        login, start, end, previous, puts, deletes, progress_s = self.subscription
+        with self._feeds.callers.watch_clerk(login) as clerk:
+            try:
+                watch = self._watch = clerk.watch(
+                    start=start,
+                    end=end,
+                    after=self.after,
+                    previous=previous,
+                    puts=puts,
+                    deletes=deletes,
+                    progress=progress_s,
+                )
+                async with watch:
+                    if self._wanted_revision:
+                        watch.request_progress(self._wanted_revision)
+                    while self.watchers:
+                        await self._publish_next(clerk, watch)
+            except (KvorumError, CallFailed) as error:
+                self._feeds.fail(self, error)
+
+    async def _publish_next(self, clerk: AsyncClerk, watch: AsyncWatch) -> None:
+        events = [event for event in await watch.poll_batch() if event.key]
+        revision = watch.revision
+        if not events and revision > clerk.revision:
+            return  # the watch starts in the future, so it has no progress to report
+        if len(events) < BACKLOG_EVENTS_MAX and _size(events) >= PAGE_BYTES:
+            revision = await self._add_backlog(clerk, events, revision)
+        batch = await self._encode(events, revision)
+        is_live, is_last = revision >= clerk.revision, revision != watch.revision
+        self._feeds.publish(self, batch, is_live=is_live, is_last=is_last)
+
+    async def _add_backlog(self, clerk: AsyncClerk, events: list[Event], revision: int) -> int:
+        """Append the events that follow `revision`, and return the revision that they reach."""
+        _, start, end, previous, puts, deletes, _ = self.subscription
+        size, latest = _size(events), clerk.revision
+        with suppress(Compacted):  # the next watch reports it, after these events
+            while (
+                revision < latest and len(events) < BACKLOG_EVENTS_MAX and size < BACKLOG_BYTES_MAX
+            ):
+                revision, more = await clerk.call(
+                    op.changes(start, end, revision, previous=previous, puts=puts, deletes=deletes)
+                )
+                events += more
+                size += _size(more)
+        return revision
+
+    async def _encode(self, events: list[Event], revision: int) -> Batch:
+        spool, first_revision = self._feeds.spool, events[0].revision if events else 0
+        parts: list[bytes | Chunk] = []
+        async with spool.admission() if len(events) > SLICE_EVENTS else nullcontext():
+            for start in range(0, len(events), SLICE_EVENTS):
+                if start:
+                    await asyncio.sleep(0)
+                for group in fragments(encode_events(events[start : start + SLICE_EVENTS])):
+                    data = b"".join(group)
+                    parts.append(spool.store(data) if len(data) >= SPOOLED_BYTES_MIN else data)
+        header = WatchResponse(header=self._feeds.view.header(revision)).SerializeToString()
+        return Batch(first_revision, revision, header, parts)
+
+
+def fragments(parts: Sequence[Data]) -> Iterator[Sequence[Data]]:
+    """Split serialized events into groups of at most FRAGMENT_BYTES_MAX, or of a single part."""
+    start = size = 0
+    if sum(map(len, parts)) > FRAGMENT_BYTES_MAX:
+        for index, length in enumerate(map(len, parts)):
+            if index > start and size + length > FRAGMENT_BYTES_MAX:
+                yield parts[start:index]
+                start, size = index, 0
+            size += length
+    yield parts[start:]
+
+
+def _size(events: list[Event]) -> int:
+    """Return the total size of the keys and values in some events."""
+    return sum(
+        [
+            len(key)
+            + len(value or b"")
+            + (len(previous.key) + len(previous.value) if previous else 0)
+            for key, value, _, _, previous, _, _, _ in events
+        ]
+    )

@@ -1,0 +1,130 @@
+"""Holds large responses until their clients have read them, in memory or in temporary files.
+
+gRPC sends a message's length first, so a response cannot be sent until all of it has been read.
+"""
+
+import asyncio
+import os
+import weakref
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from pathlib import Path
+from tempfile import TemporaryFile
+
+from .calls import CallFailed, StatusCode
+
+MEMORY_BYTES_MAX = 33_554_432
+"""Once the chunks in memory reach this size, further ones are written to temporary files."""
+
+FILE_BYTES, FILES_MAX = 67_108_864, 64
+"""The size of a temporary file, and the number of files at which new large responses must wait."""
+
+WRITERS_MAX = 16
+"""The most large responses that are assembled at a time. Further ones wait for their turn."""
+
+FULL_POLL_S = 0.05
+
+
+class MemoryChunk:
+    """Spooled data that is kept in memory."""
+
+    __slots__ = ("_data", "_spool")
+
+    def __init__(self, spool: "Spool", data: bytes) -> None:
+        self._spool, self._data = spool, data
+        spool.memory_bytes += len(data)
+
+    def __del__(self) -> None:
+        self._spool.memory_bytes -= len(self._data)
+
+    def __len__(self) -> int:
+        return len(self._data)
+
+    def __getitem__(self, part: slice) -> bytes:
+        return self._data[part]
+
+
+class SpoolFile:
+    """An append-only temporary file. It is deleted once no chunk refers to it."""
+
+    def __init__(self, directory: Path | None) -> None:
+        self.file = TemporaryFile(dir=directory)  # noqa: SIM115 - closed by the finalizer
+        self.size = 0
+        weakref.finalize(self, self.file.close)
+
+
+class FileChunk:
+    """Spooled data that is kept in a temporary file."""
+
+    __slots__ = ("_file", "_offset", "_size")
+
+    def __init__(self, file: SpoolFile, data: bytes) -> None:
+        self._file, self._offset, self._size = file, file.size, len(data)
+        written = 0
+        while written < len(data):
+            written += os.pwrite(file.file.fileno(), data[written:], file.size + written)
+        file.size += written
+
+    def __len__(self) -> int:
+        return self._size
+
+    def __getitem__(self, part: slice) -> bytes:
+        start, end, _ = part.indices(self._size)
+        return os.pread(self._file.file.fileno(), end - start, self._offset + start)
+
+
+Chunk = MemoryChunk | FileChunk
+"""Spooled data. Slicing it returns bytes, and dropping the last reference releases its space."""
+
+
+class Spool:
+    """Stores the chunks of large responses within a fixed amount of memory.
+
+    Attributes:
+        directory: Where the temporary files are created, or None for the system's default.
+        memory_bytes: The total size of the chunks in memory.
+    """
+
+    def __init__(self, directory: Path | None = None) -> None:
+        self.directory = directory
+        self.memory_bytes = 0
+        self._files = weakref.WeakSet[SpoolFile]()
+        self._writers = asyncio.Semaphore(WRITERS_MAX)
+
+    @property
+    def file_bytes(self) -> int:
+        """The total size of the temporary files."""
+        return sum(file.size for file in self._files)
+
+    @asynccontextmanager
+    async def admission(self) -> AsyncIterator[None]:
+        """Wait until another large response may be assembled, and count it during the block.
+
+        An admitted response never waits for space, so responses cannot block each other halfway.
+        """
+        async with self._writers:
+            while len(self._files) >= FILES_MAX:  # noqa: ASYNC110 - any thread may release a file
+                await asyncio.sleep(FULL_POLL_S)
+            yield
+
+    def store(self, data: bytes) -> Chunk:
+        """Keep `data` for as long as the returned chunk is referenced.
+
+        Raises:
+            CallFailed: A temporary file cannot be written.
+        """
+        if self.memory_bytes + len(data) <= MEMORY_BYTES_MAX:
+            return MemoryChunk(self, data)
+        try:
+            file = next((file for file in self._files if file.size < FILE_BYTES), None)
+            if file is None:
+                self._files.add(file := SpoolFile(self.directory))
+            return FileChunk(file, data)
+        except OSError as error:
+            raise spool_failure(error) from None
+
+
+def spool_failure(error: OSError) -> CallFailed:
+    """Return the error for a call whose response could not be written to a temporary file."""
+    message = f"the gateway cannot write a large response to a temporary file: {error.strerror}"
+    return CallFailed(StatusCode.RESOURCE_EXHAUSTED, message)

@@ -1,0 +1,71 @@
+"""etcd's HTTP health checks: `/livez`, `/readyz` and `/health`."""
+
+from collections.abc import Mapping
+from typing import Any, Protocol
+
+from ..calls import CallFailed, StatusCode
+
+CHECKS = {
+    "livez": ("serializable_read",),
+    "readyz": ("data_corruption", "serializable_read", "linearizable_read", "non_learner"),
+}
+"""The checks that each endpoint runs. `/readyz/NAME` runs only one of them."""
+
+_READ = {"key": "aGVhbHRo", "keys_only": True}
+
+
+class JsonCall(Protocol):
+    """Calls an API method by its JSON path, and returns the response as a dict."""
+
+    async def __call__(self, path: str, fields: dict[str, Any], **metadata: str) -> dict[str, Any]:
+        """Make the call anonymously, with the given gRPC metadata."""
+
+
+class Probes:
+    """Checks a gateway's health by calling its API."""
+
+    def __init__(self, call: JsonCall) -> None:
+        self._call = call
+
+    async def is_healthy(self) -> bool:
+        """Return whether a linearizable read succeeds."""
+        return not await self._problem("linearizable_read")
+
+    async def run(self, path: str, query: Mapping[str, str]) -> tuple[int, str] | None:
+        """Run the checks for a path, and return the HTTP status and text, or None if it has none.
+
+        As in etcd, `?verbose` lists the checks that passed, and `?exclude=NAME` skips a check.
+        """
+        endpoint, _, selected = path.removeprefix("/").partition("/")
+        names = [name for name in CHECKS.get(endpoint, ()) if selected in ("", name)]
+        if not names:
+            return None
+        excluded = query.get("exclude", "").split(",")
+        problems = {name: await self._problem(name) for name in names if name not in excluded}
+        lines = [
+            f"[-]{name} failed: {problem}" if problem else f"[+]{name} ok"
+            for name, problem in problems.items()
+        ]
+        if any(problems.values()):
+            return 503, "\n".join(lines)
+        return 200, "\n".join([*lines, "ok"]) if "verbose" in query else "ok"
+
+    async def _problem(self, check: str) -> str:
+        """Return why a check fails, or an empty string if it passes."""
+        try:
+            match check:
+                case "serializable_read":
+                    await self._call("/v3/kv/range", _READ | {"serializable": True})
+                case "linearizable_read":
+                    await self._call("/v3/kv/range", _READ, hasleader="true")
+                case "data_corruption":
+                    response = await self._call("/v3/maintenance/alarm", {"alarm": "CORRUPT"})
+                    return "alarm activated: CORRUPT" if response.get("alarms") else ""
+                case "non_learner":
+                    response = await self._call("/v3/maintenance/status", {})
+                    return "the member is a learner" if response.get("isLearner") else ""
+        except CallFailed as failure:
+            # With authentication enabled, a node rejects an anonymous call ("user name is empty").
+            # That shows that the node responds, after any `hasleader` check has passed.
+            return "" if failure.code == StatusCode.INVALID_ARGUMENT else failure.message
+        return ""

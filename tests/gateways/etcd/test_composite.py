@@ -1,0 +1,97 @@
+"""Serializing responses in parts, and spooling the parts."""
+
+import asyncio
+from contextlib import AsyncExitStack
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from kvorum.client import INTEGER_MAX, Event, Item
+from kvorum.gateways.etcd import spool as spooling
+from kvorum.gateways.etcd.calls import CallFailed, StatusCode
+from kvorum.gateways.etcd.composite import Composite, Part, encode_events, encode_items, parsed
+from kvorum.gateways.etcd.kv.responses import KVS_TAG
+from kvorum.gateways.etcd.protobuf import etcdserverpb_pb2 as pb
+from kvorum.gateways.etcd.protobuf import mvccpb_pb2 as mvcc
+from kvorum.gateways.etcd.spool import Spool
+
+NUMBERS = st.integers(1, INTEGER_MAX) | st.sampled_from([127, 128, 16_383, 16_384, 2**21, 2**28])
+VALUES = st.sampled_from([0, 1, 127, 128, 20_000]).map(bytes)
+ITEMS = st.builds(
+    Item, st.binary(min_size=1), VALUES, NUMBERS, NUMBERS, NUMBERS, NUMBERS | st.just(0)
+)
+
+LARGE_ITEMS = [Item(b"%d" % number, b"%d" % number * 300_000, 1, 2, 3) for number in range(8)]
+
+
+def key_value(item: Item) -> mvcc.KeyValue:
+    fields = item._asdict()
+    del fields["deadline_ms"]
+    return mvcc.KeyValue(**fields)
+
+
+def large_txn_response(spool: Spool | None = None) -> Composite[pb.TxnResponse]:
+    """Return a response with a small result, and a range of LARGE_ITEMS in spooled parts."""
+    parts: list[Part] = [
+        (spool or Spool()).store(encode_items(KVS_TAG, [item])) for item in LARGE_ITEMS
+    ]
+    keys = Composite.of(pb.RangeResponse(count=8), "kvs", [b"", *parts])
+    put = pb.TxnResponse(responses=[pb.ResponseOp(response_put={})]).SerializeToString()
+    operations: list[Part] = [put, Composite(pb.ResponseOp, b"", "response_range", [keys])]
+    return Composite.of(pb.TxnResponse(succeeded=True), "responses", operations)
+
+
+@given(ITEMS, ITEMS | st.none())
+def test_encodings_parse_as_the_equivalent_protobuf_messages(item: Item, previous: Item | None):
+    assert list(pb.RangeResponse.FromString(encode_items(KVS_TAG, [item])).kvs) == [key_value(item)]
+    key, value, version, created, revision, lease, _ = item
+    put = Event(key, value, revision, version, previous, created, lease)
+    encoded = b"".join(encode_events([put, Event(key, None, revision, 0, previous)]))
+    prev_kv = key_value(previous) if previous else None
+    deleted = mvcc.KeyValue(key=key, mod_revision=revision)
+    assert list(pb.WatchResponse.FromString(encoded).events) == [
+        mvcc.Event(kv=key_value(item), prev_kv=prev_kv),
+        mvcc.Event(type=mvcc.Event.DELETE, kv=deleted, prev_kv=prev_kv),
+    ]
+
+
+def test_parts_beyond_the_memory_limit_go_to_files_and_are_released_with_the_response(monkeypatch):
+    monkeypatch.setattr(spooling, "MEMORY_BYTES_MAX", 700_000)
+    monkeypatch.setattr(spooling, "FILE_BYTES", 500_000)
+    spool = Spool()
+    response = large_txn_response(spool)
+    assert (spool.memory_bytes // 300_000, spool.file_bytes // 300_000) == (2, 6)
+    assert response.size == sum(map(len, response.pieces()))
+    keys = pb.RangeResponse(count=8, kvs=map(key_value, LARGE_ITEMS))
+    operations = [pb.ResponseOp(response_put={}), pb.ResponseOp(response_range=keys)]
+    assert parsed(response) == pb.TxnResponse(succeeded=True, responses=operations)
+    del response
+    assert (spool.memory_bytes, spool.file_bytes) == (0, 0)
+
+
+def test_new_responses_wait_while_the_spool_is_full_but_admitted_ones_continue(monkeypatch):
+    for name, value in {"MEMORY_BYTES_MAX": 0, "FILE_BYTES": 1, "FILES_MAX": 1}.items():
+        monkeypatch.setattr(spooling, name, value)
+
+    async def run() -> None:
+        spool = Spool()
+        async with AsyncExitStack() as stack, asyncio.timeout(20):
+            await stack.enter_async_context(spool.admission())
+            chunks = [spool.store(b"a"), spool.store(b"b")]
+            waiting = asyncio.ensure_future(stack.enter_async_context(spool.admission()))
+            await asyncio.sleep(0)
+            assert not waiting.done()
+            chunks.clear()
+            await waiting
+
+    asyncio.run(run())
+
+
+def test_unwritable_directory_fails_only_responses_that_need_a_file(monkeypatch, tmp_path):
+    monkeypatch.setattr(spooling, "MEMORY_BYTES_MAX", 1)
+    spool = Spool(tmp_path / "missing")
+    assert spool.store(b"a")[:] == b"a"
+    with pytest.raises(CallFailed, match="temporary file: No such file") as failure:
+        spool.store(b"ab")
+    assert failure.value.code == StatusCode.RESOURCE_EXHAUSTED
