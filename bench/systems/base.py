@@ -193,9 +193,13 @@ class System(ABC):
         for name in names:
             self._processes[name].wait(STOP_S)
 
+    def pids(self) -> list[int]:
+        """Return the IDs of the server processes."""
+        return [process.pid for process in self._processes.values()]
+
     def cpu_s(self) -> float:
         """Return the total CPU time of the running nodes."""
-        return sum(cpu_seconds(process.pid) for process in self._processes.values())
+        return sum(map(cpu_seconds, self.pids()))
 
     def resident_bytes(self) -> int:
         """Return the resident memory, in bytes, of the node that uses the most."""

@@ -3,7 +3,7 @@
 from pathlib import Path
 
 from ...config import NodeAddress
-from .base import Command, Load, cpu_seconds
+from .base import Command, Load
 from .etcd import Etcd, build_load
 from .kvorum import Kvorum
 
@@ -45,10 +45,9 @@ class EtcdGateway(Kvorum):
         endpoints = (f"{node.host}:{node.client_port + PORT_OFFSET}" for node in nodes)
         return [str(self._load), *load.arguments(endpoints)]
 
-    def cpu_s(self) -> float:
-        """Return the total CPU time of the nodes and their gateway processes."""
-        pids = [process.pid for process in self._processes.values()]
-        return sum(cpu_seconds(pid) for parent in pids for pid in (parent, *_children(parent)))
+    def pids(self) -> list[int]:
+        """Return the IDs of the nodes and of their gateway processes."""
+        return [pid for parent in super().pids() for pid in (parent, *_children(parent))]
 
 
 def _children(pid: int) -> list[int]:

@@ -34,6 +34,15 @@ def test_versus_runs_etcd_and_the_gateway(run):
     assert "| puts/s, 64 clients, etcd API" in output
 
 
+@pytest.mark.skipif(bool(Etcd.install_hint()), reason=Etcd.install_hint())
+def test_limits_serves_every_request_on_both_systems(run):
+    code, output, errors = run("kvorum.bench.limits", "--quick")
+
+    assert (code, errors) == (0, ""), output
+    assert "| Delete 5,000 keys with previous values" in output
+    assert "failed" not in output
+
+
 def test_versus_refuses_an_unknown_row(run):
     code, _, errors = run("kvorum.bench.versus", "--rows", "put-2")
 
