@@ -38,7 +38,7 @@ LAUNCHER_RECORD = "launcher.json"
 """The file in the data directory in which `kvorum up` records how it started the cluster."""
 
 OLDER, DAMAGED = ".older", ".damaged"
-"""Suffixes for a node's directory that is moved aside because it is stale or being rebuilt."""
+"""Suffixes for a node's directory that is moved aside because it is stale or damaged."""
 
 CONFIG_FILE = Path("config.yaml")
 
@@ -132,7 +132,7 @@ class LimitSettings(Struct, frozen=True):
 
 
 class StorageSettings(Struct, frozen=True):
-    """Flushing, history retention and disk space."""
+    """Flushing, history retention, disk space and verification."""
 
     flush_bytes: Annotated[int, Meta(ge=4 * KIB, le=BYTES_MAX)] = 64 * MIB
     flush_keys: Annotated[int, Meta(ge=1, le=10**8)] = 100_000
@@ -141,6 +141,7 @@ class StorageSettings(Struct, frozen=True):
     history_bytes: Size = 256 * MIB
     disk_reserve_bytes: Annotated[int, Meta(ge=MIB, le=BYTES_MAX)] = 64 * MIB
     quota_bytes: Size = 0
+    verify_interval_ms: Annotated[int, Meta(ge=100, le=10**12)] = 3_600_000
 
 
 class SecuritySettings(Struct, frozen=True):

@@ -51,6 +51,7 @@ storage:  # durability comes from the log; flushing only limits memory use and r
   history_bytes: 268435456      # compact earlier if the history grows beyond this size
   disk_reserve_bytes: 67108864  # reserved so that a node with a full disk can still vote and delete
   quota_bytes: 0                # raise a NOSPACE alarm when the data exceeds this size; 0: no quota
+  verify_interval_ms: 3600000   # check all stored data for damage at startup, and then this often
 
 security:  # encryption between clients and nodes; see docs/security.md
   client_encryption: auto  # auto (encrypt all but loopback connections), always or never

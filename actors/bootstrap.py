@@ -5,39 +5,23 @@ the node is waiting. It drops all Raft messages, because a node without data mus
 acknowledge entries.
 """
 
-import os
 import time
 from collections.abc import Callable, Collection, Iterable, Mapping
-from zlib import crc32
 
-from ..config import Config, NodeAddress, is_loopback, member_address
-from ..messages.client import (
-    ClientReply,
-    ClientRequest,
-    ErrorResponse,
-    Status,
-    StatusRequest,
-    WriteRequest,
-)
-from ..messages.client_codec import REQUEST_BYTES_MIN, decode_request, encode
-from ..messages.codec import CodecError
-from ..messages.errors import ErrorCode
+from ..config import Config, is_loopback, member_address
 from ..messages.hello import MemberStage, MemberState
 from ..raftstore.bootstrap import Bootstrap
-from .host.logging import EventLog
-from .loop import Actor, Handler, send
-from .net.curve import ConnectionProbe, Encryption, port_keys
+from .loop import Actor, Handler
+from .net.curve import ConnectionProbe, Encryption
 from .net.keys import ClusterKey, client_port_keys
-from .net.listener import Listener
 from .net.peers import PeerTransport
 from .net.probe import ClusterProbe
-from .net.sockets import CLIENT_DOMAIN, Context, Socket
+from .net.sockets import Context, Socket
+from .ports import StandbyPort
+from .process import NodeProcess
 
 BOOTSTRAP_TICK_S = 0.1
 """The Bootstrap actor's tick interval. The actor contacts the other nodes on every tick."""
-
-REASON_TICKS = 10
-"""A new node logs why it is waiting only after this many ticks, because most waits are shorter."""
 
 LISTEN_TICKS, LISTEN_TICKS_ON_LOOPBACK = 30, 5
 """How many ticks a node waits before it bootstraps, if its config file lists no other nodes.
@@ -55,30 +39,29 @@ class BootstrapActor(Actor):
 
     def __init__(
         self,
-        context: Context,
-        config: Config,
-        address: NodeAddress,
-        key: ClusterKey,
+        process: NodeProcess,
         bootstrap: Bootstrap,
         transport: PeerTransport,
         save: Callable[[MemberState], None],
-        log: EventLog,
     ) -> None:
         """Open the client port.
 
         `save` is called with the node's decision to form or join a cluster, and must write it to
         disk before it returns.
         """
-        self._config = config
+        context, config, address, key = (
+            process.context,
+            process.config,
+            process.address,
+            process.key,
+        )
         self._address = address
         self._key = key
         self._bootstrap = bootstrap
         self._transport = transport
         self._save = save
-        self._log = log
-        bind = (address.host, address.client_port)
-        keys = port_keys(config, address, key)
-        self._listener = Listener(context, *bind, REQUEST_BYTES_MIN, CLIENT_DOMAIN, keys)
+        self._log = process.log
+        self._port = StandbyPort(process, bootstrap.state.stage)
         self._names = {node.node_id: node.name for node in config.nodes}
         others = {node.name: node.client for node in config.nodes if node is not address}
         encryption = Encryption(config.security.client_encryption, client_port_keys(key).public)
@@ -87,8 +70,6 @@ class BootstrapActor(Actor):
             endpoint: name for name, endpoint in others.items() if encryption.covers(endpoint)
         }
         self._connection_probe = ConnectionProbe(context, encryption)
-        self._reason = self._logged_reason = ""
-        self._reason_ticks = 0
         ticks = LISTEN_TICKS_ON_LOOPBACK if is_loopback(address.host) else LISTEN_TICKS
         self._listen_ticks = 0 if others else ticks
 
@@ -96,12 +77,12 @@ class BootstrapActor(Actor):
         """Poll the peer port and the client port."""
         return {
             self._transport.listener.router: self._on_peer,
-            self._listener.router: self._on_client,
+            self._port.listener.router: self._port.on_client,
         }
 
     def tick(self) -> None:
         """Ask the other nodes again whether a cluster exists, and log why this node is waiting."""
-        for listener in (self._listener, self._transport.listener):
+        for listener in (self._port.listener, self._transport.listener):
             if listener.enforce_limits():
                 self.has_new_sockets = True
         if self._encrypted:  # on an encrypted port, a wrong key gets no response at all
@@ -117,12 +98,7 @@ class BootstrapActor(Actor):
         if reason and not foreign and self._connection_probe.rejecting:
             rejecting = self._encrypted[min(self._connection_probe.rejecting)]
             reason = f"{rejecting} rejects the handshake: it may have a different cluster.key"
-        self._reason_ticks = self._reason_ticks + 1 if reason == self._reason else 0
-        self._reason = reason
-        if self._reason_ticks >= REASON_TICKS and reason != self._logged_reason:
-            self._logged_reason = reason
-            if reason:
-                self._log.event("waiting", "warning", reason=reason)
+        self._port.explain(reason)
         self._listen_ticks -= 1
         self._transport.set_endpoints({})
         self._transport.send_hellos(self._bootstrap.requests())
@@ -133,49 +109,17 @@ class BootstrapActor(Actor):
         if self._bootstrap.decision and self._listen_ticks <= 0:
             self._save(self._bootstrap.decision)
             self._bootstrap.on_saved(self._bootstrap.decision)
+            self._port.role = self._bootstrap.state.stage
 
     def close(self) -> None:
         """Close both ports and all connections."""
         self._transport.close()
-        self._listener.close()
+        self._port.listener.close()
         self._probe.close()
         self._connection_probe.close()
 
     def _on_peer(self, frames: list[bytes]) -> None:
         self._transport.receive(frames)
-
-    def _on_client(self, frames: list[bytes]) -> None:
-        try:
-            request = decode_request(frames[-1])
-        except CodecError:
-            return
-        send(self._listener.router, [frames[0], encode(self._reply(request))])
-
-    def _reply(self, request: ClientRequest) -> ClientReply:
-        if isinstance(request, StatusRequest):
-            return self._status(request.request_id)
-        if isinstance(request, WriteRequest):
-            return ErrorResponse(request.session, request.first_sequence, ErrorCode.NOT_LEADER, "")
-        return ErrorResponse(0, request.request_id, ErrorCode.NOT_LEADER, "")
-
-    def _status(self, request_id: int) -> Status:
-        return Status(
-            request_id=request_id,
-            cluster=self._config.cluster,
-            node=self._address.node_id,
-            name=self._address.name,
-            role=self._bootstrap.state.stage,
-            leader=0,
-            term=0,
-            commit_index=0,
-            applied_index=0,
-            last_index=0,
-            truncated_index=0,
-            writes=0,
-            pid=os.getpid(),
-            cluster_id=self._key.cluster,
-            reason=self._logged_reason,
-        )
 
 
 class MemberSearch:
@@ -245,12 +189,3 @@ def join_names(names: Iterable[str]) -> str:
     """Format names as "node1, node2 and node3"."""
     *others, last = names
     return f"{', '.join(others)} and {last}" if others else last
-
-
-def config_digest(config: Config) -> int:
-    """Hash the configured node IDs and names, so that nodes can check that their configs agree.
-
-    Addresses are left out because they may differ between hosts.
-    """
-    nodes = sorted((node.node_id, node.name) for node in config.nodes)
-    return crc32("".join(f"{node_id} {name}\n" for node_id, name in nodes).encode())

@@ -1,5 +1,7 @@
 """The StateWriter actor: runs storage/state_writer.py on its own thread."""
 
+import time
+
 from ..messages import local_codec
 from ..messages.local import FromStateWriter
 from ..storage.state import StateStore
@@ -7,14 +9,26 @@ from ..storage.state_writer import StateWriter
 from .loop import Actor, Handler, send_local
 from .net.sockets import INPROC_STATEWRITER, Context, Socket, local_router
 
+BUSY_CPU_SHARE = 0.1
+"""The node counts as busy while its other threads use more than this share of a core."""
+
+BUSY_VERIFY_S = 0.005
+"""On a busy node, verification gets only this much time per tick."""
+
 
 class StateWriterActor(Actor):
-    """The thread that writes the state machine's changes to disk, and handles Raft snapshots."""
+    """The thread that writes the state machine's changes to disk, and handles Raft snapshots.
+
+    Between requests, it verifies the stored state: without a pause while the node is idle, and
+    briefly once per tick while it is busy.
+    """
 
     def __init__(self, context: Context, writer: StateWriter[StateStore]) -> None:
         self._writer = writer
         self._socket = local_router(context, INPROC_STATEWRITER)
         self._kvserver = b""  # the KVServer's address, known from its first frame
+        self._has_ticked = self._is_busy = False
+        self._measured_at, self._other_cpu_s = time.monotonic(), _cpu_s_of_other_threads()
 
     def sockets(self) -> dict[Socket, Handler]:
         """Return the socket on which the KVServer sends requests."""
@@ -23,11 +37,32 @@ class StateWriterActor(Actor):
     def tick(self) -> None:
         """Close idle snapshots, and retry snapshot installations that a full disk has delayed."""
         self._respond(self._writer.tick())
+        self._has_ticked = True
+
+    def flush(self) -> None:
+        """Continue verifying the state, if the node's load allows it."""
+        verification, now = self._writer.verification, time.monotonic()
+        if self._has_ticked:
+            self._has_ticked = False
+            self._measure_load(now)
+            while verification.has_work and time.monotonic() < now + BUSY_VERIFY_S:
+                verification.step()
+        elif not self._is_busy:
+            verification.step()
+
+    def wait_ms(self, until_tick_ms: int) -> int:
+        """Return how long to wait for a request: not at all while verifying an idle node."""
+        return until_tick_ms if self._is_busy or not self._writer.verification.has_work else 0
 
     def close(self) -> None:
         """Close the open snapshots and the socket."""
         self._writer.close_readers()
         super().close()
+
+    def _measure_load(self, now: float) -> None:
+        cpu_s = _cpu_s_of_other_threads()
+        self._is_busy = cpu_s - self._other_cpu_s > BUSY_CPU_SHARE * (now - self._measured_at)
+        self._measured_at, self._other_cpu_s = now, cpu_s
 
     def _on_kvserver(self, frames: list[bytes]) -> None:
         self._kvserver = frames[0]
@@ -37,3 +72,7 @@ class StateWriterActor(Actor):
     def _respond(self, responses: list[FromStateWriter]) -> None:
         if responses:
             send_local(self._socket, [self._kvserver, local_codec.encode(responses)])
+
+
+def _cpu_s_of_other_threads() -> float:
+    return time.process_time() - time.thread_time()

@@ -165,7 +165,8 @@ class MemberChanges:
         cluster, node = self._cluster, self._member(name)
         kind = self._snapshot.kind(node.node_id)
         directory, old_data = cluster.data / name, cluster.data / f"{name}{DAMAGED}"
-        was_interrupted = old_data.exists() and node.node_id in self._snapshot.waiting
+        is_joining = node.node_id in self._snapshot.waiting - self._snapshot.damaged
+        was_interrupted = old_data.exists() and is_joining
         if not is_local(node.host):
             raise ConfigError(f"the data of {name} is on {node.host}: run this command there")
         if kind == "voter" and len(self._snapshot.voters) <= 2:

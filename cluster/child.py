@@ -13,9 +13,6 @@ from .logs import last_reason
 REFUSED_CODE = 2
 """The exit code of a node that needs an operator's help, for example because its port is in use."""
 
-CORRUPTION_SIGNALS = {signal.SIGBUS, signal.SIGSEGV, signal.SIGABRT}
-"""The signals with which a corrupt LMDB file, being memory-mapped, can crash the process."""
-
 STOPPED_CODES = {0, -signal.SIGTERM}
 """Exit codes of a clean stop. SIGTERM kills a node that has not installed its handler yet."""
 
@@ -235,12 +232,7 @@ class Child:
 def _describe_exit(code: int) -> str:
     if code >= 0:
         return f"exited with code {code}"
-    hint = (
-        " (if its data is corrupt, see `kvorum member rebuild`)"
-        if -code in CORRUPTION_SIGNALS
-        else ""
-    )
     try:
-        return f"was killed by {signal.Signals(-code).name}{hint}"
+        return f"was killed by {signal.Signals(-code).name}"
     except ValueError:
         return f"was killed by signal {-code}"

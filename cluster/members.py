@@ -17,7 +17,7 @@ from ..client.status import (
 )
 from ..config import ConfigError, NodeAddress
 from ..messages.client import ListedMember, Status
-from ..messages.hello import MemberStage
+from ..messages.hello import DAMAGED_ROLE, MemberStage
 from .child import ChildState
 from .handle import ClusterHandle
 
@@ -65,6 +65,11 @@ class MembersSnapshot(NamedTuple):
             for node, status in self.statuses.items()
             if status.reason or status.role in {MemberStage.WAITING, MemberStage.NEW}
         }
+
+    @property
+    def damaged(self) -> set[int]:
+        """The IDs of the nodes that are waiting because they have to repair their data."""
+        return {node for node, status in self.statuses.items() if status.role == DAMAGED_ROLE}
 
     @property
     def leader(self) -> int:

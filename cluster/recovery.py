@@ -27,12 +27,12 @@ from ..messages.payload import (
 from ..messages.peer import COMMAND, MEMBERSHIP, SYSTEM_REGION, Entry, Membership
 from ..raft.membership import memberships_in
 from ..storage.boot import RecoveredState, load_region
-from ..storage.directory import NodeDirectory, copy_node, open_node, sync_directory
-from ..storage.errors import REBUILD_HINT, DiskFailed, OutOfSpace, StorageUnusable
+from ..storage.directory import NodeDirectory, copy_node, open_node
+from ..storage.errors import REBUILD_HINT, Damaged, DiskFailed, OutOfSpace, StorageUnusable
 from ..storage.identity import Identity
-from ..storage.lmdb_env import ReadFailed
+from ..storage.lmdb_env import ReadFailed, sync_directory
 from ..storage.log import LogStore
-from ..storage.state import StateStore
+from ..storage.state import UNMAP_BYTES, StateStore
 
 REVISIONS_SKIPPED = 10**9
 """How far a recovery advances the revision, so that revisions of lost writes are never reused."""
@@ -68,12 +68,12 @@ def recover_cluster(data: Path, name: str, node: int, into: Path | None) -> tupl
             if into is not None:
                 _copy(directory, name, node, into, read_members_file(data))
             return end
-    except (StorageUnusable, OutOfSpace, DiskFailed, UnsupportedFeatureLevel) as error:
-        raise ConfigError(str(error).replace(REBUILD_HINT, RECOVERY_HINT)) from None
-    except (CorruptRecord, ReadFailed) as error:
+    except (Damaged, CorruptRecord, ReadFailed) as error:
         raise ConfigError(
             f"{data / name} cannot be copied: {error}. If it is damaged, {RECOVERY_HINT}"
         ) from None
+    except (StorageUnusable, OutOfSpace, DiskFailed, UnsupportedFeatureLevel) as error:
+        raise ConfigError(str(error).replace(REBUILD_HINT, RECOVERY_HINT)) from None
 
 
 def _load(directory: NodeDirectory) -> RecoveredState:
@@ -115,6 +115,9 @@ def _force_single_voter(copy: NodeDirectory, server: int) -> None:
     have received responses to writes that are now lost.
     """
     log, state = LogStore(copy.log), StateStore(copy.state)
+    verifier = state.new_verifier()
+    while not verifier.is_done:  # the new cluster will have no other copy to repair it from
+        state.verify(verifier, UNMAP_BYTES)
     saved = load_region(log, state, SYSTEM_REGION)
     hard_state, base, entries, _ = saved
     _, members = memberships_in(base, entries)[-1]

@@ -61,6 +61,11 @@ COUNTERS = (
         "snapshot_bytes",
     ),
     Definition(
+        "kvorum_verifications_total", "Completed checks of all stored data.", "verifications"
+    ),
+    Definition("kvorum_verified_bytes_total", "Stored data checked for damage.", "verified_bytes"),
+    Definition("kvorum_repairs_total", "Times the node replaced its damaged data.", "repairs"),
+    Definition(
         "kvorum_actor_busy_seconds_total",
         "Time each actor spent working. A rate near 1 means that the actor is the bottleneck.",
         {"kvserver": "kvserver_busy_ns", "raft": "raft_busy_ns"},

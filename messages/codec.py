@@ -30,8 +30,10 @@ from .peer import (
     ReadIndexReply,
     RequestVote,
     RequestVoteReply,
+    StateChunk,
     StateHashReply,
     StateHashRequest,
+    StateRequest,
     SupportedLevel,
     TimeoutNow,
     TransferLeader,
@@ -78,6 +80,8 @@ TAGS: dict[type, int] = {  # part of the wire format: append only, never renumbe
     StateHashReply: 17,
     SupportedLevel: 18,
     PeerAddress: 19,
+    StateRequest: 20,
+    StateChunk: 21,
 }
 
 

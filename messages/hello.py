@@ -31,6 +31,9 @@ class MemberStage(StrEnum):
     NEW = "new"  # the cluster already existed, so the node joins under a new server ID
 
 
+DAMAGED_ROLE = "damaged"
+"""The role that a node reports in its status while it repairs its log or state."""
+
 InitialMembers = tuple[tuple[int, int], ...]
 """The (node ID, incarnation) pairs that bootstrapped a cluster, sorted by node ID."""
 

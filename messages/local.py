@@ -8,9 +8,9 @@ Every message that concerns one region has the region's ID as its first field.
                              LogStatus, DiskSpace
     Raft -> LogWriter        WriteLog
     LogWriter -> Raft        LogWritten, DiskSpace
-    KVServer -> StateWriter  FlushState, ReadChunk, StageChunk, InstallState
+    KVServer -> StateWriter  FlushState, ReadChunk, StageChunk, InstallState, StateRequest
     StateWriter -> KVServer  StateFlushed, FlushFailed, ChunkRead, SnapshotUnavailable,
-                             ChunkStaged, StagingFailed, StateInstalled
+                             ChunkStaged, StagingFailed, StateInstalled, StateChunk
 
 The KVServer relays the snapshot messages between Raft and the StateWriter. Raft relays the messages
 that KVServers on different nodes exchange (`ServerMessage`), and answers `RaftViewRequest`.
@@ -19,7 +19,15 @@ that KVServers on different nodes exchange (`ServerMessage`), and answers `RaftV
 from typing import NamedTuple
 
 from .client import CounterList, RaftView, RaftViewRequest
-from .peer import Entry, HardState, InstallSnapshot, ServerMessage, Snapshot
+from .peer import (
+    Entry,
+    HardState,
+    InstallSnapshot,
+    ServerMessage,
+    Snapshot,
+    StateChunk,
+    StateRequest,
+)
 
 
 class Propose(NamedTuple):
@@ -250,7 +258,7 @@ class FlushFailed(NamedTuple):
     region: int
 
 
-ToStateWriter = FlushState | ReadChunk | StageChunk | InstallState
+ToStateWriter = FlushState | ReadChunk | StageChunk | InstallState | StateRequest
 FromStateWriter = (
     StateFlushed
     | FlushFailed
@@ -259,6 +267,7 @@ FromStateWriter = (
     | ChunkStaged
     | StagingFailed
     | StateInstalled
+    | StateChunk
 )
 ToRaft = (
     Propose

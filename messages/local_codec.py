@@ -19,8 +19,10 @@ from .peer import (
     InstallSnapshot,
     Membership,
     Snapshot,
+    StateChunk,
     StateHashReply,
     StateHashRequest,
+    StateRequest,
     SupportedLevel,
 )
 
@@ -55,6 +57,8 @@ TYPES: tuple[type[Any], ...] = (
     StateHashRequest,
     StateHashReply,
     SupportedLevel,
+    StateRequest,
+    StateChunk,
     RaftViewRequest,
     RaftView,
 )
@@ -80,8 +84,8 @@ def _snapshot(fields: Any) -> Snapshot:
     return Snapshot(index, term, Membership(*membership))
 
 
-def _chunk(fields: Any) -> InstallSnapshot:
-    chunk = InstallSnapshot._make(fields)
+def _chunk(fields: Any, chunk_type: Any = InstallSnapshot) -> Any:
+    chunk = chunk_type._make(fields)
     return chunk._replace(membership=Membership(*chunk.membership))
 
 
@@ -114,6 +118,7 @@ _NESTED: dict[type[Any], Callable[[Any], Any]] = {
     local.ReadChunk: lambda fields: local.ReadChunk(fields[0], _chunk(fields[1])),
     local.ChunkRead: lambda fields: local.ChunkRead(fields[0], _chunk(fields[1]), fields[2]),
     local.StageChunk: lambda fields: local.StageChunk(fields[0], _chunk(fields[1])),
+    StateChunk: lambda fields: _chunk(fields, StateChunk),
 }
 
 # Flat messages are built without calling a Python function, which saves 0.1 us each.

@@ -263,6 +263,34 @@ class StateHashReply(NamedTuple):
     state_hash: int
 
 
+class StateRequest(NamedTuple):
+    """Asks any replica for a chunk of its stored state, to replace the sender's damaged one.
+
+    At offset 0, any snapshot at or after `log_index` will do. Later requests name the index of the
+    snapshot that is being transferred. A replica that has no such snapshot does not reply.
+    """
+
+    group: int
+    source: int
+    target: int
+    log_index: int
+    offset: int
+
+
+class StateChunk(NamedTuple):
+    """The reply to a StateRequest. Unlike an InstallSnapshot, it says nothing about who leads."""
+
+    group: int
+    source: int
+    target: int
+    last_included_index: int
+    last_included_term: int
+    membership: Membership
+    offset: int
+    data: bytes
+    done: bool
+
+
 class SupportedLevel(NamedTuple):
     """Tells the leader the highest feature level (log format version) that the sender supports.
 
@@ -309,7 +337,7 @@ Message = (
 )
 """Any Raft message."""
 
-ServerMessage = StateHashRequest | StateHashReply | SupportedLevel
+ServerMessage = StateHashRequest | StateHashReply | SupportedLevel | StateRequest | StateChunk
 """Any message between KVServers."""
 
 PeerMessage = Message | ServerMessage | PeerAddress

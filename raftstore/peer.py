@@ -45,6 +45,7 @@ from ..messages.peer import (
     PeerAddress,
     PeerMessage,
     ServerMessage,
+    StateChunk,
     StateHashReply,
     StateHashRequest,
     SupportedLevel,
@@ -312,6 +313,7 @@ _HANDLERS: dict[type, Callable[[Peer, Any], None]] = {
     StateHashRequest: Peer._relay,
     StateHashReply: Peer._relay,
     SupportedLevel: Peer._relay,
+    StateChunk: Peer._relay,
 }
 
 

@@ -3,7 +3,7 @@
 from typing import NamedTuple
 
 from ..messages.peer import NOBODY, Entry, HardState, Snapshot
-from .errors import REBUILD_HINT, StorageUnusable
+from .errors import LOG, STATE, Damaged
 from .log import LoadedLog, LogStore
 from .state import StateStore
 
@@ -23,20 +23,26 @@ def load_region(log: LogStore, state: StateStore, region: int) -> RecoveredState
     If the node crashed while installing a snapshot, this finishes the installation.
 
     Raises:
-        StorageUnusable: The log is damaged or does not match the state.
+        Damaged: The log is damaged, or one of the two is older than the other allows.
     """
     loaded = log.load(region)
     snapshot = state.last_included
+    if snapshot.last_included_index < loaded.base.last_included_index:
+        raise Damaged(
+            STATE,
+            f"it ends at index {snapshot.last_included_index}, but the log of region {region} is"
+            f" compacted up to index {loaded.base.last_included_index}",
+        )
     if not _contains(loaded, snapshot):
         committed = max(loaded.base.last_included_index, loaded.hard_state.commit_index)
         # An install replaces the state first and the log second, so a crash in between leaves the
         # state ahead of the log. A flush cannot do that, because only durable entries are applied.
-        # Any other mismatch therefore means that data is stale or missing.
+        # Any other mismatch therefore means that the log is stale.
         if not (state.installed and snapshot.last_included_index > committed):
-            raise StorageUnusable(
-                f"the log of region {region} does not match the state at index "
-                f"{snapshot.last_included_index}, so one of them is stale: "
-                f"{REBUILD_HINT}"
+            raise Damaged(
+                LOG,
+                f"region {region} lacks entry {snapshot.last_included_index}, which the state has"
+                " already applied",
             )
         hard_state = _hard_state_after(loaded.hard_state, snapshot)
         log.reset(region, hard_state, snapshot)
@@ -79,7 +85,8 @@ def _check_hard_state(loaded: LoadedLog, region: int) -> None:
     last_index = base.last_included_index + len(entries)
     last_term = entries[-1].term if entries else base.last_included_term
     if hard_state.commit_index > last_index or hard_state.current_term < last_term:
-        raise StorageUnusable(
-            f"the log of region {region} ends at index {last_index} in term {last_term}, which "
-            f"contradicts its hard state: {REBUILD_HINT}"
+        raise Damaged(
+            LOG,
+            f"region {region} ends at index {last_index} in term {last_term}, which contradicts its"
+            " hard state",
         )

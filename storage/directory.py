@@ -4,9 +4,10 @@ member       the owner's identity and bootstrap state; locked while the director
 member.key   the node's secret key, from which its incarnation is derived
 log/         the LMDB environment of the Raft log, shared by all regions (storage/log.py)
 state/       the LMDB environment of the system region's state (storage/state.py)
+
+storage/damage.py describes the files that are added when the log or the state is damaged.
 """
 
-import os
 import secrets
 import shutil
 from collections.abc import Callable
@@ -17,13 +18,14 @@ from typing import NamedTuple
 import lmdb
 
 from ..messages.hello import INCARNATION_MAX, MemberStage, MemberState
-from .errors import REBUILD_HINT, StorageUnusable
+from .damage import check_usable
+from .errors import LOG, REBUILD_HINT, STATE, StorageUnusable
 from .identity import MEMBER_FILE, Identity, MemberFile
-from .lmdb_env import copy_environment, open_environment, open_log
+from .lmdb_env import copy_environment, open_environment, open_log, sync_directory
 
 MEMBER_KEY = "member.key"
 
-_ENVIRONMENTS = ("log", "state")
+_ENVIRONMENTS = (LOG, STATE)
 _CREATING = "creating"
 _SUPERVISOR_SUFFIXES = {".log", ".pid"}
 
@@ -45,9 +47,13 @@ class NodeDirectory(NamedTuple):
 
     def close(self) -> None:
         """Close both environments and unlock the directory. No transaction may be open."""
+        self.close_environments()
+        self.member.close()
+
+    def close_environments(self) -> None:
+        """Close both environments, but keep the directory locked."""
         self.log.close()
         self.state.close()
-        self.member.close()
 
 
 def random_incarnation(_: Path) -> int:
@@ -63,12 +69,21 @@ def open_node(
 ) -> NodeDirectory:
     """Lock and open a node's data directory, initializing it on first use.
 
-    If an initialized directory has lost a database, this fails instead of creating an empty one,
-    because the node would forget its votes and the entries that it acknowledged.
+    The errors are those of `lock_node` and `open_environments`.
+    """
+    with ExitStack() as cleanup:
+        member = cleanup.enter_context(closing(lock_node(path, identity, new_incarnation)))
+        directory = open_environments(member)
+        cleanup.pop_all()
+    return directory
+
+
+def lock_node(path: Path, identity: Identity, new_incarnation: IncarnationFactory) -> MemberFile:
+    """Lock a node's data directory, initializing it on first use.
 
     Raises:
-        StorageUnusable: The directory is locked, damaged or incomplete, or has another owner.
-        OutOfSpace: The disk is too full to initialize or repair the directory.
+        StorageUnusable: The directory is locked or has another owner, or `member` is damaged.
+        OutOfSpace: The disk is too full to initialize the directory.
     """
     try:
         path.mkdir(parents=True, exist_ok=True)
@@ -77,25 +92,44 @@ def open_node(
         raise StorageUnusable(f"cannot use {path}: {error.strerror}") from error
     with ExitStack() as cleanup:
         cleanup.callback(member.close)
-        is_initialized = member.load()
-        if is_initialized:
-            _check_complete(path)
-        else:
+        if not member.load():
             _check_no_foreign_files(path)
             _create_environments(path, identity)
-        log = open_log(path / "log", identity, must_exist=is_initialized)
-        cleanup.callback(log.close)
-        state = open_environment(path / "state", identity, must_exist=is_initialized)
-        cleanup.callback(state.close)
-        if not is_initialized:
-            _check_unused(log)
-            _check_unused(state)
+            for name in _ENVIRONMENTS:
+                with closing(open_environment(path / name, identity)) as environment:
+                    _check_unused(environment)
             incarnation = new_incarnation(path)
             sync_directory(path)  # once the member file has a line, everything else must exist
             member.create(MemberState(incarnation, MemberStage.WAITING, ()))
             sync_directory(path.parent)
         cleanup.pop_all()
+    return member
+
+
+def open_environments(member: MemberFile) -> NodeDirectory:
+    """Open the log and the state of a locked directory.
+
+    If one of them is missing, this fails instead of creating an empty one, because the node would
+    forget its votes and the entries that it acknowledged.
+
+    Raises:
+        Damaged: The log or the state is missing or damaged, or was marked as damaged.
+        StorageUnusable: One of them cannot be opened, or has another owner.
+        OutOfSpace: The disk is too full to redo the appends that a power failure rolled back.
+    """
+    path, identity = member.directory, member.identity
+    with ExitStack() as cleanup:
+        log = cleanup.enter_context(closing(open_log_of(member)))
+        check_usable(path / STATE)
+        state = open_environment(path / STATE, identity, must_exist=True)
+        cleanup.pop_all()
     return NodeDirectory(log, state, member)
+
+
+def open_log_of(member: MemberFile) -> lmdb.Environment:
+    """Like `open_environments`, but open only the log."""
+    check_usable(member.directory / LOG)
+    return open_log(member.directory / LOG, member.identity, must_exist=True)
 
 
 def set_aside(
@@ -105,7 +139,7 @@ def set_aside(
     old: MemberState,
     new_incarnation: IncarnationFactory,
 ) -> None:
-    """Move an outdated data directory to `destination`, and create an empty one at `path`.
+    """Move a stale or damaged data directory to `destination`, and create an empty one.
 
     The node then rejoins the cluster as a new member.
 
@@ -134,7 +168,7 @@ def copy_node(
 
     The incarnation is the ID of a data directory. It tells the copy apart from the original.
     """
-    for name, environment in (("log", source.log), ("state", source.state)):
+    for name, environment in ((LOG, source.log), (STATE, source.state)):
         (path / name).mkdir(parents=True)
         copy_environment(environment, path / name, identity)
         sync_directory(path / name)
@@ -142,25 +176,6 @@ def copy_node(
     with closing(MemberFile(path, identity)) as member:
         member.create(state)
     sync_directory(path)
-
-
-def sync_directory(path: Path) -> None:
-    """Fsync a directory, which makes the creation and renaming of its files durable."""
-    descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
-    try:
-        os.fsync(descriptor)
-    finally:
-        os.close(descriptor)
-
-
-def _check_complete(path: Path) -> None:
-    for name in _ENVIRONMENTS:
-        file = path / name / "data.mdb"
-        # Without both of its meta pages, LMDB would silently create a new environment.
-        if not file.exists() or file.stat().st_size < 2 * os.sysconf("SC_PAGE_SIZE"):
-            raise StorageUnusable(
-                f"{path} was used before, but {name}/ is missing: restore it, or {REBUILD_HINT}"
-            )
 
 
 def _check_no_foreign_files(path: Path) -> None:

@@ -1,11 +1,28 @@
 """The errors that the storage layer raises."""
 
 REBUILD_HINT = "run `kvorum member rebuild` to wipe the node and resync it from its peers"
-"""The advice in every error about damaged data. It works as long as a quorum has its data."""
+"""The advice in errors about damage that a node cannot repair by itself."""
+
+LOG, STATE = "log", "state"
+"""The two parts of a node's data. Each is an LMDB environment in the directory of that name."""
 
 
 class StorageUnusable(Exception):
     """The data on disk cannot be used. The message tells the user why, and what to do."""
+
+
+class Damaged(StorageUnusable):
+    """The log or the state is damaged, so the node has to replace it with data from its peers.
+
+    Attributes:
+        part: LOG or STATE.
+        detail: What is wrong with it.
+    """
+
+    def __init__(self, part: str, detail: object) -> None:
+        super().__init__(f"the {part} is damaged: {detail}")
+        self.part = part
+        self.detail = str(detail)
 
 
 class OutOfSpace(Exception):

@@ -13,7 +13,7 @@ from zlib import crc32
 
 from ..messages.codec import CodecError
 from ..messages.hello import MemberStage, MemberState, parse_initial_members
-from .errors import REBUILD_HINT, StorageUnusable
+from .errors import REBUILD_HINT, Damaged, StorageUnusable
 
 FORMAT = 4
 """The version of the on-disk format. A node refuses to open any other version."""
@@ -32,18 +32,19 @@ class Identity(NamedTuple):
 
     def encode(self) -> bytes:
         """Serialize the identity for storage in an LMDB environment."""
-        return json.dumps(self._asdict()).encode()
+        return _encode_line(self._asdict())
 
     def verify(self, path: Path, stored: bytes) -> None:
         """Check that the encoded identity stored at `path` equals this one.
 
         Raises:
-            StorageUnusable: It differs or cannot be parsed.
+            StorageUnusable: It differs.
+            Damaged: It does not match its checksum.
         """
         try:
-            owner = Identity(**json.loads(stored))
-        except (ValueError, TypeError) as error:
-            raise _damaged_identity(path) from error
+            owner = Identity(**_parse_line(stored))
+        except _PARSE_ERRORS as error:
+            raise Damaged(path.name, "its identity record does not match its checksum") from error
         _check_owner(path, owner, self)
 
 
@@ -63,8 +64,8 @@ class MemberFile:
         Raises:
             StorageUnusable: Another process holds the lock.
         """
-        self._directory = directory
-        self._identity = identity
+        self.directory = directory
+        self.identity = identity
         self._file = (directory / MEMBER_FILE).open("a+b")
         try:
             fcntl.flock(self._file, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -76,7 +77,7 @@ class MemberFile:
         """Read `state` from the file. Return False if no state was ever written completely.
 
         Raises:
-            StorageUnusable: The file is damaged, belongs to another node, or is quarantined.
+            StorageUnusable: The file is damaged, or belongs to another node.
         """
         lines = self._complete_lines().splitlines()
         if not lines:
@@ -84,13 +85,13 @@ class MemberFile:
         try:
             fields = _parse_line(lines[-1])
             owner = Identity(*(fields[name] for name in Identity._fields))
-            _check_owner(self._directory, owner, self._identity)
-            if reason := fields["quarantined"]:
-                raise StorageUnusable(f"{self._directory} is quarantined: {reason}")
+            _check_owner(self.directory, owner, self.identity)
             members = parse_initial_members(fields["initial_members"])
             self.state = MemberState(fields["incarnation"], MemberStage(fields["stage"]), members)
         except _PARSE_ERRORS as error:
-            raise _damaged_identity(self._directory) from error
+            raise StorageUnusable(
+                f"the identity record in {self.directory} is damaged: {REBUILD_HINT}"
+            ) from error
         return True
 
     def create(self, state: MemberState) -> None:
@@ -101,10 +102,6 @@ class MemberFile:
         """Durably record the outcome of bootstrap: this node forms the cluster, or joins it."""
         assert self.state.stage is MemberStage.WAITING, "the bootstrap outcome is final"
         self._append(state)
-
-    def quarantine(self, reason: str) -> None:
-        """Mark the data as corrupt, so that the node refuses to start and reports `reason`."""
-        self._append(self.state, reason)
 
     def close(self) -> None:
         """Release the lock."""
@@ -119,10 +116,9 @@ class MemberFile:
             raise StorageUnusable(f"the end of {self._file.name!r} is damaged: {REBUILD_HINT}")
         return data[:end]
 
-    def _append(self, state: MemberState, quarantined: str = "") -> None:
+    def _append(self, state: MemberState) -> None:
         self._file.truncate(len(self._complete_lines()))
-        fields = self._identity._asdict() | state._asdict() | {"quarantined": quarantined}
-        self._file.write(json.dumps(fields | {"crc": _checksum(fields)}).encode() + b"\n")
+        self._file.write(_encode_line(self.identity._asdict() | state._asdict()) + b"\n")
         self._file.flush()
         os.fsync(self._file.fileno())
         self.state = state
@@ -132,10 +128,14 @@ def _checksum(fields: dict[str, Any]) -> int:
     return crc32(json.dumps(fields).encode())
 
 
+def _encode_line(fields: dict[str, Any]) -> bytes:
+    return json.dumps(fields | {"crc": _checksum(fields)}).encode()
+
+
 def _parse_line(line: bytes) -> dict[str, Any]:
     fields: dict[str, Any] = json.loads(line)
     if fields.pop("crc") != _checksum(fields):
-        raise ValueError("a line of the member file does not match its checksum")
+        raise ValueError("the record does not match its checksum")
     return fields
 
 
@@ -150,7 +150,3 @@ def _check_owner(path: Path, owner: Identity, expected: Identity) -> None:
         )
     if owner.node != expected.node:
         raise StorageUnusable(f"{path} belongs to node {owner.node}, not to node {expected.node}")
-
-
-def _damaged_identity(path: Path) -> StorageUnusable:
-    return StorageUnusable(f"the identity record in {path} is damaged: {REBUILD_HINT}")

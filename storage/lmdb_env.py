@@ -6,11 +6,12 @@ import time
 from collections.abc import Iterable, Iterator
 from contextlib import closing, contextmanager, suppress
 from pathlib import Path
+from struct import Struct
 
 import lmdb
 
 from ..messages.meta import DATABASES
-from .errors import REBUILD_HINT, DiskFailed, OutOfSpace, StorageUnusable
+from .errors import Damaged, DiskFailed, OutOfSpace, StorageUnusable
 from .identity import Identity
 from .mapping import Mapping
 from .tail import replay_lost_appends, sync_meta_pages
@@ -42,12 +43,11 @@ BLOCK_BYTES = 512
 RESERVE = "reserve"
 """The name of the file in log/ that holds reserved disk space (see storage/reserve.py)."""
 
-_IDENTITY = b"identity"
+IDENTITY_KEY = b"identity"
+
+_META_TXN_ID = Struct("=144xQ")  # the transaction ID in an LMDB meta page
 _FULL_MESSAGES = tuple(os.strerror(code) for code in (errno.ENOSPC, errno.EDQUOT, errno.EFBIG))
-_DAMAGE_ERRORS = (
-    *(lmdb.CorruptedError, lmdb.PageNotFoundError, lmdb.NotFoundError),
-    *(lmdb.InvalidError, lmdb.BadTxnError),
-)
+_NOT_DAMAGE = (lmdb.MapFullError, lmdb.ReadersFullError, lmdb.TlsFullError, lmdb.BadValsizeError)
 _MAP_TOO_LARGE_MESSAGES = tuple(
     os.strerror(code) for code in (errno.ENOMEM, errno.EFBIG, errno.EOVERFLOW)
 )
@@ -134,7 +134,7 @@ class Disk:
 
         Raises:
             OutOfSpace: The disk is full, and nothing was written.
-            StorageUnusable: The environment is damaged.
+            Damaged: The environment is damaged.
             DiskFailed: This write or an earlier one failed.
         """
         if self._failed:
@@ -154,8 +154,8 @@ class Disk:
                     f"not enough disk space to write to {self.path}: {error}"
                 ) from error
             self._failed = True
-            if isinstance(error, _DAMAGE_ERRORS):
-                raise StorageUnusable(f"{self.path} is damaged: {error}: {REBUILD_HINT}") from error
+            if _is_damage(error):
+                raise Damaged(self.path.name, error) from error
             raise DiskFailed(f"cannot write to {self.path}: {error}") from error
         finally:
             self._is_busy = False
@@ -167,6 +167,15 @@ def free_bytes(path: Path | str) -> int:
     return status.f_bavail * status.f_frsize
 
 
+def sync_directory(path: Path) -> None:
+    """Fsync a directory, which makes the creation and renaming of its files durable."""
+    descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        os.fsync(descriptor)
+    finally:
+        os.close(descriptor)
+
+
 def open_log(path: Path, identity: Identity, *, must_exist: bool = False) -> lmdb.Environment:
     """Open the Raft log's LMDB environment, and redo appends that a power failure rolled back.
 
@@ -174,14 +183,29 @@ def open_log(path: Path, identity: Identity, *, must_exist: bool = False) -> lmd
     """
     environment = open_environment(path, identity, must_exist=must_exist, metasync=False)
     try:
+        _check_meta_pages(environment)
         sync_meta_pages(environment)
         _replay_using_reserve(environment, path / RESERVE)
     except (ValueError, OSError, lmdb.Error) as error:
         environment.close()
         if _is_full(error, path):
             raise OutOfSpace(f"not enough disk space to open {path}: {error}") from error
-        raise StorageUnusable(f"{path} is damaged, or cannot be written: {error}") from error
+        if isinstance(error, ValueError) or _is_damage(error):
+            raise Damaged(path.name, error) from error
+        raise StorageUnusable(f"cannot write to {path}: {error}") from error
     return environment
+
+
+def _check_meta_pages(environment: lmdb.Environment) -> None:
+    """Raise ValueError unless LMDB's two meta pages belong to consecutive transactions.
+
+    LMDB uses the one with the higher ID, so a damaged ID could silently undo the last commit.
+    """
+    page_bytes = environment.stat()["psize"]
+    with (Path(environment.path()) / "data.mdb").open("rb") as file:
+        first, second = (_META_TXN_ID.unpack_from(file.read(page_bytes))[0] for _ in range(2))
+    if abs(first - second) != 1:
+        raise ValueError(f"its meta pages belong to the transactions {first} and {second}")
 
 
 def _replay_using_reserve(environment: lmdb.Environment, reserve: Path) -> None:
@@ -216,7 +240,8 @@ def open_environment(
         metasync: Whether LMDB syncs the meta page on every commit.
 
     Raises:
-        StorageUnusable: The environment is damaged, or has another owner or format.
+        Damaged: The environment is damaged.
+        StorageUnusable: It cannot be opened, or has another owner or format.
         OutOfSpace: The disk is too full to create it.
     """
     try:
@@ -242,7 +267,7 @@ def copy_environment(source: lmdb.Environment, path: Path, identity: Identity) -
     source.copy(str(path), compact=True)
     copy = _open(path, READERS_MAX, metasync=True)
     with closing(copy), Disk(copy).transaction() as txn:
-        txn.put(_IDENTITY, identity.encode())
+        txn.put(IDENTITY_KEY, identity.encode())
 
 
 def _open(path: Path, readers_max: int, *, metasync: bool) -> lmdb.Environment:
@@ -264,13 +289,15 @@ def _open(path: Path, readers_max: int, *, metasync: bool) -> lmdb.Environment:
         except lmdb.Error as error:
             if _is_full(error, path) and map_bytes == MAP_BYTES:
                 raise OutOfSpace(f"not enough disk space to open {path}: {error}") from error
+            if _is_damage(error):
+                raise Damaged(path.name, error) from error
             if not _mentions(error, _MAP_TOO_LARGE_MESSAGES) or map_bytes <= MAP_BYTES_MIN:
                 raise StorageUnusable(f"cannot open {path}: {error}") from error
             map_bytes //= 2
 
 
 def _check_length(environment: lmdb.Environment) -> None:
-    """Raise StorageUnusable if the LMDB file is truncated.
+    """Raise `Damaged` if the LMDB file is truncated.
 
     Reading a missing page would crash the process with SIGBUS. A few missing pages at the end are
     normal, because a transaction can allocate pages and free them again without writing them.
@@ -279,7 +306,7 @@ def _check_length(environment: lmdb.Environment) -> None:
     size, page = file.stat().st_size, environment.stat()["psize"]
     missing = (environment.info()["last_pgno"] + 1) * page - size
     if missing > UNWRITTEN_PAGES_MAX * page or (missing > 0 and size % page):
-        raise StorageUnusable(f"{file} is truncated by {missing} bytes: {REBUILD_HINT}")
+        raise Damaged(file.parent.name, f"{file} is truncated by {missing} bytes")
 
 
 def _check_identity(
@@ -291,17 +318,22 @@ def _check_identity(
     path = Path(environment.path())
     try:
         with environment.begin() as txn:
-            stored = txn.get(_IDENTITY)
+            stored = txn.get(IDENTITY_KEY)
             is_empty = txn.stat()["entries"] == 0
     except lmdb.Error as error:
-        raise StorageUnusable(f"{path} is damaged: {error}: {REBUILD_HINT}") from error
+        raise Damaged(path.name, error) from error
     if stored is not None:
         identity.verify(path, stored)
     elif is_empty and not must_exist:  # otherwise it was truncated to almost nothing
         with Disk(environment).transaction() as txn:
-            txn.put(_IDENTITY, identity.encode())
+            txn.put(IDENTITY_KEY, identity.encode())
     else:
-        raise StorageUnusable(f"{path} is damaged, or does not contain Kvorum data")
+        raise Damaged(path.name, f"{path} has no identity record")
+
+
+def _is_damage(error: Exception) -> bool:
+    """Return whether LMDB objects to a file's contents, rather than passing on a system error."""
+    return "MDB_" in str(error) and not isinstance(error, _NOT_DAMAGE)
 
 
 def _is_full(error: Exception, path: Path) -> bool:

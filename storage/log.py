@@ -6,7 +6,7 @@ The hard state and the compaction base are in the root database, which every com
 """
 
 import struct
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from struct import Struct
 from typing import NamedTuple
 from zlib import crc32
@@ -24,8 +24,9 @@ from ..messages.peer import (
     Membership,
     Snapshot,
 )
-from .errors import REBUILD_HINT, StorageUnusable
-from .lmdb_env import RESERVE_BYTES, Disk
+from .errors import LOG, Damaged
+from .lmdb_env import IDENTITY_KEY, RESERVE_BYTES, Disk
+from .tail import KEY as TAIL_KEY
 from .tail import TAIL_BYTES_MAX, Row, Tails, row_size
 
 CHUNK_ENTRIES_MAX = 1_000
@@ -42,6 +43,7 @@ _HEAD = Struct(">QB")
 _HARD_STATE = Struct(">QQQ")
 _BASE = Struct(">QQ")
 _CRC = Struct(">I")
+_ENTRIES = b"entries"
 _KINDS = {COMMAND, NOOP, MEMBERSHIP}
 _NO_HARD_STATE = HardState(0, NOBODY, 0)
 _NO_BASE = Snapshot(0, 0, Membership())
@@ -86,31 +88,26 @@ class LogStore:
         self._ranges: dict[int, EntryRange] = {}  # a cache, by region
         self._tails = Tails()
         with self._disk.transaction() as txn:
-            self._entries = environment.open_db(b"entries", txn)
+            self._entries = environment.open_db(_ENTRIES, txn)
             self._disk.track_databases([self._entries])
             cursor = txn.cursor(self._entries)
-            self._last_region = _KEY.unpack(cursor.key())[0] if cursor.last() else 0
+            self._last_region = int.from_bytes(cursor.key()[:8]) if cursor.last() else 0
 
     def load(self, region: int) -> LoadedLog:
         """Read a region's log. A region that was never written has an empty one.
 
         Raises:
-            StorageUnusable: The log is damaged or has a gap.
+            Damaged: A row of any region is missing or altered, or the log has a gap.
         """
-        with self._environment.begin() as txn:
-            raw_hard_state = txn.get(_root_key(b"hard_state", region))
-            raw_base = txn.get(_root_key(b"base", region))
-            try:
-                base = _decode_base(raw_base)
-                hard_state = _decode_hard_state(raw_hard_state)
-                cursor = txn.cursor(self._entries)
-                term = hard_state.current_term
-                entries = tuple(_decode_entries(cursor, region, base, term))
-            except (ValueError, struct.error, CodecError, lmdb.Error) as error:
-                raise StorageUnusable(
-                    f"{self._disk.path}: the log of region {region} is damaged ({error}): "
-                    f"{REBUILD_HINT}"
-                ) from error
+        try:
+            with self._environment.begin() as txn:
+                root = dict(_checked_rows(txn, None, {IDENTITY_KEY, TAIL_KEY, _ENTRIES}))
+                base = _decode_base(root.get(_root_key(b"base", region)))
+                hard_state = _decode_hard_state(root.get(_root_key(b"hard_state", region)))
+                rows = _checked_rows(txn, self._entries)
+                entries = tuple(_decode_entries(rows, region, base, hard_state.current_term))
+        except (ValueError, struct.error, CodecError, lmdb.Error) as error:
+            raise Damaged(LOG, error) from error
         return LoadedLog(hard_state, base, entries)
 
     def write(
@@ -272,13 +269,13 @@ def _fits_tail(writes: Sequence[LogWrite], ranges: Mapping[int, EntryRange]) -> 
 
 
 def _hard_state_row(region: int, hard_state: HardState) -> tuple[bytes, bytes]:
-    return _root_key(b"hard_state", region), _add_checksum(_HARD_STATE.pack(*hard_state))
+    return _row(_root_key(b"hard_state", region), _HARD_STATE.pack(*hard_state))
 
 
 def _put_base(txn: "lmdb.Transaction[bytes]", region: int, base: Snapshot) -> None:
     index, term, membership = base
     raw = _BASE.pack(index, term) + encode_membership(membership)
-    txn.put(_root_key(b"base", region), _add_checksum(raw))
+    txn.put(*_row(_root_key(b"base", region), raw))
 
 
 def _base_index(txn: "lmdb.Transaction[bytes]", region: int) -> int:
@@ -321,61 +318,71 @@ def _encode_entry(region: int, index: int, entry: Entry) -> tuple[bytes, bytes]:
     term, kind, payload = entry
     key = _KEY.pack(region, index)
     body = _HEAD.pack(term, kind) + payload
+    return key, body + _CRC.pack(crc32(body, crc32(key)))  # `_row`, without the cost of a call
+
+
+def _row(key: bytes, body: bytes) -> tuple[bytes, bytes]:
     return key, body + _CRC.pack(crc32(body, crc32(key)))
 
 
+def _checked_rows(
+    txn: "lmdb.Transaction[bytes]",
+    database: "lmdb._Database | None",
+    skipped: Container[bytes] = (),
+) -> Iterator[tuple[bytes, bytes]]:
+    """Yield the key and body of every row, and raise ValueError if any is altered or missing.
+
+    LMDB counts a database's rows apart from its pages. That reveals entries that a damaged page
+    hides at the end of the log, where they leave no gap.
+    """
+    count = 0
+    for key in txn.cursor(database).iternext(values=False):
+        count += 1
+        value = txn.get(key, None, database)  # a search uses branch pages that iteration skips
+        if value is None:
+            raise ValueError(f"a search does not find the row {key[:24]!r}")
+        if key not in skipped:
+            body = value[: -_CRC.size]
+            if _CRC.pack(crc32(body, crc32(key))) != value[-_CRC.size :]:
+                raise ValueError(f"the row {key[:24]!r} does not match its checksum")
+            yield key, body
+    expected = (txn.stat() if database is None else txn.stat(database))["entries"]
+    if count != expected:
+        raise ValueError(f"{count} rows are readable, but {expected} were written")
+
+
 def _decode_entries(
-    cursor: "lmdb.Cursor[bytes]", region: int, base: Snapshot, last_term: int
+    rows: Iterable[tuple[bytes, bytes]], region: int, base: Snapshot, last_term: int
 ) -> Iterator[Entry]:
-    """Yield the entries after `base`. Raise ValueError at a missing or damaged one."""
+    """Yield a region's entries after `base`. Raise ValueError at a missing or invalid one."""
     index, term_min = base.last_included_index, base.last_included_term
-    prefix = _KEY.pack(region, 0)[:8]
-    if not cursor.set_range(_KEY.pack(region, index + 1)):
-        return  # otherwise iternext would restart at the first key
-    for key, value in cursor.iternext():
-        if not key.startswith(prefix):
-            return
+    first, end = _KEY.pack(region, index + 1), _KEY.pack(region + 1, 0)
+    for key, body in rows:
+        if not first <= key < end:
+            continue
         index += 1
         if key != _KEY.pack(region, index):
-            raise ValueError(f"entry {index} is missing")
-        if len(value) < _HEAD.size + _CRC.size or _crc(key, value) != value[-_CRC.size :]:
-            raise ValueError(f"entry {index} does not match its checksum")
-        term, kind = _HEAD.unpack_from(value)
+            raise ValueError(f"entry {index} of region {region} is missing")
+        term, kind = _HEAD.unpack_from(body)
         if not term_min <= term <= last_term or kind not in _KINDS:
-            raise ValueError(f"entry {index} has an impossible term or kind")
-        yield Entry(term, kind, value[_HEAD.size : -_CRC.size])
+            raise ValueError(f"entry {index} of region {region} has an impossible term or kind")
+        yield Entry(term, kind, body[_HEAD.size :])
         term_min = term
 
 
-def _crc(key: bytes, value: bytes) -> bytes:
-    return _CRC.pack(crc32(memoryview(value)[: -_CRC.size], crc32(key)))
+def _decode_hard_state(body: bytes | None) -> HardState:
+    return HardState(*_HARD_STATE.unpack(body)) if body else _NO_HARD_STATE
 
 
-def _decode_hard_state(raw: bytes | None) -> HardState:
-    return HardState(*_HARD_STATE.unpack(_strip_checksum(raw))) if raw else _NO_HARD_STATE
-
-
-def _decode_base(raw: bytes | None) -> Snapshot:
-    if not raw:
+def _decode_base(body: bytes | None) -> Snapshot:
+    if not body:
         return _NO_BASE
-    body = _strip_checksum(raw)
     index, term = _BASE.unpack_from(body)
     return Snapshot(index, term, decode_membership(body[_BASE.size :]))
 
 
 def _root_key(name: bytes, region: int) -> bytes:
     return name + region.to_bytes(8, "big")
-
-
-def _add_checksum(body: bytes) -> bytes:
-    return body + _CRC.pack(crc32(body))
-
-
-def _strip_checksum(raw: bytes) -> bytes:
-    body = raw[: -_CRC.size]
-    if _add_checksum(body) != raw:
-        raise ValueError("the hard state or compaction point does not match its checksum")
-    return body
 
 
 _ROOT_BYTES = row_size(Row(*_hard_state_row(0, _NO_HARD_STATE), is_root=True))

@@ -14,7 +14,7 @@ import lmdb
 from ..messages.codec import CodecError, decode_membership, encode_membership
 from ..messages.meta import DATABASES
 from ..messages.peer import Membership, Snapshot
-from .errors import REBUILD_HINT, StorageUnusable
+from .errors import STATE, Damaged
 from .lmdb_env import Disk
 
 Slot = tuple["lmdb._Database", ...]  # noqa: SLF001 lmdb has no public name for this type
@@ -52,7 +52,7 @@ def open_slots(disk: Disk) -> tuple[Slot, Slot]:
     One slot holds the active state, and the other receives incoming snapshots.
 
     Raises:
-        StorageUnusable: A database or the header is missing from an existing state.
+        Damaged: A database or the header is missing from an existing state.
     """
     with disk.transaction() as txn:
         is_new = txn.get(_SAVED) is None
@@ -63,8 +63,10 @@ def open_slots(disk: Disk) -> tuple[Slot, Slot]:
             )
             for slot in range(2)
         )
-        if is_new and any(txn.stat(database)["entries"] for database in first):
-            raise StorageUnusable(f"{disk.path} contains keys but no header record: {REBUILD_HINT}")
+        if is_new:
+            if any(txn.stat(database)["entries"] for database in (*first, *second)):
+                raise Damaged(STATE, "it contains keys but no header record")
+            write_header(txn, EMPTY)
     return first, second
 
 
@@ -72,14 +74,12 @@ def read_header(txn: "lmdb.Transaction[bytes]") -> StateHeader:
     """Read the header record, which holds the stored state machine's log position and metadata.
 
     Raises:
-        StorageUnusable: The header is damaged.
+        Damaged: The header is missing or does not match its checksum.
     """
-    raw = txn.get(_SAVED)
-    if raw is None:
-        return EMPTY
+    raw = txn.get(_SAVED, b"")
     body = raw[: -_CRC.size]
     if len(raw) < _FLAGS.size + _CRC.size or _CRC.pack(crc32(body)) != raw[-_CRC.size :]:
-        raise StorageUnusable(f"the state's header record is damaged: {REBUILD_HINT}")
+        raise Damaged(STATE, "its header record is missing or does not match its checksum")
     slot, installed = _FLAGS.unpack_from(body)
     return StateHeader(slot, bool(installed), *decode_position(body[_FLAGS.size :]))
 

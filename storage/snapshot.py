@@ -22,6 +22,7 @@ from zlib import crc32
 import lmdb
 import zstandard
 
+from ..messages.history import CorruptRecord
 from ..messages.meta import DATABASES
 from ..messages.peer import Snapshot
 from .saved import (
@@ -103,11 +104,6 @@ class SnapshotReader:
         self._digest = blake2b(digest_size=32)
         self._digested = 0  # the number of chunks hashed; rereading one does not hash it again
 
-    @property
-    def index(self) -> int:
-        """The applied index of the state being read."""
-        return self.snapshot.last_included_index
-
     def chunk(self, offset: int) -> tuple[bytes, bool]:
         """Return the chunk that starts at byte `offset` of the stream, and whether it is the last.
 
@@ -123,6 +119,8 @@ class SnapshotReader:
         self._verifier.step(databases_of(self._txn, self._databases), size)
         if done:
             assert boundary.sequence == self._digested
+            if boundary.records + 1 != self._records:
+                raise CorruptRecord("LMDB's row count differs from the number of readable rows")
             block = _TRAILER.pack(self._records, self._digest.digest())
         elif boundary.sequence == self._digested:
             self._digest.update(block)

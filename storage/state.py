@@ -24,6 +24,9 @@ from .saved import Slot, open_slots, read_header, read_slot, write_header
 
 LAYOUT = Layout()
 
+UNMAP_BYTES = 16_777_216
+"""Verification unmaps the pages that it has read whenever it has checked this much more."""
+
 _FREED = b"freed"
 """A dummy key for `StateStore._reuse_freed_pages`."""
 
@@ -208,10 +211,15 @@ class StateStore:
 
         Raises:
             CorruptRecord: Rows are missing, extra or altered.
+            Damaged: The header is damaged.
         """
+        checked_before = verifier.checked_bytes
         with self.disk.environment.begin() as txn:
-            verifier.step(databases_of(txn, self.slots[read_slot(txn)]), size)
-        self.disk.unmap_pages_if_due()
+            slot = read_slot(txn) if checked_before else read_header(txn).slot
+            verifier.step(databases_of(txn, self.slots[slot]), size)
+        has_mapped_much = verifier.checked_bytes // UNMAP_BYTES > checked_before // UNMAP_BYTES
+        if has_mapped_much or verifier.is_done:
+            self.disk.unmap_pages()
 
     def release(self) -> None:
         """Free the frozen memtables after a flush, so that reads get their keys from disk.

@@ -1,7 +1,8 @@
 """Does the slow disk work on the regions' states, so that clients never wait for it.
 
 The writer flushes the memtables that the KVServer has frozen, reads snapshot chunks for followers,
-and stages and installs snapshots from leaders. It has no sockets, so simulations run it too.
+and stages and installs snapshots from leaders. In between, it verifies the stored states. It has no
+sockets, so simulations run it too.
 """
 
 from collections.abc import Callable, Mapping
@@ -22,9 +23,10 @@ from ..messages.local import (
     StateInstalled,
     ToStateWriter,
 )
-from ..messages.peer import InstallSnapshot, Snapshot
+from ..messages.peer import InstallSnapshot, Snapshot, StateChunk, StateRequest
 from .errors import OutOfSpace
 from .snapshot import SnapshotCorrupt, UnknownOffset
+from .verification import Verifiable, Verification
 
 READER_IDLE_S_MAX = 10.0
 """An open snapshot pins its disk pages, so it is closed after this long without a read.
@@ -33,8 +35,8 @@ By then the follower has finished or died. One that only lost chunks asks again 
 """
 
 
-class State(Protocol):
-    """The interface through which `StateWriter` flushes a key-value store to disk."""
+class State(Verifiable, Protocol):
+    """The interface through which `StateWriter` flushes and verifies a key-value store."""
 
     def flush(self) -> None:
         """Write the frozen memtable, or raise `OutOfSpace`."""
@@ -43,9 +45,7 @@ class State(Protocol):
 class Reader(Protocol):
     """The interface through which `StateWriter` reads a snapshot to send to a follower."""
 
-    @property
-    def index(self) -> int:
-        """The applied index of the state being read."""
+    snapshot: Snapshot
 
     def chunk(self, offset: int, /) -> tuple[bytes, bool]:
         """Return a chunk and whether it is the last, or raise `UnknownOffset`."""
@@ -81,6 +81,10 @@ class StateWriter(Generic[StateT]):
         open_stager: Starts receiving the given snapshot into a state.
         clock: Returns monotonic time in seconds.
         log_event: Records an event, given its name, level and fields.
+        verify_interval_s: The time between the end of one verification pass and the next.
+
+    Attributes:
+        verification: The background verification. Advance it while no request is waiting.
     """
 
     def __init__(
@@ -90,7 +94,9 @@ class StateWriter(Generic[StateT]):
         open_stager: Callable[[StateT, Snapshot], Stager],
         clock: Callable[[], float],
         log_event: Callable[..., None],
+        verify_interval_s: float,
     ) -> None:
+        self.verification = Verification(states, verify_interval_s, clock, log_event)
         self._states = states
         self._open_reader = open_reader
         self._open_stager = open_stager
@@ -105,6 +111,7 @@ class StateWriter(Generic[StateT]):
         """Execute a request and return its response.
 
         The list is empty if an install has to wait for disk space. `tick` responds to it later.
+        It is also empty if a damaged peer asks for a snapshot that this node does not have.
         """
         match request:
             case FlushState():
@@ -113,6 +120,8 @@ class StateWriter(Generic[StateT]):
                 return [self._read_chunk(*request)]
             case StageChunk():
                 return [self._stage_chunk(*request)]
+            case StateRequest():
+                return self._read_for_repair(*request)
         return self._install(request)
 
     def tick(self) -> list[FromStateWriter]:
@@ -143,7 +152,7 @@ class StateWriter(Generic[StateT]):
 
     def _read_chunk(self, region: int, chunk: InstallSnapshot) -> ChunkRead | SnapshotUnavailable:
         try:
-            reader = self._reader_for(region, chunk)
+            reader = self._reader_for(region, chunk.target, chunk.last_included_index)
             data, done = reader.chunk(chunk.offset)
         except UnknownOffset:
             self._close_reader((region, chunk.target))
@@ -151,25 +160,38 @@ class StateWriter(Generic[StateT]):
         expected_bytes = 0 if done else reader.expected_bytes(chunk.offset + len(data))
         return ChunkRead(region, chunk._replace(data=data, done=done), expected_bytes)
 
-    def _reader_for(self, region: int, chunk: InstallSnapshot) -> Reader:
-        """Return the reader for the snapshot that is being sent to the follower `chunk.target`.
+    def _read_for_repair(
+        self, region: int, peer: int, server: int, index: int, offset: int
+    ) -> list[FromStateWriter]:
+        try:
+            reader = self._reader_for(region, peer, index, or_later=not offset)
+            data, done = reader.chunk(offset)
+        except UnknownOffset:
+            self._close_reader((region, peer))
+            return []
+        return [StateChunk(region, server, peer, *reader.snapshot, offset, data, done)]
 
-        A new reader is opened if the follower has none, or if `chunk` belongs to a different
-        snapshot.
+    def _reader_for(self, region: int, peer: int, index: int, *, or_later: bool = False) -> Reader:
+        """Return the reader that sends `peer` the snapshot at `index`, opening one if necessary.
+
+        Raises:
+            UnknownOffset: No reader has that snapshot, and the state on disk is at another index.
         """
-        key, index = (region, chunk.target), chunk.last_included_index
-        reader, _ = self._readers.get(key, (None, 0.0))
-        if reader is None or reader.index != index:
-            self._close_reader(key)
+
+        def is_suitable(reader: Reader) -> bool:
+            stored = reader.snapshot.last_included_index
+            return stored >= index if or_later else stored == index
+
+        reader, _ = self._readers.get((region, peer), (None, 0.0))
+        if reader is None or not is_suitable(reader):
+            self._close_reader((region, peer))
             reader = self._open_reader(self._states[region])
-            self._log_event(
-                "snapshot_started", peer=chunk.target, index=reader.index, region=region
-            )
-        self._readers[key] = reader, self._clock()
-        if reader.index != index:
-            raise UnknownOffset(
-                f"cannot read snapshot {index}: the disk holds index {reader.index}"
-            )
+            stored = reader.snapshot.last_included_index
+            if not is_suitable(reader):
+                reader.close()
+                raise UnknownOffset(f"cannot read snapshot {index}: the disk holds index {stored}")
+            self._log_event("snapshot_started", peer=peer, index=stored, region=region)
+        self._readers[region, peer] = reader, self._clock()
         return reader
 
     def _close_reader(self, key: tuple[int, int]) -> None:
@@ -202,5 +224,6 @@ class StateWriter(Generic[StateT]):
             self._held_installs[region] = request
             return []
         del self._stagers[region]
+        self.verification.restart(region)
         self._log_event("snapshot_installed", index=snapshot.last_included_index, region=region)
         return [StateInstalled(region, snapshot.last_included_index)]

@@ -12,6 +12,7 @@ import threading
 import time
 from collections.abc import Mapping
 from contextlib import suppress
+from functools import cache
 from pathlib import Path
 from typing import NamedTuple
 
@@ -62,6 +63,7 @@ class ThreadTimes(NamedTuple):
     waited_s: float
 
 
+@cache  # a node that has repaired its data starts again in the same process
 def start(node_id: int) -> None:
     """Start a daemon thread that periodically chooses which CPU core to pin this process to."""
     affinity = CpuAffinity(node_id)

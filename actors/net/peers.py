@@ -21,7 +21,7 @@ from ...messages.envelope import (
 )
 from ...messages.hello import MemberStage, PeerHello, incarnation_of, node_of, server_of
 from ...messages.meta import ENDPOINT
-from ...messages.peer import NOBODY, InstallSnapshot, PeerAddress, PeerMessage
+from ...messages.peer import NOBODY, InstallSnapshot, PeerAddress, PeerMessage, StateChunk
 from ...raftstore.bootstrap import Bootstrap
 from ..loop import send
 from .keys import ClusterKey, CurveKeys, peer_port_keys
@@ -131,7 +131,7 @@ class PeerTransport:
             return set()
         by_connection: dict[tuple[bool, int], list[PeerMessage]] = {}
         for message in messages:
-            is_chunk = type(message) is InstallSnapshot
+            is_chunk = type(message) is InstallSnapshot or type(message) is StateChunk
             by_connection.setdefault((is_chunk, message.target), []).append(message)
         lost = set()
         for (is_chunk, peer), batch in by_connection.items():

@@ -37,6 +37,7 @@ ROLE_STYLES = {
     "follower": "default",
     "waiting": "yellow",
     "new": "red",
+    "damaged": "red",
 }
 
 STATE_STYLES = {

@@ -62,7 +62,7 @@ class HashCheck:
         if _is_majority(agreeing, machine.membership):
             raise StateMismatch(
                 f"this node's state at index {self._index} differs from the majority's (nodes"
-                f" {_format_nodes(agreeing)}); run `kvorum member rebuild` to resync it"
+                f" {_format_nodes(agreeing)})"
             )
 
     def turn(self, now_ms: int, machine: StateMachine) -> list[StateHashRequest | StateHashReply]:

@@ -34,7 +34,7 @@ from ...messages.local import (
     ToServer,
     TransferLeadership,
 )
-from ...messages.peer import SYSTEM_REGION, ServerMessage
+from ...messages.peer import SYSTEM_REGION, ServerMessage, StateChunk, StateRequest
 from ..region.host import DiskStatus, Host, Limits, Outbox, Outgoing, ResponseBudget, WriteBudget
 from ..region.region import Region, RegionSetup
 from .admin import Admin, NodeInfo
@@ -164,14 +164,14 @@ class Server:
 
     def on_raft(self, message: ToServer) -> None:
         """Handle a message from the Raft actor."""
-        if isinstance(message, (ReadChunk, StageChunk, InstallState)):
+        if isinstance(message, (ReadChunk, StageChunk, InstallState, StateRequest)):
             # Relaying these keeps them in order with the flushes that this actor starts.
             self._outbox.to_state_writer.append(message)
         elif isinstance(message, DiskSpace):
             self.disk.on_log_status(message)
         elif isinstance(message, (LogStatus, RaftView)):
             self._admin.on_raft(message)
-        else:
+        elif not isinstance(message, StateChunk):  # a chunk can arrive late, after a repair
             region_id = message.group if isinstance(message, ServerMessage) else message.region
             self.regions[region_id].on_raft(message)
 
@@ -180,7 +180,7 @@ class Server:
 
         The result of a flush is handled here. The result of a snapshot operation goes to Raft.
         """
-        region = self.regions[message.region]
+        region = self.regions[message[0]]  # every message starts with its region
         if isinstance(message, FlushFailed):
             self._flush_policy.on_result(region, has_failed=True)
             region.state.thaw()

@@ -22,10 +22,12 @@ from ...messages.local import (
     ToStateWriter,
     WriteLog,
 )
+from ...messages.meta import DATABASES
 from ...messages.peer import COMMAND, HardState, Snapshot
 from ...storage.errors import OutOfSpace
 from ...storage.log import LogWrite
 from ...storage.log_writer import LogResponse, LogWriter
+from ...storage.mvcc.keyspaces import Verifier
 from ...storage.snapshot import SnapshotCorrupt, UnknownOffset
 from ...storage.state_writer import StateWriter
 from .disk import NodeDisk
@@ -35,6 +37,8 @@ from .store import Durable, SimulatedStore, as_bytes, from_bytes
 Respond = Callable[[list[Any]], None]
 
 UNITS_PER_S = 100_000
+
+VERIFY_INTERVAL_S, VERIFY_STEP_BYTES = 2.0, 500
 
 RESPONSE_STATS = {
     StateFlushed: "flushes",
@@ -175,7 +179,7 @@ class LogWriterThread:
 
 
 class SimulatedState:
-    """Flushes one region's simulated key-value store, on behalf of `StateWriter`."""
+    """Flushes and verifies one region's simulated key-value store, on behalf of `StateWriter`."""
 
     def __init__(self, disk: NodeDisk, region: int, store: SimulatedStore) -> None:
         self.disk = disk
@@ -188,13 +192,21 @@ class SimulatedState:
             raise OutOfSpace
         self._store.flush()
 
+    def new_verifier(self) -> Verifier:
+        """Start a pass over all stored rows."""
+        return Verifier(DATABASES, self.disk.states[self.region].layout)
+
+    def verify(self, verifier: Verifier, _size: int) -> None:
+        """Check a few more rows. A pass thus spans flushes, although the state is tiny."""
+        verifier.step(self.disk.states[self.region].durable.database, VERIFY_STEP_BYTES)
+
 
 class SimulatedReader:
     """Stands in for `SnapshotReader`."""
 
     def __init__(self, state: SimulatedState, chunk_bytes: int) -> None:
         durable = state.disk.states[state.region].durable
-        self.index = durable.snapshot.last_included_index
+        self.snapshot = durable.snapshot
         self._data = as_bytes(durable)
         self._chunk_bytes = chunk_bytes
 
@@ -267,7 +279,8 @@ class StateWriterThread:
             lambda state: SimulatedReader(state, timeline.swarm.chunk_bytes),
             self._open_stager,
             lambda: timeline.now / UNITS_PER_S,
-            _ignore_event,
+            self._count_event,
+            VERIFY_INTERVAL_S,
         )
         self._stagers: dict[SimulatedState, SimulatedStager] = {}
         self._queue: deque[ToStateWriter] = deque()
@@ -279,7 +292,9 @@ class StateWriterThread:
         self._start_next()
 
     def tick(self) -> None:
-        """Run the state writer's periodic work."""
+        """Run the state writer's periodic work, and verify the state if no request is waiting."""
+        if self._current is None:
+            self._writer.verification.step()
         self._deliver(self._writer.tick())
 
     def abort(self) -> None:
@@ -292,6 +307,10 @@ class StateWriterThread:
         """Simulate a crash: the request in progress either completes or is lost."""
         if self._process.timeline.random.random() < 0.5 and self._current is not None:
             self._writer.handle(self._current)
+
+    def _count_event(self, name: str, *_args: object, **_fields: object) -> None:
+        if name == "state_verified":
+            self._process.timeline.stats["states verified"] += 1
 
     def _open_stager(self, state: SimulatedState, snapshot: Snapshot) -> SimulatedStager:
         self._stagers[state] = SimulatedStager(state, snapshot)

@@ -86,6 +86,10 @@ class LongKeys:
     def between(self, start: bytes, end: bytes) -> Iterator[RawRow]:
         return self._walk(b"", b"", start, end)
 
+    def is_empty(self) -> bool:
+        """Return whether the database has no rows."""
+        return self._is_empty(b"")
+
     def first_rows(self, start: bytes, end: bytes, limit: int) -> tuple[list[bytes], list[bytes]]:
         """Return the keys and the values of the first `limit` rows in `[start, end)`."""
         if _are_short([start, end]):

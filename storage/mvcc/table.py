@@ -169,7 +169,7 @@ class Table:
     def _verify(self, segment: Segment) -> int:
         keys, values = self._load(segment)
         _unseal_all(keys, values)
-        if list(map(self._database.get_many(keys).get, keys)) != values:
+        if list(map(self._database.get, keys)) != values:  # `get_many` may skip branch pages
             raise CorruptRecord(f"a search does not find the rows at {segment.start[:80]!r}")
         if len(self._verified) >= VERIFIED_SEGMENTS_MAX:
             self._verified.clear()
@@ -214,8 +214,7 @@ class Table:
             last_end = segment.end
         if last_end == self._end:
             return
-        # Only a table that was never written has no summary for its last segment.
-        if last_end or next(self._database.between(self._prefix, self._end), None):
+        if not self._database.is_empty():  # otherwise `create` has not been called yet
             raise CorruptRecord(f"the last summary of table {self._prefix!r} is missing")
         yield Segment(self._prefix, self._end, Totals())
 
@@ -226,6 +225,10 @@ class Table:
         return list(map(add, repeat(self._prefix), keys))
 
     # Writes
+
+    def create(self) -> None:
+        """Write the summary of an empty table, so that losing all its rows is detected too."""
+        self._store_all([Segment(self._prefix, self._end, Totals())])
 
     def put(self, keys: Sequence[bytes], bodies: Sequence[bytes], *, are_new: bool = False) -> None:
         """Insert or replace rows. The keys must be in ascending order.

@@ -93,6 +93,9 @@ class Tables:
         ]
         self.live, self._versions, self._blobs, self.deleted, self._checkpoints = self._all
         value = database.get(_STATUS_KEY)
+        self._is_new = value is None
+        if self._is_new and not self._database.is_empty():
+            raise CorruptRecord("the status row of a database is missing")
         self.status = Status(*msgpack.unpackb(unseal(_STATUS_KEY, value))) if value else Status()
 
     # Reads
@@ -141,6 +144,8 @@ class Tables:
         Raises:
             CorruptRecord: The segment is damaged.
         """
+        if self._is_new:
+            return 0, None
         size, key = self._all[cursor.table].verify(cursor.key)
         table = cursor.table + (not key)
         return size, VerificationCursor(table, key) if table < len(self._all) else None
@@ -153,6 +158,8 @@ class Tables:
         The generator yields after each batch. If it leaves `status.compacted` below the position
         of revision `compacted + 1`, there is more to delete.
         """
+        for table in self._all if self._is_new else ():
+            table.create()
         versions, horizon = memtable.versions, position_of(compacted + 1, 0)
         reached = yield from self._compact(horizon, self._layout.compacted_min + 2 * len(versions))
         # Versions must be compacted in order, or the pointers to older garbage would be lost.
@@ -171,7 +178,7 @@ class Tables:
         status = Status(last, reached, live_bytes)
         if status != self.status:
             self._database.put_many([_STATUS_KEY], [seal(_STATUS_KEY, msgpack.packb(status))])
-            self.status = status
+            self.status, self._is_new = status, False
 
     def _compact(self, horizon: Position, limit: int) -> Generator[None, None, Position]:
         """Delete the garbage left by about `limit` versions before `horizon`; return how far."""

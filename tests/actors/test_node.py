@@ -6,7 +6,8 @@ import pytest
 
 from kvorum.actors import node
 from kvorum.actors.net.keys import make_key
-from kvorum.actors.node import FAILED, REFUSED, run
+from kvorum.actors.node import run
+from kvorum.actors.process import FAILED, REFUSED
 from kvorum.config import load
 from kvorum.storage.errors import OutOfSpace, StorageUnusable
 
@@ -34,7 +35,7 @@ def test_a_full_disk_exits_as_failed_and_unusable_storage_as_refused(
     def fail(*_: object):
         raise error
 
-    monkeypatch.setattr(node, "open_node", fail)
+    monkeypatch.setattr(node, "lock_node", fail)
     make_key(tmp_path)
 
     assert run(load(None), "node1", tmp_path) == code

@@ -1,0 +1,120 @@
+"""Opens the ports of a node, which has to respond even while it bootstraps or repairs its data."""
+
+import os
+import random
+from zlib import crc32
+
+from ..config import Config
+from ..messages.client import (
+    ClientReply,
+    ClientRequest,
+    ErrorResponse,
+    Status,
+    StatusRequest,
+    WriteRequest,
+)
+from ..messages.client_codec import REQUEST_BYTES_MIN, decode_request, encode
+from ..messages.codec import CodecError
+from ..messages.errors import ErrorCode
+from ..messages.hello import MemberState
+from ..raftstore.bootstrap import Bootstrap
+from .loop import send
+from .net.curve import port_keys
+from .net.keys import CurveKeys
+from .net.listener import Listener
+from .net.peers import PeerTransport
+from .net.sockets import CLIENT_DOMAIN
+from .process import NodeProcess
+
+REASON_TICKS = 10
+"""A node reports why it is waiting only after this many ticks, because most waits are shorter."""
+
+
+class StandbyPort:
+    """A client port that answers status requests, and redirects all other requests.
+
+    Attributes:
+        role: The role to report in the status.
+        reason: Why the node is not participating, as reported in the status.
+    """
+
+    def __init__(self, process: NodeProcess, role: str, reason: str = "") -> None:
+        self.role = role
+        self.reason = self._latest_reason = reason
+        address = process.address
+        bind = (address.host, address.client_port)
+        keys = port_keys(process.config, address, process.key)
+        self.listener = Listener(process.context, *bind, REQUEST_BYTES_MIN, CLIENT_DOMAIN, keys)
+        self._process = process
+        self._reason_ticks = 0
+
+    def explain(self, reason: str) -> None:
+        """Say why the node is waiting, once per tick. A reason that persists is logged once."""
+        self._reason_ticks = self._reason_ticks + 1 if reason == self._latest_reason else 0
+        self._latest_reason = reason
+        if self._reason_ticks >= REASON_TICKS and reason != self.reason:
+            self.reason = reason
+            if reason:
+                self._process.log.event("waiting", "warning", reason=reason)
+
+    def on_client(self, frames: list[bytes]) -> None:
+        """Respond to a message from a client."""
+        try:
+            request = decode_request(frames[-1])
+        except CodecError:
+            return
+        send(self.listener.router, [frames[0], encode(self._reply(request))])
+
+    def _reply(self, request: ClientRequest) -> ClientReply:
+        if isinstance(request, StatusRequest):
+            return self._status(request.request_id)
+        if isinstance(request, WriteRequest):
+            return ErrorResponse(request.session, request.first_sequence, ErrorCode.NOT_LEADER, "")
+        return ErrorResponse(0, request.request_id, ErrorCode.NOT_LEADER, "")
+
+    def _status(self, request_id: int) -> Status:
+        process = self._process
+        return Status(
+            request_id=request_id,
+            cluster=process.config.cluster,
+            node=process.address.node_id,
+            name=process.address.name,
+            role=self.role,
+            leader=0,
+            term=0,
+            commit_index=0,
+            applied_index=0,
+            last_index=0,
+            truncated_index=0,
+            writes=0,
+            pid=os.getpid(),
+            cluster_id=process.key.cluster,
+            reason=self.reason,
+        )
+
+
+def new_bootstrap(process: NodeProcess, member_state: MemberState) -> Bootstrap:
+    """Create this node's side of the startup handshake, which every node has to answer."""
+    node = process.address.node_id
+    others = {other.node_id for other in process.config.nodes} - {node}
+    digest = config_digest(process.config)
+    return Bootstrap(node, others, digest, member_state, random.SystemRandom())
+
+
+def open_peer_port(process: NodeProcess, keys: CurveKeys, bootstrap: Bootstrap) -> PeerTransport:
+    """Listen for the other nodes, and connect to them at their configured addresses."""
+    address, partitioned = process.address, process.partitioned
+    others = {node.node_id: node.peer for node in process.config.nodes if node is not address}
+    bind = (address.host, address.peer_port)
+    return PeerTransport(
+        process.context, process.key, keys, address.node_id, bind, others, bootstrap, partitioned
+    )
+
+
+def config_digest(config: Config) -> int:
+    """Hash the configured node IDs and names, so that nodes can check that their configs agree.
+
+    Addresses are left out because they may differ between hosts.
+    """
+    nodes = sorted((node.node_id, node.name) for node in config.nodes)
+    return crc32("".join(f"{node_id} {name}\n" for node_id, name in nodes).encode())

@@ -1,0 +1,143 @@
+"""Holds what outlasts the phases of a node's process: bootstrapping, serving and repairing."""
+
+import os
+import queue
+import signal
+import traceback
+from collections.abc import Callable
+from pathlib import Path
+from threading import Event
+
+import zmq
+
+from ..config import Config
+from ..kv.region.hash_check import StateMismatch
+from ..messages.history import CorruptRecord
+from ..messages.payload import UnsupportedFeatureLevel
+from ..raft.replication import LogRegressionError
+from ..storage.damage import mark_damaged
+from ..storage.errors import LOG, STATE, Damaged, StorageUnusable
+from ..storage.lmdb_env import ReadFailed
+from .host.logging import EventLog
+from .loop import Actor, ActorThread
+from .net.keys import read_key
+from .net.sockets import IO_THREADS, Context, PortUnavailable
+from .net.zap import ZapActor
+
+CLEAN, FAILED, REFUSED = 0, 1, 2
+"""Exit codes: stopped on request; an actor or the disk failed; an operator must intervene."""
+
+FINISHED = -1
+"""Returned instead of an exit code when a phase has ended and the process goes on to the next."""
+
+CORRUPTION_ERRORS = (CorruptRecord, ReadFailed, StateMismatch)
+
+FATAL_ERRORS = (PortUnavailable, UnsupportedFeatureLevel, StorageUnusable)
+"""Errors that a restart cannot fix."""
+
+Plan = tuple[str, Callable[[], Actor], float]
+"""Describes an actor thread: its name, the actor's factory, and the tick interval in seconds."""
+
+_FINISHED = "finished"
+
+
+class NodeProcess:
+    """A node's settings and event log, and the means to run one set of actors after another.
+
+    Args:
+        config: The cluster's configuration.
+        name: The node's name.
+        data: The data directory, which contains cluster.key and a subdirectory for each node.
+        log: The node's event log.
+        partitioned: While this is set, all traffic to and from other nodes is dropped.
+
+    Attributes:
+        path: The node's own directory.
+        repairs: How often the node has replaced its damaged log or state.
+    """
+
+    context: Context
+    """The ZeroMQ context of the actors that are running."""
+
+    def __init__(
+        self, config: Config, name: str, data: Path, log: EventLog, partitioned: Event
+    ) -> None:
+        self.config = config
+        self.address = config.node(name)
+        self.key = read_key(data)
+        self.path = data / name
+        self.log = log
+        self.partitioned = partitioned
+        self.repairs = 0
+        self._events: queue.SimpleQueue[str] = queue.SimpleQueue()
+        self._is_stopping = False
+
+    def finish(self) -> None:
+        """Stop the running actors, because they have done their job. Any thread may call this."""
+        self._events.put(_FINISHED)
+
+    def run_actors(self, plans: list[Plan]) -> int:
+        """Run one thread per actor, until an actor ends or calls `finish`, or a signal arrives.
+
+        Each call creates its own ZeroMQ context, because ports are released only when the context
+        is destroyed.
+
+        Returns:
+            `FINISHED`, or the exit code for the process.
+
+        Raises:
+            Damaged: An actor has found the log or the state damaged.
+            LogRegressionError: The log has lost entries that the node had acknowledged.
+        """
+        for number in (signal.SIGTERM, signal.SIGINT):
+            signal.signal(number, self._on_signal)
+        self.context = zmq.Context(IO_THREADS)
+        self._events = queue.SimpleQueue()  # discards the events of earlier actors
+        if self._is_stopping:
+            self._events.put("signal")
+        zap: Plan = ("zap", lambda: ZapActor(self.context, self.log), 0.1)
+        threads = [ActorThread(*plan, self._events.put) for plan in (zap, *plans)]
+        for thread in threads:
+            thread.start()
+        ended = self._events.get()
+        if ended != _FINISHED:
+            self.log.event("stopping", reason=ended)
+        stop_s = self.config.supervisor.stop_timeout_ms / 1000
+        stopped = [thread.stop(stop_s) for thread in reversed(threads)]
+        failures = {thread.name: thread.failure for thread in threads if thread.failure}
+        data_error = self._data_error(failures)
+        code = FAILED if data_error else self._exit_code(failures)
+        if not all(stopped):
+            os._exit(code or FAILED)  # a stuck thread must not keep a dead node alive
+        self.context.destroy(linger=0)
+        if data_error:
+            raise data_error
+        return FINISHED if ended == _FINISHED and code == CLEAN else code
+
+    def _on_signal(self, *_: object) -> None:
+        self._is_stopping = True
+        self._events.put("signal")
+
+    def _data_error(self, failures: dict[str, BaseException]) -> BaseException | None:
+        """Return the failure that the node recovers from by replacing its data, if there is one."""
+        for name, failure in failures.items():
+            error = failure
+            if isinstance(failure, CORRUPTION_ERRORS):
+                error = Damaged(LOG if name == "logwriter" else STATE, failure)
+            if isinstance(error, Damaged):
+                mark_damaged(self.path, error)
+            if isinstance(error, (Damaged, LogRegressionError)):
+                return error
+        return None
+
+    def _exit_code(self, failures: dict[str, BaseException]) -> int:
+        """Log why any of the threads failed, and return the process's exit code."""
+        fatal = [failure for failure in failures.values() if isinstance(failure, FATAL_ERRORS)]
+        for name, failure in failures.items():
+            if failure not in fatal:
+                trace = "".join(traceback.format_exception(failure))
+                self.log.event("actor_failed", "error", actor=name, trace=trace)
+        if fatal:
+            self.log.event("refused", "error", reason=fatal[0])
+            return REFUSED
+        return FAILED if failures else CLEAN

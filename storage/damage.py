@@ -1,0 +1,81 @@
+"""Remembers across restarts that a node's log or state is damaged.
+
+    log/damaged, state/damaged   why the node stopped using that environment
+    crash.log                    the Python stacks, if the process was killed by a fatal signal
+
+A marker is inside the directory that it describes, so replacing the directory also clears it.
+"""
+
+import faulthandler
+import os
+import re
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+
+from .errors import LOG, STATE, Damaged
+from .lmdb_env import META_PAGES, sync_directory
+
+MARKER = "damaged"
+CRASH_REPORT = "crash.log"
+
+_FRAME = re.compile(r'^  File "(.*)", line \S+ in (\S+)$', re.MULTILINE)
+_LOG_MODULES = {"log", "log_writer", "tail"}
+
+
+def mark_damaged(node: Path, damage: Damaged) -> None:
+    """Make the node in this directory repair the damaged part before it uses that part again."""
+    # If the disk refuses the marker, a restarted node finds the same damage again.
+    with suppress(OSError), (node / damage.part / MARKER).open("w") as file:
+        file.write(damage.detail + "\n")
+        file.flush()
+        os.fsync(file.fileno())
+        sync_directory(node / damage.part)
+
+
+def clear_mark(node: Path, damage: Damaged) -> None:
+    """Undo `mark_damaged`, so that the next start tries the same data again."""
+    (node / damage.part / MARKER).unlink(missing_ok=True)
+
+
+def check_usable(environment: Path) -> None:
+    """Raise `Damaged` if an LMDB environment's directory is marked as damaged or has no data."""
+    marker, file = environment / MARKER, environment / "data.mdb"
+    if marker.exists():
+        raise Damaged(environment.name, marker.read_text(errors="replace").strip())
+    # Without both of its meta pages, LMDB would silently create a new environment.
+    if not file.exists() or file.stat().st_size < META_PAGES * os.sysconf("SC_PAGE_SIZE"):
+        raise Damaged(environment.name, f"{file} is missing or empty")
+
+
+@contextmanager
+def crash_reports(node: Path, log_event: Callable[..., None]) -> Iterator[None]:
+    """Record fatal signals in the node's directory, and act on the report of the previous run.
+
+    LMDB trusts its pages, so a damaged one can kill the process with SIGSEGV, SIGBUS or SIGABRT. If
+    the previous run died that way, the environment that it was using is marked as damaged.
+    """
+    with (node / CRASH_REPORT).open("a+", errors="replace") as file:
+        file.seek(0)
+        if report := file.read():
+            log_event("crashed", "error", trace=report)
+            if damage := damage_behind(report):
+                mark_damaged(node, damage)
+            file.truncate(0)
+            os.fsync(file.fileno())  # an old report must not condemn the repaired data
+        faulthandler.enable(file)
+        try:
+            yield
+        finally:
+            faulthandler.disable()
+
+
+def damage_behind(report: str) -> Damaged | None:
+    """Return the damage that a `faulthandler` report points to, or None if it is unrelated."""
+    stack = report.partition("\nCurrent thread ")[2].partition("\n\n")[0]
+    frames = [(Path(file), function) for file, function in _FRAME.findall(stack)]
+    if not frames or "storage" not in frames[0][0].parts[-3:-1]:
+        return None
+    is_log = any(file.stem in _LOG_MODULES or function == "open_log" for file, function in frames)
+    signal = report.partition("\n")[0].rpartition(": ")[2]
+    return Damaged(LOG if is_log else STATE, f"it crashed the process inside LMDB ({signal})")

@@ -1,0 +1,139 @@
+"""Replaces a node's damaged state with a peer's snapshot, while keeping its log, term and vote.
+
+    state.new/       the replacement, while it is being built
+    state.damaged/   the damaged state, once it has been replaced
+
+The damaged state stays in place until its replacement is complete and verified. After a crash at
+any point, state/ is damaged or missing, so the repair starts again, or it is the replacement.
+"""
+
+import shutil
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import closing, contextmanager
+
+from ..messages.hello import node_of
+from ..messages.peer import NOBODY, SYSTEM_REGION, Snapshot, StateChunk, StateRequest
+from .errors import STATE, OutOfSpace
+from .identity import MemberFile
+from .lmdb_env import open_environment, sync_directory
+from .snapshot import SnapshotCorrupt
+from .state import StateStore
+from .state_writer import READER_IDLE_S_MAX, Stager
+
+NEW_STATE, DAMAGED_STATE = f"{STATE}.new", f"{STATE}.damaged"
+
+RETRY_S = 0.3
+"""How long to wait for a chunk before asking again, or asking the next peer."""
+
+
+@contextmanager
+def replacement_state(member: MemberFile, reserve_bytes: int) -> Iterator[StateStore]:
+    """Create an empty state next to the damaged one. Fill it, and then call `switch_state`."""
+    path = member.directory
+    shutil.rmtree(path / NEW_STATE, ignore_errors=True)
+    if (path / STATE).exists():  # otherwise an interrupted switch has just moved it there
+        shutil.rmtree(path / DAMAGED_STATE, ignore_errors=True)
+    with (
+        closing(open_environment(path / NEW_STATE, member.identity)) as environment,
+        closing(StateStore(environment, reserve_bytes)) as state,
+    ):
+        yield state
+
+
+def switch_state(member: MemberFile) -> None:
+    """Move the damaged state aside, and put the replacement in its place."""
+    path = member.directory
+    sync_directory(path / NEW_STATE)
+    if (path / STATE).exists():
+        (path / STATE).rename(path / DAMAGED_STATE)
+    (path / NEW_STATE).rename(path / STATE)
+    sync_directory(path)
+
+
+class StateDownload:
+    """Fetches a snapshot from the first peer that has a recent enough one, and installs it.
+
+    The peer verifies its rows as it sends them, so the snapshot of a damaged peer never completes.
+
+    Args:
+        server: This node's server ID.
+        peers: The server IDs of the other replicas.
+        index_min: The lowest acceptable index of the snapshot, which is the base of the local log.
+        open_stager: Starts receiving the given snapshot into the replacement state.
+        clock: Returns monotonic time in seconds.
+        log_event: Records an event, given its name, level and fields.
+
+    Attributes:
+        peers: Add to this set to make further servers eligible.
+        source: The server whose snapshot is being received, or `NOBODY`.
+        is_disk_full: Whether the last chunk did not fit on the disk.
+        is_done: Whether the snapshot is installed.
+    """
+
+    def __init__(
+        self,
+        server: int,
+        peers: Iterable[int],
+        index_min: int,
+        open_stager: Callable[[Snapshot], Stager],
+        clock: Callable[[], float],
+        log_event: Callable[..., None],
+    ) -> None:
+        self.peers = set(peers)
+        self.source = NOBODY
+        self.is_disk_full = self.is_done = False
+        self._index_min = index_min
+        self._open_stager = open_stager
+        self._clock = clock
+        self._log_event = log_event
+        self._stager: Stager | None = None
+        self._request = StateRequest(SYSTEM_REGION, server, NOBODY, index_min, 0)  # the latest one
+        self._retry_at = self._give_up_at = 0.0
+
+    def tick(self, send: Callable[[StateRequest], object]) -> None:
+        """Repeat an unanswered request, or turn to the next peer."""
+        now = self._clock()
+        if self.is_done or now < self._retry_at:
+            return
+        if self.source and now >= self._give_up_at:
+            self._abandon("the peer stopped responding")
+        if not self.source:
+            peers, last = sorted(self.peers), self._request.target
+            target = next((peer for peer in peers if peer > last), peers[0])
+            self._request = self._request._replace(
+                target=target, log_index=self._index_min, offset=0
+            )
+        self._retry_at = now + RETRY_S
+        send(self._request)
+
+    def on_chunk(self, chunk: StateChunk, send: Callable[[StateRequest], object]) -> None:
+        """Store a chunk if it is the expected one, and request the next."""
+        _, source, _, index, term, membership, offset, data, done = chunk
+        snapshot = Snapshot(index, term, membership)
+        if not (self.source or offset or self.is_done) and index >= self._index_min:
+            self.source, self._stager = source, self._open_stager(snapshot)
+            self._request = self._request._replace(target=source, log_index=index, offset=0)
+            self._log_event("repair_started", peer=node_of(source), index=index)
+        stager, request = self._stager, self._request
+        expected = stager and (self.source, stager.snapshot, request.offset)
+        if stager is None or (source, snapshot, offset) != expected:
+            return
+        self._request = request._replace(offset=offset + len(data))
+        if not done:
+            send(self._request)  # the peer reads the next chunk while this one is written
+        try:
+            stager.stage(offset, data, done)
+            if done:
+                stager.install()
+        except (SnapshotCorrupt, OutOfSpace) as error:
+            self.is_disk_full = isinstance(error, OutOfSpace)
+            self._abandon(error)
+            self._retry_at = self._clock() + (READER_IDLE_S_MAX if self.is_disk_full else RETRY_S)
+            return
+        now = self._clock()
+        self.is_disk_full, self.is_done = False, done
+        self._retry_at, self._give_up_at = now + RETRY_S, now + READER_IDLE_S_MAX
+
+    def _abandon(self, reason: object) -> None:
+        self._log_event("snapshot_refused", "warning", peer=node_of(self.source), reason=reason)
+        self.source, self._stager = NOBODY, None

@@ -1,0 +1,90 @@
+"""Schedules the passes that check a node's stored states for damage, in small steps."""
+
+from collections.abc import Callable, Mapping
+from typing import NamedTuple, Protocol
+
+from ..messages.client import CounterList
+from .mvcc.keyspaces import Verifier
+
+STEP_BYTES = 131_072
+"""One step checks about this much, which takes a millisecond or two."""
+
+
+class Verifiable(Protocol):
+    """The interface through which `Verification` checks a stored state."""
+
+    def new_verifier(self) -> Verifier:
+        """Start a pass over all stored rows."""
+
+    def verify(self, verifier: Verifier, size: int, /) -> None:
+        """Check about `size` more bytes, or raise `CorruptRecord`."""
+
+
+class _Pass(NamedTuple):
+    verifier: Verifier
+    starts_at: float
+
+
+class Verification:
+    """Verifies each region's state at startup, after a snapshot install, and periodically.
+
+    Args:
+        states: The state store of each region, by region ID.
+        interval_s: The time between the end of one pass and the start of the next.
+        clock: Returns monotonic time in seconds.
+        log_event: Records an event, given its name, level and fields.
+    """
+
+    def __init__(
+        self,
+        states: Mapping[int, Verifiable],
+        interval_s: float,
+        clock: Callable[[], float],
+        log_event: Callable[..., None],
+    ) -> None:
+        self._states = states
+        self._interval_s = interval_s
+        self._clock = clock
+        self._log_event = log_event
+        self._passes: dict[int, _Pass] = {}  # the current or next one, by region
+        self._completed = self._checked_bytes = 0
+        for region in states:
+            self.restart(region)
+
+    @property
+    def has_work(self) -> bool:
+        """Whether a pass is due or in progress."""
+        return self._due_region() is not None
+
+    def counters(self) -> CounterList:
+        """Return the metrics. Any thread may call this."""
+        return ("verifications", self._completed), ("verified_bytes", self._checked_bytes)
+
+    def restart(self, region: int, delay_s: float = 0.0) -> None:
+        """Abandon a region's current pass, and schedule a new one."""
+        self._passes[region] = _Pass(self._states[region].new_verifier(), self._clock() + delay_s)
+
+    def step(self) -> None:
+        """Check the next few rows, if a pass is due.
+
+        Raises:
+            CorruptRecord: Rows are missing, extra or altered.
+        """
+        region = self._due_region()
+        if region is None:
+            return
+        verifier, starts_at = self._passes[region]
+        checked_before = verifier.checked_bytes
+        self._states[region].verify(verifier, STEP_BYTES)
+        self._checked_bytes += verifier.checked_bytes - checked_before
+        if verifier.is_done:
+            self._completed += 1
+            verify_ms = round((self._clock() - starts_at) * 1000)
+            self._log_event(
+                "state_verified", bytes=verifier.checked_bytes, verify_ms=verify_ms, region=region
+            )
+            self.restart(region, self._interval_s)
+
+    def _due_region(self) -> int | None:
+        now = self._clock()
+        return next((key for key, each in self._passes.items() if each.starts_at <= now), None)
