@@ -38,8 +38,8 @@ KINDS = ("bit", "header bit", "zeroed page", "truncation")
 
 PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")
 HEADER_BYTES = 48  # LMDB's page header and the first few offsets of rows
-RECOVERY_S_MAX = 60.0
-READ_TIMEOUT_S = 0.3
+RECOVERY_S_MAX = 30.0
+READ_TIMEOUT_S, POLL_S = 0.3, 0.01
 
 _LAST_PAGE = Struct("=136xQ")  # in an LMDB meta page
 
@@ -102,6 +102,8 @@ class Experiment:
                 _, has_started, since_start = events.rpartition(" starting ")
                 is_verified = since_start.count("state verified") >= (1 if has_started else passes)
                 is_right = self._read_all(reader)
+                if is_right is None:
+                    time.sleep(POLL_S)
                 if is_right is False:
                     wrong_times.append(time.monotonic())
                 if is_right is not None and " repaired " not in events:
@@ -110,7 +112,7 @@ class Experiment:
                     result = _summary(cluster.log(name)[logged:])
                     break
             else:
-                print(f"{name}: {part} {detail}\n{cluster.log(name)[logged:][-5000:]}")
+                print(f"{name}: {part} {detail}; right: {is_right}\n{events[:5000]}")
                 result = "NOT RECOVERED"
         wrong_s = max(0.0, last_served - wrong_times[0]) if wrong_times else None
         return Outcome(result, wrong_s, time.monotonic() - started)
@@ -128,16 +130,15 @@ class Experiment:
     def _read_all(self, reader: Clerk) -> bool | None:
         """Return whether a node's answers are right, or None if it is down or behind."""
         keys, expected = self._random.sample(self._keys, 50), self._values
-        reads = [op.page(limit=1, keys_only=True), op.count(), *map(op.get, keys)]
         try:
-            page, count, *values = reader.call(
-                op.txn(then=reads)._replace(consistency=STALE)
-            ).results
-            if page.revision < self._clerk.revision:
+            if reader.call(op.page(limit=1, consistency="stale")).revision < self._clerk.revision:
                 return None
-            if (count, values) != (len(expected), list(map(expected.get, keys))):
-                return False
-            return {item.key: item.value for item in reader.scan(consistency="stale")} == expected
+            gets = [reader.submit(op.get(key, consistency="stale")) for key in keys]
+            return (
+                [get.result() for get in gets] == list(map(expected.get, keys))
+                and reader.count(consistency="stale") == len(expected)
+                and {item.key: item.value for item in reader.scan(consistency="stale")} == expected
+            )
         except KvorumError:
             return None
 
@@ -146,9 +147,6 @@ class Experiment:
         return sum(bool(each.leader and not each.reason) for each in statuses) == len(
             self._endpoints
         )
-
-
-STALE = op.get(b"key", consistency="stale").consistency
 
 
 def _summary(events: str) -> str:

@@ -75,6 +75,9 @@ class Verification:
             return
         verifier, starts_at = self._passes[region]
         checked_before = verifier.checked_bytes
+        if not checked_before:
+            starts_at = self._clock()
+            self._passes[region] = _Pass(verifier, starts_at)
         self._states[region].verify(verifier, STEP_BYTES)
         self._checked_bytes += verifier.checked_bytes - checked_before
         if verifier.is_done:
