@@ -51,6 +51,8 @@ REWRITTEN_BYTES_PER_STEP = 256
 
 DEADLINE_MS_MAX = 2**62
 
+_ROW_FIELDS = 6
+
 Attachment = tuple[int, bytes]
 """The ID of a space, and a key in that space."""
 
@@ -296,6 +298,8 @@ def approximate_size(value: Any) -> int:  # noqa: ANN401 - any operation or resu
         return len(value)
     if not isinstance(value, tuple):
         return 8
+    if len(value) > _ROW_FIELDS and _is_row(value[0]):  # a page, in which some rows may be None
+        return 16 + sum([48 + len(row[0]) + len(row[4]) if row else 8 for row in value])
     size = 16
     for part in value:  # recursing into every field would dominate the cost of a scan
         if type(part) is bytes:
@@ -303,3 +307,7 @@ def approximate_size(value: Any) -> int:  # noqa: ANN401 - any operation or resu
         else:
             size += approximate_size(part) if isinstance(part, tuple) else 8
     return size
+
+
+def _is_row(value: object) -> bool:
+    return type(value) is tuple and len(value) == _ROW_FIELDS and type(value[0]) is bytes
