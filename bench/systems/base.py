@@ -127,15 +127,19 @@ class System(ABC):
     def start_all(self) -> None:
         """Start every node."""
         for node in self.nodes:
-            with (self.directory / f"{node.name}.log").open("ab") as log:
-                self._processes[node.name] = subprocess.Popen(  # noqa: S603 - a trusted command
-                    END_WITH_PARENT + self.command(node),
-                    cwd=self.directory,  # avoids picking up a stray ./config.yaml
-                    env=self.environment,
-                    stdin=subprocess.DEVNULL,
-                    stdout=log,
-                    stderr=log,
-                )
+            self.start(node)
+
+    def start(self, node: NodeAddress) -> None:
+        """Start or restart one node."""
+        with (self.directory / f"{node.name}.log").open("ab") as log:
+            self._processes[node.name] = subprocess.Popen(  # noqa: S603 - a trusted command
+                END_WITH_PARENT + self.command(node),
+                cwd=self.directory,  # avoids picking up a stray ./config.yaml
+                env=self.environment,
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=log,
+            )
 
     def wait_until_ready(self) -> None:
         """Wait until a write succeeds."""
