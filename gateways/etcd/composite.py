@@ -20,8 +20,6 @@ PIECE_BYTES = 131_072
 
 _LENGTH_DELIMITED = 2
 _CACHED_VARINTS = 16_384
-_KEY_VALUE = b"\x0a%b%b\x10%b\x18%b\x20%b\x2a%b%b\x30%b"
-"""The fields of a KeyValue: key, create revision, mod revision, version, value and lease."""
 
 
 class _Varints(dict[int, bytes]):
@@ -113,19 +111,20 @@ def encode_items(tag: bytes, items: Iterable[Item], *, keys_only: bool = False) 
     return b"".join([b"%b%b%b" % (tag, VARINTS[len(kv)], kv) for kv in map(encode_item, items)])
 
 
-def encode_item(item: Item) -> bytes:
-    """Serialize an item as a KeyValue message, without creating a protobuf object."""
+def encode_item(item: tuple[bytes, bytes, int, int, int, int, int]) -> bytes:
+    """Serialize the fields of an `Item` as a KeyValue message, without creating an object."""
     key, value, version, created, modified, lease, _ = item
     n = VARINTS
-    return _KEY_VALUE % (
+    # Empty fields must be left out, because Go tells an empty value from a missing one.
+    return b"\x0a%b%b\x10%b\x18%b\x20%b%b%b%b" % (
         n[len(key)],
         key,
         n[created],
         n[modified],
         n[version],
-        n[len(value)],
+        value and b"\x2a" + n[len(value)],
         value,
-        n[lease],
+        b"\x30" + n[lease] if lease else b"",
     )
 
 
@@ -134,23 +133,12 @@ def encode_events(events: Iterable[Event]) -> list[bytes]:
     n, entries = VARINTS, []
     for key, value, revision, version, previous, created, lease, _ in events:
         if value is None:
+            kind = b"\x08\x01"  # DELETE
             kv = b"\x0a%b%b\x18%b" % (n[len(key)], key, n[revision])
-            rest = b"\x08\x01"  # the event type DELETE
         else:
-            kv = _KEY_VALUE % (
-                n[len(key)],
-                key,
-                n[created],
-                n[revision],
-                n[version],
-                n[len(value)],
-                value,
-                n[lease],
-            )
-            rest = b""
-        if previous is not None:
-            rest += encode_items(b"\x1a", [previous])  # prev_kv
-        kv_size = n[len(kv)]
-        size = 1 + len(kv_size) + len(kv) + len(rest)
-        entries.append(b"\x5a%b\x12%b%b%b" % (n[size], kv_size, kv, rest))
+            kind = b""
+            kv = encode_item((key, value, version, created, revision, lease, 0))
+        prev_kv = b"" if previous is None else encode_items(b"\x1a", [previous])
+        event = b"%b\x12%b%b%b" % (kind, n[len(kv)], kv, prev_kv)
+        entries.append(b"\x5a%b%b" % (n[len(event)], event))
     return entries

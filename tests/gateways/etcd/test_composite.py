@@ -43,17 +43,19 @@ def large_txn_response(spool: Spool | None = None) -> Composite[pb.TxnResponse]:
 
 
 @given(ITEMS, ITEMS | st.none())
-def test_encodings_parse_as_the_equivalent_protobuf_messages(item: Item, previous: Item | None):
-    assert list(pb.RangeResponse.FromString(encode_items(KVS_TAG, [item])).kvs) == [key_value(item)]
+def test_encodings_equal_those_of_the_protobuf_library(item: Item, previous: Item | None):
+    expected = pb.RangeResponse(kvs=[key_value(item)])
+    assert encode_items(KVS_TAG, [item]) == expected.SerializeToString()
     key, value, version, created, revision, lease, _ = item
     put = Event(key, value, revision, version, previous, created, lease)
     encoded = b"".join(encode_events([put, Event(key, None, revision, 0, previous)]))
     prev_kv = key_value(previous) if previous else None
     deleted = mvcc.KeyValue(key=key, mod_revision=revision)
-    assert list(pb.WatchResponse.FromString(encoded).events) == [
+    events = [
         mvcc.Event(kv=key_value(item), prev_kv=prev_kv),
         mvcc.Event(type=mvcc.Event.DELETE, kv=deleted, prev_kv=prev_kv),
     ]
+    assert encoded == pb.WatchResponse(events=events).SerializeToString()
 
 
 def test_parts_beyond_the_memory_limit_go_to_files_and_are_released_with_the_response(monkeypatch):
