@@ -144,6 +144,15 @@ class StorageSettings(Struct, frozen=True):
     verify_interval_ms: Annotated[int, Meta(ge=100, le=10**12)] = 3_600_000
 
 
+class QuotaSettings(Struct, frozen=True):
+    """Optional limits for each space and each user. 0 disables a quota."""
+
+    bytes_per_space: Size = 0
+    leases_per_user: EntryCount = 0
+    sessions_per_user: EntryCount = 0
+    watches_per_user: EntryCount = 0
+
+
 class SecuritySettings(Struct, frozen=True):
     """Encryption between clients and nodes."""
 
@@ -201,6 +210,7 @@ class Config(Struct, frozen=True):
     replication: ReplicationSettings = ReplicationSettings()
     limits: LimitSettings = LimitSettings()
     storage: StorageSettings = StorageSettings()
+    quotas: QuotaSettings = QuotaSettings()
     security: SecuritySettings = SecuritySettings()
     web: WebSettings = WebSettings()
     etcd: EtcdSettings = field(default_factory=EtcdSettings)

@@ -40,7 +40,7 @@ limits:  # client requests; exceeding one of the last three fails with Overloade
   key_bytes_max: 16384         # 16 KiB, which is also the highest setting
   value_bytes_max: 1572864     # 1.5 MiB, as in etcd; at most 16 MiB. Requests may be 512 KiB larger
   pending_bytes_max: 67108864  # total size of the writes in progress on a node
-  client_inflight_max: 4096    # write requests in progress per connection
+  client_inflight_max: 4096    # write requests in progress per user, or connection without auth
   reads_max: 65536             # reads waiting for a read index
 
 storage:  # durability comes from the log; flushing only limits memory use and restart time
@@ -52,6 +52,12 @@ storage:  # durability comes from the log; flushing only limits memory use and r
   disk_reserve_bytes: 67108864  # reserved so that a node with a full disk can still vote and delete
   quota_bytes: 0                # raise a NOSPACE alarm when the data exceeds this size; 0: no quota
   verify_interval_ms: 3600000   # check all stored data for damage at startup, and then this often
+
+quotas:  # 0: no quota; exceeding one fails with QuotaExceeded; see docs/security.md
+  bytes_per_space: 0    # total size of a space's current keys and values
+  leases_per_user: 0    # leases that one user owns
+  sessions_per_user: 0  # each clerk that writes has one; a new one displaces the user's oldest
+  watches_per_user: 0   # watches of one user on each node
 
 security:  # encryption between clients and nodes; see docs/security.md
   client_encryption: auto  # auto (encrypt all but loopback connections), always or never

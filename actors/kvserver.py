@@ -14,7 +14,8 @@ from ..messages.client_codec import encode, request_bytes_max
 from ..messages.hello import node_of
 from ..messages.local import Committed, ProposalRefused, Propose, RoleChanged
 from .host.logging import EventLog
-from .loop import PARTS_MAX, Actor, Handler, send, send_local
+from .loop import Actor, Drain, Handler, send, send_local
+from .net.inbox import Inbox
 from .net.keys import CurveKeys
 from .net.listener import Listener
 from .net.sockets import (
@@ -66,6 +67,8 @@ class KVServerActor(Actor):
         self._stop_deadline: float | None = None
         request_bytes = request_bytes_max(server.limits.value_bytes_max)
         self._listener = Listener(context, *bind, request_bytes, CLIENT_DOMAIN, keys)
+        self._inbox = Inbox(self._listener)
+        self._router = self._listener.router
         self._raft = local_dealer(context, INPROC_KVSERVER, KVSERVER)
         self._state_writer = local_dealer(context, INPROC_STATEWRITER, KVSERVER)
         self._large_responses = LargeResponses(server.response_budget)
@@ -82,16 +85,24 @@ class KVServerActor(Actor):
             self._listener.router: self._on_client,
         }
 
+    def receiver(self, socket: Socket) -> Drain:
+        """Return the function that receives from a socket. Clients' requests pass the inbox."""
+        return self._inbox.receive if socket is self._router else super().receiver(socket)
+
     def tick(self) -> None:
         """Run periodic work, such as flushing state to disk, and log changes in node health."""
         server = self._server
         server.tick(time.monotonic())
-        if self._listener.enforce_limits():
-            self.has_new_sockets = True
+        self._inbox.tick(time.monotonic())
+        self._listener.enforce_limits()
+        self._notice_disconnection()
+        self._metrics.expelled_connections = self._inbox.expelled
         if server.disk.has_space != self._had_space:
             self._had_space = server.disk.has_space
             self._log.event("disk_has_space" if self._had_space else "disk_full", "warning")
-        self._log.report_growth("refused_from_clients", {"bad_frames": server.bad_frames})
+        bad_frames = server.bad_frames + self._inbox.multipart_messages
+        self._log.report_growth("refused_from_clients", {"bad_frames": bad_frames})
+        self._log.report_growth("expelled_clients", {"connections": self._inbox.expelled})
         self._log.report_growth("flooded_by_clients", {"floods": self._listener.floods})
         for region in server.regions.values():
             if not region.hash_check.disagreement:
@@ -102,8 +113,7 @@ class KVServerActor(Actor):
 
     def flush(self) -> None:
         """Process the received input and send the output, starting with client responses."""
-        if self.has_new_sockets:
-            self._server.on_disconnected()
+        self._notice_disconnection()
         self._large_responses.release_sent()
         now = time.monotonic_ns()
         self._metrics.on_frames_decoded(now)
@@ -145,17 +155,21 @@ class KVServerActor(Actor):
     def close(self) -> None:
         """Close all sockets, including the client port."""
         super().close()
+        self._inbox.close()
         self._listener.close()
 
     def _on_client(self, frames: list[bytes]) -> None:
         self._metrics.on_frame(time.monotonic_ns)
-        if len(frames) == 2:
-            self._server.on_frame(frames[0], frames[1])
-            return
-        self._server.on_bad_frame()
-        if len(frames) >= PARTS_MAX:  # draining the remaining frames could take seconds
-            self._listener.disconnect_all()
-            self.has_new_sockets = True
+        client, frame = frames
+        if not self._server.on_frame(client, frame):
+            self._inbox.on_malformed(client, len(frame))
+
+    def _notice_disconnection(self) -> None:
+        """Switch to the listener's new socket if it has closed all connections."""
+        if self._router is not self._listener.router:
+            self._router, self.has_new_sockets = self._listener.router, True
+            self._inbox.forget_connections()
+            self._server.on_disconnected()
 
     def _on_raft(self, frames: list[bytes]) -> None:
         received_at = time.monotonic_ns()

@@ -9,7 +9,7 @@ waits for a batch to fill, and never sleeps while a message is waiting.
 
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from functools import partial
 from typing import Any
 
@@ -21,7 +21,7 @@ from .net.sockets import PEER_DOMAIN, Socket, get_option, receive_frame, send_fr
 Handler = Callable[[list[bytes]], None]
 """A function that handles one ZeroMQ message, given as a list of frames."""
 
-Drain = Callable[[], list[list[bytes]]]
+Drain = Callable[[], Iterable[list[bytes]]]
 """A function that receives the messages waiting on one socket."""
 
 DRAIN_BYTES_MAX = 2_097_152
@@ -61,6 +61,12 @@ class Actor:
     def sockets(self) -> dict[Socket, Handler]:
         """Return the sockets to poll, in priority order, each with its message handler."""
         raise NotImplementedError
+
+    def receiver(self, socket: Socket) -> Drain:
+        """Return the function that receives one loop iteration's messages from a socket."""
+        is_router = socket.getsockopt(zmq.TYPE) == zmq.ROUTER
+        is_for_peers = socket.getsockopt(zmq.ZAP_DOMAIN) == PEER_DOMAIN
+        return partial(drain, socket, has_address=is_router, with_user_id=is_for_peers)
 
     def tick(self) -> None:
         """Do periodic work. Called on a timer with a fixed interval."""
@@ -166,14 +172,8 @@ def _poll_set(actor: Actor) -> tuple[dict[Any, Handler], dict[Any, Drain], list[
         of sockets to poll.
     """
     handlers = actor.sockets()
-    drains = {socket: _drain_function(socket) for socket in handlers}
+    drains = {socket: actor.receiver(socket) for socket in handlers}
     return dict(handlers), drains, [(socket, _READABLE) for socket in handlers]
-
-
-def _drain_function(socket: Socket) -> Drain:
-    is_router = socket.getsockopt(zmq.TYPE) == zmq.ROUTER
-    is_for_peers = socket.getsockopt(zmq.ZAP_DOMAIN) == PEER_DOMAIN
-    return partial(drain, socket, has_address=is_router, with_user_id=is_for_peers)
 
 
 def drain(socket: Socket, *, has_address: bool, with_user_id: bool = False) -> list[list[bytes]]:

@@ -20,6 +20,7 @@ from ..messages.access import digest_of as digest_of_secret
 from ..messages.access import operator_secret
 from ..messages.client import CounterList
 from ..messages.hello import MemberStage, MemberState, server_of
+from ..messages.payload import Quotas
 from ..messages.peer import SYSTEM_REGION, HardState, Membership, Snapshot
 from ..raft.core import start
 from ..raft.replication import LogRegressionError
@@ -269,6 +270,7 @@ class Node:
             self._server,
             digest_of_secret(operator_secret(self._key.secret)),
         )
+        quotas = config.quotas
         limits = Limits(
             config.limits.key_bytes_max,
             config.limits.value_bytes_max,
@@ -278,6 +280,8 @@ class Node:
             config.storage.history_ms,
             config.storage.history_bytes,
             config.storage.quota_bytes,
+            quotas=Quotas(quotas.bytes_per_space, quotas.leases_per_user, quotas.sessions_per_user),
+            watches_per_user=quotas.watches_per_user,
         )
         saved, data = self._saved, self._directory.path
         system = RegionSetup(

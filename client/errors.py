@@ -109,7 +109,7 @@ class DiskFull(NotApplied):
 
 
 class QuotaExceeded(DiskFull):
-    """The NOSPACE alarm is active. Delete keys, compact, and then disarm the alarm."""
+    """The NOSPACE alarm is active, or a quota was reached. `code` and the message say which."""
 
 
 class TooLarge(NotApplied):
@@ -187,6 +187,9 @@ EXCEPTIONS: dict[ErrorCode, type[NotApplied]] = {
     ErrorCode.QUEUE_FULL: Overloaded,
     ErrorCode.DISK_FULL: DiskFull,
     ErrorCode.QUOTA_EXCEEDED: QuotaExceeded,
+    ErrorCode.SPACE_QUOTA_EXCEEDED: QuotaExceeded,
+    ErrorCode.LEASE_QUOTA_EXCEEDED: QuotaExceeded,
+    ErrorCode.WATCH_QUOTA_EXCEEDED: QuotaExceeded,
     ErrorCode.TOO_LARGE: TooLarge,
     ErrorCode.TOO_MANY_SPACES: TooLarge,
     ErrorCode.COMPACTED: Compacted,
@@ -208,6 +211,9 @@ _LIMIT_TEXTS = {
     ErrorCode.COMPACTED: "the first available revision is {}",
     ErrorCode.FUTURE_REVISION: "the current revision is {}",
     ErrorCode.TOO_MANY_SPACES: "the limit is {}",
+    ErrorCode.SPACE_QUOTA_EXCEEDED: "the quota is {}",
+    ErrorCode.LEASE_QUOTA_EXCEEDED: "the quota is {}",
+    ErrorCode.WATCH_QUOTA_EXCEEDED: "the quota is {}",
 }
 
 

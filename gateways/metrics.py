@@ -54,6 +54,11 @@ COUNTERS = (
         "refused_*",
         "reason",
     ),
+    Definition(
+        "kvorum_expelled_connections_total",
+        "Client connections closed for flooding the node or sending malformed requests.",
+        "expelled_connections",
+    ),
     Definition("kvorum_log_entries_total", "Entries written to the Raft log.", "entries"),
     Definition(
         "kvorum_snapshot_received_bytes_total",

@@ -7,14 +7,17 @@ authorized while it is applied, so every replica allows or denies it at the same
 from bisect import bisect_right
 from collections.abc import Callable, Iterable
 from operator import itemgetter
+from typing import Any
 
 from ..messages.access import (
     ADMIN,
     AUTH_ENABLED,
     OPERATOR,
+    READ,
     ROLE_PREFIX,
     USER_PREFIX,
     USERS,
+    WRITE,
     Permission,
     User,
     decode_role,
@@ -22,7 +25,14 @@ from ..messages.access import (
 )
 from ..messages.codec import CodecError
 from ..messages.errors import ErrorCode
-from .commands.command import Rejected
+from .commands import COMMANDS, OPCODES, Kind
+from .commands.command import Command, Rejected
+from .commands.delete import DeleteRange
+from .commands.increment import Increment
+from .commands.put import PutWithOptions
+from .commands.scan import Count, Scan
+from .commands.transaction import Transaction
+from .commands.ttl import Expire
 
 Ranges = list[tuple[bytes, bytes]]
 """Sorted, disjoint ranges `[start, end)`. An empty end is unbounded."""
@@ -56,6 +66,31 @@ class Guard:
     def allows_key(self, action: int, space: bytes, key: bytes) -> bool:
         """Return whether `action` is allowed on one key."""
         return self.allows(action, space, key, key + b"\0")
+
+    def allows_command(self, command: Command) -> bool:
+        """Return whether a command passes the permission checks that do not depend on stored data.
+
+        As in etcd, a transaction needs permission for all its compares and for both branches.
+        """
+        if type(command) is Transaction:
+            return all(
+                self.allows(READ, compare.space or b"", compare.start, compare.end)
+                for compare in command.compares
+            ) and all(map(self.allows_command, (*command.then, *command.otherwise)))
+        spec = COMMANDS[OPCODES[type(command)]]
+        fields: Any = command
+        action = WRITE if spec.kind is Kind.WRITE else READ
+        if isinstance(command, DeleteRange | Scan | Count):
+            return self.allows(action, command.space or b"", command.start, command.end)
+        if not spec.single_key:
+            return not spec.needs_admin
+        space, key = fields.space or b"", fields.key
+        also_reads = isinstance(command, Increment | Expire) or (
+            type(command) is PutWithOptions and command.options
+        )
+        return self.allows_key(action, space, key) and (
+            not also_reads or self.allows_key(READ, space, key)
+        )
 
     def check(self, action: int, space: bytes, start: bytes, end: bytes) -> None:
         """Reject the current command unless `action` is allowed on all of `[start, end)`."""

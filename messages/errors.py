@@ -53,6 +53,9 @@ class ErrorCode(IntEnum):
     KEY_NOT_FOUND = 22, "the key does not exist"
     PERMISSION_DENIED = 25, "permission denied: none of the user's roles allows this operation"
     QUOTA_EXCEEDED = 26, "the NOSPACE alarm is active; delete keys, compact, then disarm the alarm"
+    SPACE_QUOTA_EXCEEDED = 27, "the space would exceed quotas.bytes_per_space; delete keys"
+    LEASE_QUOTA_EXCEEDED = 28, "the user has reached quotas.leases_per_user; revoke a lease"
+    WATCH_QUOTA_EXCEEDED = 29, "the user has reached quotas.watches_per_user; close a watch"
 
     # Detected by the client; these never appear on the wire.
     UNAVAILABLE = 64, "no leader responded before the timeout; the cluster may have no quorum"

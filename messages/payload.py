@@ -27,6 +27,7 @@ class SessionOpen(NamedTuple):
 
     session: int
     before_ms: int
+    user: bytes | None = None  # whose quota the session counts against
 
 
 class SessionWrite(NamedTuple):
@@ -45,6 +46,20 @@ _TYPES: dict[int, Any] = {1: SessionOpen, 2: SessionWrite}  # never reuse a tag
 _TAGS = {request_type: tag for tag, request_type in _TYPES.items()}
 
 
+class Quotas(NamedTuple):
+    """The quotas that decide the results of writes. 0 disables a quota.
+
+    Clients that have not logged in count as one user. The operator has no per-user quotas.
+    """
+
+    bytes_per_space: int = 0
+    leases_per_user: int = 0
+    sessions_per_user: int = 0
+
+
+NO_QUOTAS = Quotas()
+
+
 class Payload(NamedTuple):
     """The contents of one Raft log entry: a batch of client requests, and the leader's settings."""
 
@@ -56,6 +71,7 @@ class Payload(NamedTuple):
     is_over_quota: bool = False  # raise the NOSPACE alarm before executing the requests
     ends_sessions: bool = False  # expire all sessions before executing the requests
     lease_grace_ms: int = 0  # only leases that are overdue by at least this long expire
+    quotas: Quotas = NO_QUOTAS  # the leader's settings
 
 
 class UnsupportedFeatureLevel(Exception):  # noqa: N818 - mirrors ErrorCode.UNSUPPORTED
@@ -85,8 +101,9 @@ def decode_payload(data: bytes, supported_level: int) -> Payload:
                 f"the log requires feature level {feature_level}, but this version supports only"
                 f" {supported_level}; install the version the other nodes run"
             )
-        elapsed_ms, compact, tagged, *settings = rest
+        elapsed_ms, compact, tagged, *settings, quotas = rest
         requests = tuple([_TYPES[request[0]]._make(request[1:]) for request in tagged])
+        settings.append(Quotas._make(quotas))
         return Payload._make((feature_level, elapsed_ms, compact, requests, *settings))
     except (ValueError, TypeError, LookupError) as error:
         raise CodecError("malformed command payload") from error

@@ -29,6 +29,7 @@ class _Mallinfo(ctypes.Structure):
     )
 
 
+_malloc_trim = getattr(ctypes.CDLL(None), "malloc_trim", None)
 _mallinfo = getattr(ctypes.CDLL(None), "mallinfo2", None)
 if _mallinfo is not None:
     _mallinfo.restype = _Mallinfo
@@ -43,6 +44,12 @@ def allocated_bytes() -> int:
         return 0
     info = _mallinfo()
     return int(info.uordblks + info.hblkhd)
+
+
+def trim_heap() -> None:
+    """Return the heap's free pages to the operating system, which glibc rarely does by itself."""
+    if _malloc_trim is not None:
+        _malloc_trim(ctypes.c_size_t(0))
 
 
 def raise_descriptor_limit() -> None:

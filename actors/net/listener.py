@@ -5,16 +5,22 @@ own limit, RCVHWM, is unusable because it lets a peer abort the process (decisio
 node's memory has grown too much, the node closes the ROUTER socket, which frees its buffers, and
 opens a new one. The TCP port stays open throughout.
 
-Well-behaved clients never trigger this. If they are disconnected along with an abusive client, they
-reconnect and retry.
+This is the last resort against many abusive connections, because inbox.py expels a single one much
+earlier. Well-behaved clients that are disconnected along with them reconnect and retry.
 """
 
 import errno
+import math
 import time
 
 import zmq
 
-from ..host.resources import DESCRIPTORS_RESERVED, allocated_bytes, has_descriptors_for_clients
+from ..host.resources import (
+    DESCRIPTORS_RESERVED,
+    allocated_bytes,
+    has_descriptors_for_clients,
+    trim_heap,
+)
 from .keys import CurveKeys
 from .sockets import PEER_DOMAIN, Context, Socket, listen, tcp_router
 
@@ -32,6 +38,9 @@ Refusing new clients is not enough, because a stalled handshake holds its descri
 """
 
 PEERS_DESCRIPTORS_LEFT_MIN = DESCRIPTORS_LEFT_MIN // 4
+
+TRIM_DELAY_S = 1.0
+"""How long libzmq gets to free a closed socket's buffers before the heap is trimmed."""
 
 OPEN_S_MAX = 5.0
 """How long to retry reopening the socket while libzmq is still releasing the old descriptors."""
@@ -56,7 +65,7 @@ class Listener:
         """Open the port, encrypted if `keys` are given, or raise `PortUnavailable`."""
         self.floods = 0  # how many times all connections were closed
         self._context = context
-        self._message_bytes_max = message_bytes_max
+        self.message_bytes_max = message_bytes_max
         self._domain = domain
         self._keys = keys
         is_for_peers = domain == PEER_DOMAIN
@@ -65,6 +74,9 @@ class Listener:
         self._descriptors_left_min = minimum
         self._baseline_bytes = allocated_bytes()
         self._port = listen(host, port)
+        self._trim_at = math.inf
+        self.port: int = self._port.getsockname()[1]
+        self.is_encrypted = keys is not None
         self.router = self._open()
 
     def enforce_limits(self) -> bool:
@@ -77,6 +89,9 @@ class Listener:
             caller must poll the new one.
         """
         size = allocated_bytes()
+        if time.monotonic() >= self._trim_at:
+            self._trim_at = math.inf
+            trim_heap()
         self._baseline_bytes = min(self._baseline_bytes, size)
         is_small = size - self._baseline_bytes < self._growth_bytes_max
         if is_small and has_descriptors_for_clients(self._descriptors_left_min):
@@ -88,6 +103,7 @@ class Listener:
     def disconnect_all(self) -> None:
         """Close all connections, and drop their queued messages."""
         self.floods += 1
+        self._trim_at = min(self._trim_at, time.monotonic() + TRIM_DELAY_S)
         self.router.close()
         deadline = time.monotonic() + OPEN_S_MAX
         while True:
@@ -106,5 +122,5 @@ class Listener:
         self._port.close()
 
     def _open(self) -> Socket:
-        size = self._message_bytes_max
+        size = self.message_bytes_max
         return tcp_router(self._context, self._port, size, self._domain, self._keys)

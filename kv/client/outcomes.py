@@ -18,6 +18,9 @@ REJECTED = {
     ErrorCode.KEY_NOT_FOUND,
     ErrorCode.PERMISSION_DENIED,
     ErrorCode.QUOTA_EXCEEDED,
+    ErrorCode.SPACE_QUOTA_EXCEEDED,
+    ErrorCode.LEASE_QUOTA_EXCEEDED,
+    ErrorCode.WATCH_QUOTA_EXCEEDED,
 }
 """The codes with which a server can reject one operation."""
 

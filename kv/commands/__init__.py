@@ -61,6 +61,7 @@ class Spec(NamedTuple):
     adds_data: bool = False  # it counts against the storage quota
     on_full_disk: bool = False  # it frees space, or an operator needs it to do so
     feature_level: int = 1
+    needs_admin: bool = False  # it calls `Txn.admin`, so other users' attempts need not be logged
 
 
 COMMANDS: dict[int, Spec] = {
@@ -69,21 +70,21 @@ COMMANDS: dict[int, Spec] = {
     2: Spec(Append, Kind.WRITE, single_key=True, adds_data=True),
     3: Spec(Delete, Kind.WRITE, single_key=True, on_full_disk=True),
     4: Spec(Increment, Kind.WRITE, single_key=True, adds_data=True),
-    5: Spec(Compact, Kind.WRITE, on_full_disk=True),
-    6: Spec(CreateSpace, Kind.WRITE),
-    7: Spec(DropSpace, Kind.WRITE, on_full_disk=True),
+    5: Spec(Compact, Kind.WRITE, on_full_disk=True, needs_admin=True),
+    6: Spec(CreateSpace, Kind.WRITE, needs_admin=True),
+    7: Spec(DropSpace, Kind.WRITE, on_full_disk=True, needs_admin=True),
     8: Spec(Grant, Kind.WRITE, adds_data=True),
     9: Spec(Renew, Kind.WRITE),
     10: Spec(PutWithOptions, Kind.WRITE, single_key=True, adds_data=True),
-    11: Spec(SetMember, Kind.WRITE, on_full_disk=True),
-    12: Spec(RemoveMember, Kind.WRITE, on_full_disk=True),
-    13: Spec(MoveLeader, Kind.WRITE, on_full_disk=True),
-    14: Spec(RaiseRevision, Kind.WRITE),
-    15: Spec(SetLearner, Kind.WRITE, on_full_disk=True),
+    11: Spec(SetMember, Kind.WRITE, on_full_disk=True, needs_admin=True),
+    12: Spec(RemoveMember, Kind.WRITE, on_full_disk=True, needs_admin=True),
+    13: Spec(MoveLeader, Kind.WRITE, on_full_disk=True, needs_admin=True),
+    14: Spec(RaiseRevision, Kind.WRITE, needs_admin=True),
+    15: Spec(SetLearner, Kind.WRITE, on_full_disk=True, needs_admin=True),
     16: Spec(Transaction, Kind.WRITE),  # its other properties follow from what it contains
     17: Spec(DeleteRange, Kind.WRITE, Cost.HEAVY, on_full_disk=True),
     18: Spec(Revoke, Kind.WRITE, Cost.HEAVY, on_full_disk=True),
-    19: Spec(SetAlarm, Kind.WRITE, on_full_disk=True),
+    19: Spec(SetAlarm, Kind.WRITE, on_full_disk=True, needs_admin=True),
     20: Spec(Get, Kind.READ, single_key=True, on_full_disk=True),
     21: Spec(Lookup, Kind.READ, single_key=True, on_full_disk=True),
     22: Spec(Scan, Kind.READ, Cost.HEAVY, on_full_disk=True),

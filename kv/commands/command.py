@@ -225,6 +225,9 @@ class Txn(View, Protocol):
     def leases(self) -> Leases:
         """Return the lease operations."""
 
+    def authorize(self, command: "Command") -> None:
+        """Reject the command unless the user may run every part of it, whichever parts will run."""
+
     def admin(self) -> Admin:
         """Return the administrative operations, or reject the command for an ordinary user."""
 

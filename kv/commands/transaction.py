@@ -123,6 +123,7 @@ class Transaction(NamedTuple):
     otherwise: tuple[Command, ...]
 
     def apply(self, txn: Txn) -> Sliced[tuple[Any, ...]]:
+        txn.authorize(self)
         branch = yield from self._choose_branch(txn)
         result, _ = yield from branch.run(txn, 0)
         return result

@@ -7,7 +7,7 @@ from typing import NamedTuple
 from ...messages.client import ClientReply, ErrorResponse
 from ...messages.errors import ErrorCode
 from ...messages.local import DiskSpace, ToRaft, ToStateWriter
-from ...messages.payload import LogRequest, SessionOpen
+from ...messages.payload import NO_QUOTAS, LogRequest, Quotas, SessionOpen
 from ..commands import specs_in
 
 UNSENT_BYTES_MAX = 33_554_432
@@ -15,6 +15,9 @@ UNSENT_BYTES_MAX = 33_554_432
 
 TOTAL_UNSENT_BYTES_MAX = 268_435_456
 """The limit for large responses that are queued for all clients together."""
+
+USER_UNSENT_BYTES_MAX = TOTAL_UNSENT_BYTES_MAX // 2
+"""The limit for large responses that are queued for all connections of one user."""
 
 _ALERTING_CODES = ErrorCode.NOT_LEADER, ErrorCode.OVERLOADED, ErrorCode.DISK_FULL
 """Their counters are exported from the start, because Prometheus misses a series' first value."""
@@ -26,12 +29,14 @@ class Limits(NamedTuple):
     key_bytes_max: int
     value_bytes_max: int
     pending_bytes_max: int  # of unanswered writes, in all regions
-    client_requests_max: int  # unanswered write requests per connection and region
+    client_requests_max: int  # unanswered write requests per region and user or connection
     reads_max: int  # waiting read requests per region
     history_ms: int  # history is compacted when it is older than this,
     history_bytes: int  # or when this much has been written since
     quota_bytes: int = 0  # 0 for no quota
     slice_steps: int = 5_000  # the work of applying entries, or of reading, in one turn (5 ms)
+    quotas: Quotas = NO_QUOTAS
+    watches_per_user: int = 0  # on this node; 0 for no quota
 
 
 class Outgoing(NamedTuple):
@@ -86,7 +91,8 @@ class ResponseBudget:
     receives could otherwise exhaust the node's memory.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, account_of: Callable[[bytes], bytes]) -> None:
+        self._account_of = account_of
         self._total = 0
         self._by_client: dict[bytes, int] = {}
 
@@ -95,7 +101,13 @@ class ResponseBudget:
         fits_client = (
             client not in self._by_client or self._by_client[client] + size <= UNSENT_BYTES_MAX
         )
-        return fits_client and self._total + size <= TOTAL_UNSENT_BYTES_MAX
+        if not fits_client or self._total + size > TOTAL_UNSENT_BYTES_MAX:
+            return False
+        if self._total + size <= USER_UNSENT_BYTES_MAX:
+            return True
+        account, unsent = self._account_of(client), self._by_client.items()
+        used = sum(each for other, each in unsent if self._account_of(other) == account)
+        return used + size <= USER_UNSENT_BYTES_MAX
 
     def reserve(self, client: bytes, size: int) -> None:
         """Reserve memory for a response that is about to be queued."""
@@ -152,3 +164,4 @@ class Host(NamedTuple):
     disk: DiskStatus
     endpoints: Mapping[int, str]  # the client address of each node, kept up to date by the server
     user_of: Callable[[bytes], bytes | None]  # the user that a connection has logged in as
+    account_of: Callable[[bytes], bytes]  # whose share of the node a connection uses

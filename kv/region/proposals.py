@@ -5,9 +5,11 @@ answered when that index commits with the same term.
 
 One batch is in flight at a time, and requests that arrive meanwhile form the next one. From 64
 clients on, that raises throughput by half (decision 0007), while a single client's request is still
-proposed immediately. If more is queued than a batch can hold, each client gets an equal share.
+proposed immediately. If more is queued than a batch can hold, each *account* gets an equal share: a
+user if authentication is enabled, and otherwise a connection.
 """
 
+from collections import Counter
 from collections.abc import Collection, Iterator
 from heapq import heappop, heappush
 from typing import Generic, NamedTuple, TypeVar
@@ -62,6 +64,7 @@ class Pending(NamedTuple):
     number: int  # the first sequence number, or OpenSession's request ID
     size: int  # in memory
     cost: int  # its share of a batch, in bytes
+    account: bytes = b""  # the user whose share it uses; empty if that is the connection's own
 
 
 Batch = list[tuple[Pending, LogRequest]]
@@ -72,7 +75,7 @@ class Proposals:
 
     Args:
         budget: The node-wide limit on their memory.
-        client_requests_max: The limit on their number per connection.
+        client_requests_max: The limit on their number per account.
     """
 
     def __init__(self, budget: WriteBudget, client_requests_max: int) -> None:
@@ -87,6 +90,7 @@ class Proposals:
         self._bytes = 0
         self._cost = 0
         self._count_by_client: dict[bytes, int] = {}
+        self._count_by_account: Counter[bytes] = Counter()  # only of users
         self._delay = BatchDelay()
         self._answered: set[bytes] = set()  # the clients of batches committed since the last one
         self._proposed_at_ms = 0
@@ -101,9 +105,10 @@ class Proposals:
         """Whether nothing is queued or in flight."""
         return not (self._new or self._overflow or self._proposed or self._appended)
 
-    def has_capacity(self, client: bytes, size: int) -> bool:
+    def has_capacity(self, client: bytes, size: int, account: bytes = b"") -> bool:
         """Return whether another request of `size` bytes may be added for this client."""
-        is_below_limit = self._count_by_client.get(client, 0) < self._client_requests_max
+        count = self._count_by_account[account] if account else self._count_by_client.get(client, 0)
+        is_below_limit = count < self._client_requests_max
         # All regions share the budget, and one that has lost its quorum can use all of it. A region
         # with no pending requests ignores the budget, so that its writes are not blocked as well.
         return is_below_limit and (not self._bytes or self._budget.has_capacity(size))
@@ -114,6 +119,8 @@ class Proposals:
         self._bytes += pending.size
         self._cost += pending.cost
         self._count_by_client[pending.client] = self._count_by_client.get(pending.client, 0) + 1
+        if pending.account:
+            self._count_by_account[pending.account] += 1
         self._new.append((pending, request))
 
     def on_request(self, client: bytes) -> None:
@@ -206,13 +213,15 @@ class Proposals:
         if self._cost <= BATCH_COST_MAX and not self._overflow:
             return new
         for pending, request in new:
-            self._overflow.add(pending.client, pending.cost, (pending, request))
+            self._overflow.add(pending.account or pending.client, pending.cost, (pending, request))
         cost_in_flight = self._cost - self._overflow.cost
         return self._overflow.take(BATCH_COST_MAX - cost_in_flight)
 
     def _release(self, requests: tuple[Pending, ...]) -> tuple[Pending, ...]:
         released_bytes = 0
-        for client, _, _, size, cost in requests:
+        for client, _, _, size, cost, account in requests:
+            if account:
+                self._count_by_account[account] -= 1
             released_bytes += size
             self._cost -= cost
             if remaining := self._count_by_client[client] - 1:

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator
 from types import GeneratorType
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from ...messages.access import USERS
+from ...messages.access import OPERATOR, USERS
 from ...messages.client import LEASE, STALE, WAIT, ReadRequest, ReadResponse
 from ...messages.errors import ErrorCode
 from ...messages.local import ReadIndexRequest, ReadIndexResponse
@@ -38,7 +38,7 @@ HEAVY_COST = 100
 """In the fair queue, a range read costs as much as this many single-key reads."""
 
 POSTPONED_PER_CLIENT_MAX = 8_192
-"""The most requests of one client that may wait for a later event loop iteration."""
+"""The most requests of one account that may wait for a later event loop iteration."""
 
 REQUEST_STEPS_MAX = 20_000
 """The work limit for a request with several reads. On TOO_LARGE, the client splits the request."""
@@ -51,6 +51,13 @@ LARGE_BYTES = 65_536
 
 PART_BYTES_MAX = 2_097_152
 """Results are split over several messages of at most this size, unless one value is larger."""
+
+SHARED_MS, SHARED_SLICES = 1_000, 5
+"""For SHARED_MS after requests from two connections, reads get only 1/SHARED_SLICES of the usual
+work per turn. A request takes several turns, and would otherwise wait for a full slice in each."""
+
+LOOKUP_STEPS = 20
+"""The fixed work of checking one watched range for events."""
 
 _OK = ErrorCode.OK
 
@@ -85,11 +92,14 @@ class Reads:
         self.operations_served = 0
         self._region = region
         self._host = host
-        self._queue = ReadQueue(host.limits.reads_max)
-        self._paused: dict[bytes, deque[PausedRead]] = {}  # by client, in the order of their turns
+        self._queue = ReadQueue(host.limits.reads_max, host.account_of)
+        self._paused: dict[bytes, deque[PausedRead]] = {}  # by account, in the order of their turns
         self._startup_index = startup_index
         self._leader_seen_ms = 0
         self._now_ms = 0
+        self._last_client = b""
+        self._shared_until_ms = 0
+        self._slice_steps = host.limits.slice_steps
 
     @property
     def waiting(self) -> int:
@@ -109,13 +119,18 @@ class Reads:
         """Whether some reads are ready but were deferred to the next event loop iteration."""
         return self.watches.has_due or self._queue.has_postponed or bool(self._paused)
 
+    def on_client_active(self, client: bytes) -> None:
+        """Record a connection's read or write, to tell whether clients compete for the node."""
+        if client != self._last_client:
+            if self._last_client:
+                self._shared_until_ms = self._now_ms + SHARED_MS
+            self._last_client = client
+
     def submit(self, client: bytes, request: ReadRequest) -> None:
         """Queue a validated request, or refuse it if the queue is full."""
+        self.on_client_active(client)
         if request.consistency == WAIT:
-            if self.watches.has_capacity(client):
-                self.watches.add(client, request, self._now_ms)
-            else:
-                self._refuse(client, request.request_id, ErrorCode.OVERLOADED)
+            self._submit_watch(client, request)
         elif not self._queue.has_capacity(client):
             self._refuse(client, request.request_id, ErrorCode.OVERLOADED)
         elif request.consistency == STALE:
@@ -137,13 +152,15 @@ class Reads:
     def turn(self, now_ms: int) -> None:
         """Request a read index for the next batch, and serve the reads that are ready."""
         self._now_ms = now_ms
+        slices = SHARED_SLICES if now_ms < self._shared_until_ms else 1
+        self._slice_steps = self._host.limits.slice_steps // slices or 1
         if self._paused:
             self._continue_paused()
         if self._queue.waiting:
             for context, lease in self._queue.start_batches(now_ms):
                 self._host.outbox.to_raft.append(ReadIndexRequest(self._region.id, context, lease))
             applied_index = self._region.machine.applied_index
-            self._queue.serve(applied_index, self._serve, self._host.limits.slice_steps)
+            self._queue.serve(applied_index, self._serve, self._slice_steps)
         if self._region.leader_endpoint:
             self._leader_seen_ms = now_ms
         if now_ms - self._leader_seen_ms >= LEADERLESS_MS_MAX:
@@ -156,9 +173,19 @@ class Reads:
     def abandon_paused(self) -> None:
         """Make clients retry their long reads, because a snapshot has replaced the state."""
         paused, self._paused = self._paused, {}
-        for client, reads in paused.items():
+        for reads in paused.values():
             for read in reads:
-                self._refuse(client, read.request_id, ErrorCode.OVERLOADED)
+                self._refuse(read.client, read.request_id, ErrorCode.OVERLOADED)
+
+    def _submit_watch(self, client: bytes, request: ReadRequest) -> None:
+        quota = self._host.limits.watches_per_user
+        user = self._host.user_of(client) if quota else OPERATOR
+        if user != OPERATOR and self.watches.count_of(user) >= quota:
+            self._respond(client, request.request_id, ((ErrorCode.WATCH_QUOTA_EXCEEDED, quota),), 0)
+        elif self.watches.has_capacity(client):
+            self.watches.add(client, request, self._now_ms, user)
+        else:
+            self._refuse(client, request.request_id, ErrorCode.OVERLOADED)
 
     def _serve(self, client: bytes, request: ReadRequest) -> int:
         """Execute a read, send the response, and return the work done, roughly in keys visited."""
@@ -183,14 +210,14 @@ class Reads:
         return view.steps
 
     def _continue_paused(self) -> None:
-        """Run the next slice of some long reads. Clients take turns, and so do a client's reads."""
+        """Run the next slice of some long reads. Accounts take turns, and so do their reads."""
         steps = 0
-        while self._paused and steps < self._host.limits.slice_steps:
-            client = next(iter(self._paused))
-            reads = self._paused.pop(client)
+        while self._paused and steps < self._slice_steps:
+            account = next(iter(self._paused))
+            reads = self._paused.pop(account)
             read = reads.popleft()
             if reads:
-                self._paused[client] = reads
+                self._paused[account] = reads
             steps += self._advance(read)
 
     def _advance(self, read: PausedRead) -> int:
@@ -198,18 +225,19 @@ class Reads:
         client, request_id, slices = read
         steps = 1
         try:
-            while steps <= self._host.limits.slice_steps:
+            while steps <= self._slice_steps:
                 steps += next(slices)
         except StopIteration as stop:
             value = _wire_format(stop.value)
         except Rejected as rejected:
             value = rejected.code, rejected.limit
         else:
-            is_full = len(self._paused.get(client, ())) >= PAUSED_PER_CLIENT_MAX
+            account = self._host.account_of(client)
+            is_full = len(self._paused.get(account, ())) >= PAUSED_PER_CLIENT_MAX
             if is_full or self.paused >= PAUSED_MAX:
                 self._refuse(client, request_id, ErrorCode.OVERLOADED)
             else:
-                self._paused.setdefault(client, deque()).append(read)
+                self._paused.setdefault(account, deque()).append(read)
             return steps
         self.operations_served += 1
         self._respond(client, request_id, (value,), approximate_size(value))
@@ -224,10 +252,7 @@ class Reads:
         results: dict[tuple[Guard | None, Changes], tuple[Any, int]] = {}  # with their sizes
         steps = 0
         for _ in range(WATCHES_PER_TURN):
-            if (
-                steps > 4 * self._host.limits.slice_steps
-                or (watch := self.watches.pop_due()) is None
-            ):
+            if steps > 4 * self._slice_steps or (watch := self.watches.pop_due()) is None:
                 return
             user = self._host.user_of(watch.client)
             cache_key = machine.auth.guard(user), watch.command
@@ -235,7 +260,7 @@ class Reads:
                 view = machine.read_view(user)
                 value = _execute(watch.command, view)
                 results[cache_key] = value, approximate_size(value)
-                steps += view.steps
+                steps += LOOKUP_STEPS + view.steps
             value, size = results[cache_key]
             revision = machine.users_revision if watch.space == USERS else machine.revision
             is_lagging = value[0] == ErrorCode.FUTURE_REVISION
@@ -282,16 +307,18 @@ class ReadQueue:
     once the state machine has applied that index.
     """
 
-    def __init__(self, reads_max: int) -> None:
+    def __init__(self, reads_max: int, account_of: Callable[[bytes], bytes]) -> None:
         self.waiting = 0
         self._reads_max = reads_max
+        self._account_of = account_of
         self._unbatched: dict[bool, list[WaitingRead]] = {}  # by whether a lease read suffices
         self._batches: dict[int, list[WaitingRead]] = {}  # waiting for Raft, by context
         self._context = 0
         self._batch_started_ms = 0
         self._indexed: deque[tuple[int, list[WaitingRead]]] = deque()  # with their read index
-        self._postponed: FairQueue[WaitingRead] = FairQueue()  # ready, but beyond a turn's budget
-        self._postponed_by_client: dict[bytes, int] = {}
+        # The reads that are ready but beyond a turn's budget, each with its account.
+        self._postponed: FairQueue[tuple[bytes, WaitingRead]] = FairQueue()
+        self._postponed_counts: dict[bytes, int] = {}
 
     @property
     def has_postponed(self) -> bool:
@@ -300,7 +327,9 @@ class ReadQueue:
 
     def has_capacity(self, client: bytes) -> bool:
         """Return whether another request of this client may be added."""
-        postponed = self._postponed_by_client.get(client, 0)
+        postponed = (
+            self._postponed_counts.get(self._account_of(client), 0) if self._postponed_counts else 0
+        )
         return self.waiting < self._reads_max and postponed < POSTPONED_PER_CLIENT_MAX
 
     def add(self, read: WaitingRead, *, lease: bool) -> None:
@@ -349,7 +378,7 @@ class ReadQueue:
         """Run the reads whose read index has been applied, by passing them to `execute`.
 
         `execute` returns the work that a read did, roughly in keys visited. If the reads exceed the
-        work limit of one event loop iteration, each client gets an equal share of it.
+        work limit of one event loop iteration, each account gets an equal share of it.
         """
         ready: deque[WaitingRead] = deque()
         while self._indexed and self._indexed[0][0] <= applied_index:
@@ -372,13 +401,14 @@ class ReadQueue:
             client, request = read = reads.popleft()
             is_heavy = request.operations and cost_of(request.operations[0]) is Cost.HEAVY
             cost = HEAVY_COST if is_heavy else len(request.operations) or 1
-            self._postponed.add(client, cost, read)
-            self._postponed_by_client[client] = self._postponed_by_client.get(client, 0) + 1
+            account = self._account_of(client)
+            self._postponed.add(account, cost, (account, read))
+            self._postponed_counts[account] = self._postponed_counts.get(account, 0) + 1
 
     def _next_postponed(self) -> WaitingRead:
-        (read,) = self._postponed.take(1)
-        if remaining := self._postponed_by_client.pop(read.client) - 1:
-            self._postponed_by_client[read.client] = remaining
+        ((account, read),) = self._postponed.take(1)
+        if remaining := self._postponed_counts.pop(account) - 1:
+            self._postponed_counts[account] = remaining
         return read
 
 

@@ -227,12 +227,12 @@ class Region:
         The client gets an error instead if this node is not the leader, its disk is full, or too
         many requests are pending.
         """
-        client, session, number, size, _ = pending
+        client, session, number, size, _, account = pending
         if not self.is_leader:
             self.redirect(client, session, number)
         elif not self._host.disk.accepts(request):
             self.refuse(client, session, number, ErrorCode.DISK_FULL)
-        elif not self.proposals.has_capacity(client, size):
+        elif not self.proposals.has_capacity(client, size, account):
             self.refuse(client, session, number, ErrorCode.OVERLOADED)
         else:
             self.proposals.add(pending, request)
@@ -321,6 +321,7 @@ class Region:
             limits.value_bytes_max,
             bool(limits.quota_bytes) and self._exceeds_quota(batch),
             lease_grace_ms=self._lease_grace.ms,
+            quotas=limits.quotas,
         )
         fits_reserve = not disk.has_space and all(map(disk.accepts, requests))
         proposal = Propose(self.id, number, encode_payload(payload), fits_reserve)
@@ -390,7 +391,7 @@ class Region:
         replies = self._host.outbox.replies
         # A WriteResponse has all unacknowledged results, so each session needs only its last one.
         latest: dict[tuple[bytes, int], WriteResponse] = {}
-        for (client, session, number, _, _), response in zip(requests, responses, strict=False):
+        for (client, session, number, _, _, _), response in zip(requests, responses, strict=False):
             if type(response) is WriteResponse:
                 latest[client, session] = response
             elif isinstance(response, SessionOpened):  # the log omits OpenSession's request ID
@@ -401,7 +402,7 @@ class Region:
             replies.append((client, response))
 
     def _refuse_all(self, requests: tuple[Pending, ...], code: int) -> None:
-        for client, session, number, _, _ in requests:
+        for client, session, number, _, _, _ in requests:
             self.refuse(client, session, number, code)
 
     # Flushes and snapshots

@@ -47,6 +47,7 @@ class WaitingWatch:
     command: Changes  # its `after` advances past revisions that did not touch the range
     deadline_ms: int
     requested_after: int  # the revision that the client would resume from
+    user: bytes | None = None  # whose quota it counts against
 
     @property
     def space(self) -> bytes:
@@ -71,6 +72,7 @@ class Watches:
         self._suspended: OrderedDict[WaitingWatch, None] = OrderedDict()  # oldest first
         self._indexes: dict[bytes, RangeIndex] = {}  # of the suspended polls, by space
         self._count_by_client = Counter[bytes]()
+        self._count_by_user = Counter[bytes | None]()
 
     def __len__(self) -> int:
         return len(self._by_request)
@@ -84,7 +86,13 @@ class Watches:
         """Return whether this client may add another long poll."""
         return len(self) < WATCHES_MAX and self._count_by_client[client] < WATCHES_PER_CLIENT_MAX
 
-    def add(self, client: bytes, request: ReadRequest, now_ms: int) -> None:
+    def count_of(self, user: bytes | None) -> int:
+        """Return the number of a user's pending long polls."""
+        return self._count_by_user[user]
+
+    def add(
+        self, client: bytes, request: ReadRequest, now_ms: int, user: bytes | None = None
+    ) -> None:
         """Add a watch's long-poll request, replacing the client's earlier one with the same ID.
 
         Raises:
@@ -96,10 +104,11 @@ class Watches:
         assert isinstance(command, Changes)
         self.cancel(client, request.request_id)
         deadline_ms = now_ms + POLL_MS_MAX
-        watch = WaitingWatch(client, request.request_id, command, deadline_ms, command.after)
+        watch = WaitingWatch(client, request.request_id, command, deadline_ms, command.after, user)
         self._by_request[client, request.request_id] = watch
         self._due[watch] = None
         self._count_by_client[client] += 1
+        self._count_by_user[user] += 1
 
     def cancel(self, client: bytes, request_id: int) -> None:
         """Remove a watch's long-poll request without responding, if it is still pending."""
@@ -113,6 +122,7 @@ class Watches:
         if watch in self._suspended:
             del self._suspended[watch]
             self._unindex(watch)
+        self._count_by_user[watch.user] -= 1
         self._count_by_client[watch.client] -= 1
         if not self._count_by_client[watch.client]:
             del self._count_by_client[watch.client]

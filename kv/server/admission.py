@@ -2,9 +2,8 @@
 
 from collections import Counter
 from collections.abc import Mapping
-from typing import Any
 
-from ...messages.access import OPERATOR, PASSWORD_BYTES, SALT_DIGITS, WRITE, digest_of, matches_any
+from ...messages.access import OPERATOR, PASSWORD_BYTES, SALT_DIGITS, digest_of, matches_any
 from ...messages.client import (
     ErrorResponse,
     Login,
@@ -19,6 +18,7 @@ from ...messages.payload import SessionOpen, SessionWrite
 from ...messages.peer import SYSTEM_REGION
 from ..auth import Authorizer
 from ..commands import COMMANDS, decode, specs_in
+from ..commands.leases import Revoke
 from ..commands.validate import SizeLimits, UnknownOperation, Validator
 from ..region.host import Limits
 from ..region.proposals import OPERATION_COST, Pending
@@ -104,7 +104,8 @@ class Admission:
         cost = size + OPERATION_COST * len(operations)
         size += OPERATION_OVERHEAD_BYTES * len(operations)
         write = SessionWrite(session, first_sequence, acknowledged_below, operations, user)
-        region.submit(Pending(client, session, first_sequence, size, cost), write)
+        account = b"" if user is None else self._user_account(user)
+        region.submit(Pending(client, session, first_sequence, size, cost, account), write)
 
     def admit_read(self, region: Region, client: bytes, request: ReadRequest) -> None:
         """Submit a read request to its region, or refuse it.
@@ -123,14 +124,26 @@ class Admission:
         self, region: Region, client: bytes, request: OpenSession, size: int, now_ms: int
     ) -> None:
         """Submit an OpenSession of `size` bytes to its region, or refuse it."""
-        if self._auth.is_enabled and self.user_of(client) is None:
+        user = self.user_of(client)
+        if user is None and self._auth.is_enabled:
             region.refuse(client, 0, request.request_id, ErrorCode.UNAUTHENTICATED)
         elif self._session_opens.is_exhausted(client, now_ms):
             region.refuse(client, 0, request.request_id, ErrorCode.OVERLOADED)
         else:
             self._session_opens.add(client)
-            pending = Pending(client, 0, request.request_id, size, size + OPERATION_COST)
-            region.submit(pending, SessionOpen(request.session, request.before_ms))
+            size += len(user or b"")
+            account = b"" if user is None else self._user_account(user)
+            pending = Pending(client, 0, request.request_id, size, size + OPERATION_COST, account)
+            region.submit(pending, SessionOpen(request.session, request.before_ms, user))
+
+    def account_of(self, client: bytes) -> bytes:
+        """Return the key under which a connection gets its share of the node's time and memory.
+
+        With authentication enabled, all connections of a user have the same key. Otherwise the key
+        is the connection's ID.
+        """
+        login = self._logins.get(client)
+        return (login and self._user_account(login[0])) or client
 
     def user_of(self, client: bytes) -> bytes | None:
         """Return the name of the user who is logged in on a connection.
@@ -171,6 +184,9 @@ class Admission:
         """Require every connection to log in again."""
         self._logins.clear()
 
+    def _user_account(self, user: bytes) -> bytes:
+        return b"user " + user if self._auth.is_enabled else b""
+
     def _check_write(
         self, region: Region, user: bytes | None, operations: tuple[Operation, ...]
     ) -> tuple[int, ErrorCode] | None:
@@ -190,12 +206,14 @@ class Admission:
         for index, operation in enumerate(operations) if level < self._highest_level else ():
             if any(spec.feature_level > level for spec in specs_in(operation)):
                 return index, ErrorCode.UNSUPPORTED
-        if user and (denied := self._first_denied(user, operations)) is not None:
+        if user and (denied := self._first_denied(region, user, operations)) is not None:
             return denied, ErrorCode.PERMISSION_DENIED
         return None
 
-    def _first_denied(self, user: bytes, operations: tuple[Operation, ...]) -> int | None:
-        """Return the index of the first single-key write that the user has no permission for.
+    def _first_denied(
+        self, region: Region, user: bytes, operations: tuple[Operation, ...]
+    ) -> int | None:
+        """Return the index of the first write that the user has no permission for.
 
         Return None if there is no such write. This early check only keeps forbidden writes out of
         the log. Permissions are checked again when an entry is applied.
@@ -208,10 +226,13 @@ class Admission:
         if guard is None or not (system.is_leader and is_current):
             return None
         for index, operation in enumerate(operations):
-            if COMMANDS[operation[0]].single_key:
-                command: Any = decode(operation)
-                if not guard.allows_key(WRITE, command.space or b"", command.key):
-                    return index
+            command = decode(operation)
+            if not guard.allows_command(command):
+                return index
+            if type(command) is Revoke and not region.machine.read_view(user).may_revoke(
+                command.lease, user
+            ):
+                return index
         return None
 
     def _salt(self, name: bytes) -> str:

@@ -39,6 +39,7 @@ class ServerMetrics:
 
     def __init__(self) -> None:
         self.latency = Durations()
+        self.expelled_connections = 0
         self._turn_started_at = 0  # 0 until something happens in this turn
         self._received = 0  # frames in this turn
         self._first_frame_at = 0
@@ -64,6 +65,7 @@ class ServerMetrics:
         return (
             ("kvserver_turns", self._turns),
             ("kvserver_busy_ns", self._busy_ns),
+            ("expelled_connections", self.expelled_connections),
             ("frames", self._frames),
             ("frames_decode_ns", self._decode_ns),
             ("frames_gather_ns", self._gather_ns),

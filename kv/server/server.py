@@ -79,11 +79,11 @@ class Server:
         self.limits = limits
         self.metrics = ServerMetrics()
         self.disk = DiskStatus()
-        self.response_budget = ResponseBudget()
         self.bad_frames = 0
         self._outbox = Outbox()
         self._write_budget = WriteBudget(limits.pending_bytes_max)
         self._admission = Admission(self.regions, limits, info.operator_digest)
+        self.response_budget = ResponseBudget(self._admission.account_of)
         self._flush_policy = FlushPolicy(self.regions, self.disk, flush_limits, now_s)
         self._now_ms = 0
         endpoints = dict(info.endpoints)
@@ -95,6 +95,7 @@ class Server:
             self.disk,
             endpoints,
             self._admission.user_of,
+            self._admission.account_of,
         )
         self.regions.update({setup.id: Region(setup, host) for setup in regions})
         self._admin = Admin(info, host, endpoints, self.regions, self.metrics, probe or HostProbe())
@@ -124,8 +125,8 @@ class Server:
         """Whether a graceful shutdown can finish: the node leads no region and is not flushing."""
         return not any(each.is_leader or each.state.is_flushing for each in self.regions.values())
 
-    def on_frame(self, client: bytes, frame: bytes) -> None:
-        """Handle a frame from a client. A malformed one is counted and refused."""
+    def on_frame(self, client: bytes, frame: bytes) -> bool:
+        """Handle a frame from a client. Refuse it and return False if it is malformed."""
         try:
             request = decode_request(frame)
             if not isinstance(request, _REGION_REQUESTS):
@@ -134,13 +135,14 @@ class Server:
                     self._outbox.replies.append((client, response))
                 else:
                     self._admin.on_request(client, request)
-                return
+                return True
             region = self.regions.get(request.region)
             if region is None:
                 self._refuse_unknown_region(client, request)
-                return
+                return True
             region.proposals.on_request(client)
             if isinstance(request, WriteRequest):
+                region.reads.on_client_active(client)
                 self._admission.admit_write(region, client, request, len(frame))
             elif isinstance(request, ReadRequest):
                 self._admission.admit_read(region, client, request)
@@ -151,12 +153,10 @@ class Server:
             else:
                 self._admin.on_request(client, request)
         except CodecError:
-            self.on_bad_frame()
+            self.bad_frames += 1
             self.system.refuse(client, 0, 0, ErrorCode.BAD_REQUEST)
-
-    def on_bad_frame(self) -> None:
-        """Count a malformed message from a client."""
-        self.bad_frames += 1
+            return False
+        return True
 
     def on_disconnected(self) -> None:
         """Forget all logins after the listener was reset, because connection IDs may be reused."""

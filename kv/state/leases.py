@@ -8,6 +8,7 @@ Each lease is a row in the index database (index.py), and this table holds a cop
 the row on every renewal would be slow, so recent renewals are saved with the metadata instead.
 """
 
+from collections import Counter
 from heapq import heappop, heappush, heapreplace
 from itertools import islice
 from typing import Any
@@ -43,6 +44,7 @@ class LeaseTable:
 
     Attributes:
         last_id: The next allocated ID is above this one.
+        owned: The number of leases by owner.
     """
 
     def __init__(self, index: Keyspace, dump: tuple[Any, ...] | None = None) -> None:
@@ -56,6 +58,7 @@ class LeaseTable:
             for key, _, _, _, value, _ in rows:
                 lease, (ttl_ms, renewed_ms, owner) = number_in(key), msgpack.unpackb(value)
                 self._leases[lease] = ttl_ms, self._unsaved.get(lease, renewed_ms), owner
+        self.owned = Counter([owner for _, _, owner in self._leases.values()])
         self.get = self._leases.get
         self._scheduled = {lease: self.deadline(state) for lease, state in self._leases.items()}
         self._heap = sorted((deadline, lease) for lease, deadline in self._scheduled.items())
@@ -79,11 +82,14 @@ class LeaseTable:
         self.last_id = last_id
         for lease, state in changes.items():
             self._unsaved.pop(lease, None)
+            if previous := self._leases.get(lease):
+                self.owned[previous[2]] -= 1
             if state is None:
                 self._leases.pop(lease, None)
                 self._scheduled.pop(lease, None)
                 continue
-            if lease in self._leases:
+            self.owned[state[2]] += 1
+            if previous:
                 self._unsaved[lease] = state[1]
             self._leases[lease] = state
             # A later deadline is rescheduled by `next_expired`, when the earlier one arrives.

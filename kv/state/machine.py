@@ -7,9 +7,9 @@ node that crashes in the middle of one applies it again from the start.
 
 from collections.abc import Collection
 from types import GeneratorType
-from typing import Any
+from typing import Any, NamedTuple
 
-from ...messages.access import USERS
+from ...messages.access import OPERATOR, USERS
 from ...messages.client import (
     VALUE_BYTES_LIMIT,
     BatchResult,
@@ -31,7 +31,14 @@ from ...messages.meta import (
     decode_meta,
     encode_meta,
 )
-from ...messages.payload import SessionOpen, SessionWrite, UnsupportedFeatureLevel, decode_payload
+from ...messages.payload import (
+    NO_QUOTAS,
+    Quotas,
+    SessionOpen,
+    SessionWrite,
+    UnsupportedFeatureLevel,
+    decode_payload,
+)
 from ...messages.peer import COMMAND, MEMBERSHIP, NOOP, Entry, Membership, Snapshot
 from ..auth import Authorizer
 from ..commands import FEATURE_LEVEL, decode
@@ -76,6 +83,13 @@ ENTRY_STEPS_MAX = 100_000
 _KEYS, _USERS, _INDEX = Revisions  # looking up an enum member would slow down a put
 
 
+class LeaderSettings(NamedTuple):
+    """The limits that each entry carries, so that differently configured replicas still agree."""
+
+    value_bytes_max: int = VALUE_BYTES_LIMIT
+    quotas: Quotas = NO_QUOTAS
+
+
 class StateMachine:
     """The replicated state of one region.
 
@@ -92,8 +106,7 @@ class StateMachine:
         users_revision: The same for the users space, which has its own revisions.
         index_revision: The same for the index database.
         compacted: Reads before this revision fail with COMPACTED.
-        value_bytes_max: The limit up to which appends may grow a value. Each entry carries the
-            leader's setting, so that replicas with different configurations still agree.
+        settings: The limits in the entry that is being applied.
 
     Raises:
         UnsupportedFeatureLevel: The state was written by a newer version.
@@ -117,7 +130,7 @@ class StateMachine:
         self.feature_level = INITIAL_FEATURE_LEVEL
         self.revision = self.users_revision = self.index_revision = INITIAL_REVISION
         self.compacted = self._history_start = 0
-        self.value_bytes_max = VALUE_BYTES_LIMIT
+        self.settings = LeaderSettings()
         self.catalog = Catalog()
         self.deadlines = index.DeadlineBounds()
         self.sessions = Sessions(session_idle_ms)
@@ -274,7 +287,7 @@ class StateMachine:
         revisions_before = self.revision, self.users_revision, self.index_revision
         payload = decode_payload(encoded, self.supported_level)
         self.feature_level = max(self.feature_level, payload.feature_level)
-        self.value_bytes_max = payload.value_bytes_max
+        self.settings = LeaderSettings(payload.value_bytes_max, payload.quotas)
         yield from self.advance_clock(payload.elapsed_ms, payload.lease_grace_ms)
         if payload.compact:
             self.compact(payload.compact, keep_events=False)
@@ -367,7 +380,8 @@ class StateMachine:
         self._leader_transfer = node
 
     def _open(self, request: SessionOpen) -> SessionOpened | ErrorResponse:
-        if self.sessions.open(request.session, request.before_ms):
+        quota = 0 if request.user == OPERATOR else self.settings.quotas.sessions_per_user
+        if self.sessions.open(*request, quota):
             return SessionOpened(0, request.session)
         return ErrorResponse(0, 0, ErrorCode.SESSION_EXPIRED, "")
 
@@ -410,12 +424,15 @@ class StateMachine:
         revision_before = self.revision
         values: list[Any] = []
         revisions: list[int] = []
+        space_bytes_max = self.settings.quotas.bytes_per_space
         for operation in operations:
             txn = WriteTxn(self, self.auth.guard(user), self.sessions.clock_ms, user)
             try:
                 value = decode(operation).apply(txn)
                 if type(value) is GeneratorType:
                     value = yield from value
+                if space_bytes_max:
+                    txn.check_space_quota(space_bytes_max)
             except Rejected as rejected:
                 yield from txn.rollback()
                 value = rejected

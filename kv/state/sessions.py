@@ -7,7 +7,9 @@ time in each entry, so that applying an entry never reads a local clock.
 """
 
 from dataclasses import dataclass, field
+from heapq import nsmallest
 from itertools import islice
+from operator import attrgetter
 from typing import Any
 
 from ...messages.client import BatchResult, Result
@@ -51,6 +53,7 @@ class Session:
     last_sequence: int = 0
     results: list[BatchResult] = field(default_factory=list)
     result_bytes: int = 0
+    user: bytes | None = None  # who opened it
 
 
 class Sessions:
@@ -66,6 +69,8 @@ class Sessions:
         self._idle_ms = idle_ms
         self._sessions: dict[int, Session] = {}
         self._evicted_at_ms = -idle_ms
+        self._by_user: dict[bytes | None, dict[int, Session]] = {}
+        self._displaced_ms: dict[bytes | None, int] = {}  # the last use of a displaced session
 
     def __len__(self) -> int:
         return len(self._sessions)
@@ -88,23 +93,30 @@ class Sessions:
         """Return up to `count` sessions, most recently used first."""
         return list(islice(reversed(self._sessions.values()), count))
 
-    def open(self, session_id: int, before_ms: int) -> bool:
+    def open(
+        self, session_id: int, before_ms: int, user: bytes | None = None, quota: int = 0
+    ) -> bool:
         """Open a session. Return False if the request's deadline, `before_ms`, has passed.
 
         Opening an existing session is harmless. But a delayed request must not reopen a session
         that has expired or was evicted, because that session's delayed writes would then execute
         twice.
+
+        If `user` already has `quota` sessions, the least recently used of them is displaced.
         """
         if session_id in self._sessions:
             return True
         requested_at_ms = before_ms - self._idle_ms // 2
-        if self.clock_ms > before_ms or requested_at_ms <= self._evicted_at_ms:
+        evicted_at_ms = max(self._evicted_at_ms, self._displaced_ms.get(user, -self._idle_ms))
+        if self.clock_ms > before_ms or requested_at_ms <= evicted_at_ms:
             return False
+        if quota:
+            self._displace(user, keep=quota - 1)
         if len(self._sessions) >= SESSIONS_MAX:
             for _ in range(min(EVICTION_BATCH, SESSIONS_MAX)):
                 self._remove_oldest()
             self._evicted_at_ms = self.clock_ms
-        self._sessions[session_id] = Session(session_id, self.clock_ms)
+        self._add(Session(session_id, self.clock_ms, user=user))
         return True
 
     def use(self, session_id: int) -> Session | None:
@@ -153,6 +165,7 @@ class Sessions:
     def evict_all(self) -> None:
         """Remove all sessions. A delayed OpenSession request cannot reopen them afterwards."""
         self._sessions.clear()
+        self._by_user.clear()
         self.result_bytes = 0
         self._evicted_at_ms = self.clock_ms
 
@@ -162,25 +175,24 @@ class Sessions:
         Replicas that have applied the same log entries return identical values.
         """
         rows = tuple(
-            (session.id, session.used_at_ms, session.last_sequence, tuple(session.results))
-            for session in self._sessions.values()
+            (each.id, each.used_at_ms, each.user, each.last_sequence, tuple(each.results))
+            for each in self._sessions.values()
         )
-        return self.clock_ms, self._evicted_at_ms, rows
+        return self.clock_ms, (self._evicted_at_ms, tuple(self._displaced_ms.items())), rows
 
     @classmethod
     def load(cls, dump: tuple[Any, ...], idle_ms: int = SESSION_IDLE_MS) -> "Sessions":
         """Restore the table from the result of `dump()`."""
         table = cls(idle_ms)
-        table.clock_ms, table._evicted_at_ms, rows = dump
-        for session_id, used_at_ms, last_sequence, raw_batches in rows:
+        table.clock_ms, (table._evicted_at_ms, displaced_ms), rows = dump
+        table._displaced_ms = dict(displaced_ms)
+        for session_id, used_at_ms, user, last_sequence, raw_batches in rows:
             batches = [
                 BatchResult(last, revision, tuple(Result(*result) for result in results))
                 for last, revision, results in raw_batches
             ]
-            session = Session(session_id, used_at_ms, last_sequence, batches)
-            session.result_bytes = sum(map(_size, batches))
-            table._sessions[session_id] = session
-            table.result_bytes += session.result_bytes
+            size = sum(map(_size, batches))
+            table._add(Session(session_id, used_at_ms, last_sequence, batches, size, user))
         return table
 
     def _evict_largest(self, keep: Session) -> None:
@@ -192,11 +204,28 @@ class Sessions:
             if self.result_bytes <= TOTAL_RESULT_BYTES_MAX * 7 // 8:
                 return
             if session is not keep:
-                self.result_bytes -= self._sessions.pop(session.id).result_bytes
+                self._remove(session)
                 self._evicted_at_ms = self.clock_ms
 
+    def _displace(self, user: bytes | None, keep: int) -> None:
+        """Remove all but the `keep` most recently used sessions of a user."""
+        sessions = self._by_user.get(user, {}).values()
+        for session in nsmallest(len(sessions) - keep, sessions, attrgetter("used_at_ms", "id")):
+            self._remove(session)
+            # A request that could reopen the session was created before the session's last use.
+            self._displaced_ms[user] = session.used_at_ms
+
+    def _add(self, session: Session) -> None:
+        self._sessions[session.id] = session
+        self._by_user.setdefault(session.user, {})[session.id] = session
+        self.result_bytes += session.result_bytes
+
+    def _remove(self, session: Session) -> None:
+        del self._sessions[session.id], self._by_user[session.user][session.id]
+        self.result_bytes -= session.result_bytes
+
     def _remove_oldest(self) -> None:
-        self.result_bytes -= self._sessions.pop(next(iter(self._sessions))).result_bytes
+        self._remove(next(iter(self._sessions.values())))
 
 
 def _size(batch: BatchResult) -> int:

@@ -69,6 +69,9 @@ class Keyspace(Protocol):
     def changes_in(self, revision: int) -> int:
         """Return how many changes the uncommitted `revision` has made."""
 
+    def growth_in(self, revision: int) -> int:
+        """Return how much the uncommitted `revision` has added to `live_bytes`."""
+
     def undo(self, revision: int) -> int:
         """Undo a batch of the changes of an uncommitted revision, and return how many remain."""
 

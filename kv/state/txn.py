@@ -9,7 +9,7 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from typing import TYPE_CHECKING
 
-from ...messages.access import READ, USERS, WRITE
+from ...messages.access import OPERATOR, READ, USERS, WRITE
 from ...messages.errors import ErrorCode
 from ...messages.history import (
     LATEST,
@@ -27,6 +27,7 @@ from ..commands.command import (
     HISTORY_STEPS,
     STEP_BYTES,
     Attachment,
+    Command,
     Rejected,
     Sliced,
     complete,
@@ -95,6 +96,21 @@ class ReadView:
         self.check_attachments(READ, attachments)
         return attachments
 
+    def may_revoke(self, lease: int, user: bytes) -> bool:
+        """Return False if another user's lease starts with a key that `user` may not write.
+
+        This is a quick test for obviously forbidden requests. Revoking checks all keys.
+        """
+        state = self.lease(lease)
+        if state is None or state[2] == user:
+            return True
+        first = complete(self.index_keys(index.attachments(lease), 1))
+        try:
+            self.check_attachments(WRITE, list(map(index.attachment_in, first)))
+        except Rejected:
+            return False
+        return True
+
     def check_attachments(self, permission: int, attachments: list[Attachment]) -> None:
         """Reject the command unless the user has `permission` for all of these keys."""
         if self.guard is not None:
@@ -157,6 +173,10 @@ class WriteTxn(ReadView):
             self.defer(self._leases.commit)
         return self._leases
 
+    def authorize(self, command: Command) -> None:
+        if self.guard is not None and not self.guard.allows_command(command):
+            raise Rejected(ErrorCode.PERMISSION_DENIED)
+
     def admin(self) -> "AdminWriter":
         if self.guard is not None:
             raise Rejected(ErrorCode.PERMISSION_DENIED)
@@ -209,6 +229,17 @@ class WriteTxn(ReadView):
         """Reject the operation if a NOSPACE alarm is active."""
         if self.catalog.is_out_of_space:
             raise Rejected(ErrorCode.QUOTA_EXCEEDED)
+
+    def check_space_quota(self, bytes_max: int) -> None:
+        """Reject the finished operation if it has grown a space beyond `bytes_max`."""
+        for keyspace, counter in self.written.items():
+            is_over = counter is _KEYS and keyspace.live_bytes > bytes_max
+            if is_over and keyspace in map(
+                self.machine.keyspaces.__getitem__, self.dropped_databases
+            ):
+                continue
+            if is_over and keyspace.growth_in(self.revision + 1) > 0:
+                raise Rejected(ErrorCode.SPACE_QUOTA_EXCEEDED, bytes_max)
 
     def _index_position(self) -> Position:
         return LATEST
@@ -320,7 +351,7 @@ class SpaceWriter(SpaceReader):
 
     @property
     def value_bytes_max(self) -> int:
-        return min(self._space.value_bytes_max, self._view.machine.value_bytes_max)
+        return min(self._space.value_bytes_max, self._view.machine.settings.value_bytes_max)
 
     def size(self, key: bytes) -> int:
         self._check_writable(key)
@@ -408,12 +439,21 @@ class LeaseWriter:
         self.changes: dict[int, Lease | None] = {}
         self._txn = txn
         self._last_id = txn.machine.leases.last_id
+        self._gained = 0  # the user's leases that were granted, minus those revoked
 
     def grant(self, lease: int, ttl_ms: int) -> int:
         txn = self._txn
         txn.check_quota()
         if txn.lease(lease) is not None:
             return 0
+        quota = txn.machine.settings.quotas.leases_per_user
+        if (
+            quota
+            and txn.user != OPERATOR
+            and txn.machine.leases.owned[txn.user] + self._gained >= quota
+        ):
+            raise Rejected(ErrorCode.LEASE_QUOTA_EXCEEDED, quota)
+        self._gained += 1
         unused = self._last_id + 1
         while txn.lease(unused) is not None:  # only possible above ALLOCATED_ID_MAX
             unused += 1
@@ -456,6 +496,7 @@ class LeaseWriter:
         if not count and state[2] is not None and not self._controls(state):
             raise Rejected(ErrorCode.PERMISSION_DENIED)
         txn.steps += count
+        self._gained -= state[2] == txn.user
         self.changes[lease] = None
         txn.write_index(index.lease_key(lease), None)
         return True

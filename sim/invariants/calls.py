@@ -26,6 +26,8 @@ from . import linearizable
 from .linearizable import NEVER, Verdict
 from .model import Model, State
 
+QUOTA_CODES = ErrorCode.SPACE_QUOTA_EXCEEDED, ErrorCode.LEASE_QUOTA_EXCEEDED
+
 STATES_MAX = 100_000
 """The limit on states that the linearizability search may visit.
 
@@ -156,6 +158,7 @@ class ClientCalls:
         expected = self.model.do(operation)
         assert result == expected, f"result: expected {expected}, got {result}: {call}"
         self._stats["writes rejected by an alarm"] += result.code == ErrorCode.QUOTA_EXCEEDED
+        self._stats["writes rejected by a quota"] += result.code in QUOTA_CODES
         if result.code == ErrorCode.OK:
             self._effects += _effects(call, before, self.model.state)
 

@@ -23,6 +23,7 @@ from ...messages.meta import (
     Members,
     Space,
 )
+from ...messages.payload import NO_QUOTAS
 
 State = dict[bytes, Record]
 
@@ -69,6 +70,7 @@ class Model:
         self.compacted = self.history_start = 0
         self.enforces_retention = True
         self.value_bytes_max = VALUE_BYTES_LIMIT
+        self.quotas = NO_QUOTAS
         self.clock_ms = 0
         self.steps = 0
         self.deadlines_added = 0  # in the current entry, including rejected writes
@@ -91,6 +93,7 @@ class Model:
         self.write = write = _Write()
         try:
             value = complete(execute(decode(operation), self))
+            self._check_space_quota(before)
         except Rejected as rejected:
             self.contents = before
             return Result(self.revision, rejected.code, rejected.limit)
@@ -143,6 +146,12 @@ class Model:
         """Return the leased and expiring keys that the real store's index must list, in order."""
         entries = [entry for space_id in self.contents.states for entry in self._expiries(space_id)]
         return sorted([*self.contents.orphans, *entries], key=lambda e: (abs(e[0]), *e[1:]))
+
+    def _check_space_quota(self, before: Contents) -> None:
+        quota = self.quotas.bytes_per_space
+        for space_id, state in self.contents.states.items() if quota else ():
+            if _size(state) > max(quota, _size(before.states.get(space_id, {}))):
+                raise Rejected(ErrorCode.SPACE_QUOTA_EXCEEDED, quota)
 
     def _expire_keys(self, limit: int) -> None:
         for entry in [each for each in self.expiries() if -self.clock_ms < each[0] < 0][:limit]:
@@ -200,6 +209,9 @@ class Model:
     def leases(self) -> Self:
         return self
 
+    def authorize(self, command: object) -> None:
+        """Allow everything, because the model has no users."""
+
     def admin(self) -> Self:
         return self
 
@@ -219,6 +231,8 @@ class Model:
         contents = self.contents
         if lease in contents.leases:
             return 0
+        if 0 < self.quotas.leases_per_user <= len(contents.leases):  # the model has one user
+            raise Rejected(ErrorCode.LEASE_QUOTA_EXCEEDED, self.quotas.leases_per_user)
         lease = lease or contents.last_lease + 1
         contents.last_lease = max(contents.last_lease, lease)
         contents.leases[lease] = max(1, ttl_ms), self.clock_ms
@@ -450,6 +464,10 @@ class ModelKeys:
     def _check_not_future(self, revision: int, offset: int) -> None:
         if revision + bool(offset) > self._model.revision:
             raise Rejected(ErrorCode.FUTURE_REVISION, self._model.revision)
+
+
+def _size(state: State) -> int:
+    return sum(len(key) + len(record.value) for key, record in state.items())
 
 
 def _in_range(key: bytes, start: bytes, end: bytes) -> bool:

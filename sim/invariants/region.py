@@ -238,6 +238,7 @@ class ReferenceMachine(StateMachine):
             invariants.calls.advance_clock(payload.elapsed_ms, payload.lease_grace_ms)
             model.discard_history(payload.compact)
             model.value_bytes_max = payload.value_bytes_max
+            model.quotas = payload.quotas
         responses = super().apply(log_index, entry)
         model.end_entry()
         invariants.revisions[log_index] = self.revision

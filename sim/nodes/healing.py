@@ -299,7 +299,7 @@ class NodeHealing:
         for region, workload in self._workloads.items():
             live = {clerk.session for clerk in workload.clerks}
             for node in self._cluster.servers.values():
-                for session, _, _, batches in node.machine(region).sessions.dump()[-1]:
+                for session, *_, batches in node.machine(region).sessions.dump()[-1]:
                     if session in live and any(batch.results for batch in batches):
                         return False
         return True

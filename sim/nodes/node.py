@@ -23,6 +23,7 @@ from ...messages.codec import CodecError
 from ...messages.envelope import pack_messages, unpack_envelope, unpack_messages
 from ...messages.hello import incarnation_of, node_of, server_of
 from ...messages.local import RoleChanged, TransferLeadership
+from ...messages.payload import NO_QUOTAS
 from ...messages.peer import PeerMessage, PreVote, PreVoteReply, RequestVote, RequestVoteReply
 from ...raft import core
 from ...raft.replication import LogRegressionError
@@ -227,6 +228,7 @@ class SimulatedNode(Process):
             plan.history_ms,
             HISTORY_BYTES,
             slice_steps=plan.slice_steps,
+            quotas=plan.quotas if self.number % 2 else NO_QUOTAS,
         )
         machine_args = (self.number, feature_level, plan.session_idle_ms, plan.scrub_interval_ms)
         regions = [

@@ -4,6 +4,7 @@ from random import Random
 from typing import NamedTuple
 
 from ...kv.state.sessions import SESSION_IDLE_MS
+from ...messages.payload import NO_QUOTAS, Quotas
 from ...messages.peer import SYSTEM_REGION
 from ..swarm import FAULTS, Swarm, choose_kinds, draw
 
@@ -30,6 +31,8 @@ TWO_REGIONS_CHANCE = 0.4
 SHORT_IDLE_MS = 3_000
 """A session timeout short enough to be reached in a simulation. It must exceed the two seconds that
 a clerk may wait between retries."""
+
+QUOTAS = Quotas(100, 1, 0), Quotas(1_000, 2, 5)
 
 CHUNK_BYTES_MIN = 500
 """The smallest snapshot chunk size in a node simulation.
@@ -70,6 +73,7 @@ class NodePlan(NamedTuple):
     history_ms: int
     slice_steps: int  # the work per turn; small values pause commands after every chunk
     bootstrap_fault_ticks: int  # mean interval between faults of bootstrapping nodes; 0 for none
+    quotas: Quotas = NO_QUOTAS  # of the nodes with odd numbers, so that the configurations differ
 
     def without_faults(self) -> "NodePlan":
         """Return the plan with no faults and long timeouts."""
@@ -78,6 +82,7 @@ class NodePlan(NamedTuple):
             hop_units=5,
             connection_refused=1.0,
             duplicate=0.0,
+            quotas=NO_QUOTAS,
             timeouts_s=(60.0,),
         )
 
@@ -96,7 +101,9 @@ def draw_nodes(random: Random) -> tuple[Swarm, NodePlan]:
     swarm = swarm._replace(
         voters=voters, learners=0, faults=faults, requests={}, chunk_bytes=chunk_bytes
     )
-    return swarm, plan
+    # A generator of its own leaves the rest of each seed's run independent of the quotas.
+    quotas = Random(repr(plan)).choice((NO_QUOTAS,) * 4 + QUOTAS)
+    return swarm, plan._replace(quotas=quotas)
 
 
 def _draw_plan(random: Random) -> NodePlan:

@@ -139,6 +139,10 @@ class Keyspace:
         """Return how many changes `revision` has made. No later revision may have made any."""
         return self._index + 1 if revision == self._revision else 0
 
+    def growth_in(self, revision: int) -> int:
+        """Return how much `revision`, which must be the latest, has added to `live_bytes`."""
+        return self.live_bytes - self._live_bytes_before if revision == self._revision else 0
+
     def undo(self, revision: int) -> int:
         """Undo a batch of the changes of an uncommitted revision, and return how many remain."""
         remaining = self.changes_in(revision)

@@ -92,6 +92,15 @@ _BY_CODE: dict[ErrorCode | None, EtcdError] = {
     ErrorCode.KEY_NOT_FOUND: KEY_NOT_FOUND,
     ErrorCode.UNAUTHENTICATED: USER_EMPTY,
     ErrorCode.INVALID_CREDENTIALS: INVALID_TOKEN,
+    # etcd has no such quotas, and NO_SPACE would send an operator looking for an alarm.
+    **{
+        code: _error(StatusCode.RESOURCE_EXHAUSTED, code.message)
+        for code in (
+            ErrorCode.SPACE_QUOTA_EXCEEDED,
+            ErrorCode.LEASE_QUOTA_EXCEEDED,
+            ErrorCode.WATCH_QUOTA_EXCEEDED,
+        )
+    },
 }
 
 _BY_ERROR: dict[type[KvorumError], EtcdError] = {

@@ -10,6 +10,7 @@ import sys
 import time
 from contextlib import suppress
 from pathlib import Path
+from select import select
 
 GREETING = (b"\xff" + bytes(7) + b"\x01\x7f\x03\x01NULL").ljust(64, b"\0")
 READY = b"\x05READY\x0bSocket-Type\x00\x00\x00\x06DEALER"
@@ -35,6 +36,7 @@ def flood(host: str, port: int, block: bytes, deadline: float) -> None:
         connection.settimeout(0)
         unsent = memoryview(block)
         while time.monotonic() < deadline:
+            select([connection], [connection], [], 0.1)
             with suppress(BlockingIOError):
                 if not connection.recv(RECEIVE_BYTES):
                     return
@@ -42,14 +44,18 @@ def flood(host: str, port: int, block: bytes, deadline: float) -> None:
                 unsent = unsent[connection.send(unsent) :] or memoryview(block)
 
 
+def flood_until(host: str, port: int, frames: bytes, deadline: float) -> None:
+    """Send the frames repeatedly until the deadline, and reconnect after a disconnection."""
+    block = frames * max(1, BLOCK_BYTES // len(frames))
+    while time.monotonic() < deadline:
+        with suppress(OSError):
+            flood(host, port, block, deadline)
+
+
 def main() -> None:
     host, port, file, seconds, *endless = sys.argv[1:]
     frame = encode_frame(Path(file).read_bytes(), is_last=not endless)
-    block = frame * max(1, BLOCK_BYTES // len(frame))
-    deadline = time.monotonic() + float(seconds)
-    while time.monotonic() < deadline:
-        with suppress(OSError):
-            flood(host, int(port), block, deadline)
+    flood_until(host, int(port), frame, time.monotonic() + float(seconds))
 
 
 if __name__ == "__main__":

@@ -80,10 +80,13 @@ class RawClerk:
 
     def receive(self, timeout_s: float | None = None) -> ClientReply | None:
         """Return the next reply."""
+        frame = self.receive_bytes(timeout_s)
+        return None if frame is None else decode_reply(frame)
+
+    def receive_bytes(self, timeout_s: float | None = None) -> bytes | None:
+        """Return the next reply without decoding it."""
         wait_s = self._timeout_s if timeout_s is None else timeout_s
-        if self._socket.poll(int(wait_s * 1000)):
-            return decode_reply(self._socket.recv())
-        return None
+        return self._socket.recv() if self._socket.poll(int(wait_s * 1000)) else None
 
     def call(self, request: ClientRequest) -> ClientReply | None:
         """Send a request and return the next reply."""

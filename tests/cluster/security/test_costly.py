@@ -95,7 +95,7 @@ def test_appends_to_a_large_value_are_applied_in_one_request(greedy):
 
 
 def test_a_frame_full_of_nested_arrays_is_refused(greedy):
-    greedy.send_bytes(msgpack.packb([[[[]]] * 4_000] * 250))
+    greedy.send_bytes(msgpack.packb([[[[]]] * 4_000] * 100))
 
     assert greedy.receive().code == ErrorCode.BAD_REQUEST
 

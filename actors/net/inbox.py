@@ -1,0 +1,229 @@
+"""Receives clients' requests fairly, and expels a connection that harms the others.
+
+libzmq reads everything that a client sends, and has no call that closes one connection of a ROUTER.
+An abusive connection is therefore cut off at its TCP socket (decision 0054).
+"""
+
+import os
+import socket as tcp
+import struct
+import time
+from collections import deque
+from collections.abc import Iterator
+from contextlib import suppress
+from dataclasses import dataclass
+
+import zmq
+
+from ..host.resources import allocated_bytes, trim_heap
+from ..loop import DRAIN_BYTES_MAX, MESSAGE_BYTES
+from .listener import Listener
+from .sockets import get_option, receive_frame
+
+TURN_S = 0.001
+"""After this long, a turn stops receiving as soon as a connection has had a second request handled.
+
+libzmq serves connections round-robin, so every other connection has been served by then.
+"""
+
+MALFORMED_BYTES_MAX = 1_048_576
+"""A connection is expelled once it has sent this many malformed bytes, plus 1 KiB per frame."""
+
+BACKLOG_REQUESTS_MAX = 4
+"""A connection is expelled if its unhandled bytes exceed this many requests of the largest size."""
+
+INSPECTION_GROWTH_BYTES = 33_554_432
+"""The connections' backlogs are measured each time the heap grows by this much."""
+
+DISCARDED_PARTS_MAX = 500_000
+"""libzmq delivers nothing else before a multipart message ends. Beyond this many parts,
+disconnecting all clients delays them less than discarding the rest."""
+
+HOLD_S = 3.0
+"""An expelled connection stays open but unread for this long, or its client would reconnect at
+once."""
+
+HELD_MAX = 64
+
+CLOSED_MAX = 1_024
+"""How many closed connections are remembered, because libzmq may still hold their frames."""
+
+FRAMING_BYTES, CURVE_FRAMING_BYTES = 9, 42
+"""The most bytes that the wire protocol adds to a frame, without and with encryption."""
+
+UNREAD_BYTES_MAX = 8_388_608
+"""More than the kernel buffers for one connection."""
+
+_BYTES_RECEIVED = struct.Struct("128xQ")  # tcp_info.tcpi_bytes_received
+_NOBLOCK, _READABLE, _EVENTS = int(zmq.NOBLOCK), int(zmq.POLLIN), int(zmq.EVENTS)
+
+
+@dataclass(slots=True)
+class _Connection:
+    descriptor: int
+    frames: int = 0
+    payload_bytes: int = 0
+    malformed_bytes: int = 0
+    last_turn: int = 0
+    is_expelled: bool = False
+
+
+class Inbox:
+    """The receiving side of a node's client port.
+
+    Attributes:
+        expelled: The number of connections that were cut off.
+        multipart_messages: The number of messages that were discarded for having several frames.
+    """
+
+    def __init__(self, listener: Listener) -> None:
+        self.expelled = self.multipart_messages = 0
+        self._listener = listener
+        self._connections: dict[bytes, _Connection] = {}  # by routing ID
+        self._latest: dict[int, bytes] = {}  # the newest routing ID for each descriptor
+        self._closed: deque[bytes] = deque()
+        self._held: deque[tuple[float, tcp.socket]] = deque()  # each with the time to close it
+        self._inspected_bytes = allocated_bytes()
+        self._turn = 0
+
+    def receive(self) -> Iterator[list[bytes]]:
+        """Yield one turn's requests as [routing ID, frame], without blocking.
+
+        The time that the caller spends on a request counts towards `TURN_S`.
+        """
+        router, size, deadline = self._listener.router, 0, time.monotonic() + TURN_S
+        turn = self._turn = self._turn + 1
+        try:
+            while size < DRAIN_BYTES_MAX:
+                client = receive_frame(router, _NOBLOCK)
+                frame = receive_frame(router, _NOBLOCK, copy=False)
+                connection = self._connections.get(client) or self._add(client, frame)
+                length = len(frame)
+                connection.frames += 1
+                connection.payload_bytes += length
+                if frame.more:
+                    self._discard_parts(client)
+                    return
+                if not connection.is_expelled:
+                    yield [client, frame.bytes]
+                if connection.last_turn == turn and time.monotonic() >= deadline:
+                    return
+                connection.last_turn = turn
+                # Usually only one message is waiting, and this check costs half as much as Again.
+                if not size and not get_option(router, _EVENTS) & _READABLE:
+                    return
+                size += MESSAGE_BYTES + length
+        except zmq.Again:
+            return
+
+    def on_malformed(self, client: bytes, size: int) -> None:
+        """Count a malformed frame of `size` bytes against its connection."""
+        connection = self._connections[client]
+        connection.malformed_bytes += MESSAGE_BYTES + size
+        if connection.malformed_bytes < MALFORMED_BYTES_MAX or connection.is_expelled:
+            return
+        connection.is_expelled = True
+        # The frame may have waited while its connection closed and another took the descriptor.
+        if self._latest.get(connection.descriptor) == client:
+            self._cut_off(connection.descriptor, connection.payload_bytes)
+
+    def tick(self, now_s: float) -> None:
+        """Expel the connections that are filling the heap, and close those expelled earlier."""
+        if self._held and self._held[0][0] <= now_s:
+            while self._held and self._held[0][0] <= now_s:
+                self._held.popleft()[1].close()
+            trim_heap()
+        size = allocated_bytes()
+        if size - self._inspected_bytes >= INSPECTION_GROWTH_BYTES:
+            self._inspected_bytes = size
+            self._expel_backlogged()
+        self._inspected_bytes = min(self._inspected_bytes, size)
+
+    def forget_connections(self) -> None:
+        """Start afresh after the listener has closed all connections. Their IDs may be reused."""
+        self._connections.clear()
+        self._latest.clear()
+        self._closed.clear()
+
+    def close(self) -> None:
+        """Close the expelled connections."""
+        while self._held:
+            self._held.popleft()[1].close()
+
+    def _add(self, client: bytes, frame: zmq.Frame) -> _Connection:
+        descriptor = int(frame.get(zmq.SRCFD))
+        if descriptor in self._latest:
+            self._closed.append(self._latest[descriptor])
+            if len(self._closed) > CLOSED_MAX:
+                del self._connections[self._closed.popleft()]
+        self._latest[descriptor] = client
+        connection = self._connections[client] = _Connection(descriptor)
+        return connection
+
+    def _discard_parts(self, client: bytes) -> None:
+        self.multipart_messages += 1
+        for _ in range(DISCARDED_PARTS_MAX):
+            part = receive_frame(self._listener.router, _NOBLOCK, copy=False)
+            self.on_malformed(client, len(part))
+            if not part.more:
+                return
+        self._listener.disconnect_all()
+
+    def _expel_backlogged(self) -> None:
+        """Compare what the kernel has received on each socket with what has been handled.
+
+        Only the kernel knows about a multipart message that never ends.
+        """
+        listener = self._listener
+        framing = CURVE_FRAMING_BYTES if listener.is_encrypted else FRAMING_BYTES
+        for descriptor in map(int, os.listdir("/proc/self/fd")):  # noqa: PTH208 - twice as fast
+            connection = self._connections.get(self._latest.get(descriptor, b""))
+            allowed = BACKLOG_REQUESTS_MAX * listener.message_bytes_max
+            if connection:
+                allowed += connection.payload_bytes + framing * connection.frames
+            is_over = _bytes_received(descriptor) > allowed
+            if is_over and self._cut_off(descriptor, allowed) and connection:
+                connection.is_expelled = True
+
+    def _cut_off(self, descriptor: int, received_bytes_min: int) -> bool:
+        """Make libzmq drop a client's connection, and keep its socket open for HOLD_S.
+
+        Return False, and do nothing, if the descriptor is not a connection to the client port that
+        has received at least `received_bytes_min` bytes.
+        """
+        if any(held.fileno() == descriptor for _, held in self._held):
+            return False
+        try:
+            socket = tcp.fromfd(descriptor, tcp.AF_INET, tcp.SOCK_STREAM)  # cannot be reused
+        except OSError:
+            return False
+        with suppress(OSError):
+            is_large = _bytes_received(socket.fileno()) >= received_bytes_min
+            if is_large and socket.getsockname()[1] == self._listener.port:
+                # After SHUT_RD, an empty receive buffer reads as the end of the stream, but the
+                # client is told nothing.
+                socket.setsockopt(tcp.SOL_SOCKET, tcp.SO_RCVBUF, 1)
+                socket.shutdown(tcp.SHUT_RD)
+                socket.recv(UNREAD_BYTES_MAX, tcp.MSG_DONTWAIT | tcp.MSG_TRUNC)
+                self.expelled += 1
+                self._held.append((time.monotonic() + HOLD_S, socket))
+                if len(self._held) > HELD_MAX:
+                    self._held.popleft()[1].close()
+                return True
+        socket.close()
+        return False
+
+
+def _bytes_received(descriptor: int) -> int:
+    """Return how many bytes a TCP socket has received, or -1 for any other descriptor."""
+    try:
+        socket = tcp.socket(fileno=descriptor)
+    except OSError:
+        return -1
+    try:
+        info = socket.getsockopt(tcp.IPPROTO_TCP, tcp.TCP_INFO, _BYTES_RECEIVED.size)
+        return int(_BYTES_RECEIVED.unpack(info)[0])
+    except (OSError, struct.error):
+        return -1
+    finally:
+        socket.detach()

@@ -1,0 +1,145 @@
+"""A node expels an abusive connection and keeps serving the others."""
+
+import socket
+import time
+from contextlib import ExitStack, closing, suppress
+
+import pytest
+import zmq
+
+from kvorum.actors.host.logging import EventLog
+from kvorum.actors.net import inbox
+from kvorum.actors.net.inbox import HOLD_S, MALFORMED_BYTES_MAX, Inbox
+from kvorum.actors.net.listener import Listener
+from kvorum.actors.net.sockets import CLIENT_DOMAIN
+from kvorum.actors.net.zap import ZapActor
+from tests.cluster.harness.flooder import GREETING, READY, encode_frame
+
+DEADLINE_S = 30.0
+FRAME_BYTES_MAX = 1_000
+
+
+class Port:
+    """A client port, for which the test is the event loop."""
+
+    def __init__(self, resources: ExitStack) -> None:
+        self._resources = resources
+        context = zmq.Context()
+        resources.callback(context.destroy, linger=0)
+        self._zap = ZapActor(context, EventLog("node1", "error", "human"))
+        self.listener = Listener(context, "127.0.0.1", 0, FRAME_BYTES_MAX, CLIENT_DOMAIN, None)
+        self.inbox = Inbox(self.listener)
+        for resource in (self._zap, self.listener, self.inbox):
+            resources.enter_context(closing(resource))
+        self.senders: dict[bytes, bytes] = {}  # the routing ID for each received frame
+
+    def until(self, condition):
+        """Run turns until the condition holds."""
+        ((requests, handle),) = self._zap.sockets().items()
+        deadline = time.monotonic() + DEADLINE_S
+        while not condition():
+            assert time.monotonic() < deadline
+            if requests.poll(1):
+                handle(requests.recv_multipart())
+            self.senders.update({frame: client for client, frame in self.inbox.receive()})
+
+    def connect(self) -> socket.socket:
+        client = socket.create_connection(("127.0.0.1", self.listener.port))
+        self._resources.enter_context(client)
+        client.sendall(GREETING + bytes([4, len(READY)]) + READY)
+        received = bytearray()
+
+        def is_ready():
+            with suppress(BlockingIOError):
+                received.extend(client.recv(1_000, socket.MSG_DONTWAIT))
+            return b"READY" in received
+
+        self.until(is_ready)
+        return client
+
+    def deliver(self, client: socket.socket, frame: bytes) -> bytes:
+        """Send a frame, wait until it is handled, and return the connection's routing ID."""
+        client.sendall(encode_frame(frame, is_last=True))
+        self.until(lambda: frame in self.senders)
+        return self.senders[frame]
+
+
+@pytest.fixture
+def port():
+    with ExitStack() as resources:
+        yield Port(resources)
+
+
+def is_closed(client: socket.socket) -> bool:
+    try:
+        return not client.recv(1, socket.MSG_DONTWAIT)
+    except BlockingIOError:
+        return False
+    except ConnectionError:
+        return True
+
+
+def test_malformed_frames_expel_only_their_connection(port, monkeypatch):
+    trims = []
+    monkeypatch.setattr(inbox, "trim_heap", lambda: trims.append(True))
+    abuser, other = port.connect(), port.connect()
+    routing_id = port.deliver(abuser, b"garbage")
+    port.inbox.on_malformed(routing_id, 7)
+    port.deliver(abuser, b"one mistake is tolerated")
+
+    port.inbox.on_malformed(routing_id, MALFORMED_BYTES_MAX)
+
+    abuser.sendall(encode_frame(b"ignored", is_last=True))
+    port.deliver(other, b"served")
+    assert b"ignored" not in port.senders
+    assert not is_closed(abuser), "it would reconnect at once"
+    port.inbox.tick(time.monotonic() + HOLD_S)
+    port.until(lambda: is_closed(abuser))
+    assert (port.inbox.expelled, port.listener.floods, trims) == (1, 0, [True])
+
+
+@pytest.mark.parametrize("has_spoken", [True, False])
+def test_a_connection_that_inherits_a_descriptor_is_not_expelled(port, has_spoken):
+    abuser, heir = port.connect(), port.connect()
+    routing_id = port.deliver(abuser, bytes(FRAME_BYTES_MAX))
+    heir_id = port.deliver(heir, b"x" * FRAME_BYTES_MAX if has_spoken else b"x")
+    connections = port.inbox._connections  # the kernel chooses descriptors
+    descriptor = connections[routing_id].descriptor = connections[heir_id].descriptor
+    if not has_spoken:
+        port.inbox._latest[descriptor] = routing_id
+
+    port.inbox.on_malformed(routing_id, MALFORMED_BYTES_MAX)
+
+    assert port.inbox.expelled == 0
+    port.deliver(heir, b"served")
+
+
+def test_a_message_that_never_ends_expels_only_its_connection(port, monkeypatch):
+    monkeypatch.setattr(inbox, "INSPECTION_GROWTH_BYTES", -(2**40))
+    abuser, busy = port.connect(), port.connect()
+    for number in range(10):  # more than the backlog limit, but all of it is handled
+        port.deliver(busy, bytes([number]) * FRAME_BYTES_MAX)
+
+    abuser.sendall(encode_frame(bytes(FRAME_BYTES_MAX), is_last=False) * 10)
+
+    port.until(lambda: port.inbox.tick(0) or port.inbox.expelled)
+    assert port.inbox.expelled == 1
+    port.deliver(busy, b"served")
+
+
+@pytest.mark.parametrize(("parts", "expelled", "floods"), [(2, 0, 0), (1_500, 1, 0), (2_500, 1, 1)])
+def test_a_multipart_message_is_discarded(port, monkeypatch, parts, expelled, floods):
+    monkeypatch.setattr(inbox, "DISCARDED_PARTS_MAX", 2_000)
+
+    port.connect().sendall(b"\x01\x00" * parts + b"\x00\x00")
+
+    port.until(lambda: port.inbox.multipart_messages)
+    assert (port.senders, port.inbox.expelled, port.listener.floods) == ({}, expelled, floods)
+
+
+def test_a_flooding_connection_cannot_prolong_a_turn(port, monkeypatch):
+    monkeypatch.setattr(inbox, "TURN_S", 0)
+    port.connect().sendall(encode_frame(b"flood", is_last=True) * 100)
+
+    assert port.listener.router.poll(DEADLINE_S * 1_000)
+    assert 1 <= len(list(port.inbox.receive())) <= 2
