@@ -316,6 +316,8 @@ class ReadQueue:
         self._context = 0
         self._batch_started_ms = 0
         self._indexed: deque[tuple[int, list[WaitingRead]]] = deque()  # with their read index
+        # Stale reads have their own queue, so that they do not wait behind a long command.
+        self._stale: deque[tuple[int, list[WaitingRead]]] = deque()
         # The reads that are ready but beyond a turn's budget, each with its account.
         self._postponed: FairQueue[tuple[bytes, WaitingRead]] = FairQueue()
         self._postponed_counts: dict[bytes, int] = {}
@@ -340,7 +342,7 @@ class ReadQueue:
     def add_with_index(self, read: WaitingRead, read_index: int) -> None:
         """Queue a read to run once `read_index` is applied, skipping the ReadIndex protocol."""
         self.waiting += 1
-        self._indexed.append((read_index, [read]))
+        self._stale.append((read_index, [read]))
 
     def start_batches(self, now_ms: int) -> list[tuple[int, bool]]:
         """Group the new reads into batches, and return the ReadIndex requests to send to Raft.
@@ -381,8 +383,9 @@ class ReadQueue:
         work limit of one event loop iteration, each account gets an equal share of it.
         """
         ready: deque[WaitingRead] = deque()
-        while self._indexed and self._indexed[0][0] <= applied_index:
-            ready += self._indexed.popleft()[1]
+        for queue in (self._indexed, self._stale):
+            while queue and queue[0][0] <= applied_index:
+                ready += queue.popleft()[1]
         if (
             self._postponed
             or sum([len(read.request.operations) for read in ready]) > READS_PER_TURN

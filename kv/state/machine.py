@@ -41,7 +41,7 @@ from ...messages.payload import (
 )
 from ...messages.peer import COMMAND, MEMBERSHIP, NOOP, Entry, Membership, Snapshot
 from ..auth import Authorizer
-from ..commands import FEATURE_LEVEL, decode
+from ..commands import FEATURE_LEVEL, Cost, cost_of, decode
 from ..commands.command import NAME_BYTES_MAX, Rejected, Sliced, complete
 from . import index
 from .hash import SCRUB_INTERVAL_MS, HashChain
@@ -78,7 +78,10 @@ _INDEX_NAME = b"\xff" * (NAME_BYTES_MAX + 1)
 """The index database's name in the state hash. It is too long to clash with a keyspace's name."""
 
 ENTRY_STEPS_MAX = 100_000
-"""The most work in one entry. Clients resend the operations that did not fit."""
+"""The work after which an entry runs only light operations, for as much work again.
+
+Clients resend the operations that did not fit.
+"""
 
 _KEYS, _USERS, _INDEX = Revisions  # looking up an enum member would slow down a put
 
@@ -403,7 +406,7 @@ class StateMachine:
         if new_operations:
             if not self.sessions.has_capacity(session, len(new_operations)):
                 return ErrorResponse(session_id, expected, ErrorCode.UNACKNOWLEDGED, "")
-            if budget.total and budget.is_exhausted(session_id):
+            if budget.total and budget.is_exhausted(session_id, new_operations[0]):
                 return ErrorResponse(session_id, expected, ErrorCode.OVERLOADED, "")
             yield from self._execute(session, new_operations, user, budget)
             resume_at = session.last_sequence + 1
@@ -445,7 +448,7 @@ class StateMachine:
             if txn.steps:
                 budget.spend(session.id, txn.steps)
                 yield min(txn.steps, SESSION_STEPS_MAX)
-                if budget.is_exhausted(session.id):
+                if budget.is_exhausted(session.id, operation):
                     break
         count = len(values)
         self.operations_executed += count
@@ -491,15 +494,23 @@ class EntryBudget:
 
     def __init__(self) -> None:
         self.total = 0
+        self._beyond_limit = 0
         self._by_session: dict[int, int] = {}
 
     def spend(self, session_id: int, steps: int) -> None:
+        if self.total >= ENTRY_STEPS_MAX:
+            self._beyond_limit += steps
         self.total += steps
         self._by_session[session_id] = self._by_session.get(session_id, 0) + steps
 
-    def is_exhausted(self, session_id: int) -> bool:
-        spent = self._by_session.get(session_id, 0)
-        return spent >= SESSION_STEPS_MAX or self.total >= ENTRY_STEPS_MAX
+    def is_exhausted(self, session_id: int, operation: Operation) -> bool:
+        """Return whether a session's operation has to be left to a later entry."""
+        if self._by_session.get(session_id, 0) >= SESSION_STEPS_MAX:
+            return True
+        # If long commands used up the share of light ones, they could starve lease renewals.
+        return self.total >= ENTRY_STEPS_MAX and (
+            self._beyond_limit >= ENTRY_STEPS_MAX or cost_of(operation) is Cost.HEAVY
+        )
 
 
 def _result(revision: int, value: Any) -> Result:  # noqa: ANN401 - any command's result
