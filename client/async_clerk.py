@@ -539,8 +539,8 @@ class AsyncClerk(hints.ClerkHints, Generic[V]):
         """Atomically set several keys, and return the new revision.
 
         Raises:
-            TooLarge: There are more than 1,024 keys or 2 MiB. If the writes need not be atomic, use
-                `batch`.
+            TooLarge: There are more than 1,024 keys, or they exceed the request size limit (2 MiB
+                by default). If the writes need not be atomic, use `batch`.
         """
         request = op.with_revision(op.put_many(items, ttl=ttl, lease=lease, timeout=timeout))
         result = await self._call(request)
@@ -549,19 +549,12 @@ class AsyncClerk(hints.ClerkHints, Generic[V]):
     async def delete_range(self, start: Text, end: Text, *, timeout: float | None = None) -> int:
         """Atomically delete all keys in `[start, end)`, and return how many there were.
 
-        An empty bound is open.
-
-        Raises:
-            TooLarge: The range has more than 10,000 keys.
+        An empty bound is open. Other writes wait until the deletion has finished.
         """
         return await self._call(op.delete_range(start, end, timeout=timeout))
 
     async def delete_prefix(self, prefix: Text, *, timeout: float | None = None) -> int:
-        """Atomically delete all keys with a prefix, and return how many there were.
-
-        Raises:
-            TooLarge: More than 10,000 keys have the prefix.
-        """
+        """Atomically delete all keys with a prefix, and return how many there were."""
         return await self._call(op.delete_prefix(prefix, timeout=timeout))
 
     async def scan(  # noqa: PLR0913
@@ -703,8 +696,8 @@ class AsyncClerk(hints.ClerkHints, Generic[V]):
             >>> result.succeeded, result.results
 
         Raises:
-            TooLarge: A list has more than 1,024 entries, the request exceeds 2 MiB, or the results
-                exceed 256 KiB.
+            TooLarge: A list has more than 1,024 entries, or the request exceeds its size limit
+                (2 MiB by default).
         """
         return await self._call(op.txn(when, then, otherwise, timeout=timeout))
 

@@ -241,7 +241,7 @@ def _exceeded_limit(command: Iterable[Any], limit: int, limits: SizeLimits) -> t
     server reported, or 0 if it reported none.
     """
     if limit:
-        is_result = limit == RESULT_BYTES_MAX and isinstance(command, Transaction)
+        is_result = limit == 2 * RESULT_BYTES_MAX and isinstance(command, Transaction)
         return "result" if is_result else "value", f"{limit} bytes"
     if isinstance(command, Renew):
         return "list of leases", str(LIST_LENGTH_MAX)

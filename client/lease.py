@@ -39,6 +39,7 @@ class BaseLease(AttributeHints):
         self.ttl = ttl
         self._process = os.getpid()
         self._has_ended = False
+        self._was_reported_lost = False
         self._valid_until = requested_at + ttl
 
     @property
@@ -48,8 +49,11 @@ class BaseLease(AttributeHints):
         This is True once the lease has been revoked or has expired, or when no renewal has
         succeeded for a whole TTL. It is always True in a forked child, because the lease belongs to
         the parent process.
+
+        Once this has been True, the lease is no longer renewed and stays lost.
         """
-        return not self._is_held or time.monotonic() >= self._valid_until
+        self._was_reported_lost = self._was_reported_lost or not self._is_valid
+        return self._was_reported_lost
 
     def check(self) -> None:
         """Check that the lease is still held. Call it before work that depends on the lease.
@@ -64,6 +68,10 @@ class BaseLease(AttributeHints):
     def _is_held(self) -> bool:
         return not self._has_ended and self._process == os.getpid()
 
+    @property
+    def _is_valid(self) -> bool:
+        return self._is_held and time.monotonic() < self._valid_until
+
     def _on_renewed(self, requested_at: float) -> None:
         self._valid_until = requested_at + self.ttl
 
@@ -74,7 +82,7 @@ class BaseLease(AttributeHints):
         return self.id
 
     def __repr__(self) -> str:
-        state = "lost" if self.is_lost else "held"
+        state = "held" if self._is_valid and not self._was_reported_lost else "lost"
         return f"<{type(self).__name__} id={self.id} ttl={self.ttl:g} {state}>"
 
 
@@ -110,7 +118,10 @@ class RenewalSchedule:
         for lease, is_alive in zip(leases, alive, strict=True):
             if lease not in self._renew_at:
                 continue  # revoked in the meantime
-            if is_alive:
+            if is_alive and lease._was_reported_lost:  # noqa: SLF001
+                logger.warning("lease %d is lost: it was not renewed in time", lease.id)
+                del self._renew_at[lease]
+            elif is_alive:
                 lease._on_renewed(requested_at)  # noqa: SLF001
                 self.add(lease, requested_at)
             else:
@@ -121,7 +132,9 @@ class RenewalSchedule:
         for lease in leases:
             if lease not in self._renew_at:
                 continue
-            if lease.is_lost:
+            # The cluster keeps a lease alive while its renewal waits for an election or a long
+            # command, so keep trying unless the application has already given up on it.
+            if lease._was_reported_lost:  # noqa: SLF001
                 logger.warning("lease %d is lost: it could not be renewed: %s", lease.id, error)
                 del self._renew_at[lease]
             else:

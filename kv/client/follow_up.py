@@ -27,6 +27,7 @@ from ..commands.scan import (
 from ..commands.transaction import Transaction
 from ..commands.watch import Changes
 from .outcomes import Token
+from .reads import ReadCall
 
 FollowUpReads = Generator[Command, Any, Any]
 """A generator that yields reads, is sent their results, and returns the complete result."""
@@ -45,6 +46,7 @@ class FollowedCall(NamedTuple):
     consistency: int  # for the follow-up reads
     deadline: float
     region: int
+    read: ReadCall | None = None  # the caller's handle, if the call is a read
     reads: FollowUpReads | None = None  # set once the first result has arrived
     revision: int = 0  # of the first result
 

@@ -13,7 +13,8 @@ from ...messages.client import STALE, WAIT, Operation, ReadRequest, ReadResponse
 from ...messages.client_codec import OPERATIONS_MAX
 from ...messages.errors import ErrorCode
 from ...messages.peer import SYSTEM_REGION
-from ..commands import COMMANDS, Cost
+from ..commands import COMMANDS, OPCODES, Cost
+from ..commands.scan import Count, Scan
 from .outcomes import NEVER, Completion, Failed, Ok, Outcome, Token, rejected
 
 LOST_CHECK_S = 1.0
@@ -23,6 +24,7 @@ REQUEST_KEY_BYTES = 1_048_576
 """A request ends once its keys reach this size."""
 
 _HEAVY_OPCODES = {opcode for opcode, spec in COMMANDS.items() if spec.cost is Cost.HEAVY}
+_RANGE_OPCODES = OPCODES[Scan], OPCODES[Count]
 _SINGLE_KEY_OPCODES = {opcode for opcode, spec in COMMANDS.items() if spec.single_key}
 
 
@@ -175,7 +177,7 @@ class ReadQueue:
         for call, value in zip(calls, values, strict=True):
             if call.token is not None:
                 is_array = type(value) is tuple
-                outcome = _array_outcome(value, revision) if is_array else Ok(value, revision)
+                outcome = _array_outcome(call, value, revision) if is_array else Ok(value, revision)
                 completed.append((call.token, outcome))
                 call.token = None
         self.pending -= len(completed)
@@ -285,6 +287,12 @@ def _next_batch(calls: list[ReadCall]) -> list[ReadCall]:
     return calls
 
 
-def _array_outcome(value: tuple[Any, ...], revision: int) -> Outcome:
+def _array_outcome(call: ReadCall, value: tuple[Any, ...], revision: int) -> Outcome:
     code, *fields = value
-    return Ok(tuple(fields), revision) if code == ErrorCode.OK else rejected(code, fields[0])
+    if code != ErrorCode.OK:
+        return rejected(code, fields[0])
+    # The store may have advanced during a long read. A watch that started from the response's
+    # revision would miss those changes, so report the revision that was read.
+    if call.operation[0] in _RANGE_OPCODES and not call.operation[3]:
+        revision = fields[0]
+    return Ok(tuple(fields), revision)

@@ -132,7 +132,7 @@ class Router:
             return
         if call.operation[0] in PARTIAL_OPCODES:
             call.token = FollowedCall(
-                call.token, call.operation, consistency, call.deadline, region
+                call.token, call.operation, consistency, call.deadline, region, call
             )
         session.read(consistency, call)
 
@@ -214,9 +214,12 @@ class Router:
             reads, value = follow_up(call.operation, value), None
             call = call._replace(reads=reads, revision=outcome.revision)
         try:
-            read = ReadCall(call, encode(reads.send(value)), call.deadline)
+            operation = encode(reads.send(value))
         except StopIteration as stop:
             return Ok(stop.value, call.revision)
+        # Reusing the caller's handle lets `cancel` stop the follow-up reads too.
+        read = call.read or ReadCall(None, operation, call.deadline)
+        read.token, read.operation = call, operation
         self._has_unsent_follow_ups = True
         self.session(call.region).read(call.consistency, read)
         return None
