@@ -5,7 +5,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator
 from datetime import UTC, datetime
 from typing import Any, BinaryIO
 
-from ..client import Clerk, Compacted, FutureRevision, NoSuchSpace, Page, Request, op
+from ..client import USERS, Clerk, Compacted, FutureRevision, NoSuchSpace, Page, Request, op
 from .file import (
     DEFAULT_SPACE,
     BackupBlock,
@@ -64,6 +64,9 @@ class Backup:
         self._spaces += [
             SpaceSummary(name, *limits) for name, _, *limits in spaces if name not in without
         ]
+        self._users_revision = 0  # the users space has its own revisions
+        if any(space.name == USERS for space in self._spaces):
+            self._users_revision = clerk.call(op.in_space(USERS, op.page(limit=0))).revision
         nodes = {address: status for address, status in clerk.admin.statuses().items() if status}
         if not nodes:
             raise BackupError("no node reported its status in time: try again")
@@ -99,8 +102,11 @@ class Backup:
                     on_progress(len(entries))
         return writer.finish(self._leased)
 
+    def _revision_of(self, space: bytes) -> int:
+        return self._users_revision if space == USERS else self.header.revision
+
     def _entries(self, clerk: Clerk, space: bytes) -> Iterator[Entry]:
-        pages = op.Paginator(revision=self.header.revision, consistency="stale")
+        pages = op.Paginator(revision=self._revision_of(space), consistency="stale")
         while (request := pages.next()) is not None:
             started, revision = time.monotonic(), clerk.revision
             for item in pages.take(self._read_page(clerk, space, request)):
@@ -121,7 +127,7 @@ class Backup:
             try:
                 return clerk.call(op.in_space(space, request))
             except Compacted:
-                raise BackupError(_compacted_message(space, self.header.revision)) from None
+                raise BackupError(_compacted_message(space, self._revision_of(space))) from None
             except (FutureRevision, NoSuchSpace):  # the follower is lagging
                 if time.monotonic() >= deadline:
                     raise

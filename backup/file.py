@@ -21,7 +21,7 @@ from ..client import INTEGER_MAX, VALUE_BYTES_LIMIT
 
 MAGIC, VERSION = b"kvorum backup ", b"1\n"
 
-FRAME_BYTES_MAX = 4 * 1024 * 1024
+FRAME_BYTES_MAX = VALUE_BYTES_LIMIT + 1024 * 1024
 """A larger frame is rejected before it is read or decompressed."""
 
 COMPRESSION_LEVEL = 3

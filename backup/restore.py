@@ -4,9 +4,9 @@ The restore first raises the store's revision to a base that is unique to the ba
 then written at revision base + n, so the revision shows how far an interrupted restore has come,
 and whether another client has written.
 
-An expiring key would also advance the revision. Keys with a TTL are therefore left out of the
-numbered blocks, and created in a second pass that can be repeated. Raising the revision once more
-marks that pass as complete.
+An expiring key would also advance the revision, and a write to the users space does not advance it.
+Both are therefore left out of the numbered blocks, and created in a second pass that can be
+repeated. Raising the revision once more marks that pass as complete.
 """
 
 from collections import deque
@@ -16,7 +16,7 @@ from contextlib import suppress
 from itertools import islice
 from typing import Any, TypeVar
 
-from ..client import Clerk, NoSuchSpace, Request, TxnResult, op
+from ..client import USERS, Clerk, NoSuchSpace, Request, op
 from .create import LIST_SPACES, OnProgress
 from .file import DEFAULT_SPACE, BackupBlock, BackupError, BackupReader, Entry
 
@@ -27,15 +27,15 @@ BLOCKS_IN_FLIGHT = 16
 REVISION_GAP = 10**9
 """How far the restored revision is above the backup's, since the old cluster may have advanced."""
 
-TTL_PASS_REVISIONS = 10**9
+SECOND_PASS_REVISIONS = 10**9
 """The revisions reserved for creating the keys with a TTL, and for their expirations meanwhile."""
 
 
 class Restore:
     """Writes a backup to a cluster, resuming an earlier attempt if there was one.
 
-    The first pass writes the keys that have no TTL, and a second pass writes the rest. With
-    `force`, the first pass writes all keys.
+    The first pass writes the keys that have no TTL. A second pass writes the others, and the users
+    and roles. With `force`, the first pass writes everything.
 
     Attributes:
         block_count: The number of blocks (batches of keys) to write in the first pass.
@@ -57,11 +57,12 @@ class Restore:
         self._backup = backup
         self._force = force
         self._base = backup.header.revision + REVISION_GAP + backup.fingerprint
-        self._has_ttl_pass = bool(backup.summary.expiring) and not force
+        has_users = any(space.name == USERS for space in backup.summary.spaces)
+        self._has_second_pass = (has_users or bool(backup.summary.expiring)) and not force
         self.block_count = backup.block_count
-        if self._has_ttl_pass:
+        if self._has_second_pass:
             self.block_count = sum(1 for _ in self._numbered_blocks())
-        self._final_revision = self._base + self.block_count + TTL_PASS_REVISIONS
+        self._final_revision = self._base + self.block_count + SECOND_PASS_REVISIONS
         self.blocks_done = 0 if force else self._count_restored_blocks()
 
     def run(self, on_progress: OnProgress) -> None:
@@ -82,27 +83,29 @@ class Restore:
                     "another client is writing to this cluster: stop all clients, then restore into"
                     " a new cluster, or use --force to overwrite their changes"
                 )
-        # Repeating a completed pass would bring back the keys that have expired since.
-        if self._has_ttl_pass and self._clerk.revision < self._final_revision:
-            creates = ((block, _create_keys(block)) for block in self._expiring_blocks())
+        # Repeating a completed pass would bring back the keys and users that were deleted since.
+        if self._has_second_pass and self._clerk.revision < self._final_revision:
+            creates = ((block, _create_keys(block)) for block in self._second_pass_blocks())
             for _ in self._send(creates, on_progress):
                 pass
             self._clerk.call(op.raise_revision(self._final_revision))
 
     def _numbered_blocks(self) -> Iterator[BackupBlock]:
-        """Yield the backup's blocks without the keys that have a TTL, which are restored later.
+        """Yield the backup's blocks without the users and the keys with a TTL, which come later.
 
         With `force`, no keys are left out.
         """
         # Each block is written in one transaction, so the revision counts the restored blocks.
         for block in self._backup.blocks():
             items = tuple(entry for entry in block.items if self._force or not _ttl(entry))
-            if items or block.options:
+            if (items or block.options) and (self._force or block.space != USERS):
                 yield block._replace(items=items)
 
-    def _expiring_blocks(self) -> Iterator[BackupBlock]:
+    def _second_pass_blocks(self) -> Iterator[BackupBlock]:
         for block in self._backup.blocks():
-            if items := tuple(filter(_ttl, block.items)):
+            if block.space == USERS:
+                yield block
+            elif items := tuple(filter(_ttl, block.items)):
                 yield block._replace(items=items)
 
     def _send(
@@ -128,13 +131,15 @@ class Restore:
         page, spaces = self._clerk.call(op.page(limit=1)), self._clerk.spaces()
         if not page.items and not spaces and page.revision <= self._base:
             return 0
+        if page.revision == self._base:  # nothing but users can have been written
+            return 0
         done = page.revision - self._base
         with suppress(NoSuchSpace):
             if 0 < done <= self.block_count:
                 block = next(islice(self._numbered_blocks(), done - 1, None))
                 if self._clerk.call(_read_create_revision(block)) == page.revision:
                     return done
-            elif done > 0 and self._has_ttl_pass and self._matches_backup():
+            elif done > 0 and self._has_second_pass and self._matches_backup():
                 return self.block_count
         raise BackupError(
             "the cluster is not empty: restore into a new cluster, or use --force to merge the"
@@ -148,7 +153,8 @@ class Restore:
         advance it.
         """
         summary = self._backup.summary
-        if len(self._clerk.spaces()) != len(summary.spaces) - 1:
+        spaces = [space for space in summary.spaces if space.name != USERS]
+        if sum(row[0] != USERS for row in self._clerk.call(LIST_SPACES)) != len(spaces) - 1:
             return False
         entries = (
             (block.space, key, value, ttl_ms > 0)
@@ -156,22 +162,25 @@ class Restore:
             for key, value, ttl_ms in block.items
         )
         permanent = 0
-        for space in summary.spaces:
+        for space in spaces:
             for item in self._clerk.space(space.name).scan():
                 # Both sides are in the same order, so each search continues where the last ended.
                 if (space.name, item.key, item.value, item.deadline_ms > 0) not in entries:
                     return False
                 permanent += not item.deadline_ms
+        expected = sum(len(block.items) for block in self._numbered_blocks())
         is_plausible = self._clerk.revision <= self._final_revision + summary.expiring
-        return is_plausible and permanent == summary.keys - summary.expiring
+        return is_plausible and permanent == expected
 
 
 def _ttl(entry: Entry) -> float | None:
     return entry[2] / 1000 or None
 
 
-def _create_keys(block: BackupBlock) -> Request[TxnResult]:
+def _create_keys(block: BackupBlock) -> Request[Any]:
     """Build a transaction that creates a block's missing keys, and leaves the others unchanged."""
+    if block.options:
+        return _write_block(block, force=False)
     creates = [op.create(entry[0], entry[1], ttl=_ttl(entry)) for entry in block.items]
     return op.in_space(block.space, op.txn(then=creates))
 

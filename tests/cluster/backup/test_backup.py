@@ -14,6 +14,7 @@ from kvorum import Clerk, Compacted, op
 from kvorum.backup.file import BackupBlock, BackupHeader, BackupReader, BackupWriter
 from kvorum.backup.restore import Restore
 from kvorum.cli.kvorum import main as launcher
+from kvorum.client import USERS
 from kvorum.cluster.testing import LAUNCHER
 from tests import ROOT
 from tests.cluster.harness.cluster import Cluster, until
@@ -188,6 +189,36 @@ def test_restore_can_be_repeated_although_restored_keys_have_expired(make_cluste
         assert (list(clerk.scan()), clerk.revision) == (items, revision)
         clerk.put("b", "changed", ttl=600)
         assert run("restore", cluster, tmp_path) == 1
+
+
+@pytest.mark.parametrize("keys", [0, 3])
+def test_users_are_restored_although_they_have_their_own_revisions(make_cluster, tmp_path, keys):
+    old, new = make_cluster(1), make_cluster(1)
+
+    def interrupt_at_the_users(_keys: int) -> None:
+        if any(space.name == USERS.decode() for space in restored.spaces()):
+            raise InterruptedError
+
+    with (
+        Clerk(old.endpoints(), timeout=60) as clerk,
+        Clerk(new.endpoints(), timeout=60) as restored,
+    ):
+        clerk.create_space(USERS)
+        clerk.space(USERS).batch([op.put(name, "record") for name in ("ann", "bob")])
+        if keys:
+            clerk.create_space("later")
+            clerk.space("later").batch([op.put(f"key{number}", "") for number in range(keys)])
+        assert run("create", old, tmp_path) == 0
+        with (tmp_path / "backup").open("rb") as file, pytest.raises(InterruptedError):
+            Restore(restored, BackupReader(file)).run(interrupt_at_the_users)
+
+        assert run("restore", new, tmp_path) == 0
+
+        assert restored.space(USERS).count() == 2
+        assert not keys or restored.space("later").count() == keys
+        restored.space(USERS).delete("bob")
+        assert run("restore", new, tmp_path) == 0
+        assert restored.space(USERS).count() == 1, "a repeated restore brought back a deleted user"
 
 
 def fill(clerk):
