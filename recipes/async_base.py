@@ -12,7 +12,6 @@ from ..client import (
     Compare,
     KvorumError,
     Text,
-    TooLarge,
     UsageError,
     op,
 )
@@ -104,7 +103,7 @@ async def wait_for_change(
     async with clerk.watch(start=start, end=end, after=after, puts=puts) as watch:
         try:
             return await watch.poll(deadline - time.monotonic()) is not None
-        except (Compacted, TooLarge):
+        except Compacted:
             return True
 
 

@@ -15,7 +15,6 @@ from ..client import (
     Event,
     KvorumError,
     Text,
-    TooLarge,
     UsageError,
     V,
     op,
@@ -84,7 +83,7 @@ class AsyncCache(Mapping[Any, V]):
             changes = op.changes(*op.key_range(self._prefix), snapshot.revision)
             try:
                 self._publish(snapshot.apply(*await self._clerk.call(changes)))
-            except (Compacted, TooLarge):
+            except Compacted:
                 await self._load()
 
     def close(self) -> None:
@@ -155,7 +154,7 @@ class AsyncCache(Mapping[Any, V]):
             while not self._stop_reason:
                 try:
                     await self._apply_events()
-                except (Compacted, TooLarge):  # the watch fell behind, or a revision is huge
+                except Compacted:  # the watch fell behind
                     await self._load(math.inf)
         except KvorumError as error:
             if not isinstance(error, ClerkClosed):

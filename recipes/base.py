@@ -13,7 +13,6 @@ from ..client import (
     KvorumError,
     Lease,
     Text,
-    TooLarge,
     UsageError,
     op,
 )
@@ -105,7 +104,7 @@ def wait_for_change(
     with clerk.watch(start=start, end=end, after=after, puts=puts) as watch:
         try:
             return watch.poll(deadline - time.monotonic()) is not None
-        except (Compacted, TooLarge):
+        except Compacted:
             return True
 
 

@@ -15,7 +15,6 @@ from ..client import (
     Event,
     KvorumError,
     Text,
-    TooLarge,
     UsageError,
     V,
     Watch,
@@ -85,7 +84,7 @@ class Cache(Mapping[Any, V]):
             changes = op.changes(*op.key_range(self._prefix), snapshot.revision)
             try:
                 self._publish(snapshot.apply(*self._clerk.call(changes)))
-            except (Compacted, TooLarge):
+            except Compacted:
                 self._load()
 
     def close(self) -> None:
@@ -151,7 +150,7 @@ class Cache(Mapping[Any, V]):
             while not self._stop_reason:
                 try:
                     self._apply_events()
-                except (Compacted, TooLarge):  # the watch fell behind, or a revision is huge
+                except Compacted:  # the watch fell behind
                     self._load(math.inf)
         except KvorumError as error:
             if not isinstance(error, ClerkClosed):

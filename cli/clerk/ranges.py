@@ -5,7 +5,7 @@ from typing import Any, NamedTuple, TypeVar
 
 import click
 
-from ...client import PAGE_KEYS, Clerk, Consistency, Item, Page, Request, SortOrder, op
+from ...client import Clerk, Consistency, Item, Request, SortOrder, op
 from .session import BYTES
 
 F = TypeVar("F", bound=Callable[..., Any])
@@ -100,7 +100,7 @@ listing_options = _combine(
             {"create": "create_revision", "modify": "mod_revision"},
         ),
         default="key",
-        help=f"The sort order. Any order except key prints at most {PAGE_KEYS:,} keys.",
+        help="The sort order.",
     ),
     click.option(
         "--order",
@@ -163,13 +163,9 @@ class Query(NamedTuple):
             start=self.start, end=self.end, revision=self.revision, consistency=self.consistency
         )
 
-    def first_page(self) -> Request[Page]:
-        """Build a request for the first page in key order."""
-        return op.page(limit=min(self.limit or PAGE_KEYS, PAGE_KEYS), **self._arguments())
-
     def sorted(self) -> Request[list[Item]]:
-        """Build a request that sorts the range on the server and returns the first results."""
-        return op.sort(by=self.sort_by, limit=self.limit or PAGE_KEYS, **self._arguments())
+        """Build a request that reads the matching keys in the selected order."""
+        return op.sort(by=self.sort_by, limit=self.limit or None, **self._arguments())
 
     def _arguments(self) -> dict[str, Any]:
         return {

@@ -6,9 +6,9 @@ from typing import Any
 
 import click
 
-from ...client import PAGE_KEYS, Consistency, Item, Page, Request, TxnResult, op
+from ...client import Consistency, Item, Request, TxnResult, op
 from ..commands import Command
-from ..output import ExitCode, warn
+from ..output import ExitCode
 from .output import (
     Result,
     encode_json,
@@ -156,31 +156,15 @@ def _print_range(session: Session, query: Query) -> None:
     elif query.sort_by == "key":
         _print_items(session, query, query.scan(session.clerk))
     else:
-        items = session.clerk.call(query.sorted())
-        if len(items) == PAGE_KEYS != query.limit:
-            warn(f"only the first {PAGE_KEYS:,} keys of a sorted range are printed")
-        _print_items(session, query, items)
+        _print_items(session, query, session.clerk.call(query.sorted()))
 
 
 def _add_to_transaction(session: Session, query: Query) -> None:
-    def render(items: list[Item], *, has_more: bool) -> Result:
-        is_truncated = has_more and len(items) != query.limit
+    def render(items: list[Item], _revision: int) -> Result:
         objects = [item_fields(item, keys_only=query.keys_only) for item in items]
-        return Result(
-            {"items": objects, "more": is_truncated},
-            b"".join(_line(query, item) for item in items),
-            "the range has more keys than a transaction can return" if is_truncated else "",
-        )
+        return Result({"items": objects}, b"".join(_line(query, item) for item in items))
 
-    def render_page(page: Page, _revision: int) -> Result:
-        return render(page.items, has_more=page.rest is not None)
-
-    if query.sort_by == "key":
-        session.execute(query.first_page(), render_page)
-    else:
-        session.execute(
-            query.sorted(), lambda items, _: render(items, has_more=len(items) == PAGE_KEYS)
-        )
+    session.execute(query.sorted(), render)
 
 
 def _print_items(session: Session, query: Query, items: Iterable[Item]) -> None:

@@ -275,17 +275,16 @@ def _delete_range(session: Session, bounds: KeyRange, *, previous: bool) -> None
         return Result({"result": deleted, "ok": True, "revision": revision}, b"%d\n" % deleted)
 
     def render_with_previous(outcome: TxnResult, revision: int) -> Result:
-        page, deleted = outcome.results
+        items, deleted = outcome.results
         result = render(deleted, revision)
-        warning = f"not all deleted keys are shown; read them with `get --rev {revision - 1}`"
         return Result(
-            result.fields | {"previous": [item_fields(item) for item in page.items]},
-            result.text + b"".join(b"%b\t%b\n" % (item.key, item.value) for item in page.items),
-            warning if len(page.items) < deleted else "",
+            result.fields | {"previous": [item_fields(item) for item in items]},
+            result.text + b"".join(b"%b\t%b\n" % (item.key, item.value) for item in items),
         )
 
     if previous:
-        requests: list[Request[Any]] = [op.page(*bounds), op.delete_range(*bounds)]
+        start, end = bounds
+        requests: list[Request[Any]] = [op.sort(start=start, end=end), op.delete_range(*bounds)]
         session.execute(op.txn(then=requests), render_with_previous)
     else:
         session.execute(op.delete_range(*bounds), render)

@@ -12,6 +12,7 @@ from kvorum import op
 from kvorum.cli.clerk.main import main
 from kvorum.cli.clerk.repl import GREETING, _completer
 from kvorum.cli.output import ExitCode
+from kvorum.client import VALUE_BYTES_LIMIT
 from tests import ROOT
 
 DEADLINE_S = 20.0
@@ -160,7 +161,7 @@ def test_terminal_shows_a_scan_in_escaped_columns(run, clerk, monkeypatch):
 
 
 def test_oversized_value_is_rejected_without_reading_all_of_it(run, stdin):
-    stdin(b"x" * 3_000_000)
+    stdin(b"x" * (VALUE_BYTES_LIMIT + 2_000_000))
     code, _, error = run("put", "cli-endless", "-")
     assert code == ExitCode.FAILED
     assert b"the value is too large" in error
@@ -322,10 +323,11 @@ def test_empty_default_and_count_filters_take_effect(run):
     assert run(*count, "--min-create-revision", str(revision))[1] == b"1\n"
 
 
-def test_transaction_reports_a_truncated_scan(run, stdin, clerk):
+def test_transaction_returns_more_than_one_page_of_keys(run, stdin, clerk):
     clerk.txn(then=[op.put(f"cli-cut/{number}", "") for number in range(1_001)])
-    stdin(b"\nscan cli-cut/ --limit 1001\nscan cli-cut/ --limit 2\ndel cli-cut/ --prefix\n")
+    stdin(b"\nscan cli-cut/ \nscan cli-cut/ --limit 2\ndel cli-cut/ --prefix --prev-kv\n")
 
-    truncated, complete, _ = json.loads(run("txn", "--json")[1])["results"]
+    whole, limited, deleted = json.loads(run("txn", "--json")[1])["results"]
 
-    assert (truncated["more"], complete["more"]) == (True, False)
+    assert (len(whole["items"]), len(limited["items"])) == (1_001, 2)
+    assert deleted["previous"] == whole["items"]

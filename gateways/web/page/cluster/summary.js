@@ -52,9 +52,7 @@ export function showMetrics(frame, keys, warning, open) {
 function showKeys(keyCount, keys) {
   keyCount.hidden = !keys;
   if (!keys) return;
-  const text =
-    keys.count_exact === false ? `over ${count(keys.count)} keys` : pluralize(keys.count, "key");
-  if (keys.count) setText(keyCount, text);
+  if (keys.count) setText(keyCount, pluralize(keys.count, "key"));
   else if (!keyCount.querySelector("code")) {
     keyCount.replaceChildren("No keys yet. Try: ", el("code", {}, "clerk put greeting hello"));
   }

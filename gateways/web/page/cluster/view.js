@@ -40,7 +40,7 @@ export class ClusterView {
   #replay = null; // the replay in progress, if any
   #stream = null;
   #lastFrameAt = performance.now();
-  #keys = null; // {count, count_exact}, or null if unknown
+  #keys = null; // {revision, count}, or null if unknown
   #countedAt = 0;
   #firstAt = 0; // time of the first frame, which may arrive before all nodes have responded
   #historyRequests = 0; // the history is requested on connecting, and again once rates are known

@@ -91,8 +91,7 @@ export class KeyList {
     this.#rows.clear();
     this.#elements.body.replaceChildren();
     this.#elements.fresh.hidden = true;
-    const over = response.count_exact === false ? "over " : "";
-    setText(this.#elements.count, over + pluralize(response.count, "key"));
+    setText(this.#elements.count, pluralize(response.count, "key"));
     setText(this.#elements.none, response.count ? "" : emptyText(prefix));
     this.#add(response);
     if (prefix !== this.#prefix || !this.#stream) this.#watch(prefix);
